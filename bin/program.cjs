@@ -5,7 +5,9 @@
 const { existsSync } = require('node:fs');
 const path = require('node:path');
 
-/** Services run from modules, so that updated dependencies reach them. The stack traces of `--debug` must name modules. */
+/**
+ * Services run from modules, so that updated dependencies reach them. The stack traces of `--debug` must name modules.
+ */
 const NEEDS_MODULES = /^(?:start|dev|schedule|--debug(?:=.*)?)$/;
 /** A preloaded module, such as a tracing agent, may hook into the loading of packages. */
 const PRELOADS = /(?:^|[\s"])(?:-r|--require|--import|--(?:experimental[-_])?loader)\b/;
@@ -14,11 +16,14 @@ const root = path.join(__dirname, '../');
 if (existsSync(path.join(root, 'dist/src/cli/main.js'))) {
   // A program that runs out of work before it has finished must not exit with 0. ES modules get this code from Node.
   process.exitCode = 13;
-  void import(mayUseBundle() ? '../dist/bundle/main.js' : '../dist/src/cli/main.js').then(() => (process.exitCode = undefined));
+  void import(mayUseBundle() ? '../dist/bundle/main.js' : '../dist/src/cli/main.js').then(
+    () => (process.exitCode = undefined),
+  );
 } else {
   const why = existsSync(path.join(root, 'scripts/boot.mjs'))
     ? `not built yet. Run 'npm run build' in ${root} first`
-    : `this package was installed from git without its scripts, so it was never built. Install it again without --ignore-scripts`;
+    : 'this package was installed from git without its scripts, so it was never built. ' +
+      'Install it again without --ignore-scripts';
   console.error(`${path.basename(process.argv[1])}: ${why}`);
   process.exitCode = 1;
 }

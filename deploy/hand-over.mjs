@@ -13,7 +13,8 @@ const program = process.env['SEQSVR_PROGRAM'] ?? fileURLToPath(new URL('../dist/
 const [flag, file = process.env['SEQSVR_CONFIG']] = process.argv.slice(2);
 
 try {
-  if ((flag ?? '--config') !== '--config' || file === undefined) throw new Error('usage: node hand-over.mjs --config store.yaml');
+  if ((flag ?? '--config') !== '--config' || file === undefined)
+    throw new Error('usage: node hand-over.mjs --config store.yaml');
   const config = parse(readFileSync(file, 'utf8'));
   const { name } = config;
   const connection = connectionOf(config);
@@ -33,6 +34,12 @@ function connectionOf({ name, listen, advertise, members = [], tls }) {
 }
 
 async function seqctl(connection, ...command) {
-  const { stdout } = await promisify(execFile)(process.execPath, [program, ...connection, '--timeout', LIMIT, ...command]);
+  const { stdout } = await promisify(execFile)(process.execPath, [
+    program,
+    ...connection,
+    '--timeout',
+    LIMIT,
+    ...command,
+  ]);
   return stdout.trim();
 }

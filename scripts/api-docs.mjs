@@ -11,7 +11,9 @@ const DOORS = ['src/client/client.ts', 'src/client/testing.ts'];
 /** Types that the API mentions but callers never need to name. Any other unexported type fails the build. */
 const UNNAMED = ['ERRORS', 'Redirect', 'SeenVersion', 'Wire', 'Instant', 'RoutingTable'];
 
-const FLAGS = '--tsconfig tsconfig.json --readme none --excludePrivate --disableSources --treatWarningsAsErrors'.split(' ');
+const FLAGS = '--tsconfig tsconfig.json --readme none --excludePrivate --disableSources --treatWarningsAsErrors'.split(
+  ' ',
+);
 
 /** Must run in the project folder with the dependencies installed. Returns the exit code. */
 export function makeApiDocs() {

@@ -19,4 +19,7 @@ for (const [name, source] of Object.entries(sources)) copyFileSync(join(root, so
 // The console shows the runbooks itself, because it makes no request to anywhere else.
 const runbooks = join(root, 'docs', 'runbooks');
 const pages = readdirSync(runbooks).map((name) => readFileSync(join(runbooks, name), 'utf8'));
-writeFileSync(join(root, 'dist', page, 'runbooks.txt'), pages.map((text) => text.slice(text.indexOf('\n## '))).join(''));
+writeFileSync(
+  join(root, 'dist', page, 'runbooks.txt'),
+  pages.map((text) => text.slice(text.indexOf('\n## '))).join(''),
+);

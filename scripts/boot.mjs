@@ -1,12 +1,15 @@
-// `npm start`, `npm test` and every `npm run` that needs the build, on a fresh clone: installs and compiles when needed, then goes on.
-// Plain Node without a dependency, for it runs before there are any.
+// `npm start`, `npm test` and every `npm run` that needs the build, on a fresh clone: installs and compiles when
+// needed, then goes on. Plain Node without a dependency, for it runs before there are any.
 import { spawn } from 'node:child_process';
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from './build.mjs';
 
-/** What `npm test` runs, below `test`: the unit tests but the slowest, and one live cluster. `npm run test:full` runs the rest. */
+/**
+ * What `npm test` runs, below `test`: the unit tests but the slowest, and one live cluster. `npm run test:full` runs
+ * the rest.
+ */
 const QUICK_TESTS = /^(unit\/(?!.*(-sweep|\/heap|\/dev)\.test)|jepsen\/e2e\.)/;
 
 const [task, ...args] = process.argv.slice(2);
@@ -18,7 +21,8 @@ const TASKS = {
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
-  'test:procedures': () => runHere(join(root, 'node_modules', 'mocha', 'bin', 'mocha.js'), [built('deploy/procedures.long'), ...args]),
+  'test:procedures': () =>
+    runHere(join(root, 'node_modules', 'mocha', 'bin', 'mocha.js'), [built('deploy/procedures.long'), ...args]),
   'test:kubernetes': () => runHere(built('kubernetes/main')),
   'docs:api': apiDocs,
   bench: () => runHere(built('bench/main')),
@@ -35,7 +39,8 @@ const TASKS = {
   conformance: () => runChild(built('conformance/main')),
   'check-histories': () => runChild(built('linearizability/main')),
 };
-if (!Object.hasOwn(TASKS, task ?? '')) stop(`usage: node scripts/boot.mjs ${Object.keys(TASKS).join('|')} [arguments]`, 2);
+if (!Object.hasOwn(TASKS, task ?? ''))
+  stop(`usage: node scripts/boot.mjs ${Object.keys(TASKS).join('|')} [arguments]`, 2);
 checkNode();
 process.chdir(root);
 if (task !== 'start' || !isProgramBuilt()) await build();
@@ -45,7 +50,11 @@ function checkNode() {
   const [major, minor] = process.versions.node.split('.').map(Number);
   // As `engines` in package.json: these versions can `require` an ES module.
   if (major > 22 || (major === 22 && minor >= 12) || (major === 20 && minor >= 19)) return;
-  stop(`seqsvr needs Node 20.19, or 22.12 or newer, and this is ${process.versions.node} (${process.execPath}). Get one from https://nodejs.org`, 1);
+  stop(
+    `seqsvr needs Node 20.19, or 22.12 or newer, and this is ${process.versions.node} (${process.execPath}). ` +
+      'Get one from https://nodejs.org',
+    1,
+  );
 }
 
 /** The built form of a program below `test`. */
@@ -61,7 +70,9 @@ async function runHere(program, programArgs = args) {
 
 /** Runs a program that needs flags for Node in a child process. */
 async function runChild(program, nodeFlags = []) {
-  process.exitCode = await exitCodeOf(spawn(process.execPath, ['--enable-source-maps', ...nodeFlags, program, ...args], { stdio: 'inherit' }));
+  process.exitCode = await exitCodeOf(
+    spawn(process.execPath, ['--enable-source-maps', ...nodeFlags, program, ...args], { stdio: 'inherit' }),
+  );
 }
 
 /** Every test file is in exactly one of the two suites. */
@@ -78,10 +89,14 @@ async function runTests(suite) {
   rmSync(summary, { force: true });
   const files = args.some((arg) => arg.endsWith('.test.js') && !arg.startsWith('-')) ? [] : filesOf(suite);
   const mocha = join('node_modules', 'mocha', 'bin', 'mocha.js');
-  const child = spawn(process.execPath, ['--enable-source-maps', mocha, ...files, '--reporter', './test/reporter.mjs', ...args], {
-    stdio: 'inherit',
-    env: { ...process.env, SEQSVR_TEST_SUMMARY: summary },
-  });
+  const child = spawn(
+    process.execPath,
+    ['--enable-source-maps', mocha, ...files, '--reporter', './test/reporter.mjs', ...args],
+    {
+      stdio: 'inherit',
+      env: { ...process.env, SEQSVR_TEST_SUMMARY: summary },
+    },
+  );
   // Ctrl-C reaches both; a SIGTERM only this process.
   process.on('SIGTERM', () => child.kill('SIGTERM')).on('SIGINT', () => undefined);
   const code = await exitCodeOf(child);

@@ -1,7 +1,17 @@
 // Installs dependencies and compiles. Uses only Node built-ins, because it runs before anything is installed.
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { npmCommand } from './npm.mjs';
@@ -62,7 +72,9 @@ async function compile() {
   writeFileSync(builtStamp, sources);
 }
 
-/** Whether the program was built from the present sources. This takes milliseconds, whereas the compiler takes a second. */
+/**
+ * Whether the program was built from the present sources. This takes milliseconds, whereas the compiler takes a second.
+ */
 export function isProgramBuilt() {
   return existsSync(bundledMain) && holds(stamp, lockfileHash()) && holds(builtStamp, sourcesHash());
 }
@@ -131,7 +143,8 @@ async function withLock(work) {
   const giveUpAt = Date.now() + LOCK_WAIT_LIMIT_MS;
   for (let isTold = false; !tryLock(); isTold = true) {
     if (!isTold) console.error('another start is installing or compiling here; waiting for it...');
-    if (Date.now() > giveUpAt) stop(`still locked after ${LOCK_WAIT_LIMIT_MS / 60_000} minutes; if nothing runs here, remove ${lock}`, 1);
+    if (Date.now() > giveUpAt)
+      stop(`still locked after ${LOCK_WAIT_LIMIT_MS / 60_000} minutes; if nothing runs here, remove ${lock}`, 1);
     await new Promise((resolve) => setTimeout(resolve, LOCK_CHECK_EVERY_MS));
   }
   const touching = setInterval(() => utimesSync(lock, new Date(), new Date()), LOCK_TOUCH_EVERY_MS);

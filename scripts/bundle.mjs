@@ -3,8 +3,19 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { join, resolve } from 'node:path';
 import { build } from 'esbuild';
 
-/** These packages load files beside them, are optional, or are large and serve few commands. They load from node_modules. */
-const NOT_BUNDLED = ['@grpc/proto-loader', '@peculiar/x509', 'classic-level', 'csv-parse', 'ioredis', 'modern-tar', 'reflect-metadata'];
+/**
+ * These packages load files beside them, are optional, or are large and serve few commands. They load from
+ * node_modules.
+ */
+const NOT_BUNDLED = [
+  '@grpc/proto-loader',
+  '@peculiar/x509',
+  'classic-level',
+  'csv-parse',
+  'ioredis',
+  'modern-tar',
+  'reflect-metadata',
+];
 
 /** Writes `bundle/main.js`, its chunks and the licences of the bundled packages into `dist`. */
 export async function bundleProgram(dist) {
@@ -22,7 +33,9 @@ export async function bundleProgram(dist) {
     external: NOT_BUNDLED,
     minifyWhitespace: true,
     lineLimit: 200,
-    banner: { js: "import { createRequire as requireFrom } from 'node:module'; const require = requireFrom(import.meta.url);" },
+    banner: {
+      js: "import { createRequire as requireFrom } from 'node:module'; const require = requireFrom(import.meta.url);",
+    },
     metafile: true,
     logLevel: 'error',
   });

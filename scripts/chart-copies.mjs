@@ -13,7 +13,8 @@ const HEADER = `# Generated from ${CHART} by scripts/chart-copies.mjs.\n`;
 /** The chart refuses the example id of the kustomize files, so it is rendered with this one. */
 const RENDERED_ID = 'ad'.repeat(16);
 const EXAMPLE_ID_LINES =
-  "# Generate your own with `openssl rand -hex 16`, and use it in all three files.\ncluster: 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6'\n";
+  '# Generate your own with `openssl rand -hex 16`, and use it in all three files.\n' +
+  "cluster: 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6'\n";
 
 /**
  * Turns rendered text into the form that the kustomize files have had since their first release. Running deployments
@@ -28,12 +29,17 @@ const REWRITES = [
   [/^ *annotations:(?: \{.*\}|\n *checksum\/config: .*)\n/gm, ''],
   [/-config-[0-9a-f]{8}\b/g, '-config'],
   [/image: seqsvr:.*/g, 'image: seqsvr'],
-  [/^( *)type: OnDelete\n/gm, '$&$1# Removes the default that the API server gave to an existing StatefulSet.\n$1rollingUpdate: null\n'],
+  [
+    /^( *)type: OnDelete\n/gm,
+    '$&$1# Removes the default that the API server gave to an existing StatefulSet.\n$1rollingUpdate: null\n',
+  ],
 ];
 
 const files = new Map([...kustomizeFiles(), ...ruleFiles()]);
 if (process.argv[2] === '--check') {
-  const stale = [...files].filter(([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), 'utf8') !== text);
+  const stale = [...files].filter(
+    ([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), 'utf8') !== text,
+  );
   for (const [path] of stale) console.error(`${path} is out of date: run node scripts/chart-copies.mjs`);
   process.exitCode = stale.length === 0 ? 0 : 1;
 } else {
@@ -41,7 +47,9 @@ if (process.argv[2] === '--check') {
 }
 
 function kustomizeFiles() {
-  const plain = render('tls.mode=none,alloc.replicas=3,monitoring.enabled=true,monitoring.rules=false,monitoring.set=main');
+  const plain = render(
+    'tls.mode=none,alloc.replicas=3,monitoring.enabled=true,monitoring.rules=false,monitoring.set=main',
+  );
   const base = ['store', 'alloc', 'seqctl', 'services', 'service-account', 'disruption-budgets', 'network-policies'];
   return [
     ...base.map((name) => [`base/${name}.yaml`, HEADER + withoutPrefix(plain(name))]),
@@ -49,7 +57,9 @@ function kustomizeFiles() {
     ['components/pod-monitor/pod-monitors.yaml', HEADER + plain('monitoring')],
     ...configFiles('base', plain),
     ...configFiles('overlays/tls', render('tls.mode=secret,alloc.replicas=3')),
-    ...configFiles('overlays/prod', render('tls.mode=none,alloc.replicas=5')).filter(([path]) => /alloc-[34]/.test(path)),
+    ...configFiles('overlays/prod', render('tls.mode=none,alloc.replicas=5')).filter(([path]) =>
+      /alloc-[34]/.test(path),
+    ),
   ].map(([path, text]) => [`deploy/k8s/${path}`, text]);
 }
 
@@ -57,7 +67,8 @@ function kustomizeFiles() {
 function ruleFiles() {
   return ['recording.yml', 'alerts.yml'].map((name) => [
     `${CHART}/rules/${name}`,
-    `# Copied from deploy/prometheus by scripts/chart-copies.mjs.\n${readFileSync(join(root, 'deploy/prometheus', name), 'utf8')}`,
+    '# Copied from deploy/prometheus by scripts/chart-copies.mjs.\n' +
+      readFileSync(join(root, 'deploy/prometheus', name), 'utf8'),
   ]);
 }
 
@@ -73,7 +84,10 @@ function render(values) {
 }
 
 function withoutPrefix(text) {
-  return text.replaceAll(/(?<!app\.kubernetes\.io\/name: )\bseqsvr-(?=store|alloc|seqctl|backup|default-deny|admin|egress)/g, '');
+  return text.replaceAll(
+    /(?<!app\.kubernetes\.io\/name: )\bseqsvr-(?=store|alloc|seqctl|backup|default-deny|admin|egress)/g,
+    '',
+  );
 }
 
 /** Users set their cluster id in the files of the stores only, so those of the AllocSvrs have none. */
@@ -81,5 +95,8 @@ function configFiles(folder, output) {
   return withoutPrefix(output('config'))
     .split(/^---\n/m)
     .flatMap((text) => Object.entries(parse(text).data))
-    .map(([name, text]) => [`${folder}/config/${name}`, text.replace(/^cluster: .*\n/m, name.startsWith('store') ? EXAMPLE_ID_LINES : '')]);
+    .map(([name, text]) => [
+      `${folder}/config/${name}`,
+      text.replace(/^cluster: .*\n/m, name.startsWith('store') ? EXAMPLE_ID_LINES : ''),
+    ]);
 }

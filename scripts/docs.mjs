@@ -19,7 +19,11 @@ const PAGES = [
   { page: 'docs/commands.md', source: 'src/cli/commands', text: commandsPage },
   { page: 'docs/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
   { page: 'docs/config.md', source: 'src/config/schema.ts', text: configPage },
-  { page: 'docs/openapi.json', source: 'src/gateway/endpoints.ts', text: () => `${JSON.stringify(OPENAPI, null, 2)}\n` },
+  {
+    page: 'docs/openapi.json',
+    source: 'src/gateway/endpoints.ts',
+    text: () => `${JSON.stringify(OPENAPI, null, 2)}\n`,
+  },
 ];
 
 const isCheck = process.argv.includes('--check');
@@ -37,11 +41,13 @@ for (const { page, source, text } of PAGES) {
 function errorsPage() {
   return `# Errors
 
-Generated from \`src/base/errors.ts\` by \`npm run docs\`. The same codes appear in the client (\`SeqError.code\`), on the wire
+Generated from \`src/base/errors.ts\` by \`npm run docs\`. The same codes appear in the client (\`SeqError.code\`), \
+on the wire
 (in the trailer \`seqsvr-error-bin\`) and in the CLI.
 
 An error is *definite* if the operation certainly did not happen. The table gives each code's default, but an individual
-error may differ, so read \`error.definite\` (or its opposite, \`error.maybeAllocated\`). A gRPC status without the trailer
+error may differ, so read \`error.definite\` (or its opposite, \`error.maybeAllocated\`). \
+A gRPC status without the trailer
 is never definite. Retrying \`next\` is safe after any error: a lost reply causes a gap, never a repeat.
 
 | code | definite by default | retryable | meaning |
@@ -49,7 +55,8 @@ is never definite. Retrying \`next\` is safe after any error: a lost reply cause
 ${Object.entries(ERRORS)
   .map(
     ([code, { definite, retryable, doc }]) =>
-      `| <a id="${code.toLowerCase()}"></a>\`${code}\` | ${definite ? 'yes' : 'no'} | ${retryable ? 'yes' : 'no'} | ${doc} |`,
+      `| <a id="${code.toLowerCase()}"></a>\`${code}\` | ` +
+      `${definite ? 'yes' : 'no'} | ${retryable ? 'yes' : 'no'} | ${doc} |`,
   )
   .join('\n')}
 `;
@@ -95,46 +102,65 @@ ${sections.join('\n\n')}
 async function helpOf(path) {
   let help = '';
   const output = { out: (text) => (help += text), talk: console.error };
-  if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0) throw new Error(`${path.join(' ')} --help failed`);
+  if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0)
+    throw new Error(`${path.join(' ')} --help failed`);
   return help.trimEnd().split('\n\n');
 }
 
 function cliPage() {
-  const kinds = Object.entries(JSON_SHAPES).map(([kind, shape]) => `## ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``);
+  const kinds = Object.entries(JSON_SHAPES).map(
+    ([kind, shape]) => `## ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``,
+  );
   return `# The command line for programs
 
-Generated from \`test/cli/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and checks
+Generated from \`test/cli/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and \
+checks
 their output against this page. [Commands](commands.md) lists every command and flag.
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
-  \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. Within an
+  \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. \
+Within an
   \`apiVersion\`, fields may be added but are never removed or redefined.
 - **64-bit values** are decimal strings, because JSON numbers lose precision above 2^53. JSON numbers are used only for
-  much smaller values: durations in ms, counts of objects in memory, snapshot sizes (at most 512 MiB) and estimated rates.
-- **\`-o id\`** prints only the names in a list, one per line: \`seqctl member list -o id\`. A command that prints no list
+  much smaller values: durations in ms, counts of objects in memory, snapshot sizes (at most 512 MiB) and estimated \
+rates.
+- **\`-o id\`** prints only the names in a list, one per line: \`seqctl member list -o id\`. \
+A command that prints no list
   rejects it before doing anything.
-- **\`--quiet\`** prints only the result and errors. \`--verbose\` logs each call and its node to stderr. An error names the
+- **\`--quiet\`** prints only the result and errors. \`--verbose\` logs each call and its node to stderr. \
+An error names the
   last node called and the request id, which also appears in that node's audit trail (\`request\`).
-- **Exit codes**: 0 ok; 1 failed; 2 usage; 3 unreachable, timed out, or health \`unavailable\` or \`unknown\`; 4 health \`degraded\`, or a check that found a difference; 5 refused for safety, nothing was changed; 6 denied; 130 interrupted.
-- **Health** is \`healthy\`, \`degraded\` (serving despite a fault), \`unavailable\` (not serving) or \`unknown\` (no response, or
+- **Exit codes**: 0 ok; 1 failed; 2 usage; 3 unreachable, timed out, or health \`unavailable\` or \`unknown\`; \
+4 health \`degraded\`, or a check that found a difference; 5 refused for safety, nothing was changed; 6 denied; \
+130 interrupted.
+- **Health** is \`healthy\`, \`degraded\` (serving despite a fault), \`unavailable\` (not serving) or \`unknown\` (no \
+response, or
   permission denied).
 - **Irreversible commands** state their consequence and ask you to type a name to confirm. Without a terminal they exit
   with 5 unless you pass \`--yes\`. \`--dry-run\` shows what a change would do.
-- **Precedence of settings**: a flag, then an environment variable (\`SEQSVR_ENDPOINTS\`, \`SEQSVR_TIMEOUT\`, \`SEQSVR_OUTPUT\`,
+- **Precedence of settings**: a flag, then an environment variable (\`SEQSVR_ENDPOINTS\`, \`SEQSVR_TIMEOUT\`, \
+\`SEQSVR_OUTPUT\`,
   \`SEQSVR_CA\`, \`SEQSVR_CERT\`, \`SEQSVR_KEY\`, \`SEQSVR_TOKEN_FILE\`), then the current context, then the default.
   \`seqctl config view\` shows the source of each value.
-- **Contexts** are stored in \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (under \`~/.config\` if that variable is unset). Create one
-  with \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`. Select it with \`config use-context prod\`,
-  or with \`--context prod\` for one command. A context also stores the paths given with \`--ca\`, \`--cert\`, \`--key\` and
+- **Contexts** are stored in \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (under \`~/.config\` if that variable is unset). \
+Create one
+  with \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`. \
+Select it with \`config use-context prod\`,
+  or with \`--context prod\` for one command. A context also stores the paths given with \`--ca\`, \`--cert\`, \
+\`--key\` and
   \`--token-file\`; \`--ca ''\` overrides it and uses plaintext.
-- **Completion**: \`seqctl completion bash\` or \`zsh\` prints a script for the shell. Names of members, AllocSvrs, sets and
+- **Completion**: \`seqctl completion bash\` or \`zsh\` prints a script for the shell. Names of members, AllocSvrs, \
+sets and
   contexts are looked up when you press Tab, with a limit of 0.8 s.
-- **\`--timeout\`** covers the whole command, including streams and \`--watch\`. For \`bench\`, \`check perf\`, \`import\` and
+- **\`--timeout\`** covers the whole command, including streams and \`--watch\`. For \`bench\`, \`check perf\`, \
+\`import\` and
   \`snapshot schedule\` it applies to each call instead.
-- **\`--watch\`** (\`-w\`) refreshes at the interval \`--every\` (default 2s). It prints consecutive JSON objects or YAML documents
+- **\`--watch\`** (\`-w\`) refreshes at the interval \`--every\` (default 2s). \
+It prints consecutive JSON objects or YAML documents
   separated by \`---\`, or redraws the terminal.
 
-In the shapes below, the scalar types are \`text\`, \`number\` (exact in a double), \`boolean\`, \`uint64\` (a decimal string) and
+In the shapes below, the scalar types are \`text\`, \`number\` (exact in a double), \`boolean\`, \
+\`uint64\` (a decimal string) and
 \`time\` (ISO 8601, UTC). A \`?\` marks an optional field.
 
 ${kinds.join('\n\n')}
@@ -146,7 +172,9 @@ function shapeText(shape, indent = '') {
   if (typeof shape === 'string') return shape;
   if (Array.isArray(shape)) return `[${shapeText(shape[0], indent)}]`;
   const inner = `${indent}  `;
-  const fields = Object.entries(shape).map(([key, part]) => `${inner}${key === '*' ? '<any>' : key}: ${shapeText(part, inner)}`);
+  const fields = Object.entries(shape).map(
+    ([key, part]) => `${inner}${key === '*' ? '<any>' : key}: ${shapeText(part, inner)}`,
+  );
   const line = `{ ${fields.map((field) => field.trim()).join(', ')} }`;
   return line.length + indent.length <= 120 && !line.includes('\n') ? line : `{\n${fields.join('\n')}\n${indent}}`;
 }
@@ -156,9 +184,12 @@ function eventsPage() {
 
 Generated from \`src/daemon/log-lines.ts\` by \`npm run docs\`. The compiler rejects any event that is not listed there.
 
-A node writes one JSON line to stderr for each change of state; it does not log ordinary calls. Every line has \`level\`,
-\`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below. 64-bit values are strings. Raft terms and log
-indexes are limited to 2^47 and are numbers. An \`error\` has \`name\`, \`code\`, \`message\` and its causes; a bug also has a stack
+A node writes one JSON line to stderr for each change of state; it does not log ordinary calls. \
+Every line has \`level\`,
+\`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below. 64-bit values are strings. \
+Raft terms and log
+indexes are limited to 2^47 and are numbers. An \`error\` has \`name\`, \`code\`, \`message\` and its causes; \
+a bug also has a stack
 trace. Events that could repeat several times a second are throttled, with a count of the suppressed repeats.
 \`seqsvr start --log-level debug\` also shows the routine events of a healthy node.
 
@@ -199,7 +230,8 @@ function lineTable(lines) {
 
 function eventTable(docs, levels) {
   const rows = Object.entries(docs).map(
-    ([event, { when, fields }]) => `| \`${event}\` | ${levels[event] ?? 'info'} | ${when} | ${fields.map((field) => `\`${field}\``).join(', ')} |`,
+    ([event, { when, fields }]) =>
+      `| \`${event}\` | ${levels[event] ?? 'info'} | ${when} | ${fields.map((field) => `\`${field}\``).join(', ')} |`,
   );
   return ['| event | level | when | fields |', '|---|---|---|---|', ...rows].join('\n');
 }
@@ -219,10 +251,13 @@ Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each
 - Values are literal: \`~\`, \`$HOME\` and \`\${HOSTNAME}\` are not expanded.
 - A file may have at most ${SETTINGS_CHARS_MAX.toLocaleString('en-US')} characters, not counting comment lines.
 
-Some values parse but are probably mistakes: \`dataDir: ~/x\`, \`raiseBy: 10.000\` (which is 10) or \`drift: 0.01\` (a bare number is parts per million).
-\`seqsvr config check\` warns about them, and \`--strict\` makes it fail. A node uses them as written and logs \`settingDoubted\`.
+Some values parse but are probably mistakes: \`dataDir: ~/x\`, \`raiseBy: 10.000\` (which is 10) or \`drift: \
+0.01\` (a bare number is parts per million).
+\`seqsvr config check\` warns about them, and \`--strict\` makes it fail. \
+A node uses them as written and logs \`settingDoubted\`.
 
-The check and a StoreSvr with a new \`dataDir\` reject an address that cannot work: one with a variable or an impossible host, or an initial member's
+The check and a StoreSvr with a new \`dataDir\` reject an address that cannot work: \
+one with a variable or an impossible host, or an initial member's
 address on which it does not listen. If that address is forwarded, say so with \`advertise\`.
 
 ## A StoreSvr: \`role: store\`
@@ -235,15 +270,26 @@ ${keyTable(CONFIG_SCHEMAS.alloc)}
 
 ## A gateway: \`role: gateway\`
 
-It also takes \`insecure\`, \`tls\`, the other ports, and the first three keys of \`limits\`, as an AllocSvr does. See [gateways](gateway.md).
+It also takes \`insecure\`, \`tls\`, the other ports, and the first three keys of \`limits\`, as an AllocSvr does. \
+See [gateways](gateway.md).
 
-${keyTable(CONFIG_SCHEMAS.gateway.pick({ role: true, name: true, cluster: true, endpoints: true, listen: true, advertise: true }))}
+${keyTable(
+  CONFIG_SCHEMAS.gateway.pick({
+    role: true,
+    name: true,
+    cluster: true,
+    endpoints: true,
+    listen: true,
+    advertise: true,
+  }),
+)}
 `;
 }
 
 function keyTable(schema) {
   const rows = keysOf(schema, '').map(
-    ({ key, type, range, fallback, description }) => `| \`${key}\` | ${type} | ${range} | ${fallback} | ${description} |`,
+    ({ key, type, range, fallback, description }) =>
+      `| \`${key}\` | ${type} | ${range} | ${fallback} | ${description} |`,
   );
   return ['| key | type | range | default | meaning |', '|---|---|---|---|---|', ...rows].join('\n');
 }

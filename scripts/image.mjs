@@ -3,7 +3,17 @@
 // shell and their libraries.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  realpathSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -25,7 +35,8 @@ const work = mkdtempSync(join(tmpdir(), 'seqsvr-image-'));
 const STORE = ['--root', join(work, 'storage'), '--runroot', join(work, 'run'), '--storage-driver', 'vfs'];
 
 try {
-  if (spawnSync('buildah', ['--version']).error !== undefined) stop('buildah is not installed (Debian: apt-get install buildah)');
+  if (spawnSync('buildah', ['--version']).error !== undefined)
+    stop('buildah is not installed (Debian: apt-get install buildah)');
   const base = baseFrom(process.argv.slice(2));
   const refusal = refusalOf(base);
   if (refusal !== undefined) console.log(`the image was NOT checked: this machine lets no container run (${refusal})`);
@@ -33,7 +44,9 @@ try {
     build(base);
     const container = check();
     await serve(container);
-    console.log('the image is built, runs as its own user, says which version it is, and a StoreSvr in it is healthy and ready');
+    console.log(
+      'the image is built, runs as its own user, says which version it is, and a StoreSvr in it is healthy and ready',
+    );
   }
 } catch (error) {
   console.error(error instanceof Error ? error.message : error);
@@ -53,7 +66,8 @@ function makeStandIn() {
   // If /bin and /lib are symlinks into /usr, reproduce them, because programs are looked up under both paths.
   for (const name of ['bin', 'lib', 'lib64']) {
     mkdirSync(join(tree, 'usr', name), { recursive: true });
-    if (lstatSync(`/${name}`, { throwIfNoEntry: false })?.isSymbolicLink()) symlinkSync(`usr/${name}`, join(tree, name));
+    if (lstatSync(`/${name}`, { throwIfNoEntry: false })?.isSymbolicLink())
+      symlinkSync(`usr/${name}`, join(tree, name));
   }
   for (const program of [process.execPath, ...PROGRAMS.map(pathOf)]) addProgram(program, tree);
   addProgram(process.execPath, tree, '/usr/local/bin/node');
@@ -61,7 +75,8 @@ function makeStandIn() {
   cpSync(npm, join(tree, npm), { recursive: true });
   mkdirSync(join(tree, 'usr/local/bin'), { recursive: true });
   writeFileSync(join(tree, 'usr/local/bin/npm'), `#!/bin/sh\nexec node ${npm}/bin/npm-cli.js "$@"\n`, { mode: 0o755 });
-  for (const path of SHARED) if (existsSync(path)) cpSync(path, join(tree, path), { recursive: true, verbatimSymlinks: true });
+  for (const path of SHARED)
+    if (existsSync(path)) cpSync(path, join(tree, path), { recursive: true, verbatimSymlinks: true });
   for (const folder of ['tmp', 'root', 'var', 'proc', 'sys', 'dev']) mkdirSync(join(tree, folder), { recursive: true });
   const container = buildah('from', 'scratch').trim();
   buildah('copy', container, tree, '/');
@@ -89,9 +104,13 @@ function addProgram(program, tree, target = program) {
 /** The reason why no container can run here, such as a sandbox that forbids mounts. `undefined` if containers work. */
 function refusalOf(base) {
   const container = buildah('from', base).trim();
-  const { status, stderr } = spawnSync('buildah', [...STORE, 'run', '--isolation', 'chroot', container, '--', 'sh', '-c', 'exit 0'], {
-    encoding: 'utf8',
-  });
+  const { status, stderr } = spawnSync(
+    'buildah',
+    [...STORE, 'run', '--isolation', 'chroot', container, '--', 'sh', '-c', 'exit 0'],
+    {
+      encoding: 'utf8',
+    },
+  );
   buildah('rm', container);
   return status === 0 ? undefined : stderr.trim().split('\n').at(-1);
 }
@@ -99,7 +118,18 @@ function refusalOf(base) {
 function build(base) {
   const limits = base === STAND_IN ? ['--pull-never'] : [];
   // --format docker: the OCI format has no HEALTHCHECK.
-  const flags = ['--isolation', 'chroot', '--format', 'docker', '--build-arg', `NODE_IMAGE=${base}`, '-t', IMAGE, '-f', 'deploy/docker/Dockerfile'];
+  const flags = [
+    '--isolation',
+    'chroot',
+    '--format',
+    'docker',
+    '--build-arg',
+    `NODE_IMAGE=${base}`,
+    '-t',
+    IMAGE,
+    '-f',
+    'deploy/docker/Dockerfile',
+  ];
   buildah('build', ...limits, ...flags, '.');
 }
 
@@ -109,14 +139,19 @@ function check() {
   if (settings?.User !== USER) stop(`the image runs as '${settings?.User}', and should as ${USER}`);
   if (settings?.Healthcheck === undefined) stop('the image has no HEALTHCHECK');
   const container = buildah('from', '--pull-never', IMAGE).trim();
-  const inside = (...command) => buildah('run', '--isolation', 'chroot', '--user', USER, container, '--', ...command).trim();
+  const inside = (...command) =>
+    buildah('run', '--isolation', 'chroot', '--user', USER, container, '--', ...command).trim();
   const { version } = JSON.parse(run('node', ['-p', 'JSON.stringify(require("./package.json"))']));
   const said = [inside('node', '/opt/seqsvr/dist/src/cli/main.js', 'version'), inside('seqctl', 'version')];
-  for (const text of said) if (!text.includes(version)) stop(`the image's program says '${text}', and should say ${version}`);
-  if (inside('node', '-p', 'fs.existsSync("/opt/seqsvr/dist/bundle/main.js")') !== 'true') stop('the image has no bundle');
+  for (const text of said)
+    if (!text.includes(version)) stop(`the image's program says '${text}', and should say ${version}`);
+  if (inside('node', '-p', 'fs.existsSync("/opt/seqsvr/dist/bundle/main.js")') !== 'true')
+    stop('the image has no bundle');
   const owner = inside('node', '-p', 'const s = require("fs").statSync("/var/lib/seqsvr"); s.uid + ":" + s.gid');
   if (owner !== USER) stop(`/var/lib/seqsvr belongs to ${owner}, and should to ${USER}`);
-  requireLockedPackages(JSON.parse(inside('node', '-p', 'fs.readFileSync("/opt/seqsvr/node_modules/.package-lock.json", "utf8")')));
+  requireLockedPackages(
+    JSON.parse(inside('node', '-p', 'fs.readFileSync("/opt/seqsvr/node_modules/.package-lock.json", "utf8")')),
+  );
   return container;
 }
 
@@ -143,17 +178,36 @@ async function serve(container) {
   // JSON is valid YAML.
   writeFileSync(config, JSON.stringify(keys), { mode: 0o644 });
   buildah('copy', container, config, '/etc/seqsvr/config.yaml');
-  const command = [...STORE, 'run', '--isolation', 'chroot', '--user', USER, '--env', `SEQSVR_ADMIN_PORT=${ports[2]}`, container, '--'];
-  const node = spawn('buildah', [...command, 'node', '/opt/seqsvr/dist/src/cli/main.js', 'start', '--config', '/etc/seqsvr/config.yaml'], {
-    cwd: root,
-  });
+  const command = [
+    ...STORE,
+    'run',
+    '--isolation',
+    'chroot',
+    '--user',
+    USER,
+    '--env',
+    `SEQSVR_ADMIN_PORT=${ports[2]}`,
+    container,
+    '--',
+  ];
+  const node = spawn(
+    'buildah',
+    [...command, 'node', '/opt/seqsvr/dist/src/cli/main.js', 'start', '--config', '/etc/seqsvr/config.yaml'],
+    {
+      cwd: root,
+    },
+  );
   let said = '';
   for (const stream of [node.stdout, node.stderr]) stream.on('data', (chunk) => (said += chunk));
   try {
     for (const path of ['/livez', '/readyz']) {
       const endMs = Date.now() + SERVING_LIMIT_MS;
-      while (spawnSync('buildah', [...command, 'node', '/opt/seqsvr/deploy/healthcheck.mjs', path], { cwd: root }).status !== 0) {
-        if (node.exitCode !== null || Date.now() > endMs) stop(`the node in the image is not there at ${path}:\n${said}`);
+      while (
+        spawnSync('buildah', [...command, 'node', '/opt/seqsvr/deploy/healthcheck.mjs', path], { cwd: root }).status !==
+        0
+      ) {
+        if (node.exitCode !== null || Date.now() > endMs)
+          stop(`the node in the image is not there at ${path}:\n${said}`);
       }
     }
   } finally {
@@ -180,7 +234,11 @@ function buildah(...args) {
 }
 
 function run(command, args) {
-  const { status, stdout, stderr, error } = spawnSync(command, args, { cwd: root, encoding: 'utf8', maxBuffer: 64 * 1024 * 1024 });
+  const { status, stdout, stderr, error } = spawnSync(command, args, {
+    cwd: root,
+    encoding: 'utf8',
+    maxBuffer: 64 * 1024 * 1024,
+  });
   if (error !== undefined) throw error;
   if (status !== 0) stop(`${command} ${args.join(' ')} failed:\n${stdout}${stderr}`);
   return stdout;

@@ -58,8 +58,18 @@ function nodeOf(major, folder) {
 
 /** Puts `node` first in PATH, so that programs spawned by tests use the same version as process.execPath. */
 function run(node, files, summary) {
-  const args = ['--enable-source-maps', join('node_modules', 'mocha', 'bin', 'mocha.js'), ...files, '--reporter', './test/reporter.mjs'];
-  const env = { ...process.env, PATH: `${dirname(node)}${delimiter}${process.env['PATH']}`, SEQSVR_TEST_SUMMARY: summary };
+  const args = [
+    '--enable-source-maps',
+    join('node_modules', 'mocha', 'bin', 'mocha.js'),
+    ...files,
+    '--reporter',
+    './test/reporter.mjs',
+  ];
+  const env = {
+    ...process.env,
+    PATH: `${dirname(node)}${delimiter}${process.env['PATH']}`,
+    SEQSVR_TEST_SUMMARY: summary,
+  };
   const child = spawn(node, args, { stdio: 'inherit', env });
   return new Promise((resolve, reject) => child.once('error', reject).once('exit', (code) => resolve(code ?? 1)));
 }

@@ -22,7 +22,8 @@ const packages = new Set();
 // A Set also iterates over what is added meanwhile.
 for (const file of files) {
   for (const [, target] of readFileSync(join(root, file), 'utf8').matchAll(IMPORT)) {
-    if (target.startsWith('.')) files.add(posix.join(posix.dirname(file), file.endsWith('.d.ts') ? target.replace(/\.js$/, '.d.ts') : target));
+    if (target.startsWith('.'))
+      files.add(posix.join(posix.dirname(file), file.endsWith('.d.ts') ? target.replace(/\.js$/, '.d.ts') : target));
     else packages.add(target.split('/', target.startsWith('@') ? 2 : 1).join('/'));
   }
 }
@@ -45,7 +46,13 @@ try {
   for (const file of [...files, 'LICENSE']) cpSync(join(root, file), join(folder, file));
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`);
   writeFileSync(join(folder, 'README.md'), README);
-  const { command, args, options } = npmCommand(['pack', folder, '--loglevel=warn', '--pack-destination', resolve(process.argv[2] ?? root)]);
+  const { command, args, options } = npmCommand([
+    'pack',
+    folder,
+    '--loglevel=warn',
+    '--pack-destination',
+    resolve(process.argv[2] ?? root),
+  ]);
   process.exitCode = spawnSync(command, args, { ...options, stdio: 'inherit' }).status ?? 1;
 } finally {
   rmSync(folder, { recursive: true });

@@ -1,7 +1,16 @@
-// `npm run pack:server [-- FOLDER]`: packs the release for servers as seqsvr-server-VERSION.tgz, with its checksum and its
-// SBOM. It holds the files of the npm package and the dependencies of the lockfile, so a server needs no registry.
+// `npm run pack:server [-- FOLDER]`: packs the release for servers as seqsvr-server-VERSION.tgz, with its checksum and
+// its SBOM. It holds the files of the npm package and the dependencies of the lockfile, so a server needs no registry.
 import { createHash } from 'node:crypto';
-import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
@@ -17,7 +26,10 @@ const out = resolve(process.argv[2] ?? root);
 const [packaged, dependencies, sbom] = await Promise.all([packageFiles(), dependencyFiles(), makeSbom()]);
 const files = [...packaged, ...dependencies, { path: 'sbom.cdx.json', body: Buffer.from(sbom), mode: 0o644 }];
 files.push({ path: 'SHA256SUMS', body: Buffer.from(files.map(checksumLine).join('')), mode: 0o644 });
-const entries = files.map(({ path, body, mode }) => ({ header: { name: `${name}/${path}`, size: body.length, mode }, body }));
+const entries = files.map(({ path, body, mode }) => ({
+  header: { name: `${name}/${path}`, size: body.length, mode },
+  body,
+}));
 const archive = gzipSync(await packTar(entries));
 
 const written = {
@@ -33,7 +45,9 @@ for (const [file, body] of Object.entries(written)) {
 
 async function packageFiles() {
   // npm 11 prints a list, npm 12 an object with one entry a package.
-  const [packed] = Object.values(JSON.parse(await npmOutput(['pack', '--dry-run', '--ignore-scripts', '--json'], root)));
+  const [packed] = Object.values(
+    JSON.parse(await npmOutput(['pack', '--dry-run', '--ignore-scripts', '--json'], root)),
+  );
   return packed.files.map(({ path }) => fileIn(root, path));
 }
 
@@ -42,7 +56,15 @@ async function dependencyFiles() {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-server-'));
   try {
     for (const file of ['package.json', 'package-lock.json']) copyFileSync(join(root, file), join(folder, file));
-    const flags = ['--omit=dev', '--include=optional', '--ignore-scripts', '--no-bin-links', '--prefer-offline', '--no-audit', '--no-fund'];
+    const flags = [
+      '--omit=dev',
+      '--include=optional',
+      '--ignore-scripts',
+      '--no-bin-links',
+      '--prefer-offline',
+      '--no-audit',
+      '--no-fund',
+    ];
     await npmOutput(['ci', '--prefix', folder, ...flags], folder);
     requireLockedPackages(JSON.parse(readFileSync(join(folder, 'node_modules', '.package-lock.json'), 'utf8')));
     return readdirSync(join(folder, 'node_modules'), { recursive: true, withFileTypes: true })
@@ -55,7 +77,11 @@ async function dependencyFiles() {
 
 function fileIn(folder, path) {
   const isExecutable = (statSync(join(folder, path)).mode & 0o100) !== 0;
-  return { path: path.replaceAll('\\', '/'), body: readFileSync(join(folder, path)), mode: isExecutable ? 0o755 : 0o644 };
+  return {
+    path: path.replaceAll('\\', '/'),
+    body: readFileSync(join(folder, path)),
+    mode: isExecutable ? 0o755 : 0o644,
+  };
 }
 
 /** One line in the format of sha256sum. */

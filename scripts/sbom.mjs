@@ -29,7 +29,9 @@ export async function makeSbom() {
   return `${JSON.stringify(bom, null, 2)}\n`;
 }
 
-/** Throws unless an installation, given by its node_modules/.package-lock.json, has exactly the packages of the SBOM. */
+/**
+ * Throws unless an installation, given by its node_modules/.package-lock.json, has exactly the packages of the SBOM.
+ */
 export function requireLockedPackages({ packages }) {
   const [locked, installed] = [runtime.map(idOf), Object.entries(packages).map(idOf)];
   const faults = [

@@ -40,7 +40,14 @@ function install() {
   const stamp = join(root, 'tools', 'node_modules', '.stamp');
   const wanted = readFileSync(join(root, 'tools', 'package.json'), 'utf8');
   if (existsSync(stamp) && readFileSync(stamp, 'utf8') === wanted) return;
-  const npm = npmCommand(['install', '--no-package-lock', '--no-audit', '--no-fund', '--include=optional', '--loglevel=error']);
+  const npm = npmCommand([
+    'install',
+    '--no-package-lock',
+    '--no-audit',
+    '--no-fund',
+    '--include=optional',
+    '--loglevel=error',
+  ]);
   const result = spawnSync(npm.command, npm.args, { cwd: join(root, 'tools'), stdio: 'inherit', ...npm.options });
   if (result.status !== 0) stop('the tools could not be installed');
   writeFileSync(stamp, wanted);
@@ -67,7 +74,8 @@ function checkGenerated() {
   const names = new Set([...filesBelow(committed), ...filesBelow(made)]);
   const different = [...names].filter((name) => read(join(committed, name)) !== read(join(made, name)));
   rmSync(fresh, { recursive: true });
-  if (different.length > 0) stop(`src/rpc/gen differs from the .proto files: ${different.join(', ')}; run npm run proto`);
+  if (different.length > 0)
+    stop(`src/rpc/gen differs from the .proto files: ${different.join(', ')}; run npm run proto`);
   console.log(`generated code matches the .proto files (${names.size} files)`);
 }
 
@@ -76,10 +84,15 @@ function checkGenerated() {
  * CommonJS cannot load an ES module is disabled, because every supported Node version can.
  */
 function checkPackage() {
-  if (!existsSync(join(root, 'dist', 'src', 'client', 'client.d.ts'))) stop('the package is checked as built: run npm run build first');
+  if (!existsSync(join(root, 'dist', 'src', 'client', 'client.d.ts')))
+    stop('the package is checked as built: run npm run build first');
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-pack-'));
   const npm = npmCommand(['pack', '--ignore-scripts', '--silent', '--pack-destination', folder]);
-  const packed = spawnSync(npm.command, npm.args, { cwd: root, stdio: ['ignore', 'ignore', 'inherit'], ...npm.options });
+  const packed = spawnSync(npm.command, npm.args, {
+    cwd: root,
+    stdio: ['ignore', 'ignore', 'inherit'],
+    ...npm.options,
+  });
   if (packed.status !== 0) stop('npm pack failed');
   const [file] = readdirSync(folder).filter((name) => name.endsWith('.tgz'));
   run('publint', ['run', join(folder, file), '--strict']);

@@ -28,7 +28,9 @@ export default class Reporter extends Mocha.reporters.Spec {
 /** A test that leaves a socket or a timer behind would hang a build for ever: say what it is and fail instead. */
 function endLingering() {
   const timer = setTimeout(() => {
-    console.error(`the tests ended, but something keeps the process alive: ${process.getActiveResourcesInfo().join(', ')}`);
+    console.error(
+      `the tests ended, but something keeps the process alive: ${process.getActiveResourcesInfo().join(', ')}`,
+    );
     // mocha sets the code to its count of failures while the process exits; the later listener wins.
     process.on('exit', () => {
       process.exitCode = 1;

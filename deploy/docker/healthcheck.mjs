@@ -9,7 +9,9 @@ const ANSWER_LIMIT_MS = 2_000;
 
 try {
   // A TLS port closes plaintext connections.
-  const { statusCode, text } = await ask(http).catch((error) => (error.code === 'ECONNRESET' ? ask(https) : Promise.reject(error)));
+  const { statusCode, text } = await ask(http).catch((error) =>
+    error.code === 'ECONNRESET' ? ask(https) : Promise.reject(error),
+  );
   console.log(text.trim());
   process.exitCode = statusCode === 200 ? 0 : 1;
 } catch (error) {
@@ -19,7 +21,14 @@ try {
 
 function ask({ get }) {
   return new Promise((resolve, reject) => {
-    const options = { host: '127.0.0.1', port, path, agent: false, rejectUnauthorized: false, signal: AbortSignal.timeout(ANSWER_LIMIT_MS) };
+    const options = {
+      host: '127.0.0.1',
+      port,
+      path,
+      agent: false,
+      rejectUnauthorized: false,
+      signal: AbortSignal.timeout(ANSWER_LIMIT_MS),
+    };
     get(options, (response) => {
       let text = '';
       response.setEncoding('utf8').on('data', (chunk) => (text += chunk));

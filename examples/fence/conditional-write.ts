@@ -24,11 +24,18 @@ export interface FeedItem<Version> {
 /** Adds an entry, once for each id. Returns false if a reader has passed its number: take a new one and try again. */
 export async function append<Version>(item: FeedItem<Version>, entry: Entry): Promise<boolean> {
   const isIn = ({ entries }: Feed): boolean => entries.some(({ id }) => id === entry.id);
-  return isIn(await update(item, (feed) => (feed.mark < entry.seq && !isIn(feed) ? { ...feed, entries: [...feed.entries, entry] } : feed)));
+  return isIn(
+    await update(item, (feed) =>
+      feed.mark < entry.seq && !isIn(feed) ? { ...feed, entries: [...feed.entries, entry] } : feed,
+    ),
+  );
 }
 
 /** Raises the mark and returns the entries in (after, upTo] in order. No entry can join that range afterwards. */
-export async function read<Version>(item: FeedItem<Version>, { after, upTo }: { readonly after: bigint; readonly upTo: bigint }): Promise<Entry[]> {
+export async function read<Version>(
+  item: FeedItem<Version>,
+  { after, upTo }: { readonly after: bigint; readonly upTo: bigint },
+): Promise<Entry[]> {
   const { entries } = await update(item, (feed) => (feed.mark < upTo ? { ...feed, mark: upTo } : feed));
   return entries.filter(({ seq }) => seq > after && seq <= upTo).sort((one, other) => Number(one.seq - other.seq));
 }

@@ -17,8 +17,11 @@ export function findProblems(devices: readonly Device[], sent: readonly Sent[]):
     const missed = sent.filter(({ id, text }) => texts.get(id) !== text);
     if (missed.length > 0) return missed.map(({ seq, text }) => `${device.name} misses number ${seq}, '${text}'`);
     const order = orderOn(device);
-    if (order[0] !== sent[0]?.id || order.join() !== orderOn(devices[0] ?? device).join()) return `${device.name} shows another order`;
+    if (order[0] !== sent[0]?.id || order.join() !== orderOn(devices[0] ?? device).join())
+      return `${device.name} shows another order`;
     const unreadIds = new Set(device.unread.map(({ id }) => id));
-    return sent.filter(({ id, isRead }) => unreadIds.has(id) === isRead).map(({ text }) => `${device.name} counts '${text}' wrongly`);
+    return sent
+      .filter(({ id, isRead }) => unreadIds.has(id) === isRead)
+      .map(({ text }) => `${device.name} counts '${text}' wrongly`);
   });
 }

@@ -62,5 +62,7 @@ export class Device {
 }
 
 function parsePage(json: string): Page {
-  return JSON.parse(json, (name, value: string) => (['seq', 'place', 'cursor'].includes(name) ? BigInt(value) : value)) as Page;
+  return JSON.parse(json, (name, value: string) =>
+    ['seq', 'place', 'cursor'].includes(name) ? BigInt(value) : value,
+  ) as Page;
 }

@@ -27,7 +27,10 @@ export function openFolder(root: string): Store {
       if (stored.some(({ type, text }) => type !== draft.type || text !== draft.text))
         return Promise.reject(new RolledBack(new IdConflict(`another message has the id ${draft.id}`)));
       const path = join(root, randomUUID());
-      writeFileSync(path, JSON.stringify({ ...draft, seqs: Object.fromEntries(uids.map((uid, at) => [uid, String(seqs[at])])) }));
+      writeFileSync(
+        path,
+        JSON.stringify({ ...draft, seqs: Object.fromEntries(uids.map((uid, at) => [uid, String(seqs[at])])) }),
+      );
       for (const name of firsts) linkUnlessExists(path, join(root, name));
       renameSync(path, `${path}.commit`);
       return Promise.resolve();

@@ -15,7 +15,10 @@ export interface Page {
 
 /** The messages of all users. Any number of processes may send and read at once. */
 export interface Inboxes {
-  /** Stores the message for all of the distinct `uids` or for none, and returns its numbers. After an error, send it again with the same id. */
+  /**
+   * Stores the message for all of the distinct `uids` or for none, and returns its numbers. After an error, send it
+   * again with the same id.
+   */
   send(uids: readonly bigint[], draft: Draft): Promise<readonly bigint[]>;
   /** Returns the next page, and waits a while if there is none. A new device begins after 0. */
   sync(uid: bigint, after: bigint, signal: AbortSignal): Promise<Page>;
@@ -65,7 +68,9 @@ export function plainInboxesOf(client: SeqClient, store: Store): Inboxes {
   return {
     async send(uids, draft) {
       const seqs = await Promise.all(uids.map((uid) => client.next(uid)));
-      await store.put(draft, { uids, seqs }).catch((error: unknown) => Promise.reject(error instanceof RolledBack ? error.cause : error));
+      await store
+        .put(draft, { uids, seqs })
+        .catch((error: unknown) => Promise.reject(error instanceof RolledBack ? error.cause : error));
       return seqs;
     },
     sync,

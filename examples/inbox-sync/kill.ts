@@ -13,11 +13,17 @@ interface ClusterStatus {
  * The process id of the AllocSvr that serves the uid, as `seqctl` tells it. Throws an Error when it runs on another
  * machine, for a process id means nothing there, or when nobody serves the uid.
  */
-export async function pidOfOwner(client: SeqClient, uid: bigint): Promise<{ readonly name: string; readonly pid: number }> {
+export async function pidOfOwner(
+  client: SeqClient,
+  uid: bigint,
+): Promise<{ readonly name: string; readonly pid: number }> {
   const owner = client.owner(uid);
   if (owner === undefined) throw new Error(`nobody serves uid ${uid} now`);
-  if (!isLoopback(owner.address)) throw new Error(`${owner.id} is at ${owner.address}: only processes of this machine can be killed`);
-  const { nodes } = JSON.parse(await seqctl('cluster', 'status', '-o', 'json', '--endpoints', owner.address)) as ClusterStatus;
+  if (!isLoopback(owner.address))
+    throw new Error(`${owner.id} is at ${owner.address}: only processes of this machine can be killed`);
+  const { nodes } = JSON.parse(
+    await seqctl('cluster', 'status', '-o', 'json', '--endpoints', owner.address),
+  ) as ClusterStatus;
   const pid = nodes.find(({ name }) => name === owner.id)?.pid;
   if (pid === undefined) throw new Error(`seqctl does not know the process id of ${owner.id}`);
   return { name: owner.id, pid };
@@ -30,7 +36,8 @@ async function seqctl(...args: string[]): Promise<string> {
   try {
     return (await promisify(execFile)(process.execPath, [program, ...args])).stdout;
   } catch (error) {
-    if (error instanceof Error && 'stdout' in error && typeof error.stdout === 'string' && error.stdout !== '') return error.stdout;
+    if (error instanceof Error && 'stdout' in error && typeof error.stdout === 'string' && error.stdout !== '')
+      return error.stdout;
     throw error;
   }
 }

@@ -112,12 +112,19 @@ async function run(settings: Settings): Promise<number> {
   const location = postgres === undefined ? { folder: mkdtempSync(join(tmpdir(), 'inbox-sync-')) } : { postgres };
   const servers = new Servers({ endpoints, location, isPlain });
   const done = new AbortController();
-  const devices = { phone: new Device('phone (push)'), tablet: new Device('tablet (long poll)'), laptop: new Device("a friend's laptop (push)") };
+  const devices = {
+    phone: new Device('phone (push)'),
+    tablet: new Device('tablet (long poll)'),
+    laptop: new Device("a friend's laptop (push)"),
+  };
   const demo = { ...settings, ...devices, friend: uid ^ 1n, client, servers, signal: done.signal };
   try {
     // One after the other, so that they do not race to create the table.
     for (let index = 0; index < SERVER_COUNT; index++) await servers.start(index);
-    console.log(`inbox of uid ${uid}: sending ${settings.texts.length} messages, every third one to a group with uid ${demo.friend}`);
+    console.log(
+      `inbox of uid ${uid}: sending ${settings.texts.length} messages, ` +
+        `every third one to a group with uid ${demo.friend}`,
+    );
     const online = [
       stayOnline(demo, (url, signal) => demo.phone.listen(`${url}/inboxes/${uid}`, signal)),
       stayOnline(demo, (url, signal) => demo.tablet.sync(`${url}/inboxes/${uid}`, signal)),
@@ -132,7 +139,10 @@ async function run(settings: Settings): Promise<number> {
 }
 
 /** Ends only by rejecting: when the demo is over, or when no server answers. */
-async function stayOnline({ servers, signal }: Demo, connect: (url: string, signal: AbortSignal) => Promise<void>): Promise<never> {
+async function stayOnline(
+  { servers, signal }: Demo,
+  connect: (url: string, signal: AbortSignal) => Promise<void>,
+): Promise<never> {
   for (;;) await servers.call((url) => connect(url, AbortSignal.any([signal])), signal);
 }
 
@@ -165,7 +175,8 @@ async function converse(demo: Demo): Promise<Planned[]> {
 
   const sentAtMs = performance.now();
   const waitFor = async (what: string, isDone: () => boolean): Promise<void> => {
-    while (!isDone() && performance.now() < sentAtMs + CATCH_UP_LIMIT_MS) await sleep(RETRY_AFTER_MS, undefined, { signal });
+    while (!isDone() && performance.now() < sentAtMs + CATCH_UP_LIMIT_MS)
+      await sleep(RETRY_AFTER_MS, undefined, { signal });
     console.log(`after ${((performance.now() - sentAtMs) / 1000).toFixed(1)} s: ${what}`);
   };
   await waitFor('the phone shows the last record', () => demo.phone.unread.every(({ id }) => id !== first.id));
@@ -194,7 +205,8 @@ async function sendAll(demo: Demo, messages: readonly Planned[], event?: () => P
 function put({ servers, signal }: Demo, path: string, body: string): Promise<Answer> {
   return servers.call(async (url) => {
     const response = await fetch(`${url}/inboxes/${path}`, { method: 'PUT', body });
-    if (!response.ok && response.status !== 409) throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
+    if (!response.ok && response.status !== 409)
+      throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
     return (await response.json()) as Answer;
   }, signal);
 }
@@ -217,7 +229,11 @@ function report({ phone, tablet, laptop, friend }: Demo, sent: readonly Planned[
   const toFriend = sent.filter(({ uids }) => uids.includes(friend)).map((message) => ({ ...message, isRead: false }));
   const problems = [...findProblems([phone, tablet], sent), ...findProblems([laptop], toFriend)];
   for (const problem of problems.slice(0, 3)) console.log(`WRONG: ${problem}`);
-  console.log(problems.length === 0 ? 'OK: every device holds every message once, in order.' : `FAILED: ${problems.length} problems.`);
+  console.log(
+    problems.length === 0
+      ? 'OK: every device holds every message once, in order.'
+      : `FAILED: ${problems.length} problems.`,
+  );
   return problems.length === 0 ? 0 : 1;
 }
 
@@ -238,8 +254,10 @@ function parseSettings(args: string[]): Settings {
   });
   const count = parseWhole(values.messages, '--messages', MESSAGES_MAX);
   const lines = values.input === undefined ? undefined : readLines(values.input);
-  if (values.kill !== undefined && values.kill !== 'auto') throw new Error(`--kill must be auto, got '${values.kill}'; for a pid use --kill-pid`);
-  if (values.kill !== undefined && values['kill-pid'] !== undefined) throw new Error('--kill and --kill-pid exclude each other');
+  if (values.kill !== undefined && values.kill !== 'auto')
+    throw new Error(`--kill must be auto, got '${values.kill}'; for a pid use --kill-pid`);
+  if (values.kill !== undefined && values['kill-pid'] !== undefined)
+    throw new Error('--kill and --kill-pid exclude each other');
   if (values.postgres !== undefined && !/^postgres(ql)?:\/\//.test(values.postgres))
     throw new Error('--postgres must be a URL that begins with postgresql://');
   return {

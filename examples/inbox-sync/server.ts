@@ -50,9 +50,14 @@ async function handle(request: IncomingMessage, response: ServerResponse, inboxe
   const [, recipients, collection, id = ''] = SEND.exec(line) ?? [];
   if (recipients !== undefined) {
     const sizeBytes = Number(request.headers['content-length'] ?? Number.POSITIVE_INFINITY);
-    if (sizeBytes > TEXT_BYTES_MAX) return reply(response, 413, { error: `Content-Length must be at most ${TEXT_BYTES_MAX}` });
+    if (sizeBytes > TEXT_BYTES_MAX)
+      return reply(response, 413, { error: `Content-Length must be at most ${TEXT_BYTES_MAX}` });
     const uids = [...new Set(recipients.split(',').map(BigInt))];
-    const [seq] = await inboxes.send(uids, { id, type: collection === 'receipts' ? 'receipt' : 'text', text: await readText(request) });
+    const [seq] = await inboxes.send(uids, {
+      id,
+      type: collection === 'receipts' ? 'receipt' : 'text',
+      text: await readText(request),
+    });
     return reply(response, 200, { seq });
   }
   const [, uid, resource, after = '0'] = READ.exec(line) ?? [];

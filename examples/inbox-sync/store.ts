@@ -3,7 +3,10 @@ import { RolledBack } from 'seqsvr/client';
 export interface Draft {
   /** Chosen by the sender, and the same in every resend: letters, digits and hyphens. */
   readonly id: string;
-  /** A receipt goes to the user's own inbox. Its text lists the ids of messages that the user has read, with commas between them. */
+  /**
+   * A receipt goes to the user's own inbox. Its text lists the ids of messages that the user has read, with commas
+   * between them.
+   */
   readonly type: 'text' | 'receipt';
   readonly text: string;
 }
@@ -23,7 +26,10 @@ export interface Range {
 
 /** The messages of all users, shared by all servers. */
 export interface Store {
-  /** Stores the message in one transaction, under `seqs[i]` for `uids[i]`. Throws RolledBack only if it certainly stored nothing. */
+  /**
+   * Stores the message in one transaction, under `seqs[i]` for `uids[i]`. Throws RolledBack only if it certainly stored
+   * nothing.
+   */
   put(draft: Draft, to: { readonly uids: readonly bigint[]; readonly seqs: readonly bigint[] }): Promise<void>;
   /** Returns the first `limit` messages of the range, in the order of `seq`. */
   read(uid: bigint, range: Range & { readonly limit: number }): Promise<Message[]>;
@@ -36,11 +42,17 @@ export class IdConflict extends Error {}
 const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
   uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
   PRIMARY KEY (uid, id), UNIQUE (uid, seq))`;
-/** GREATEST keeps a delayed attempt from moving the message back behind a cursor. ORDER BY keeps two resends from deadlocking. */
+/**
+ * GREATEST keeps a delayed attempt from moving the message back behind a cursor. ORDER BY keeps two resends from
+ * deadlocking.
+ */
 const UPSERT = `INSERT INTO inbox_entries AS old
   SELECT uid, $3, seq, seq, $4, $5 FROM unnest($1::numeric[], $2::bigint[]) AS taken (uid, seq) ORDER BY uid
-  ON CONFLICT (uid, id) DO UPDATE SET seq = GREATEST(old.seq, excluded.seq) WHERE (old.type, old.text) = (excluded.type, excluded.text)`;
-const SELECT = 'SELECT id, type, text, seq, place FROM inbox_entries WHERE uid = $1 AND seq > $2 AND seq <= $3 ORDER BY seq LIMIT $4';
+  ON CONFLICT (uid, id) DO UPDATE SET seq = GREATEST(old.seq, excluded.seq)
+    WHERE (old.type, old.text) = (excluded.type, excluded.text)`;
+const SELECT =
+  'SELECT id, type, text, seq, place FROM inbox_entries WHERE ' +
+  'uid = $1 AND seq > $2 AND seq <= $3 ORDER BY seq LIMIT $4';
 
 export async function openPostgres(connectionString: string): Promise<Store> {
   const { Pool } = await import('pg');

@@ -13,7 +13,8 @@ const { values } = parseArgs({
   },
 });
 // The npm package contains the .proto files. In another language, copy them into your project.
-const packagedProtoDir = () => dirname(dirname(dirname(fileURLToPath(import.meta.resolve('seqsvr/proto/seqsvr/v1/seq.proto')))));
+const packagedProtoDir = () =>
+  dirname(dirname(dirname(fileURLToPath(import.meta.resolve('seqsvr/proto/seqsvr/v1/seq.proto')))));
 const client = new RawSeqClient({ protoDir: values.protos ?? packagedProtoDir(), seeds: values.endpoints.split(',') });
 
 const uid = BigInt(values.uid);
@@ -35,7 +36,9 @@ console.log(`next(${uid}), 100 at once: ${first} to ${last}`);
 const { seq, exact } = await client.current(uid);
 console.log(`current(${uid}): ${seq}${exact ? '' : ' at most'}`);
 const many = await client.nextMany([uid, 7n, 4_000_000_000n, uid]);
-console.log(`nextMany: ${many.map((result) => (typeof result === 'bigint' ? `${result}` : result.message)).join(', ')}`);
+console.log(
+  `nextMany: ${many.map((result) => (typeof result === 'bigint' ? `${result}` : result.message)).join(', ')}`,
+);
 highest = many[3];
 
 if (values.key !== undefined) {
@@ -50,5 +53,8 @@ if (values.key !== undefined) {
 const endMs = Date.now() + Number(values.seconds) * 1000;
 while (Date.now() < endMs) await take();
 const { tablesReceived, redirectsFollowed, retries } = client.counts;
-console.log(`${count} single calls, all in order; tables received ${tablesReceived}, redirects followed ${redirectsFollowed}, retries ${retries}`);
+console.log(
+  `${count} single calls, all in order; tables received ${tablesReceived}, ` +
+    `redirects followed ${redirectsFollowed}, retries ${retries}`,
+);
 client.close();

@@ -1,4 +1,5 @@
-// A seqsvr client built from the .proto files alone, as a model for any language with gRPC. It does not use the seqsvr library.
+// A seqsvr client built from the .proto files alone, as a model for any language with gRPC. It does not use the seqsvr
+// library.
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { credentials, loadPackageDefinition, Metadata, status } from '@grpc/grpc-js';
@@ -18,7 +19,9 @@ const WRITES_MAX = 3;
 /** A Watch stream without a heartbeat for this long is closed and opened again. */
 const HEARTBEAT_TIMEOUT_MS = 3_000;
 
-/** A failed call. `definite` means that the call certainly had no effect, which a plain gRPC status never guarantees. */
+/**
+ * A failed call. `definite` means that the call certainly had no effect, which a plain gRPC status never guarantees.
+ */
 export class SeqsvrError extends Error {
   /** `isFromServer` is true for an ErrorDetail that a server sent. */
   constructor({ code, definite, message, redirectAddress = '', retryAfterMs = 0 }, isFromServer = false) {
@@ -30,7 +33,10 @@ export class SeqsvrError extends Error {
 /** Every call of this client is safe to retry: a lost reply causes a gap, never a repeat. */
 const RETRYABLE = new Set(['NOT_OWNER', 'UNAVAILABLE', 'TIMEOUT', 'RESOURCE_EXHAUSTED', 'CLOSED']);
 
-/** Chooses which of two failures to report. A server's error is more useful than a gRPC status, and a timeout is the least useful. */
+/**
+ * Chooses which of two failures to report. A server's error is more useful than a gRPC status, and a timeout is the
+ * least useful.
+ */
 function moreUsefulError(previous, error) {
   const rank = ({ isFromServer, code }) => (isFromServer || !RETRYABLE.has(code) ? 2 : code === 'TIMEOUT' ? 0 : 1);
   if (previous === undefined || rank(previous) <= rank(error)) return error;
@@ -50,20 +56,31 @@ export class RawSeqClient {
   #clients = new Map();
 
   /**
-   * `protoDir` contains the directory seqsvr/v1 with the .proto files. `seeds` are the addresses of any nodes. `cluster` is
-   * the expected cluster id, and defaults to the first cluster that replies.
+   * `protoDir` contains the directory seqsvr/v1 with the .proto files. `seeds` are the addresses of any nodes.
+   * `cluster` is the expected cluster id, and defaults to the first cluster that replies.
    */
   constructor({ protoDir, seeds, cluster, timeoutMs = 10_000 }) {
     // Decode 64-bit fields as strings, because a JavaScript number loses digits above 2^53.
-    this.#protos = loadSync('seqsvr/v1/seq.proto', { includeDirs: [protoDir], longs: String, enums: String, defaults: true });
+    this.#protos = loadSync('seqsvr/v1/seq.proto', {
+      includeDirs: [protoDir],
+      longs: String,
+      enums: String,
+      defaults: true,
+    });
     this.#seeds = seeds;
     this.#clusterId = cluster;
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Takes `count` consecutive numbers and returns { first, last }. All are above `floor`, the highest number that the caller has seen. */
+  /**
+   * Takes `count` consecutive numbers and returns { first, last }. All are above `floor`, the highest number that the
+   * caller has seen.
+   */
   async next(counter, { count = 1, floor = 0n } = {}) {
-    const { first, last } = await this.#callOwner(counter, isKey(counter) ? 'NextKey' : 'Next', { count, floor: `${floor}` });
+    const { first, last } = await this.#callOwner(counter, isKey(counter) ? 'NextKey' : 'Next', {
+      count,
+      floor: `${floor}`,
+    });
     return { first: BigInt(first), last: BigInt(last) };
   }
 
@@ -81,7 +98,9 @@ export class RawSeqClient {
     for (let attempt = 0; indexes.length > 0; attempt++) {
       if (attempt > 0) await this.#backOff(attempt, 0, deadline);
       const groups = await this.#groupByOwner(uids, indexes, deadline);
-      await Promise.all([...groups].map(([address, group]) => this.#nextGroup(address, { uids, group, results, deadline })));
+      await Promise.all(
+        [...groups].map(([address, group]) => this.#nextGroup(address, { uids, group, results, deadline })),
+      );
       const isExpired = Date.now() >= deadline;
       indexes = isExpired ? [] : indexes.filter((index) => RETRYABLE.has(results[index].code));
     }
@@ -168,7 +187,13 @@ export class RawSeqClient {
     for (let from = 0; from < group.length; from += UIDS_PER_REQUEST_MAX) {
       const batch = group.slice(from, from + UIDS_PER_REQUEST_MAX);
       try {
-        const { items } = await this.#call(address, 'SeqService', 'NextMany', { uids: batch.map((index) => `${uids[index]}`) }, deadline);
+        const { items } = await this.#call(
+          address,
+          'SeqService',
+          'NextMany',
+          { uids: batch.map((index) => `${uids[index]}`) },
+          deadline,
+        );
         for (const [offset, index] of batch.entries())
           results[index] = items[offset].error ? new SeqsvrError(items[offset].error, true) : BigInt(items[offset].seq);
       } catch (error) {
@@ -188,7 +213,10 @@ export class RawSeqClient {
     return groups;
   }
 
-  /** Calls the counter's owner. Follows redirects at once. After other retryable errors it backs off and fetches the table again. */
+  /**
+   * Calls the counter's owner. Follows redirects at once. After other retryable errors it backs off and fetches the
+   * table again.
+   */
   async #callOwner(counter, method, fields) {
     const request = { ...fieldOf(counter), ...fields };
     const deadline = Date.now() + this.#timeoutMs;
@@ -276,8 +304,11 @@ export class RawSeqClient {
     if (detail) return new SeqsvrError(this.#protos['seqsvr.v1.ErrorDetail'].deserialize(detail), true);
     // The error comes from gRPC or a proxy, so the call may have taken effect.
     const name =
-      { [status.DEADLINE_EXCEEDED]: 'TIMEOUT', [status.INVALID_ARGUMENT]: 'INVALID_ARGUMENT', [status.UNIMPLEMENTED]: 'PROTOCOL' }[code] ??
-      'UNAVAILABLE';
+      {
+        [status.DEADLINE_EXCEEDED]: 'TIMEOUT',
+        [status.INVALID_ARGUMENT]: 'INVALID_ARGUMENT',
+        [status.UNIMPLEMENTED]: 'PROTOCOL',
+      }[code] ?? 'UNAVAILABLE';
     return new SeqsvrError({ code: name, definite: false, message: `${address}: ${details}` });
   }
 
@@ -309,7 +340,10 @@ function stopwatch() {
   return () => Math.max(performance.now() - monotonicMs, Date.now() - wallMs);
 }
 
-/** Returns the address of the uid's owner, or undefined if it has none. `runs` are consecutive ranges of sections, starting at section 0. */
+/**
+ * Returns the address of the uid's owner, or undefined if it has none. `runs` are consecutive ranges of sections,
+ * starting at section 0.
+ */
 function ownerOf({ geometry, runs, allocs }, uid) {
   const section = (BigInt(uid) - BigInt(geometry.firstUid)) / BigInt(geometry.uidsPerSection);
   let end = 0n;
@@ -322,7 +356,8 @@ function ownerOf({ geometry, runs, allocs }, uid) {
 }
 
 function anyAlloc({ allocs }) {
-  if (allocs.length === 0) throw new SeqsvrError({ code: 'UNAVAILABLE', definite: true, message: 'the table has no AllocSvr' });
+  if (allocs.length === 0)
+    throw new SeqsvrError({ code: 'UNAVAILABLE', definite: true, message: 'the table has no AllocSvr' });
   return allocs[Math.floor(Math.random() * allocs.length)].address;
 }
 

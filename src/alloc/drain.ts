@@ -68,7 +68,8 @@ export class Drain {
     if (successors === 'some') this.#reportUnfinished('move', sections.openedCount);
     // Incoming counters would otherwise be lost. Their wait ends by itself if none arrive.
     const installEndMs = Math.max(giveUpMs, clock.nowMs() + INSTALL_LIMIT_MS);
-    while (handoffs.installingCount > 0 && clock.nowMs() < installEndMs && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
+    while (handoffs.installingCount > 0 && clock.nowMs() < installEndMs && !stopped.aborted)
+      await sleep(clock, POLL_EVERY_MS, stopped);
     if (stopped.aborted) return true;
     stopServing();
     // Seal everything BEFORE the first write, so that the saved counters are exactly the released ones.
@@ -81,12 +82,16 @@ export class Drain {
     sender.releaseSealed();
     const released = release(allocators).then(() => true);
     // An unreachable store gets only a short wait.
-    const isReleased = await (successors === 'unknown' ? Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)]) : released);
+    const isReleased = await (successors === 'unknown'
+      ? Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)])
+      : released);
     if (isReleased !== true) return false;
     // A move that was planned earlier has its successor, whatever the store said since. The next table shows that.
-    if (sections.count > 0 && allocators.some(({ section }) => sections.isLeaving(section))) await routing.waitForUpdate(INSTALL_LIMIT_MS);
+    if (sections.count > 0 && allocators.some(({ section }) => sections.isLeaving(section)))
+      await routing.waitForUpdate(INSTALL_LIMIT_MS);
     // A successor that has just taken over may still be fetching counters.
-    const isWanted = (): boolean => sender.hasWaitingSuccessor || (successors === 'some' && sender.unfetched.length > 0);
+    const isWanted = (): boolean =>
+      sender.hasWaitingSuccessor || (successors === 'some' && sender.unfetched.length > 0);
     while (isWanted() && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
     return true;
   }
@@ -120,7 +125,10 @@ export class Drain {
       if (leftMs <= 0) break;
       try {
         // The reply includes sections that were granted before the store recorded the drain.
-        const { assignment, successorCount } = await drain({ timeoutMs: Math.min(leftMs, REQUEST_TIMEOUT_MS), signal: stopped });
+        const { assignment, successorCount } = await drain({
+          timeoutMs: Math.min(leftMs, REQUEST_TIMEOUT_MS),
+          signal: stopped,
+        });
         adopt(assignment);
         if (successorCount === 0) return 'none';
         successors = 'some';

@@ -37,7 +37,13 @@ export type AllocEvent =
       /** Number of sections that this node now owns. */
       readonly ownedCount: number;
     }
-  | { readonly type: 'maxSeqRaised'; readonly section: SectionId; readonly epoch: Epoch; readonly maxSeq: Seq; readonly tookMs: number }
+  | {
+      readonly type: 'maxSeqRaised';
+      readonly section: SectionId;
+      readonly epoch: Epoch;
+      readonly maxSeq: Seq;
+      readonly tookMs: number;
+    }
   | (Throttled & { readonly type: 'raiseFailed'; readonly sectionCount: number; readonly error: SeqError })
   | { readonly type: 'raiseRefused'; readonly section: SectionId; readonly epoch: Epoch; readonly error: SeqError }
   /** A call found the window empty and waits for a raise. This does not happen in steady state. */
@@ -62,7 +68,13 @@ export type AllocEvent =
       readonly tookMs: number;
     }
   /** The counters were unavailable, so each uid of the section continues above the section's highest number. */
-  | { readonly type: 'handoffFellBack'; readonly section: SectionId; readonly epoch: Epoch; readonly from: AllocId; readonly tookMs: number }
+  | {
+      readonly type: 'handoffFellBack';
+      readonly section: SectionId;
+      readonly epoch: Epoch;
+      readonly from: AllocId;
+      readonly tookMs: number;
+    }
   /**
    * Sections in use did not complete their handoff. At the stage `move`, a clean stop ran out of time to move them one
    * batch after another. At `release`, it ended before the stores had taken them back. At `fetch`, their next owner did
@@ -82,7 +94,12 @@ export type AllocEvent =
   /** The counters file is invalid (uids will skip numbers), or it could not be removed (harmless). */
   | { readonly type: 'countersRefused'; readonly why: string }
   /** A confirmation round for waiting STRICT calls succeeded. */
-  | { readonly type: 'ownershipConfirmed'; readonly callCount: number; readonly sectionCount: number; readonly tookMs: number }
+  | {
+      readonly type: 'ownershipConfirmed';
+      readonly callCount: number;
+      readonly sectionCount: number;
+      readonly tookMs: number;
+    }
   /** A confirmation round failed, and so did its calls. `callCount` includes the calls of suppressed events. */
   | (Throttled & { readonly type: 'confirmationFailed'; readonly callCount: number; readonly error: SeqError })
   | { readonly type: 'sectionsSealed'; readonly sectionCount: number }

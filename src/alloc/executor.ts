@@ -56,8 +56,8 @@ export class Executor {
   }
 
   /**
-   * Applies an operation to the open allocator of its section. Returns `undefined` and changes nothing if maxSeq must be
-   * raised first. Throws a definite SeqError to reject the operation.
+   * Applies an operation to the open allocator of its section. Returns `undefined` and changes nothing if maxSeq must
+   * be raised first. Throws a definite SeqError to reject the operation.
    */
   execute(allocator: SectionAllocator, operation: LocatedOperation, now: Instant): Result | undefined {
     const { section, slot } = operation.counter;
@@ -87,17 +87,30 @@ export class Executor {
         return { type: 'current', seq, exact: true, epoch };
       }
       case 'reserve':
-        return this.#stability.reserve(allocator, claimOf(operation), now, () => this.#take(allocator, slot, { count: 1, floor: operation.floor }));
+        return this.#stability.reserve(allocator, claimOf(operation), now, () =>
+          this.#take(allocator, slot, { count: 1, floor: operation.floor }),
+        );
       case 'settle': {
         const { id } = claimOf(operation);
-        const settled = this.#stability.settle(allocator, { slot, id, seq: operation.seq, cancel: operation.cancel }, now);
+        const settled = this.#stability.settle(
+          allocator,
+          { slot, id, seq: operation.seq, cancel: operation.cancel },
+          now,
+        );
         this.onSettled(operation.counter);
         return settled;
       }
       case 'stable': {
         // A spread would cost several times as much as the rest of the operation.
         const { type, stable, latest, latestStableInMs } = this.#stability.stabilityOf(allocator, slot, now);
-        return { type, stable, latest, latestStableInMs, epoch, token: tokenOf(epoch, this.#stability.signalOf(operation.counter)) };
+        return {
+          type,
+          stable,
+          latest,
+          latestStableInMs,
+          epoch,
+          token: tokenOf(epoch, this.#stability.signalOf(operation.counter)),
+        };
       }
       default:
         return unreachable(operation);
@@ -105,9 +118,14 @@ export class Executor {
   }
 
   /** Returns the first of `count` numbers, or `undefined` if the window is too small. */
-  #take(allocator: SectionAllocator, slot: Slot, { count, floor }: { readonly count: number; readonly floor: bigint }): Seq | undefined {
+  #take(
+    allocator: SectionAllocator,
+    slot: Slot,
+    { count, floor }: { readonly count: number; readonly floor: bigint },
+  ): Seq | undefined {
     if (floor > 0n) this.#checkFloor({ allocator, floor, current: allocator.current(slot).seq });
-    const first = count > FREE_COUNT_MAX ? this.advanceLimiter.take(allocator, slot, count) : allocator.take(slot, count);
+    const first =
+      count > FREE_COUNT_MAX ? this.advanceLimiter.take(allocator, slot, count) : allocator.take(slot, count);
     if (first !== undefined) this.handedOutCount += count;
     return first;
   }
@@ -120,7 +138,8 @@ export class Executor {
     if (floor <= current) return;
     this.#onFloorAbove?.({ allocator, floor, current });
     const noun = allocator.isKeySection ? 'key' : 'uid';
-    const message = `the caller has seen ${floor}, but section ${allocator.section} stands at ${current} for this ${noun}`;
+    const standing = `section ${allocator.section} stands at ${current} for this ${noun}`;
+    const message = `the caller has seen ${floor}, but ${standing}`;
     throw new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs: FLOOR_RETRY_AFTER_MS });
   }
 }

@@ -59,7 +59,8 @@ export class KnownStoresFile {
 function parse(value: unknown): KnownStores | undefined {
   if (typeof value !== 'object' || value === null) return undefined;
   const { clusterId, foundingId, stores } = value as Partial<Record<string, unknown>>;
-  const isList = Array.isArray(stores) && stores.length <= STORES_MAX && stores.every((store) => typeof store === 'string');
+  const isList =
+    Array.isArray(stores) && stores.length <= STORES_MAX && stores.every((store) => typeof store === 'string');
   if (!isId(clusterId) || !isList || (foundingId !== undefined && !isId(foundingId))) return undefined;
   return { clusterId, ...optional('foundingId', foundingId), stores };
 }

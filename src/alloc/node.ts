@@ -21,7 +21,14 @@ import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
 import type { StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
-import type { Confirmed, CounterLocation, LocatedOperation, Locator, RoutingUpdatesSent, WaitContext } from './types.js';
+import type {
+  Confirmed,
+  CounterLocation,
+  LocatedOperation,
+  Locator,
+  RoutingUpdatesSent,
+  WaitContext,
+} from './types.js';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;
@@ -81,7 +88,9 @@ export class AllocNode implements Locator {
       onLargeAdvance: advanceAuditor(options),
       onFloorAbove: ({ allocator, floor, current }) => {
         const { section, epoch } = allocator;
-        this.#floorAlarms.emit((leftOutCount) => this.#observe({ type: 'floorAboveCurrent', section, epoch, floor, current, leftOutCount }));
+        this.#floorAlarms.emit((leftOutCount) =>
+          this.#observe({ type: 'floorAboveCurrent', section, epoch, floor, current, leftOutCount }),
+        );
         this.#ownership.fence.suspect(allocator);
       },
     });
@@ -113,7 +122,10 @@ export class AllocNode implements Locator {
     context: WaitContext,
     confirmed?: Confirmed,
   ): Results[Type] | Promise<Results[Type]> {
-    return this.tryServe(operation, this.#clock.now(), confirmed) ?? (this.#waitAndRetry(operation, context, confirmed) as Promise<Results[Type]>);
+    return (
+      this.tryServe(operation, this.#clock.now(), confirmed) ??
+      (this.#waitAndRetry(operation, context, confirmed) as Promise<Results[Type]>)
+    );
   }
 
   /** Serves an operation, or returns `undefined` if it must wait. Read `now` AFTER the request has arrived. */
@@ -147,7 +159,8 @@ export class AllocNode implements Locator {
       const claims = [...found.values()].filter((claim) => claim instanceof SectionAllocator);
       const owned = claims.length === 0 ? new Set<object>() : await this.#ownership.confirmer.confirm(claims, context);
       for (const claim of claims) {
-        if (!owned.has(claim)) found.set(claim.section, unavailable(`section ${claim.section} is not ours any more`, MOVING_RETRY_AFTER_MS));
+        if (!owned.has(claim))
+          found.set(claim.section, unavailable(`section ${claim.section} is not ours any more`, MOVING_RETRY_AFTER_MS));
       }
       return found;
     });
@@ -244,7 +257,9 @@ export class AllocNode implements Locator {
   /** Runs `wait` as one of at most WAITERS_MAX waiting calls, and passes it the deadline for moving sections. */
   async #asWaiter<Answer>(context: WaitContext, wait: (moveDeadlineMs: number) => Promise<Answer>): Promise<Answer> {
     if (this.#waiterCount >= WAITERS_MAX) {
-      throw new SeqError('RESOURCE_EXHAUSTED', `${WAITERS_MAX} calls are already waiting`, { retryAfterMs: RETRY_AFTER_MS });
+      throw new SeqError('RESOURCE_EXHAUSTED', `${WAITERS_MAX} calls are already waiting`, {
+        retryAfterMs: RETRY_AFTER_MS,
+      });
     }
     this.#waiterCount += 1;
     try {
@@ -292,14 +307,21 @@ export class AllocNode implements Locator {
   #notOwner(section: SectionId): SeqError {
     const { alloc } = this.routing.ownerOf(section);
     // Our own name without a window denotes a previous incarnation whose epoch is not retired yet.
-    if (alloc === undefined || alloc.id === this.id) return unavailable(`section ${section} currently has no owner`, RETRY_AFTER_MS);
+    if (alloc === undefined || alloc.id === this.id)
+      return unavailable(`section ${section} currently has no owner`, RETRY_AFTER_MS);
     const redirect = { id: alloc.id, address: alloc.address };
     return new SeqError('NOT_OWNER', `section ${section} belongs to '${alloc.id}' at ${alloc.address}`, { redirect });
   }
 }
 
-/** Reports large advances. An import makes millions below the highest counter, which lift no other, so those are limited. */
-function advanceAuditor({ clock, observe }: Pick<OwnershipOptions, 'clock' | 'observe'>): (advance: LargeAdvance) => void {
+/**
+ * Reports large advances. An import makes millions below the highest counter, which lift no other, so those are
+ * limited.
+ */
+function advanceAuditor({
+  clock,
+  observe,
+}: Pick<OwnershipOptions, 'clock' | 'observe'>): (advance: LargeAdvance) => void {
   const lines = new TokenBucket(LOWER_ADVANCE_LINES, clock.nowMs());
   let leftOutCount = 0;
   return ({ isHighest, ...advance }) => {
@@ -314,10 +336,15 @@ function advanceAuditor({ clock, observe }: Pick<OwnershipOptions, 'clock' | 'ob
 }
 
 /** A STRICT call may use only the allocator that was confirmed, and only while it is open (allocation rule 30). */
-function confirmedAllocator(confirmed: Confirmed, section: SectionId, allocator: SectionAllocator | undefined): SectionAllocator {
+function confirmedAllocator(
+  confirmed: Confirmed,
+  section: SectionId,
+  allocator: SectionAllocator | undefined,
+): SectionAllocator {
   const claim = confirmed.get(section);
   // The key slots may have arrived after the call named its sections.
-  if (claim === undefined) throw unavailable(`section ${section} is newer than the confirmation`, MOVING_RETRY_AFTER_MS);
+  if (claim === undefined)
+    throw unavailable(`section ${section} is newer than the confirmation`, MOVING_RETRY_AFTER_MS);
   if (claim instanceof SeqError) throw claim;
   if (claim === allocator && allocator.isOpen) return allocator;
   throw unavailable(`section ${section} moved after its ownership was confirmed`, MOVING_RETRY_AFTER_MS);

@@ -128,7 +128,10 @@ export class Ownership {
   async start({ address }: { readonly address: string }): Promise<void> {
     const { signal } = this.#stopped;
     const registration = await register({ ...this.#options, caller: this.#caller, address, signal });
-    checkRenewal({ leaseMs: leaseMsForValidation(registration.lease.leaseMs), renewEveryMs: this.#options.renewEveryMs });
+    checkRenewal({
+      leaseMs: leaseMsForValidation(registration.lease.leaseMs),
+      renewEveryMs: this.#options.renewEveryMs,
+    });
     this.#registration = registration;
     this.#options.observe({ type: 'registered', clusterId: registration.clusterId, incarnation: this.incarnation });
     await this.handoffs.loadSavedCounters(registration.clusterId);
@@ -153,7 +156,12 @@ export class Ownership {
       releases: Number(this.#releaser.isRunning),
       installs: this.handoffs.installingCount,
     };
-    return sumUnderWay([own, this.confirmer.underWay, this.#raiser.underWay, ...[...this.sections.values()].map((allocator) => allocator.underWay)]);
+    return sumUnderWay([
+      own,
+      this.confirmer.underWay,
+      this.#raiser.underWay,
+      ...[...this.sections.values()].map((allocator) => allocator.underWay),
+    ]);
   }
 
   /**
@@ -165,7 +173,9 @@ export class Ownership {
     const before = this.#version;
     if (this.#stopped.signal.aborted || (before !== undefined && !isNewer(table.version, before))) return;
     if (before !== undefined && table.version.generation > before.generation) {
-      return this.#end(`the cluster began generation ${table.version.generation}, this incarnation belongs to ${before.generation}`);
+      return this.#end(
+        `the cluster began generation ${table.version.generation}, this incarnation belongs to ${before.generation}`,
+      );
     }
     const index = new RoutingIndex(table);
     const previous = this.routing.table;
@@ -180,10 +190,15 @@ export class Ownership {
     this.#options.observe({ type: 'tableAdopted', version, lostCount, ownedCount: this.sections.count });
     if (refused !== undefined) {
       return this.#end(
-        `table ${showVersion(version)} gives us section ${refused.section} at epoch ${refused.epoch}, whose counters we already discarded`,
+        `table ${showVersion(version)} gives us section ${refused.section} ` +
+          `at epoch ${refused.epoch}, whose counters we already discarded`,
       );
     }
-    this.handoffs.adopted(assignment, (section) => index.rangeOf(section).epoch, previous && changedRanges(previous, table));
+    this.handoffs.adopted(
+      assignment,
+      (section) => index.rangeOf(section).epoch,
+      previous && changedRanges(previous, table),
+    );
     // Unused sections have no counters to hand off. They are released by range, and the same log entry grants them to
     // their next owner.
     this.#releaser.releaseIdle(this.#isReleasingAll ? this.sections.giveUpNew() : this.sections.giveUpLeaving());
@@ -223,7 +238,11 @@ export class Ownership {
     return this.routing.table?.version;
   }
 
-  #open({ epoch, base, maxSeq, ceilings }: WindowRange, section: SectionId, installed: CounterPages | undefined): SectionAllocator {
+  #open(
+    { epoch, base, maxSeq, ceilings }: WindowRange,
+    section: SectionId,
+    installed: CounterPages | undefined,
+  ): SectionAllocator {
     assert(this.#registration !== undefined, 'a section is opened after registration');
     const { raiseBy } = this.#registration;
     const { raiseAheadMs } = this.#options;
@@ -231,8 +250,23 @@ export class Ownership {
     const isKeySection = this.#isKeySection(section);
     // Spreading shared options here would double the cost of opening a section.
     const [clock, raiser, mayBeSparse] = [this.#clock, this.#raiser, this.#mayBeSparse];
-    const options = { clock, raiser, mayBeSparse, section, epoch, uidCount, isKeySection, base, maxSeq, raiseBy, raiseAheadMs, installed };
-    const allocator = new SectionAllocator(isKeySection ? { ...options, ceilings, mayHaveCeilings: this.#mayHaveCeilings } : options);
+    const options = {
+      clock,
+      raiser,
+      mayBeSparse,
+      section,
+      epoch,
+      uidCount,
+      isKeySection,
+      base,
+      maxSeq,
+      raiseBy,
+      raiseAheadMs,
+      installed,
+    };
+    const allocator = new SectionAllocator(
+      isKeySection ? { ...options, ceilings, mayHaveCeilings: this.#mayHaveCeilings } : options,
+    );
     if (this.guard.isDraining) this.#openedLate.push(allocator);
     return allocator;
   }
@@ -267,10 +301,15 @@ export class Ownership {
     // A section that is sealed but still ours can be served again only by a new incarnation (allocation rule 14).
     const stuck = sealed.find(({ section, epoch }) => rangeAt(assignment.windows, section)?.epoch === epoch);
     if (stuck !== undefined)
-      return this.#end(`the release of section ${stuck.section} at epoch ${stuck.epoch} was refused, but the section is still ours`);
+      return this.#end(
+        `the release of section ${stuck.section} at epoch ${stuck.epoch} was refused, but the section is still ours`,
+      );
     const stuckRange = idle.find((range) => this.sections.holdsGivenUp(range));
     if (stuckRange !== undefined)
-      this.#end(`the release of section ${stuckRange.firstSection} at epoch ${stuckRange.epoch} was refused, but the section is still ours`);
+      this.#end(
+        `the release of section ${stuckRange.firstSection} at epoch ` +
+          `${stuckRange.epoch} was refused, but the section is still ours`,
+      );
   }
 
   /** Renews early, at most once a second. The reply reveals lost sections or a superseded incarnation. */
@@ -321,7 +360,10 @@ export class Ownership {
       renewEveryMs,
       renewOnce: (call) => {
         const { loads } = this.#raiser;
-        return store.renewOnce({ ...this.#caller, routingVersion: this.#version, loads, unusedCount: this.sections.unusedCount }, call);
+        return store.renewOnce(
+          { ...this.#caller, routingVersion: this.#version, loads, unusedCount: this.sections.unusedCount },
+          call,
+        );
       },
       adopt: ({ assignment }) => {
         if (assignment !== undefined) this.adopt(assignment);
@@ -345,7 +387,8 @@ export class Ownership {
     return new SelfFence({
       ...this.#sharedOptions,
       confirm: (sections, call) => this.#options.store.confirm({ ...this.#caller, sections }, call),
-      onDisowned: ({ section, epoch }) => this.#end(`we serve section ${section} at epoch ${epoch}, and the StoreSvrs say that it is not ours`),
+      onDisowned: ({ section, epoch }) =>
+        this.#end(`we serve section ${section} at epoch ${epoch}, and the StoreSvrs say that it is not ours`),
     });
   }
 
@@ -380,7 +423,8 @@ export class Ownership {
     const { store } = this.#options;
     return new Releaser({
       ...this.#sharedOptions,
-      release: (releases, call) => store.release({ ...this.#caller, generation: this.#version?.generation ?? 0, releases }, call),
+      release: (releases, call) =>
+        store.release({ ...this.#caller, generation: this.#version?.generation ?? 0, releases }, call),
       load: (call) => store.load(this.#caller, call),
       onReleased: () => this.lease.renewNow(),
       onRefused: (assignment, refused) => this.#releaseRefused(assignment, refused),
@@ -434,9 +478,13 @@ function checkAssignment(
   own: { readonly id: AllocId; readonly geometry: Geometry | undefined; readonly keySlots: KeySlots | undefined },
 ): void {
   const { geometry } = index.table;
-  if (own.geometry === undefined) throw new SeqError('PROTOCOL', 'received a routing table before registration completed');
+  if (own.geometry === undefined)
+    throw new SeqError('PROTOCOL', 'received a routing table before registration completed');
   if (!isSameGeometry(geometry, own.geometry)) {
-    throw new SeqError('PROTOCOL', `the table has ${showGeometry(geometry)}, we registered for ${showGeometry(own.geometry)}`);
+    throw new SeqError(
+      'PROTOCOL',
+      `the table has ${showGeometry(geometry)}, we registered for ${showGeometry(own.geometry)}`,
+    );
   }
   if (own.keySlots !== undefined && !isSameKeySlots(own.keySlots, index.table.keySlots))
     throw new SeqError('PROTOCOL', 'the table has other key slots than the previous one, and key slots never change');
@@ -449,7 +497,10 @@ function checkAssignment(
       const owner = index.ownerOf(section);
       if (owner.alloc?.id === own.id && owner.epoch === epoch) continue;
       const whose = `'${owner.alloc?.id ?? 'nobody'}' at epoch ${owner.epoch}`;
-      throw new SeqError('PROTOCOL', `a window for section ${section} at epoch ${epoch}, but the table gives it to ${whose}`);
+      throw new SeqError(
+        'PROTOCOL',
+        `a window for section ${section} at epoch ${epoch}, but the table gives it to ${whose}`,
+      );
     }
   }
 }

@@ -28,7 +28,10 @@ export async function register(options: {
   for (let attempt = 0; ; attempt++) {
     signal.throwIfAborted();
     try {
-      const registration = await store.register({ ...caller, address, zone, clusterId: '' }, { timeoutMs: REGISTER_TIMEOUT_MS, signal });
+      const registration = await store.register(
+        { ...caller, address, zone, clusterId: '' },
+        { timeoutMs: REGISTER_TIMEOUT_MS, signal },
+      );
       signal.throwIfAborted();
       return registration;
     } catch (error) {
@@ -41,7 +44,10 @@ export async function register(options: {
 }
 
 /** The store calls that an AllocSvr makes. StoreClient implements them; tests and the simulator use fakes. */
-export type StorePort = Pick<StoreClient, 'register' | 'renewOnce' | 'raise' | 'release' | 'drain' | 'load' | 'confirm' | 'watch'>;
+export type StorePort = Pick<
+  StoreClient,
+  'register' | 'renewOnce' | 'raise' | 'release' | 'drain' | 'load' | 'confirm' | 'watch'
+>;
 
 /** Whether the store reported that this incarnation is over. Any other NOT_OWNER concerns only a section. */
 export function isSuperseded(error: unknown): error is SeqError {

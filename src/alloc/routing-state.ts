@@ -62,7 +62,8 @@ export class RoutingState {
   /** Resolves when the table is no longer behind `version`, or after `limitMs`. */
   async waitForVersion(version: Version, limitMs: number): Promise<void> {
     const deadlineMs = this.#clock.nowMs() + limitMs;
-    while (this.isBehind(version) && this.#clock.nowMs() < deadlineMs) await this.waitForUpdate(deadlineMs - this.#clock.nowMs());
+    while (this.isBehind(version) && this.#clock.nowMs() < deadlineMs)
+      await this.waitForUpdate(deadlineMs - this.#clock.nowMs());
   }
 
   /** Resolves with the next table, or after `limitMs`. */

@@ -133,16 +133,24 @@ export class AllocServer {
       alarms: options.alarms ?? new ActiveAlarms(),
       adminStatus: options.adminStatus,
     });
-    const health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing: () => node.isServingAt(clock.now()) });
+    const health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], {
+      clock,
+      isServing: () => node.isServingAt(clock.now()),
+    });
     // Listen BEFORE registering, so that a start that fails on a busy port does not supersede a running incarnation.
-    const server = await listen(wire, { address: options.listen, services: [...service.services(handlers), health.service(handlers)], clock }, () =>
-      closeAll(node, store, peers),
+    const server = await listen(
+      wire,
+      { address: options.listen, services: [...service.services(handlers), health.service(handlers)], clock },
+      () => closeAll(node, store, peers),
     );
     const address = options.advertise ?? server.address;
     const alloc = new AllocServer({ address, server, service, node, store, peers, health });
     try {
       if (isWildcard(address)) {
-        throw new SeqError('INVALID_ARGUMENT', `clients cannot dial ${address}: set advertise to an address that they can reach`);
+        throw new SeqError(
+          'INVALID_ARGUMENT',
+          `clients cannot dial ${address}: set advertise to an address that they can reach`,
+        );
       }
       await node.start({ address });
     } catch (error) {
@@ -230,7 +238,17 @@ function createNode(
   options: AllocServerOptions,
   { id, store }: { readonly id: AllocId; readonly store: StoreClient },
 ): { readonly node: AllocNode; readonly peers: ChannelPool } {
-  const { clock, wire = grpcTransport, random, observe, zone, renewEveryMs, onFatal, dataDir, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS } = options;
+  const {
+    clock,
+    wire = grpcTransport,
+    random,
+    observe,
+    zone,
+    renewEveryMs,
+    onFatal,
+    dataDir,
+    raiseAheadMs = DEFAULT_RAISE_AHEAD_MS,
+  } = options;
   const incarnation = options.incarnation ?? parseIncarnation(random.id128());
   const peers = new ChannelPool({ clock, wire, targetAt: (address) => targetAt(node.table, address) });
   const node: AllocNode = new AllocNode({
@@ -259,7 +277,11 @@ function clusterOf({ table, registration }: AllocNode): ClusterIdentity | undefi
 
 /** Names the AllocSvr that the table lists at `address`. */
 function targetAt(table: RoutingTable | undefined, address: string): CallTarget {
-  return { cluster: table?.clusterId, founding: table && identityOf(table), node: table?.allocs.find((alloc) => alloc.address === address)?.id };
+  return {
+    cluster: table?.clusterId,
+    founding: table && identityOf(table),
+    node: table?.allocs.find((alloc) => alloc.address === address)?.id,
+  };
 }
 
 async function listen(wire: Transport, options: ServeOptions, onFailure: () => void): Promise<RpcServer> {

@@ -27,8 +27,8 @@ export type LocatedOperation = Operation<CounterLocation>;
 
 export interface Locator<Counter = CounterLocation> {
   /**
-   * Finds the counter of a uid or of a key's bytes. `known` is the version of the caller's table. Throws INVALID_ARGUMENT
-   * if the set has no such counter, and UNAVAILABLE if the node cannot tell yet.
+   * Finds the counter of a uid or of a key's bytes. `known` is the version of the caller's table. Throws
+   * INVALID_ARGUMENT if the set has no such counter, and UNAVAILABLE if the node cannot tell yet.
    */
   locate(name: bigint | Buffer, known: Version): Counter;
 }

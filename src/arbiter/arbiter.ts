@@ -118,7 +118,8 @@ export class Arbiter {
   #requireTerm(): { readonly term: ArbiterTerm; readonly input: PlannerInput } {
     const term = this.#term;
     const input = term?.plannerInput();
-    if (term === undefined || input === undefined) throw new SeqError('UNAVAILABLE', 'this node is not the arbiter', { definite: true });
+    if (term === undefined || input === undefined)
+      throw new SeqError('UNAVAILABLE', 'this node is not the arbiter', { definite: true });
     return { term, input };
   }
 }

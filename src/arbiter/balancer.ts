@@ -92,7 +92,11 @@ function currentPlacement({ ranges, targets }: BalanceInput): Placement {
 }
 
 /** Returns a better placement, or `undefined` if this round finds none. */
-function rebalanceOnce({ targets: candidates, fixed, isForced }: BalanceInput, placement: Placement, fit: Fit): Placement | undefined {
+function rebalanceOnce(
+  { targets: candidates, fixed, isForced }: BalanceInput,
+  placement: Placement,
+  fit: Fit,
+): Placement | undefined {
   const weights = new Map([...placement].map(([at, ranges]) => [at, (fixed.get(at) ?? 0) + weightOf(ranges)]));
   const targets = candidates.map((to): Target => ({ to, weight: weights.get(to.incarnation) ?? 0 }));
   const total = [...weights.values()].reduce((sum, weight) => sum + weight, 0);
@@ -114,7 +118,8 @@ function rebalanceOnce({ targets: candidates, fixed, isForced }: BalanceInput, p
   for (const target of targets) target.weight = weights.get(target.to.incarnation) ?? 0;
   for (const { range, to } of assign(surplus.sort(bySection), targets)) next.get(to.incarnation)?.push(range);
   const after = spreadOf(targets);
-  const isBetter = isMisplaced || (after.most <= before.most && before.spread - after.spread >= Math.max(1, tolerance / 2));
+  const isBetter =
+    isMisplaced || (after.most <= before.most && before.spread - after.spread >= Math.max(1, tolerance / 2));
   return isBetter ? next : undefined;
 }
 
@@ -129,7 +134,9 @@ function evenShares(targets: readonly Target[], total: number): ReadonlyMap<Inca
     rankInZone.set(target, rank);
   }
   const rank = (target: Target): number => rankInZone.get(target) ?? 0;
-  const heaviest = inOrder.sort((one, other) => other.weight - one.weight || rank(one) - rank(other) || byId(one, other));
+  const heaviest = inOrder.sort(
+    (one, other) => other.weight - one.weight || rank(one) - rank(other) || byId(one, other),
+  );
   const share = Math.floor(total / heaviest.length);
   return new Map(heaviest.map(({ to }, index) => [to.incarnation, share + (index < total % heaviest.length ? 1 : 0)]));
 }
@@ -153,7 +160,8 @@ function takeSurplus(
     left -= taken * range.weight;
   };
   const inOrder = [...ranges].sort(bySection);
-  for (const range of inOrder.filter(isBig).flatMap(singleSections).sort(heaviestFirst)) take(range, fit === 'nearest' ? 0.5 : 0);
+  for (const range of inOrder.filter(isBig).flatMap(singleSections).sort(heaviestFirst))
+    take(range, fit === 'nearest' ? 0.5 : 0);
   for (const range of inOrder.filter((each) => !isBig(each)).toReversed()) take(range);
   return { kept, surplus };
 }
@@ -225,7 +233,10 @@ function assignCold(ranges: readonly WeightedRange[], targets: readonly Target[]
  * Splits `total` among the targets in whole numbers. A target above an even share keeps its weight and receives
  * nothing. Ties are broken by zone, then by id, so the result is deterministic.
  */
-function targetShares(targets: readonly Target[], total: number): readonly { readonly target: Target; readonly share: number }[] {
+function targetShares(
+  targets: readonly Target[],
+  total: number,
+): readonly { readonly target: Target; readonly share: number }[] {
   const filled = [...targets].sort((one, other) => one.weight - other.weight || byId(one, other));
   let sum = filled.reduce((all, { weight }) => all + weight, total);
   while ((filled.at(-1)?.weight ?? 0) > Math.floor(sum / filled.length)) sum -= filled.pop()?.weight ?? 0;
@@ -312,7 +323,8 @@ export function weightedRangesOf(ownedRanges: readonly OwnedRange[], weights: We
     const end = owned.firstSection + owned.sectionCount;
     const add = (from: number, to: number, weight: number): void => {
       const last = ranges.at(-1);
-      if (last?.owned === owned && last.weight === weight) ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + to - from };
+      if (last?.owned === owned && last.weight === weight)
+        ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + to - from };
       else if (to > from) ranges.push({ owned, firstSection: toSectionId(from), sectionCount: to - from, weight });
     };
     let next: number = owned.firstSection;
@@ -334,20 +346,32 @@ export function weightOf(ranges: readonly WeightedRange[]): number {
 }
 
 /** Returns `sectionCount` sections of the range, starting at `offset`. */
-export function slice(range: WeightedRange, { offset, sectionCount }: { offset: number; sectionCount: number }): WeightedRange {
+export function slice(
+  range: WeightedRange,
+  { offset, sectionCount }: { offset: number; sectionCount: number },
+): WeightedRange {
   if (sectionCount === range.sectionCount) return range;
-  return { owned: range.owned, weight: range.weight, firstSection: toSectionId(range.firstSection + offset), sectionCount };
+  return {
+    owned: range.owned,
+    weight: range.weight,
+    firstSection: toSectionId(range.firstSection + offset),
+    sectionCount,
+  };
 }
 
 /** Sorts moves by section and merges adjacent ones with the same target, which keeps the routing table short. */
 export function mergeAdjacent(moves: readonly Move[]): readonly Move[] {
   const merged: Move[] = [];
-  for (const move of [...moves].sort(bySection)) appendRange(merged, move, (one, other) => one.to.incarnation === other.to.incarnation);
+  for (const move of [...moves].sort(bySection))
+    appendRange(merged, move, (one, other) => one.to.incarnation === other.to.incarnation);
   return merged;
 }
 
 /** Truncates the ranges to their first `sectionCountMax` sections. */
-export function limitSections<Range extends SectionRange>(ranges: readonly Range[], sectionCountMax: number): readonly Range[] {
+export function limitSections<Range extends SectionRange>(
+  ranges: readonly Range[],
+  sectionCountMax: number,
+): readonly Range[] {
   const first: Range[] = [];
   let left = sectionCountMax;
   for (const range of ranges) {

@@ -79,7 +79,10 @@ export function sectionsIn(ranges: readonly SectionRange[]): number {
 }
 
 /** Returns the parts of the ranges that lie in [from, to). */
-export function clipRanges(ranges: readonly OwnedRange[], { from, to }: { readonly from: number; readonly to: number }): readonly OwnedRange[] {
+export function clipRanges(
+  ranges: readonly OwnedRange[],
+  { from, to }: { readonly from: number; readonly to: number },
+): readonly OwnedRange[] {
   return ranges.flatMap((owned) => {
     const first = Math.max(from, owned.firstSection);
     const sectionCount = Math.min(to, owned.firstSection + owned.sectionCount) - first;

@@ -58,11 +58,16 @@ export class ArbiterTerm {
   readonly #loads = new LoadTracker();
   /** The unused numbers in each incarnation's windows, according to its last renewal. */
   readonly #unusedCounts = new Map<Incarnation, bigint>();
-  readonly #waitReducers = { settleWait: new LeaseWaitReducer(), settleWriteTimeout: new LeaseWaitReducer(loweringDelayMsOf) };
+  readonly #waitReducers = {
+    settleWait: new LeaseWaitReducer(),
+    settleWriteTimeout: new LeaseWaitReducer(loweringDelayMsOf),
+  };
   readonly #pendingReductions = new Set<Reduction>();
   readonly #requests = new OperatorRequestQueue();
   readonly #pacer: RebalancePacer;
-  /** Incarnations that the pending decision takes sections from. Their renewals are rejected until it has an outcome. */
+  /**
+   * Incarnations that the pending decision takes sections from. Their renewals are rejected until it has an outcome.
+   */
   #fenced: ReadonlySet<Incarnation> = new Set();
   #isDeciding = false;
   #hasEnded = false;
@@ -175,15 +180,18 @@ export class ArbiterTerm {
     const input = this.#plannerInputOf(view);
     const reduceInMs = [this.#reduceWait('settleWait', view) ?? 0, this.#reduceWait('settleWriteTimeout', view) ?? 0];
     const pacing = this.#pacer.pacingOf(input, now);
-    if (pacing.isStuck) this.#requests.rejectAll(new SeqError('UNAVAILABLE', 'the planned moves made no progress and were cancelled; try again'));
+    if (pacing.isStuck)
+      this.#requests.rejectAll(
+        new SeqError('UNAVAILABLE', 'the planned moves made no progress and were cancelled; try again'),
+      );
     const { step, blockedBy } = nextStep(input, pacing);
     this.#reportBlocked(blockedBy);
     this.#pacer.planned(step, pacing);
     const requested = step.kind === 'assign' ? undefined : this.#requests.next(input);
     if (requested !== undefined) this.#propose(this.#proposalOf(requested), view);
     else if (step.kind !== 'none') this.#propose(step, view);
-    const waits = [...new Set(view.ownedRanges.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []))].map((ownerIncarnation) =>
-      this.#liveness.leftMs(ownerIncarnation, now, view.waitMs),
+    const waits = [...new Set(view.ownedRanges.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []))].map(
+      (ownerIncarnation) => this.#liveness.leftMs(ownerIncarnation, now, view.waitMs),
     );
     const soonest = [...waits, ...reduceInMs, this.#pacer.settleLeftMs(input, now)].filter((leftMs) => leftMs > 0);
     return Math.max(1, Math.ceil(soonest.reduce((least, leftMs) => Math.min(least, leftMs), EVALUATE_EVERY_MS)));
@@ -196,17 +204,24 @@ export class ArbiterTerm {
     const newest = [...view.allocs, ...view.draining].map(({ incarnation }) => incarnation);
     const known = new Set([...owners, ...newest]);
     // A target may own nothing. Unless its move is cancelled, the next release would grant sections to a dead AllocSvr.
-    const targets = new Set(view.ownedRanges.flatMap(({ next }) => (next !== undefined && known.has(next) ? next : [])));
+    const targets = new Set(
+      view.ownedRanges.flatMap(({ next }) => (next !== undefined && known.has(next) ? next : [])),
+    );
     liveness.keepOnly(known);
     this.#loads.keepOnly(known);
-    for (const incarnation of this.#unusedCounts.keys()) if (!known.has(incarnation)) this.#unusedCounts.delete(incarnation);
-    const live = new Set(newest.filter((incarnation) => !view.dead.has(incarnation) && liveness.isLive(incarnation, now, view.lease)));
+    for (const incarnation of this.#unusedCounts.keys())
+      if (!known.has(incarnation)) this.#unusedCounts.delete(incarnation);
+    const live = new Set(
+      newest.filter((incarnation) => !view.dead.has(incarnation) && liveness.isLive(incarnation, now, view.lease)),
+    );
     return {
       view,
       live,
       // Only an exit reported by the parent process skips the wait (allocation rule 27).
       expired: new Set(
-        [...owners, ...targets].filter((incarnation) => view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0),
+        [...owners, ...targets].filter(
+          (incarnation) => view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0,
+        ),
       ),
       silent: new Set(newest.filter((incarnation) => liveness.isSilent(incarnation, now, view.lease))),
       recentlyLive: new Set(newest.filter((incarnation) => liveness.wasRecentlyLive(incarnation, now, view.waitMs))),
@@ -215,7 +230,9 @@ export class ArbiterTerm {
     };
   }
 
-  /** Proposes a shorter wait when it is due. Returns the ms until then, or `undefined` if nothing is left to propose. */
+  /**
+   * Proposes a shorter wait when it is due. Returns the ms until then, or `undefined` if nothing is left to propose.
+   */
   #reduceWait(type: Reduction, view: ClusterView): number | undefined {
     const leftMs = this.#waitReducers[type].leftMs(view, this.#clock.now());
     if (leftMs !== 0 || this.#pendingReductions.has(type)) return leftMs;
@@ -235,14 +252,23 @@ export class ArbiterTerm {
 
   #reportBlocked(why: string | undefined): void {
     const nowMs = this.#clock.nowMs();
-    const isDue = why !== this.#blocked?.why || (this.#blocked !== undefined && nowMs - this.#blocked.reportedAtMs >= REPORT_BLOCKED_EVERY_MS);
+    const isDue =
+      why !== this.#blocked?.why ||
+      (this.#blocked !== undefined && nowMs - this.#blocked.reportedAtMs >= REPORT_BLOCKED_EVERY_MS);
     if (!isDue) return;
     this.#blocked = why === undefined ? undefined : { why, reportedAtMs: nowMs };
     this.#options.onBlocked?.(why);
   }
 
   #proposalOf({ request, hasMore, ...step }: NonNullable<ReturnType<OperatorRequestQueue['next']>>): ProposedMove {
-    return { ...step, cause: 'operator', reason: `${REASONS.operator}: ${request.reason}`, hasMore, isRebalance: false, request };
+    return {
+      ...step,
+      cause: 'operator',
+      reason: `${REASONS.operator}: ${request.reason}`,
+      hasMore,
+      isRebalance: false,
+      request,
+    };
   }
 
   /**

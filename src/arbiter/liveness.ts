@@ -76,7 +76,8 @@ export class Liveness {
   /** Forgets all other incarnations. */
   keepOnly(incarnations: ReadonlySet<Incarnation>): void {
     for (const incarnation of this.#waits.keys()) if (!incarnations.has(incarnation)) this.#waits.delete(incarnation);
-    for (const incarnation of this.#renewedAt.keys()) if (!incarnations.has(incarnation)) this.#renewedAt.delete(incarnation);
+    for (const incarnation of this.#renewedAt.keys())
+      if (!incarnations.has(incarnation)) this.#renewedAt.delete(incarnation);
   }
 
   #waitOf(incarnation: Incarnation): LeaseWait {
@@ -121,5 +122,8 @@ export function detectMassFailure({ view, expired, silent, recentlyLive }: Plann
 
 export function showMassFailure({ silent, totalCount }: MassFailure): string {
   const names = listNames(silent, NAMES_MAX);
-  return `${silent.length} of ${totalCount} AllocSvrs are silent (${names}): the fault may be on this side, so nothing is taken from them`;
+  return (
+    `${silent.length} of ${totalCount} AllocSvrs are silent (${names}): ` +
+    'the fault may be on this side, so nothing is taken from them'
+  );
 }

@@ -39,7 +39,8 @@ export class LoadTracker {
   /** The total load of the sections that this incarnation reported. */
   callsPerSecond(incarnation: Incarnation): number {
     let sum = 0;
-    for (const section of this.#sectionsOf.get(incarnation) ?? []) sum += this.#entries.get(section)?.callsPerSecond ?? 0;
+    for (const section of this.#sectionsOf.get(incarnation) ?? [])
+      sum += this.#entries.get(section)?.callsPerSecond ?? 0;
     return sum;
   }
 

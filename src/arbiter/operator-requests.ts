@@ -50,7 +50,11 @@ export class OperatorRequestQueue {
   add(request: OperatorRequest): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#waiting.length >= REQUESTS_MAX)
-        return reject(new SeqError('RESOURCE_EXHAUSTED', `${REQUESTS_MAX} operator requests are already in progress`, { retryAfterMs: 1_000 }));
+        return reject(
+          new SeqError('RESOURCE_EXHAUSTED', `${REQUESTS_MAX} operator requests are already in progress`, {
+            retryAfterMs: 1_000,
+          }),
+        );
       this.#waiting.push({ request, resolve, reject });
     });
   }
@@ -157,7 +161,10 @@ export function rebalanceRequest(reason: string): OperatorRequest {
           return movesTo(
             move.to,
             // Sections may have been pinned since the plan was made.
-            current.filter(({ ownerIncarnation, isPinned }) => ownerIncarnation !== undefined && live.has(ownerIncarnation) && !isPinned),
+            current.filter(
+              ({ ownerIncarnation, isPinned }) =>
+                ownerIncarnation !== undefined && live.has(ownerIncarnation) && !isPinned,
+            ),
           );
         });
       return nextBatch(moves, input);
@@ -174,11 +181,13 @@ function nextBatch(moves: readonly Move[], input: PlannerInput): OperatorStep {
 function targetIn({ view, live }: PlannerInput, id: AllocId): Candidate {
   const to = view.allocs.find((candidate) => candidate.id === id);
   if (to === undefined) {
-    if (view.draining.some((candidate) => candidate.id === id)) throw invalid(`AllocSvr ${id} is draining: it gets no sections`);
+    if (view.draining.some((candidate) => candidate.id === id))
+      throw invalid(`AllocSvr ${id} is draining: it gets no sections`);
     const names = view.allocs.map((candidate) => candidate.id).join(', ');
     throw invalid(`no AllocSvr ${id} may have sections; there are ${names === '' ? 'none' : names}`);
   }
-  if (!live.has(to.incarnation)) throw unavailable(`AllocSvr ${id} has not renewed its lease, so it cannot serve the sections`);
+  if (!live.has(to.incarnation))
+    throw unavailable(`AllocSvr ${id} has not renewed its lease, so it cannot serve the sections`);
   return to;
 }
 
@@ -188,7 +197,13 @@ function ownedRangesIn({ view }: PlannerInput, range: RequestedRange): readonly 
   const count = last === undefined ? 0 : last.firstSection + last.sectionCount;
   const { firstSection, sectionCount } = range;
   const end = firstSection + sectionCount;
-  if (!Number.isSafeInteger(firstSection) || !Number.isSafeInteger(sectionCount) || firstSection < 0 || sectionCount < 1 || end > count)
+  if (
+    !Number.isSafeInteger(firstSection) ||
+    !Number.isSafeInteger(sectionCount) ||
+    firstSection < 0 ||
+    sectionCount < 1 ||
+    end > count
+  )
     throw invalid(`sections ${show(range)} are not all in this set, which has 0..${count - 1}`);
   return clipRanges(view.ownedRanges, { from: firstSection, to: end });
 }
@@ -199,9 +214,14 @@ function isAt({ ownerIncarnation, next }: OwnedRange, to: Candidate): boolean {
 }
 
 function requireLiveOwners({ live }: PlannerInput, ownedRanges: readonly OwnedRange[]): void {
-  const silent = ownedRanges.find(({ ownerIncarnation }) => ownerIncarnation !== undefined && !live.has(ownerIncarnation));
+  const silent = ownedRanges.find(
+    ({ ownerIncarnation }) => ownerIncarnation !== undefined && !live.has(ownerIncarnation),
+  );
   if (silent === undefined) return;
-  throw unavailable(`section ${silent.firstSection} is with ${silent.ownerId}, which is silent, and its lease may still be valid; try again`);
+  throw unavailable(
+    `section ${silent.firstSection} is with ${silent.ownerId}, ` +
+      'which is silent, and its lease may still be valid; try again',
+  );
 }
 
 function movesTo(to: Candidate, ranges: readonly SectionRange[]): readonly Move[] {

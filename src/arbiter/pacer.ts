@@ -27,7 +27,11 @@ export class RebalancePacer {
   readonly #liveness: Liveness;
   readonly #allocsAwaited: number;
   /** The state at the last evaluation. */
-  #seen: { readonly version: Version; readonly members: string; readonly atMs: number } = { version: NO_VERSION, members: '', atMs: 0 };
+  #seen: { readonly version: Version; readonly members: string; readonly atMs: number } = {
+    version: NO_VERSION,
+    members: '',
+    atMs: 0,
+  };
   #decidedAtMs = Number.NEGATIVE_INFINITY;
   /** The last decision was one of several batches, so the next needs no quiet period. */
   #hasMore = false;
@@ -51,18 +55,21 @@ export class RebalancePacer {
     now: Instant,
   ): { readonly isSettled: boolean; readonly waitsForCounterHolder: boolean } {
     const isAwaited =
-      view.ownedRanges.some(({ counterHolder }) => counterHolder !== undefined) && view.allocs.some(({ incarnation }) => live.has(incarnation));
+      view.ownedRanges.some(({ counterHolder }) => counterHolder !== undefined) &&
+      view.allocs.some(({ incarnation }) => live.has(incarnation));
     if (!isAwaited) this.#counterHolderAwaitedSinceMs = undefined;
     else this.#counterHolderAwaitedSinceMs ??= now.monoMs;
     const waitsForCounterHolder =
-      this.#counterHolderAwaitedSinceMs !== undefined && now.monoMs - this.#counterHolderAwaitedSinceMs < COUNTER_HOLDER_WAIT_MS;
+      this.#counterHolderAwaitedSinceMs !== undefined &&
+      now.monoMs - this.#counterHolderAwaitedSinceMs < COUNTER_HOLDER_WAIT_MS;
     return { isSettled: this.settleLeftMs({ view, live }, now) === 0, waitsForCounterHolder };
   }
 
   /** Time until a new set gets its first assignment. The delay gives a share to all AllocSvrs that start together. */
   settleLeftMs({ view, live }: Pick<PlannerInput, 'view' | 'live'>, now: Instant): number {
     if (view.ownedRanges.some(({ ownerIncarnation }) => ownerIncarnation !== undefined)) return 0;
-    const isComplete = view.allocs.length >= this.#allocsAwaited && view.allocs.every(({ incarnation }) => live.has(incarnation));
+    const isComplete =
+      view.allocs.length >= this.#allocsAwaited && view.allocs.every(({ incarnation }) => live.has(incarnation));
     if (isComplete && this.#allocsAwaited > 0) return 0;
     return Math.max(0, (isComplete ? SETTLE_MS : SETTLE_MAX_MS) - this.#liveness.quietMs(now));
   }
@@ -70,10 +77,14 @@ export class RebalancePacer {
   pacingOf(input: PlannerInput, now: Instant): Pacing {
     const seen = { version: input.view.version, members: membersOf(input), atMs: now.monoMs };
     this.#seen = seen;
-    const isQuiet = this.#liveness.quietMs(now) >= REBALANCE_QUIET_MS && now.monoMs - this.#decidedAtMs >= REBALANCE_QUIET_MS;
+    const isQuiet =
+      this.#liveness.quietMs(now) >= REBALANCE_QUIET_MS && now.monoMs - this.#decidedAtMs >= REBALANCE_QUIET_MS;
     const found = this.#foundBalanced;
     const wasFoundBalanced =
-      found !== undefined && isSame(found.version, seen.version) && found.members === seen.members && seen.atMs - found.atMs < BALANCE_CHECK_EVERY_MS;
+      found !== undefined &&
+      isSame(found.version, seen.version) &&
+      found.members === seen.members &&
+      seen.atMs - found.atMs < BALANCE_CHECK_EVERY_MS;
     // Clear it now, or an AllocSvr that leaves and returns would restore the old list and go unnoticed.
     if (this.#placed?.members !== seen.members) this.#placed = undefined;
     const stays = this.#placed !== undefined && seen.atMs < this.#placed.untilMs;
@@ -88,7 +99,10 @@ export class RebalancePacer {
   }
 
   /** Records that the last evaluation's decision was applied. */
-  decided({ hasMore, isRebalance, isOperatorRequest }: { hasMore: boolean; isRebalance: boolean; isOperatorRequest: boolean }, nowMs: number): void {
+  decided(
+    { hasMore, isRebalance, isOperatorRequest }: { hasMore: boolean; isRebalance: boolean; isOperatorRequest: boolean },
+    nowMs: number,
+  ): void {
     const { members } = this.#seen;
     this.#decidedAtMs = nowMs;
     this.#hasMore = hasMore && !isOperatorRequest;
@@ -100,7 +114,8 @@ export class RebalancePacer {
   #isStuck(input: PlannerInput, { monoMs }: Instant): boolean {
     const { version } = input.view;
     if (!hasMoves(input.view) || new PlacementIndex(input).movingCount === 0) this.#stuck = undefined;
-    else if (this.#stuck === undefined || !isSame(this.#stuck.version, version)) this.#stuck = { version, sinceMs: monoMs };
+    else if (this.#stuck === undefined || !isSame(this.#stuck.version, version))
+      this.#stuck = { version, sinceMs: monoMs };
     return this.#stuck !== undefined && monoMs - this.#stuck.sinceMs >= STUCK_AFTER_MS;
   }
 }

@@ -7,7 +7,10 @@ export interface PlannerInput {
   readonly view: ClusterView;
   /** Newest incarnations, including draining ones, that renewed within the last lease period. */
   readonly live: ReadonlySet<Incarnation>;
-  /** Owners and targets of moves whose lease has certainly expired or that were reported dead. Their sections may be reassigned. */
+  /**
+   * Owners and targets of moves whose lease has certainly expired or that were reported dead. Their sections may be
+   * reassigned.
+   */
   readonly expired: ReadonlySet<Incarnation>;
   /** Newest incarnations that missed at least two renewals. */
   readonly silent: ReadonlySet<Incarnation>;
@@ -37,7 +40,8 @@ export function hasMoves({ ownedRanges }: ClusterView): boolean {
 
 /**
  * Indexes the uid sections and the key sections apart, so that each kind is spread evenly in its own right. The key
- * sections are few and all equally hot. In one pool with thousands of uid sections they would land on a single AllocSvr.
+ * sections are few and all equally hot. In one pool with thousands of uid sections they would land on a single
+ * AllocSvr.
  */
 export function poolsOf(input: PlannerInput): readonly PlacementIndex[] {
   const { ownedRanges, firstKeySection } = input.view;
@@ -58,7 +62,9 @@ export class PlacementIndex {
 
   constructor(input: PlannerInput, ownedRanges = input.view.ownedRanges) {
     const { view, expired, loads } = input;
-    this.#mayMoveTo = new Set(view.allocs.map(({ incarnation }) => incarnation).filter((incarnation) => !expired.has(incarnation)));
+    this.#mayMoveTo = new Set(
+      view.allocs.map(({ incarnation }) => incarnation).filter((incarnation) => !expired.has(incarnation)),
+    );
     this.ranges = weightedRangesOf(ownedRanges, weightsOf(loads));
     let movingCount = 0;
     for (const { owned, sectionCount, weight } of this.ranges) {

@@ -13,7 +13,15 @@ import {
 } from './balancer.js';
 import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type SectionRange } from './cluster-view.js';
 import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
-import { hasMoves, isOrphan, primariesIn, type PlannerInput, PlacementIndex, poolsOf, eligibleTargets } from './planner-input.js';
+import {
+  hasMoves,
+  isOrphan,
+  primariesIn,
+  type PlannerInput,
+  PlacementIndex,
+  poolsOf,
+  eligibleTargets,
+} from './planner-input.js';
 import { type Cause, REASONS, withNames } from './reasons.js';
 
 const PAUSED = 'paused by an operator';
@@ -73,7 +81,10 @@ interface Orphan {
 export function nextStep(input: PlannerInput, pacing: Pacing): PlanResult {
   if (input.view.policy.isPaused) return { step: { kind: 'none', hasMore: false }, blockedBy: PAUSED };
   const massFailure = detectMassFailure(input);
-  return { step: stepOf(input, pacing, massFailure !== undefined), blockedBy: massFailure && showMassFailure(massFailure) };
+  return {
+    step: stepOf(input, pacing, massFailure !== undefined),
+    blockedBy: massFailure && showMassFailure(massFailure),
+  };
 }
 
 /** Returns the step that would be next if the arbiter were not paused. */
@@ -93,9 +104,24 @@ function stepOf(input: PlannerInput, { isQuiet, isStuck }: Pacing, isMassFailure
   if (isMassFailure) return { kind: 'none', hasMore: false };
   const cancelled = planCancel(input, { isStuck });
   if (cancelled.moves.length > 0)
-    return { kind: 'planMove', ...cancelled, cause: 'calledOff', from: NO_INCARNATIONS, hasMore: false, isRebalance: false };
+    return {
+      kind: 'planMove',
+      ...cancelled,
+      cause: 'calledOff',
+      from: NO_INCARNATIONS,
+      hasMore: false,
+      isRebalance: false,
+    };
   const drained = planDrain(input);
-  if (drained.moves.length > 0) return { kind: 'planMove', ...drained, cause: 'draining', from: NO_INCARNATIONS, hasMore: false, isRebalance: false };
+  if (drained.moves.length > 0)
+    return {
+      kind: 'planMove',
+      ...drained,
+      cause: 'draining',
+      from: NO_INCARNATIONS,
+      hasMore: false,
+      isRebalance: false,
+    };
   if (!isQuiet) return { kind: 'none', hasMore: false };
   const { hasMore, ...rebalanced } = planRebalance(input);
   if (rebalanced.moves.length === 0) return { kind: 'none', hasMore };
@@ -134,7 +160,10 @@ function planCancel(input: PlannerInput, { isStuck }: { readonly isStuck: boolea
     const to = ownerIncarnation === undefined || next === undefined ? undefined : owners.get(ownerIncarnation);
     return to === undefined || (index.isMoving(range.owned) && !isStuck) ? [] : [{ range, to }];
   });
-  return planOf(assigned, `${REASONS.calledOff}: ${isStuck ? 'planned moves do not get on' : 'whom the sections were to go to is lost'}`);
+  return planOf(
+    assigned,
+    `${REASONS.calledOff}: ${isStuck ? 'planned moves do not get on' : 'whom the sections were to go to is lost'}`,
+  );
 }
 
 /**
@@ -143,12 +172,15 @@ function planCancel(input: PlannerInput, { isStuck }: { readonly isStuck: boolea
  */
 export function planDrain(input: PlannerInput): Plan {
   const { view, live } = input;
-  const leaving = new Set(view.draining.map(({ incarnation }) => incarnation).filter((incarnation) => live.has(incarnation)));
+  const leaving = new Set(
+    view.draining.map(({ incarnation }) => incarnation).filter((incarnation) => live.has(incarnation)),
+  );
   const targets = preferredTargets(input);
   if (leaving.size === 0 || targets.length === 0) return NO_PLAN;
   const assigned = poolsOf(input).flatMap((index) => {
     const ranges = index.ranges.filter(
-      ({ owned }) => owned.ownerIncarnation !== undefined && leaving.has(owned.ownerIncarnation) && !index.isMoving(owned),
+      ({ owned }) =>
+        owned.ownerIncarnation !== undefined && leaving.has(owned.ownerIncarnation) && !index.isMoving(owned),
     );
     return assign(ranges, index.targets(targets));
   });
@@ -159,7 +191,9 @@ export function planDrain(input: PlannerInput): Plan {
 export function planRebalance(input: PlannerInput): Batch {
   const pools = poolsOf(input);
   const moves = pools.flatMap((index) => rebalanceMoves(input, index, false));
-  const { batch, hasMore } = batchOf(moves, input, { movingCount: pools.reduce((sum, { movingCount }) => sum + movingCount, 0) });
+  const { batch, hasMore } = batchOf(moves, input, {
+    movingCount: pools.reduce((sum, { movingCount }) => sum + movingCount, 0),
+  });
   return { moves: batch, reason: batch.length === 0 ? '' : REASONS.spread, hasMore };
 }
 
@@ -186,17 +220,24 @@ function rebalanceMoves(input: PlannerInput, index: PlacementIndex, isForced: bo
   const { view, live } = input;
   // There is no automatic failback from a standby, which would be a second switch (article, "Disaster 1.0").
   if (view.policy.placement === 'primary-standby' && !isForced) return [];
-  const isServed = view.ownedRanges.every(({ ownerIncarnation }) => ownerIncarnation !== undefined && live.has(ownerIncarnation));
+  const isServed = view.ownedRanges.every(
+    ({ ownerIncarnation }) => ownerIncarnation !== undefined && live.has(ownerIncarnation),
+  );
   const targets = preferredTargets(input);
   if (targets.length === 0 || (!isForced && !isServed)) return [];
   const eligible = new Set(eligibleTargets(input).map(({ incarnation }) => incarnation));
   const ranges = index.ranges.filter(
-    ({ owned }) => owned.ownerIncarnation !== undefined && eligible.has(owned.ownerIncarnation) && !index.isMoving(owned) && !owned.isPinned,
+    ({ owned }) =>
+      owned.ownerIncarnation !== undefined &&
+      eligible.has(owned.ownerIncarnation) &&
+      !index.isMoving(owned) &&
+      !owned.isPinned,
   );
   const fixed = new Map(index.targets(targets).map(({ to, weight }) => [to.incarnation, weight]));
   for (const { owned, sectionCount, weight } of ranges) {
     const all = owned.ownerIncarnation === undefined ? undefined : fixed.get(owned.ownerIncarnation);
-    if (owned.ownerIncarnation !== undefined && all !== undefined) fixed.set(owned.ownerIncarnation, all - sectionCount * weight);
+    if (owned.ownerIncarnation !== undefined && all !== undefined)
+      fixed.set(owned.ownerIncarnation, all - sectionCount * weight);
   }
   return rebalance({ ranges, fixed, targets, isForced });
 }
@@ -224,10 +265,16 @@ function isWithheld(
   if (cause !== 'noOwner') return cause === 'leaseOver' && massFailure !== undefined;
   const { counterHolder } = owned;
   if (counterHolder === undefined) return !isSettled;
-  if (!waitsForCounterHolder || view.allocs.some(({ id, incarnation }) => id === counterHolder && live.has(incarnation))) return false;
+  if (
+    !waitsForCounterHolder ||
+    view.allocs.some(({ id, incarnation }) => id === counterHolder && live.has(incarnation))
+  )
+    return false;
   // A counter holder that is still draining other sections can hand off these counters too.
   const leaving = view.draining.find(({ id, incarnation }) => id === counterHolder && live.has(incarnation));
-  return leaving === undefined || !view.ownedRanges.some(({ ownerIncarnation }) => ownerIncarnation === leaving.incarnation);
+  return (
+    leaving === undefined || !view.ownedRanges.some(({ ownerIncarnation }) => ownerIncarnation === leaving.incarnation)
+  );
 }
 
 function assignToCounterHolders(
@@ -250,7 +297,11 @@ function assignToCounterHolders(
 }
 
 /** Assigns each owner's ranges to its successors. Owners with the same successors are handled together. */
-function assignToSuccessors(input: PlannerInput, ranges: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+function assignToSuccessors(
+  input: PlannerInput,
+  ranges: readonly WeightedRange[],
+  targets: readonly Target[],
+): readonly Assignment[] {
   const targetOf = new Map(targets.map((target) => [target.to.id, target]));
   const groups = new Map<string, { readonly targets: readonly Target[]; readonly ranges: WeightedRange[] }>();
   const groupOf = (owner: AllocId | undefined): { readonly ranges: WeightedRange[] } => {
@@ -267,7 +318,9 @@ function assignToSuccessors(input: PlannerInput, ranges: readonly WeightedRange[
     byOwner.set(owner, group);
     group.ranges.push(range);
   }
-  return [...groups.values()].flatMap((group) => (group.targets.length === 0 ? [] : assign(group.ranges, group.targets)));
+  return [...groups.values()].flatMap((group) =>
+    group.targets.length === 0 ? [] : assign(group.ranges, group.targets),
+  );
 }
 
 /** The reason lists every cause that applies. The first of them is the cause of the decision. */
@@ -278,15 +331,20 @@ function assignmentReason(
 ): { readonly cause: Cause; readonly reason: string } {
   const given = new Set(assigned.map(({ range }) => range.owned));
   const ownersFor = (wanted: OrphanCause): AllocId[] =>
-    orphans.flatMap(({ range: { owned }, cause }) => (cause === wanted && given.has(owned) ? (owned.ownerId ?? []) : []));
-  const hasCause = (wanted: OrphanCause): boolean => orphans.some(({ range, cause }) => cause === wanted && given.has(range.owned));
+    orphans.flatMap(({ range: { owned }, cause }) =>
+      cause === wanted && given.has(owned) ? (owned.ownerId ?? []) : [],
+    );
+  const hasCause = (wanted: OrphanCause): boolean =>
+    orphans.some(({ range, cause }) => cause === wanted && given.has(range.owned));
   const causes = (['reportedDead', 'leaseOver', 'formerRuns', 'noOwner'] as const).filter(hasCause);
   const { standbys } = view.policy;
   // A standby that gets its own sections back is not taking over.
   const takingOver = assigned.filter(
     ({ range: { owned }, to }) => standbys.includes(to.id) && owned.ownerId !== undefined && owned.ownerId !== to.id,
   );
-  const named = causes.map((cause) => (cause === 'formerRuns' ? REASONS[cause] : withNames(REASONS[cause], ownersFor(cause))));
+  const named = causes.map((cause) =>
+    cause === 'formerRuns' ? REASONS[cause] : withNames(REASONS[cause], ownersFor(cause)),
+  );
   const standby = takingOver.length === 0 ? [] : [withNames(REASONS.standbyTakesOver, idsOf(takingOver))];
   const mainCause = takingOver.length > 0 ? 'standbyTakesOver' : causes[0];
   assert(mainCause !== undefined, 'every assigned range has a cause');
@@ -296,7 +354,12 @@ function assignmentReason(
 function planOf(assigned: readonly Assignment[], reason: string): Plan {
   if (assigned.length === 0) return NO_PLAN;
   const moves = [...assigned].sort((one, other) => bySection(one.range, other.range));
-  return { moves: mergeAdjacent(moves.map(({ range: { firstSection, sectionCount }, to }) => ({ firstSection, sectionCount, to }))), reason };
+  return {
+    moves: mergeAdjacent(
+      moves.map(({ range: { firstSection, sectionCount }, to }) => ({ firstSection, sectionCount, to })),
+    ),
+    reason,
+  };
 }
 
 function ownersOf(assigned: readonly Assignment[]): readonly AllocId[] {

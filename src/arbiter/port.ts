@@ -23,10 +23,15 @@ export interface ArbiterPort {
    */
   assign(decision: Decision): Promise<string | undefined>;
   planMove(decision: Decision): Promise<string | undefined>;
-  /** Shortens the wait to match a lowered lease, after this leader has waited out the old one. Settles like `assign`. */
+  /**
+   * Shortens the wait to match a lowered lease, after this leader has waited out the old one. Settles like `assign`.
+   */
   settleWait(settled: { readonly arbiterTerm: number; readonly leaseNumber: number }): Promise<string | undefined>;
   /** Shortens the readers' wait to match a lowered write timeout, in the same way. */
-  settleWriteTimeout(settled: { readonly arbiterTerm: number; readonly leaseNumber: number }): Promise<string | undefined>;
+  settleWriteTimeout(settled: {
+    readonly arbiterTerm: number;
+    readonly leaseNumber: number;
+  }): Promise<string | undefined>;
 }
 
 /** A completed takeover, for the metrics. */

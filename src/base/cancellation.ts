@@ -101,7 +101,8 @@ export class SharedAbort {
     if (--this.#pendingCount === 0) {
       SharedAbort.#bySignal.delete(this.#signal);
       this.#signal.removeEventListener('abort', this.#onAbort);
-    } else if (this.#joined.length > 2 * this.#pendingCount + FINISHED_SLACK) this.#joined = this.#joined.filter(({ isDone }) => !isDone);
+    } else if (this.#joined.length > 2 * this.#pendingCount + FINISHED_SLACK)
+      this.#joined = this.#joined.filter(({ isDone }) => !isDone);
   }
 
   readonly #onAbort = (): void => {

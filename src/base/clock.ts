@@ -42,7 +42,8 @@ export const TIMER_MAX_MS = 2 ** 31 - 1;
  * time. If the fakes were installed before this module, Node's scheduler stands in; its timers cost more to cancel.
  */
 const startTimer = ifGenuine(setTimeout, clearTimeout) ?? startSchedulerTimer;
-const startImmediate = ifGenuine(setImmediate, clearImmediate) ?? ((fire: () => void) => void scheduler.yield().then(fire));
+const startImmediate =
+  ifGenuine(setImmediate, clearImmediate) ?? ((fire: () => void) => void scheduler.yield().then(fire));
 
 export const systemClock: Clock = {
   nowMs: () => performance.now(),
@@ -69,7 +70,9 @@ export function inMicrotask(fire: () => void): void {
   void Promise.resolve().then(fire);
 }
 
-/** Returns a function that starts a timer and returns its cancellation, or `undefined` if `set` starts no real timer. */
+/**
+ * Returns a function that starts a timer and returns its cancellation, or `undefined` if `set` starts no real timer.
+ */
 function ifGenuine<Timer>(
   set: (fire: () => void, delayMs?: number) => Timer,
   clear: (timer: Timer) => void,
@@ -234,7 +237,9 @@ let uptimeFd: number | null | undefined;
 export function uptimeMs(monoMs: number): number {
   if (uptimeFd === undefined) uptimeFd = openUptime();
   return (
-    (uptimeFd === null ? undefined : parseUptimeMs(uptimeBuffer, readSync(uptimeFd, uptimeBuffer, 0, UPTIME_BUFFER_BYTES, 0))) ??
+    (uptimeFd === null
+      ? undefined
+      : parseUptimeMs(uptimeBuffer, readSync(uptimeFd, uptimeBuffer, 0, UPTIME_BUFFER_BYTES, 0))) ??
     wholeSeconds.at(monoMs, uptime() * SECOND_MS)
   );
 }

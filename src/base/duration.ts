@@ -12,7 +12,10 @@ export function parseDurationMs(value: unknown): number {
   // Decimal fractions are not exact in binary, so 1.1 x 1000 may differ slightly from 1100.
   const rounded = Math.round(ms);
   if (!Number.isSafeInteger(rounded) || Math.abs(ms - rounded) > 1e-6) {
-    throw new SeqError('INVALID_ARGUMENT', `a duration is a number with a unit, such as '500ms', '2s' or '5m', got ${show(value)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a duration is a number with a unit, such as '500ms', '2s' or '5m', got ${show(value)}`,
+    );
   }
   return rounded;
 }

@@ -15,23 +15,55 @@ export const ERRORS = {
     retryable: false,
     doc: "The counter has reached its maximum (2^63-1) and never wraps, or a reader's cursor is above the counter.",
   },
-  NOT_OWNER: { definite: true, retryable: true, doc: 'Another AllocSvr serves this section. Internal: the client follows it and never shows it.' },
-  NOT_LEADER: { definite: true, retryable: true, doc: 'This StoreSvr is not the Raft leader. Internal: StoreClient follows it and never shows it.' },
-  UNAVAILABLE: { definite: false, retryable: true, doc: 'No node could serve the call: no owner, no lease, no leader, or no connection.' },
+  NOT_OWNER: {
+    definite: true,
+    retryable: true,
+    doc: 'Another AllocSvr serves this section. Internal: the client follows it and never shows it.',
+  },
+  NOT_LEADER: {
+    definite: true,
+    retryable: true,
+    doc: 'This StoreSvr is not the Raft leader. Internal: StoreClient follows it and never shows it.',
+  },
+  UNAVAILABLE: {
+    definite: false,
+    retryable: true,
+    doc: 'No node could serve the call: no owner, no lease, no leader, or no connection.',
+  },
   TIMEOUT: {
     definite: false,
     retryable: true,
-    doc: 'The deadline of the call expired. A number may have been allocated and lost, which leaves a gap but never a duplicate.',
+    doc:
+      'The deadline of the call expired. ' +
+      'A number may have been allocated and lost, which leaves a gap but never a duplicate.',
   },
-  ABORTED: { definite: false, retryable: false, doc: 'The caller cancelled through its AbortSignal; `cause` is the abort reason.' },
-  RESOURCE_EXHAUSTED: { definite: true, retryable: true, doc: 'A queue is at its limit; try again after `retryAfterMs`.' },
+  ABORTED: {
+    definite: false,
+    retryable: false,
+    doc: 'The caller cancelled through its AbortSignal; `cause` is the abort reason.',
+  },
+  RESOURCE_EXHAUSTED: {
+    definite: true,
+    retryable: true,
+    doc: 'A queue is at its limit; try again after `retryAfterMs`.',
+  },
   UNAUTHENTICATED: { definite: true, retryable: false, doc: 'The server could not authenticate the caller.' },
-  PERMISSION_DENIED: { definite: true, retryable: false, doc: 'The caller is authenticated but is not allowed to make this call.' },
-  PROTOCOL: { definite: false, retryable: false, doc: 'The peer uses another protocol version, or violated the protocol.' },
+  PERMISSION_DENIED: {
+    definite: true,
+    retryable: false,
+    doc: 'The caller is authenticated but is not allowed to make this call.',
+  },
+  PROTOCOL: {
+    definite: false,
+    retryable: false,
+    doc: 'The peer uses another protocol version, or violated the protocol.',
+  },
   WOULD_LOSE_QUORUM: {
     definite: true,
     retryable: false,
-    doc: 'Refused for safety: too few of the remaining StoreSvrs are active to form a quorum. The message has the counts.',
+    doc:
+      'Refused for safety: too few of the remaining StoreSvrs are active to form a quorum. ' +
+      'The message has the counts.',
   },
   CLOSED: { definite: true, retryable: false, doc: 'This client, server or node was closed.' },
 } as const satisfies Record<string, { definite: boolean; retryable: boolean; doc: string }>;
@@ -63,7 +95,10 @@ export interface SeqErrorOptions {
   readonly attempts?: number;
   /** Set if the call reached a different cluster or node than intended. */
   readonly misdirected?: Misdirection;
-  /** True with NOT_OWNER if the calling AllocSvr's incarnation is over, and not just its ownership of a section. Internal. */
+  /**
+   * True with NOT_OWNER if the calling AllocSvr's incarnation is over, and not just its ownership of a section.
+   * Internal.
+   */
   readonly superseded?: boolean;
 }
 
@@ -173,7 +208,14 @@ const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\
 
 /** Formats a value for an error message: truncated, with control and invisible characters escaped. Never throws. */
 export function show(value: unknown): string {
-  const text = typeof value === 'string' ? `'${value}'` : typeof value === 'object' && value !== null ? 'an object' : String(value);
-  const visible = text.slice(0, 81).replaceAll(/\p{C}/gu, (char) => ESCAPES[char] ?? `\\u{${char.codePointAt(0)?.toString(16)}}`);
+  const text =
+    typeof value === 'string'
+      ? `'${value}'`
+      : typeof value === 'object' && value !== null
+        ? 'an object'
+        : String(value);
+  const visible = text
+    .slice(0, 81)
+    .replaceAll(/\p{C}/gu, (char) => ESCAPES[char] ?? `\\u{${char.codePointAt(0)?.toString(16)}}`);
   return visible.length > 80 ? `${visible.slice(0, 77)}...` : visible;
 }

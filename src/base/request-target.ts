@@ -14,7 +14,11 @@ export interface RequestTarget {
  * host of the absolute form overrides the Host header (RFC 9112, 3.2.2).
  */
 export function targetOf({ url = '', headers }: Pick<IncomingMessage, 'url' | 'headers'>): RequestTarget {
-  const [, host, rest] = (url.startsWith('/') ? null : /^https?:\/\/([^/?]*)(.*)$/is.exec(url)) ?? [undefined, headers.host, url];
+  const [, host, rest] = (url.startsWith('/') ? null : /^https?:\/\/([^/?]*)(.*)$/is.exec(url)) ?? [
+    undefined,
+    headers.host,
+    url,
+  ];
   const at = rest.indexOf('?');
   const [path, query] = at < 0 ? [rest, ''] : [rest.slice(0, at), rest.slice(at + 1)];
   return { host, path: path === '' ? '/' : path, query };

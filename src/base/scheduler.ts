@@ -1,6 +1,8 @@
 import type { Clock } from './clock.js';
 
-/** How much work one turn of the event loop may do: a number of tasks, or a time. The first task of a turn always runs. */
+/**
+ * How much work one turn of the event loop may do: a number of tasks, or a time. The first task of a turn always runs.
+ */
 export type TurnBudget = { readonly tasksPerTurn: number } | { readonly msPerTurn: number };
 
 /**
@@ -44,8 +46,8 @@ export class FairQueue {
   }
 
   /**
-   * Charges one task to this turn and returns true if the budget allows it. Otherwise the caller should `enqueue` the task.
-   * A caller that has just read the clock passes `nowMs` to save another reading.
+   * Charges one task to this turn and returns true if the budget allows it. Otherwise the caller should `enqueue` the
+   * task. A caller that has just read the clock passes `nowMs` to save another reading.
    */
   tryStart(nowMs?: number): boolean {
     if (this.isIdle && nowMs !== undefined && nowMs - this.#turnStartMs < UNCHARGED_MS) return true;

@@ -65,7 +65,10 @@ export async function* limitLines(text: AsyncIterable<string>, name: string): As
       if (at > 0) line += 1;
       length = (at > 0 ? 0 : length) + part.length;
       if (length > LINE_CHARS_MAX)
-        throw new SeqError('INVALID_ARGUMENT', `${name}:${line + 1}: a row has more than ${LINE_CHARS_MAX} characters: is it the right file?`);
+        throw new SeqError(
+          'INVALID_ARGUMENT',
+          `${name}:${line + 1}: a row has more than ${LINE_CHARS_MAX} characters: is it the right file?`,
+        );
     }
     yield chunk;
   }
@@ -88,7 +91,10 @@ class TextFileDecoder {
   }
 
   end(): string {
-    const last = this.#decoder === undefined ? new TextDecoder(encodingOf(this.#first)).decode(this.#first) : this.#decoder.decode();
+    const last =
+      this.#decoder === undefined
+        ? new TextDecoder(encodingOf(this.#first)).decode(this.#first)
+        : this.#decoder.decode();
     return this.#normalize(last) + (this.#endsWithReturn ? '\n' : '');
   }
 
@@ -97,7 +103,9 @@ class TextFileDecoder {
     if (text === '') return '';
     const whole = this.#endsWithReturn ? `\r${text}` : text;
     this.#endsWithReturn = whole.endsWith('\r');
-    const lines = (this.#endsWithReturn ? whole.slice(0, -1) : whole).replaceAll(/\r\n?/g, '\n').replaceAll(/\n\uFEFF+/g, '\n');
+    const lines = (this.#endsWithReturn ? whole.slice(0, -1) : whole)
+      .replaceAll(/\r\n?/g, '\n')
+      .replaceAll(/\n\uFEFF+/g, '\n');
     const normalized = this.#isAtLineStart ? lines.replace(/^\uFEFF+/, '') : lines;
     if (normalized !== '') this.#isAtLineStart = normalized.endsWith('\n');
     return normalized;

@@ -75,11 +75,16 @@ export class Tracing {
     const [, traceId, spanId, flags] = TRACEPARENT.exec(traceparent) ?? [];
     if (traceId === undefined || spanId === undefined || flags === undefined) return undefined;
     const caller: SpanContext = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true };
-    return isSampled(caller) ? this.#start(name, trace.setSpanContext(ROOT_CONTEXT, caller), { kind: 'server', attributes }) : undefined;
+    return isSampled(caller)
+      ? this.#start(name, trace.setSpanContext(ROOT_CONTEXT, caller), { kind: 'server', attributes })
+      : undefined;
   }
 
   #start(name: string, parent: Context, { kind, attributes = {} }: SpanOptions): Span | undefined {
-    const sdkOptions = { kind: kind === undefined ? SpanKind.INTERNAL : SpanKind[kind === 'client' ? 'CLIENT' : 'SERVER'], attributes };
+    const sdkOptions = {
+      kind: kind === undefined ? SpanKind.INTERNAL : SpanKind[kind === 'client' ? 'CLIENT' : 'SERVER'],
+      attributes,
+    };
     return trySdk(() => {
       const span = this.#tracer.startSpan(name, sdkOptions, parent);
       return span.isRecording() ? new Span(span) : undefined;

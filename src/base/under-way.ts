@@ -7,6 +7,7 @@ export type UnderWay = Readonly<Record<string, number>>;
 /** Adds up the counts of several components, by kind. */
 export function sumUnderWay(parts: Iterable<UnderWay | undefined>): UnderWay {
   const sums: Record<string, number> = {};
-  for (const part of parts) for (const [kind, count] of Object.entries(part ?? {})) sums[kind] = (sums[kind] ?? 0) + count;
+  for (const part of parts)
+    for (const [kind, count] of Object.entries(part ?? {})) sums[kind] = (sums[kind] ?? 0) + count;
   return sums;
 }

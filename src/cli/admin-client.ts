@@ -44,7 +44,10 @@ export function readAdminPort(request: AdminRequest): Promise<string> {
 }
 
 /** Requests a /debug page and passes the response to `take`. Rejects with the node's error unless the status is 200. */
-export function requestDebugPage<Result>(request: AdminRequest, take: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
+export function requestDebugPage<Result>(
+  request: AdminRequest,
+  take: (response: IncomingMessage) => Promise<Result>,
+): Promise<Result> {
   return openAdminPort(request, async (response) => {
     if (response.statusCode === 200) return take(response);
     throw errorOf(await textOf(response), request);
@@ -57,7 +60,10 @@ export async function textOf(response: IncomingMessage): Promise<string> {
   return Buffer.concat(chunks).toString('utf8');
 }
 
-async function openAdminPort<Result>(request: AdminRequest, take: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
+async function openAdminPort<Result>(
+  request: AdminRequest,
+  take: (response: IncomingMessage) => Promise<Result>,
+): Promise<Result> {
   const { admin, method = 'GET', path, timeoutMs, clock } = request;
   const { host, port } = splitAddress(admin);
   const abort = new AbortController();
@@ -69,8 +75,12 @@ async function openAdminPort<Result>(request: AdminRequest, take: (response: Inc
     return await take(await responseTo(request.tls, options));
   } catch (cause) {
     if (SeqError.is(cause)) throw cause;
-    if (abort.signal.aborted) throw new SeqError('TIMEOUT', `${admin} did not answer ${path} within ${timeoutMs}ms`, { cause, definite });
-    throw new SeqError('UNAVAILABLE', `asking the admin port ${admin} for ${path} failed: ${messageOf(cause)}`, { cause, definite });
+    if (abort.signal.aborted)
+      throw new SeqError('TIMEOUT', `${admin} did not answer ${path} within ${timeoutMs}ms`, { cause, definite });
+    throw new SeqError('UNAVAILABLE', `asking the admin port ${admin} for ${path} failed: ${messageOf(cause)}`, {
+      cause,
+      definite,
+    });
   } finally {
     cancel();
   }
@@ -78,7 +88,10 @@ async function openAdminPort<Result>(request: AdminRequest, take: (response: Inc
 
 function responseTo(tls: DialFiles | undefined, options: RequestOptions): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
-    const request = tls === undefined ? requestPlain(options, resolve) : requestSecure({ ...options, ...httpOptionsOf(tls) }, resolve);
+    const request =
+      tls === undefined
+        ? requestPlain(options, resolve)
+        : requestSecure({ ...options, ...httpOptionsOf(tls) }, resolve);
     request.once('error', reject);
     request.end();
   });
@@ -88,9 +101,14 @@ function responseTo(tls: DialFiles | undefined, options: RequestOptions): Promis
 function errorOf(text: string, { admin, path }: AdminRequest): SeqError {
   const body = tryParseJson(text);
   const options = { definite: true };
-  if (body?.code === 'NOT_FOUND') return new SeqError('INVALID_ARGUMENT', `${admin} has no page ${path}: ${String(body.message)}`, options);
+  if (body?.code === 'NOT_FOUND')
+    return new SeqError('INVALID_ARGUMENT', `${admin} has no page ${path}: ${String(body.message)}`, options);
   const code = Object.keys(ERRORS).find((known): known is ErrorCode => known === body?.code);
-  return new SeqError(code ?? 'PROTOCOL', code === undefined ? `${admin} does not know ${path}` : `${admin}: ${String(body?.message)}`, options);
+  return new SeqError(
+    code ?? 'PROTOCOL',
+    code === undefined ? `${admin} does not know ${path}` : `${admin}: ${String(body?.message)}`,
+    options,
+  );
 }
 
 function tryParseJson(text: string): { readonly code?: unknown; readonly message?: unknown } | undefined {

@@ -224,9 +224,12 @@ export const COMMANDS: Readonly<Record<string, readonly string[]>> = Object.from
 /** Commands that users of other databases expect, with the reason why each does not exist. */
 export const NOT_HERE: Readonly<Record<string, string>> = {
   'alloc lease': "use 'seqctl alloc list' for the time left on each lease, or 'seqctl lease show' for the settings",
-  'section split': "the section size is fixed when the cluster is created; use 'seqctl section move' to spread the load",
+  'section split':
+    "the section size is fixed when the cluster is created; use 'seqctl section move' to spread the load",
   'store compact': 'the log is compacted automatically, and the state does not grow with use',
-  'store quota': "the state has a fixed size; 'seqctl alarm list' reports nearly full disks, and 'seqctl doctor --config FILE' shows free space",
+  'store quota':
+    "the state has a fixed size; 'seqctl alarm list' reports nearly full disks, " +
+    "and 'seqctl doctor --config FILE' shows free space",
 };
 
 /** Commands that can repeat numbers. Only `--confirm CLUSTER_ID` confirms them, never a script's general --yes. */
@@ -260,6 +263,9 @@ export function hasIds([group = '', command = '']: CommandPath): boolean {
 /** Lists the related commands for the end of a help page. */
 export function seeAlso([group, command]: CommandPath): string[] {
   if (group === undefined) return ['dev --help', 'seq --help', 'cluster --help'];
-  const siblings = command === undefined ? [] : (COMMANDS[group] ?? []).filter((other) => other !== command).map((other) => `${group} ${other}`);
+  const siblings =
+    command === undefined
+      ? []
+      : (COMMANDS[group] ?? []).filter((other) => other !== command).map((other) => `${group} ${other}`);
   return [...siblings, ...(NOUNS[group]?.seeAlso ?? [])];
 }

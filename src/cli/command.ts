@@ -12,11 +12,15 @@ export type Choose = (run: () => number | Promise<number>) => void;
 
 /** yargs collects repeated values for all arguments or for none. This keeps only the last value of all but `lists`. */
 export function keepLastValues(args: Record<string, unknown>, lists: ReadonlySet<string>): void {
-  for (const [name, value] of Object.entries(args)) if (name !== '_' && !lists.has(name) && Array.isArray(value)) args[name] = value.at(-1);
+  for (const [name, value] of Object.entries(args))
+    if (name !== '_' && !lists.has(name) && Array.isArray(value)) args[name] = value.at(-1);
 }
 
 /** Infers the handler's argument types from the builder. A command that has subcommands needs no handler. */
-export function defineCommand<Flags>(build: (parser: Argv) => Argv<Flags>, handle?: (args: ArgumentsCamelCase<Flags>) => void): Command {
+export function defineCommand<Flags>(
+  build: (parser: Argv) => Argv<Flags>,
+  handle?: (args: ArgumentsCamelCase<Flags>) => void,
+): Command {
   return { build, handle: (args) => handle?.(args as ArgumentsCamelCase<Flags>) };
 }
 
@@ -38,7 +42,8 @@ export function helpPage(text: string, seeAlso: readonly string[]): string {
   const first = parts.findIndex(isTitled);
   const last = parts.findLastIndex(isTitled);
   const titled = parts.slice(first, last + 1).sort((one, other) => rankOf(one) - rankOf(other));
-  return `${[...parts.slice(0, first), ...titled, ...parts.slice(last + 1), wrapList('See also: ', seeAlso)].join('\n\n')}\n`;
+  const page = [...parts.slice(0, first), ...titled, ...parts.slice(last + 1), wrapList('See also: ', seeAlso)];
+  return `${page.join('\n\n')}\n`;
 }
 
 function rankOf(part: string): number {

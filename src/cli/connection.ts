@@ -58,10 +58,18 @@ export const TIMEOUT_DEFAULT = '5s';
 /** The default port of the dev cluster's proxy and of --endpoints. */
 export const DEFAULT_PORT = 7070;
 
-export const CONNECTION_DEFAULTS = { endpoints: `127.0.0.1:${DEFAULT_PORT}`, timeout: TIMEOUT_DEFAULT, output: 'table' } as const;
+export const CONNECTION_DEFAULTS = {
+  endpoints: `127.0.0.1:${DEFAULT_PORT}`,
+  timeout: TIMEOUT_DEFAULT,
+  output: 'table',
+} as const;
 
 export const CONNECTION_OPTIONS = {
-  endpoints: setting('endpoints', `Comma-separated host:port of nodes to contact first (default ${CONNECTION_DEFAULTS.endpoints})`, 'Connection:'),
+  endpoints: setting(
+    'endpoints',
+    `Comma-separated host:port of nodes to contact first (default ${CONNECTION_DEFAULTS.endpoints})`,
+    'Connection:',
+  ),
   timeout: setting(
     'timeout',
     `Timeout for the whole command, such as 500ms or 5m (default ${TIMEOUT_DEFAULT}, less if connections are refused)`,
@@ -72,7 +80,10 @@ export const CONNECTION_OPTIONS = {
   cert: setting('cert', 'Client certificate file (PEM); its URI determines the role', 'Connection:'),
   key: setting('key', 'Client private key file (PEM)', 'Connection:'),
   'token-file': setting('token-file', 'Token file, used with TLS instead of a client certificate', 'Connection:'),
-  output: { ...setting('output', 'Output format: table (default), wide, json, yaml, or id (lists only)', 'Output:'), alias: 'o' },
+  output: {
+    ...setting('output', 'Output format: table (default), wide, json, yaml, or id (lists only)', 'Output:'),
+    alias: 'o',
+  },
 } as const satisfies Record<string, Options>;
 
 /** The default timeout of commands that wait for a change to complete. */
@@ -82,7 +93,8 @@ export const WAITING_OPTIONS = {
   ...CONNECTION_OPTIONS,
   timeout: setting(
     'timeout',
-    `Timeout for the whole command (default ${TIMEOUT_DEFAULT}, or ${WAIT_DEFAULT} when waiting for a change to complete)`,
+    `Timeout for the whole command (default ${TIMEOUT_DEFAULT}, ` +
+      `or ${WAIT_DEFAULT} when waiting for a change to complete)`,
     'Connection:',
   ),
 } as const satisfies Record<string, Options>;
@@ -97,16 +109,30 @@ export const LONG_RUNNING_OPTIONS = {
 export const COUNTER_OPTIONS = {
   key: {
     type: 'string',
-    describe: 'Key to use instead of a uid: any text of 1 to 512 bytes. With a uid, the same as --tls-key [env SEQSVR_KEY]',
+    describe:
+      'Key to use instead of a uid: any text of 1 to 512 bytes. With a uid, the same as --tls-key [env SEQSVR_KEY]',
     requiresArg: true,
   },
   'tls-key': CONNECTION_OPTIONS.key,
 } as const satisfies Record<string, Options>;
 
-export const WAIT = { type: 'boolean', default: true, describe: 'Wait for the change to complete (--no-wait returns once it has started)' } as const;
+export const WAIT = {
+  type: 'boolean',
+  default: true,
+  describe: 'Wait for the change to complete (--no-wait returns once it has started)',
+} as const;
 export const YES = { type: 'boolean', default: false, describe: 'Do not ask for confirmation' } as const;
-export const DRY_RUN = { type: 'boolean', default: false, describe: 'Show what would change without changing it' } as const;
-export const REASON = { type: 'string', default: '', describe: "Reason to record in 'arbiter history'", requiresArg: true } as const;
+export const DRY_RUN = {
+  type: 'boolean',
+  default: false,
+  describe: 'Show what would change without changing it',
+} as const;
+export const REASON = {
+  type: 'string',
+  default: '',
+  describe: "Reason to record in 'arbiter history'",
+  requiresArg: true,
+} as const;
 
 /** Resolves the connection settings from flags, environment and context. Throws INVALID_ARGUMENT. */
 export function parseConnection(flags: ConnectionFlags, timeoutDefault: string = TIMEOUT_DEFAULT): ConnectionArgs {
@@ -119,7 +145,8 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
     throw new SeqError('INVALID_ARGUMENT', `--endpoints must be a comma-separated list of host:port, got '${text}'`);
   }
   for (const endpoint of endpoints) {
-    if (splitAddress(endpoint).port === 0) throw new SeqError('INVALID_ARGUMENT', `an endpoint needs a port in [1, 65535], got '${endpoint}'`);
+    if (splitAddress(endpoint).port === 0)
+      throw new SeqError('INVALID_ARGUMENT', `an endpoint needs a port in [1, 65535], got '${endpoint}'`);
   }
   const timeout = settings.valueOf('timeout', flags.timeout).value;
   const timeoutMs = parseDurationMs(timeout ?? timeoutDefault);
@@ -157,13 +184,19 @@ export function parseCounterArgs(
     if (key === undefined) throw new SeqError('INVALID_ARGUMENT', 'a uid or --key TEXT is required');
     // A script whose uid variable is empty must not count under the name of its TLS key file.
     if (flags.cert !== undefined && tlsKey === undefined)
-      throw new SeqError('INVALID_ARGUMENT', 'without a uid, --key names the counter: pass the private key of --cert as --tls-key');
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        'without a uid, --key names the counter: pass the private key of --cert as --tls-key',
+      );
     return { ...connection, counter: { key: parseDecodedKey(key) } };
   }
   const counter = { uid: parseUidArgument(uid) };
   if (key === undefined) return { ...connection, counter };
   if (tlsKey !== undefined || (connection.tls === undefined && flags.ca !== ''))
-    throw new SeqError('INVALID_ARGUMENT', 'give a uid or --key, not both (as TLS files, --cert, --key and --token-file need --ca)');
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      'give a uid or --key, not both (as TLS files, --cert, --key and --token-file need --ca)',
+    );
   return { ...parseConnection(flags, timeoutDefault), counter };
 }
 
@@ -171,7 +204,9 @@ function parseUidArgument(text: string): Uid {
   try {
     return parseUid(text);
   } catch (error) {
-    throw SeqError.is(error) && /\p{L}/u.test(text) ? error.with({ message: `${error.message}; for text, use --key` }) : error;
+    throw SeqError.is(error) && /\p{L}/u.test(text)
+      ? error.with({ message: `${error.message}; for text, use --key` })
+      : error;
   }
 }
 
@@ -181,7 +216,10 @@ function parseUidArgument(text: string): Uid {
  */
 export function parseDecodedKey(text: string): string {
   if (!parseKey(text).includes('\ufffd')) return text;
-  throw new SeqError('INVALID_ARGUMENT', `a key must be well-formed UTF-8, got ${show(text)}: is it in another encoding?`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `a key must be well-formed UTF-8, got ${show(text)}: is it in another encoding?`,
+  );
 }
 
 /** Returns `undefined` if TLS is disabled. */
@@ -207,7 +245,11 @@ export function parseFormat(flag: string | undefined, context?: string): Format 
   if (flag === 'id') return 'id';
   const output = new Settings(context).valueOf('output', flag).value ?? CONNECTION_DEFAULTS.output;
   const format = FORMATS.find((each) => each === output);
-  if (format === undefined) throw new SeqError('INVALID_ARGUMENT', `--output must be one of ${FORMATS.join(', ')}, or id for lists, got '${output}'`);
+  if (format === undefined)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--output must be one of ${FORMATS.join(', ')}, or id for lists, got '${output}'`,
+    );
   return format;
 }
 
@@ -216,7 +258,8 @@ export function parseFormat(flag: string | undefined, context?: string): Format 
  * message could not quote. Throws INVALID_ARGUMENT.
  */
 export function parseInteger(flag: string, text: string): number {
-  if (!/^-?\d{1,15}$/.test(text)) throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number, got ${show(text)}`);
+  if (!/^-?\d{1,15}$/.test(text))
+    throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number, got ${show(text)}`);
   return Number(text);
 }
 
@@ -237,7 +280,9 @@ function setting(name: string, describe: string, group: string) {
   return { type: 'string', describe: `${describe} [env ${variableOf(name)}]`, group, requiresArg: true } as const;
 }
 
-/** Returns a function that reports the remaining time in ms. It reports at least 1, so that every call has a deadline. */
+/**
+ * Returns a function that reports the remaining time in ms. It reports at least 1, so that every call has a deadline.
+ */
 export function budgetOf(timeoutMs: number, clock: Clock): () => number {
   const endMs = clock.nowMs() + timeoutMs;
   return () => Math.max(1, endMs - clock.nowMs());

@@ -54,7 +54,9 @@ export function readContexts(path: string): Contexts {
     // ENOTDIR occurs when HOME is /dev/null.
     if (hasCode(error, 'ENOENT', 'ENOTDIR')) return none;
     if (hasCode(error, 'EACCES') && isInaccessible(path)) return none;
-    throw new SeqError('INVALID_ARGUMENT', `the contexts in '${path}' cannot be read: ${messageOf(error)}`, { cause: error });
+    throw new SeqError('INVALID_ARGUMENT', `the contexts in '${path}' cannot be read: ${messageOf(error)}`, {
+      cause: error,
+    });
   }
   return parseContexts(text, path);
 }
@@ -72,9 +74,15 @@ function isInaccessible(path: string): boolean {
 /** Throws INVALID_ARGUMENT with the file, the key and the rule. */
 export function parseContexts(text: string, path: string): Contexts {
   if (text.length > FILE_BYTES_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `${path}: contexts take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${path}: contexts take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`,
+    );
   if (text.length > OTHER_BYTES_MAX && !/\bcontexts["']? *:/.test(text))
-    throw new SeqError('INVALID_ARGUMENT', `${path} has ${text.length} characters and no key 'contexts': is it the right file?`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${path} has ${text.length} characters and no key 'contexts': is it the right file?`,
+    );
   let document: unknown;
   try {
     document = loadYaml().parse(text, { maxAliasCount: 0 }) ?? {};
@@ -86,7 +94,9 @@ export function parseContexts(text: string, path: string): Contexts {
   for (const [name, context] of Object.entries(fieldsOf(contexts, { path, key: 'contexts' }))) {
     const key = `contexts.${parseName(name, `${path}: the name of a context`)}`;
     const fields = fieldsOf(context, { path, key, names: CONTEXT_KEYS });
-    found[name] = Object.fromEntries(Object.entries(fields).map(([option, value]) => [option, textOf(value, `${path}: ${key}.${option}`)]));
+    found[name] = Object.fromEntries(
+      Object.entries(fields).map(([option, value]) => [option, textOf(value, `${path}: ${key}.${option}`)]),
+    );
   }
   if (current === undefined) return { current, contexts: found };
   const name = textOf(current, `${path}: current`);
@@ -103,25 +113,35 @@ function fieldsOf(
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw new SeqError('INVALID_ARGUMENT', `${what} must be a mapping, got ${show(value)}`);
   const unknown = Object.keys(value).find((key) => at.names?.includes(key) === false);
-  if (unknown !== undefined) throw new SeqError('INVALID_ARGUMENT', `${what} has no key '${unknown}'; there are ${at.names?.join(', ')}`);
+  if (unknown !== undefined)
+    throw new SeqError('INVALID_ARGUMENT', `${what} has no key '${unknown}'; there are ${at.names?.join(', ')}`);
   return value as Readonly<Record<string, unknown>>;
 }
 
 function textOf(value: unknown, what: string): string {
-  if (typeof value !== 'string' || value === '') throw new SeqError('INVALID_ARGUMENT', `${what} must be text, got ${show(value)}`);
+  if (typeof value !== 'string' || value === '')
+    throw new SeqError('INVALID_ARGUMENT', `${what} must be text, got ${show(value)}`);
   return value;
 }
 
 /** Replaces the file atomically and makes it readable only by its owner. Throws INVALID_ARGUMENT on failure. */
 export function writeContexts(path: string, { current, contexts }: Contexts): void {
-  if (path === '') throw new SeqError('INVALID_ARGUMENT', 'cannot save contexts without a home directory: set HOME or XDG_CONFIG_HOME');
+  if (path === '')
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      'cannot save contexts without a home directory: set HOME or XDG_CONFIG_HOME',
+    );
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
     const temporary = `${path}.${process.pid}.tmp`;
-    writeFileSync(temporary, loadYaml().stringify(current === undefined ? { contexts } : { current, contexts }), { mode: 0o600 });
+    writeFileSync(temporary, loadYaml().stringify(current === undefined ? { contexts } : { current, contexts }), {
+      mode: 0o600,
+    });
     renameSync(temporary, path);
   } catch (error) {
-    throw new SeqError('INVALID_ARGUMENT', `the contexts cannot be written to '${path}': ${messageOf(error)}`, { cause: error });
+    throw new SeqError('INVALID_ARGUMENT', `the contexts cannot be written to '${path}': ${messageOf(error)}`, {
+      cause: error,
+    });
   }
 }
 

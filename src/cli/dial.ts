@@ -16,7 +16,10 @@ export function transportOf({ tls, calls }: Pick<ConnectionArgs, 'tls' | 'calls'
   const log = calls?.log;
   if (log === undefined) return wire;
   return withCallLogging(wire, ({ address, method, outcome, tookMs }) =>
-    log(`${address} ${method.replace(/^\/seqsvr\.v1\./, '')}: ${outcome}${outcome === 'opened' ? '' : ` after ${Math.round(tookMs)}ms`}`),
+    log(
+      `${address} ${method.replace(/^\/seqsvr\.v1\./, '')}: ` +
+        `${outcome}${outcome === 'opened' ? '' : ` after ${Math.round(tookMs)}ms`}`,
+    ),
   );
 }
 
@@ -34,5 +37,8 @@ export function httpOptionsOf(tls: ConnectionArgs['tls']): RequestOptions {
   if (tls === undefined) return {};
   const { tokenFile } = tls;
   const { material } = new TlsIdentity(readTls(tls));
-  return { ...material, ...(tokenFile === undefined ? {} : { headers: { authorization: `Bearer ${readToken(tokenFile)}` } }) };
+  return {
+    ...material,
+    ...(tokenFile === undefined ? {} : { headers: { authorization: `Bearer ${readToken(tokenFile)}` } }),
+  };
 }

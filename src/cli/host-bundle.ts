@@ -39,26 +39,38 @@ export interface HostBundle {
 
 /**
  * Groups the nodes by host, and gives each host the release, its configs, its units and the directories of
- * `certificates` that are named after its nodes. Throws INVALID_ARGUMENT if `releaseFile` is no release, or if a host has
- * two nodes of one role.
+ * `certificates` that are named after its nodes. Throws INVALID_ARGUMENT if `releaseFile` is no release, or if a host
+ * has two nodes of one role.
  */
-export async function hostBundles(releaseFile: string, nodes: readonly BundledNode[], certificates: readonly NewFile[]): Promise<HostBundle[]> {
+export async function hostBundles(
+  releaseFile: string,
+  nodes: readonly BundledNode[],
+  certificates: readonly NewFile[],
+): Promise<HostBundle[]> {
   const { archive, systemdFile } = await readRelease(releaseFile);
   const shared = [
     { path: 'install.sh', content: systemdFile('install-bundle.sh'), mode: 0o755 },
     { path: 'release.tgz', content: archive, mode: 0o644 },
-    { path: 'release.tgz.sha256', content: `${createHash('sha256').update(archive).digest('hex')}  release.tgz\n`, mode: 0o644 },
+    {
+      path: 'release.tgz.sha256',
+      content: `${createHash('sha256').update(archive).digest('hex')}  release.tgz\n`,
+      mode: 0o644,
+    },
   ];
   return [...new Set(nodes.map(hostOf))].map((host) => {
     const own = nodes.filter((node) => hostOf(node) === host);
     requireOnePerRole(host, own);
     const store = own.find(({ role }) => role === 'store');
-    const units = [...own.map(({ role }) => role), ...(store === undefined ? [] : ['backup'])].map((role) => `seqsvr-${role}.service`);
+    const units = [...own.map(({ role }) => role), ...(store === undefined ? [] : ['backup'])].map(
+      (role) => `seqsvr-${role}.service`,
+    );
     const ownCertificates = certificates.filter(({ path }) => own.some(({ name }) => path.startsWith(name + sep)));
     const files = [
       ...shared,
       ...own.map(({ role, text }) => ({ path: join('etc', `${role}.yaml`), content: text, mode: 0o640 })),
-      ...(store === undefined ? [] : [{ path: join('etc', 'environment'), content: backupEnvironment(store, nodes), mode: 0o644 }]),
+      ...(store === undefined
+        ? []
+        : [{ path: join('etc', 'environment'), content: backupEnvironment(store, nodes), mode: 0o644 }]),
       ...ownCertificates.map((file) => ({ ...file, path: join('etc', 'tls', file.path) })),
       ...units.map((unit) => ({ path: join('units', unit), content: systemdFile(unit), mode: 0o644 })),
     ];
@@ -67,9 +79,15 @@ export async function hostBundles(releaseFile: string, nodes: readonly BundledNo
 }
 
 /** The units and the script come from the release itself, so that they fit its version. */
-async function readRelease(file: string): Promise<{ readonly archive: Uint8Array; readonly systemdFile: (name: string) => Uint8Array }> {
+async function readRelease(
+  file: string,
+): Promise<{ readonly archive: Uint8Array; readonly systemdFile: (name: string) => Uint8Array }> {
   const notARelease = (why: string, cause?: unknown): SeqError =>
-    new SeqError('INVALID_ARGUMENT', `--release must be a seqsvr-server-VERSION.tgz (docs/services.md), got '${file}': ${why}`, { cause });
+    new SeqError(
+      'INVALID_ARGUMENT',
+      `--release must be a seqsvr-server-VERSION.tgz (docs/services.md), got '${file}': ${why}`,
+      { cause },
+    );
   let archive: Uint8Array;
   let entries: Awaited<ReturnType<typeof unpackTar>>;
   try {
@@ -99,13 +117,20 @@ function requireOnePerRole(host: string, nodes: readonly BundledNode[]): void {
   const names = nodes.map(({ name }) => name).join(', ');
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `with --release a host runs at most one store and one AllocSvr, but ${host} has ${names}; an AllocSvr uses more cores with 'workers'`,
+    'with --release a host runs at most one store and one AllocSvr, ' +
+      `but ${host} has ${names}; an AllocSvr uses more cores with 'workers'`,
   );
 }
 
 /** The backups use the store's certificate, so that no machine holds an admin key. */
 function backupEnvironment({ tls }: BundledNode, nodes: readonly BundledNode[]): string {
   const stores = nodes.filter(({ role }) => role === 'store').map(({ address }) => address);
-  const credentials = tls === undefined ? [] : [`SEQSVR_CA=${tls.ca}`, `SEQSVR_CERT=${tls.cert}`, `SEQSVR_KEY=${tls.key}`];
-  return ['# How seqsvr-backup.service reaches the stores.', `SEQSVR_ENDPOINTS=${stores.join(',')}`, ...credentials, ''].join('\n');
+  const credentials =
+    tls === undefined ? [] : [`SEQSVR_CA=${tls.ca}`, `SEQSVR_CERT=${tls.cert}`, `SEQSVR_KEY=${tls.key}`];
+  return [
+    '# How seqsvr-backup.service reaches the stores.',
+    `SEQSVR_ENDPOINTS=${stores.join(',')}`,
+    ...credentials,
+    '',
+  ].join('\n');
 }

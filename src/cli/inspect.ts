@@ -11,7 +11,13 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { quietGrpc } from '../rpc/transport.js';
-import { fetchStatuses, type Health, type Inspection, type NodeAnswer, type QueryOptions } from '../telemetry/cluster-health.js';
+import {
+  fetchStatuses,
+  type Health,
+  type Inspection,
+  type NodeAnswer,
+  type QueryOptions,
+} from '../telemetry/cluster-health.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
 import { transportOf } from './dial.js';
 
@@ -26,7 +32,10 @@ export const REFUSED_LIMIT_MS = 1_000;
 const ANSWER_LIMIT_MS = 300;
 
 /** Probes the endpoints, then runs `work` with a channel pool that is closed afterwards. */
-export async function withPool<Result>(args: ConnectionArgs, work: (pool: ChannelPool) => Promise<Result>): Promise<Result> {
+export async function withPool<Result>(
+  args: ConnectionArgs,
+  work: (pool: ChannelPool) => Promise<Result>,
+): Promise<Result> {
   quietGrpc();
   await probe(args, systemClock);
   const pool = new ChannelPool({ clock: systemClock, wire: transportOf(args) });
@@ -41,7 +50,10 @@ export async function withPool<Result>(args: ConnectionArgs, work: (pool: Channe
  * Tries the endpoints in order until one returns a routing table. Throws UNAVAILABLE on timeout, ABORTED if the signal
  * fires, or the last error if none was retryable.
  */
-export async function fetchTable(endpoints: readonly string[], { pool, clock, timeoutMs, signal }: QueryOptions): Promise<RoutingTable> {
+export async function fetchTable(
+  endpoints: readonly string[],
+  { pool, clock, timeoutMs, signal }: QueryOptions,
+): Promise<RoutingTable> {
   for (const endpoint of endpoints) splitAddress(endpoint);
   const endMs = clock.nowMs() + timeoutMs;
   let last = new SeqError('UNAVAILABLE', 'no time was left');
@@ -51,11 +63,16 @@ export async function fetchTable(endpoints: readonly string[], { pool, clock, ti
       const attemptMs = Math.min(ATTEMPT_LIMIT_MS, endMs - clock.nowMs());
       if (attemptMs <= 0) break;
       try {
-        const { routing } = await pool.to(endpoint).call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: attemptMs, signal });
+        const { routing } = await pool
+          .to(endpoint)
+          .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: attemptMs, signal });
         const table = routing && tableFromWire(routing);
         if (table === undefined) throw new SeqError('UNAVAILABLE', `${endpoint} knows no routing table yet`);
         if (gatewayAddressOf(table) === undefined) return table;
-        last = new SeqError('INVALID_ARGUMENT', `${endpoint} is a gateway, which serves only counters: this command needs a store or an AllocSvr`);
+        last = new SeqError(
+          'INVALID_ARGUMENT',
+          `${endpoint} is a gateway, which serves only counters: this command needs a store or an AllocSvr`,
+        );
       } catch (error) {
         if (!SeqError.is(error)) throw error;
         last = error;
@@ -65,7 +82,8 @@ export async function fetchTable(endpoints: readonly string[], { pool, clock, ti
     if (isPermanent) throw last;
     await sleep(clock, Math.min(ROUND_PAUSE_MS, Math.max(0, endMs - clock.nowMs())), signal);
   }
-  const message = `no routing table from ${endpoints.join(', ')} within ${formatDuration(Math.round(timeoutMs))}: ${last.message}`;
+  const message =
+    `no routing table from ${endpoints.join(', ')} within ${formatDuration(Math.round(timeoutMs))}: ` + last.message;
   throw new SeqError('UNAVAILABLE', message, { definite: true, cause: last });
 }
 
@@ -79,7 +97,10 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
   const named = new Set([...table.stores, ...table.allocs].map(({ address }) => address));
   const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
   const unlisted = membersOf(first).filter((address) => !named.has(address));
-  const second = await fetchStatuses([...new Set(unlisted)], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
+  const second = await fetchStatuses([...new Set(unlisted)], {
+    ...options,
+    timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()),
+  });
   return { table, answers: [...first, ...second] };
 }
 
@@ -106,12 +127,17 @@ function membersOf(answers: readonly NodeAnswer[]): string[] {
  * Fails fast if nothing is listening. Throws UNAVAILABLE once all endpoints have refused connections for
  * REFUSED_LIMIT_MS. Does nothing if the user set a timeout, because the user then wants to wait that long.
  */
-export async function probe({ endpoints, isTimeoutGiven }: Pick<ConnectionArgs, 'endpoints' | 'isTimeoutGiven'>, clock: Clock): Promise<void> {
+export async function probe(
+  { endpoints, isTimeoutGiven }: Pick<ConnectionArgs, 'endpoints' | 'isTimeoutGiven'>,
+  clock: Clock,
+): Promise<void> {
   if (isTimeoutGiven) return;
   const endMs = clock.nowMs() + REFUSED_LIMIT_MS;
   while (!(await isAnyListening(endpoints, clock))) {
     if (clock.nowMs() >= endMs) {
-      throw new SeqError('UNAVAILABLE', `nobody listens at ${endpoints.join(', ')} (connection refused)`, { definite: true });
+      throw new SeqError('UNAVAILABLE', `nobody listens at ${endpoints.join(', ')} (connection refused)`, {
+        definite: true,
+      });
     }
     await sleep(clock, ROUND_PAUSE_MS);
   }
@@ -131,7 +157,9 @@ function unlessRefused(endpoint: string, clock: Clock): Promise<void> {
     const socket = createConnection({ host, port });
     const cancel = clock.after(ANSWER_LIMIT_MS, () => socket.destroy());
     socket.once('connect', () => socket.destroy());
-    socket.once('error', (error: Error & { readonly code?: string }) => (error.code === 'ECONNREFUSED' ? reject(error) : resolve()));
+    socket.once('error', (error: Error & { readonly code?: string }) =>
+      error.code === 'ECONNREFUSED' ? reject(error) : resolve(),
+    );
     socket.once('close', () => {
       cancel();
       resolve();
@@ -147,14 +175,18 @@ interface LiveNodesOptions {
 }
 
 /** Returns `NAME at ADDRESS` for each running node that belongs, or may belong, to the cluster. */
-export async function liveNodes(addresses: readonly string[], { clusterId, tls, clock }: LiveNodesOptions): Promise<string[]> {
+export async function liveNodes(
+  addresses: readonly string[],
+  { clusterId, tls, clock }: LiveNodesOptions,
+): Promise<string[]> {
   const plain = new ChannelPool({ clock });
   const secure = tls && new ChannelPool({ clock, wire: transportOf({ tls }) });
   const identify = async (address: string): Promise<string[]> => {
     // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
     const certified = await certifiedNameAt(address, clock);
     const pool = certified === undefined ? plain : secure;
-    const [answer] = pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
+    const [answer] =
+      pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
     const name = answer?.status?.name ?? certified;
     const isOther = answer?.status !== undefined && answer.status.clusterId !== clusterId;
     return name === undefined || isOther ? [] : [`${name} at ${address}`];
@@ -172,7 +204,12 @@ function certifiedNameAt(address: string, clock: Clock): Promise<string | undefi
   return new Promise((resolve) => {
     const { host, port } = splitAddress(address);
     // No data is sent, so the server does not need to be verified.
-    const socket = connect({ host: host.replace(/^\[(.*)\]$/, '$1'), port, rejectUnauthorized: false, ALPNProtocols: ['h2'] });
+    const socket = connect({
+      host: host.replace(/^\[(.*)\]$/, '$1'),
+      port,
+      rejectUnauthorized: false,
+      ALPNProtocols: ['h2'],
+    });
     const cancel = clock.after(ATTEMPT_LIMIT_MS, () => socket.destroy());
     socket.once('secureConnect', () => {
       resolve(principalOfAltNames(socket.getPeerCertificate().subjectaltname)?.name);

@@ -58,7 +58,8 @@ export function toYaml(kind: string, body: object): string {
   const yaml = new Document(plain, { aliasDuplicateObjects: false, compat: 'yaml-1.1' });
   visit(yaml, {
     Scalar(_key, node) {
-      if (typeof node.value === 'string' && /^(?:=|<<)$|[\p{C}\u2028\u2029]/u.test(node.value)) node.type = 'QUOTE_DOUBLE';
+      if (typeof node.value === 'string' && /^(?:=|<<)$|[\p{C}\u2028\u2029]/u.test(node.value))
+        node.type = 'QUOTE_DOUBLE';
     },
   });
   return yaml.toString({ lineWidth: 0, doubleQuotedAsJSON: true });
@@ -113,7 +114,10 @@ export interface Column<Row> {
 /** Renders a borderless table. Every line ends with a newline and has no trailing spaces. */
 export function renderTable<Row>(all: readonly Column<Row>[], rows: readonly Row[], format: Format = 'table'): string {
   const columns = all.filter(({ isWide }) => isWide !== true || format === 'wide');
-  const lines = [columns.map(({ title }) => title), ...rows.map((row) => columns.map((column) => sanitize(column.cell(row))))];
+  const lines = [
+    columns.map(({ title }) => title),
+    ...rows.map((row) => columns.map((column) => sanitize(column.cell(row)))),
+  ];
   const widths = columns.map((_, index) => lines.reduce((width, line) => Math.max(width, line[index]?.length ?? 0), 0));
   return lines.map((line) => `${renderLine(line, widths)}\n`).join('');
 }
@@ -185,12 +189,20 @@ const STATUS_COLOURS: Readonly<Record<string, Colour>> = {
 const STATUS_WORD = new RegExp(`(?<![\\w'-])(?:${Object.keys(STATUS_COLOURS).join('|')})(?![\\w'-])`, 'g');
 
 /** Colours status words. JSON is left unchanged, even on a terminal. */
-export function inColour(text: string, paint: (colour: Colour, word: string) => string = painterOf(process.stdout)): string {
-  return text.startsWith('{') ? text : text.replaceAll(STATUS_WORD, (word) => paint(STATUS_COLOURS[word] ?? 'yellow', word));
+export function inColour(
+  text: string,
+  paint: (colour: Colour, word: string) => string = painterOf(process.stdout),
+): string {
+  return text.startsWith('{')
+    ? text
+    : text.replaceAll(STATUS_WORD, (word) => paint(STATUS_COLOURS[word] ?? 'yellow', word));
 }
 
 /** Colours the `error CODE` prefix red. */
-export function errorInColour(line: string, paint: (colour: Colour, word: string) => string = painterOf(process.stderr)): string {
+export function errorInColour(
+  line: string,
+  paint: (colour: Colour, word: string) => string = painterOf(process.stderr),
+): string {
   return line.replace(/^error\b[^:\n]*/, (head) => paint('red', head));
 }
 

@@ -97,7 +97,14 @@ export function allSectionsOf({ sections, keys }: ListSectionsResponse): readonl
 }
 
 export function moveRow({ firstSection, sectionCount, fromAllocId, toAllocId, reason }: PlannedMove): MoveRow {
-  return { firstSection, lastSection: firstSection + sectionCount - 1, sectionCount, from: fromAllocId, to: toAllocId, reason };
+  return {
+    firstSection,
+    lastSection: firstSection + sectionCount - 1,
+    sectionCount,
+    from: fromAllocId,
+    to: toAllocId,
+    reason,
+  };
 }
 
 /** Parses 'ID' or the inclusive range 'FIRST..LAST'. Throws INVALID_ARGUMENT. */
@@ -110,7 +117,10 @@ export function parseSectionRange(text: string): { readonly firstSection: number
   return { firstSection: first, sectionCount: last - first + 1 };
 }
 
-/** Counts the sections of `moves` that have reached their target and those that are still moving there. `sections` is in section order. */
+/**
+ * Counts the sections of `moves` that have reached their target and those that are still moving there. `sections` is in
+ * section order.
+ */
 export function progressOf(
   moves: readonly MoveRow[],
   sections: readonly Pick<SectionView, 'firstSection' | 'sectionCount' | 'allocId' | 'nextAllocId'>[],
@@ -126,7 +136,8 @@ export function progressOf(
       const range = sections[at];
       if (range === undefined || range.firstSection > move.lastSection) break;
       const { firstSection, sectionCount, allocId, nextAllocId } = range;
-      const shared = Math.min(move.lastSection + 1, firstSection + sectionCount) - Math.max(move.firstSection, firstSection);
+      const shared =
+        Math.min(move.lastSection + 1, firstSection + sectionCount) - Math.max(move.firstSection, firstSection);
       if (shared <= 0) continue;
       // A section at its target is done, even if another move is already planned.
       if (allocId === move.to) done += shared;
@@ -168,7 +179,17 @@ export const ALLOC_COLUMNS: readonly Column<AllocRow>[] = [
   { title: 'INCARNATION', isWide: true, cell: ({ incarnation }) => incarnation },
 ];
 
-export function allocRow({ id, address, zone, state, incarnation, sectionCount, heardMsAgo, waitLeftMs, callsPerSecond }: AllocView): AllocRow {
+export function allocRow({
+  id,
+  address,
+  zone,
+  state,
+  incarnation,
+  sectionCount,
+  heardMsAgo,
+  waitLeftMs,
+  callsPerSecond,
+}: AllocView): AllocRow {
   return {
     name: id,
     state,
@@ -196,11 +217,17 @@ export type CommittedLease = LeaseTerms & { readonly waitMs: number };
 export function policyText({ placement, standbys, isPaused, movesInFlightMax, silentShareMaxPercent }: Policy): string {
   const mode = standbys.length === 0 ? placement : `${placement} (standby: ${standbys.join(', ')})`;
   const guard = silentShareMaxPercent === 100 ? 'no brake' : `brake above ${silentShareMaxPercent}% silent`;
-  return `placement ${mode}, ${isPaused ? 'PAUSED' : 'not paused'}, at most ${movesInFlightMax} sections on their way, ${guard}`;
+  return (
+    `placement ${mode}, ${isPaused ? 'PAUSED' : 'not paused'}, ` +
+    `at most ${movesInFlightMax} sections on their way, ${guard}`
+  );
 }
 
 /** Formats lease terms as one line. The text is also committed as the reason for `lease set`. */
 export function leaseText({ leaseMs, driftPpm, marginMs, waitMs }: CommittedLease): string {
   const drift = `${driftPpm / PPM_PER_PERCENT}%`;
-  return `lease ${formatDuration(leaseMs)}, drift ${drift}, margin ${formatDuration(marginMs)}: a silent AllocSvr is waited for ${formatDuration(waitMs)}`;
+  return (
+    `lease ${formatDuration(leaseMs)}, drift ${drift}, margin ${formatDuration(marginMs)}: ` +
+    `a silent AllocSvr is waited for ${formatDuration(waitMs)}`
+  );
 }

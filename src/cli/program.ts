@@ -65,7 +65,10 @@ export async function runAndExit(args: readonly string[]): Promise<void> {
 }
 
 /** Runs one command line and returns its exit code. Errors are printed to stderr, not thrown. */
-export async function runProgram(args: readonly string[], { name, output, terminal = processTerminal }: ProgramOptions): Promise<number> {
+export async function runProgram(
+  args: readonly string[],
+  { name, output, terminal = processTerminal }: ProgramOptions,
+): Promise<number> {
   if (args[0] === COMPLETE) return complete(args.slice(1), name, { output, terminal });
   const request = systemRandom.id128().slice(0, REQUEST_DIGITS);
   let devCommand: string | undefined;
@@ -94,7 +97,9 @@ export async function runProgram(args: readonly string[], { name, output, termin
   try {
     return await chosen();
   } catch (error) {
-    output.talk(explain(error, { debug: args.includes('--debug'), changes: unknownOutcomeAdvice(args), request, devCommand }));
+    output.talk(
+      explain(error, { debug: args.includes('--debug'), changes: unknownOutcomeAdvice(args), request, devCommand }),
+    );
     return exitCodeOf(error);
   }
 }
@@ -126,14 +131,18 @@ export async function chooseCommand(
   try {
     const { chosen, shown, format } = await parseWithCommonFlags(withoutDashes(args), name, streams);
     if (chosen !== undefined && format === 'id' && !hasIds(path))
-      throw new SeqError('INVALID_ARGUMENT', `${path.join(' ')} does not support -o id; use one of ${FORMATS.join(', ')}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `${path.join(' ')} does not support -o id; use one of ${FORMATS.join(', ')}`,
+      );
     if (shown !== '') streams.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, related));
     return chosen;
   } catch (cause) {
     if (cause instanceof LoadError) throw cause;
     // yargs stores positionals under `_`, and throws a TypeError if a flag has that name.
     if (cause instanceof TypeError) throw new SeqError('INVALID_ARGUMENT', 'invalid flag name', { cause });
-    const page = async (): Promise<string> => helpPage((await parse([...path, '--help'], name, streams)).shown, related);
+    const page = async (): Promise<string> =>
+      helpPage((await parse([...path, '--help'], name, streams)).shown, related);
     throw new SeqError('INVALID_ARGUMENT', await usageMessage(messageOf(cause), args, page), { cause });
   }
 }
@@ -142,14 +151,20 @@ export async function chooseCommand(
  * Every command accepts --yes and the connection flags, so that a script can pass the same flags to all. A command that
  * does not use a connection flag warns of it, because the user may believe that it takes effect.
  */
-async function parseWithCommonFlags(args: readonly string[], name: string, streams: ProgramStreams): ReturnType<typeof parse> {
+async function parseWithCommonFlags(
+  args: readonly string[],
+  name: string,
+  streams: ProgramStreams,
+): ReturnType<typeof parse> {
   // The help lists only the flags that its command uses.
   const hasYes = !args.includes('--help') && args.some((arg) => /^--(?:no-)?yes(?:=|$)/.test(arg));
   const yes: Flags = hasYes ? { yes: { type: 'boolean' } } : {};
   let unused: Flags = {};
   const parsed = await parse(args, name, streams, yes).catch((error: unknown) => {
     const unknown = /^Unknown arguments?: (.+)/.exec(messageOf(error))?.[1]?.split(', ') ?? [];
-    const common = Object.entries<Options>(CONNECTION_OPTIONS).filter(([flag, { alias }]) => unknown.some((each) => each === flag || each === alias));
+    const common = Object.entries<Options>(CONNECTION_OPTIONS).filter(([flag, { alias }]) =>
+      unknown.some((each) => each === flag || each === alias),
+    );
     if (common.length === 0) throw error;
     unused = Object.fromEntries(common);
     return parse(args, name, streams, { ...yes, ...unused });
@@ -157,7 +172,8 @@ async function parseWithCommonFlags(args: readonly string[], name: string, strea
   const command = pathOf(args).join(' ');
   const ignored = Object.keys(unused).map((flag) => `--${flag}`);
   if (ignored.length > 0) streams.output.talk(`warning: '${command}' does not use ${ignored.join(', ')}`);
-  if (hasYes && CONFIRMED_BY_ID.includes(command)) streams.output.talk(`warning: --yes does not confirm '${command}'; only --confirm does`);
+  if (hasYes && CONFIRMED_BY_ID.includes(command))
+    streams.output.talk(`warning: --yes does not confirm '${command}'; only --confirm does`);
   return parsed;
 }
 
@@ -200,7 +216,10 @@ function buildProgram(args: readonly string[], name: string, streams: ProgramStr
     .example('$0 dev', 'Start a local cluster')
     .example('$0 seq next 42', 'Allocate a number for uid 42')
     .example('$0 member list', 'List the StoreSvrs')
-    .epilogue('Exit codes: 0 ok, 1 failed, 2 usage, 3 unreachable or timed out, 4 unhealthy, 5 refused for safety,\n6 denied, 130 interrupted.');
+    .epilogue(
+      'Exit codes: 0 ok, 1 failed, 2 usage, 3 unreachable or timed out, 4 unhealthy, 5 refused for safety,\n' +
+        '6 denied, 130 interrupted.',
+    );
   for (const [word, noun] of Object.entries(NOUNS)) addNoun(program, { word, noun, streams, choose });
   skipUnusedHelp(program);
   return program;
@@ -210,7 +229,9 @@ function buildProgram(args: readonly string[], name: string, streams: ProgramStr
  * yargs lays out the help page after every command, in case the handler asks for it later. None of ours does, and the
  * layout takes longer than Node takes to start. yargs has no option for this, so this replaces an internal method.
  */
-function skipUnusedHelp(program: Argv & { getInternalMethods?(): { getUsageInstance?(): { cacheHelpMessage(): void } } }): void {
+function skipUnusedHelp(
+  program: Argv & { getInternalMethods?(): { getUsageInstance?(): { cacheHelpMessage(): void } } },
+): void {
   const usage = program.getInternalMethods?.().getUsageInstance?.();
   if (usage !== undefined) usage.cacheHelpMessage = () => undefined;
 }
@@ -218,7 +239,12 @@ function skipUnusedHelp(program: Argv & { getInternalMethods?(): { getUsageInsta
 /** yargs calls only the builder of the noun on the command line, so no other module is loaded. */
 function addNoun(
   program: Argv,
-  { word, noun, streams, choose }: { readonly word: string; readonly noun: Noun; readonly streams: Streams; readonly choose: Choose },
+  {
+    word,
+    noun,
+    streams,
+    choose,
+  }: { readonly word: string; readonly noun: Noun; readonly streams: Streams; readonly choose: Choose },
 ): void {
   let command: Command | undefined;
   const build = async (parser: Argv): Promise<Argv> => {
@@ -226,7 +252,8 @@ function addNoun(
       throw new LoadError(`cannot load the ${word} command: ${messageOf(cause)}`, { cause });
     });
     command = define(streams, choose);
-    if (noun.subcommands !== undefined) parser.demandCommand(1, `${word} needs a command: ${noun.subcommands.join(' or ')}`);
+    if (noun.subcommands !== undefined)
+      parser.demandCommand(1, `${word} needs a command: ${noun.subcommands.join(' or ')}`);
     return command.build(parser);
   };
   program.command(word, noun.summary, build, (args) => command?.handle(args));

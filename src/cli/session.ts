@@ -3,8 +3,16 @@ import { SeqError } from '../base/errors.js';
 import type { Policy } from '../model/policy.js';
 import { NO_SETS, type SetMap } from '../model/sets.js';
 import { policyFromWire, policyToWire, setMapFromWire } from '../rpc/codec/model.js';
-import { AdminServiceService as Admin, type ListMembersResponse, type StoreMember } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type GetArbiterResponse, type ListSectionsResponse, PlacementServiceService as Placement } from '../rpc/gen/seqsvr/v1/placement.js';
+import {
+  AdminServiceService as Admin,
+  type ListMembersResponse,
+  type StoreMember,
+} from '../rpc/gen/seqsvr/v1/admin.js';
+import {
+  type GetArbiterResponse,
+  type ListSectionsResponse,
+  PlacementServiceService as Placement,
+} from '../rpc/gen/seqsvr/v1/placement.js';
 import type { ConnectionArgs } from './connection.js';
 import { withPool } from './inspect.js';
 import { bestOf, StoreFinder } from './store-finder.js';
@@ -13,7 +21,11 @@ import type { Streams } from './terminal.js';
 const POLL_EVERY_MS = 250;
 
 /** Runs `work` in a session with the stores of a set. The command's timeout starts here. */
-export async function withSession<Result>(args: ConnectionArgs, streams: Streams, work: (session: StoreSession) => Promise<Result>): Promise<Result> {
+export async function withSession<Result>(
+  args: ConnectionArgs,
+  streams: Streams,
+  work: (session: StoreSession) => Promise<Result>,
+): Promise<Result> {
   return withPool(args, async (pool) => {
     const finder = new StoreFinder({ endpoints: args.endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
     return work(new StoreSession(finder, streams));
@@ -34,7 +46,8 @@ export class StoreSession {
   /** Returns the ID of the endpoints' cluster. Throws UNAVAILABLE if no responding store is a member. */
   async clusterId(): Promise<string> {
     const clusterId = bestOf(await this.finder.search())?.status.clusterId;
-    if (clusterId === undefined) throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
+    if (clusterId === undefined)
+      throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
     return clusterId;
   }
 
@@ -46,9 +59,14 @@ export class StoreSession {
   /** Finds a member by name, preferring the old member to its replacement. Throws INVALID_ARGUMENT if there is none. */
   async member(name: string): Promise<StoreMember> {
     const { members } = await this.list();
-    const found = members.filter((member) => member.name === name).sort((one, other) => one.replacesId - other.replacesId)[0];
+    const found = members
+      .filter((member) => member.name === name)
+      .sort((one, other) => one.replacesId - other.replacesId)[0];
     if (found === undefined) {
-      throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}; there are ${members.map((member) => member.name).join(', ')}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `no member is called ${name}; there are ${members.map((member) => member.name).join(', ')}`,
+      );
     }
     return found;
   }
@@ -57,7 +75,10 @@ export class StoreSession {
    * Sends a change to the leader. If the reply is lost, `isDone` checks the confirmed member list, and a change that
    * was not applied is retried. Throws the leader's error, or the original error if retrying is not possible.
    */
-  async change(send: Parameters<StoreFinder['callLeader']>[0], isDone: (members: readonly StoreMember[]) => boolean): Promise<void> {
+  async change(
+    send: Parameters<StoreFinder['callLeader']>[0],
+    isDone: (members: readonly StoreMember[]) => boolean,
+  ): Promise<void> {
     for (;;) {
       try {
         await this.finder.callLeader(send);
@@ -101,9 +122,13 @@ export class StoreSession {
       }
       await this.finder.pause(everyMs);
     }
-    throw new SeqError('TIMEOUT', `the change was made, but ${goal} did not finish in time: ${message}; it continues in the background`, {
-      definite: true,
-    });
+    throw new SeqError(
+      'TIMEOUT',
+      `the change was made, but ${goal} did not finish in time: ${message}; it continues in the background`,
+      {
+        definite: true,
+      },
+    );
   }
 
   /** Prints a progress message if it is new and stderr is a terminal. */
@@ -118,26 +143,34 @@ export function fetchArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {
   return finder.callLeader((channel, options) => channel.call(Placement.getArbiter, {}, options));
 }
 
-/** Lists the sections of one AllocSvr, or by default all sections. A long list is read in pages, and has the last one's version. */
+/**
+ * Lists the sections of one AllocSvr, or by default all sections. A long list is read in pages, and has the last one's
+ * version.
+ */
 export async function fetchSections(finder: StoreFinder, allocId = ''): Promise<ListSectionsResponse> {
   const pages: ListSectionsResponse['sections'][] = [];
   for (let firstSection = 0; ; ) {
     const request = { allocId, firstSection };
-    const { nextSection = 0, ...page } = await finder.callLeader((channel, options) => channel.call(Placement.listSections, request, options));
+    const { nextSection = 0, ...page } = await finder.callLeader((channel, options) =>
+      channel.call(Placement.listSections, request, options),
+    );
     pages.push(page.sections);
     if (nextSection <= firstSection) return { ...page, sections: pages.flat() };
     firstSection = nextSection;
   }
 }
 
-/** Throws INVALID_ARGUMENT, naming the stores that do not support `level`. An old leader could not explain that itself. */
+/**
+ * Throws INVALID_ARGUMENT, naming the stores that do not support `level`. An old leader could not explain that itself.
+ */
 export async function requireStoresKnow(finder: StoreFinder, level: number, what: string): Promise<void> {
   const behind = (await finder.search()).filter(({ status }) => (status.knownLevel ?? 0) < level);
   if (behind.length === 0) return;
   const names = [...new Set(behind.map(({ status }) => `${status.name} (${status.version})`))].sort().join(', ');
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `${what} needs level ${level} of the cluster, and an older program runs on ${names}: upgrade every node, then run 'seqctl cluster level raise'`,
+    `${what} needs level ${level} of the cluster, and an older program runs on ${names}: ` +
+      `upgrade every node, then run 'seqctl cluster level raise'`,
   );
 }
 

@@ -49,9 +49,15 @@ export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdi
   const leader = leaderAmong(answers);
   if (leader === undefined || arbiter?.term !== leader.term) return checkWithoutLeader(asked, facts);
   const answerAt = (address: string): NodeAnswer | undefined => answers.find((answer) => answer.address === address);
-  const stores = leader.members.map((member) => ({ ...storeNode(member, answerAt(member.address), leader), role: member.role }));
+  const stores = leader.members.map((member) => ({
+    ...storeNode(member, answerAt(member.address), leader),
+    role: member.role,
+  }));
   const allocs = arbiter.allocs.map((alloc) => ({
-    ...allocNode(alloc, answerAt(alloc.address), { leaseMs: arbiter.lease?.leaseMs ?? 0, isRemoved: removed.has(alloc.id) }),
+    ...allocNode(alloc, answerAt(alloc.address), {
+      leaseMs: arbiter.lease?.leaseMs ?? 0,
+      isRemoved: removed.has(alloc.id),
+    }),
     sectionCount: alloc.sectionCount,
   }));
   const names = resolveNames(asked, { stores, allocs });
@@ -64,14 +70,27 @@ export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdi
     const leftCount = voters.filter((voter) => stays(voter) && voter.isAvailable).length;
     const majority = Math.floor(voters.length / 2) + 1;
     if (leftCount < majority)
-      obstacles.push({ kind: 'quorum', message: `${leftCount} of ${voters.length} voters would be left, and a quorum needs ${majority}` });
+      obstacles.push({
+        kind: 'quorum',
+        message: `${leftCount} of ${voters.length} voters would be left, and a quorum needs ${majority}`,
+      });
   }
   if (allocs.some(leaves) && !allocs.some((alloc) => stays(alloc) && alloc.isAvailable))
     obstacles.push({ kind: 'lastAlloc', message: 'no other AllocSvr could take over, so nothing would be served' });
-  if (allocs.some((alloc) => leaves(alloc) && alloc.sectionCount > 0) && (arbiter.policy?.isPaused || arbiter.heldBackBy !== ''))
-    obstacles.push({ kind: 'paused', message: "the arbiter is paused or held back, so no sections would move: see 'seqctl arbiter status'" });
+  if (
+    allocs.some((alloc) => leaves(alloc) && alloc.sectionCount > 0) &&
+    (arbiter.policy?.isPaused || arbiter.heldBackBy !== '')
+  )
+    obstacles.push({
+      kind: 'paused',
+      message: "the arbiter is paused or held back, so no sections would move: see 'seqctl arbiter status'",
+    });
   const nodes = [...stores, ...allocs];
-  if (nodes.some(leaves)) obstacles.push(...nodes.filter(stays).flatMap(({ obstacle }) => obstacle ?? []), ...unsettledSections(arbiter, leader));
+  if (nodes.some(leaves))
+    obstacles.push(
+      ...nodes.filter(stays).flatMap(({ obstacle }) => obstacle ?? []),
+      ...unsettledSections(arbiter, leader),
+    );
   const isLeader = leader.members.some(({ id, name }) => id === leader.nodeId && names.includes(name));
   return { names, canStop: obstacles.length === 0, isLeader, obstacles };
 }
@@ -83,9 +102,14 @@ function checkWithoutLeader(names: readonly string[], facts: Inspection): StopVe
   // If a store knows a leader, the refused connections may be a fault between this program and the cluster.
   const isLeaderless = stores.length > 0 && stores.every(({ leaderId }) => leaderId === 0);
   const isDown = (name: string): boolean =>
-    nodes.some((node) => node.name === name && (node.state === 'quarantined' || (isLeaderless && node.error?.includes('ECONNREFUSED'))));
+    nodes.some(
+      (node) =>
+        node.name === name && (node.state === 'quarantined' || (isLeaderless && node.error?.includes('ECONNREFUSED'))),
+    );
   if (names.every(isDown)) return { names, canStop: true, isLeader: false, obstacles: [] };
-  const absent = nodes.filter(({ state }) => state === 'unreachable').map(({ name, error }) => absence(name, `does not answer: ${error}`));
+  const absent = nodes
+    .filter(({ state }) => state === 'unreachable')
+    .map(({ name, error }) => absence(name, `does not answer: ${error}`));
   const message = 'no leader with a quorum answers, so the effect of a stop is unknown';
   return { names, canStop: false, isLeader: false, obstacles: [{ kind: 'noLeader', message }, ...absent] };
 }
@@ -97,11 +121,17 @@ function storeNode(member: StoreMember, answer: NodeAnswer | undefined, leader: 
   const follows = store?.nodeId === member.id && store.term === leader.term && store.leaderId === leader.nodeId;
   const blocked = (obstacle: Obstacle): Node => ({ name, isOut: !isActive && !follows, isAvailable: false, obstacle });
   if (store === undefined) return blocked(absence(name, `does not answer: ${answer?.error ?? 'it was not asked'}`));
-  if (store.quarantine !== undefined || store.nodeId !== member.id) return blocked(absence(name, `needs 'seqctl member replace ${name}'`));
+  if (store.quarantine !== undefined || store.nodeId !== member.id)
+    return blocked(absence(name, `needs 'seqctl member replace ${name}'`));
   if (!follows || !isActive) return blocked(absence(name, 'runs, but has not rejoined the leader'));
   if (role === 'leaving' || (role === 'learner' && member.wantsVote))
-    return blocked({ kind: 'catchUp', node: name, message: `${name} is still ${role === 'leaving' ? 'leaving' : 'joining'} the voters` });
-  if (role === 'voter' && !isCaughtUp(member, store)) return blocked({ kind: 'catchUp', node: name, message: `${name} is still catching up` });
+    return blocked({
+      kind: 'catchUp',
+      node: name,
+      message: `${name} is still ${role === 'leaving' ? 'leaving' : 'joining'} the voters`,
+    });
+  if (role === 'voter' && !isCaughtUp(member, store))
+    return blocked({ kind: 'catchUp', node: name, message: `${name} is still catching up` });
   return { name, isOut: false, isAvailable: true, obstacle: undefined };
 }
 
@@ -119,13 +149,17 @@ function allocNode(
   const unavailable = (obstacle?: Obstacle): Node => ({ name, isOut, isAvailable: false, obstacle });
   if (isRemoved) return unavailable();
   if (own?.allocId !== name) {
-    const why = state === 'joined' && own === undefined ? `does not answer: ${answer?.error ?? 'it was not asked'}` : 'has not come back';
+    const why =
+      state === 'joined' && own === undefined
+        ? `does not answer: ${answer?.error ?? 'it was not asked'}`
+        : 'has not come back';
     return unavailable(absence(name, `${why} (if it is gone for good: 'seqctl alloc remove ${name}')`));
   }
   if (state === 'gone' || own.incarnation !== alloc.incarnation || !own.isServing || heardMsAgo < 0n || isSilent)
     return unavailable(absence(name, 'runs, but holds no fresh lease'));
   if (isDrained) return unavailable();
-  if (state === 'draining') return unavailable({ kind: 'moving', node: name, message: `${name} is still handing off its sections` });
+  if (state === 'draining')
+    return unavailable({ kind: 'moving', node: name, message: `${name} is still handing off its sections` });
   return { name, isOut, isAvailable: true, obstacle: undefined };
 }
 
@@ -133,8 +167,14 @@ function absence(node: string, what: string): Obstacle {
   return { kind: 'absent', node, message: `${node} ${what}` };
 }
 
-/** The name in a config file with `workers` stands for NAME-1, NAME-2 and so on. An AllocSvr from before that setting may remain as NAME. */
-function resolveNames(asked: readonly string[], { stores, allocs }: Readonly<Record<'stores' | 'allocs', readonly Node[]>>): string[] {
+/**
+ * The name in a config file with `workers` stands for NAME-1, NAME-2 and so on. An AllocSvr from before that setting
+ * may remain as NAME.
+ */
+function resolveNames(
+  asked: readonly string[],
+  { stores, allocs }: Readonly<Record<'stores' | 'allocs', readonly Node[]>>,
+): string[] {
   const known = [...stores, ...allocs].map(({ name }) => name);
   const names = asked.flatMap((name) => {
     const named = [...stores, ...allocs].find((node) => node.name === name);
@@ -152,14 +192,22 @@ function resolveNames(asked: readonly string[], { stores, allocs }: Readonly<Rec
 
 function deletedData(names: readonly string[], answers: readonly NodeAnswer[]): Obstacle[] {
   return answers.flatMap(({ status }): Obstacle[] => {
-    if (status === undefined || !names.includes(status.name) || !status.alarms.some(({ kind }) => kind === 'DELETED')) return [];
-    return [{ kind: 'dataDeleted', node: status.name, message: `files of ${status.name} were deleted, so a stop loses its data` }];
+    if (status === undefined || !names.includes(status.name) || !status.alarms.some(({ kind }) => kind === 'DELETED'))
+      return [];
+    return [
+      {
+        kind: 'dataDeleted',
+        node: status.name,
+        message: `files of ${status.name} were deleted, so a stop loses its data`,
+      },
+    ];
   });
 }
 
 /** Sections that no newest incarnation owns have no owner, or still belong to a process that crashed. */
 function unsettledSections({ allocs, movingCount }: GetArbiterResponse, { sectionCount }: StoreStatus): Obstacle[] {
   const ownedCount = allocs.reduce((sum, alloc) => sum + (alloc.state === 'gone' ? 0 : alloc.sectionCount), 0);
-  if (ownedCount < sectionCount) return [{ kind: 'moving', message: `${sectionCount - ownedCount} sections are waiting for an owner` }];
+  if (ownedCount < sectionCount)
+    return [{ kind: 'moving', message: `${sectionCount - ownedCount} sections are waiting for an owner` }];
   return movingCount > 0 ? [{ kind: 'moving', message: `${movingCount} sections are still moving` }] : [];
 }

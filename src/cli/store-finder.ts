@@ -77,7 +77,9 @@ export class StoreFinder {
     const first = await this.#probe(this.#endpoints);
     if (first.every(({ status }) => status === undefined)) {
       const why = first.map(({ error }) => error).join('; ');
-      const code = first.find((answer) => answer.code === 'PERMISSION_DENIED' || answer.code === 'UNAUTHENTICATED')?.code;
+      const code = first.find(
+        (answer) => answer.code === 'PERMISSION_DENIED' || answer.code === 'UNAUTHENTICATED',
+      )?.code;
       if (code !== undefined) throw new SeqError(code, why, { definite: true });
       throw new SeqError('UNAVAILABLE', `no endpoint answers: ${why}`, { definite: true });
     }
@@ -85,16 +87,22 @@ export class StoreFinder {
     this.#pool.setCluster(first.map(({ status }) => status?.clusterId).find((id) => id !== undefined && id !== ''));
     const discovered = new Set<string>();
     for (const { address, status } of first) {
-      if (status?.role?.$case === 'store') for (const member of status.role.value.members) discovered.add(member.address);
+      if (status?.role?.$case === 'store')
+        for (const member of status.role.value.members) discovered.add(member.address);
       if (status?.role?.$case === 'alloc') for (const store of await this.#storesOf(address)) discovered.add(store);
     }
     const others = [...discovered].filter((address) => isDialable(address) && !this.#endpoints.includes(address));
     const answers = [...first, ...(await this.#probe(others.slice(0, STORES_MAX)))];
-    return answers.flatMap(({ address, status }) => (status?.role?.$case === 'store' ? [{ address, status, store: status.role.value }] : []));
+    return answers.flatMap(({ address, status }) =>
+      status?.role?.$case === 'store' ? [{ address, status, store: status.role.value }] : [],
+    );
   }
 
   /** Returns one store's status. If there is no reply, passes the reason to `why` and returns `undefined`. */
-  async statusAt(address: string, why: (reason: string) => void = () => undefined): Promise<GetStatusResponse | undefined> {
+  async statusAt(
+    address: string,
+    why: (reason: string) => void = () => undefined,
+  ): Promise<GetStatusResponse | undefined> {
     const [answer] = await this.#probe([address]);
     if (answer?.status === undefined) why(answer?.error ?? 'it was not asked');
     return answer?.status;
@@ -146,7 +154,9 @@ export class StoreFinder {
 
   async #storesOf(alloc: string): Promise<string[]> {
     try {
-      const { routing } = await this.#pool.to(alloc).call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: this.#probeMs() });
+      const { routing } = await this.#pool
+        .to(alloc)
+        .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: this.#probeMs() });
       return (routing?.stores ?? []).map(({ address }) => address);
     } catch (error) {
       // The AllocSvr has no routing table yet, so rely on the other endpoints.
@@ -170,7 +180,9 @@ export class StoreFinder {
 
 /** Returns the store that claims to lead. If two do for a moment, the higher term wins. */
 export function leaderOf(stores: readonly SeenStore[]): SeenStore | undefined {
-  return stores.filter(({ store }) => store.raftRole === 'leader').sort((one, other) => Number(other.store.term - one.store.term))[0];
+  return stores
+    .filter(({ store }) => store.raftRole === 'leader')
+    .sort((one, other) => Number(other.store.term - one.store.term))[0];
 }
 
 /**
@@ -179,5 +191,7 @@ export function leaderOf(stores: readonly SeenStore[]): SeenStore | undefined {
  */
 export function bestOf(stores: readonly SeenStore[]): SeenStore | undefined {
   const informed = stores.filter(({ store }) => store.members.length > 0);
-  return leaderOf(informed) ?? informed.sort((one, other) => Number(other.store.appliedIndex - one.store.appliedIndex))[0];
+  return (
+    leaderOf(informed) ?? informed.sort((one, other) => Number(other.store.appliedIndex - one.store.appliedIndex))[0]
+  );
 }

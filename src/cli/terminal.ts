@@ -52,7 +52,8 @@ export async function confirm(
   { terminal }: { readonly terminal: Terminal },
 ): Promise<void> {
   if (ask.isConfirmed) return;
-  if (!terminal.isInteractive) throw new RefusedError(`${ask.consequence}; there is no terminal to confirm on: give ${ask.flag} to proceed`);
+  if (!terminal.isInteractive)
+    throw new RefusedError(`${ask.consequence}; there is no terminal to confirm on: give ${ask.flag} to proceed`);
   // The consequence is part of the prompt so that --quiet does not hide it.
   const answer = await terminal.ask(`${ask.consequence}\ntype ${ask.word} to continue: `);
   if (answer !== ask.word) throw new RefusedError(`nothing was done: got '${answer}', not '${ask.word}'`);
@@ -67,6 +68,10 @@ export function printDryRun(
   args: Pick<ConnectionArgs, 'output'>,
   plan: { readonly command: string; readonly change: string },
 ): number {
-  print(output, args.output, { kind: 'DryRun', body: plan, table: `nothing was done; without --dry-run ${plan.change}\n` });
+  print(output, args.output, {
+    kind: 'DryRun',
+    body: plan,
+    table: `nothing was done; without --dry-run ${plan.change}\n`,
+  });
   return EXIT.ok;
 }

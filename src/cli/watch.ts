@@ -13,8 +13,20 @@ const EVERY_MIN_MS = 100;
 
 /** Options for read-only commands. */
 export const WATCH_OPTIONS = {
-  watch: { alias: 'w', type: 'boolean', default: false, describe: 'Refresh the output until Ctrl-C or --timeout', group: 'Output:' },
-  every: { type: 'string', default: EVERY_DEFAULT, describe: 'Refresh interval for --watch', group: 'Output:', requiresArg: true },
+  watch: {
+    alias: 'w',
+    type: 'boolean',
+    default: false,
+    describe: 'Refresh the output until Ctrl-C or --timeout',
+    group: 'Output:',
+  },
+  every: {
+    type: 'string',
+    default: EVERY_DEFAULT,
+    describe: 'Refresh interval for --watch',
+    group: 'Output:',
+    requiresArg: true,
+  },
 } as const satisfies Record<string, Options>;
 
 type WatchFlags = ConnectionFlags & { readonly watch: boolean; readonly every: string };
@@ -26,7 +38,8 @@ export function watching(flags: WatchFlags, streams: Streams, poll: Poll): () =>
   return () => {
     const args = parseConnection(flags);
     const everyMs = parseDurationMs(flags.every);
-    if (everyMs < EVERY_MIN_MS) throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${EVERY_MIN_MS}ms, got ${flags.every}`);
+    if (everyMs < EVERY_MIN_MS)
+      throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${EVERY_MIN_MS}ms, got ${flags.every}`);
     return flags.watch ? watch(args, { streams, poll, everyMs, clock: systemClock }) : poll(args, streams);
   };
 }
@@ -34,7 +47,12 @@ export function watching(flags: WatchFlags, streams: Streams, poll: Poll): () =>
 /** Polls until the user's timeout, or until Ctrl-C if there is none. Returns the exit code of the last poll. */
 export async function watch(
   args: ConnectionArgs,
-  { streams, poll, everyMs, clock }: { readonly streams: Streams; readonly poll: Poll; readonly everyMs: number; readonly clock: Clock },
+  {
+    streams,
+    poll,
+    everyMs,
+    clock,
+  }: { readonly streams: Streams; readonly poll: Poll; readonly everyMs: number; readonly clock: Clock },
 ): Promise<number> {
   const endMs = args.isTimeoutGiven ? clock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
   for (;;) {
@@ -48,7 +66,10 @@ export async function watch(
       streams.output.talk(headline(error));
       return exitCodeOf(error);
     });
-    if (text !== '') streams.output.out(withSeparator(text, { format: args.output, isScreen: streams.terminal.isScreen === true, everyMs, clock }));
+    if (text !== '')
+      streams.output.out(
+        withSeparator(text, { format: args.output, isScreen: streams.terminal.isScreen === true, everyMs, clock }),
+      );
     if (clock.nowMs() + everyMs >= endMs) return code;
     await sleep(clock, everyMs);
   }

@@ -74,7 +74,11 @@ export class Calls {
     }
     // Trying the home set first spares most uids the conversion to a bigint.
     const sent = typeof target === 'string' ? undefined : this.#trySend(this.#sets.home, target, op, terms);
-    return sent ?? this.#trySend(this.#sets.find(exact(target)), target, op, terms) ?? this.#retryOne(exact(target), op, { terms });
+    return (
+      sent ??
+      this.#trySend(this.#sets.find(exact(target)), target, op, terms) ??
+      this.#retryOne(exact(target), op, { terms })
+    );
   }
 
   /** Allocates one number for each counter. The counters are all uids or all keys. */
@@ -114,7 +118,12 @@ export class Calls {
   }
 
   /** Sends the first attempt of a call. Returns `undefined` if the call needs a scope. */
-  #trySend<Value>(connection: SetConnection | undefined, target: LooseTarget, op: FrameOp<Value>, terms: CallTerms): Promise<Value> | undefined {
+  #trySend<Value>(
+    connection: SetConnection | undefined,
+    target: LooseTarget,
+    op: FrameOp<Value>,
+    terms: CallTerms,
+  ): Promise<Value> | undefined {
     if (connection === undefined) return undefined;
     const request = new SingleRequest(connection.cache, target, op, terms);
     const stream = connection.attempts.ownerStream(request);
@@ -132,7 +141,10 @@ export class Calls {
     const startedMs = this.#config.clock.nowMs();
     const batch = new Batch(connection.cache, targets, (items, hasErrors) => {
       this.#end(connection);
-      if (hasErrors) return resolve(this.#callMany(targets, { terms, startedMs }, (all, scope) => callSet(connection, all, scope, terms, items)));
+      if (hasErrors)
+        return resolve(
+          this.#callMany(targets, { terms, startedMs }, (all, scope) => callSet(connection, all, scope, terms, items)),
+        );
       this.#stats.answered('nextMany', startedMs);
       resolve(items);
     });
@@ -169,12 +181,18 @@ export class Calls {
   }
 
   /** `failed` is the error of the first attempt, if one was made. */
-  #retryOne<Value>(target: Target, op: FrameOp<Value>, call: Pick<Call, 'terms' | 'startedMs'>, failed?: SeqError): Promise<Value> {
+  #retryOne<Value>(
+    target: Target,
+    op: FrameOp<Value>,
+    call: Pick<Call, 'terms' | 'startedMs'>,
+    failed?: SeqError,
+  ): Promise<Value> {
     const { floor, strict } = call.terms;
     let attemptCount = failed === undefined ? 0 : 1;
     return this.#callOwner(
       { ...call, method: op.method, target },
-      ({ attempts }, address, scope) => attempts.run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope),
+      ({ attempts }, address, scope) =>
+        attempts.run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope),
       failed,
     );
   }
@@ -188,10 +206,14 @@ export class Calls {
     const { target } = call;
     const route = async (scope: CallScope, earlier?: SeqError): Promise<Value> => {
       const connection = this.#sets.find(target) ?? (await this.#sets.connectionFor(target, scope));
-      return connection.withinLimit(() => callOwner(connection.deps, scope, target, (address) => send(connection, address, scope), earlier));
+      return connection.withinLimit(() =>
+        callOwner(connection.deps, scope, target, (address) => send(connection, address, scope), earlier),
+      );
     };
     return this.#call(call, (scope) =>
-      route(scope, failed).catch((error: unknown) => (this.#isKeyMoved(target, error) ? route(scope) : Promise.reject(error))),
+      route(scope, failed).catch((error: unknown) =>
+        this.#isKeyMoved(target, error) ? route(scope) : Promise.reject(error),
+      ),
     );
   }
 
@@ -203,13 +225,19 @@ export class Calls {
     const targets = loose.map(exact);
     return this.#call({ ...call, method: 'nextMany' }, async (scope) => {
       const items = await run(targets, scope);
-      return items.some((item, at) => this.#isKeyMoved(targets[at], item)) ? this.#callSets(targets, scope, call.terms) : items;
+      return items.some((item, at) => this.#isKeyMoved(targets[at], item))
+        ? this.#callSets(targets, scope, call.terms)
+        : items;
     });
   }
 
   /** Whether a key may have gone to the client's own set, which has just left its keys to the home set of the map. */
   #isKeyMoved(target: Target | undefined, outcome: unknown): boolean {
-    return typeof target === 'string' && SeqError.is(outcome, 'INVALID_ARGUMENT') && this.#sets.home.cache.table?.keySlots?.isRetired === true;
+    return (
+      typeof target === 'string' &&
+      SeqError.is(outcome, 'INVALID_ARGUMENT') &&
+      this.#sets.home.cache.table?.keySlots?.isRetired === true
+    );
   }
 
   /** Calls each set independently, so that an unavailable set affects only its own counters. */
@@ -259,7 +287,10 @@ export class Calls {
     }
   }
 
-  async #inScope<Value>({ terms, startedMs }: Pick<Call, 'terms' | 'startedMs'>, run: (scope: CallScope) => Promise<Value>): Promise<Value> {
+  async #inScope<Value>(
+    { terms, startedMs }: Pick<Call, 'terms' | 'startedMs'>,
+    run: (scope: CallScope) => Promise<Value>,
+  ): Promise<Value> {
     const { clock } = this.#config;
     // A call that has made an attempt was admitted then, and its error must say whether that attempt was sent.
     if (startedMs === undefined && this.#isClosed) throw closedError();
@@ -298,7 +329,13 @@ export class Calls {
 }
 
 /** Allocates one number for each of many counters of one set. `firstRound` holds the results of an earlier attempt. */
-function callSet(connection: SetConnection, targets: readonly Target[], scope: CallScope, { strict }: CallTerms, firstRound?: Items): Promise<Items> {
+function callSet(
+  connection: SetConnection,
+  targets: readonly Target[],
+  scope: CallScope,
+  { strict }: CallTerms,
+  firstRound?: Items,
+): Promise<Items> {
   const { deps, attempts } = connection;
   return connection.withinLimit(() =>
     callMany(deps, scope, targets, (address, chunk) => attempts.nextMany(address, chunk, scope, strict), firstRound),

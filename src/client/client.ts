@@ -30,11 +30,25 @@ import {
 } from './options.js';
 import { OrderChecker } from './order-checker.js';
 import { setParts } from './parts.js';
-import { type EarlyRange, Reader, type StableRange, type Watch as WatchOf, type WatchOptions as WatchOptionsOf } from './reader.js';
+import {
+  type EarlyRange,
+  Reader,
+  type StableRange,
+  type Watch as WatchOf,
+  type WatchOptions as WatchOptionsOf,
+} from './reader.js';
 import { ensureTable, retry } from './retry.js';
 import { SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
-import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange, type Stability, stabilityOp } from './transport/operations.js';
+import {
+  CURRENT,
+  type CurrentSeq,
+  NEXT,
+  rangeOp,
+  type SeqRange,
+  type Stability,
+  stabilityOp,
+} from './transport/operations.js';
 import { Subscriptions } from './transport/watch.js';
 import { type Reservations, type StoreRecords, Writer } from './writer.js';
 
@@ -90,7 +104,12 @@ export interface SeqClientStatus {
   /** The uid range of the set that the endpoints belong to; `undefined` without a routing table. */
   readonly uids: { readonly first: bigint; readonly last: bigint } | undefined;
   /** The AllocSvrs of every set that this client has called. */
-  readonly allocs: readonly { readonly id: string; readonly address: string; readonly zone: string; readonly isFailing: boolean }[];
+  readonly allocs: readonly {
+    readonly id: string;
+    readonly address: string;
+    readonly zone: string;
+    readonly isFailing: boolean;
+  }[];
   /** All sets, if the cluster has several. */
   readonly sets: readonly { readonly name: string; readonly uids: { readonly first: bigint; readonly last: bigint } }[];
   /** Calls that have not returned yet. */
@@ -134,7 +153,10 @@ export class SeqClient {
         this.#events.emit('endpoint', { address, state: error === undefined ? 'answering' : 'failing', error });
       },
     };
-    this.#sets = new SetConnections(config, events, { stats: this.#stats, orderChecker: this.#createOrderChecker(config.auditedUids) });
+    this.#sets = new SetConnections(config, events, {
+      stats: this.#stats,
+      orderChecker: this.#createOrderChecker(config.auditedUids),
+    });
     this.#calls = new Calls(config, this.#sets, this.#stats);
     this.#closingCalls = new Calls(config, this.#sets, this.#stats);
     this.#subscriptions = new Subscriptions(this.#sets, config);
@@ -214,9 +236,10 @@ export class SeqClient {
   }
 
   /**
-   * Does Counter.write() for one transaction that stores a record for each of 1 to 1,000 counters, in two round trips to
-   * each owner. `store` gets the numbers in the order of `counters`, and the call resolves with the final ones. A uid or
-   * key that is listed twice gets one number. If any number cannot be reserved, `store` does not run and all are freed.
+   * Does Counter.write() for one transaction that stores a record for each of 1 to 1,000 counters, in two round trips
+   * to each owner. `store` gets the numbers in the order of `counters`, and the call resolves with the final ones. A
+   * uid or key that is listed twice gets one number. If any number cannot be reserved, `store` does not run and all are
+   * freed.
    *
    * If records were late, `store` runs AGAIN with higher numbers for those counters and the same for the others, so it
    * must upsert by counter and record id. Two transactions may be in a different order in different counters. Rejects
@@ -227,7 +250,9 @@ export class SeqClient {
     return this.#counterHost.writer.writeMany(targetsOf(counters), store, options);
   }
 
-  /** The first step of writeMany(): reserves a number for every counter, or for none. End each with Counter.settle(). */
+  /**
+   * The first step of writeMany(): reserves a number for every counter, or for none. End each with Counter.settle().
+   */
   async reserveMany(counters: readonly Counter[], options: CallOptions = {}): Promise<Reservations> {
     parseCallOptions(options, this.#config);
     return this.#counterHost.writer.reserveMany(targetsOf(counters), options);
@@ -259,7 +284,10 @@ export class SeqClient {
     checkStabilityQueries(queries, options);
     const wait = parseStableOptions(options, 0n);
     parseCallOptions(wait.others, this.#config);
-    const parsed = queries.map(({ counter, after = 0n, token }) => ({ ...parseStableOptions({ after, token }, 0n), target: targetOf(counter) }));
+    const parsed = queries.map(({ counter, after = 0n, token }) => ({
+      ...parseStableOptions({ after, token }, 0n),
+      target: targetOf(counter),
+    }));
     return this.#counterHost.reader.stabilityMany(parsed, wait);
   }
 
@@ -284,7 +312,9 @@ export class SeqClient {
   owner(uid: UidLike): { readonly id: string; readonly address: string; readonly epoch: number } | undefined {
     const parsed = parseUid(uid);
     const owner = (this.#sets.find(parsed) ?? this.#sets.home).cache.ownerOf(parsed);
-    return owner?.alloc === undefined ? undefined : { id: owner.alloc.id, address: owner.alloc.address, epoch: owner.epoch };
+    return owner?.alloc === undefined
+      ? undefined
+      : { id: owner.alloc.id, address: owner.alloc.address, epoch: owner.epoch };
   }
 
   status(): SeqClientStatus {
@@ -351,8 +381,9 @@ export class SeqClient {
   }
 
   /**
-   * Rejects all calls in flight with CLOSED, ends all follows and watches, and aborts the signal of each running `store`.
-   * It then waits up to 5 s for those writes and settles them, so that no reader stalls, and closes the connections. Idempotent.
+   * Rejects all calls in flight with CLOSED, ends all follows and watches, and aborts the signal of each running
+   * `store`. It then waits up to 5 s for those writes and settles them, so that no reader stalls, and closes the
+   * connections. Idempotent.
    */
   close(): Promise<void> {
     if (this.#isClosed) return this.#closed;
@@ -406,7 +437,8 @@ export class SeqClient {
         ask,
         subscriptions: this.#subscriptions,
         warn: this.#config.onWarning,
-        onCursorAhead: ({ target, ...rest }) => this.#events.emit('cursorAhead', { counter: new CounterHandle(this.#counterHost, target), ...rest }),
+        onCursorAhead: ({ target, ...rest }) =>
+          this.#events.emit('cursorAhead', { counter: new CounterHandle(this.#counterHost, target), ...rest }),
       }),
     };
   }

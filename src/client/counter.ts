@@ -17,7 +17,16 @@ import {
 } from './options.js';
 import type { EarlyRange, Reader, StableRange } from './reader.js';
 import type { Target } from './routing/table.js';
-import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange, settleOp, type SettleOutcome, type Stability } from './transport/operations.js';
+import {
+  CURRENT,
+  type CurrentSeq,
+  NEXT,
+  rangeOp,
+  type SeqRange,
+  settleOp,
+  type SettleOutcome,
+  type Stability,
+} from './transport/operations.js';
 import type { Reservation, StoreRecord, Writer } from './writer.js';
 
 /**
@@ -49,9 +58,10 @@ export interface Counter {
    * number, so it must be an upsert by the record's own id. The call rejects with TIMEOUT after five late rounds.
    *
    * If `store` throws a RolledBack, the number is freed and the call rejects with its `cause`. If it throws anything
-   * else, the call rejects with that, and readers wait for the write timeout. After any rejection but that of a rollback
-   * the record may exist without reaching readers: write it again. `timeoutMs` applies to each request, not to `store`.
-   * Once `store` has begun, `signal` only reaches `store`: a record that commits is settled, and the call resolves.
+   * else, the call rejects with that, and readers wait for the write timeout. After any rejection but that of a
+   * rollback the record may exist without reaching readers: write it again. `timeoutMs` applies to each request, not to
+   * `store`. Once `store` has begun, `signal` only reaches `store`: a record that commits is settled, and the call
+   * resolves.
    */
   write(store: StoreRecord, options?: UidCallOptions): Promise<bigint>;
   /**
@@ -78,7 +88,9 @@ export interface Counter {
 
   /** The first step of write(). A repeat with the same id returns the same number while the owner remembers it. */
   reserve(options?: ReserveOptions): Promise<Reservation>;
-  /** The last step of write(). Call it ONLY if the record is certainly committed, or with `cancel` if it never will be. */
+  /**
+   * The last step of write(). Call it ONLY if the record is certainly committed, or with `cancel` if it never will be.
+   */
   settle(id: string, options?: SettleOptions): Promise<SettleOutcome>;
   /**
    * Returns the answer behind stable(), and rejects like it. Waits up to `waitMs` (default 0) for a stable number above
@@ -165,5 +177,8 @@ export function targetOf(counter: Counter): Target {
 export function targetsOf(counters: readonly Counter[]): Target[] {
   const isArray: boolean = Array.isArray(counters);
   if (isArray && counters.length >= 1 && counters.length <= BATCH_ITEMS_MAX) return Array.from(counters, targetOf);
-  throw new SeqError('INVALID_ARGUMENT', `counters must be an array of 1 to ${BATCH_ITEMS_MAX}, got ${isArray ? counters.length : show(counters)}`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `counters must be an array of 1 to ${BATCH_ITEMS_MAX}, got ${isArray ? counters.length : show(counters)}`,
+  );
 }

@@ -2,7 +2,9 @@ import { SeqError } from '../base/errors.js';
 import { showTarget, type Target } from './routing/table.js';
 import type { Stability } from './transport/operations.js';
 
-/** How many checks run at once. A rebuilt cluster makes all cursors suspect, and they must not crowd out other calls. */
+/**
+ * How many checks run at once. A rebuilt cluster makes all cursors suspect, and they must not crowd out other calls.
+ */
 export const CURSOR_CHECKS_MAX = 256;
 
 /** A reader's cursor that is above the value of its counter. */
@@ -20,7 +22,9 @@ interface CursorCheck {
   readonly onLatest: (latest: bigint | undefined) => void;
 }
 
-/** Reads the counters whose watched cursors seem too high. The reads are STRICT, because the owner may be out of date. */
+/**
+ * Reads the counters whose watched cursors seem too high. The reads are STRICT, because the owner may be out of date.
+ */
 export class CursorChecks {
   readonly #askStrictly: (target: Target) => Promise<Stability>;
   /** The last check of each queue. */
@@ -48,7 +52,8 @@ export class CursorChecks {
 export function cursorAheadError({ target, after, latest }: CursorAhead): SeqError {
   return new SeqError(
     'OUT_OF_RANGE',
-    `the cursor ${after} is above the counter of ${showTarget(target)}, which stands at ${latest}, so the reader would skip new records: ` +
+    `the cursor ${after} is above the counter of ${showTarget(target)}, ` +
+      `which stands at ${latest}, so the reader would skip new records: ` +
       'reset the cursor, or advance the counter if records have such numbers',
   );
 }

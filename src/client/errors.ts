@@ -34,7 +34,9 @@ export class RolledBack extends Error {
 /** Translates an error from a server or the network into what it means for the client. */
 export function asRemote(error: SeqError): SeqError {
   // CLOSED refers to the server here, and another server may be available.
-  return error.code === 'CLOSED' ? new SeqError('UNAVAILABLE', error.message, { definite: error.definite, cause: error.cause }) : error;
+  return error.code === 'CLOSED'
+    ? new SeqError('UNAVAILABLE', error.message, { definite: error.definite, cause: error.cause })
+    : error;
 }
 
 /** Attributes an error to one attempt at `address`. Drops a redirect to an invalid address. */
@@ -81,10 +83,14 @@ export function closedError(): SeqError {
 export function asOneSentence(error: SeqError): SeqError {
   const brief = error.with({});
   const sentence = `${error.name}: ${error.message}`;
-  for (const [name, value] of Object.entries(brief)) if (value === undefined) Object.defineProperty(brief, name, { enumerable: false });
+  for (const [name, value] of Object.entries(brief))
+    if (value === undefined) Object.defineProperty(brief, name, { enumerable: false });
   brief.stack = sentence;
   // Node ignores inspect.custom for an uncaught error, but it does not expand a getter.
-  return Object.defineProperties(brief, { cause: { get: () => error.cause }, [inspect.custom]: { value: () => `${sentence} (${error.code})` } });
+  return Object.defineProperties(brief, {
+    cause: { get: () => error.cause },
+    [inspect.custom]: { value: () => `${sentence} (${error.code})` },
+  });
 }
 
 /** Warns once if a new client cannot reach the cluster, because its calls stay silent until their timeout. */
@@ -102,7 +108,9 @@ export class StartupWarning {
     const warn = this.#warn;
     if (warn === undefined) return;
     this.#warn = undefined;
-    this.#cancelTimer = this.#clock.after(WARN_AFTER_MS, () => warn(`cannot reach seqsvr yet, calls keep trying until their timeout: ${message}`));
+    this.#cancelTimer = this.#clock.after(WARN_AFTER_MS, () =>
+      warn(`cannot reach seqsvr yet, calls keep trying until their timeout: ${message}`),
+    );
   }
 
   /** Called when the client has a routing table or is closed. */

@@ -8,7 +8,11 @@ export interface SeqClientEvents {
   /** A newer routing table is in use. */
   readonly route: { readonly version: Version; readonly previous: Version };
   /** A node stopped responding (`failing`, with the error) or recovered (`answering`). Emitted once per change. */
-  readonly endpoint: { readonly address: string; readonly state: 'answering' | 'failing'; readonly error: SeqError | undefined };
+  readonly endpoint: {
+    readonly address: string;
+    readonly state: 'answering' | 'failing';
+    readonly error: SeqError | undefined;
+  };
   /**
    * A sampled uid (`auditedUids`) received an out-of-order number. Log the whole event and follow the runbook of the
    * alert SeqsvrMonotonicityViolation.

@@ -11,7 +11,11 @@ const FIRST_BUCKET_MS = (DURATION_BUCKETS[0] ?? 0) * 1000;
 /** A client's metrics since its creation. Counters never decrease. */
 export interface SeqClientMetrics {
   /** Completed calls by method and result (OK or an error code). Error codes with a count of 0 are omitted. */
-  readonly requests: readonly { readonly method: CallMethod; readonly code: 'OK' | ErrorCode; readonly count: number }[];
+  readonly requests: readonly {
+    readonly method: CallMethod;
+    readonly code: 'OK' | ErrorCode;
+    readonly count: number;
+  }[];
   /** A cumulative histogram of calls that took at most `le` seconds, including retries. The last `le` is Infinity. */
   readonly durations: readonly { readonly method: CallMethod; readonly le: number; readonly count: number }[];
   /** The total duration of completed calls. */
@@ -90,7 +94,10 @@ class CallCounts {
 
   durations(): readonly { readonly le: number; readonly count: number }[] {
     let count = 0;
-    return Array.from(this.#durationCounts, (own, bucket) => ({ le: DURATION_BUCKETS[bucket] ?? Number.POSITIVE_INFINITY, count: (count += own) }));
+    return Array.from(this.#durationCounts, (own, bucket) => ({
+      le: DURATION_BUCKETS[bucket] ?? Number.POSITIVE_INFINITY,
+      count: (count += own),
+    }));
   }
 
   #observe(tookMs: number): void {

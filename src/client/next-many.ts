@@ -8,8 +8,8 @@ import type { Target } from './routing/table.js';
 export type SendMany = (address: string, targets: Target[]) => Promise<(Seq | SeqError)[]>;
 
 /**
- * Allocates one number per counter, in rounds, until every item is settled or `scope` ends. Results keep their order. An
- * item that fails, such as a uid outside the set, yields a SeqError. The whole call rejects only with ABORTED or
+ * Allocates one number per counter, in rounds, until every item is settled or `scope` ends. Results keep their order.
+ * An item that fails, such as a uid outside the set, yields a SeqError. The whole call rejects only with ABORTED or
  * CLOSED. `firstRound` holds the results of an attempt made before the call had a scope.
  */
 export async function callMany(
@@ -33,7 +33,11 @@ export async function callMany(
 }
 
 /** Returns the error to retry on, or `undefined` if all items are settled. */
-function recordFirstRound(scope: CallScope, batch: BatchCall, firstRound: readonly (Seq | SeqError)[]): SeqError | undefined {
+function recordFirstRound(
+  scope: CallScope,
+  batch: BatchCall,
+  firstRound: readonly (Seq | SeqError)[],
+): SeqError | undefined {
   batch.record({ address: '', indexes: [...firstRound.keys()] }, firstRound, scope.stopError !== undefined);
   return batch.nextError();
 }
@@ -41,7 +45,9 @@ function recordFirstRound(scope: CallScope, batch: BatchCall, firstRound: readon
 /** Requests each pending item once. If any remain, throws the error that determines the next retry. */
 async function runRound(deps: CallDependencies, scope: CallScope, batch: BatchCall, send: SendMany): Promise<void> {
   await ensureTable(deps, scope);
-  await Promise.all(batch.plan((target) => deps.cache.pick(target)).map((chunk) => sendChunk(scope, batch, chunk, send)));
+  await Promise.all(
+    batch.plan((target) => deps.cache.pick(target)).map((chunk) => sendChunk(scope, batch, chunk, send)),
+  );
   const error = batch.nextError();
   if (error !== undefined) throw error;
 }

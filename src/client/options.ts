@@ -77,7 +77,9 @@ export interface CallOptions {
 }
 
 export interface AdvanceOptions extends CallOptions {
-  /** On whose behalf you ask. The audit line of a large advance shows its first 200 characters beside your own identity. */
+  /**
+   * On whose behalf you ask. The audit line of a large advance shows its first 200 characters beside your own identity.
+   */
   readonly requestedBy?: string | undefined;
 }
 
@@ -98,9 +100,14 @@ export interface ReserveOptions extends UidCallOptions {
 }
 
 export interface SettleOptions extends CallOptions {
-  /** The number that reserve() returned. If the owner has reserved another, that stays open and the outcome is `unknown`. */
+  /**
+   * The number that reserve() returned. If the owner has reserved another, that stays open and the outcome is
+   * `unknown`.
+   */
   readonly seq?: bigint | undefined;
-  /** True if no record was or will be stored under the id. NEVER cancel an id that another attempt may still be using. */
+  /**
+   * True if no record was or will be stored under the id. NEVER cancel an id that another attempt may still be using.
+   */
   readonly cancel?: boolean | undefined;
 }
 
@@ -112,7 +119,9 @@ export interface StableOptions extends CallOptions {
 }
 
 export interface StabilityOptions extends Partial<StableOptions> {
-  /** The `token` of an earlier answer. The wait then also ends when a record above the cursor may have been committed. */
+  /**
+   * The `token` of an earlier answer. The wait then also ends when a record above the cursor may have been committed.
+   */
   readonly token?: bigint | undefined;
 }
 
@@ -202,7 +211,11 @@ export function parseClientOptions(options: SeqClientOptions): ClientConfig {
     timeoutMs: parseInteger(options.timeoutMs ?? 5_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
     retry: parseRetry(options.retry ?? {}),
     strict: parseBoolean(options.strict ?? false, 'strict'),
-    auditedUids: parseInteger(options.auditedUids ?? AUDITED_UIDS_DEFAULT, { what: 'auditedUids', min: 0, max: AUDITED_UIDS_MAX }),
+    auditedUids: parseInteger(options.auditedUids ?? AUDITED_UIDS_DEFAULT, {
+      what: 'auditedUids',
+      min: 0,
+      max: AUDITED_UIDS_MAX,
+    }),
     onWarning: parseOnWarning(options),
     clock: options.clock ?? systemClock,
     random: options.random ?? systemRandom,
@@ -211,7 +224,11 @@ export function parseClientOptions(options: SeqClientOptions): ClientConfig {
 }
 
 /** Throws INVALID_ARGUMENT unless the options are as documented. */
-export function parseCallOptions(options: UidCallOptions, defaults: Pick<CallTerms, 'timeoutMs' | 'strict'>, keys = CALL_KEYS): CallTerms {
+export function parseCallOptions(
+  options: UidCallOptions,
+  defaults: Pick<CallTerms, 'timeoutMs' | 'strict'>,
+  keys = CALL_KEYS,
+): CallTerms {
   checkObject(options, 'call options', keys);
   const { signal, timeoutMs, strict, floor } = options;
   checkSignal(signal);
@@ -226,10 +243,13 @@ export function parseCallOptions(options: UidCallOptions, defaults: Pick<CallTer
 }
 
 /** Separates `requestedBy` from the options that every call has. Throws INVALID_ARGUMENT unless it is text. */
-export function splitAdvanceOptions(options: AdvanceOptions | undefined): [requestedBy: string | undefined, others: CallOptions | undefined] {
+export function splitAdvanceOptions(
+  options: AdvanceOptions | undefined,
+): [requestedBy: string | undefined, others: CallOptions | undefined] {
   if (typeof options !== 'object' || options === null || !('requestedBy' in options)) return [undefined, options];
   const { requestedBy, ...others } = options;
-  if (requestedBy !== undefined && typeof requestedBy !== 'string') throw invalid(`requestedBy must be a string, got ${show(requestedBy)}`);
+  if (requestedBy !== undefined && typeof requestedBy !== 'string')
+    throw invalid(`requestedBy must be a string, got ${show(requestedBy)}`);
   return [requestedBy, others];
 }
 
@@ -247,7 +267,8 @@ export function parseLooseUid(value: unknown): Uid | number {
 /** Throws INVALID_ARGUMENT unless `values` is an array of at most NEXT_MANY_UIDS_MAX valid uids. */
 export function parseUids(values: readonly unknown[]): (Uid | number)[] {
   if (!Array.isArray(values)) throw invalid(`uids must be an array, got ${show(values)}`);
-  if (values.length > NEXT_MANY_UIDS_MAX) throw invalid(`nextMany takes at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
+  if (values.length > NEXT_MANY_UIDS_MAX)
+    throw invalid(`nextMany takes at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
   const uids = values.slice();
   for (let index = 0; index < uids.length; index++) uids[index] = parseLooseUid(uids[index]);
   return uids;
@@ -256,12 +277,16 @@ export function parseUids(values: readonly unknown[]): (Uid | number)[] {
 /** Throws INVALID_ARGUMENT unless `values` is an array of at most NEXT_MANY_UIDS_MAX valid keys. */
 export function parseKeys(values: readonly unknown[]): string[] {
   if (!Array.isArray(values)) throw invalid(`keys must be an array, got ${show(values)}`);
-  if (values.length > NEXT_MANY_UIDS_MAX) throw invalid(`nextManyKeys takes at most ${NEXT_MANY_UIDS_MAX} keys, got ${values.length}`);
+  if (values.length > NEXT_MANY_UIDS_MAX)
+    throw invalid(`nextManyKeys takes at most ${NEXT_MANY_UIDS_MAX} keys, got ${values.length}`);
   return Array.from(values, parseKey);
 }
 
 /** Separates the id from the other options. Throws INVALID_ARGUMENT. */
-export function parseReserveOptions(options: ReserveOptions): { readonly id: string | undefined; readonly others: UidCallOptions } {
+export function parseReserveOptions(options: ReserveOptions): {
+  readonly id: string | undefined;
+  readonly others: UidCallOptions;
+} {
   checkObject(options, 'options of reserve', RESERVE_KEYS);
   const { id, ...others } = options;
   return { id: id === undefined ? undefined : parseReservationId(id), others };
@@ -280,8 +305,15 @@ export function parseSettleOptions(options: SettleOptions): {
 
 /** Throws INVALID_ARGUMENT unless the id is well-formed text of 1 to 128 bytes. */
 export function parseReservationId(id: unknown): string {
-  if (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > RESERVATION_ID_BYTES_MAX || /\p{Surrogate}/u.test(id))
-    throw invalid(`a reservation id must be 1 to ${RESERVATION_ID_BYTES_MAX} bytes of well-formed text, got ${show(id)}`);
+  if (
+    typeof id !== 'string' ||
+    id === '' ||
+    Buffer.byteLength(id) > RESERVATION_ID_BYTES_MAX ||
+    /\p{Surrogate}/u.test(id)
+  )
+    throw invalid(
+      `a reservation id must be 1 to ${RESERVATION_ID_BYTES_MAX} bytes of well-formed text, got ${show(id)}`,
+    );
   return id;
 }
 
@@ -297,7 +329,8 @@ export interface StableQuery {
 export function parseStableOptions(options: StabilityOptions, defaultAfter?: bigint): StableQuery {
   checkObject(options, 'options of stable', defaultAfter === undefined ? STABLE_KEYS : STABILITY_KEYS);
   const { after = defaultAfter, token, waitMs, ...others } = options;
-  if (token !== undefined && (typeof token !== 'bigint' || token < 1n)) throw invalid(`token must be that of an earlier answer, got ${show(token)}`);
+  if (token !== undefined && (typeof token !== 'bigint' || token < 1n))
+    throw invalid(`token must be that of an earlier answer, got ${show(token)}`);
   if (waitMs !== undefined) parseInteger(waitMs, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
   return { after: parseCursor(after), token, waitMs, others };
 }
@@ -318,7 +351,8 @@ export function parseCursor(value: unknown): bigint {
     (typeof value === 'number' && Number.isSafeInteger(value)) ||
     (typeof value === 'string' && /^\d{1,19}$/.test(value));
   const cursor = isInteger ? BigInt(value) : -1n;
-  if (cursor < 0n || cursor > SEQ_MAX) throw invalid(`after must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
+  if (cursor < 0n || cursor > SEQ_MAX)
+    throw invalid(`after must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
   return cursor;
 }
 
@@ -330,11 +364,14 @@ export function checkFollowOptions(options: FollowOptions): void {
 }
 
 /** Throws INVALID_ARGUMENT unless the options of a watch are as documented. */
-export function checkWatchOptions(options: FollowOptions & { readonly onError?: unknown; readonly onCursorAhead?: unknown }): void {
+export function checkWatchOptions(
+  options: FollowOptions & { readonly onError?: unknown; readonly onCursorAhead?: unknown },
+): void {
   checkObject(options, 'options of watch', WATCH_KEYS);
   checkSignal(options.signal);
   parseBoolean(options.early ?? false, 'early');
-  for (const name of ['onError', 'onCursorAhead'] as const) if (options[name] !== undefined) checkFunction(options[name], name);
+  for (const name of ['onError', 'onCursorAhead'] as const)
+    if (options[name] !== undefined) checkFunction(options[name], name);
 }
 
 /** Throws INVALID_ARGUMENT unless the value is a function. */
@@ -343,11 +380,13 @@ export function checkFunction(value: unknown, what: string): void {
 }
 
 function checkSignal(signal: unknown): void {
-  if (signal !== undefined && !(signal instanceof AbortSignal)) throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
+  if (signal !== undefined && !(signal instanceof AbortSignal))
+    throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
 }
 
 function parseOnWarning({ onWarning, wire }: SeqClientOptions): ClientConfig['onWarning'] {
-  if (onWarning === undefined) return wire === undefined ? (message) => process.emitWarning(message, 'SeqsvrWarning') : undefined;
+  if (onWarning === undefined)
+    return wire === undefined ? (message) => process.emitWarning(message, 'SeqsvrWarning') : undefined;
   checkFunction(onWarning, 'onWarning');
   return onWarning;
 }
@@ -363,12 +402,14 @@ function parseCluster(cluster: unknown): string | undefined {
 function parseEndpoints(endpoints: unknown): string[] {
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX) {
     throw invalid(
-      `endpoints must be an array of 1 to ${ENDPOINTS_MAX} host:port, got ${Array.isArray(endpoints) ? endpoints.length : show(endpoints)}`,
+      `endpoints must be an array of 1 to ${ENDPOINTS_MAX} host:port, ` +
+        `got ${Array.isArray(endpoints) ? endpoints.length : show(endpoints)}`,
     );
   }
   for (const endpoint of endpoints as unknown[]) {
     if (typeof endpoint !== 'string') throw invalid(`an endpoint must be a string, host:port, got ${show(endpoint)}`);
-    if (splitAddress(endpoint).port === 0) throw invalid(`an endpoint needs a port in [1, 65535], got ${show(endpoint)}`);
+    if (splitAddress(endpoint).port === 0)
+      throw invalid(`an endpoint needs a port in [1, 65535], got ${show(endpoint)}`);
   }
   return [...new Set(endpoints as string[])];
 }
@@ -383,7 +424,8 @@ export function replaceTls({ identity }: ClientConfig, tls: ClientTls): void {
 function checkTls(tls: ClientTls): void {
   checkObject(tls, 'tls', TLS_KEYS);
   for (const key of ['ca', 'cert', 'key'] as const) {
-    if ((key === 'ca' || tls[key] !== undefined) && typeof tls[key] !== 'string') throw invalid(`tls.${key} must be PEM text`);
+    if ((key === 'ca' || tls[key] !== undefined) && typeof tls[key] !== 'string')
+      throw invalid(`tls.${key} must be PEM text`);
   }
 }
 
@@ -416,7 +458,10 @@ function parseBoolean(value: unknown, what: string): boolean {
   return value;
 }
 
-function parseInteger(value: unknown, rule: { readonly what: string; readonly min: number; readonly max: number }): number {
+function parseInteger(
+  value: unknown,
+  rule: { readonly what: string; readonly min: number; readonly max: number },
+): number {
   if (typeof value !== 'number' || !Number.isInteger(value) || value < rule.min || value > rule.max) {
     throw invalid(`${rule.what} must be a whole number in [${rule.min}, ${rule.max}], got ${show(value)}`);
   }
@@ -425,7 +470,8 @@ function parseInteger(value: unknown, rule: { readonly what: string; readonly mi
 
 /** Rejects unknown keys, so that a misspelt option is not silently ignored. */
 function checkObject(value: unknown, what: string, keys: ReadonlySet<string>): void {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalid(`${what} must be an object, got ${show(value)}`);
+  if (typeof value !== 'object' || value === null || Array.isArray(value))
+    throw invalid(`${what} must be an object, got ${show(value)}`);
   for (const key of Object.keys(value)) {
     if (!keys.has(key)) throw invalid(`${what} has an unknown key '${key}'; known are ${[...keys].join(', ')}`);
   }

@@ -43,7 +43,10 @@ export class OrderChecker {
   #forKeys: OrderChecker | undefined;
 
   /** `uidCount` is in [1, AUDITED_UIDS_MAX]. */
-  constructor({ uidCount, onViolation }: { readonly uidCount: number; readonly onViolation: (violation: MonotonicityViolation) => void }) {
+  constructor({
+    uidCount,
+    onViolation,
+  }: { readonly uidCount: number; readonly onViolation: (violation: MonotonicityViolation) => void }) {
     this.#uidCount = uidCount;
     this.#uids = new Uint32Array(uidCount * 2);
     this.#missCounts = new Uint32Array(uidCount);
@@ -67,14 +70,16 @@ export class OrderChecker {
     const sample = this.#sampleOf(answer.idLow, answer.idHigh);
     if (sample === undefined) return;
     const conflict = sample.findConflict(answer);
-    if (conflict !== undefined) this.#onViolation({ ...counterOf(answer), ...givenBy(answer, endpoint), earlier: conflict.given });
+    if (conflict !== undefined)
+      this.#onViolation({ ...counterOf(answer), ...givenBy(answer, endpoint), earlier: conflict.given });
     if (isAccepted) sample.record(answer, endpoint, ++this.#returnCount);
   }
 
   /** Checks the accepted answers of a whole frame. */
   checkAll({ opCount, uids, answerAt }: PlainAnswers, endpoint: string): void {
     for (let index = 0; index < opCount; index++) {
-      if (this.#sampleOf(uids[2 * index] ?? 0, uids[2 * index + 1] ?? 0) !== undefined) this.check(answerAt(index), endpoint, true);
+      if (this.#sampleOf(uids[2 * index] ?? 0, uids[2 * index + 1] ?? 0) !== undefined)
+        this.check(answerAt(index), endpoint, true);
     }
   }
 

@@ -41,7 +41,8 @@ export interface EarlyRange extends StableRange {
  * Yields the stable ranges of many counters in turn. Nothing queues up behind a slow consumer; its ranges get longer.
  * The iteration ends with close(), with the signal, with `break`, or when the client is closed.
  */
-export interface Watch<Counter, Range = StableRange> extends AsyncIterableIterator<Range & { readonly counter: Counter }> {
+export interface Watch<Counter, Range = StableRange>
+  extends AsyncIterableIterator<Range & { readonly counter: Counter }> {
   /** The number of watched counters. */
   readonly size: number;
   /**
@@ -108,7 +109,8 @@ export class Reader {
   async stable(target: Target, query: StableQuery): Promise<bigint> {
     const { after, waitMs, others } = query;
     const { answer, tracker } = await this.#ask(target, after, others);
-    const isKnown = ({ stable, latest }: Stability): boolean => waitMs === undefined && (stable !== undefined || latest <= after);
+    const isKnown = ({ stable, latest }: Stability): boolean =>
+      waitMs === undefined && (stable !== undefined || latest <= after);
     if (tracker.stable <= after && waitMs !== 0 && !isKnown(answer)) {
       await this.#wait(query, [target], (_target, finish, onError) => {
         const onChange = (news?: Stability): void => {
@@ -201,7 +203,11 @@ export class Reader {
   }
 
   /** Asks the owner, and rejects with OUT_OF_RANGE if the cursor is above the counter. */
-  async #ask(target: Target, after: bigint, options: CallOptions): Promise<{ readonly answer: Stability; readonly tracker: StableTracker }> {
+  async #ask(
+    target: Target,
+    after: bigint,
+    options: CallOptions,
+  ): Promise<{ readonly answer: Stability; readonly tracker: StableTracker }> {
     const { clock, ask } = this.#options;
     let answer = await ask(target, options);
     // A former owner with a faulty clock may not know the newest numbers, so only a STRICT answer rejects a cursor.
@@ -233,7 +239,8 @@ export class Reader {
     const cleanUps: (() => void)[] = [];
     try {
       await new Promise<void>((resolve, reject) => {
-        const stop = (): void => reject(closing.aborted ? closedError() : abortedError(signal).with({ definite: true }));
+        const stop = (): void =>
+          reject(closing.aborted ? closedError() : abortedError(signal).with({ definite: true }));
         if (closing.aborted || signal?.aborted) return stop();
         for (const item of items) cleanUps.push(track(this.#options, trackingOf(item, resolve, reject)));
         cleanUps.push(onAbort([closing, signal], stop));
@@ -274,9 +281,17 @@ class Poll {
   get result(): Stability | SeqError {
     const { after } = this.query;
     const { latest, latestStableInMs } = this.#answer;
-    const stable = this.#answer.stable === undefined && this.#stable <= after ? undefined : higherOf(after, this.#stable);
+    const stable =
+      this.#answer.stable === undefined && this.#stable <= after ? undefined : higherOf(after, this.#stable);
     const leftMs = this.#stable === latest && stable !== undefined ? 0 : latestStableInMs;
-    return this.#error ?? { ...optional('stable', stable), latest, latestStableInMs: leftMs, ...optional('token', this.#token) };
+    return (
+      this.#error ?? {
+        ...optional('stable', stable),
+        latest,
+        latestStableInMs: leftMs,
+        ...optional('token', this.#token),
+      }
+    );
   }
 
   /** Other calls share the tracker and may have brought it a newer answer. */
@@ -351,7 +366,8 @@ export class StableTracker {
   /** Applies the waits that have ended. Returns the time until the next one ends, or `undefined` if there is none. */
   advance(now: Instant): number | undefined {
     // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
-    if (shortestMs(this.#advancedAt ?? now, now) < 0) for (const { wait, waitMs } of this.#waiting) wait.leftMsAt(now, waitMs);
+    if (shortestMs(this.#advancedAt ?? now, now) < 0)
+      for (const { wait, waitMs } of this.#waiting) wait.leftMsAt(now, waitMs);
     this.#advancedAt = now;
     for (let first = this.#waiting[0]; first !== undefined; first = this.#waiting[0]) {
       if (first.latest > this.#stable) {
@@ -531,7 +547,12 @@ class CounterWatch<Counter> implements Watch<Counter> {
     // Only the stable number moves the cursor. A hint says nothing about the records that may still appear.
     const upTo = higherOf(after, tracker.stable);
     watched.cursor = upTo;
-    return { counter, after, upTo, ...(this.#options.early === true && { showUpTo: higherOf(upTo, answer?.latest ?? 0n) }) };
+    return {
+      counter,
+      after,
+      upTo,
+      ...(this.#options.early === true && { showUpTo: higherOf(upTo, answer?.latest ?? 0n) }),
+    };
   }
 
   #onChange(watched: Watched<Counter>, answer: Stability | undefined): void {
@@ -566,7 +587,8 @@ class CounterWatch<Counter> implements Watch<Counter> {
     const error = cursorAheadError(ahead);
     this.#reader.onCursorAhead(ahead);
     if (onCursorAhead !== undefined) return queueMicrotask(() => onCursorAhead(error, counter));
-    if (!this.#hasWarned) this.#reader.warn?.(`${error.message}. The watch goes on; the event 'cursorAhead' reports further such cursors`);
+    if (!this.#hasWarned)
+      this.#reader.warn?.(`${error.message}. The watch goes on; the event 'cursorAhead' reports further such cursors`);
     this.#hasWarned = true;
   }
 

@@ -43,7 +43,11 @@ export class RetryPolicy {
     const retryAfterMs = error.retryAfterMs ?? 0;
     // Fail now instead of sleeping until the deadline. The error gives the caller the time to retry.
     if (retryAfterMs >= leftMs) return { type: 'giveUp' };
-    const jitterMs = backoffMs(this.#random, { attempt: this.#attemptCount - 1, baseMs: this.#retry.baseMs, maxMs: this.#retry.maxMs });
+    const jitterMs = backoffMs(this.#random, {
+      attempt: this.#attemptCount - 1,
+      baseMs: this.#retry.baseMs,
+      maxMs: this.#retry.maxMs,
+    });
     this.#attemptCount++;
     this.#redirectCount = 0;
     // Overload does not suggest that the routing table is stale.
@@ -83,12 +87,16 @@ export class CallFailures {
   /** Builds the error of a call ended by TIMEOUT, ABORTED or CLOSED. The cause defaults to the last failure. */
   stopped(stop: SeqError): SeqError {
     const last = this.#last;
-    return new SeqError(stop.code, last === undefined ? stop.message : `${stop.message}; the last failure was ${last.code}: ${last.message}`, {
-      definite: this.#isDefinite,
-      attempts: this.#attempts,
-      ...optional('cause', stop.cause ?? last),
-      ...optional('endpoint', last?.endpoint),
-    });
+    return new SeqError(
+      stop.code,
+      last === undefined ? stop.message : `${stop.message}; the last failure was ${last.code}: ${last.message}`,
+      {
+        definite: this.#isDefinite,
+        attempts: this.#attempts,
+        ...optional('cause', stop.cause ?? last),
+        ...optional('endpoint', last?.endpoint),
+      },
+    );
   }
 }
 
@@ -128,7 +136,10 @@ export class BatchCall {
 
   /** Whether it is certain that no number has been allocated. */
   get isDefinite(): boolean {
-    return !this.#results.some((result) => typeof result === 'bigint') && [...this.#failures.values()].every(({ isDefinite }) => isDefinite);
+    return (
+      !this.#results.some((result) => typeof result === 'bigint') &&
+      [...this.#failures.values()].every(({ isDefinite }) => isDefinite)
+    );
   }
 
   targetsOf(chunk: Chunk): Target[] {
@@ -160,7 +171,11 @@ export class BatchCall {
     try {
       const address = pick(target);
       if (address !== undefined) return address;
-      this.#fail(index, new SeqError('UNAVAILABLE', `no AllocSvr serves the section of ${showTarget(target)} now`, { definite: true }), false);
+      this.#fail(
+        index,
+        new SeqError('UNAVAILABLE', `no AllocSvr serves the section of ${showTarget(target)} now`, { definite: true }),
+        false,
+      );
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       this.#fail(index, error, false);
@@ -193,7 +208,8 @@ export class BatchCall {
     for (const [index, result] of this.#results.entries()) {
       if (result !== undefined) continue;
       const failures = this.#failuresOf(index);
-      this.#results[index] = stop === undefined ? failures.exhausted(this.#failed.get(index) ?? error) : failures.stopped(stop);
+      this.#results[index] =
+        stop === undefined ? failures.exhausted(this.#failed.get(index) ?? error) : failures.stopped(stop);
     }
     this.#failed = new Map();
     this.#pending = [];

@@ -79,7 +79,12 @@ export async function ensureTable(deps: CallDependencies, scope: CallScope): Pro
 
 /** Applies the retry policy to `error` and returns the redirect address, if any. Throws if the call must end. */
 async function recover(
-  { deps, scope, policy, failures }: { deps: CallDependencies; scope: CallScope; policy: RetryPolicy; failures: CallFailures },
+  {
+    deps,
+    scope,
+    policy,
+    failures,
+  }: { deps: CallDependencies; scope: CallScope; policy: RetryPolicy; failures: CallFailures },
   error: SeqError,
 ): Promise<string | undefined> {
   failures.record(error, scope.stopError !== undefined);
@@ -96,7 +101,9 @@ async function recover(
         const wrongCluster = await waitForRoute(deps, scope, decision.waitMs);
         if (wrongCluster === undefined) return undefined;
         failures.record(wrongCluster, false);
-        throw failures.exhausted(wrongCluster).with({ message: `this is not the cluster that this client began with: ${wrongCluster.message}` });
+        throw failures
+          .exhausted(wrongCluster)
+          .with({ message: `this is not the cluster that this client began with: ${wrongCluster.message}` });
       }
       await scope.sleep(decision.waitMs);
       return undefined;
@@ -126,7 +133,10 @@ async function waitForRoute(deps: CallDependencies, scope: CallScope, waitMs: nu
 async function findOwner(deps: CallDependencies, scope: CallScope, target: Target): Promise<string> {
   await ensureTable(deps, scope);
   const address = deps.cache.pick(target);
-  if (address === undefined) throw new SeqError('UNAVAILABLE', `no AllocSvr serves the section of ${showTarget(target)} now`, { definite: true });
+  if (address === undefined)
+    throw new SeqError('UNAVAILABLE', `no AllocSvr serves the section of ${showTarget(target)} now`, {
+      definite: true,
+    });
   return address;
 }
 
@@ -146,7 +156,12 @@ export class CallScope {
   #stopped: Promise<undefined> | undefined;
 
   /** `spentMs` is the part of the timeout that the call has already used. */
-  constructor(options: { readonly clock: Clock; readonly timeoutMs: number; readonly signal: CancelSignal | undefined; readonly spentMs?: number }) {
+  constructor(options: {
+    readonly clock: Clock;
+    readonly timeoutMs: number;
+    readonly signal: CancelSignal | undefined;
+    readonly spentMs?: number;
+  }) {
     const { clock, timeoutMs, signal, spentMs = 0 } = options;
     this.timeoutMs = timeoutMs;
     this.#clock = clock;

@@ -25,7 +25,10 @@ import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } fro
  */
 export type StoreRecord = (seq: bigint, signal: AbortSignal) => unknown;
 
-/** Does for one transaction with many records what StoreRecord does for one. `seqs` has a number for each counter, in order. */
+/**
+ * Does for one transaction with many records what StoreRecord does for one. `seqs` has a number for each counter, in
+ * order.
+ */
 export type StoreRecords = (seqs: bigint[], signal: AbortSignal) => unknown;
 
 export interface Reservation {
@@ -86,7 +89,10 @@ interface Claims<Seqs> {
   readonly seqsOf: (claims: readonly Claim[]) => Seqs;
 }
 
-/** One attempt to store the records of a write. Its counters share an id. No other writer knows it, so it may be cancelled. */
+/**
+ * One attempt to store the records of a write. Its counters share an id. No other writer knows it, so it may be
+ * cancelled.
+ */
 interface Round {
   readonly id: string;
   /** Read BEFORE the first send, because a number may be from any of the attempts. */
@@ -127,7 +133,11 @@ export class Writer {
     this.#busyCount += claims.length;
     try {
       const { id, askedAt } = await this.#beginRound(claims, options);
-      return { id, seqs: seqsOf(claims), lastsMs: Math.max(0, Math.floor(leastMsOf(claims) - longestMs(askedAt, this.#options.clock.now()))) };
+      return {
+        id,
+        seqs: seqsOf(claims),
+        lastsMs: Math.max(0, Math.floor(leastMsOf(claims) - longestMs(askedAt, this.#options.clock.now()))),
+      };
     } finally {
       this.#leave(claims.length);
     }
@@ -169,7 +179,10 @@ export class Writer {
     const claims = new Map(targets.map((target) => [target, claimOf(target)]));
     // The client's limit of calls must neither admit half of the reserves nor refuse the settles.
     if (this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX)
-      throw busyError(`a client writes at most ${SET_CALLS_IN_FLIGHT_MAX} counters at once, and this one is writing ${this.#busyCount}`);
+      throw busyError(
+        `a client writes at most ${SET_CALLS_IN_FLIGHT_MAX} counters at once, ` +
+          `and this one is writing ${this.#busyCount}`,
+      );
     return { claims: [...claims.values()], seqsOf: () => targets.map((target) => claims.get(target)?.seq ?? 0n) };
   }
 
@@ -186,7 +199,9 @@ export class Writer {
       for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
         const isCommitted = count > 0;
         const beginning = this.#beginRound(late, options);
-        const round = await (isCommitted ? beginning.catch((error: unknown) => Promise.reject(lateRecordError(late, error))) : beginning);
+        const round = await (isCommitted
+          ? beginning.catch((error: unknown) => Promise.reject(lateRecordError(late, error)))
+          : beginning);
         const deadline = this.#beginStoring(round.askedAt.monoMs + leastMsOf(late), options?.signal);
         try {
           await store(seqsOf(claims), deadline.signal);
@@ -213,7 +228,10 @@ export class Writer {
       this.#leave(claims.length);
     }
     const advice = "store it faster, or use 'seqctl lease set --write-timeout'";
-    throw new SeqError('TIMEOUT', `a record of ${showClaims(late)} was late ${WRITE_ROUNDS_MAX} times, so readers may miss it: ${advice}`);
+    throw new SeqError(
+      'TIMEOUT',
+      `a record of ${showClaims(late)} was late ${WRITE_ROUNDS_MAX} times, so readers may miss it: ${advice}`,
+    );
   }
 
   /** Resolves once every claim has a number with time left. It cancels all other numbers that it asks for. */
@@ -223,7 +241,8 @@ export class Writer {
       const round = { id: this.#newId(), askedAt: clock.now(), claims, isCancelled: false };
       try {
         await this.#reserveAll(round, options);
-        if (closing.aborted || options?.signal?.aborted) throw closing.aborted ? closedError() : abortedError(options?.signal);
+        if (closing.aborted || options?.signal?.aborted)
+          throw closing.aborted ? closedError() : abortedError(options?.signal);
       } catch (error) {
         void this.#cancel(round);
         throw error;
@@ -231,12 +250,15 @@ export class Writer {
       if (!round.isCancelled && round.askedAt.monoMs + leastMsOf(claims) > clock.nowMs()) return round;
       void this.#cancel(round);
     }
-    throw new SeqError('TIMEOUT', `the numbers of ${showClaims(claims)} arrived too late to store a record, ${WRITE_ROUNDS_MAX} times`);
+    throw new SeqError(
+      'TIMEOUT',
+      `the numbers of ${showClaims(claims)} arrived too late to store a record, ${WRITE_ROUNDS_MAX} times`,
+    );
   }
 
   /**
-   * Resolves once every claim has a number, and rejects with the first error. If half of the time passes first, it cancels
-   * the round and goes on waiting, so that one dead owner does not stall the readers of the other counters.
+   * Resolves once every claim has a number, and rejects with the first error. If half of the time passes first, it
+   * cancels the round and goes on waiting, so that one dead owner does not stall the readers of the other counters.
    */
   #reserveAll(round: Round, options: UidCallOptions | undefined): Promise<void> {
     const { calls, clock } = this.#options;
@@ -252,7 +274,10 @@ export class Writer {
           // The first cancel may have reached another owner, or one of release 0.2.0, which does not remember it.
           if (round.isCancelled) void this.#cancelOne(round.id, claim);
           else if (waitingCount > 1)
-            cancelTimer ??= clock.after(Math.max(0, round.askedAt.monoMs + claim.lastsMs / 2 - clock.nowMs()), () => void this.#cancel(round));
+            cancelTimer ??= clock.after(
+              Math.max(0, round.askedAt.monoMs + claim.lastsMs / 2 - clock.nowMs()),
+              () => void this.#cancel(round),
+            );
           if (--waitingCount > 0) return;
           cancelTimer?.();
           resolve();
@@ -272,17 +297,25 @@ export class Writer {
 
   #beginStoring(atMs: number, signal: AbortSignal | undefined): StoreDeadline {
     this.#storingCount += 1;
-    if (this.#newestDeadline?.tryJoin(atMs, signal) !== true) this.#newestDeadline = new StoreDeadline(atMs, signal, this.#options);
+    if (this.#newestDeadline?.tryJoin(atMs, signal) !== true)
+      this.#newestDeadline = new StoreDeadline(atMs, signal, this.#options);
     return this.#newestDeadline;
   }
 
   /** Returns the verdict on each claim. The caller's signal is ignored, because the records are committed. */
   #settleAll({ id, claims }: Round, options: CallOptions | undefined): Promise<SettleOutcome>[] {
-    const others = options?.signal === undefined ? options : { ...optional('timeoutMs', options.timeoutMs), ...optional('strict', options.strict) };
-    return claims.map(({ target, seq, mayBeHeld }) => (mayBeHeld ? this.#end(target, settleOp({ id, seq }), others) : Promise.resolve('unknown')));
+    const others =
+      options?.signal === undefined
+        ? options
+        : { ...optional('timeoutMs', options.timeoutMs), ...optional('strict', options.strict) };
+    return claims.map(({ target, seq, mayBeHeld }) =>
+      mayBeHeld ? this.#end(target, settleOp({ id, seq }), others) : Promise.resolve('unknown'),
+    );
   }
 
-  /** Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be stored under them afterwards. */
+  /**
+   * Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be stored under them afterwards.
+   */
   #cancel(round: Round): Promise<unknown> {
     round.isCancelled = true;
     return Promise.all(round.claims.map((claim) => this.#cancelOne(round.id, claim)));
@@ -350,8 +383,12 @@ function isDefinite(error: unknown): boolean {
 
 /** The error for a failed round after one that committed. Its `cause` alone would say that nothing is stored. */
 function lateRecordError(late: readonly Claim[], cause: unknown): SeqError {
-  const message = `a record of ${showClaims(late)} IS committed, but so late that readers may miss it, and storing it again failed: ${messageOf(cause)}`;
-  return cause instanceof SeqError ? cause.with({ message, definite: false }) : new SeqError('TIMEOUT', message, { cause });
+  const message =
+    `a record of ${showClaims(late)} IS committed, but so late that readers may miss it, ` +
+    `and storing it again failed: ${messageOf(cause)}`;
+  return cause instanceof SeqError
+    ? cause.with({ message, definite: false })
+    : new SeqError('TIMEOUT', message, { cause });
 }
 
 function showClaims([first, ...others]: readonly Claim[]): string {
@@ -391,7 +428,8 @@ class StoreDeadline {
 
   tryJoin(atMs: number, callerSignal: AbortSignal | undefined): boolean {
     const isOpen = this.#leftCount < this.#joinedCount && this.#joinedCount < DEADLINE_SHARERS_MAX;
-    if (!isOpen || callerSignal !== this.#callerSignal || atMs < this.#atMs || atMs > this.#atMs + DEADLINE_SLACK_MS) return false;
+    if (!isOpen || callerSignal !== this.#callerSignal || atMs < this.#atMs || atMs > this.#atMs + DEADLINE_SLACK_MS)
+      return false;
     this.#joinedCount += 1;
     return true;
   }

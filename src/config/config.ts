@@ -74,7 +74,9 @@ interface StoreMemberConfig {
 export interface AllocConfig extends ListenAddresses<'alloc'> {
   readonly role: 'alloc';
   readonly name: string;
-  /** The cluster id. If `undefined`, the AllocSvr uses the id it saved earlier, or else the first cluster that answers. */
+  /**
+   * The cluster id. If `undefined`, the AllocSvr uses the id it saved earlier, or else the first cluster that answers.
+   */
   readonly cluster: string | undefined;
   /** The address that clients dial. If `undefined`, they dial `listen`. */
   readonly advertise: string | undefined;
@@ -103,7 +105,9 @@ export interface AllocConfig extends ListenAddresses<'alloc'> {
 }
 
 /** The config of one gateway process. */
-export interface GatewayConfig extends ListenAddresses<'gateway'>, Pick<AllocConfig, 'name' | 'advertise' | 'insecure' | 'tls'> {
+export interface GatewayConfig
+  extends ListenAddresses<'gateway'>,
+    Pick<AllocConfig, 'name' | 'advertise' | 'insecure' | 'tls'> {
   readonly role: 'gateway';
   /** The cluster id. If `undefined`, the gateway keeps to the first cluster that answers. */
   readonly cluster: string | undefined;
@@ -133,7 +137,9 @@ export function loadConfig(file: string): NodeConfig {
   return parseConfig(readTextFile(file, 'config file'), file);
 }
 
-/** Loads the config for a new data directory, which also rejects unusable addresses. `warn` receives the other warnings. */
+/**
+ * Loads the config for a new data directory, which also rejects unusable addresses. `warn` receives the other warnings.
+ */
 export function loadNewConfig(file: string, warn: (line: string) => void): NodeConfig {
   const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
   const errors = [...problems, ...unusableAddresses(warnings)];
@@ -160,7 +166,8 @@ export function examineConfig(text: string, file: string): ConfigReport {
   const { role, problems: roleProblems } = findRole(raw, document, CONFIG_SCHEMAS);
   const report = role && { store: examineStore, alloc: examineAlloc, gateway: examineGateway }[role](raw, document);
   const problems = [...syntaxProblems, ...roleProblems, ...(report?.problems ?? [])].sort(byLine);
-  const allWarnings = role === undefined ? [] : [...valueWarnings(CONFIG_SCHEMAS[role], raw, document), ...(report?.warnings ?? [])];
+  const allWarnings =
+    role === undefined ? [] : [...valueWarnings(CONFIG_SCHEMAS[role], raw, document), ...(report?.warnings ?? [])];
   // Do not warn about a key that already has an error.
   const warnings = allWarnings.filter(({ key }) => !problems.some((problem) => problem.key === key)).sort(byLine);
   return { config: problems.length === 0 ? report?.config : undefined, document, problems, warnings };
@@ -180,7 +187,11 @@ type RoleReport = Pick<ConfigReport, 'config' | 'problems' | 'warnings'>;
 function examineStore(raw: unknown, document: ConfigDocument): RoleReport {
   const { settings, problems } = readSettings({ schema: storeSchema, rules: STORE_RULES }, raw, document);
   if (settings === undefined) return { config: undefined, problems, warnings: [] };
-  return { config: { ...toStoreConfig(settings), leaseInFile: leaseInFile(settings, raw) }, problems, warnings: addressWarnings(settings, document) };
+  return {
+    config: { ...toStoreConfig(settings), leaseInFile: leaseInFile(settings, raw) },
+    problems,
+    warnings: addressWarnings(settings, document),
+  };
 }
 
 function examineAlloc(raw: unknown, document: ConfigDocument): RoleReport {
@@ -255,7 +266,17 @@ function toAllocConfig(raw: AllocSettings): AllocConfig {
 function toGatewayConfig(raw: GatewaySettings): GatewayConfig {
   const { role, name, cluster, endpoints, advertise, insecure } = raw;
   const ports = listenAddressesOf('gateway', raw);
-  return { role, name, cluster, endpoints, ...ports, advertise, limits: toLimits(raw.limits), insecure, tls: toTls(raw.tls) };
+  return {
+    role,
+    name,
+    cluster,
+    endpoints,
+    ...ports,
+    advertise,
+    limits: toLimits(raw.limits),
+    insecure,
+    tls: toTls(raw.tls),
+  };
 }
 
 function byLine(one: ConfigProblem, other: ConfigProblem): number {

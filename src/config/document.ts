@@ -1,4 +1,17 @@
-import { type Document, type ErrorCode, isAlias, isMap, isNode, isScalar, isSeq, LineCounter, type Node, parseDocument, Scalar, visit } from 'yaml';
+import {
+  type Document,
+  type ErrorCode,
+  isAlias,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  LineCounter,
+  type Node,
+  parseDocument,
+  Scalar,
+  visit,
+} from 'yaml';
 import { messageOf } from '../base/errors.js';
 
 /** A mistake in a config file and its location. */
@@ -15,13 +28,20 @@ export interface ConfigProblem {
 /** The keys and indexes from the top of a file down to a value. */
 export type KeyPath = readonly (string | number)[];
 
-/** Uses the compiler format, so that editors can jump to the line: `store.yaml:12: lease: must be 50ms to 10m, got 3h`. */
+/**
+ * Uses the compiler format, so that editors can jump to the line: `store.yaml:12: lease: must be 50ms to 10m, got 3h`.
+ */
 export function formatProblem({ file, line, key, rule }: ConfigProblem): string {
   return [line === undefined ? file : `${file}:${line}`, ...(key === '' ? [] : [key]), rule].join(': ');
 }
 
 /** YAML errors that leave the rest of the file readable, so that its other problems can be reported too. */
-const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set(['BAD_DQ_ESCAPE', 'BAD_SCALAR_START', 'DUPLICATE_KEY', 'TAG_RESOLVE_FAILED']);
+const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
+  'BAD_DQ_ESCAPE',
+  'BAD_SCALAR_START',
+  'DUPLICATE_KEY',
+  'TAG_RESOLVE_FAILED',
+]);
 /** Advice to append to the parser's messages, which name the rule but rarely the fix. */
 const HINTS: Partial<Readonly<Record<ErrorCode, string>>> = {
   BAD_DQ_ESCAPE: 'put the value in single quotes',
@@ -94,7 +114,11 @@ export class ConfigDocument {
     let node: unknown = this.#document.contents;
     let line = this.#lineAt(node);
     for (const step of path) {
-      const at: Node | null | undefined = isAlias(node) ? node.resolve(this.#document) : isNode(node) ? node : undefined;
+      const at: Node | null | undefined = isAlias(node)
+        ? node.resolve(this.#document)
+        : isNode(node)
+          ? node
+          : undefined;
       const pair = isMap(at) ? at.items.find(({ key }) => (isScalar(key) ? key.value : key) === step) : undefined;
       const item = isSeq(at) ? at.items[Number(step)] : undefined;
       if (pair === undefined && item === undefined) break;
@@ -109,7 +133,9 @@ export class ConfigDocument {
     return this.#document.hasIn(path);
   }
 
-  /** The source text of a value before YAML converts it, such as '10.000'. `undefined` if it is missing or not a scalar. */
+  /**
+   * The source text of a value before YAML converts it, such as '10.000'. `undefined` if it is missing or not a scalar.
+   */
   sourceAt(path: KeyPath): string | undefined {
     const node = this.#document.getIn(path, true);
     return isScalar(node) ? (node.source ?? String(node.value)) : undefined;
@@ -120,8 +146,11 @@ export class ConfigDocument {
     return text.replaceAll(BARE_IPV6, (address: string, at: number) => {
       const line = text.slice(0, at).split('\n').length;
       // An address in a comment or inside a quoted value needs no quotes.
-      if (/(^|\s)#|['"]/.test(text.slice(text.lastIndexOf('\n', at) + 1, at).replaceAll(/'[^']*'|"[^"]*"/g, ''))) return address;
-      this.#problems.push(this.#syntaxProblem(line, `YAML reads brackets as a list; put the address in quotes: '${address}'`));
+      if (/(^|\s)#|['"]/.test(text.slice(text.lastIndexOf('\n', at) + 1, at).replaceAll(/'[^']*'|"[^"]*"/g, '')))
+        return address;
+      this.#problems.push(
+        this.#syntaxProblem(line, `YAML reads brackets as a list; put the address in quotes: '${address}'`),
+      );
       return `'${address}'`;
     });
   }
@@ -134,7 +163,10 @@ export class ConfigDocument {
         const value = new Scalar(`*${node.source}`);
         value.range = node.range ?? null;
         this.#problems.push(
-          this.#syntaxProblem(this.#lineAt(node), `Unresolved alias; put a value that begins with a star in quotes: '*${node.source}'`),
+          this.#syntaxProblem(
+            this.#lineAt(node),
+            `Unresolved alias; put a value that begins with a star in quotes: '*${node.source}'`,
+          ),
         );
         return value;
       },
@@ -151,7 +183,9 @@ export class ConfigDocument {
   }
 }
 
-/** Replaces non-breaking spaces around keys. Text copied from a web page may have them, and YAML reads them as letters. */
+/**
+ * Replaces non-breaking spaces around keys. Text copied from a web page may have them, and YAML reads them as letters.
+ */
 function normalizeSpaces(text: string): string {
   return text.replaceAll(/^[ \u00A0-]*(?:\w+:[ \u00A0]+)?/gm, (spaces) => spaces.replaceAll('\u00A0', ' '));
 }

@@ -82,21 +82,31 @@ export function booleanOr(fallback: boolean) {
 
 /** Defines a whole number of any size. Values above 2^53 must be written as strings. */
 export function bigintOr(fallback: bigint, range: { readonly from: bigint; readonly to: bigint }) {
-  return fieldOr(fallback.toString(), { type: 'whole number', range: `${range.from} to ${range.to}`, isBig: true }, (raw) => {
-    const isWhole = Number.isSafeInteger(raw) || (typeof raw === 'string' && /^-?\d{1,40}$/.test(raw));
-    const value = isWhole ? BigInt(raw as number | string) : undefined;
-    if (value === undefined || value < range.from || value > range.to) {
-      throw invalid(`must be a whole number in [${range.from}, ${range.to}] (as text above 2^53), got ${show(raw)}`);
-    }
-    return value;
-  });
+  return fieldOr(
+    fallback.toString(),
+    { type: 'whole number', range: `${range.from} to ${range.to}`, isBig: true },
+    (raw) => {
+      const isWhole = Number.isSafeInteger(raw) || (typeof raw === 'string' && /^-?\d{1,40}$/.test(raw));
+      const value = isWhole ? BigInt(raw as number | string) : undefined;
+      if (value === undefined || value < range.from || value > range.to) {
+        throw invalid(`must be a whole number in [${range.from}, ${range.to}] (as text above 2^53), got ${show(raw)}`);
+      }
+      return value;
+    },
+  );
 }
 
 /** Converts '1%', '10000ppm' or a bare number of ppm to parts per million. */
 export function parsePpm(raw: unknown): number {
-  const match = typeof raw === 'number' ? [raw, raw, 'ppm'] : typeof raw === 'string' ? /^(\d{1,7}(?:\.\d{1,6})?)(%|ppm)$/.exec(raw) : null;
+  const match =
+    typeof raw === 'number'
+      ? [raw, raw, 'ppm']
+      : typeof raw === 'string'
+        ? /^(\d{1,7}(?:\.\d{1,6})?)(%|ppm)$/.exec(raw)
+        : null;
   const ppm = match === null ? Number.NaN : Math.round(Number(match[1]) * (match[2] === '%' ? 10_000 : 1));
-  if (!Number.isSafeInteger(ppm) || ppm < 0) throw invalid(`must be a share such as '1%' or '10000ppm', got ${show(raw)}`);
+  if (!Number.isSafeInteger(ppm) || ppm < 0)
+    throw invalid(`must be a share such as '1%' or '10000ppm', got ${show(raw)}`);
   return ppm;
 }
 
@@ -110,13 +120,15 @@ export function invalid(message: string): SeqError {
 }
 
 function durationKind({ fromMs, toMs }: DurationRange): { readonly type: string; readonly range: string } {
-  const range = toMs === undefined ? `at least ${formatDuration(fromMs)}` : `${formatDuration(fromMs)} to ${formatDuration(toMs)}`;
+  const range =
+    toMs === undefined ? `at least ${formatDuration(fromMs)}` : `${formatDuration(fromMs)} to ${formatDuration(toMs)}`;
   return { type: 'duration', range };
 }
 
 function duration(raw: unknown, range: DurationRange): number {
   const ms = parseDurationMs(raw);
-  if (ms < range.fromMs || ms > (range.toMs ?? ms)) throw invalid(`must be ${durationKind(range).range}, got ${String(raw)}`);
+  if (ms < range.fromMs || ms > (range.toMs ?? ms))
+    throw invalid(`must be ${durationKind(range).range}, got ${String(raw)}`);
   return ms;
 }
 

@@ -1,7 +1,8 @@
 const adminListen = {
   isOptional: true,
   description:
-    'The HTTP listen address for metrics and probes. Without `tls`, callers are not authenticated. If omitted, there is no admin port and no metrics are collected.',
+    'The HTTP listen address for metrics and probes. Without `tls`, callers are not authenticated. ' +
+    'If omitted, there is no admin port and no metrics are collected.',
 } as const;
 
 /** The ports on which an AllocSvr or a gateway serves every counter in a protocol other than gRPC. */
@@ -9,24 +10,37 @@ export const GATEWAY_PORTS = {
   httpListen: {
     isOptional: true,
     description:
-      'The listen address of the HTTP/JSON gateway, which serves every uid. With `tls` it accepts the same callers as `listen`. If omitted, there is no gateway.',
+      'The listen address of the HTTP/JSON gateway, which serves every uid. ' +
+      'With `tls` it accepts the same callers as `listen`. If omitted, there is no gateway.',
   },
   redisListen: {
     isOptional: true,
-    description: "The listen address for Redis' protocol, which serves every counter. With `tls` it accepts the same callers as `listen`.",
+    description:
+      "The listen address for Redis' protocol, which serves every counter. " +
+      'With `tls` it accepts the same callers as `listen`.',
   },
 } as const;
 
-/** Every port of each role, by its config key. The schema, the check for TLS and the ports of workers follow from this table. */
+/**
+ * Every port of each role, by its config key. The schema, the check for TLS and the ports of workers follow from this
+ * table.
+ */
 export const PORTS = {
   store: {
     listen: { isOptional: false, description: 'The listen address for AllocSvrs, clients and tools.' },
     peerListen: { isOptional: false, description: 'The listen address for the other stores.' },
     adminListen,
   },
-  alloc: { listen: { isOptional: false, description: 'The listen address for clients.' }, adminListen, ...GATEWAY_PORTS },
+  alloc: {
+    listen: { isOptional: false, description: 'The listen address for clients.' },
+    adminListen,
+    ...GATEWAY_PORTS,
+  },
   gateway: {
-    listen: { isOptional: true, description: 'The listen address for gRPC. A gateway needs this or the address of another protocol.' },
+    listen: {
+      isOptional: true,
+      description: 'The listen address for gRPC. A gateway needs this or the address of another protocol.',
+    },
     adminListen,
     ...GATEWAY_PORTS,
   },
@@ -38,7 +52,9 @@ export type PortKey<Role extends NodeRole> = keyof (typeof PORTS)[Role] & string
 
 /** The `host:port` of each port of a role. `undefined` if an optional port is disabled. */
 export type ListenAddresses<Role extends NodeRole> = {
-  readonly [Key in PortKey<Role>]: (typeof PORTS)[Role][Key] extends { readonly isOptional: true } ? string | undefined : string;
+  readonly [Key in PortKey<Role>]: (typeof PORTS)[Role][Key] extends { readonly isOptional: true }
+    ? string | undefined
+    : string;
 };
 
 export function portKeysOf<Role extends NodeRole>(role: Role): PortKey<Role>[] {

@@ -19,14 +19,18 @@ export function findRole(
   const declared = settings.get('role');
   const role = NODE_ROLES.find((each) => each === declared);
   if (role !== undefined) return { role, problems: [] };
-  const problem = document.problem(['role'], `must be 'store', 'alloc' or 'gateway', got ${declared === undefined ? 'nothing' : show(declared)}`);
+  const problem = document.problem(
+    ['role'],
+    `must be 'store', 'alloc' or 'gateway', got ${declared === undefined ? 'nothing' : show(declared)}`,
+  );
   const countKeysOf = (each: NodeRole): number =>
     keysOf(schemas[each]).filter(({ name }) => [...settings.keys()].some((key) => isSameKey(key, name))).length;
   const most = Math.max(...NODE_ROLES.map(countKeysOf));
   const [best, rival] = NODE_ROLES.filter((each) => countKeysOf(each) === most);
   const guess = rival === undefined ? best : undefined;
   // A misspelling such as 'Role' is reported later as an unknown key, with a suggestion.
-  const isMisspelt = guess !== undefined && declared === undefined && [...settings.keys()].some((key) => isSameKey(key, 'role'));
+  const isMisspelt =
+    guess !== undefined && declared === undefined && [...settings.keys()].some((key) => isSameKey(key, 'role'));
   return { role: guess, problems: isMisspelt ? [] : [problem] };
 }
 
@@ -68,7 +72,8 @@ function parseValidKeys<Schema extends z.ZodObject>(schema: Schema, raw: unknown
 /** Converts a schema issue to problems with line numbers. Each unknown key becomes a separate problem. */
 function problemsOf(issue: z.core.$ZodIssue, schema: z.ZodObject, document: ConfigDocument): ConfigProblem[] {
   const path = issue.path.map((step) => (typeof step === 'symbol' ? String(step) : step));
-  if (issue.code === 'invalid_type' && issue.expected === 'object') return [document.problem(path, 'must have keys of its own, indented below it')];
+  if (issue.code === 'invalid_type' && issue.expected === 'object')
+    return [document.problem(path, 'must have keys of its own, indented below it')];
   if (issue.code !== 'unrecognized_keys') return [document.problem(path, issue.message)];
   return issue.keys.map((key) => ({
     ...document.problem(

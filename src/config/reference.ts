@@ -43,7 +43,11 @@ const TYPES: Readonly<Record<string, JsonSchema>> = {
 };
 
 /** Lists every setting of a valid file in schema order. Secrets are always hidden; `isRedacted` also hides paths. */
-export function settingsOf(config: NodeConfig, document: ConfigDocument, { isRedacted }: { readonly isRedacted: boolean }): Setting[] {
+export function settingsOf(
+  config: NodeConfig,
+  document: ConfigDocument,
+  { isRedacted }: { readonly isRedacted: boolean },
+): Setting[] {
   const found = document.read();
   const raw = 'raw' in found ? found.raw : undefined;
   const settings = keysOf(CONFIG_SCHEMAS[config.role]).flatMap((key) => settingsUnder(key, [key.name], raw, document));
@@ -55,7 +59,10 @@ export function settingsOf(config: NodeConfig, document: ConfigDocument, { isRed
 
 /** Builds the JSON Schema (draft 2020-12) for the config file of one role, or of all if `role` is `undefined`. */
 export function configJsonSchema(role: NodeRole | undefined): JsonSchema {
-  const head = { $schema: 'https://json-schema.org/draft/2020-12/schema', title: `seqsvr config file${role === undefined ? '' : `, role ${role}`}` };
+  const head = {
+    $schema: 'https://json-schema.org/draft/2020-12/schema',
+    title: `seqsvr config file${role === undefined ? '' : `, role ${role}`}`,
+  };
   return role === undefined ? { ...head, oneOf: NODE_ROLES.map(schemaOf) } : { ...head, ...schemaOf(role) };
 }
 
@@ -74,7 +81,8 @@ function settingsUnder(
   const isObject = typeof value === 'object' && value !== null;
   if (key.type === 'keys') {
     // An omitted block without defaults gets one row. Any other block gets a row for each nested key.
-    if (value === undefined && key.fallback === undefined) return [{ setting: settingOf(path, undefined, document), type: key.type }];
+    if (value === undefined && key.fallback === undefined)
+      return [{ setting: settingOf(path, undefined, document), type: key.type }];
     return key.below.flatMap((below) => settingsUnder(below, [...path, below.name], raw, document));
   }
   if (key.type === 'list' && isObject) {
@@ -86,7 +94,9 @@ function settingsUnder(
     );
   }
   const isInFile = value !== undefined && value !== null;
-  const setting = isInFile ? settingOf(path, value, document) : { ...settingOf(path, undefined, document), value: key.fallback ?? undefined };
+  const setting = isInFile
+    ? settingOf(path, value, document)
+    : { ...settingOf(path, undefined, document), value: key.fallback ?? undefined };
   return [{ setting, type: key.type }];
 }
 
@@ -113,7 +123,10 @@ function redact(value: unknown, key: string, type: string, isRedacted: boolean):
 }
 
 function valueAt(raw: unknown, path: KeyPath): unknown {
-  return path.reduce<unknown>((at, step) => (typeof at === 'object' && at !== null ? new Map(Object.entries(at)).get(String(step)) : undefined), raw);
+  return path.reduce<unknown>(
+    (at, step) => (typeof at === 'object' && at !== null ? new Map(Object.entries(at)).get(String(step)) : undefined),
+    raw,
+  );
 }
 
 function schemaOf(role: NodeRole): JsonSchema {
@@ -134,7 +147,11 @@ function propertyOf(key: ConfigKey): JsonSchema {
   const { description, fallback, range } = key;
   const text = [description, range === '' ? '' : `Allowed: ${range}.`].filter((part) => part !== '').join(' ');
   const hasDefault = fallback !== undefined && fallback !== null && typeof fallback !== 'object';
-  return { ...typeOf(key), ...(text === '' ? {} : { description: text }), ...(hasDefault ? { default: fallback } : {}) };
+  return {
+    ...typeOf(key),
+    ...(text === '' ? {} : { description: text }),
+    ...(hasDefault ? { default: fallback } : {}),
+  };
 }
 
 function typeOf({ type, below, item, only, range, isBig, fallback }: ConfigKey): JsonSchema {
@@ -142,7 +159,9 @@ function typeOf({ type, below, item, only, range, isBig, fallback }: ConfigKey):
   if (type === 'literal') return { const: only };
   if (type === 'list') return { type: 'array', items: item === undefined ? {} : typeOf(item) };
   if (type === 'whole number')
-    return isBig ? { anyOf: [{ type: 'integer' }, { type: 'string', pattern: '^[0-9]{1,40}$' }] } : { type: 'integer', ...boundsOf(range) };
+    return isBig
+      ? { anyOf: [{ type: 'integer' }, { type: 'string', pattern: '^[0-9]{1,40}$' }] }
+      : { type: 'integer', ...boundsOf(range) };
   // Editors accept any value for an unlisted type; it is still checked at load time.
   const known = TYPES[type] ?? {};
   return fallback === '' ? { anyOf: [known, { const: '' }] } : known;

@@ -31,8 +31,10 @@ const SERVICE_PORTS = portKeysOf('gateway').filter((key) => key !== 'adminListen
 
 export const STORE_RULES: readonly Rule<StoreSettings>[] = [
   storeRule(['join', 'nodeId'], ({ join, nodeId }) => {
-    if (join && nodeId !== undefined) throw invalid(`nodeId: a store with join: true picks its own id, so leave the key out, got ${nodeId}`);
-    if (!join && nodeId === undefined) throw invalid('nodeId: is required, unless this store joins a cluster that exists (join: true)');
+    if (join && nodeId !== undefined)
+      throw invalid(`nodeId: a store with join: true picks its own id, so leave the key out, got ${nodeId}`);
+    if (!join && nodeId === undefined)
+      throw invalid('nodeId: is required, unless this store joins a cluster that exists (join: true)');
   }),
   storeRule(['join', 'members'], ({ join, members: { length } }) => {
     if (join && (length < 1 || length > SEED_STORES_MAX))
@@ -50,7 +52,8 @@ export const STORE_RULES: readonly Rule<StoreSettings>[] = [
     const large = join ? undefined : members.find(({ id }) => id > INITIAL_MEMBER_ID_MAX);
     if (large !== undefined)
       throw invalid(
-        `members: the id of an initial member is at most ${INITIAL_MEMBER_ID_MAX}, got ${large.id}; larger ones belong to stores that join`,
+        `members: the id of an initial member is at most ${INITIAL_MEMBER_ID_MAX}, got ${large.id}; ` +
+          'larger ones belong to stores that join',
       );
   }),
   storeRule(['join', 'members', 'nodeId'], ({ join, members, nodeId }) => {
@@ -59,12 +62,16 @@ export const STORE_RULES: readonly Rule<StoreSettings>[] = [
   }),
   storeRule(['join', 'members', 'nodeId', 'name'], ({ join, members, nodeId, name }) => {
     const own = join ? undefined : ownEntry({ members, nodeId });
-    if (own !== undefined && own.name !== name) throw invalid(`name: must be that of member ${own.id}, '${own.name}', got '${name}'`);
+    if (own !== undefined && own.name !== name)
+      throw invalid(`name: must be that of member ${own.id}, '${own.name}', got '${name}'`);
   }),
   ...(['advertise', 'peerAdvertise'] as const).map((key) =>
     storeRule(['join', 'members', 'nodeId', key], ({ join, members, nodeId, [key]: given }) => {
-      if (join && given === undefined) throw invalid(`${key}: is required with join: true, because members does not give this store's address`);
-      const listed = join ? undefined : ownEntry({ members, nodeId })?.[key === 'advertise' ? 'address' : 'peerAddress'];
+      if (join && given === undefined)
+        throw invalid(`${key}: is required with join: true, because members does not give this store's address`);
+      const listed = join
+        ? undefined
+        : ownEntry({ members, nodeId })?.[key === 'advertise' ? 'address' : 'peerAddress'];
       if (given !== undefined && listed !== undefined && given !== listed)
         throw invalid(`${key}: must be what the members list has for this node, ${listed}, got ${given}`);
     }),
@@ -81,14 +88,17 @@ export const STORE_RULES: readonly Rule<StoreSettings>[] = [
     );
   }),
   storeRule(['lease', 'election'], (settings) =>
-    withKeyPrefix('lease', () => checkElection({ leaseMs: leaseMsOf(settings), electionMaxMs: electionMaxOf(settings.election) })),
+    withKeyPrefix('lease', () =>
+      checkElection({ leaseMs: leaseMsOf(settings), electionMaxMs: electionMaxOf(settings.election) }),
+    ),
   ),
   ...exposureRules(portKeysOf('store')),
 ];
 
 export const ALLOC_RULES: readonly Rule<AllocSettings>[] = [
   allocRule(['listen', 'advertise'], ({ listen, advertise }) => {
-    if (advertise === undefined && isWildcard(listen)) throw invalid(`advertise: is required when listen is a wildcard, got listen ${listen}`);
+    if (advertise === undefined && isWildcard(listen))
+      throw invalid(`advertise: is required when listen is a wildcard, got listen ${listen}`);
   }),
   ...exposureRules(portKeysOf('alloc')),
   allocRule(['workers', 'name', 'advertise', 'dataDir', ...portKeysOf('alloc')], checkWorkers),
@@ -96,15 +106,20 @@ export const ALLOC_RULES: readonly Rule<AllocSettings>[] = [
 
 export const GATEWAY_RULES: readonly Rule<GatewaySettings>[] = [
   gatewayRule(SERVICE_PORTS, (settings) => {
-    if (SERVICE_PORTS.every((key) => settings[key] === undefined)) throw invalid(`a gateway needs one of ${SERVICE_PORTS.join(', ')}, got none`);
+    if (SERVICE_PORTS.every((key) => settings[key] === undefined))
+      throw invalid(`a gateway needs one of ${SERVICE_PORTS.join(', ')}, got none`);
   }),
   ...exposureRules(portKeysOf('gateway')),
 ];
 
 function exposureRules<Key extends string>(keys: readonly Key[]) {
-  const rule = ruleFactory<{ readonly [Port in Key]?: string | undefined } & { readonly insecure: boolean; readonly tls?: object | undefined }>();
+  const rule = ruleFactory<
+    { readonly [Port in Key]?: string | undefined } & { readonly insecure: boolean; readonly tls?: object | undefined }
+  >();
   return keys.map((key) =>
-    rule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) => checkExposure({ key, address, isProtected: tls !== undefined }, insecure)),
+    rule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) =>
+      checkExposure({ key, address, isProtected: tls !== undefined }, insecure),
+    ),
   );
 }
 
@@ -113,13 +128,21 @@ export function electionMaxOf(electionMinMs: number): number {
   return electionMinMs * 2;
 }
 
-/** The lease of a cluster bootstrapped with these settings. Unless set explicitly, it grows with the election timeout. */
+/**
+ * The lease of a cluster bootstrapped with these settings. Unless set explicitly, it grows with the election timeout.
+ */
 export function leaseMsOf({ lease, election }: Pick<StoreSettings, 'lease' | 'election'>): number {
   return lease ?? defaultLeaseMsOf({ electionMaxMs: electionMaxOf(election) });
 }
 
 /** The addresses that a store with valid settings advertises. An initial member takes them from its `members` entry. */
-export function advertisedAddresses({ join, members, nodeId, advertise, peerAdvertise }: StoreSettings): Pick<Member, 'address' | 'peerAddress'> {
+export function advertisedAddresses({
+  join,
+  members,
+  nodeId,
+  advertise,
+  peerAdvertise,
+}: StoreSettings): Pick<Member, 'address' | 'peerAddress'> {
   const own = join ? undefined : ownEntry({ members, nodeId });
   const [address, peerAddress] = [own?.address ?? advertise, own?.peerAddress ?? peerAdvertise];
   assert(address !== undefined && peerAddress !== undefined, 'a valid store config has both advertised addresses');
@@ -132,7 +155,10 @@ function ownEntry({ members, nodeId }: Pick<StoreSettings, 'members' | 'nodeId'>
 
 /** Makes rules that declare which keys they need, and are skipped if one of those keys is invalid. */
 function ruleFactory<Settings>() {
-  return <Key extends keyof Settings & string>(keys: readonly Key[], check: (settings: Pick<Settings, Key>) => void): Rule<Settings> =>
+  return <Key extends keyof Settings & string>(
+    keys: readonly Key[],
+    check: (settings: Pick<Settings, Key>) => void,
+  ): Rule<Settings> =>
     (settings, invalidKeys) => {
       if (!keys.some((key) => invalidKeys.has(key))) check(settings);
     };

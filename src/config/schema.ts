@@ -6,7 +6,14 @@ import { ENDPOINTS_MAX } from '../model/address.js';
 import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { parseName, UID_MAX } from '../model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.js';
-import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, DRIFT_MAX_PPM, LEASE_MAX_MS, LEASE_MIN_MS, MARGIN_MAX_MS } from '../model/lease.js';
+import {
+  DEFAULT_LEASE_TERMS,
+  DEFAULT_RENEW_EVERY_MS,
+  DRIFT_MAX_PPM,
+  LEASE_MAX_MS,
+  LEASE_MIN_MS,
+  MARGIN_MAX_MS,
+} from '../model/lease.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MAX_MS, WRITE_TIMEOUT_MIN_MS } from '../model/stable.js';
 import * as fields from './fields.js';
 import { type ListenAddresses, type NodeRole, PORTS } from './ports.js';
@@ -42,22 +49,31 @@ const BURST_MAX_MS = 60_000;
 
 /** The `geometry` block of a store's config file. checkGeometry() checks that the values are consistent. */
 const geometrySchema = z.strictObject({
-  firstUid: fields.bigintOr(DEFAULT_GEOMETRY.firstUid, { from: 0n, to: UID_MAX }).describe('First uid of the set, inclusive.'),
-  lastUid: fields.bigintOr(DEFAULT_GEOMETRY.lastUid, { from: 0n, to: UID_MAX }).describe('Last uid of the set, inclusive.'),
+  firstUid: fields
+    .bigintOr(DEFAULT_GEOMETRY.firstUid, { from: 0n, to: UID_MAX })
+    .describe('First uid of the set, inclusive.'),
+  lastUid: fields
+    .bigintOr(DEFAULT_GEOMETRY.lastUid, { from: 0n, to: UID_MAX })
+    .describe('Last uid of the set, inclusive.'),
   uidsPerSection: fields
     .integerOr(DEFAULT_GEOMETRY.uidsPerSection, { from: 1, to: UIDS_PER_SECTION_MAX })
-    .describe(`How many consecutive uids form a section and share one max_seq. A set has at most ${SECTIONS_MAX} sections.`),
+    .describe(
+      `How many consecutive uids form a section and share one max_seq. A set has at most ${SECTIONS_MAX} sections.`,
+    ),
 });
 
 /** The `limits` block of a gateway's config file. */
 const quotasSchema = z.strictObject({
   operationsPerSecond: fields
     .integerOr(0, { from: 0, to: OPERATIONS_MAX })
-    .describe('Maximum operations per second for one caller. Excess operations fail with RESOURCE_EXHAUSTED. 0 means no limit.'),
+    .describe(
+      'Maximum operations per second for one caller. Excess operations fail with RESOURCE_EXHAUSTED. 0 means no limit.',
+    ),
   numbersPerSecond: fields
     .integerOr(0, { from: 0, to: NUMBERS_MAX })
     .describe(
-      'Maximum numbers per second for one caller. A range takes many numbers at once, and the rate of numbers determines the size of each raise. 0 means no limit.',
+      'Maximum numbers per second for one caller. A range takes many numbers at once, ' +
+        'and the rate of numbers determines the size of each raise. 0 means no limit.',
     ),
   burst: fields
     .durationOr(DEFAULT_BURST_MS, { fromMs: 1, toMs: BURST_MAX_MS })
@@ -71,16 +87,20 @@ const limitsSchema = quotasSchema.extend({
     .describe('Maximum numbers that one call may take for one uid. Larger requests fail with INVALID_ARGUMENT.'),
   advanceMax: fields
     .integerOr(defaultLimits.advanceMax, { from: 1, to: defaultLimits.advanceMax })
-    .describe('Maximum distance by which one `advance` may move a counter. Larger requests fail with INVALID_ARGUMENT.'),
+    .describe(
+      'Maximum distance by which one `advance` may move a counter. Larger requests fail with INVALID_ARGUMENT.',
+    ),
   uidLiftPerSecond: fields
     .integerOr(defaultLimits.uidLiftPerSecond, { from: 0, to: NUMBERS_MAX })
     .describe(
-      `Maximum rate, in numbers per second, at which advances and ranges above ${FREE_COUNT_MAX} may move one uid's counter. Unused allowance accumulates for up to 9 hours. 0 means no limit.`,
+      `Maximum rate, in numbers per second, at which advances and ranges above ${FREE_COUNT_MAX} ` +
+        `may move one uid's counter. Unused allowance accumulates for up to 9 hours. 0 means no limit.`,
     ),
   sectionLiftPerSecond: fields
     .integerOr(defaultLimits.sectionLiftPerSecond, { from: 0, to: NUMBERS_MAX })
     .describe(
-      "Like `uidLiftPerSecond`, but for a section's highest counter, to which all its other counters jump after a crash. At the default rate a counter lasts 136 years. 0 means no limit.",
+      "Like `uidLiftPerSecond`, but for a section's highest counter, to which all its other " +
+        'counters jump after a crash. At the default rate a counter lasts 136 years. 0 means no limit.',
     ),
 });
 
@@ -98,7 +118,8 @@ const DRIFT_KIND = { type: 'share', range: `0 to ${DRIFT_MAX_PPM / 10_000}%, or 
 const insecure = fields
   .booleanOr(false)
   .describe(
-    'Allows ports without TLS to listen on non-loopback addresses. Any host that reaches them can then take numbers or take part in the cluster.',
+    'Allows ports without TLS to listen on non-loopback addresses. ' +
+      'Any host that reaches them can then take numbers or take part in the cluster.',
   );
 
 const clusterField = fields.field(CLUSTER_KIND, (raw) => {
@@ -110,46 +131,64 @@ const clusterField = fields.field(CLUSTER_KIND, (raw) => {
 
 export const storeSchema = z.strictObject({
   role: z.literal('store').describe('The role of this process.'),
-  name: fields.nameField.describe("This node's name in logs and tools. For an initial member, it must match the entry under `members`."),
+  name: fields.nameField.describe(
+    "This node's name in logs and tools. For an initial member, it must match the entry under `members`.",
+  ),
   cluster: clusterField.describe(
-    'The cluster id. It is the same for all stores and never changes. A data directory from another cluster is rejected.',
+    'The cluster id. It is the same for all stores and never changes. ' +
+      'A data directory from another cluster is rejected.',
   ),
   join: fields
     .booleanOr(false)
-    .describe('Join an existing cluster: the store waits to be added and never bootstraps a new cluster. Omit `nodeId` if this is true.'),
+    .describe(
+      'Join an existing cluster: the store waits to be added and never bootstraps a new cluster. ' +
+        'Omit `nodeId` if this is true.',
+    ),
   nodeId: fields
     .optionalInteger({ from: 1, to: NODE_ID_MAX })
     .describe("This store's Raft node id, which must appear under `members`. Required for an initial member."),
-  dataDir: fields.pathField.describe('The directory for the log and state, on a disk that honours fsync. Each process needs its own.'),
+  dataDir: fields.pathField.describe(
+    'The directory for the log and state, on a disk that honours fsync. Each process needs its own.',
+  ),
   ...portFields('store'),
   advertise: fields.dialField
     .describe(
-      "The address that callers dial to reach `listen`. It must equal this store's `address` under `members`. Required with `join: true`, or if that address is forwarded to a different host or port.",
+      "The address that callers dial to reach `listen`. It must equal this store's `address` under `members`. " +
+        'Required with `join: true`, or if that address is forwarded to a different host or port.',
     )
     .optional(),
   peerAdvertise: fields.dialField
     .describe(
-      "The address that other stores dial to reach `peerListen`. It must equal this store's `peerAddress` under `members`. Required in the same cases as `advertise`.",
+      'The address that other stores dial to reach `peerListen`. ' +
+        "It must equal this store's `peerAddress` under `members`. Required in the same cases as `advertise`.",
     )
     .optional(),
   members: z
     .array(memberSchema, 'must be a list')
     .describe(
-      `An initial member lists all 1, 3 or 5 initial voters, including itself. A joining store lists 1 to ${SEED_STORES_MAX} stores to contact first.`,
+      'An initial member lists all 1, 3 or 5 initial voters, including itself. ' +
+        `A joining store lists 1 to ${SEED_STORES_MAX} stores to contact first.`,
     ),
-  geometry: geometrySchema.prefault({}).describe('The uids of this set and how they are divided into sections. Fixed at bootstrap.'),
+  geometry: geometrySchema
+    .prefault({})
+    .describe('The uids of this set and how they are divided into sections. Fixed at bootstrap.'),
   lease: fields
     .optionalDuration({ fromMs: LEASE_MIN_MS, toMs: LEASE_MAX_MS })
     .describe(
-      `How long an AllocSvr may serve after a confirmed renewal. Must exceed 4 x \`election\`. Defaults to ${DEFAULT_LEASE_TERMS.leaseMs}ms, or more if a longer \`election\` requires it. After bootstrap, change it with \`seqctl lease set\`.`,
+      `How long an AllocSvr may serve after a confirmed renewal. Must exceed 4 x \`election\`. ` +
+        `Defaults to ${DEFAULT_LEASE_TERMS.leaseMs}ms, or more if a longer \`election\` requires it. ` +
+        `After bootstrap, change it with \`seqctl lease set\`.`,
     ),
   drift: fields
     .fieldOr(`${DEFAULT_LEASE_TERMS.driftPpm / 10_000}%`, DRIFT_KIND, fields.parsePpm)
-    .describe('The maximum rate error of any clock in the cluster. After bootstrap, change it with `seqctl lease set`.'),
+    .describe(
+      'The maximum rate error of any clock in the cluster. After bootstrap, change it with `seqctl lease set`.',
+    ),
   leaseMargin: fields
     .durationOr(DEFAULT_LEASE_TERMS.marginMs, { fromMs: 0, toMs: MARGIN_MAX_MS })
     .describe(
-      "A safety margin added to the arbiter's wait of lease x (1 + drift) / (1 - drift). After bootstrap, change it with `seqctl lease set`.",
+      "A safety margin added to the arbiter's wait of lease x (1 + drift) / (1 - drift). " +
+        'After bootstrap, change it with `seqctl lease set`.',
     ),
   raiseBy: fields
     .bigintOr(DEFAULT_RAISE_BY, { from: 1n, to: RAISE_BY_MAX })
@@ -157,12 +196,14 @@ export const storeSchema = z.strictObject({
   keySlots: fields
     .optionalInteger({ from: 0, to: KEY_SLOTS_MAX })
     .describe(
-      `How many counters the keys of a new cluster are hashed to. Defaults to ${DEFAULT_KEY_SLOT_COUNT}. Fixed at bootstrap; with 0, \`seqctl keys enable\` can create them later.`,
+      `How many counters the keys of a new cluster are hashed to. Defaults to ${DEFAULT_KEY_SLOT_COUNT}. ` +
+        `Fixed at bootstrap; with 0, \`seqctl keys enable\` can create them later.`,
     ),
   writeTimeout: fields
     .optionalDuration({ fromMs: WRITE_TIMEOUT_MIN_MS, toMs: WRITE_TIMEOUT_MAX_MS })
     .describe(
-      `How long a writer may take from asking for a number until its record is visible. Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. After bootstrap, change it with \`seqctl lease set\`.`,
+      'How long a writer may take from asking for a number until its record is visible. ' +
+        `Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. After bootstrap, change it with \`seqctl lease set\`.`,
     ),
   keepLogEntries: fields
     .integerOr(DEFAULT_KEEP_LOG_ENTRIES, { from: 1, to: KEEP_LOG_ENTRIES_MAX })
@@ -170,9 +211,12 @@ export const storeSchema = z.strictObject({
   awaitAllocs: fields
     .integerOr(0, { from: 0, to: 1_000 })
     .describe(
-      'How many AllocSvrs a new cluster waits for before it assigns sections. It stops waiting 3s after the latest registration. With 0 it waits half a second.',
+      'How many AllocSvrs a new cluster waits for before it assigns sections. ' +
+        'It stops waiting 3s after the latest registration. With 0 it waits half a second.',
     ),
-  heartbeat: fields.durationOr(DEFAULT_HEARTBEAT_MS, { fromMs: 1 }).describe('The Raft heartbeat interval. At most a third of `election`.'),
+  heartbeat: fields
+    .durationOr(DEFAULT_HEARTBEAT_MS, { fromMs: 1 })
+    .describe('The Raft heartbeat interval. At most a third of `election`.'),
   election: fields
     .durationOr(DEFAULT_ELECTION_MIN_MS, { fromMs: HEARTBEATS_PER_ELECTION_MIN })
     .describe('The minimum election timeout. The maximum is twice this value.'),
@@ -182,19 +226,27 @@ export const storeSchema = z.strictObject({
 
 export const allocSchema = z.strictObject({
   role: z.literal('alloc').describe('The role of this process.'),
-  name: fields.nameField.describe("This AllocSvr's name, unique in its set. A second process with the same name supersedes the first."),
+  name: fields.nameField.describe(
+    "This AllocSvr's name, unique in its set. A second process with the same name supersedes the first.",
+  ),
   cluster: clusterField
     .describe(
-      "The id of this AllocSvr's cluster. Stores of other clusters are treated as unreachable. Defaults to the id saved in `dataDir`, or else the first cluster that answers.",
+      "The id of this AllocSvr's cluster. Stores of other clusters are treated as unreachable. " +
+        'Defaults to the id saved in `dataDir`, or else the first cluster that answers.',
     )
     .optional(),
   ...portFields('alloc'),
   advertise: fields.dialField
-    .describe('The address that clients dial to reach `listen`. Defaults to `listen`. Required if `listen` is a wildcard address.')
+    .describe(
+      'The address that clients dial to reach `listen`. ' +
+        'Defaults to `listen`. Required if `listen` is a wildcard address.',
+    )
     .optional(),
   zone: fields
     .fieldOr('', fields.NAME_KIND, (raw) => (raw === '' ? '' : parseName(fields.text(raw), 'zone')))
-    .describe("This AllocSvr's failure domain. It is visible to clients, and the arbiter spreads sections across zones."),
+    .describe(
+      "This AllocSvr's failure domain. It is visible to clients, and the arbiter spreads sections across zones.",
+    ),
   stores: z
     .array(fields.dialField, 'must be a list of addresses')
     .min(1, 'must name at least one store, got none')
@@ -204,22 +256,30 @@ export const allocSchema = z.strictObject({
     .describe("The lease renewal interval. At most a quarter of the cluster's lease."),
   raiseAhead: fields
     .durationOr(DEFAULT_RAISE_AHEAD_MS, { fromMs: RAISE_AHEAD_MIN_MS, toMs: RAISE_AHEAD_MAX_MS })
-    .describe("How long one raise of max_seq should last at the section's recent rate. With a longer time, counters jump further after a crash."),
-  strict: fields.booleanOr(false).describe('Makes every call STRICT: a quorum of stores confirms it, so ordering does not depend on clocks.'),
+    .describe(
+      "How long one raise of max_seq should last at the section's recent rate. " +
+        'With a longer time, counters jump further after a crash.',
+    ),
+  strict: fields
+    .booleanOr(false)
+    .describe('Makes every call STRICT: a quorum of stores confirms it, so ordering does not depend on clocks.'),
   limits: limitsSchema
     .prefault({})
     .describe(
-      'Limits for each caller of this AllocSvr, across all protocols. A caller is identified by its certificate or token, or else by its address.',
+      'Limits for each caller of this AllocSvr, across all protocols. ' +
+        'A caller is identified by its certificate or token, or else by its address.',
     ),
   dataDir: fields.pathField
     .describe(
-      "The directory for the current store addresses, and for the counters after a clean stop without a successor. If omitted, each uid continues from its section's highest number after such a stop.",
+      'The directory for the current store addresses, and for the counters after a clean stop without a successor. ' +
+        "If omitted, each uid continues from its section's highest number after such a stop.",
     )
     .optional(),
   workers: fields
     .optionalInteger({ from: 1, to: WORKERS_MAX })
     .describe(
-      'Runs this many AllocSvr processes under one supervisor. They are named NAME-1, NAME-2 and so on, and use consecutive ports starting at the configured ones. If omitted, this process is the AllocSvr.',
+      'Runs this many AllocSvr processes under one supervisor. They are named NAME-1, NAME-2 and so on, ' +
+        'and use consecutive ports starting at the configured ones. If omitted, this process is the AllocSvr.',
     ),
   insecure,
   tls: allocTls,
@@ -229,15 +289,23 @@ export const gatewaySchema = z.strictObject({
   role: z.literal('gateway').describe('The role of this process.'),
   name: fields.nameField.describe("This gateway's name in logs and in its certificate."),
   cluster: clusterField
-    .describe('The id of the cluster at `endpoints`. Other clusters are treated as unreachable. Defaults to the first that answers after each start.')
+    .describe(
+      'The id of the cluster at `endpoints`. Other clusters are treated as unreachable. ' +
+        'Defaults to the first that answers after each start.',
+    )
     .optional(),
   endpoints: z
     .array(fields.dialField, 'must be a list of addresses')
     .min(1, 'must name at least one node, got none')
     .max(ENDPOINTS_MAX, `must name at most ${ENDPOINTS_MAX} nodes`)
-    .describe('The advertised addresses of the stores or AllocSvrs to contact first, all of one set. One reachable node is enough.'),
+    .describe(
+      'The advertised addresses of the stores or AllocSvrs to contact first, all of one set. ' +
+        'One reachable node is enough.',
+    ),
   ...portFields('gateway'),
-  advertise: fields.dialField.describe('The address that Node clients before 0.3.0 dial to reach `listen`. Defaults to `listen`.').optional(),
+  advertise: fields.dialField
+    .describe('The address that Node clients before 0.3.0 dial to reach `listen`. Defaults to `listen`.')
+    .optional(),
   limits: quotasSchema.prefault({}).describe('Quotas for each caller of this gateway, across all protocols.'),
   insecure,
   tls: allocTls,

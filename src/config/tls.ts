@@ -23,40 +23,55 @@ export interface TlsConfig extends TlsFiles {
 
 const files = {
   ca: fields.pathField.describe(
-    'The CA certificates (PEM) used to verify callers and the stores that this node dials. The file may hold several during a CA rotation.',
+    'The CA certificates (PEM) used to verify callers and the stores that this node dials. ' +
+      'The file may hold several during a CA rotation.',
   ),
   cert: fields.pathField.describe(
-    "This node's certificate and any intermediates (PEM). It must list the node's hosts and a URI `seqsvr://ROLE/NAME`.",
+    "This node's certificate and any intermediates (PEM). " +
+      "It must list the node's hosts and a URI `seqsvr://ROLE/NAME`.",
   ),
   key: fields.pathField.describe("The certificate's private key (PEM)."),
 };
 
 const tokens = fields.pathField
   .describe(
-    'A file of tokens for callers without certificates, with one `SHA256 ROLE NAME` line per token. If omitted, every caller must present a certificate.',
+    'A file of tokens for callers without certificates, with one `SHA256 ROLE NAME` line per token. ' +
+      'If omitted, every caller must present a certificate.',
   )
   .optional();
 
 const peer = z.strictObject({
-  ca: fields.pathField.describe('The CA certificates (PEM) used to verify other stores. They should differ from `tls.ca`.'),
-  cert: fields.pathField.describe('The certificate that this store presents to other stores. Its role must be `store`.'),
+  ca: fields.pathField.describe(
+    'The CA certificates (PEM) used to verify other stores. They should differ from `tls.ca`.',
+  ),
+  cert: fields.pathField.describe(
+    'The certificate that this store presents to other stores. Its role must be `store`.',
+  ),
   key: fields.pathField.describe("The certificate's private key (PEM)."),
 });
 
 export const allocTls = z
   .strictObject({ ...files, tokens })
-  .describe('Enables mutual TLS on all ports, and for connections to the stores. The files are reloaded when they change.')
+  .describe(
+    'Enables mutual TLS on all ports, and for connections to the stores. The files are reloaded when they change.',
+  )
   .optional();
 
 export const storeTls = z
-  .strictObject({ ...files, tokens, peer: peer.describe('The TLS files for connections between stores, on `peerListen`.') })
+  .strictObject({
+    ...files,
+    tokens,
+    peer: peer.describe('The TLS files for connections between stores, on `peerListen`.'),
+  })
   .describe('Enables mutual TLS on all ports. The files are reloaded when they change.')
   .optional();
 
 type TlsSettings = (z.infer<typeof allocTls> & { readonly peer?: z.infer<typeof peer> }) | undefined;
 
 export function toTls(raw: TlsSettings): TlsConfig | undefined {
-  return raw === undefined ? undefined : { ...absolute(raw), peer: raw.peer && absolute(raw.peer), tokens: raw.tokens && resolve(raw.tokens) };
+  return raw === undefined
+    ? undefined
+    : { ...absolute(raw), peer: raw.peer && absolute(raw.peer), tokens: raw.tokens && resolve(raw.tokens) };
 }
 
 function absolute({ ca, cert, key }: TlsFiles): TlsFiles {
@@ -79,5 +94,8 @@ interface Port {
  */
 export function checkExposure({ key, address, isProtected }: Port, isInsecure: boolean): void {
   if (isInsecure || address === undefined || isProtected || isLoopback(address)) return;
-  throw fields.invalid(`${key}: others can reach ${address} without authentication: set tls, use a loopback address, or set insecure: true`);
+  throw fields.invalid(
+    `${key}: others can reach ${address} without authentication: ` +
+      'set tls, use a loopback address, or set insecure: true',
+  );
 }

@@ -12,16 +12,23 @@ const THOUSANDS = /^[-+]?\d{1,3}\.\d{3}$/;
 /** A bare number below this was probably intended as a percentage: as ppm it would be better than any real clock. */
 const PERCENT_MAX = 100;
 
-/** A check for each key type. It takes the value's source text and returns a warning, or `undefined` if there is none. */
+/**
+ * A check for each key type. It takes the value's source text and returns a warning, or `undefined` if there is none.
+ */
 const CHECKS: Readonly<Record<string, (written: string) => string | undefined>> = {
   path: (written) => {
-    if (/^~([/\\]|$)/.test(written)) return `names a folder called '~' and not a home directory, got '${written}'; write the whole path`;
-    if (PLACEHOLDER.test(written)) return `is used literally, because variables are not expanded, got '${written}'; write the whole path`;
-    return written.includes('\uFFFD') ? `has characters that are not UTF-8, got '${written}'; save the file as UTF-8` : undefined;
+    if (/^~([/\\]|$)/.test(written))
+      return `names a folder called '~' and not a home directory, got '${written}'; write the whole path`;
+    if (PLACEHOLDER.test(written))
+      return `is used literally, because variables are not expanded, got '${written}'; write the whole path`;
+    return written.includes('\uFFFD')
+      ? `has characters that are not UTF-8, got '${written}'; save the file as UTF-8`
+      : undefined;
   },
   'host:port': (written) => {
     const host = written.replace(/:\d+$/, '');
-    if (PLACEHOLDER.test(host)) return `is used literally, because variables are not expanded, got '${written}'; write the host itself`;
+    if (PLACEHOLDER.test(host))
+      return `is used literally, because variables are not expanded, got '${written}'; write the host itself`;
     return isHost(host) ? undefined : `'${host}' is neither a host name nor an IP address, got '${written}'`;
   },
   'whole number': (written) => {
@@ -31,14 +38,20 @@ const CHECKS: Readonly<Record<string, (written: string) => string | undefined>> 
   duration: (written) => {
     const [, number = '', unit = ''] = /^([\d.]+)([a-z]+)$/.exec(written) ?? [];
     if (!THOUSANDS.test(number) || !number.endsWith('.000')) return undefined;
-    return `is read as ${Number(number)}${unit}, got '${written}'; write ${Number(number)}${unit} or ${number.replace('.', '')}${unit}`;
+    return (
+      `is read as ${Number(number)}${unit}, got '${written}'; ` +
+      `write ${Number(number)}${unit} or ${number.replace('.', '')}${unit}`
+    );
   },
   share: (written) => {
     const [, number = '', unit = ''] = /^([\d.]+)(%|ppm)?$/.exec(written) ?? [];
     if (unit === '' && Number(number) > 0 && Number(number) < PERCENT_MAX)
       return `a number without a unit is parts per million, got ${written}; write the unit, such as '1%' or '10000ppm'`;
     if (unit !== 'ppm' || !THOUSANDS.test(number)) return undefined;
-    return `is read as ${Number(number)}ppm, got '${written}'; write ${Number(number)}ppm or ${number.replace('.', '')}ppm`;
+    return (
+      `is read as ${Number(number)}ppm, got '${written}'; ` +
+      `write ${Number(number)}ppm or ${number.replace('.', '')}ppm`
+    );
   },
 };
 
@@ -90,7 +103,9 @@ export function addressWarnings(settings: StoreSettings, document: ConfigDocumen
     }));
 }
 
-/** Whether dialling `address` could reach `listen`. A host name is assumed to be a non-loopback address of this machine. */
+/**
+ * Whether dialling `address` could reach `listen`. A host name is assumed to be a non-loopback address of this machine.
+ */
 function mayReach(address: string, listen: string): boolean {
   const [dialled, listening] = [splitAddress(address), splitAddress(listen)];
   if (dialled.port !== listening.port) return false;
@@ -114,7 +129,11 @@ function isHost(host: string): boolean {
 }
 
 /** Lists the path and type of every value that the file gives for a known key. */
-function valuesIn(keys: readonly ConfigKey[], raw: unknown, path: KeyPath): { readonly path: KeyPath; readonly type: string }[] {
+function valuesIn(
+  keys: readonly ConfigKey[],
+  raw: unknown,
+  path: KeyPath,
+): { readonly path: KeyPath; readonly type: string }[] {
   const given = new Map(typeof raw === 'object' && raw !== null ? Object.entries(raw) : []);
   return keys.flatMap((key) => {
     const own = [...path, key.name];
@@ -124,7 +143,9 @@ function valuesIn(keys: readonly ConfigKey[], raw: unknown, path: KeyPath): { re
     if (key.type !== 'list') return [{ path: own, type: key.type }];
     const items = Array.isArray(value) ? value : [];
     return items.flatMap((item: unknown, index) =>
-      key.below.length > 0 ? valuesIn(key.below, item, [...own, index]) : [{ path: [...own, index], type: key.item?.type ?? '' }],
+      key.below.length > 0
+        ? valuesIn(key.below, item, [...own, index])
+        : [{ path: [...own, index], type: key.item?.type ?? '' }],
     );
   });
 }

@@ -12,11 +12,16 @@ interface WorkerSettings extends ListenAddresses<'alloc'> {
   readonly dataDir?: string | undefined;
 }
 
-/** Derives a worker's config, with its own name, ports and directory. `worker` counts from 1. Throws INVALID_ARGUMENT. */
+/**
+ * Derives a worker's config, with its own name, ports and directory. `worker` counts from 1. Throws INVALID_ARGUMENT.
+ */
 export function workerConfig<Config extends WorkerSettings>(config: Config, worker: number): Config {
   const { workers, name, dataDir } = config;
   if (workers === undefined || worker < 1 || worker > workers)
-    throw new SeqError('INVALID_ARGUMENT', `worker must be in [1, ${workers ?? 0}] according to the config, got ${worker}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `worker must be in [1, ${workers ?? 0}] according to the config, got ${worker}`,
+    );
   const workerName = `${name}-${worker}`;
   const shifted = (address: string): string => offsetPort(address, worker - 1);
   return {
@@ -44,7 +49,8 @@ export function checkWorkers(config: WorkerSettings): void {
     if (other === undefined) continue;
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `${key}: ${workers} workers take the ports ${other.port}..${other.port + last} for ${other.key} and ${port}..${port + last} for ${key}; these must not overlap`,
+      `${key}: ${workers} workers take the ports ${other.port}..${other.port + last} ` +
+        `for ${other.key} and ${port}..${port + last} for ${key}; these must not overlap`,
     );
   }
 }
@@ -53,6 +59,7 @@ export function checkWorkers(config: WorkerSettings): void {
 function offsetPort(address: string, by: number): string {
   const { host, port } = splitAddress(address);
   if (port === 0) return address;
-  if (port + by > 65_535) throw new SeqError('INVALID_ARGUMENT', `worker ${by + 1} of ${address} would need port ${port + by}, past 65535`);
+  if (port + by > 65_535)
+    throw new SeqError('INVALID_ARGUMENT', `worker ${by + 1} of ${address} would need port ${port + by}, past 65535`);
   return `${host}:${port + by}`;
 }

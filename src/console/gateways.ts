@@ -33,7 +33,8 @@ export class GatewayList {
     this.forget(status);
     const [oldest] = this.#reports.values();
     if (oldest !== undefined && this.#reports.size >= GATEWAYS_MAX) {
-      if (atMs - oldest.atMs < SILENT_AFTER_MS) throw new SeqError('RESOURCE_EXHAUSTED', `a store lists at most ${GATEWAYS_MAX} gateways`);
+      if (atMs - oldest.atMs < SILENT_AFTER_MS)
+        throw new SeqError('RESOURCE_EXHAUSTED', `a store lists at most ${GATEWAYS_MAX} gateways`);
       this.forget(oldest.status);
     }
     this.#reports.set(gatewayIdOf(status), { atMs, status });
@@ -74,7 +75,11 @@ function checkStatus({ name, host, version, protocols, calls }: GatewayStatus): 
   parseName(name, 'the name of a gateway');
   const text = [host, version, ...protocols].join(' ');
   if (text.length > TEXT_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `host, version and protocols take at most ${TEXT_MAX} characters, got ${show(text)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `host, version and protocols take at most ${TEXT_MAX} characters, got ${show(text)}`,
+    );
   for (const count of [calls?.servedCount ?? 0, calls?.refusedCount ?? 0])
-    if (!Number.isSafeInteger(count) || count < 0) throw new SeqError('INVALID_ARGUMENT', `a count of calls is a whole number from 0, got ${count}`);
+    if (!Number.isSafeInteger(count) || count < 0)
+      throw new SeqError('INVALID_ARGUMENT', `a count of calls is a whole number from 0, got ${count}`);
 }

@@ -31,7 +31,12 @@ const FILE_TYPES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** Every other error is 503. */
-const STATUS: { readonly [Code in ErrorCode]?: number } = { INVALID_ARGUMENT: 400, OUT_OF_RANGE: 400, UNAUTHENTICATED: 401, PERMISSION_DENIED: 403 };
+const STATUS: { readonly [Code in ErrorCode]?: number } = {
+  INVALID_ARGUMENT: 400,
+  OUT_OF_RANGE: 400,
+  UNAUTHENTICATED: 401,
+  PERMISSION_DENIED: 403,
+};
 
 /** Changes a dev cluster, and optionally returns a result. Throws a SeqError to refuse. */
 export type Act = (query: URLSearchParams) => Promise<object> | void;
@@ -67,7 +72,8 @@ export class ConsoleHandler implements ConsolePort {
 
   async #dispatch(request: IncomingMessage, identify: Identify | undefined): Promise<AdminResponse> {
     const { path, query } = targetOf(request);
-    if (path === '/' || `${path}/` === CONSOLE_PATH) return { status: 302, body: `see ${CONSOLE_PATH}\n`, headers: { location: CONSOLE_PATH } };
+    if (path === '/' || `${path}/` === CONSOLE_PATH)
+      return { status: 302, body: `see ${CONSOLE_PATH}\n`, headers: { location: CONSOLE_PATH } };
     if (!path.startsWith(API_PATH)) return wrongMethod(request, 'GET') ?? (await staticFile(path));
     if (identify === undefined) requireOwnHost(request, this.#options.hostName);
     else authorizeRead(CONSOLE_PATH, identify());
@@ -82,11 +88,16 @@ export class ConsoleHandler implements ConsolePort {
 
 async function staticFile(path: string): Promise<AdminResponse> {
   // The pattern admits no path that leaves the page's folder.
-  const [, name, extension = ''] = /^\/console\/([a-z-]{1,32}\.([a-z]+))$/.exec(path === CONSOLE_PATH ? `${path}index.html` : path) ?? [];
+  const [, name, extension = ''] =
+    /^\/console\/([a-z-]{1,32}\.([a-z]+))$/.exec(path === CONSOLE_PATH ? `${path}index.html` : path) ?? [];
   const type = FILE_TYPES.get(extension);
   if (type === undefined) return notFound(path);
   try {
-    return { status: 200, type: `${type}; charset=utf-8`, body: await readFile(new URL(`page/${name}`, import.meta.url), 'utf8') };
+    return {
+      status: 200,
+      type: `${type}; charset=utf-8`,
+      body: await readFile(new URL(`page/${name}`, import.meta.url), 'utf8'),
+    };
   } catch (cause) {
     if (hasCode(cause, 'ENOENT')) return notFound(path);
     // A node that is out of file descriptors must not exit because of a page.
@@ -107,12 +118,18 @@ function requireOwnHost(request: IncomingMessage, hostName = 'localhost'): void 
 /** A browser sends Origin with every POST. A request without it comes from a program such as curl. */
 function requireSameOrigin({ headers: { origin, host } }: IncomingMessage): void {
   if (origin === undefined || origin === `http://${host}`) return;
-  throw new SeqError('PERMISSION_DENIED', `only the console's own page may change the cluster, got the origin ${show(origin)}`);
+  throw new SeqError(
+    'PERMISSION_DENIED',
+    `only the console's own page may change the cluster, got the origin ${show(origin)}`,
+  );
 }
 
 function wrongMethod(request: IncomingMessage, method: string): AdminResponse | undefined {
   if (methodOf(request) === method) return undefined;
-  return { ...json(405, { code: 'INVALID_ARGUMENT', message: `the method must be ${method}, got ${request.method}` }), allow: allowHeader([method]) };
+  return {
+    ...json(405, { code: 'INVALID_ARGUMENT', message: `the method must be ${method}, got ${request.method}` }),
+    allow: allowHeader([method]),
+  };
 }
 
 function notFound(path: string): AdminResponse {

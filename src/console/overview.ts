@@ -140,7 +140,8 @@ export class Monitor {
   /** Rejects with the error of the sample. */
   overview(): Promise<Overview> {
     const last = this.#last;
-    if (last !== undefined && this.#clock.nowMs() - last.atMs < last.overview.refreshMs) return Promise.resolve(last.overview);
+    if (last !== undefined && this.#clock.nowMs() - last.atMs < last.overview.refreshMs)
+      return Promise.resolve(last.overview);
     this.#pending ??= this.#refresh().finally(() => {
       this.#pending = undefined;
     });
@@ -154,7 +155,12 @@ export class Monitor {
     const outageFromMs = last?.outageFromMs ?? atMs;
     const gateways = gatewayReportsOf(sample.answers, last?.gateways ?? new Map());
     const intervals = intervalsOf(sample.answers, last?.sample.answers ?? []);
-    const overview = overviewOf(sample, { intervals, gateways, atUnixMs: this.#clock.wallMs(), outageSeenMs: atMs - outageFromMs });
+    const overview = overviewOf(sample, {
+      intervals,
+      gateways,
+      atUnixMs: this.#clock.wallMs(),
+      outageSeenMs: atMs - outageFromMs,
+    });
     const isOutage = [...overview.uidRanges, ...overview.keyRanges].some(isUnserved);
     this.#last = { atMs, sample, gateways, overview, outageFromMs: isOutage ? outageFromMs : undefined };
     return overview;
@@ -211,7 +217,10 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
     refreshMs: Math.max(REFRESH_MIN_MS, answers.length * REFRESH_PER_NODE_MS),
     clusterId: view.clusterId,
     // AllocSvrs that are merely out of this node's reach do not make the cluster unavailable.
-    health: view.health === 'unavailable' && allocs.some(({ name }) => serviceOf(name) !== 'unserved') ? 'unknown' : view.health,
+    health:
+      view.health === 'unavailable' && allocs.some(({ name }) => serviceOf(name) !== 'unserved')
+        ? 'unknown'
+        : view.health,
     summary: isCluster
       ? `${serviceText(service, view)} · ${quorum.value}`
       : `AllocSvr ${statuses[0]?.name} only. The console of a store shows the whole cluster.`,
@@ -229,7 +238,15 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
     allocs,
     gateways,
     checks: [
-      ...(isCluster ? [service, quorum, redundancyCheck(view, allocs), arbiterCheck(store, moment), backupCheck(statuses, view, moment)] : []),
+      ...(isCluster
+        ? [
+            service,
+            quorum,
+            redundancyCheck(view, allocs),
+            arbiterCheck(store, moment),
+            backupCheck(statuses, view, moment),
+          ]
+        : []),
       certificateCheck(statuses),
       readerCheck(traffic, table),
       versionCheck(statuses, store),
@@ -246,7 +263,9 @@ function serviceText({ verdict, value }: Check, { health }: ClusterView): string
 }
 
 function gatewayWarningOf({ name, host, state }: GatewayRow): string[] {
-  return state === 'silent' ? [`the gateway ${name} on ${host} no longer reports: it is down, or cut off from the stores`] : [];
+  return state === 'silent'
+    ? [`the gateway ${name} on ${host} no longer reports: it is down, or cut off from the stores`]
+    : [];
 }
 
 /** An AllocSvr that renews its lease is running, so starting it would not help. */
@@ -275,14 +294,20 @@ function ownViewOf(sample: Sample): ClusterView {
 
 /** Returns the leader of the newest term, or else the store that has applied the most. */
 function bestInformedOf(statuses: readonly GetStatusResponse[]): StoreStatus | undefined {
-  const stores = statuses.flatMap(({ role }) => (role?.$case === 'store' && role.value.members.length > 0 ? [role.value] : []));
-  const [leader] = stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term));
+  const stores = statuses.flatMap(({ role }) =>
+    role?.$case === 'store' && role.value.members.length > 0 ? [role.value] : [],
+  );
+  const [leader] = stores
+    .filter(({ raftRole }) => raftRole === 'leader')
+    .sort((one, other) => Number(other.term - one.term));
   return leader ?? stores.sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
 }
 
 /** An AllocSvr knows whether it serves. If it does not respond, only a leader can tell. */
 function servicesOf({ nodes }: ClusterView, store: StoreStatus | undefined): (alloc: string) => Service {
-  const renewing = new Set(store?.allocs.filter(({ heardMsAgo }) => heardMsAgo >= 0 && heardMsAgo < RENEWED_WITHIN_MS).map(({ id }) => id));
+  const renewing = new Set(
+    store?.allocs.filter(({ heardMsAgo }) => heardMsAgo >= 0 && heardMsAgo < RENEWED_WITHIN_MS).map(({ id }) => id),
+  );
   const states = new Map(nodes.filter(({ role }) => role === 'alloc').map(({ name, state }) => [name, state]));
   return (alloc) => {
     const state = states.get(alloc) ?? 'unreachable';
@@ -299,14 +324,24 @@ function ownServicesOf({ nodes, health }: ClusterView): (alloc: string) => Servi
 }
 
 /** Merges neighbouring ranges that differ only in their epoch. */
-function ownedRangesOf({ allocs }: RoutingTable, ranges: readonly SectionRange[], serviceOf: (alloc: string) => Service): OwnedRange[] {
+function ownedRangesOf(
+  { allocs }: RoutingTable,
+  ranges: readonly SectionRange[],
+  serviceOf: (alloc: string) => Service,
+): OwnedRange[] {
   const merged: (OwnedRange & { sectionCount: number })[] = [];
   for (const { alloc: index, sectionCount } of ranges) {
     const alloc = index === undefined ? '' : (allocs[index]?.id ?? '');
     const service = alloc === '' ? 'unserved' : serviceOf(alloc);
     const last = merged.at(-1);
     if (last?.alloc === alloc) last.sectionCount += sectionCount;
-    else merged.push({ sectionCount, alloc, isServed: service === 'served', ...(service === 'unknown' && { isUnknown: true }) });
+    else
+      merged.push({
+        sectionCount,
+        alloc,
+        isServed: service === 'served',
+        ...(service === 'unknown' && { isUnknown: true }),
+      });
   }
   return merged;
 }
@@ -332,7 +367,9 @@ function shareText({ uidRanges, keyRanges }: Ranges, matches: (range: OwnedRange
 
 /** Whether some calls go to no AllocSvr that serves and reports them. */
 function isOutOfSight({ uidRanges, keyRanges }: Ranges, allocs: readonly NodeRow[]): boolean {
-  const reporting = new Set(allocs.filter(({ refusedPerSecond }) => refusedPerSecond !== undefined).map(({ name }) => name));
+  const reporting = new Set(
+    allocs.filter(({ refusedPerSecond }) => refusedPerSecond !== undefined).map(({ name }) => name),
+  );
   return [...uidRanges, ...keyRanges].some(({ alloc, isServed }) => !isServed || !reporting.has(alloc));
 }
 
@@ -340,12 +377,22 @@ interface RowSources extends Pick<Ranges, 'uidRanges'>, Pick<Moment, 'intervals'
   readonly serviceOf: (alloc: string) => Service;
 }
 
-function rowsOf({ nodes }: ClusterView, { table, answers }: Sample, { uidRanges, intervals, serviceOf }: RowSources): NodeRow[] {
-  const admins = new Map(answers.map(({ address, status }) => [address, consoleAddressOf(address, status?.adminAddress)]));
+function rowsOf(
+  { nodes }: ClusterView,
+  { table, answers }: Sample,
+  { uidRanges, intervals, serviceOf }: RowSources,
+): NodeRow[] {
+  const admins = new Map(
+    answers.map(({ address, status }) => [address, consoleAddressOf(address, status?.adminAddress)]),
+  );
   const owned = new Map<string, number>();
   for (const { alloc, sectionCount } of uidRanges) owned.set(alloc, (owned.get(alloc) ?? 0) + sectionCount);
   return nodes.map((node) => {
-    const row = { ...node, adminAddress: admins.get(node.address), uptime: node.uptimeMs === undefined ? undefined : formatAge(node.uptimeMs) };
+    const row = {
+      ...node,
+      adminAddress: admins.get(node.address),
+      uptime: node.uptimeMs === undefined ? undefined : formatAge(node.uptimeMs),
+    };
     if (node.role === 'store') return row;
     const share = (owned.get(node.name) ?? 0) / sectionCountOf(table.geometry);
     const { numbersPerSecond, refusedPerSecond, waitingCount } = intervals.get(node.address) ?? {};
@@ -359,12 +406,14 @@ function serviceCheck(ranges: Ranges, store: StoreStatus | undefined, moment: Mo
   const unknown = all.some(isUnknown) ? [`unknown for ${shareText(ranges, isUnknown)}`] : [];
   const check = { title: 'Not served', details: [], runbook: 'SeqsvrSectionsUnassigned' };
   const owners = new Set(all.filter(isUnserved).map(({ alloc }) => alloc));
-  if (owners.size === 0) return { ...check, value: unknown[0] ?? 'no uids', verdict: unknown.length > 0 ? 'none' : 'ok' };
+  if (owners.size === 0)
+    return { ...check, value: unknown[0] ?? 'no uids', verdict: unknown.length > 0 ? 'none' : 'ok' };
   // The leader may know that the outage began before the console was opened.
   const sinceMs = Number(store?.unassignedSinceUnixMs ?? 0n);
   const silentMs = store?.allocs.filter(({ id }) => owners.has(id)).map(({ heardMsAgo }) => Number(heardMsAgo)) ?? [];
   const forMs = Math.max(moment.outageSeenMs, sinceMs === 0 ? 0 : moment.atUnixMs - sinceMs, ...silentMs);
-  const value = `${shareText(ranges, isUnserved)} for ${store?.raftRole === 'leader' ? '' : 'at least '}${formatAge(forMs)}`;
+  const qualifier = store?.raftRole === 'leader' ? '' : 'at least ';
+  const value = `${shareText(ranges, isUnserved)} for ${qualifier}${formatAge(forMs)}`;
   const runbook = shareOf(ranges.uidRanges, isUnserved) === 1 ? 'SeqsvrNothingServes' : check.runbook;
   return { ...check, value, verdict: 'bad', details: unknown, runbook };
 }
@@ -374,29 +423,44 @@ function quorumCheck({ nodes }: ClusterView, store: StoreStatus | undefined): Ch
   if (store?.raftRole !== 'leader') return { ...check, ...withoutLeader(nodes, store) };
   const voters = store.members.filter(({ role }) => role !== 'learner');
   const responding = new Set(nodes.filter(({ state }) => state !== 'unreachable').map(({ address }) => address));
-  const activeCount = voters.filter(({ id, isActive, address }) => (isActive || id === store.nodeId) && responding.has(address)).length;
+  const activeCount = voters.filter(
+    ({ id, isActive, address }) => (isActive || id === store.nodeId) && responding.has(address),
+  ).length;
   const spareCount = activeCount - (Math.floor(voters.length / 2) + 1);
   // A leader without a quorum steps down within a second. If it stays, the stores are only out of this node's reach.
-  if (spareCount < 0) return { ...check, value: `only ${activeCount} of ${voters.length} stores respond here`, verdict: 'warn' };
-  if (voters.length === 1) return { ...check, value: 'the only store must not fail', verdict: 'warn', runbook: 'SeqsvrLoneStore' };
+  if (spareCount < 0)
+    return { ...check, value: `only ${activeCount} of ${voters.length} stores respond here`, verdict: 'warn' };
+  if (voters.length === 1)
+    return { ...check, value: 'the only store must not fail', verdict: 'warn', runbook: 'SeqsvrLoneStore' };
   const value = spareCount === 0 ? 'no further store may fail' : `${spareCount} of ${activeCount} stores may fail`;
-  return { ...check, value, verdict: spareCount > 0 && activeCount === voters.length ? 'ok' : 'warn', runbook: 'SeqsvrStoreDown' };
+  return {
+    ...check,
+    value,
+    verdict: spareCount > 0 && activeCount === voters.length ? 'ok' : 'warn',
+    runbook: 'SeqsvrStoreDown',
+  };
 }
 
-/** The stores that do not respond here may have a leader, unless they are a minority or an AllocSvr has lost its lease. */
+/**
+ * The stores that do not respond here may have a leader, unless they are a minority or an AllocSvr has lost its lease.
+ */
 function withoutLeader(nodes: readonly NodeView[], store: StoreStatus | undefined): Pick<Check, 'value' | 'verdict'> {
   const voters = new Set(store?.members.filter(({ role }) => role !== 'learner').map(({ address }) => address));
   const respondingCount = nodes.filter(({ address, state }) => voters.has(address) && state !== 'unreachable').length;
   const isMajority = respondingCount > voters.size / 2;
-  if (nodes.some(({ state }) => state === 'noLease') || (isMajority && store?.leaderId === 0)) return { value: 'no store leads', verdict: 'bad' };
+  if (nodes.some(({ state }) => state === 'noLease') || (isMajority && store?.leaderId === 0))
+    return { value: 'no store leads', verdict: 'bad' };
   return { value: 'no leader responds here', verdict: 'warn' };
 }
 
 function redundancyCheck({ redundancy }: ClusterView, allocs: readonly NodeRow[]): Check {
   const check = { title: 'Redundancy', details: [], runbook: 'SeqsvrAllocDown' };
-  if (redundancy === undefined || allocs.some(({ isRenewing }) => isRenewing)) return { ...check, value: 'unknown', verdict: 'none' };
+  if (redundancy === undefined || allocs.some(({ isRenewing }) => isRenewing))
+    return { ...check, value: 'unknown', verdict: 'none' };
   const { allocs: spareCount } = redundancy;
-  const isWhole = spareCount > 0 && allocs.every(({ state, condition }) => (condition ?? state) === 'serving' || condition === 'removed');
+  const isWhole =
+    spareCount > 0 &&
+    allocs.every(({ state, condition }) => (condition ?? state) === 'serving' || condition === 'removed');
   const value = spareCount > 0 ? `${spareCount} AllocSvr${spareCount === 1 ? '' : 's'} may fail` : 'no spare AllocSvr';
   return { ...check, value, verdict: isWhole ? 'ok' : 'warn' };
 }
@@ -422,8 +486,13 @@ function backupCheck(statuses: readonly GetStatusResponse[], { nodes }: ClusterV
   if (stores.length === 0) return { ...check, value: 'not reported', verdict: 'none' };
   const takenAtMs = Math.max(...stores.map(({ vitals }) => Number(vitals?.lastBackupUnixMs)));
   if (takenAtMs > 0)
-    return { ...check, value: `${formatAge(atUnixMs - takenAtMs)} ago`, verdict: atUnixMs - takenAtMs > BACKUP_WARN_MS ? 'warn' : 'ok' };
-  if (nodes.some(({ role, state }) => role === 'store' && state === 'unreachable')) return { ...check, value: 'unknown', verdict: 'none' };
+    return {
+      ...check,
+      value: `${formatAge(atUnixMs - takenAtMs)} ago`,
+      verdict: atUnixMs - takenAtMs > BACKUP_WARN_MS ? 'warn' : 'ok',
+    };
+  if (nodes.some(({ role, state }) => role === 'store' && state === 'unreachable'))
+    return { ...check, value: 'unknown', verdict: 'none' };
   // A store forgets its backups when it restarts.
   const knownMs = Math.min(...stores.map(({ uptimeMs }) => Number(uptimeMs)));
   return {
@@ -434,10 +503,15 @@ function backupCheck(statuses: readonly GetStatusResponse[], { nodes }: ClusterV
 }
 
 function certificateCheck(statuses: readonly GetStatusResponse[]): Check {
-  const leftText = (ms: number): string => (ms <= 0 ? 'expired' : `${ms < 2 * DAY_MS ? formatAge(ms) : `${Math.floor(ms / DAY_MS)} days`} left`);
+  const leftText = (ms: number): string =>
+    ms <= 0 ? 'expired' : `${ms < 2 * DAY_MS ? formatAge(ms) : `${Math.floor(ms / DAY_MS)} days`} left`;
   const all = statuses
     .flatMap(({ name, vitals }) =>
-      Object.entries(vitals?.certificateSecondsLeft ?? {}).map(([use, seconds]) => ({ name, use, leftMs: seconds * 1_000 })),
+      Object.entries(vitals?.certificateSecondsLeft ?? {}).map(([use, seconds]) => ({
+        name,
+        use,
+        leftMs: seconds * 1_000,
+      })),
     )
     .sort((one, other) => one.leftMs - other.leftMs);
   const check = {
@@ -446,7 +520,8 @@ function certificateCheck(statuses: readonly GetStatusResponse[]): Check {
     runbook: 'SeqsvrCertificateExpiry',
   };
   const leftMs = all[0]?.leftMs;
-  if (leftMs === undefined) return { ...check, value: statuses.some(({ vitals }) => vitals) ? 'no TLS' : 'not reported', verdict: 'none' };
+  if (leftMs === undefined)
+    return { ...check, value: statuses.some(({ vitals }) => vitals) ? 'no TLS' : 'not reported', verdict: 'none' };
   if (leftMs <= 0) return { ...check, value: leftText(leftMs), verdict: 'bad' };
   return { ...check, value: leftText(leftMs), verdict: leftMs < CERTIFICATE_WARN_MS ? 'warn' : 'ok' };
 }
@@ -461,7 +536,11 @@ function readerCheck({ stableLagMs, isPartial }: Traffic, table: RoutingTable): 
 
 function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus | undefined): Check {
   const versions = [...new Set(statuses.map(({ version }) => version))].sort();
-  const check = { title: 'Versions', details: store?.levelHold ? [`level on hold: ${store.levelHold.reason}`] : [], runbook: 'SeqsvrVersionsDiffer' };
+  const check = {
+    title: 'Versions',
+    details: store?.levelHold ? [`level on hold: ${store.levelHold.reason}`] : [],
+    runbook: 'SeqsvrVersionsDiffer',
+  };
   if (versions.length === 0) return { ...check, value: 'not reported', verdict: 'none' };
   const level = store === undefined ? '' : `, level ${store.level ?? 0}`;
   return { ...check, value: `${versions.join(' and ')}${level}`, verdict: versions.length > 1 ? 'warn' : 'ok' };
@@ -473,7 +552,13 @@ function alarmChecks(statuses: readonly GetStatusResponse[], { nodes }: ClusterV
   if (all.length === 0) {
     const isWhole = nodes.every(({ state }) => state !== 'unreachable');
     return [
-      { title: 'Alarms', value: isWhole ? 'none' : 'none on the nodes that respond', verdict: isWhole ? 'ok' : 'none', details: [], runbook: '' },
+      {
+        title: 'Alarms',
+        value: isWhole ? 'none' : 'none on the nodes that respond',
+        verdict: isWhole ? 'ok' : 'none',
+        details: [],
+        runbook: '',
+      },
     ];
   }
   return [...new Set(all.map(({ kind }) => kind))].map((kind) => ({

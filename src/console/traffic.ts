@@ -48,7 +48,10 @@ export interface GatewayReport {
 }
 
 /** Returns the intervals by address. A restarted AllocSvr has none, because its counts began again at 0. */
-export function intervalsOf(answers: readonly NodeAnswer[], before: readonly NodeAnswer[]): ReadonlyMap<string, Interval> {
+export function intervalsOf(
+  answers: readonly NodeAnswer[],
+  before: readonly NodeAnswer[],
+): ReadonlyMap<string, Interval> {
   const earlier = new Map(before.map(({ address, status }) => [address, status]));
   const intervals = new Map<string, Interval>();
   for (const { address, status: now } of answers) {
@@ -67,8 +70,14 @@ export function intervalsOf(answers: readonly NodeAnswer[], before: readonly Nod
   return intervals;
 }
 
-/** Returns the freshest report of each gateway, by id. A gateway reports less often than it is sampled, so its rates carry over. */
-export function gatewayReportsOf(answers: readonly NodeAnswer[], before: ReadonlyMap<string, GatewayReport>): ReadonlyMap<string, GatewayReport> {
+/**
+ * Returns the freshest report of each gateway, by id. A gateway reports less often than it is sampled, so its rates
+ * carry over.
+ */
+export function gatewayReportsOf(
+  answers: readonly NodeAnswer[],
+  before: ReadonlyMap<string, GatewayReport>,
+): ReadonlyMap<string, GatewayReport> {
   const reports = new Map<string, GatewayReport>();
   for (const { status: node } of answers) {
     for (const status of node?.vitals?.gateways ?? []) {
@@ -76,7 +85,10 @@ export function gatewayReportsOf(answers: readonly NodeAnswer[], before: Readonl
       if ((reports.get(id)?.status.heardMsAgo ?? Number.POSITIVE_INFINITY) <= status.heardMsAgo) continue;
       const past = before.get(id);
       const seconds = Number(status.uptimeMs - (past?.status.uptimeMs ?? 0n)) / 1_000;
-      const rates = past !== undefined && seconds === 0 ? past.rates : ratesOf({ now: status.calls, past: past?.status.calls, seconds });
+      const rates =
+        past !== undefined && seconds === 0
+          ? past.rates
+          : ratesOf({ now: status.calls, past: past?.status.calls, seconds });
       reports.set(id, { status, rates, role: node?.role?.$case === 'alloc' ? 'alloc' : 'gateway' });
     }
   }
@@ -84,11 +96,18 @@ export function gatewayReportsOf(answers: readonly NodeAnswer[], before: Readonl
 }
 
 export function gatewayRowsOf(reports: ReadonlyMap<string, GatewayReport>): GatewayRow[] {
-  const rows = [...reports.values()].map(({ status: { name, host, version, protocols, uptimeMs, heardMsAgo }, role, rates }): GatewayRow => {
-    const row = { name, host, version, protocols, role };
-    if (heardMsAgo >= SILENT_AFTER_MS) return { ...row, state: 'silent' };
-    return { ...row, ...rates, uptime: formatAge(Number(uptimeMs)), state: (rates.refusedPerSecond ?? 0) > 0 ? 'failing' : 'up' };
-  });
+  const rows = [...reports.values()].map(
+    ({ status: { name, host, version, protocols, uptimeMs, heardMsAgo }, role, rates }): GatewayRow => {
+      const row = { name, host, version, protocols, role };
+      if (heardMsAgo >= SILENT_AFTER_MS) return { ...row, state: 'silent' };
+      return {
+        ...row,
+        ...rates,
+        uptime: formatAge(Number(uptimeMs)),
+        state: (rates.refusedPerSecond ?? 0) > 0 ? 'failing' : 'up',
+      };
+    },
+  );
   return rows.sort((one, other) => gatewayIdOf(one).localeCompare(gatewayIdOf(other), 'en', { numeric: true }));
 }
 
@@ -105,7 +124,8 @@ export function trafficOf({ answers, allocs, gateways, isPartial }: TrafficSourc
   );
   const replyCountAt = (bucket: number): number => sum(allocs.map(({ replyCounts }) => replyCounts[bucket] ?? 0));
   // While some calls are out of sight, seeing no trouble does not mean that there is none.
-  const unlessBlind = (figure: number | undefined): number | undefined => (isPartial && figure === 0 ? undefined : figure);
+  const unlessBlind = (figure: number | undefined): number | undefined =>
+    isPartial && figure === 0 ? undefined : figure;
   const refusedPerSecond = unlessBlind(total([...allocs, ...gateways], 'refusedPerSecond'));
   // A call that a gateway served was also served by an AllocSvr.
   const servedPerSecond = Math.max(total(allocs, 'servedPerSecond') ?? 0, total(gateways, 'servedPerSecond') ?? 0);
@@ -123,8 +143,18 @@ export function trafficOf({ answers, allocs, gateways, isPartial }: TrafficSourc
 }
 
 /** There are no rates across a restart, which resets the counts. */
-function ratesOf({ now, past, seconds }: Readonly<Record<'now' | 'past', CallCounts | undefined>> & { readonly seconds: number }): CallRates {
-  if (now === undefined || past === undefined || seconds <= 0 || now.servedCount < past.servedCount || now.refusedCount < past.refusedCount)
+function ratesOf({
+  now,
+  past,
+  seconds,
+}: Readonly<Record<'now' | 'past', CallCounts | undefined>> & { readonly seconds: number }): CallRates {
+  if (
+    now === undefined ||
+    past === undefined ||
+    seconds <= 0 ||
+    now.servedCount < past.servedCount ||
+    now.refusedCount < past.refusedCount
+  )
     return { waitingCount: now?.waitingCount };
   return {
     servedPerSecond: (now.servedCount - past.servedCount) / seconds,
@@ -146,7 +176,10 @@ function p99MsOf(counts: readonly number[]): number | undefined {
 }
 
 /** Returns `undefined` if no row has the figure. */
-function total<Field extends string>(rows: readonly { readonly [Key in Field]?: number | undefined }[], field: Field): number | undefined {
+function total<Field extends string>(
+  rows: readonly { readonly [Key in Field]?: number | undefined }[],
+  field: Field,
+): number | undefined {
   const figures = rows.flatMap((row): number | [] => row[field] ?? []);
   return figures.length === 0 ? undefined : sum(figures);
 }

@@ -72,7 +72,8 @@ export async function withAdmin(options: {
   readonly address: string;
   readonly config: NodeConfig;
   /** Without `sample` there is no console. */
-  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages'> & Partial<Pick<Telemetry<never, never>, 'listening' | 'sample'>>;
+  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages'> &
+    Partial<Pick<Telemetry<never, never>, 'listening' | 'sample'>>;
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
   /** `undefined` if TLS is disabled. */
   readonly security?: ServerSecurity | undefined;
@@ -84,7 +85,11 @@ export async function withAdmin(options: {
   let isStopping = false;
   const checks = [...telemetry.checks, { name: 'not stopping', isPassed: () => !isStopping }];
   const debug: DebugOptions = {
-    pages: { ...telemetry.pages, config: () => configPage(config), logs: () => ({ lines: context.recentLog?.read() ?? [] }) },
+    pages: {
+      ...telemetry.pages,
+      config: () => configPage(config),
+      logs: () => ({ lines: context.recentLog?.read() ?? [] }),
+    },
     threshold: context.logThreshold,
     profiler: new Profiler(context),
     audit: eventLogger<AuditEvent>(context.log.component('audit')),
@@ -95,7 +100,16 @@ export async function withAdmin(options: {
   const hostName = splitAddress(config.advertise ?? config.listen ?? address).host;
   const page = optional('console', monitor && new ConsoleHandler({ overview: () => monitor.overview(), hostName }));
   const { clock, fail: onBug } = context;
-  const admin = await AdminServer.start({ address, clock, security, metrics: telemetry.metrics, checks, debug, ...page, onBug });
+  const admin = await AdminServer.start({
+    address,
+    clock,
+    security,
+    metrics: telemetry.metrics,
+    checks,
+    debug,
+    ...page,
+    onBug,
+  });
   telemetry.listening?.(admin.address);
   context.log.write('info', 'adminListening', { address: admin.address });
   try {
@@ -141,10 +155,13 @@ function nodeQueries(clock: Clock, wire: Transport | undefined): { readonly quer
   };
 }
 
-/** Samples the cluster for a store's console. Routes and decisions come from its own replica, so no leader is needed. */
+/**
+ * Samples the cluster for a store's console. Routes and decisions come from its own replica, so no leader is needed.
+ */
 export async function storeSample(server: Pick<StoreServer, 'node'> | undefined, query: QueryNodes): Promise<Sample> {
   const table = server?.node.state.table();
-  if (server === undefined || table === undefined) throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
+  if (server === undefined || table === undefined)
+    throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
   const { node } = server;
   const addresses = [...table.stores, ...node.members.list(), ...node.state.allocs].map(({ address }) => address);
   const answers = await query(table, addresses, (address, options) => fetchStatuses([address], options));
@@ -156,23 +173,41 @@ export async function storeSample(server: Pick<StoreServer, 'node'> | undefined,
 }
 
 /** Samples an AllocSvr for its own console. The stores are queried only for the addresses of their consoles. */
-export async function allocSample(server: Pick<AllocServer, 'node' | 'status'> | undefined, query: QueryNodes): Promise<Sample> {
+export async function allocSample(
+  server: Pick<AllocServer, 'node' | 'status'> | undefined,
+  query: QueryNodes,
+): Promise<Sample> {
   const table = server?.node.table;
   if (server === undefined || table === undefined)
     throw new SeqError('UNAVAILABLE', 'this AllocSvr has not received a routing table from the stores yet');
   const addresses = table.stores.map(({ address }) => address);
-  const consoles = new Map((await query(table, addresses, askForConsole)).map(({ address, bound }) => [address, consoleAddressOf(address, bound)]));
+  const consoles = new Map(
+    (await query(table, addresses, askForConsole)).map(({ address, bound }) => [
+      address,
+      consoleAddressOf(address, bound),
+    ]),
+  );
   const storeLinks = table.stores.map(({ name, address }) => ({ name, address, adminAddress: consoles.get(address) }));
   const status = server.status();
   const address = table.allocs.find(({ id }) => id === status.name)?.address ?? '';
   // The page needs no link to itself.
-  return { table, answers: [{ address, status: { ...status, adminAddress: undefined }, error: '' }], decisions: [], storeLinks };
+  return {
+    table,
+    answers: [{ address, status: { ...status, adminAddress: undefined }, error: '' }],
+    decisions: [],
+    storeLinks,
+  };
 }
 
 /** Returns nothing if the store does not respond, has no admin port, or is older than 0.3.0. */
-async function askForConsole(address: string, { pool, timeoutMs }: QueryOptions): Promise<{ address: string; bound: string }[]> {
+async function askForConsole(
+  address: string,
+  { pool, timeoutMs }: QueryOptions,
+): Promise<{ address: string; bound: string }[]> {
   try {
-    const { adminAddress } = await pool.to(address).call(ConsoleServiceService.checkIn, { hasStopped: false }, { timeoutMs });
+    const { adminAddress } = await pool
+      .to(address)
+      .call(ConsoleServiceService.checkIn, { hasStopped: false }, { timeoutMs });
     return [{ address, bound: adminAddress }];
   } catch (error) {
     if (SeqError.is(error)) return [];
@@ -257,7 +292,19 @@ function statusPage(status: GetStatusResponse | undefined): object {
 
 function raftPage(raft: RaftCore | undefined): object {
   if (raft === undefined) return NOT_SERVING;
-  const { id, role, term, votedFor, leaderId, transferee, log, confState, uncommittedBytes, electionElapsed, electionTimeoutTicks } = raft;
+  const {
+    id,
+    role,
+    term,
+    votedFor,
+    leaderId,
+    transferee,
+    log,
+    confState,
+    uncommittedBytes,
+    electionElapsed,
+    electionTimeoutTicks,
+  } = raft;
   const isLeader = role === 'leader';
   return {
     id,

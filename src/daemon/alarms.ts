@@ -23,9 +23,14 @@ const FREE_FAIL_BYTES = 256 * MIB;
 /** Raises alarms for the StoreSvr events that need an operator's attention. */
 export function storeAlarms(alarms: ActiveAlarms, clock: Clock): Observer<StoreEvent> {
   return observeTypes<StoreEvent>({
-    dataDeleted: ({ path }) => alarms.raise('DELETED', `${path} was deleted, and the next restart loses the store's data`, clock.wallMs()),
+    dataDeleted: ({ path }) =>
+      alarms.raise('DELETED', `${path} was deleted, and the next restart loses the store's data`, clock.wallMs()),
     stateDiffers: (event) =>
-      alarms.raise('CORRUPT', `store ${event.from} holds another state after entry ${event.index}: 'seqctl endpoint hash' compares`, clock.wallMs()),
+      alarms.raise(
+        'CORRUPT',
+        `store ${event.from} holds another state after entry ${event.index}: 'seqctl endpoint hash' compares`,
+        clock.wallMs(),
+      ),
   });
 }
 
@@ -33,11 +38,17 @@ export function storeAlarms(alarms: ActiveAlarms, clock: Clock): Observer<StoreE
 export function allocAlarms(alarms: ActiveAlarms, clock: Clock): Observer<AllocEvent> {
   return observeTypes<AllocEvent>({
     clockJumped: ({ kind, ms }) => {
-      if (ms >= JUMP_MIN_MS) alarms.raise('CLOCK_JUMP', `a clock of this machine jumped (${kind}, ${Math.round(ms)}ms)`, clock.wallMs());
+      if (ms >= JUMP_MIN_MS)
+        alarms.raise('CLOCK_JUMP', `a clock of this machine jumped (${kind}, ${Math.round(ms)}ms)`, clock.wallMs());
     },
-    countersRefused: ({ why }) => alarms.raise('CORRUPT', `saved counters were not believed, and uids jumped: ${why}`, clock.wallMs()),
+    countersRefused: ({ why }) =>
+      alarms.raise('CORRUPT', `saved counters were not believed, and uids jumped: ${why}`, clock.wallMs()),
     floorAboveCurrent: ({ section, floor, current }) =>
-      alarms.raise('ORDER', `a caller has seen ${floor} in section ${section}, where ${current} was handed out last`, clock.wallMs()),
+      alarms.raise(
+        'ORDER',
+        `a caller has seen ${floor} in section ${section}, where ${current} was handed out last`,
+        clock.wallMs(),
+      ),
   });
 }
 
@@ -65,8 +76,17 @@ export class DiskMonitor {
   #isChecking = false;
 
   constructor(
-    options: { readonly alarms: ActiveAlarms; readonly clock: Clock; readonly observe: Observer<StoreEvent>; readonly folder: string },
-    queries: DiskQueries = { space: diskSpaceAt, bytesIn, deletedFile: (folder) => findDeletedFile(folder).catch(() => undefined) },
+    options: {
+      readonly alarms: ActiveAlarms;
+      readonly clock: Clock;
+      readonly observe: Observer<StoreEvent>;
+      readonly folder: string;
+    },
+    queries: DiskQueries = {
+      space: diskSpaceAt,
+      bytesIn,
+      deletedFile: (folder) => findDeletedFile(folder).catch(() => undefined),
+    },
   ) {
     this.#alarms = options.alarms;
     this.#clock = options.clock;
@@ -91,7 +111,11 @@ export class DiskMonitor {
     if (this.#isChecking) return;
     this.#isChecking = true;
     const [queries, folder] = [this.#queries, this.#folder];
-    const [space, dataBytes, deleted] = await Promise.all([queries.space(folder), queries.bytesIn(folder), queries.deletedFile(folder)]);
+    const [space, dataBytes, deleted] = await Promise.all([
+      queries.space(folder),
+      queries.bytesIn(folder),
+      queries.deletedFile(folder),
+    ]);
     this.#isChecking = false;
     if (deleted !== undefined) this.#observe({ type: 'dataDeleted', path: deleted });
     this.#usage = space && { dataBytes, freeBytes: space.freeBytes };
@@ -114,12 +138,17 @@ export interface Finding {
   readonly todo: string;
 }
 
-export function checkDiskSpace({ freeBytes, sizeBytes }: { readonly freeBytes: number; readonly sizeBytes: number }, folder: string): Finding {
+export function checkDiskSpace(
+  { freeBytes, sizeBytes }: { readonly freeBytes: number; readonly sizeBytes: number },
+  folder: string,
+): Finding {
   const check = 'disk space';
   const what = `${Math.floor(freeBytes / MIB)} of ${Math.floor(sizeBytes / MIB)} MiB are free at ${folder}`;
   const todo = 'free some disk space: a store exits as soon as a write fails';
   if (freeBytes < FREE_FAIL_BYTES) return { check, verdict: 'fail', what, todo };
-  return freeBytes < FREE_WARN_BYTES ? { check, verdict: 'warn', what, todo } : { check, verdict: 'ok', what, todo: '' };
+  return freeBytes < FREE_WARN_BYTES
+    ? { check, verdict: 'warn', what, todo }
+    : { check, verdict: 'ok', what, todo: '' };
 }
 
 /**

@@ -14,7 +14,9 @@ import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
-/** The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher. */
+/**
+ * The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher.
+ */
 export const ALLOC_LEVELS = {
   leaseRenewed: 'debug',
   maxSeqRaised: 'debug',
@@ -69,7 +71,12 @@ function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: 
   });
 }
 
-function startWithGateways(config: AllocConfig, context: ProcessContext, security: NodeSecurity, telemetry?: AllocTelemetry): Promise<Running> {
+function startWithGateways(
+  config: AllocConfig,
+  context: ProcessContext,
+  security: NodeSecurity,
+  telemetry?: AllocTelemetry,
+): Promise<Running> {
   const host = { context, security, telemetry };
   const ports = gatewayPortsOf(config, host);
   if (ports.length === 0) return startAlloc(config, context, security, telemetry);
@@ -97,7 +104,11 @@ async function startAlloc(
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
   const alarms = new ActiveAlarms();
-  const observers = [logEvent, allocAlarms(alarms, context.clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
+  const observers = [
+    logEvent,
+    allocAlarms(alarms, context.clock),
+    ...(telemetry === undefined ? [] : [telemetry.observe]),
+  ];
   const server = await AllocServer.start({
     alarms,
     adminStatus: () => telemetry?.adminStatus(),

@@ -70,7 +70,10 @@ export function arbiterPortOf(node: StoreNode, clock: Clock): ArbiterPort {
       if (!node.isLeading || cluster === undefined) return undefined;
       if (cached === undefined || !isSame(cached.version, state.version)) cached = viewOf(state);
       const { lease, leaseNumber, waitMs, policy } = cluster;
-      const oldWriteWaitMs = cluster.grantMs === undefined ? undefined : stableAfterMsOf({ ...lease, writeTimeoutMs: cluster.writeTimeoutMs });
+      const oldWriteWaitMs =
+        cluster.grantMs === undefined
+          ? undefined
+          : stableAfterMsOf({ ...lease, writeTimeoutMs: cluster.writeTimeoutMs });
       return { ...cached, term: raft.term, lease, leaseNumber, waitMs, oldWriteWaitMs, policy };
     },
     assign: (decision) => propose(node, clock, 'assign', decision),
@@ -118,7 +121,8 @@ function movesThatFit(state: StoreState, moves: readonly Move[]): readonly Move[
   for (const move of moves.slice(0, RANGES_PER_DECISION_MAX)) {
     const ranges = state.uniformRanges(move);
     const end = ranges[room]?.firstSection;
-    if (end !== undefined) return room === 0 ? fitting : [...fitting, { ...move, sectionCount: end - move.firstSection }];
+    if (end !== undefined)
+      return room === 0 ? fitting : [...fitting, { ...move, sectionCount: end - move.firstSection }];
     fitting.push(move);
     room -= ranges.length;
   }

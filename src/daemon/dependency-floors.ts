@@ -3,7 +3,9 @@ import { createRequire } from 'node:module';
 import { hasCode } from '../base/errors.js';
 import { RefusedError } from './exit.js';
 
-/** The minimum version of a dependency. Older versions have known vulnerabilities, so a node refuses to start with them. */
+/**
+ * The minimum version of a dependency. Older versions have known vulnerabilities, so a node refuses to start with them.
+ */
 interface MinimumVersion {
   readonly name: string;
   /** The chain of packages through which seqsvr depends on it. Empty for Node itself. */
@@ -27,7 +29,9 @@ export const MINIMUM_VERSIONS: readonly MinimumVersion[] = [
     name: '@grpc/grpc-js',
     path: ['@grpc/grpc-js'],
     least: '1.14.4',
-    why: 'a malformed request crashes the server (CVE-2026-48068), a malformed compressed message crashes either side (CVE-2026-48069)',
+    why:
+      'a malformed request crashes the server (CVE-2026-48068), ' +
+      'a malformed compressed message crashes either side (CVE-2026-48069)',
   },
   {
     name: 'protobufjs',
@@ -45,7 +49,9 @@ export interface DependencyFinding {
 }
 
 /** Compares each installed version with its minimum. */
-export function dependencyFindings(versionOf: (floor: MinimumVersion) => string | undefined = installedVersion): DependencyFinding[] {
+export function dependencyFindings(
+  versionOf: (floor: MinimumVersion) => string | undefined = installedVersion,
+): DependencyFinding[] {
   return MINIMUM_VERSIONS.map((floor) => {
     const version = versionOf(floor);
     return { floor, version, isHighEnough: version === undefined || isAtLeast(version, floor.least) };
@@ -56,9 +62,12 @@ export function dependencyFindings(versionOf: (floor: MinimumVersion) => string 
 export function requireDependencies(findings = dependencyFindings()): void {
   const outdated = findings.filter(({ isHighEnough }) => !isHighEnough);
   if (outdated.length === 0) return;
-  const lines = outdated.map(({ floor, version }) => `${floor.name} must be at least ${floor.least}, got ${version}: ${floor.why}`);
+  const lines = outdated.map(
+    ({ floor, version }) => `${floor.name} must be at least ${floor.least}, got ${version}: ${floor.why}`,
+  );
   throw new RefusedError(
-    `${lines.join('\n')}\nupdate it where seqsvr is installed: npm ls ${outdated.map(({ floor }) => floor.name).join(' ')} shows what holds it back`,
+    `${lines.join('\n')}\nupdate it where seqsvr is installed: ` +
+      `npm ls ${outdated.map(({ floor }) => floor.name).join(' ')} shows what holds it back`,
   );
 }
 

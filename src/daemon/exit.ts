@@ -2,7 +2,16 @@ import { type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js'
 import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.js';
 
 /** The process exit codes. They are a public interface: scripts depend on them. */
-export const EXIT = { ok: 0, failed: 1, usage: 2, unreachable: 3, unhealthy: 4, unsafe: 5, denied: 6, interrupted: 130 } as const;
+export const EXIT = {
+  ok: 0,
+  failed: 1,
+  usage: 2,
+  unreachable: 3,
+  unhealthy: 4,
+  unsafe: 5,
+  denied: 6,
+  interrupted: 130,
+} as const;
 
 /** A request was refused for safety, because it was not confirmed or failed a safety check. Nothing was changed. */
 export class RefusedError extends Error {
@@ -41,13 +50,17 @@ const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
   UNAVAILABLE: "is the cluster running? 'seqctl cluster status' shows its health",
   TIMEOUT: "try a longer --timeout; 'seqctl cluster status' shows the cluster's health",
   RESOURCE_EXHAUSTED: 'try again in a moment',
-  WOULD_LOSE_QUORUM: "bring other stores up first; 'seqctl member list' shows them, and when they are lost for good: 'seqsvr store recover --help'",
+  WOULD_LOSE_QUORUM:
+    "bring other stores up first; 'seqctl member list' shows them, " +
+    "and when they are lost for good: 'seqsvr store recover --help'",
   PROTOCOL: 'is the server at that address a seqsvr of the same version?',
 };
 
-const FREE_SPACE = "free some space ('df -h' and 'df -i' show what is left) and start again; a store loses nothing that it acknowledged";
+const FREE_SPACE =
+  "free some space ('df -h' and 'df -i' show what is left) and start again; a store loses nothing that it acknowledged";
 const REPLACE_DISK =
-  "check 'dmesg'; if a store's data is lost, write its new config (join: true) with 'seqctl member config NAME --out FILE', " +
+  "check 'dmesg'; if a store's data is lost, write its new config (join: " +
+  "true) with 'seqctl member config NAME --out FILE', " +
   "start it with an empty dataDir, and run 'seqctl member replace NAME'";
 
 /** LevelDB reports a system error only by its glibc or musl message, so each row has both forms. */
@@ -55,7 +68,12 @@ const DISK_FAULTS = [
   { code: 'ENOSPC', text: /No space left on device$/, cause: 'the disk is full', cure: FREE_SPACE },
   { code: 'EDQUOT', text: /[Qq]uota exceeded$/, cause: 'the disk quota is used up', cure: FREE_SPACE },
   { code: 'EIO', text: /(Input\/output|I\/O) error$/, cause: 'the disk is failing', cure: REPLACE_DISK },
-  { code: 'EROFS', text: /Read-only file system$/, cause: 'the file system is read-only', cure: `mount it writable, or ${REPLACE_DISK}` },
+  {
+    code: 'EROFS',
+    text: /Read-only file system$/,
+    cause: 'the file system is read-only',
+    cure: `mount it writable, or ${REPLACE_DISK}`,
+  },
 ] as const;
 
 /** The maximum length of a cause chain, which guards against cycles. */
@@ -75,14 +93,25 @@ export function exitCodeOf(error: unknown): number {
  */
 export function explain(
   error: unknown,
-  options: { readonly debug: boolean } & { readonly [Key in 'changes' | 'request' | 'devCommand']?: string | undefined },
+  options: { readonly debug: boolean } & {
+    readonly [Key in 'changes' | 'request' | 'devCommand']?: string | undefined;
+  },
 ): string {
   const lines = [headline(error)];
   const endpoint = endpointOf(error);
-  if (endpoint !== undefined) lines.push(`asked ${endpoint}${options.request === undefined ? '' : `, request ${options.request}`}`);
+  if (endpoint !== undefined)
+    lines.push(`asked ${endpoint}${options.request === undefined ? '' : `, request ${options.request}`}`);
   const advice = adviceOn(error);
-  if (options.devCommand !== undefined && error instanceof SeqError && advice === ADVICE.UNAVAILABLE && isConnectionRefused(error))
-    lines.push(`is the cluster running? --endpoints or a context names yours; '${options.devCommand}' starts one for development here`);
+  if (
+    options.devCommand !== undefined &&
+    error instanceof SeqError &&
+    advice === ADVICE.UNAVAILABLE &&
+    isConnectionRefused(error)
+  )
+    lines.push(
+      'is the cluster running? --endpoints or a context names yours; ' +
+        `'${options.devCommand}' starts one for development here`,
+    );
   else if (advice !== undefined) lines.push(advice);
   if (error instanceof SeqError && error.maybeAllocated)
     lines.push(options.changes ?? 'a number may have been handed out and lost: a gap, never a repeat');
@@ -103,7 +132,9 @@ function nameOf(error: unknown): string {
 
 /** The endpoint that was called last. `undefined` if none was called. */
 function endpointOf(error: unknown): string | undefined {
-  return error instanceof Error ? chainOf(error).flatMap((cause) => (SeqError.is(cause) ? (cause.endpoint ?? []) : []))[0] : undefined;
+  return error instanceof Error
+    ? chainOf(error).flatMap((cause) => (SeqError.is(cause) ? (cause.endpoint ?? []) : []))[0]
+    : undefined;
 }
 
 function adviceOn(error: unknown): string | undefined {
@@ -112,10 +143,13 @@ function adviceOn(error: unknown): string | undefined {
   if (error instanceof ExternalSystemError) return undefined;
   const onTls = tlsAdvice(error);
   if (onTls !== undefined) return onTls;
-  if (error instanceof SeqError) return ADVICE[error.code === 'TIMEOUT' && isConnectionRefused(error) ? 'UNAVAILABLE' : error.code];
+  if (error instanceof SeqError)
+    return ADVICE[error.code === 'TIMEOUT' && isConnectionRefused(error) ? 'UNAVAILABLE' : error.code];
   if (error instanceof RefusedError) return undefined;
-  if (error instanceof CorruptionError) return 'keep a copy of the data directory; OPERATIONS.md explains how to recover the node';
-  if (error instanceof SnapshotCorruptionError) return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
+  if (error instanceof CorruptionError)
+    return 'keep a copy of the data directory; OPERATIONS.md explains how to recover the node';
+  if (error instanceof SnapshotCorruptionError)
+    return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
   const onDisk = diskAdvice(error);
   if (onDisk !== undefined) return onDisk;
   // Any other failed system call needs no explanation.
@@ -126,14 +160,18 @@ function adviceOn(error: unknown): string | undefined {
 /** Names the cause and the cure of a full or failing disk. Returns `undefined` for any other error. */
 export function diskAdvice(error: unknown): string | undefined {
   const chain = error instanceof Error ? chainOf(error) : [];
-  const fault = DISK_FAULTS.find(({ code, text }) => chain.some((cause) => text.test(cause.message) || hasCode(cause, code)));
+  const fault = DISK_FAULTS.find(({ code, text }) =>
+    chain.some((cause) => text.test(cause.message) || hasCode(cause, code)),
+  );
   return fault && `${fault.cause} (${fault.code}): ${fault.cure}`;
 }
 
 /** Whether a server could not resolve or bind its own address. A failed gRPC call, in contrast, names an endpoint. */
 function isListenFailure(error: unknown): boolean {
   if (!SeqError.is(error, 'UNAVAILABLE') || endpointOf(error) !== undefined) return false;
-  return chainOf(error).some((cause) => 'syscall' in cause && (cause.syscall === 'listen' || cause.syscall === 'getaddrinfo'));
+  return chainOf(error).some(
+    (cause) => 'syscall' in cause && (cause.syscall === 'listen' || cause.syscall === 'getaddrinfo'),
+  );
 }
 
 /** Recognises that only one side uses TLS, in which case a longer timeout would not help. */
@@ -143,10 +181,14 @@ function tlsAdvice(error: unknown): string | undefined {
   const messages = chainOf(error)
     .map(({ message }) => message)
     .join('\n');
+  const override = `give --ca '' to override a context or SEQSVR_CA`;
   if (/wrong version number|before secure TLS/.test(messages))
-    return "does that port speak TLS at all? if not, leave --ca out, or give --ca '' to override a context or SEQSVR_CA";
+    return `does that port speak TLS at all? if not, leave --ca out, or ${override}`;
   if (/ECONNRESET|Protocol error|Failed to connect/.test(messages))
-    return 'the server closed the connection: does the port speak TLS? then give --ca, --cert and --key; otherwise the node may be starting or stopping';
+    return (
+      'the server closed the connection: does the port speak TLS? then give --ca, ' +
+      '--cert and --key; otherwise the node may be starting or stopping'
+    );
   return undefined;
 }
 
@@ -155,7 +197,9 @@ function isConnectionRefused(error: SeqError): boolean {
   const chain = chainOf(error);
   if (chain.some((cause) => hasCode(cause, 'ECONNREFUSED'))) return true;
   // grpc-js discards the socket's error and keeps only its text.
-  return chain.some((cause) => SeqError.is(cause, 'UNAVAILABLE') && /ECONNREFUSED|connection refused/.test(cause.message));
+  return chain.some(
+    (cause) => SeqError.is(cause, 'UNAVAILABLE') && /ECONNREFUSED|connection refused/.test(cause.message),
+  );
 }
 
 function withCauses(error: Error): string {
@@ -167,6 +211,7 @@ function withCauses(error: Error): string {
 /** Lists the error and its causes, outermost first. */
 function chainOf(error: Error): Error[] {
   const chain: Error[] = [];
-  for (let current: unknown = error; chain.length < CAUSES_MAX && current instanceof Error; current = current.cause) chain.push(current);
+  for (let current: unknown = error; chain.length < CAUSES_MAX && current instanceof Error; current = current.cause)
+    chain.push(current);
   return chain;
 }

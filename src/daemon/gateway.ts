@@ -13,7 +13,12 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import { Metrics } from '../telemetry/metrics.js';
-import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
+import {
+  addCallMetrics,
+  addCertificateMetrics,
+  addLimiterMetrics,
+  addRoutingMetrics,
+} from '../telemetry/node-metrics.js';
 import { gatewayPages, withAdmin } from './admin.js';
 import { gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
@@ -38,7 +43,11 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   const { clock, log, fail: onBug } = context;
   const { listen, advertise, adminListen, endpoints, cluster } = config;
   const metrics = new Metrics({ version: programVersion() });
-  const host = { context, security, telemetry: gatewayTelemetry(metrics, { name: config.name, version: programVersion(), clock }) };
+  const host = {
+    context,
+    security,
+    telemetry: gatewayTelemetry(metrics, { name: config.name, version: programVersion(), clock }),
+  };
   const client = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
   const probe = new ClusterProbe(partsOf(client).sets, context);
   const quotas = callerQuotas(config.limits);
@@ -49,7 +58,10 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   const isReady = (): boolean => probe.isReachable;
   const openGrpc = async (address: string) =>
     (grpc = await GrpcGateway.start({ address, advertise, clock, wire: security.transport, isReady, onBug }));
-  const ports = [...(listen === undefined ? [] : [{ protocol: 'grpc', open: () => openGrpc(listen) }]), ...gatewayPortsOf(config, host)];
+  const ports = [
+    ...(listen === undefined ? [] : [{ protocol: 'grpc', open: () => openGrpc(listen) }]),
+    ...gatewayPortsOf(config, host),
+  ];
   const status = (): GatewayStatus | undefined => {
     const own = host.telemetry.gatewayStatus();
     return own && { ...own, protocols: ports.map(({ protocol }) => protocol) };
@@ -71,8 +83,16 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   addLimiterMetrics(metrics, () => grpc?.stats);
   addCallMetrics(metrics, () => grpc?.stats?.methods ?? []);
   addRoutingMetrics(metrics, table);
-  metrics.gauge('seqsvr_gateway_cluster_reachable', 'Whether a node of the cluster answers this gateway (1) or not (0).', () => Number(isReady()));
-  metrics.counterOf('seqsvr_gateway_over_quota_total', 'Operations that this gateway rejected for a quota.', () => quotas?.refusedCount ?? 0);
+  metrics.gauge(
+    'seqsvr_gateway_cluster_reachable',
+    'Whether a node of the cluster answers this gateway (1) or not (0).',
+    () => Number(isReady()),
+  );
+  metrics.counterOf(
+    'seqsvr_gateway_over_quota_total',
+    'Operations that this gateway rejected for a quota.',
+    () => quotas?.refusedCount ?? 0,
+  );
   const telemetry = { metrics, checks: [{ name: 'cluster reachable', isPassed: isReady }], pages: gatewayPages(table) };
   return withAdmin({ address: adminListen, config, telemetry, context, security: security.callers, start });
 }
@@ -84,7 +104,9 @@ interface CheckInOptions extends Pick<ProcessContext, 'clock'> {
   readonly onBug: (error: unknown) => void;
 }
 
-/** Reports to every store, so that each console shows this gateway. The returned function signs off and closes the pool. */
+/**
+ * Reports to every store, so that each console shows this gateway. The returned function signs off and closes the pool.
+ */
 function checkInRegularly({ clock, pool, table, status, onBug }: CheckInOptions): () => Promise<void> {
   const checkIn = async (hasStopped: boolean): Promise<void> => {
     const { clusterId, stores = [] } = table() ?? {};
@@ -92,9 +114,12 @@ function checkInRegularly({ clock, pool, table, status, onBug }: CheckInOptions)
     pool.setCluster(clusterId);
     pool.keepOnly(addresses);
     const request = { gateway: status(), hasStopped };
-    const send = (address: string) => pool.to(address).call(ConsoleServiceService.checkIn, request, { timeoutMs: CHECK_IN_LIMIT_MS });
+    const send = (address: string) =>
+      pool.to(address).call(ConsoleServiceService.checkIn, request, { timeoutMs: CHECK_IN_LIMIT_MS });
     // A store may be down, be older than 0.3.0, or have no console. The gateway serves regardless.
-    await Promise.all([...addresses].map((address) => send(address).catch((error: unknown) => SeqError.is(error) || onBug(error))));
+    await Promise.all(
+      [...addresses].map((address) => send(address).catch((error: unknown) => SeqError.is(error) || onBug(error))),
+    );
   };
   let last = checkIn(false);
   const cancel = every(clock, CHECK_IN_EVERY_MS, () => {
@@ -138,7 +163,8 @@ class ClusterProbe {
     const error = errors.includes(undefined) ? undefined : errors[0];
     if (error?.code === 'CLOSED' || this.#isReachable === (error === undefined)) return error;
     this.#isReachable = error === undefined;
-    if (error === undefined) this.#context.log.write('info', 'clusterReached', { cluster: this.#sets.home.cache.clusterId });
+    if (error === undefined)
+      this.#context.log.write('info', 'clusterReached', { cluster: this.#sets.home.cache.clusterId });
     else this.#context.log.write('warn', 'clusterUnreachable', { error });
     return error;
   }

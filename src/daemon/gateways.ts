@@ -40,10 +40,15 @@ const OPENERS: Readonly<Record<GatewayKey, (address: string, host: GatewayHost) 
 };
 
 /** Lists the ports of GATEWAY_PORTS that a config enables. */
-export function gatewayPortsOf(config: { readonly [Key in GatewayKey]?: string | undefined }, host: GatewayHost): GatewayPort[] {
+export function gatewayPortsOf(
+  config: { readonly [Key in GatewayKey]?: string | undefined },
+  host: GatewayHost,
+): GatewayPort[] {
   return (Object.keys(OPENERS) as GatewayKey[]).flatMap((key) => {
     const address = config[key];
-    return address === undefined ? [] : [{ protocol: key.replace('Listen', ''), open: () => OPENERS[key](address, host) }];
+    return address === undefined
+      ? []
+      : [{ protocol: key.replace('Listen', ''), open: () => OPENERS[key](address, host) }];
   });
 }
 

@@ -27,9 +27,10 @@ interface LineDoc extends EventDoc<string> {
 }
 
 type LineDocs = typeof LINE_DOCS;
-type DocOf<Component extends keyof LineDocs, Event extends keyof LineDocs[Component]> = LineDocs[Component][Event] extends infer Doc extends LineDoc
-  ? Doc
-  : never;
+type DocOf<
+  Component extends keyof LineDocs,
+  Event extends keyof LineDocs[Component],
+> = LineDocs[Component][Event] extends infer Doc extends LineDoc ? Doc : never;
 
 /** The entry of a node event in docs/events.md. */
 interface EventDoc<Field> {
@@ -48,7 +49,11 @@ type DocsOf<Event extends { readonly type: string }> = {
  */
 export const LINE_DOCS = {
   process: {
-    processStarting: { level: 'info', when: 'The config file was loaded and is valid.', fields: ['role', 'config', 'pid'] },
+    processStarting: {
+      level: 'info',
+      when: 'The config file was loaded and is valid.',
+      fields: ['role', 'config', 'pid'],
+    },
     settingDoubted: {
       level: 'warn',
       when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
@@ -56,7 +61,10 @@ export const LINE_DOCS = {
     },
     grpcServedPlainly: {
       level: 'warn',
-      when: 'The internals of the installed grpc-js (`found`) differ from those of the tested version. The node serves without the features in `leftOut`. To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
+      when:
+        'The internals of the installed grpc-js (`found`) differ from those of the tested version. ' +
+        'The node serves without the features in `leftOut`. ' +
+        'To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
       fields: ['found', 'tested', 'leftOut'],
     },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
@@ -65,13 +73,19 @@ export const LINE_DOCS = {
     clusterUnreachable: { level: 'warn', when: 'No node of its cluster answers a gateway.', fields: ['error'] },
     monotonicityViolated: {
       level: 'error',
-      when: "The gateways' client received a duplicate number, or a number that is not above the result of an already completed call (`earlier`). Investigate immediately.",
+      when:
+        "The gateways' client received a duplicate number, or a number that is not above " +
+        'the result of an already completed call (`earlier`). Investigate immediately.',
       fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
     },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },
     processStopping: { level: 'info', when: 'A signal or the supervisor asked the node to stop.', fields: ['signal'] },
     processStopped: { level: 'info', when: 'The node stopped cleanly.', fields: [] },
-    processFailed: { level: 'fatal', when: 'The process is exiting because of a bug, a storage error or a startup failure.', fields: ['error'] },
+    processFailed: {
+      level: 'fatal',
+      when: 'The process is exiting because of a bug, a storage error or a startup failure.',
+      fields: ['error'],
+    },
     hangupIgnored: {
       level: 'info',
       when: 'The node ignored SIGHUP because it was started without a terminal, as under nohup.',
@@ -84,7 +98,9 @@ export const LINE_DOCS = {
     },
     tracingFailed: {
       level: 'warn',
-      when: 'The OpenTelemetry SDK threw an error. Spans may be missing; nothing else is affected. Logged once per process.',
+      when:
+        'The OpenTelemetry SDK threw an error. Spans may be missing; ' +
+        'nothing else is affected. Logged once per process.',
       fields: ['error'],
     },
     quarantined: {
@@ -92,7 +108,11 @@ export const LINE_DOCS = {
       when: "The store's data is corrupt. The store serves only its status.",
       fields: ['reason', 'sinceUnixMs'],
     },
-    quarantineNotNoted: { level: 'error', when: 'The quarantine note could not be written to disk. The process exits.', fields: ['error'] },
+    quarantineNotNoted: {
+      level: 'error',
+      when: 'The quarantine note could not be written to disk. The process exits.',
+      fields: ['error'],
+    },
     rejoining: {
       level: 'warn',
       when: "At an operator's request, the store set its corrupt data aside and is rejoining as a new member.",
@@ -102,13 +122,19 @@ export const LINE_DOCS = {
   arbiter: {
     arbiterHeld: {
       level: 'warn',
-      when: 'The arbiter stopped reassigning sections because too many AllocSvrs went silent at once. Repeated while this lasts.',
+      when:
+        'The arbiter stopped reassigning sections because too many AllocSvrs went silent at once. ' +
+        'Repeated while this lasts.',
       fields: ['why'],
     },
     arbiterGoesOn: { level: 'warn', when: 'The arbiter resumed reassigning sections.', fields: ['why'] },
   },
   security: {
-    certificateReplaced: { level: 'info', when: 'Changed certificate files were loaded.', fields: ['cert', 'endsAt', 'endsInMs'] },
+    certificateReplaced: {
+      level: 'info',
+      when: 'Changed certificate files were loaded.',
+      fields: ['cert', 'endsAt', 'endsInMs'],
+    },
     certificateRefused: {
       level: 'error',
       when: 'The changed certificate files are invalid. The previous certificates stay in use.',
@@ -116,12 +142,22 @@ export const LINE_DOCS = {
     },
     certificatePassedOver: {
       level: 'error',
-      when: 'Part of `ca` or `cert` was unreadable at startup and was skipped. Certificates signed by a skipped CA are rejected.',
+      when:
+        'Part of `ca` or `cert` was unreadable at startup and was skipped. ' +
+        'Certificates signed by a skipped CA are rejected.',
       fields: ['ca', 'cert', 'reason'],
     },
-    certificateEndsSoon: { level: 'warn', when: 'A certificate expires within 14 days.', fields: ['cert', 'endsAt', 'days'] },
+    certificateEndsSoon: {
+      level: 'warn',
+      when: 'A certificate expires within 14 days.',
+      fields: ['cert', 'endsAt', 'days'],
+    },
     tokensReplaced: { level: 'info', when: 'The changed token file was loaded.', fields: ['file', 'count'] },
-    tokensRefused: { level: 'error', when: 'The changed token file is invalid. The previous tokens stay in use.', fields: ['file', 'reason'] },
+    tokensRefused: {
+      level: 'error',
+      when: 'The changed token file is invalid. The previous tokens stay in use.',
+      fields: ['file', 'reason'],
+    },
     handshakeRefused: { level: 'debug', when: 'A TLS connection was refused.', fields: ['port', 'reason'] },
   },
   supervisor: {
@@ -129,7 +165,9 @@ export const LINE_DOCS = {
     workerGone: { level: 'error', when: 'A worker exited unexpectedly.', fields: ['worker', 'how', 'restartInMs'] },
     deathReported: {
       level: 'info',
-      when: 'The stores were notified that this incarnation exited, so the arbiter need not wait for its lease to expire.',
+      when:
+        'The stores were notified that this incarnation exited, ' +
+        'so the arbiter need not wait for its lease to expire.',
       fields: ['allocId', 'incarnation', 'tookMs'],
     },
     deathNotReported: {
@@ -143,7 +181,10 @@ export const LINE_DOCS = {
 /** The events of a StoreSvr (component `store`). The compiler requires an entry for each. */
 export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
   roleChanged: { when: "The store's Raft role, term or known leader changed.", fields: ['role', 'term', 'leaderId'] },
-  leaderReady: { when: 'The leader applied an entry of its own term, so it can now serve reads and run the arbiter.', fields: ['term'] },
+  leaderReady: {
+    when: 'The leader applied an entry of its own term, so it can now serve reads and run the arbiter.',
+    fields: ['term'],
+  },
   confChanged: { when: 'The members of the Raft group changed.', fields: ['index', 'confState'] },
   snapshotInstalled: { when: "A snapshot replaced the store's log and state.", fields: ['index', 'term'] },
   snapshotUnreadable: { when: 'A snapshot from a peer was unreadable and was discarded.', fields: [`from`, 'index'] },
@@ -156,27 +197,54 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
   started: { when: 'The store loaded its data and is serving.', fields: ['nodeUuid', 'lastIndex', 'appliedIndex'] },
   peerUp: { when: 'A stream to a peer opened.', fields: ['peerId', 'lane'] },
   peerDown: { when: 'A stream to a peer broke, or could not be opened.', fields: ['peerId', 'lane', 'why'] },
-  peerSlow: { when: 'The stream to a peer is full. Messages are dropped until the peer reads again.', fields: ['peerId', 'lane'] },
+  peerSlow: {
+    when: 'The stream to a peer is full. Messages are dropped until the peer reads again.',
+    fields: ['peerId', 'lane'],
+  },
   peerDropped: {
     when: 'Messages to a peer were dropped. Logged immediately, then at most once a minute with a count.',
     fields: ['peerId', 'lane', 'why', 'count'],
   },
-  peerRefused: { when: 'A peer or one of its streams was rejected. Throttled like `peerDropped`.', fields: ['nodeId', 'reason', 'why', 'count'] },
+  peerRefused: {
+    when: 'A peer or one of its streams was rejected. Throttled like `peerDropped`.',
+    fields: ['nodeId', 'reason', 'why', 'count'],
+  },
   badMessage: {
     when: 'An accepted peer sent an invalid message, which was dropped. Throttled like `peerDropped`.',
     fields: ['peerId', 'why', 'count'],
   },
-  snapshotRefused: { when: 'A snapshot from a peer failed validation. Throttled like `peerDropped`.', fields: ['peerId', 'why', 'count'] },
-  snapshotSending: { when: 'The leader began sending a snapshot to a member that is far behind.', fields: ['peerId', 'index', 'totalBytes'] },
-  snapshotSent: { when: 'A snapshot was delivered to a member.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'tookMs'] },
-  snapshotFailed: { when: 'A snapshot could not be delivered. Raft will retry.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'why'] },
-  snapshotReceived: { when: 'A snapshot was received, verified and passed to Raft.', fields: ['peerId', 'index', 'totalBytes'] },
+  snapshotRefused: {
+    when: 'A snapshot from a peer failed validation. Throttled like `peerDropped`.',
+    fields: ['peerId', 'why', 'count'],
+  },
+  snapshotSending: {
+    when: 'The leader began sending a snapshot to a member that is far behind.',
+    fields: ['peerId', 'index', 'totalBytes'],
+  },
+  snapshotSent: {
+    when: 'A snapshot was delivered to a member.',
+    fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'tookMs'],
+  },
+  snapshotFailed: {
+    when: 'A snapshot could not be delivered. Raft will retry.',
+    fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'why'],
+  },
+  snapshotReceived: {
+    when: 'A snapshot was received, verified and passed to Raft.',
+    fields: ['peerId', 'index', 'totalBytes'],
+  },
   ceilingsFolded: {
     when: 'A key section had too many own ceilings, so the lowest now lift all its keys after a crash.',
     fields: ['section', 'ceilingCount', 'formerMaxSeq', 'maxSeq'],
   },
-  backupSent: { when: 'An operator downloaded a snapshot of the cluster.', fields: ['index', 'totalBytes', 'takenAtMs'] },
-  removedFromCluster: { when: 'A member reported that this store was removed from the cluster. The store stops.', fields: ['by'] },
+  backupSent: {
+    when: 'An operator downloaded a snapshot of the cluster.',
+    fields: ['index', 'totalBytes', 'takenAtMs'],
+  },
+  removedFromCluster: {
+    when: 'A member reported that this store was removed from the cluster. The store stops.',
+    fields: ['by'],
+  },
   settingIgnored: {
     when: 'The config file differs from a setting that was fixed at bootstrap. The committed value applies.',
     fields: ['setting', 'committed', 'configured'],
@@ -186,60 +254,112 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     when: 'A new incarnation of an AllocSvr registered and superseded its earlier incarnations.',
     fields: ['allocId', 'incarnation', 'address'],
   },
-  memberKnown: { when: "A member's data directory id and address were committed.", fields: ['nodeId', 'nodeUuid', 'peerAddress'] },
+  memberKnown: {
+    when: "A member's data directory id and address were committed.",
+    fields: ['nodeId', 'nodeUuid', 'peerAddress'],
+  },
   memberAdded: { when: 'A member was added as a learner.', fields: ['nodeId', 'name', 'nodeUuid'] },
   memberPromoted: { when: 'A learner was promoted to voter.', fields: ['nodeId'] },
-  memberReplacing: { when: 'A joint configuration change makes `nodeId` a voter and removes `oldId`.', fields: ['nodeId', 'oldId'] },
+  memberReplacing: {
+    when: 'A joint configuration change makes `nodeId` a voter and removes `oldId`.',
+    fields: ['nodeId', 'oldId'],
+  },
   memberRemoved: { when: 'A member was removed. Its data directory can never be used again.', fields: ['nodeId'] },
   stateDiffers: {
-    when: 'Another replica has a different state at the same log index, and it is unclear which is wrong. An alarm is raised.',
+    when:
+      'Another replica has a different state at the same log index, ' +
+      'and it is unclear which is wrong. An alarm is raised.',
     fields: [`from`, 'index'],
   },
-  dataDeleted: { when: 'A file of the data directory is gone. Repeated every 10 s, and an alarm is raised.', fields: ['path'] },
-  levelRaised: { when: 'The cluster level was raised. Versions that do not support it are rejected from now on.', fields: ['level', 'reason'] },
+  dataDeleted: {
+    when: 'A file of the data directory is gone. Repeated every 10 s, and an alarm is raised.',
+    fields: ['path'],
+  },
+  levelRaised: {
+    when: 'The cluster level was raised. Versions that do not support it are rejected from now on.',
+    fields: ['level', 'reason'],
+  },
   levelHeld: { when: 'An operator put the cluster level on hold.', fields: ['reason'] },
   levelReleased: { when: 'The hold was lifted, so the cluster level may rise again.', fields: ['reason'] },
-  allocDraining: { when: 'An AllocSvr is draining: it hands off its sections and receives no new ones.', fields: ['allocId', 'incarnation'] },
-  sectionsAssigned: { when: 'The arbiter assigned sections to an owner.', fields: ['sectionCount', 'reason', 'version', 'cause'] },
+  allocDraining: {
+    when: 'An AllocSvr is draining: it hands off its sections and receives no new ones.',
+    fields: ['allocId', 'incarnation'],
+  },
+  sectionsAssigned: {
+    when: 'The arbiter assigned sections to an owner.',
+    fields: ['sectionCount', 'reason', 'version', 'cause'],
+  },
   movePlanned: {
     when: 'The arbiter planned to move sections. Their owner keeps serving them until the handoff.',
     fields: ['sectionCount', 'reason', 'version', 'cause'],
   },
   sectionsReleased: { when: 'An owner released sections.', fields: ['allocId', 'releasedCount', 'refusedCount'] },
-  commandRefused: { when: 'The state machine rejected a log entry. The state is unchanged.', fields: ['command', 'code', 'why'] },
+  commandRefused: {
+    when: 'The state machine rejected a log entry. The state is unchanged.',
+    fields: ['command', 'code', 'why'],
+  },
 };
 
 /** The events of an AllocSvr (component `alloc`). `leftOutCount` counts the repeats suppressed since the last line. */
 export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   registered: { when: 'This incarnation registered with the stores.', fields: ['clusterId', 'incarnation'] },
-  registerFailed: { when: 'The stores were unreachable or rejected the registration. The AllocSvr retries.', fields: ['error'] },
+  registerFailed: {
+    when: 'The stores were unreachable or rejected the registration. The AllocSvr retries.',
+    fields: ['error'],
+  },
   leaseRenewed: { when: 'The lease was renewed.', fields: ['leftMs', 'tookMs'] },
-  renewalFailed: { when: 'A renewal failed. The lease expires in `leftMs`.', fields: ['error', 'leftMs', 'leftOutCount'] },
+  renewalFailed: {
+    when: 'A renewal failed. The lease expires in `leftMs`.',
+    fields: ['error', 'leftMs', 'leftOutCount'],
+  },
   leaseLost: { when: 'The lease expired. The AllocSvr stops serving until a renewal succeeds.', fields: [] },
   leaseRegained: { when: 'The AllocSvr holds a lease again.', fields: ['afterMs'] },
   renewalsSpedUp: {
-    when: "The cluster's lease is too short for the configured renewal interval. The AllocSvr renews every `everyMs` instead.",
+    when:
+      "The cluster's lease is too short for the configured renewal interval. " +
+      'The AllocSvr renews every `everyMs` instead.',
     fields: ['leaseMs', 'everyMs'],
   },
   clockJumped: {
-    when: "One of this machine's clocks jumped relative to the others. The AllocSvr stops serving until a renewal sent after the jump succeeds.",
+    when:
+      "One of this machine's clocks jumped relative to the others. " +
+      'The AllocSvr stops serving until a renewal sent after the jump succeeds.',
     fields: ['kind', 'ms'],
   },
   eventLoopLagged: {
-    when: 'The event loop was blocked, or the process paused, for longer than the lease margin. Handled like `clockJumped`.',
+    when:
+      'The event loop was blocked, or the process paused, ' +
+      'for longer than the lease margin. Handled like `clockJumped`.',
     fields: ['ms', 'leftOutCount'],
   },
-  watchEnded: { when: 'The stream of routing table updates ended. The AllocSvr reopens it.', fields: ['error', 'leftOutCount'] },
-  tableAdopted: { when: 'The AllocSvr switched to a newer routing table.', fields: ['version', 'lostCount', 'ownedCount'] },
-  maxSeqRaised: { when: "A raise of a section's max_seq was committed.", fields: ['section', 'epoch', 'maxSeq', 'tookMs'] },
-  raiseFailed: { when: 'A raise request failed. The AllocSvr retries.', fields: ['sectionCount', 'error', 'leftOutCount'] },
-  raiseRefused: { when: 'A raise was rejected because the AllocSvr no longer owns the section.', fields: ['section', 'epoch', 'error'] },
+  watchEnded: {
+    when: 'The stream of routing table updates ended. The AllocSvr reopens it.',
+    fields: ['error', 'leftOutCount'],
+  },
+  tableAdopted: {
+    when: 'The AllocSvr switched to a newer routing table.',
+    fields: ['version', 'lostCount', 'ownedCount'],
+  },
+  maxSeqRaised: {
+    when: "A raise of a section's max_seq was committed.",
+    fields: ['section', 'epoch', 'maxSeq', 'tookMs'],
+  },
+  raiseFailed: {
+    when: 'A raise request failed. The AllocSvr retries.',
+    fields: ['sectionCount', 'error', 'leftOutCount'],
+  },
+  raiseRefused: {
+    when: 'A raise was rejected because the AllocSvr no longer owns the section.',
+    fields: ['section', 'epoch', 'error'],
+  },
   windowEmpty: {
     when: 'A call found the window empty and is waiting for a raise. This does not happen in steady state.',
     fields: ['section', 'epoch', 'leftOutCount'],
   },
   floorAboveCurrent: {
-    when: 'A caller reported a higher number than this owner has handed out. Either the caller is wrong or the section has a second owner. Investigate immediately.',
+    when:
+      'A caller reported a higher number than this owner has handed out. ' +
+      'Either the caller is wrong or the section has a second owner. Investigate immediately.',
     fields: ['section', 'epoch', 'floor', 'current', 'leftOutCount'],
   },
   handoffInstalled: {
@@ -247,16 +367,30 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['section', 'epoch', `from`, 'pageCount', 'tookMs'],
   },
   handoffFellBack: {
-    when: "A section's counters were unavailable. Each of its uids continues above the highest number handed out in the section.",
+    when:
+      "A section's counters were unavailable. " +
+      'Each of its uids continues above the highest number handed out in the section.',
     fields: ['section', 'epoch', `from`, 'tookMs'],
   },
   handoffUnfinished: {
-    when: 'A handoff of sections did not finish. With `stage` `move`, a clean stop ran out of time, so calls pause while it seals and saves the rest. With `release` or `fetch`, the stores or the next owner did not respond in time, so uids may jump.',
+    when:
+      'A handoff of sections did not finish. With `stage` `move`, a clean stop ran out of time, ' +
+      'so calls pause while it seals and saves the rest. With `release` or `fetch`, ' +
+      'the stores or the next owner did not respond in time, so uids may jump.',
     fields: ['stage', 'sectionCount'],
   },
-  handoffBroken: { when: 'A handoff stream from another AllocSvr broke. The receiver retries.', fields: ['address', 'error', 'leftOutCount'] },
-  countersSaved: { when: 'The AllocSvr stopped cleanly without a successor and saved its counters to a file.', fields: ['sectionCount', 'bytes'] },
-  countersFound: { when: 'The AllocSvr found counters that an earlier incarnation had saved.', fields: ['sectionCount'] },
+  handoffBroken: {
+    when: 'A handoff stream from another AllocSvr broke. The receiver retries.',
+    fields: ['address', 'error', 'leftOutCount'],
+  },
+  countersSaved: {
+    when: 'The AllocSvr stopped cleanly without a successor and saved its counters to a file.',
+    fields: ['sectionCount', 'bytes'],
+  },
+  countersFound: {
+    when: 'The AllocSvr found counters that an earlier incarnation had saved.',
+    fields: ['sectionCount'],
+  },
   countersNotSaved: {
     when: "The counters could not be saved. Each uid of these sections continues above its section's highest number.",
     fields: ['sectionCount', 'why'],
@@ -266,16 +400,27 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['why'],
   },
   countersRefused: {
-    when: 'The counters file is invalid, so uids will jump. Also logged if the file could not be deleted, which is harmless.',
+    when:
+      'The counters file is invalid, so uids will jump. ' +
+      'Also logged if the file could not be deleted, which is harmless.',
     fields: ['why'],
   },
-  ownershipConfirmed: { when: 'The stores confirmed ownership for a round of STRICT calls.', fields: ['callCount', 'sectionCount', 'tookMs'] },
+  ownershipConfirmed: {
+    when: 'The stores confirmed ownership for a round of STRICT calls.',
+    fields: ['callCount', 'sectionCount', 'tookMs'],
+  },
   confirmationFailed: {
     when: 'An ownership confirmation failed, and so did the STRICT calls that waited for it.',
     fields: ['callCount', 'error', 'leftOutCount'],
   },
-  sectionsSealed: { when: 'Sections were sealed. No more numbers are handed out in their current epochs.', fields: ['sectionCount'] },
-  sectionsReleased: { when: 'Sections were released, to their successors if they have any.', fields: ['releasedCount', 'refusedCount'] },
+  sectionsSealed: {
+    when: 'Sections were sealed. No more numbers are handed out in their current epochs.',
+    fields: ['sectionCount'],
+  },
+  sectionsReleased: {
+    when: 'Sections were released, to their successors if they have any.',
+    fields: ['releasedCount', 'refusedCount'],
+  },
   largeAdvance: {
     when: 'An advance skipped over a million numbers. The line has the component `audit`.',
     fields: ['counter', 'who', 'requestedBy', 'before', 'after', 'leftOutCount'],

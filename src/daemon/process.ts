@@ -121,7 +121,11 @@ export async function runProcess({
     const advice = diskAdvice(error);
     host.printError(advice === undefined ? headline(error) : `${headline(error)}; ${advice}`);
     // A refusal keeps its exit code even after startup; otherwise a service manager would restart the node forever.
-    return host.exit(error instanceof RefusedError || (error instanceof SeqError && running === undefined) ? exitCodeOf(error) : EXIT.failed);
+    return host.exit(
+      error instanceof RefusedError || (error instanceof SeqError && running === undefined)
+        ? exitCodeOf(error)
+        : EXIT.failed,
+    );
   };
   const stop = (signal: string): void => {
     if (isStopping) return host.exit(EXIT.interrupted);
@@ -151,7 +155,10 @@ export async function runProcess({
 export const systemProcess: ProcessHost = {
   isSupervised: process.env[SUPERVISED_ENV] === '1',
   hasTerminal: hasTerminal(),
-  incarnation: process.env[SUPERVISED_ENV] === '1' && process.env[INCARNATION_ENV] ? parseIncarnation(process.env[INCARNATION_ENV]) : undefined,
+  incarnation:
+    process.env[SUPERVISED_ENV] === '1' && process.env[INCARNATION_ENV]
+      ? parseIncarnation(process.env[INCARNATION_ENV])
+      : undefined,
   isConnected: () => process.connected,
   on: (event: string, handle: (error: unknown) => void) => void process.on(event, handle),
   send: (message) => void process.send?.(message, undefined, undefined, onSent),
@@ -189,5 +196,6 @@ function isStopMessage(message: unknown): message is StopMessage {
 
 /** A failed send means that the supervisor is gone. The 'disconnect' handler then exits the process. */
 function onSent(error: Error | null): void {
-  if (error !== null) process.stderr.write(`could not notify the supervisor that this node is ready: ${messageOf(error)}\n`);
+  if (error !== null)
+    process.stderr.write(`could not notify the supervisor that this node is ready: ${messageOf(error)}\n`);
 }

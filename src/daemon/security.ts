@@ -29,12 +29,21 @@ export interface NodeSecurity {
 }
 
 /** Loads the files of `tls` and watches them until closed. Throws INVALID_ARGUMENT if one is unreadable or invalid. */
-export function nodeSecurity(tls: TlsConfig | undefined, { clock, log: nodeLog }: { readonly clock: Clock; readonly log: NodeLog }): NodeSecurity {
+export function nodeSecurity(
+  tls: TlsConfig | undefined,
+  { clock, log: nodeLog }: { readonly clock: Clock; readonly log: NodeLog },
+): NodeSecurity {
   const log = nodeLog.component('security');
   const audit = eventLogger<AuditEvent>(nodeLog.component('audit'));
   if (tls === undefined) {
     const plain = nodeTransport({ audit });
-    return { transport: plain, peerTransport: plain, callers: undefined, certificatesLeft: () => ({}), close: () => undefined };
+    return {
+      transport: plain,
+      peerTransport: plain,
+      callers: undefined,
+      certificatesLeft: () => ({}),
+      close: () => undefined,
+    };
   }
   const closers: (() => void)[] = [];
   const tokens = tls.tokens === undefined ? undefined : track(watchTokenFile(tls.tokens, { clock, log })).lookup;
@@ -89,7 +98,11 @@ export async function withSecurity(security: NodeSecurity, start: () => Promise<
   }
 }
 
-function secondsLeft(port: string, { material: { ca, cert = '' } }: TlsIdentity, clock: Clock): Readonly<Record<string, number>> {
+function secondsLeft(
+  port: string,
+  { material: { ca, cert = '' } }: TlsIdentity,
+  clock: Clock,
+): Readonly<Record<string, number>> {
   const leftOf = (pem: string): number => (earliestExpiryMs(pem) - clock.wallMs()) / 1_000;
   return { [port]: leftOf(cert), [`${port}_roots`]: leftOf(ca) };
 }

@@ -84,8 +84,10 @@ export function listenForShutdown({
  * SIGHUP end the process, and SIGUSR1 opens Node's debugger, which asks for no credentials.
  */
 export function ignoreRotationSignals(): void {
-  for (const signal of ['SIGUSR1', 'SIGUSR2', ...(hasTerminal() ? [] : ['SIGHUP'])]) process.on(signal, () => undefined);
-  if (!process.features.inspector || DEBUGGER_FLAGS.test([...process.execArgv, process.env['NODE_OPTIONS']].join(' '))) return;
+  for (const signal of ['SIGUSR1', 'SIGUSR2', ...(hasTerminal() ? [] : ['SIGHUP'])])
+    process.on(signal, () => undefined);
+  if (!process.features.inspector || DEBUGGER_FLAGS.test([...process.execArgv, process.env['NODE_OPTIONS']].join(' ')))
+    return;
   // A SIGUSR1 that arrived while Node itself was starting has opened the debugger already.
   const inspector: typeof Inspector = createRequire(import.meta.url)('node:inspector');
   if (inspector.url() !== undefined) inspector.close();
@@ -102,7 +104,10 @@ export function hasTerminal(): boolean {
 }
 
 /** Detects that npm was killed. Its children would otherwise keep running, out of reach of Ctrl-C. */
-function watchParent({ clock, parentPid }: Required<Pick<ShutdownOptions, 'clock' | 'parentPid'>>, onExit: () => void): () => void {
+function watchParent(
+  { clock, parentPid }: Required<Pick<ShutdownOptions, 'clock' | 'parentPid'>>,
+  onExit: () => void,
+): () => void {
   if (process.env['npm_lifecycle_event'] === undefined) return () => undefined;
   const parent = parentPid();
   const shell = shellBetween(parent);

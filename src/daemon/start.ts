@@ -18,7 +18,11 @@ import { runProcess, STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS, systemProcess } fr
 import { requireTls } from './tls-files.js';
 
 /** Runs `seqsvr start --config FILE`: one production process. Never resolves, because a signal ends the process. */
-export async function start(options: { readonly config: string; readonly logLevel: LogLevel; readonly worker: number | undefined }): Promise<never> {
+export async function start(options: {
+  readonly config: string;
+  readonly logLevel: LogLevel;
+  readonly worker: number | undefined;
+}): Promise<never> {
   quietGrpc();
   requireDependencies();
   const { config, warnings } = await loadStartConfig(options);
@@ -34,7 +38,11 @@ export async function start(options: { readonly config: string; readonly logLeve
   collectWhenIdle({ clock: systemClock });
   log.write('info', 'processStarting', { role: config.role, config: options.config, pid: process.pid });
   for (const warning of warnings)
-    log.write('warn', 'settingDoubted', { at: `${warning.file}:${warning.line}`, key: warning.key, rule: warning.rule });
+    log.write('warn', 'settingDoubted', {
+      at: `${warning.file}:${warning.line}`,
+      key: warning.key,
+      rule: warning.rule,
+    });
   return runProcess({
     clock: systemClock,
     random: systemRandom,
@@ -49,7 +57,8 @@ export async function start(options: { readonly config: string; readonly logLeve
       omitStackTraces();
       if (!hasInternals()) warnOfUntestedGrpc(log);
       if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, { ...context, recentLog });
-      if (config.role === 'gateway') return (await import('./gateway.js')).serveGateway(config, { ...context, recentLog });
+      if (config.role === 'gateway')
+        return (await import('./gateway.js')).serveGateway(config, { ...context, recentLog });
       return (await import('./store.js')).serveStore(config, { ...context, recentLog });
     },
   });
@@ -83,7 +92,8 @@ async function loadStartConfig({
 async function dropForwardedAddresses(warnings: readonly ConfigWarning[]): Promise<readonly ConfigWarning[]> {
   const remaining: ConfigWarning[] = [];
   for (const warning of warnings)
-    if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen))) remaining.push(warning);
+    if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen)))
+      remaining.push(warning);
   return remaining;
 }
 

@@ -19,7 +19,9 @@ import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { storeTelemetry, type StoreTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
-/** The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher. */
+/**
+ * The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher.
+ */
 export const STORE_LEVELS = {
   written: 'debug',
   lateTick: 'warn',
@@ -70,7 +72,12 @@ function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: 
  * Starts a StoreSvr, or a quarantine server if the data is corrupt. `telemetry` is `undefined` without an admin port,
  * because the metrics could not be read anyway.
  */
-function serveDataDir(config: StoreConfig, context: ProcessContext, security: NodeSecurity, telemetry?: StoreTelemetry): Promise<Running> {
+function serveDataDir(
+  config: StoreConfig,
+  context: ProcessContext,
+  security: NodeSecurity,
+  telemetry?: StoreTelemetry,
+): Promise<Running> {
   const { dataDir } = config;
   const { clock, random } = context;
   return serveUnlessQuarantined({
@@ -96,14 +103,22 @@ interface StartOptions {
   readonly telemetry: StoreTelemetry | undefined;
 }
 
-async function startStore(config: StoreConfig, context: ProcessContext, { join, onFatal, security, telemetry }: StartOptions): Promise<Running> {
+async function startStore(
+  config: StoreConfig,
+  context: ProcessContext,
+  { join, onFatal, security, telemetry }: StartOptions,
+): Promise<Running> {
   const { clock, random, log, fail } = context;
   const { cluster, geometry, lease, raiseBy, writeTimeoutMs, keySlots = DEFAULT_KEY_SLOT_COUNT } = config;
   const logEvent = eventLogger<StoreEvent>(log.component('store'), STORE_LEVELS);
   const arbiterLog = log.component('arbiter');
   const alarms = new ActiveAlarms();
   let disk: DiskMonitor | undefined;
-  const observe = observeAll(logEvent, storeAlarms(alarms, clock), ...(telemetry === undefined ? [] : [telemetry.observe]));
+  const observe = observeAll(
+    logEvent,
+    storeAlarms(alarms, clock),
+    ...(telemetry === undefined ? [] : [telemetry.observe]),
+  );
   const server = await StoreServer.start({
     ...config,
     alarms,
@@ -116,7 +131,13 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
     clock,
     random,
     clusterId: cluster,
-    bootstrap: { geometry, lease, raiseBy, writeTimeoutMs, keySlots: keySlots === 0 ? undefined : drawKeySlots(keySlots, random) },
+    bootstrap: {
+      geometry,
+      lease,
+      raiseBy,
+      writeTimeoutMs,
+      keySlots: keySlots === 0 ? undefined : drawKeySlots(keySlots, random),
+    },
     keySlotsInFile: config.keySlots,
     build: { version: programVersion(), pid: process.pid },
     makeArbiter: (node) =>
@@ -135,7 +156,9 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
     onRemoved: () =>
       fail(
         new RefusedError(
-          `${config.name} was removed from its cluster: its data directory is no longer valid, so do not start it again; to use this machine again, empty its dataDir and write its file with 'seqctl member config ${config.name} --from FILE --out NEW'`,
+          `${config.name} was removed from its cluster: its data directory is no longer valid, ` +
+            'so do not start it again; to use this machine again, ' +
+            `empty its dataDir and write its file with 'seqctl member config ${config.name} --from FILE --out NEW'`,
         ),
       ),
   });

@@ -1,5 +1,14 @@
 import { type ChildProcess, spawn, type SpawnOptions } from 'node:child_process';
-import { closeSync, copyFileSync, existsSync, openSync, readFileSync, renameSync, statSync, truncateSync } from 'node:fs';
+import {
+  closeSync,
+  copyFileSync,
+  existsSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  truncateSync,
+} from 'node:fs';
 import { type Clock, sleep } from '../base/clock.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
@@ -90,7 +99,8 @@ export class Supervisor {
     const children = this.#options.specs.filter((spec) => spec.role === role).map((spec) => this.#spawn(spec));
     for (const child of children) void this.#watch(child);
     const isServing = (): boolean => this.serving(role).length === children.length;
-    while (!isServing() && !this.#stopping.signal.aborted) await sleep(this.#options.clock, POLL_EVERY_MS, this.#stopping.signal);
+    while (!isServing() && !this.#stopping.signal.aborted)
+      await sleep(this.#options.clock, POLL_EVERY_MS, this.#stopping.signal);
   }
 
   /** The latest process of every node that has been started. */
@@ -132,11 +142,16 @@ export class Supervisor {
     const outcome = await Promise.race([
       child.ready.then(() => 'ready'),
       child.exited,
-      sleep(this.#options.clock, READY_LIMIT_MS, timer.signal).then(() => `did not serve within ${READY_LIMIT_MS / 1000}s`),
+      sleep(this.#options.clock, READY_LIMIT_MS, timer.signal).then(
+        () => `did not serve within ${READY_LIMIT_MS / 1000}s`,
+      ),
     ]);
     timer.abort();
     if (outcome !== 'ready')
-      throw new SeqError('UNAVAILABLE', `${child.spec.name} ${outcome}; the end of its log (${child.spec.logFile}):\n${child.logTail()}`);
+      throw new SeqError(
+        'UNAVAILABLE',
+        `${child.spec.name} ${outcome}; the end of its log (${child.spec.logFile}):\n${child.logTail()}`,
+      );
   }
 
   /** Waits for a child to exit and restarts it, repeatedly. */
@@ -148,7 +163,9 @@ export class Supervisor {
       this.#reportPids();
       if (this.#stopping.signal.aborted) return;
       const restartInMs =
-        this.#options.restart && !child.isRefused ? this.#backoffMs(child.spec.name, this.#options.clock.nowMs() - startedMs) : undefined;
+        this.#options.restart && !child.isRefused
+          ? this.#backoffMs(child.spec.name, this.#options.clock.nowMs() - startedMs)
+          : undefined;
       this.#options.observe({ type: 'gone', child, how, restartInMs });
       if (restartInMs === undefined) return;
       await sleep(this.#options.clock, restartInMs, this.#stopping.signal);
@@ -230,7 +247,9 @@ export class Child {
         this.#hasExited = true;
         resolve(how);
       };
-      this.#process.once('exit', (code, signal) => end(signal === null ? `ended with exit code ${code}` : `was killed by ${signal}`));
+      this.#process.once('exit', (code, signal) =>
+        end(signal === null ? `ended with exit code ${code}` : `was killed by ${signal}`),
+      );
       // For a running process, 'error' only means that a signal or message was not delivered. It is not an exit.
       this.#process.on('error', (error) => {
         if (this.#process.pid === undefined) end(`could not be started: ${messageOf(error)}`);
@@ -273,7 +292,8 @@ export class Child {
 
   /** Freezes the process until resume(). Throws INVALID_ARGUMENT on Windows, which has no such signal. */
   pause(): void {
-    if (process.platform === 'win32') throw new SeqError('INVALID_ARGUMENT', 'pausing a process needs SIGSTOP, which Windows lacks');
+    if (process.platform === 'win32')
+      throw new SeqError('INVALID_ARGUMENT', 'pausing a process needs SIGSTOP, which Windows lacks');
     this.#isPaused = this.#process.kill('SIGSTOP');
   }
 
@@ -291,7 +311,9 @@ export class Child {
   }
 }
 
-/** Opens a new log file and keeps the previous one. Returns 'ignore' on failure, so that the child runs without a log. */
+/**
+ * Opens a new log file and keeps the previous one. Returns 'ignore' on failure, so that the child runs without a log.
+ */
 export function openLog(file: string): number | 'ignore' {
   const opened = ignoreSystemErrors(() => {
     if (existsSync(file)) renameSync(file, `${file}.1`);
@@ -314,7 +336,9 @@ export function rotateLog(file: string, bytesMax = LOG_BYTES_MAX): void {
   });
 }
 
-/** Runs a best-effort file operation. Returns `undefined` if a system call fails, as on a full disk or deleted folder. */
+/**
+ * Runs a best-effort file operation. Returns `undefined` if a system call fails, as on a full disk or deleted folder.
+ */
 export function ignoreSystemErrors<Value>(use: () => Value): Value | undefined {
   try {
     return use();

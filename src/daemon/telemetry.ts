@@ -23,8 +23,19 @@ import {
   requestsOf,
 } from '../telemetry/alloc-metrics.js';
 import { bit, Metrics } from '../telemetry/metrics.js';
-import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
-import { addDiskMetrics, addRaftMetrics, type RaftStats, StoreMetrics, type StoreReading } from '../telemetry/store-metrics.js';
+import {
+  addCallMetrics,
+  addCertificateMetrics,
+  addLimiterMetrics,
+  addRoutingMetrics,
+} from '../telemetry/node-metrics.js';
+import {
+  addDiskMetrics,
+  addRaftMetrics,
+  type RaftStats,
+  StoreMetrics,
+  type StoreReading,
+} from '../telemetry/store-metrics.js';
 import { allocPages, allocSample, storePages, storeSample, type Telemetry } from './admin.js';
 import type { NodeSecurity } from './security.js';
 
@@ -91,7 +102,12 @@ export function allocTelemetry(options: {
     ],
     adminStatus: () => ({
       adminAddress,
-      vitals: { ...allocVitals(server), raiseCount, certificateSecondsLeft: certificatesLeft(), gateways: [gateway.gatewayStatus() ?? []].flat() },
+      vitals: {
+        ...allocVitals(server),
+        raiseCount,
+        certificateSecondsLeft: certificatesLeft(),
+        gateways: [gateway.gatewayStatus() ?? []].flat(),
+      },
     }),
     listening: (address) => {
       adminAddress = address;
@@ -145,22 +161,32 @@ export function gatewayTelemetry(
 
 function forwardedCalls(client: Pick<SeqClient, 'metrics'>): CallCounts {
   const { requests, inFlight } = client.metrics();
-  const countOf = (matches: (code: string) => boolean): number => requests.reduce((sum, { code, count }) => sum + (matches(code) ? count : 0), 0);
-  return { servedCount: countOf((code) => code === 'OK'), refusedCount: countOf((code) => REFUSALS.has(code)), waitingCount: inFlight };
+  const countOf = (matches: (code: string) => boolean): number =>
+    requests.reduce((sum, { code, count }) => sum + (matches(code) ? count : 0), 0);
+  return {
+    servedCount: countOf((code) => code === 'OK'),
+    refusedCount: countOf((code) => REFUSALS.has(code)),
+    waitingCount: inFlight,
+  };
 }
 
 function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
   if (server === undefined) return NO_VITALS;
   // Stable and StableMany are left out, because they wait on purpose.
   const unary = server.serverStats.methods.filter(
-    ({ service, type, method }) => service === 'seqsvr.v1.SeqService' && type === 'unary' && !method.startsWith('Stable'),
+    ({ service, type, method }) =>
+      service === 'seqsvr.v1.SeqService' && type === 'unary' && !method.startsWith('Stable'),
   );
   const replyCounts = Array.from(server.exchangeStats.replies.counts, (frameCount, bucket) =>
     unary.reduce((sum, { durationCounts }) => sum + (durationCounts[bucket] ?? 0), frameCount),
   );
   const { openCount, lagMs } = server.node.stabilityStats;
   const { ok, unavailable, overloaded, timeout } = requestsOf(server.exchangeStats, unary);
-  const calls = { servedCount: ok, refusedCount: unavailable + overloaded + timeout, waitingCount: server.node.underWay['waiters'] ?? 0 };
+  const calls = {
+    servedCount: ok,
+    refusedCount: unavailable + overloaded + timeout,
+    waitingCount: server.node.underWay['waiters'] ?? 0,
+  };
   return { ...NO_VITALS, calls, replyCounts, reservationCount: openCount, stableLagMs: Math.ceil(lagMs) };
 }
 
@@ -235,8 +261,10 @@ export function storeTelemetry(options: {
   addRaftMetrics(metrics, () => (server === undefined ? undefined : readRaftStats(server)));
   addRoutingMetrics(metrics, () => server?.node.state.table());
   addDiskMetrics(metrics, dataDir);
-  metrics.gauge('seqsvr_store_quarantined', 'Whether this store is quarantined because its data is corrupt (1) or not (0).', () =>
-    bit(quarantined !== undefined),
+  metrics.gauge(
+    'seqsvr_store_quarantined',
+    'Whether this store is quarantined because its data is corrupt (1) or not (0).',
+    () => bit(quarantined !== undefined),
   );
   return {
     metrics,
@@ -274,7 +302,11 @@ export function storeTelemetry(options: {
 
 function storeObserver(store: StoreMetrics, isLeading: () => boolean): Observer<StoreEvent> {
   // Every store applies a decision, but only the leader counts it.
-  const decided = (event: { readonly sectionCount: number; readonly reason: string; readonly cause?: string }): void => {
+  const decided = (event: {
+    readonly sectionCount: number;
+    readonly reason: string;
+    readonly cause?: string;
+  }): void => {
     if (isLeading()) store.decided(event);
   };
   return observeTypes<StoreEvent>({
@@ -329,7 +361,10 @@ function readStore(server: WatchedStore): StoreReading {
     isArbiter: isLeading,
     isPaused: state.cluster?.policy.isPaused === true,
     // Use the routing table, which is cached until its version changes.
-    unassignedCount: (state.table()?.runs ?? []).reduce((sum, { alloc, sectionCount }) => sum + (alloc === undefined ? sectionCount : 0), 0),
+    unassignedCount: (state.table()?.runs ?? []).reduce(
+      (sum, { alloc, sectionCount }) => sum + (alloc === undefined ? sectionCount : 0),
+      0,
+    ),
     expiredCount: () => {
       const { role } = server.status();
       return role?.$case === 'store' ? (role.value.expiredCount ?? 0) : 0;

@@ -22,7 +22,11 @@ export function readTls({
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
 }): TlsMaterial {
-  return { ca: readPemFile(ca), cert: cert === undefined ? undefined : readPemFile(cert), key: key === undefined ? undefined : readPemFile(key) };
+  return {
+    ca: readPemFile(ca),
+    cert: cert === undefined ? undefined : readPemFile(cert),
+    key: key === undefined ? undefined : readPemFile(key),
+  };
 }
 
 /** Throws INVALID_ARGUMENT if a CA file has no usable root, because no connection could then be verified. */
@@ -44,10 +48,14 @@ interface WatchedFiles {
  * ignored. Each load warns if the certificate expires soon. Throws INVALID_ARGUMENT if the files are invalid at the
  * start.
  */
-export function watchTlsFiles(files: TlsFiles, { clock, log }: { readonly clock: Clock; readonly log: ComponentLog<'security'> }): WatchedFiles {
+export function watchTlsFiles(
+  files: TlsFiles,
+  { clock, log }: { readonly clock: Clock; readonly log: ComponentLog<'security'> },
+): WatchedFiles {
   let seen = readTls(files);
   const identity = new TlsIdentity(seen, { allowsNoRoots: true });
-  for (const reason of identity.problems) log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
+  for (const reason of identity.problems)
+    log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
   warnIfExpiring(identity.material);
   const close = every(clock, RELOAD_EVERY_MS, () => {
     let found: TlsMaterial | undefined;
@@ -67,7 +75,8 @@ export function watchTlsFiles(files: TlsFiles, { clock, log }: { readonly clock:
 
   function warnIfExpiring(material: TlsMaterial): void {
     const { endsAt, endsInMs } = expiryOf(material);
-    if (endsInMs < EXPIRES_SOON_MS) log.write('warn', 'certificateEndsSoon', { cert: files.cert, endsAt, days: Math.floor(endsInMs / 86_400_000) });
+    if (endsInMs < EXPIRES_SOON_MS)
+      log.write('warn', 'certificateEndsSoon', { cert: files.cert, endsAt, days: Math.floor(endsInMs / 86_400_000) });
   }
 
   function expiryOf({ cert }: TlsMaterial): { readonly endsAt: string; readonly endsInMs: number } {
@@ -100,14 +109,17 @@ function isDer(bytes: Buffer): boolean {
   const [tag, length = 0] = bytes;
   if (tag !== 0x30 || bytes.length < 8) return false;
   const size = length & 0x7f;
-  return length < 0x80 ? bytes.length === 2 + length : size >= 1 && size <= 4 && bytes.length === 2 + size + bytes.readUIntBE(2, size);
+  return length < 0x80
+    ? bytes.length === 2 + length
+    : size >= 1 && size <= 4 && bytes.length === 2 + size + bytes.readUIntBE(2, size);
 }
 
 function pemOf(der: Buffer, file: string): string {
   const decoders = [
     () => new X509Certificate(der).toString(),
     ...(['pkcs8', 'pkcs1', 'sec1'] as const).map(
-      (type) => () => createPrivateKey({ key: der, format: 'der', type }).export({ type: 'pkcs8', format: 'pem' }).toString(),
+      (type) => () =>
+        createPrivateKey({ key: der, format: 'der', type }).export({ type: 'pkcs8', format: 'pem' }).toString(),
     ),
   ];
   for (const read of decoders) {
@@ -119,6 +131,7 @@ function pemOf(der: Buffer, file: string): string {
   }
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `the file '${file}' is neither PEM nor a certificate or key in DER; convert a .pfx file with 'openssl pkcs12 -in FILE -nodes'`,
+    `the file '${file}' is neither PEM nor a certificate or key in DER; ` +
+      `convert a .pfx file with 'openssl pkcs12 -in FILE -nodes'`,
   );
 }

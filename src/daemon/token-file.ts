@@ -48,11 +48,13 @@ export function watchTokenFile(
 export function parseTokens(text: string, file: string): TokenLine[] {
   const lines = text.split('\n').map((line, at) => ({ words: withoutComment(line).split(/[\s,;]+/), at: at + 1 }));
   const found = lines.filter(({ words }) => words[0] !== '');
-  if (found.length > TOKENS_MAX) throw new SeqError('INVALID_ARGUMENT', `${file}: a file has at most ${TOKENS_MAX} tokens, got ${found.length}`);
+  if (found.length > TOKENS_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `${file}: a file has at most ${TOKENS_MAX} tokens, got ${found.length}`);
   return found.map(({ words: [hash = '', role = '', name = '', ...others], at }) => {
     // Quote only text that cannot be a token, because an operator may have pasted the token itself into any column.
     const refused = (rule: string): SeqError => new SeqError('INVALID_ARGUMENT', `${file}:${at}: ${rule}`);
-    if (!/^[0-9a-f]{64}$/i.test(hash) || others.length > 0) throw refused('must be the SHA-256 of a token (64 hex digits), a role and a name');
+    if (!/^[0-9a-f]{64}$/i.test(hash) || others.length > 0)
+      throw refused('must be the SHA-256 of a token (64 hex digits), a role and a name');
     const known = (['client', 'admin', 'monitor'] as const).find((each) => each === role.toLowerCase());
     if (known === undefined) {
       const shown = /^[a-z]{1,12}$/i.test(role) ? `, got '${role}'` : '';

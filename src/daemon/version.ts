@@ -4,7 +4,9 @@ import { dirname, join } from 'node:path';
 
 /** The version in package.json. */
 export function programVersion(): string {
-  const { version } = JSON.parse(readFileSync(join(packageFolder(), 'package.json'), 'utf8')) as { readonly version: string };
+  const { version } = JSON.parse(readFileSync(join(packageFolder(), 'package.json'), 'utf8')) as {
+    readonly version: string;
+  };
   return version;
 }
 

@@ -32,13 +32,22 @@ export async function serveWorkers(
     clock,
     observe: (event) => {
       const { allocId, incarnation } = event;
-      if (event.type === 'deathReported') supervisorLog.write('info', 'deathReported', { allocId, incarnation, tookMs: event.tookMs });
+      if (event.type === 'deathReported')
+        supervisorLog.write('info', 'deathReported', { allocId, incarnation, tookMs: event.tookMs });
       else supervisorLog.write('warn', 'deathNotReported', { allocId, incarnation, error: event.error });
     },
   });
   const specs = Array.from({ length: config.workers }, (_, index): ChildSpec => {
     const { name } = workerConfig(config, index + 1);
-    return { name, role: 'alloc', id: index + 1, configFile, logFile: undefined, worker: index + 1, env: { SEQSVR_LOG_LEVEL: logLevel } };
+    return {
+      name,
+      role: 'alloc',
+      id: index + 1,
+      configFile,
+      logFile: undefined,
+      worker: index + 1,
+      env: { SEQSVR_LOG_LEVEL: logLevel },
+    };
   });
   const supervisor = new Supervisor({
     specs,
@@ -49,7 +58,8 @@ export async function serveWorkers(
     onPids: () => undefined,
     observe: (event) => {
       const { name } = event.child.spec;
-      if (event.type === 'ready') return supervisorLog.write('info', 'workerServes', { worker: name, pid: event.child.pid });
+      if (event.type === 'ready')
+        return supervisorLog.write('info', 'workerServes', { worker: name, pid: event.child.pid });
       supervisorLog.write('error', 'workerGone', { worker: name, how: event.how, restartInMs: event.restartInMs });
       void reporter.report(event.child, event.how);
     },
@@ -68,7 +78,12 @@ export async function serveWorkers(
 
 export type ReportEvent =
   | { readonly type: 'deathReported'; readonly allocId: string; readonly incarnation: string; readonly tookMs: number }
-  | { readonly type: 'deathNotReported'; readonly allocId: string; readonly incarnation: string; readonly error: SeqError };
+  | {
+      readonly type: 'deathNotReported';
+      readonly allocId: string;
+      readonly incarnation: string;
+      readonly error: SeqError;
+    };
 
 /**
  * Reports an AllocSvr's exit to the stores, so that the arbiter need not wait out its lease. This is safe only for a
@@ -100,7 +115,10 @@ export class ExitReporter {
     this.#inFlightCount += 1;
     try {
       const reason = `${identity.allocId} ${how}, as its supervisor saw`;
-      await this.#store.reportDeath({ ...identity, reason }, { timeoutMs: REPORT_LIMIT_MS, signal: this.#stopped.signal });
+      await this.#store.reportDeath(
+        { ...identity, reason },
+        { timeoutMs: REPORT_LIMIT_MS, signal: this.#stopped.signal },
+      );
       this.#observe({ type: 'deathReported', ...identity, tookMs: this.#clock.nowMs() - startMs });
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;

@@ -25,8 +25,14 @@ export interface Local {
    * that arrived together may share `now`, which must be read AFTER their arrival.
    */
   tryServe<Type extends OperationType>(operation: OperationOf<Type, Target>, now?: Instant): Results[Type] | undefined;
-  /** Does tryServe() for a `next` of the valid key in [from, to), usually without allocating. Returns the last number. */
-  takeKey(key: { readonly bytes: Buffer; readonly from: number; readonly to: number }, count: number, now: Instant): number | bigint | undefined;
+  /**
+   * Does tryServe() for a `next` of the valid key in [from, to), usually without allocating. Returns the last number.
+   */
+  takeKey(
+    key: { readonly bytes: Buffer; readonly from: number; readonly to: number },
+    count: number,
+    now: Instant,
+  ): number | bigint | undefined;
 }
 
 /** A port that serves every counter in one protocol. It listens from its start, and rejects calls until serve(). */
@@ -52,7 +58,10 @@ export type Answer<Type extends OperationType> = {
   stable: Awaited<ReturnType<Counter['stability']>>;
 }[Type];
 
-/** Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. Only an advance may have `requestedBy`. */
+/**
+ * Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. Only an
+ * advance may have `requestedBy`.
+ */
 export function serve<Type extends OperationType>(
   backend: Backend,
   operation: OperationOf<Type, Target>,
@@ -71,8 +80,8 @@ export function serveLocally<Type extends OperationType>(
 }
 
 /**
- * Serves checked operations of one type, and returns an answer or an error for each. Those of `stable` wait together, for
- * `waitMs`, until one has news. Rejects only if that wait is aborted or refused.
+ * Serves checked operations of one type, and returns an answer or an error for each. Those of `stable` wait together,
+ * for `waitMs`, until one has news. Rejects only if that wait is aborted or refused.
  */
 export function serveMany<Type extends ManyType>(
   backend: Backend,
@@ -83,7 +92,8 @@ export function serveMany<Type extends ManyType>(
   const queries = (operations as readonly Operation<Target>[])
     .filter((operation) => operation.type === 'stable')
     .map(({ counter, after, token }) => ({ counter: counterOf(client, counter), after, token }));
-  if (queries.length > 0) return client.stabilityMany(queries, { ...options, waitMs }) as Promise<(Answer<Type> | SeqError)[]>;
+  if (queries.length > 0)
+    return client.stabilityMany(queries, { ...options, waitMs }) as Promise<(Answer<Type> | SeqError)[]>;
   const asItem = (error: unknown) => (error instanceof SeqError ? error : Promise.reject(error));
   return Promise.all(operations.map((operation) => Promise.resolve(serve(backend, operation, options)).catch(asItem)));
 }
@@ -94,11 +104,18 @@ export function forward<Type extends OperationType>(
   operation: OperationOf<Type, Target>,
   options: AdvanceOptions,
 ): Promise<Answer<Type>>;
-export async function forward(client: SeqClient, operation: Operation<Target>, options: AdvanceOptions): Promise<Answer<OperationType>> {
+export async function forward(
+  client: SeqClient,
+  operation: Operation<Target>,
+  options: AdvanceOptions,
+): Promise<Answer<OperationType>> {
   const counter = counterOf(client, operation.counter);
   switch (operation.type) {
     case 'next':
-      return counter.nextRange(operation.count, operation.floor === 0n ? options : { ...options, floor: operation.floor });
+      return counter.nextRange(
+        operation.count,
+        operation.floor === 0n ? options : { ...options, floor: operation.floor },
+      );
     case 'current':
       return counter.current({ ...options, floor: operation.floor });
     case 'advance':
@@ -108,10 +125,17 @@ export async function forward(client: SeqClient, operation: Operation<Target>, o
     case 'settle': {
       // A caller that has left must not keep the readers of its record waiting.
       const { signal: _, ...others } = options;
-      return { outcome: await counter.settle(operation.id, { ...others, seq: operation.seq, cancel: operation.cancel }) };
+      return {
+        outcome: await counter.settle(operation.id, { ...others, seq: operation.seq, cancel: operation.cancel }),
+      };
     }
     case 'stable':
-      return counter.stability({ ...options, after: operation.after, waitMs: operation.waitMs, token: operation.token });
+      return counter.stability({
+        ...options,
+        after: operation.after,
+        waitMs: operation.waitMs,
+        token: operation.token,
+      });
     default:
       return unreachable(operation);
   }

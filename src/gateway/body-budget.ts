@@ -22,7 +22,10 @@ export class BodyBudget<Request> {
   }
 
   /** Holds room until release(). Resolves to false if there is none within `timeoutMs`, or release() comes first. */
-  acquire(request: Request, { sizeBytes, timeoutMs }: { readonly sizeBytes: number; readonly timeoutMs: number }): Promise<boolean> {
+  acquire(
+    request: Request,
+    { sizeBytes, timeoutMs }: { readonly sizeBytes: number; readonly timeoutMs: number },
+  ): Promise<boolean> {
     if (this.#tryHold(request, sizeBytes)) return Promise.resolve(true);
     return new Promise((resolve) => {
       const finish = (isGranted: boolean): void => {

@@ -99,8 +99,14 @@ export class Connections {
     return true;
   }
 
-  /** Waits for room to process a body that was read. Resolves to false after `timeoutMs`, or if the client has disconnected. */
-  admitBody(httpRequest: HttpRequest, body: { readonly sizeBytes: number; readonly timeoutMs: number }): Promise<boolean> {
+  /**
+   * Waits for room to process a body that was read. Resolves to false after `timeoutMs`, or if the client has
+   * disconnected.
+   */
+  admitBody(
+    httpRequest: HttpRequest,
+    body: { readonly sizeBytes: number; readonly timeoutMs: number },
+  ): Promise<boolean> {
     return httpRequest.isStarted ? this.#bodies.acquire(httpRequest, body) : Promise.resolve(false);
   }
 
@@ -114,7 +120,9 @@ export class Connections {
     const count = this.#parkedCountByCaller.get(caller) ?? 0;
     if (this.#parked.size >= longPollsMax || count >= longPollsPerCallerMax) {
       const rule = `a gateway holds at most ${longPollsMax} long polls, and ${longPollsPerCallerMax} for one caller`;
-      throw new SeqError('RESOURCE_EXHAUSTED', `${rule}: retry later, or ask without waitMs`, { retryAfterMs: LONG_POLL_RETRY_AFTER_MS });
+      throw new SeqError('RESOURCE_EXHAUSTED', `${rule}: retry later, or ask without waitMs`, {
+        retryAfterMs: LONG_POLL_RETRY_AFTER_MS,
+      });
     }
     this.#leaveInFlight(httpRequest);
     this.#parked.set(httpRequest, caller);

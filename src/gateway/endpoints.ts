@@ -1,12 +1,31 @@
 import { optional, SeqError } from '../base/errors.js';
 import type { CallOptions } from '../client/client.js';
 import type { Target } from '../client/routing/table.js';
-import { checked, type Cost, costOf, MANY_TYPES, type ManyType, type OperationOf, OPERATIONS, type OperationType } from '../model/operation.js';
+import {
+  checked,
+  type Cost,
+  costOf,
+  MANY_TYPES,
+  type ManyType,
+  type OperationOf,
+  OPERATIONS,
+  type OperationType,
+} from '../model/operation.js';
 import { routeRowsOf } from '../model/routing.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import { type Answer, type Backend, forward, serveLocally, serveMany } from './backend.js';
 import * as fields from './fields.js';
-import { COUNT_SCHEMA, type Field, type Fields, type JsonSchema, NO_FIELDS, objectSchema, readFields, SEQ_SCHEMA, type ValuesOf } from './fields.js';
+import {
+  COUNT_SCHEMA,
+  type Field,
+  type Fields,
+  type JsonSchema,
+  NO_FIELDS,
+  objectSchema,
+  readFields,
+  SEQ_SCHEMA,
+  type ValuesOf,
+} from './fields.js';
 import { errorBody } from './response.js';
 
 const EXAMPLE_ID = '7f9c24e8-3b12-4fef-91e0-56a2d5a24c11';
@@ -18,19 +37,35 @@ const MANY_EXAMPLE = [{ uid: '44' }, { key: 'inbox/eve' }];
 /** How HTTP offers each operation. An entry yields one endpoint for uids and one for keys. */
 const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> } = {
   next: {
-    doc: 'Allocates the next number, or `count` consecutive numbers. Safe to retry: a lost response causes a gap, never a duplicate.',
+    doc:
+      'Allocates the next number, or `count` consecutive numbers. ' +
+      'Safe to retry: a lost response causes a gap, never a duplicate.',
     fields: { count: fields.countField, floor: fields.floorField },
     schemaNames: { uid: 'Sequence', key: 'KeySequence' },
-    response: { seq: { ...SEQ_SCHEMA, description: 'The last allocated number; equal to `last`.' }, first: SEQ_SCHEMA, last: SEQ_SCHEMA },
+    response: {
+      seq: { ...SEQ_SCHEMA, description: 'The last allocated number; equal to `last`.' },
+      first: SEQ_SCHEMA,
+      last: SEQ_SCHEMA,
+    },
     example: { ...PLAIN_EXAMPLE, body: { count: 5 }, answer: { seq: '5', first: '1', last: '5' } },
     bodyOf: ({ first, last }) => ({ seq: last, first, last }),
   },
   current: {
-    doc: 'Returns the last allocated number without allocating one. It is an upper bound for a key, and for a uid that got no number since a takeover.',
+    doc:
+      'Returns the last allocated number without allocating one. ' +
+      'It is an upper bound for a key, and for a uid that got no number since a takeover.',
     fields: { floor: fields.floorField },
     schemaNames: { uid: 'CurrentSequence', key: 'CurrentKeySequence' },
-    response: { seq: SEQ_SCHEMA, exact: { type: 'boolean', description: 'If false, `seq` is an upper bound. Always false for a key.' } },
-    example: { ...PLAIN_EXAMPLE, body: {}, answer: { seq: '5', exact: true }, answerForKey: { seq: '5', exact: false } },
+    response: {
+      seq: SEQ_SCHEMA,
+      exact: { type: 'boolean', description: 'If false, `seq` is an upper bound. Always false for a key.' },
+    },
+    example: {
+      ...PLAIN_EXAMPLE,
+      body: {},
+      answer: { seq: '5', exact: true },
+      answerForKey: { seq: '5', exact: false },
+    },
     bodyOf: ({ seq, exact }) => ({ seq, exact }),
   },
   advance: {
@@ -43,7 +78,9 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
     bodyOf: ({ seq }) => ({ seq }),
   },
   reserve: {
-    doc: 'Allocates a number for a record, and keeps the stable number below it until it is settled or expires. A retry with the same `id` returns the same number.',
+    doc:
+      'Allocates a number for a record, and keeps the stable number below it until it is settled or expires. ' +
+      'A retry with the same `id` returns the same number.',
     fields: { id: fields.idField, floor: fields.floorField },
     schemaNames: { uid: 'Reservation', key: 'KeyReservation' },
     response: {
@@ -52,14 +89,17 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       lastsMs: {
         ...COUNT_SCHEMA,
         description:
-          'The record must be visible within this time, counted from when `id` was FIRST sent. If it is 0, store nothing and use a new id.',
+          'The record must be visible within this time, counted from when `id` was FIRST sent. ' +
+          'If it is 0, store nothing and use a new id.',
       },
     },
     example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { id: EXAMPLE_ID, seq: '1', lastsMs: 9_900 } },
     bodyOf: ({ seq, lastsMs }, { id }) => ({ id, seq, lastsMs: Math.floor(lastsMs) }),
   },
   settle: {
-    doc: 'Ends a reservation, at any gateway. Call it once the record is certainly committed, or with `cancel` if it certainly never will be.',
+    doc:
+      'Ends a reservation, at any gateway. ' +
+      'Call it once the record is certainly committed, or with `cancel` if it certainly never will be.',
     fields: { id: fields.idField, seq: fields.storedSeqField, cancel: fields.cancelField },
     omitsCounter: true,
     schemaNames: { uid: 'Settlement', key: 'Settlement' },
@@ -69,27 +109,36 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
         enum: ['inTime', 'late', 'unknown'],
         description:
           '`inTime`: every reader will see the record. `late`: reserve with a new id and store the record again. ' +
-          '`unknown`: the owner does not know the id, so the record was in time only if it was committed within `lastsMs`.',
+          '`unknown`: the owner does not know the id, ' +
+          'so the record was in time only if it was committed within `lastsMs`.',
       },
     },
     example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { outcome: 'inTime' } },
     bodyOf: ({ outcome }) => ({ outcome }),
   },
   stable: {
-    doc: 'Returns the number up to which no record can still appear. Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
+    doc:
+      'Returns the number up to which no record can still appear. ' +
+      'Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
     fields: { after: fields.afterField, waitMs: fields.waitMsField, token: fields.tokenField },
     schemaNames: { uid: 'Stability', key: 'KeyStability' },
     response: {
       stable: {
         ...SEQ_SCHEMA,
-        description: 'No record at or below this number can still appear. At least `after`. Absent if the owner does not know yet.',
+        description:
+          'No record at or below this number can still appear. ' +
+          'At least `after`. Absent if the owner does not know yet.',
       },
       latest: { ...SEQ_SCHEMA, description: 'No number above this one has been allocated.' },
-      latestStableInMs: { ...COUNT_SCHEMA, description: '`latest` is stable this long after the response arrived, whatever happens to the owner.' },
+      latestStableInMs: {
+        ...COUNT_SCHEMA,
+        description: '`latest` is stable this long after the response arrived, whatever happens to the owner.',
+      },
       token: {
         ...fields.TOKEN_SCHEMA,
         description:
-          'Changes whenever a writer settles, and with the owner. After a change, records in (cursor, latest] may be shown early, ' +
+          'Changes whenever a writer settles, and with the owner. ' +
+          'After a change, records in (cursor, latest] may be shown early, ' +
           'but only `stable` may be saved as the cursor. Absent if the owner is older than release 0.3.0.',
       },
     },
@@ -109,20 +158,29 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
 };
 
 const MANY_DOCS: Readonly<Record<ManyType, string>> = {
-  reserve: 'Does `reserve` for many counters, which may share an `id`. If one transaction needs them all and an item fails, cancel all of them.',
+  reserve:
+    'Does `reserve` for many counters, which may share an `id`. ' +
+    'If one transaction needs them all and an item fails, cancel all of them.',
   settle: 'Does `settle` for many counters. Each has its own outcome.',
-  stable: 'Does `stable` for many counters. A wait ends as soon as one of them has news or fails, and the response has them all.',
+  stable:
+    'Does `stable` for many counters. ' +
+    'A wait ends as soon as one of them has news or fails, and the response has them all.',
 };
 
 /** The API endpoints with their paths, fields and handlers. /openapi.json is generated from this table. */
 export const ENDPOINTS: readonly Endpoint[] = [
-  ...(Object.keys(OPERATIONS) as OperationType[]).flatMap((type) => [operationEndpoint(type, 'uid'), operationEndpoint(type, 'key')]),
+  ...(Object.keys(OPERATIONS) as OperationType[]).flatMap((type) => [
+    operationEndpoint(type, 'uid'),
+    operationEndpoint(type, 'key'),
+  ]),
   ...MANY_TYPES.map(manyEndpoint),
   endpoint({
     method: 'POST',
     path: '/v1/uids:nextMany',
     name: 'nextMany',
-    doc: 'Allocates one number per uid, in input order. A repeated uid gets a different number each time. Items fail individually, and the status is still 200.',
+    doc:
+      'Allocates one number per uid, in input order. A repeated uid gets a different number each time. ' +
+      'Items fail individually, and the status is still 200.',
     rpc: '/seqsvr.v1.SeqService/NextMany',
     isCall: true,
     pathFields: NO_FIELDS,
@@ -140,14 +198,20 @@ export const ENDPOINTS: readonly Endpoint[] = [
     method: 'POST',
     path: '/v1/keys:nextMany',
     name: 'nextManyKeys',
-    doc: 'Allocates one number per key, in input order. A repeated key gets a different number each time. Items fail individually, and the status is still 200.',
+    doc:
+      'Allocates one number per key, in input order. A repeated key gets a different number each time. ' +
+      'Items fail individually, and the status is still 200.',
     rpc: '/seqsvr.v1.SeqService/NextManyKeys',
     isCall: true,
     pathFields: NO_FIELDS,
     queryFields: NO_FIELDS,
     bodyFields: { keys: fields.keysField, strict: fields.strictField },
     responseSchema: 'KeySequenceList',
-    example: { path: {}, body: { keys: ['orders', 'refunds'] }, answer: { items: ['orders', 'refunds'].map((key) => ({ key, seq: '1' })) } },
+    example: {
+      path: {},
+      body: { keys: ['orders', 'refunds'] },
+      answer: { items: ['orders', 'refunds'].map((key) => ({ key, seq: '1' })) },
+    },
     run: async ({ keys, strict }, call) => {
       call.charge(costOf({ type: 'next' }, keys.length));
       const items = await call.backend().client.nextManyKeys(keys, optionsOf(strict, call));
@@ -158,7 +222,9 @@ export const ENDPOINTS: readonly Endpoint[] = [
     method: 'GET',
     path: '/v1/routes',
     name: 'routes',
-    doc: 'Returns the routing table known to this node. It is meant for tools, since requests are routed automatically.',
+    doc:
+      'Returns the routing table known to this node. ' +
+      'It is meant for tools, since requests are routed automatically.',
     rpc: '/seqsvr.v1.RouteService/GetRoute',
     isCall: false,
     pathFields: NO_FIELDS,
@@ -170,13 +236,22 @@ export const ENDPOINTS: readonly Endpoint[] = [
         version: { generation: '1766000000', value: '7' },
         geometry: { firstUid: '0', lastUid: '4294967295', uidsPerSection: 100_000 },
         routes: [
-          { firstSection: 0, lastSection: 42_949, firstUid: '0', lastUid: '4294967295', alloc: 'alloc-1', address: '127.0.0.1:7091', epoch: '1' },
+          {
+            firstSection: 0,
+            lastSection: 42_949,
+            firstUid: '0',
+            lastUid: '4294967295',
+            alloc: 'alloc-1',
+            address: '127.0.0.1:7091',
+            epoch: '1',
+          },
         ],
       },
     },
     run: ({ fromSection, limit }, { backend }) => {
       const table = backend().table();
-      if (table === undefined) throw new SeqError('UNAVAILABLE', 'this node has no routing table yet', { definite: true });
+      if (table === undefined)
+        throw new SeqError('UNAVAILABLE', 'this node has no routing table yet', { definite: true });
       const { version, geometry } = table;
       const routes = routeRowsOf(table, { fromSection, limit: limit + 1 });
       const more = routes.length > limit ? routes.pop()?.firstSection : undefined;
@@ -188,7 +263,11 @@ export const ENDPOINTS: readonly Endpoint[] = [
 interface OperationSpec<Type extends OperationType> {
   readonly doc: string;
   /** A field for each argument of the operation. */
-  readonly fields: { readonly [Name in Exclude<keyof OperationOf<Type, Target>, 'type' | 'counter'>]: Field<OperationOf<Type, Target>[Name]> };
+  readonly fields: {
+    readonly [Name in Exclude<keyof OperationOf<Type, Target>, 'type' | 'counter'>]: Field<
+      OperationOf<Type, Target>[Name]
+    >;
+  };
   /** Set if the operation does not take `strict`. */
   readonly isNeverStrict?: true;
   /** Set if the response does not repeat the uid or key. */
@@ -197,18 +276,28 @@ interface OperationSpec<Type extends OperationType> {
   /** The properties of the response, apart from the uid or key. */
   readonly response: Readonly<Record<string, JsonSchema>>;
   readonly optionalInResponse?: readonly string[];
-  readonly example: { readonly uid: string; readonly key: string; readonly body: object; readonly answer: object; readonly answerForKey?: object };
+  readonly example: {
+    readonly uid: string;
+    readonly key: string;
+    readonly body: object;
+    readonly answer: object;
+    readonly answerForKey?: object;
+  };
   readonly bodyOf: (answer: Answer<Type>, operation: OperationOf<Type, Target>) => object;
 }
 
 /** A uid is part of the path. A key may be any text, so it is part of the body. */
-// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- It ties the spec to the operation that is passed to it.
+// It ties the spec to the operation that is passed to it.
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters
 function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' | 'key'): Endpoint {
   const spec: OperationSpec<Type> = OPERATION_SPECS[type];
   const { example } = spec;
   const isUid = kind === 'uid';
   const isGet = isUid && type === 'current';
-  const others: Fields = { ...spec.fields, ...(spec.isNeverStrict ? {} : { strict: isGet ? fields.strictQueryField : fields.strictField }) };
+  const others: Fields = {
+    ...spec.fields,
+    ...(spec.isNeverStrict ? {} : { strict: isGet ? fields.strictQueryField : fields.strictField }),
+  };
   const named = <Value>(value: Value) => (spec.omitsCounter ? {} : isUid ? { uid: value } : { key: value });
   return endpoint<Fields, Fields, Fields>({
     method: isGet ? 'GET' : 'POST',
@@ -221,7 +310,10 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
     queryFields: isGet ? others : NO_FIELDS,
     ...(isGet ? {} : { bodyFields: isUid ? others : { key: fields.keyField, ...others } }),
     responseSchema: spec.schemaNames[kind],
-    definition: objectSchema({ ...named(isUid ? fields.UID_SCHEMA : fields.KEY_SCHEMA), ...spec.response }, spec.optionalInResponse),
+    definition: objectSchema(
+      { ...named(isUid ? fields.UID_SCHEMA : fields.KEY_SCHEMA), ...spec.response },
+      spec.optionalInResponse,
+    ),
     example: {
       path: isUid ? { uid: example.uid } : {},
       ...(isGet ? {} : { body: isUid ? example.body : { key: example.key, ...example.body } }),
@@ -230,7 +322,9 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
     run: async (values, call) => {
       const { [kind]: name, strict, waitMs } = values;
       // The type of `spec.fields` guarantees that the values include the arguments of this operation.
-      const operation = checked<Type, Target>(Object.assign(values, { type, counter: name }) as OperationOf<Type, Target>);
+      const operation = checked<Type, Target>(
+        Object.assign(values, { type, counter: name }) as OperationOf<Type, Target>,
+      );
       call.charge(costOf(operation));
       const backend = call.backend();
       const answer =
@@ -248,7 +342,8 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
 }
 
 /** Each item is the body of a request for one counter, with its `uid` or `key`. */
-// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- It ties the spec to the operations that are passed to it.
+// It ties the spec to the operations that are passed to it.
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters
 function manyEndpoint<Type extends ManyType>(type: Type): Endpoint {
   const spec: OperationSpec<Type> = OPERATION_SPECS[type];
   const { waitMs: waitMsField, ...itemFields }: Fields = spec.fields;
@@ -266,7 +361,11 @@ function manyEndpoint<Type extends ManyType>(type: Type): Endpoint {
     isCall: true,
     pathFields: NO_FIELDS,
     queryFields: NO_FIELDS,
-    bodyFields: { items: fields.itemsField(itemFields), ...optional('waitMs', waitMsField), strict: fields.strictField },
+    bodyFields: {
+      items: fields.itemsField(itemFields),
+      ...optional('waitMs', waitMsField),
+      strict: fields.strictField,
+    },
     responseSchema: `${name}Items`,
     definition: objectSchema({ items: { type: 'array', items: { oneOf: [answered, failed] } } }),
     example: {
@@ -275,10 +374,14 @@ function manyEndpoint<Type extends ManyType>(type: Type): Endpoint {
       answer: { items: MANY_EXAMPLE.map((counter) => ({ ...counter, ...spec.example.answer })) },
     },
     run: async ({ items, waitMs, strict }, call) => {
-      const operations = (items as object[]).map((item) => checked<Type, Target>({ type, ...item } as OperationOf<Type, Target>));
+      const operations = (items as object[]).map((item) =>
+        checked<Type, Target>({ type, ...item } as OperationOf<Type, Target>),
+      );
       call.charge(costOf({ type }, operations.length));
       const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
-      const answers = await polled(call, { options, waitMs }, (others, ms) => serveMany<Type>(backend, operations, { ...others, waitMs: ms }));
+      const answers = await polled(call, { options, waitMs }, (others, ms) =>
+        serveMany<Type>(backend, operations, { ...others, waitMs: ms }),
+      );
       const bodies = operations.map((operation, at) => {
         const answer = answers[at] as Answer<Type> | SeqError;
         const body = answer instanceof SeqError ? { error: errorBody(answer) } : spec.bodyOf(answer, operation);
@@ -296,7 +399,9 @@ async function polled<Value>(
   ask: (options: CallOptions, waitMs: number) => Value | Promise<Value>,
 ): Promise<Value> {
   const isPoll = typeof waitMs === 'number' && waitMs > 0;
-  return (isPoll ? await call.longPoll(async (signal) => ask({ ...options, signal }, waitMs)) : undefined) ?? ask(options, 0);
+  return (
+    (isPoll ? await call.longPoll(async (signal) => ask({ ...options, signal }, waitMs)) : undefined) ?? ask(options, 0)
+  );
 }
 
 function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions {
@@ -374,7 +479,10 @@ interface EndpointSpec<Path extends Fields, Query extends Fields, Body extends F
   readonly pathFields: Path;
   readonly queryFields: Query;
   readonly bodyFields?: Body;
-  readonly run: (values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>, call: GatewayCall) => object | Promise<object>;
+  readonly run: (
+    values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>,
+    call: GatewayCall,
+  ) => object | Promise<object>;
 }
 
 export function endpoint<Path extends Fields, Query extends Fields, Body extends Fields = typeof NO_FIELDS>(

@@ -22,7 +22,9 @@ export type Fields = Readonly<Record<string, Field<unknown>>>;
 export const NO_FIELDS = {} as const satisfies Fields;
 
 /** The parsed values of a set of fields. */
-export type ValuesOf<Of extends Fields> = { readonly [Key in keyof Of]: Of[Key] extends Field<infer Value> ? Value : never };
+export type ValuesOf<Of extends Fields> = {
+  readonly [Key in keyof Of]: Of[Key] extends Field<infer Value> ? Value : never;
+};
 
 /** 64-bit numbers are decimal strings, because most JSON parsers lose precision above 2^53. */
 const DECIMAL = /^(0|-?[1-9]\d{0,39})$/;
@@ -30,8 +32,16 @@ const DECIMAL = /^(0|-?[1-9]\d{0,39})$/;
 const SEQ_PATTERN = '^(0|[1-9]\\d{0,18})$';
 const UID_PATTERN = '^(0|[1-9]\\d{0,19})$';
 
-export const UID_SCHEMA: JsonSchema = { type: 'string', pattern: UID_PATTERN, description: `A decimal number in [0, ${UID_MAX}].` };
-export const SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: SEQ_PATTERN, description: `A decimal number in [0, ${SEQ_MAX}].` };
+export const UID_SCHEMA: JsonSchema = {
+  type: 'string',
+  pattern: UID_PATTERN,
+  description: `A decimal number in [0, ${UID_MAX}].`,
+};
+export const SEQ_SCHEMA: JsonSchema = {
+  type: 'string',
+  pattern: SEQ_PATTERN,
+  description: `A decimal number in [0, ${SEQ_MAX}].`,
+};
 export const KEY_SCHEMA: JsonSchema = { type: 'string', minLength: 1, maxLength: KEY_BYTES_MAX };
 export const COUNT_SCHEMA: JsonSchema = { type: 'integer', minimum: 0 };
 export const TOKEN_SCHEMA: JsonSchema = { type: 'string', pattern: '^[1-9]\\d{0,19}$' };
@@ -45,7 +55,9 @@ export const uidField: Field<Uid> = {
 };
 
 export const keyField: Field<string> = {
-  doc: `Any well-formed text of 1 to ${KEY_BYTES_MAX} bytes in UTF-8. It is not normalized, and the key "42" is not the uid 42.`,
+  doc:
+    `Any well-formed text of 1 to ${KEY_BYTES_MAX} bytes in UTF-8. ` +
+    'It is not normalized, and the key "42" is not the uid 42.',
   schema: KEY_SCHEMA,
   isRequired: true,
   parse: parseKey,
@@ -58,7 +70,9 @@ export const countField = optionalField(1, {
 });
 
 export const floorField = optionalField(0n, {
-  doc: 'The highest number that the caller has stored for the counter. The call returns a larger number (for `current`, at least this one) or fails.',
+  doc:
+    'The highest number that the caller has stored for the counter. ' +
+    'The call returns a larger number (for `current`, at least this one) or fails.',
   schema: SEQ_SCHEMA,
   parse: (raw) => {
     const floor = BigInt(decimal(raw, 'floor'));
@@ -79,20 +93,31 @@ export const idField: Field<string> = {
   schema: { type: 'string', minLength: 1, maxLength: RESERVATION_ID_BYTES_MAX },
   isRequired: true,
   parse: (raw) => {
-    if (typeof raw !== 'string' || raw === '' || Buffer.byteLength(raw) > RESERVATION_ID_BYTES_MAX || /\p{Surrogate}/u.test(raw))
-      throw invalid(`id must be well-formed text of 1 to ${RESERVATION_ID_BYTES_MAX} bytes, such as a UUID, got ${show(raw)}`);
+    if (
+      typeof raw !== 'string' ||
+      raw === '' ||
+      Buffer.byteLength(raw) > RESERVATION_ID_BYTES_MAX ||
+      /\p{Surrogate}/u.test(raw)
+    )
+      throw invalid(
+        `id must be well-formed text of 1 to ${RESERVATION_ID_BYTES_MAX} bytes, such as a UUID, got ${show(raw)}`,
+      );
     return raw;
   },
 };
 
 export const storedSeqField = optionalField<bigint | undefined>(undefined, {
-  doc: 'The number that `reserve` returned. Always send it: if a retry has reserved another number, that one stays open and the outcome is `unknown`.',
+  doc:
+    'The number that `reserve` returned. Always send it: ' +
+    'if a retry has reserved another number, that one stays open and the outcome is `unknown`.',
   schema: POSITIVE_SEQ_SCHEMA,
   parse: (raw) => parseSeqFrom(1n, raw, 'seq'),
 });
 
 export const cancelField = optionalField<boolean | undefined>(undefined, {
-  doc: 'If true, no record was or will be stored under this `id`. Never cancel an id that another attempt may still be using.',
+  doc:
+    'If true, no record was or will be stored under this `id`. ' +
+    'Never cancel an id that another attempt may still be using.',
   schema: { type: 'boolean' },
   parse: (raw) => parseBoolean(raw, 'cancel'),
 });
@@ -102,19 +127,24 @@ export const tokenField = optionalField<bigint | undefined>(undefined, {
   schema: TOKEN_SCHEMA,
   parse: (raw) => {
     const token = BigInt(decimal(raw, 'token'));
-    if (token < 1n || token > UID_MAX) throw invalid(`token must be that of an earlier response, in [1, 2^64-1], got ${token}`);
+    if (token < 1n || token > UID_MAX)
+      throw invalid(`token must be that of an earlier response, in [1, 2^64-1], got ${token}`);
     return token;
   },
 });
 
 export const afterField = optionalField(0n, {
-  doc: 'The cursor of the reader: a stable number that it got earlier, never the highest number that it read. Default "0".',
+  doc:
+    'The cursor of the reader: a stable number that it got earlier, ' +
+    'never the highest number that it read. Default "0".',
   schema: SEQ_SCHEMA,
   parse: (raw) => parseSeqFrom(0n, raw, 'after'),
 });
 
 export const waitMsField = optionalField(0, {
-  doc: 'How long to wait while the stable number is unknown or not above `after`. The wait does not count towards the timeout. Default 0.',
+  doc:
+    'How long to wait while the stable number is unknown or not above `after`. ' +
+    'The wait does not count towards the timeout. Default 0.',
   schema: { type: 'integer', minimum: 0, maximum: STABLE_WAIT_MAX_MS },
   parse: (raw) => {
     if (typeof raw !== 'number' || !Number.isInteger(raw) || raw < 0 || raw > STABLE_WAIT_MAX_MS)
@@ -123,7 +153,9 @@ export const waitMsField = optionalField(0, {
   },
 });
 
-const STRICT_DOC = 'If true, a quorum of stores confirms ownership after the request arrives, so that ordering does not depend on clocks.';
+const STRICT_DOC =
+  'If true, a quorum of stores confirms ownership after the request arrives, ' +
+  'so that ordering does not depend on clocks.';
 
 export const strictField = optionalField<boolean | undefined>(undefined, {
   doc: STRICT_DOC,
@@ -147,7 +179,8 @@ export const uidsField: Field<readonly Uid[]> = {
   isRequired: true,
   parse: (raw) => {
     if (!Array.isArray(raw)) throw invalid(`uids must be an array, got ${show(raw)}`);
-    if (raw.length < 1 || raw.length > UIDS_PER_BODY_MAX) throw invalid(`uids must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
+    if (raw.length < 1 || raw.length > UIDS_PER_BODY_MAX)
+      throw invalid(`uids must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
     return raw.map((one, at) => parseUid(decimal(one, `uids[${at}]`)));
   },
 };
@@ -158,7 +191,8 @@ export const keysField: Field<readonly string[]> = {
   isRequired: true,
   parse: (raw) => {
     if (!Array.isArray(raw)) throw invalid(`keys must be an array, got ${show(raw)}`);
-    if (raw.length === 0 || raw.length > UIDS_PER_BODY_MAX) throw invalid(`keys must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
+    if (raw.length === 0 || raw.length > UIDS_PER_BODY_MAX)
+      throw invalid(`keys must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
     return parseEach(raw, 'keys', parseKey);
   },
 };
@@ -175,11 +209,17 @@ export function itemsField(fields: Fields): Field<readonly object[]> {
   };
   return {
     doc: `One item for each counter. The whole body has at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
-    schema: { type: 'array', minItems: 1, maxItems: BATCH_ITEMS_MAX, items: { oneOf: [schemaOf(byUid), schemaOf(byKey)] } },
+    schema: {
+      type: 'array',
+      minItems: 1,
+      maxItems: BATCH_ITEMS_MAX,
+      items: { oneOf: [schemaOf(byUid), schemaOf(byKey)] },
+    },
     isRequired: true,
     parse: (raw) => {
       if (!Array.isArray(raw)) throw invalid(`items must be an array, got ${show(raw)}`);
-      if (raw.length === 0 || raw.length > BATCH_ITEMS_MAX) throw invalid(`items must be 1 to ${BATCH_ITEMS_MAX}, got ${raw.length}`);
+      if (raw.length === 0 || raw.length > BATCH_ITEMS_MAX)
+        throw invalid(`items must be 1 to ${BATCH_ITEMS_MAX}, got ${raw.length}`);
       return parseEach(raw, 'items', parseItem);
     },
   };
@@ -198,7 +238,10 @@ export const limitField = optionalField(ROUTES_PER_PAGE_MAX, {
 });
 
 /** Returns the schema of an object with exactly these properties, all required except those in `optional`. */
-export function objectSchema(properties: Readonly<Record<string, JsonSchema>>, optional: readonly string[] = []): JsonSchema {
+export function objectSchema(
+  properties: Readonly<Record<string, JsonSchema>>,
+  optional: readonly string[] = [],
+): JsonSchema {
   const required = Object.keys(properties).filter((key) => !optional.includes(key));
   return { type: 'object', properties, required, additionalProperties: false };
 }
@@ -206,10 +249,15 @@ export function objectSchema(properties: Readonly<Record<string, JsonSchema>>, o
 /** Returns the schema of an object with these fields. */
 export function schemaOf(fields: Fields): JsonSchema {
   const optional = Object.entries(fields).flatMap(([key, { isRequired }]) => (isRequired ? [] : [key]));
-  return objectSchema(Object.fromEntries(Object.entries(fields).map(([key, { doc, schema }]) => [key, { ...schema, description: doc }])), optional);
+  return objectSchema(
+    Object.fromEntries(Object.entries(fields).map(([key, { doc, schema }]) => [key, { ...schema, description: doc }])),
+    optional,
+  );
 }
 
-/** Parses the fields of a request into `values`. Rejects unknown keys, so that a misspelt key is not silently ignored. */
+/**
+ * Parses the fields of a request into `values`. Rejects unknown keys, so that a misspelt key is not silently ignored.
+ */
 export function readFields<Of extends Fields>(
   fields: Of,
   raw: Readonly<Record<string, unknown>>,
@@ -217,7 +265,8 @@ export function readFields<Of extends Fields>(
   values: Record<string, unknown> = {},
 ): ValuesOf<Of> {
   for (const key of Object.keys(raw)) {
-    if (!Object.hasOwn(fields, key)) throw invalid(`${what} has an unknown key ${show(key)}; known are: ${Object.keys(fields).join(', ') || 'none'}`);
+    if (!Object.hasOwn(fields, key))
+      throw invalid(`${what} has an unknown key ${show(key)}; known are: ${Object.keys(fields).join(', ') || 'none'}`);
   }
   for (const key in fields) values[key] = fields[key]?.parse(Object.hasOwn(raw, key) ? raw[key] : undefined);
   return values as ValuesOf<Of>;
@@ -229,9 +278,13 @@ function optionalField<Value>(fallback: Value, field: Omit<Field<Value>, 'isRequ
 }
 
 /** Parses an integer query parameter. */
-function parseInteger(raw: unknown, { what, min, max }: { readonly what: string; readonly min: number; readonly max: number }): number {
+function parseInteger(
+  raw: unknown,
+  { what, min, max }: { readonly what: string; readonly min: number; readonly max: number },
+): number {
   const value = typeof raw === 'string' && /^\d{1,15}$/.test(raw) ? Number(raw) : Number.NaN;
-  if (!(value >= min && value <= max)) throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(raw)}`);
+  if (!(value >= min && value <= max))
+    throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(raw)}`);
   return value;
 }
 

@@ -1,7 +1,17 @@
 import { type ErrorCode, ERRORS } from '../base/errors.js';
 import { ACCESS } from '../rpc/auth/access.js';
 import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
-import { COUNT_SCHEMA, type Fields, type JsonSchema, KEY_SCHEMA, NO_FIELDS, objectSchema, schemaOf, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
+import {
+  COUNT_SCHEMA,
+  type Fields,
+  type JsonSchema,
+  KEY_SCHEMA,
+  NO_FIELDS,
+  objectSchema,
+  schemaOf,
+  SEQ_SCHEMA,
+  UID_SCHEMA,
+} from './fields.js';
 import { GATEWAY_LIMITS } from './limits.js';
 import { HTTP_STATUS, PreparedJson } from './response.js';
 
@@ -21,7 +31,9 @@ export const ALL_ENDPOINTS: readonly Endpoint[] = [
     method: 'GET',
     path: '/readyz',
     name: 'ready',
-    doc: 'Readiness check for load balancers. Returns 503 while the node is starting or draining. A draining node serves requests until it stops.',
+    doc:
+      'Readiness check for load balancers. Returns 503 while the node is starting or draining. ' +
+      'A draining node serves requests until it stops.',
     rpc: '/grpc.health.v1.Health/Check',
     isCall: false,
     pathFields: NO_FIELDS,
@@ -56,11 +68,17 @@ const EPOCH: JsonSchema = { ...UINT64, description: 'Increases whenever the sect
 
 /** The response schemas by name. */
 export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
-  ...Object.fromEntries(ENDPOINTS.flatMap(({ responseSchema, definition }) => (definition === undefined ? [] : [[responseSchema, definition]]))),
+  ...Object.fromEntries(
+    ENDPOINTS.flatMap(({ responseSchema, definition }) =>
+      definition === undefined ? [] : [[responseSchema, definition]],
+    ),
+  ),
   SequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('SequenceItem'), ref('FailedItem')] } } }),
   SequenceItem: objectSchema({ uid: UID, seq: SEQ }),
   FailedItem: objectSchema({ uid: UID, error: ref('Error') }),
-  KeySequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('KeySequenceItem'), ref('FailedKeyItem')] } } }),
+  KeySequenceList: objectSchema({
+    items: { type: 'array', items: { oneOf: [ref('KeySequenceItem'), ref('FailedKeyItem')] } },
+  }),
   KeySequenceItem: objectSchema({ key: KEY, seq: SEQ }),
   FailedKeyItem: objectSchema({ key: KEY, error: ref('Error') }),
   RoutingTable: objectSchema(
@@ -68,7 +86,10 @@ export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       version: objectSchema({ generation: UINT64, value: UINT64 }),
       geometry: objectSchema({ firstUid: UID, lastUid: UID, uidsPerSection: COUNT }),
       routes: { type: 'array', items: ref('SectionRoute') },
-      nextSection: { ...COUNT, description: 'Present if there are more entries. Pass it as `fromSection` to get the next page.' },
+      nextSection: {
+        ...COUNT,
+        description: 'Present if there are more entries. Pass it as `fromSection` to get the next page.',
+      },
     },
     ['nextSection'],
   ),
@@ -88,13 +109,16 @@ export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       retryable: { type: 'boolean', description: 'The same request may succeed later.' },
       definite: {
         type: 'boolean',
-        description: 'If true, nothing was allocated. If false, a number may have been allocated and lost, which causes a gap.',
+        description:
+          'If true, nothing was allocated. If false, a number may have been allocated and lost, which causes a gap.',
       },
       retryAfterMs: { ...COUNT, description: 'The suggested delay before a retry, if any.' },
     },
     ['retryAfterMs'],
   ),
-  Readiness: objectSchema({ ready: { type: 'boolean', description: 'Always true. A node that is not ready responds with 503.' } }),
+  Readiness: objectSchema({
+    ready: { type: 'boolean', description: 'Always true. A node that is not ready responds with 503.' },
+  }),
   Description: { type: 'object', description: 'OpenAPI 3.1.' },
   ErrorAnswer: objectSchema({ error: ref('Error') }),
 };
@@ -107,7 +131,8 @@ export const OPENAPI = {
     version: '1',
     summary: 'Every uid or key has a 64-bit number that only ever grows.',
     description:
-      '64-bit numbers are strings in both directions, because most JSON parsers would lose precision. Gaps are allowed, so differences are not counts. ' +
+      '64-bit numbers are strings in both directions, because most JSON parsers would lose precision. ' +
+      'Gaps are allowed, so differences are not counts. ' +
       'Unknown fields in a body or query are rejected. Retrying a request is always safe.',
     license: { name: 'Apache-2.0', identifier: 'Apache-2.0' },
   },
@@ -117,7 +142,10 @@ export const OPENAPI = {
   paths: pathsOf(ALL_ENDPOINTS),
   components: {
     securitySchemes: {
-      certificate: { type: 'mutualTLS', description: 'A certificate with a URI `seqsvr://ROLE/NAME` among its alternative names.' },
+      certificate: {
+        type: 'mutualTLS',
+        description: 'A certificate with a URI `seqsvr://ROLE/NAME` among its alternative names.',
+      },
       token: { type: 'http', scheme: 'bearer' },
     },
     schemas: SCHEMAS,
@@ -131,7 +159,17 @@ function pathsOf(endpoints: readonly Endpoint[]): Record<string, Record<string, 
   return paths;
 }
 
-function operationOf({ name, doc, rpc, isCall, pathFields, queryFields, bodyFields, responseSchema, example }: Endpoint): object {
+function operationOf({
+  name,
+  doc,
+  rpc,
+  isCall,
+  pathFields,
+  queryFields,
+  bodyFields,
+  responseSchema,
+  example,
+}: Endpoint): object {
   const parameters = [
     ...parametersOf('path', pathFields, example?.path),
     ...parametersOf('query', queryFields),
@@ -155,7 +193,11 @@ function rolesOf(rpc: string): string {
   return roles === 'anyone' ? roles : roles.join(', ');
 }
 
-function parametersOf(location: 'path' | 'query', fields: Fields, examples: Readonly<Record<string, string>> = {}): object[] {
+function parametersOf(
+  location: 'path' | 'query',
+  fields: Fields,
+  examples: Readonly<Record<string, string>> = {},
+): object[] {
   return Object.entries(fields).map(([name, { doc, schema, isRequired }]) => ({
     name,
     in: location,
@@ -168,7 +210,9 @@ function parametersOf(location: 'path' | 'query', fields: Fields, examples: Read
 
 function timeoutParameters(): object[] {
   const { timeoutDefaultMs, timeoutMaxMs } = GATEWAY_LIMITS;
-  const description = `The timeout of the call: 1ms to ${timeoutMaxMs / 1_000}s, with its unit; by default ${timeoutDefaultMs / 1_000}s. Use either the query parameter or the header.`;
+  const description =
+    `The timeout of the call: 1ms to ${timeoutMaxMs / 1_000}s, with its unit; ` +
+    `by default ${timeoutDefaultMs / 1_000}s. Use either the query parameter or the header.`;
   const schema = { type: 'string', pattern: '^\\d{1,6}(ms|s)$' };
   return [
     { name: TIMEOUT_PARAMETER, in: 'query', required: false, description, schema },
@@ -177,7 +221,10 @@ function timeoutParameters(): object[] {
 }
 
 function bodyOf(fields: Fields, example: Example | undefined): object {
-  return { required: Object.values(fields).some(({ isRequired }) => isRequired), content: jsonOf(schemaOf(fields), example?.body) };
+  return {
+    required: Object.values(fields).some(({ isRequired }) => isRequired),
+    content: jsonOf(schemaOf(fields), example?.body),
+  };
 }
 
 function jsonOf(schema: JsonSchema, example?: object): object {
@@ -188,7 +235,10 @@ function jsonOf(schema: JsonSchema, example?: object): object {
 function errorsText(): string {
   const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => !INTERNAL.includes(code));
   const lines = codes.map((code) => `- ${HTTP_STATUS[code]} \`${code}\`: ${ERRORS[code].doc}`).sort();
-  return `The request failed. HTTP-specific errors have the status 404, 405, 408, 413, 415 or 431 instead of 400.\n\n${lines.join('\n')}`;
+  return (
+    'The request failed. HTTP-specific errors have the status 404, ' +
+    `405, 408, 413, 415 or 431 instead of 400.\n\n${lines.join('\n')}`
+  );
 }
 
 export function ref(name: string): JsonSchema {

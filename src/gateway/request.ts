@@ -39,18 +39,25 @@ export function matchEndpoint(request: Request, isLocal: boolean): MatchedEndpoi
 }
 
 /** Throws an HttpError if there are too many headers or they violate HTTP. Call it BEFORE using any header. */
-export function checkHead(request: Request & Pick<IncomingMessage, 'rawHeaders' | 'httpVersion'>, { headerCountMax }: GatewayLimits): void {
+export function checkHead(
+  request: Request & Pick<IncomingMessage, 'rawHeaders' | 'httpVersion'>,
+  { headerCountMax }: GatewayLimits,
+): void {
   const count = request.rawHeaders.length / 2;
-  if (count > headerCountMax) throw httpError(431, `a request may have at most ${headerCountMax} headers, got ${count}`);
-  if (request.httpVersion === '1.1' && targetOf(request).host === undefined) throw httpError(400, 'an HTTP/1.1 request requires a host header');
+  if (count > headerCountMax)
+    throw httpError(431, `a request may have at most ${headerCountMax} headers, got ${count}`);
+  if (request.httpVersion === '1.1' && targetOf(request).host === undefined)
+    throw httpError(400, 'an HTTP/1.1 request requires a host header');
   const { expect } = request.headers;
-  if (expect !== undefined && !/^100-continue$/i.test(expect)) throw httpError(417, `expect must be 100-continue, got ${show(expect)}`);
+  if (expect !== undefined && !/^100-continue$/i.test(expect))
+    throw httpError(417, `expect must be 100-continue, got ${show(expect)}`);
 }
 
 /** Parses the query and the timeout. Throws a SeqError if the endpoint does not accept the request. */
 export function readHead(request: Request, endpoint: Endpoint, limits: GatewayLimits): Head {
   const { method = '', headers } = request;
-  if (endpoint.bodyFields === undefined && hasBody({ headers })) throw new SeqError('INVALID_ARGUMENT', `${method} ${endpoint.path} takes no body`);
+  if (endpoint.bodyFields === undefined && hasBody({ headers }))
+    throw new SeqError('INVALID_ARGUMENT', `${method} ${endpoint.path} takes no body`);
   const all = readQuery(targetOf(request).query);
   if (!endpoint.isCall) return { query: all, timeoutMs: limits.timeoutDefaultMs };
   const { [TIMEOUT_PARAMETER]: inQuery, ...query } = all;
@@ -88,7 +95,11 @@ function readQuery(text: string): Record<string, string> {
 }
 
 /** Throws INVALID_ARGUMENT if the timeout is malformed, out of range, or given in both the query and the header. */
-function readTimeoutMs(inQuery: string | undefined, inHeader: string | string[] | undefined, limits: GatewayLimits): number {
+function readTimeoutMs(
+  inQuery: string | undefined,
+  inHeader: string | string[] | undefined,
+  limits: GatewayLimits,
+): number {
   const text = inQuery ?? inHeader;
   if (inQuery !== undefined && inHeader !== undefined)
     throw new SeqError('INVALID_ARGUMENT', `set the timeout with ?timeout= or with ${TIMEOUT_HEADER}, not with both`);
@@ -96,7 +107,10 @@ function readTimeoutMs(inQuery: string | undefined, inHeader: string | string[] 
   const match = typeof text === 'string' ? /^(\d{1,6})(ms|s)$/.exec(text) : null;
   const timeoutMs = Number(match?.[1]) * (match?.[2] === 's' ? 1_000 : 1);
   if (!(timeoutMs >= 1 && timeoutMs <= limits.timeoutMaxMs)) {
-    throw new SeqError('INVALID_ARGUMENT', `timeout must be 1ms to ${limits.timeoutMaxMs / 1_000}s, with its unit, got ${show(text)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `timeout must be 1ms to ${limits.timeoutMaxMs / 1_000}s, with its unit, got ${show(text)}`,
+    );
   }
   return timeoutMs;
 }
@@ -105,12 +119,20 @@ function readTimeoutMs(inQuery: string | undefined, inHeader: string | string[] 
  * Throws PERMISSION_DENIED for a request from a web page, since any site could otherwise allocate numbers through its
  * visitors' browsers. On loopback, the Host header must also name this machine, which prevents DNS rebinding.
  */
-function checkCaller(headers: IncomingHttpHeaders, { host, isLocal }: { readonly host: string | undefined; readonly isLocal: boolean }): void {
-  if (headers.origin !== undefined) throw denied(`requests from browser pages are not allowed, got origin ${show(headers.origin)}`);
+function checkCaller(
+  headers: IncomingHttpHeaders,
+  { host, isLocal }: { readonly host: string | undefined; readonly isLocal: boolean },
+): void {
+  if (headers.origin !== undefined)
+    throw denied(`requests from browser pages are not allowed, got origin ${show(headers.origin)}`);
   const site = headers['sec-fetch-site'];
-  if (site !== undefined && site !== 'none') throw denied(`requests from browser pages are not allowed, got sec-fetch-site ${show(site)}`);
+  if (site !== undefined && site !== 'none')
+    throw denied(`requests from browser pages are not allowed, got sec-fetch-site ${show(site)}`);
   if (isLocal && !isLocalHost(host)) {
-    throw denied(`this port accepts only local requests: the host header must be localhost or a loopback address, got ${show(host)}`);
+    throw denied(
+      'this port accepts only local requests: ' +
+        `the host header must be localhost or a loopback address, got ${show(host)}`,
+    );
   }
 }
 
@@ -134,10 +156,17 @@ export function parseBody(bytes: Uint8Array, headers: IncomingHttpHeaders): RawR
   try {
     value = JSON.parse(UTF8.decode(bytes));
   } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', `the body is not JSON in UTF-8: ${cause instanceof Error ? cause.message : ''}`, { cause });
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the body is not JSON in UTF-8: ${cause instanceof Error ? cause.message : ''}`,
+      { cause },
+    );
   }
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    throw new SeqError('INVALID_ARGUMENT', `the body must be a JSON object, got ${Array.isArray(value) ? 'an array' : show(value)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the body must be a JSON object, got ${Array.isArray(value) ? 'an array' : show(value)}`,
+    );
   }
   return value as RawRequest['body'];
 }
@@ -155,7 +184,8 @@ export function readBody(request: IncomingMessage, bytesMax: number, sendContinu
     const chunks: Buffer[] = [];
     let sizeBytes = 0;
     const onClose = (): void => {
-      if (!request.readableEnded) reject(new SeqError('ABORTED', 'the connection ended before the body did', { definite: true }));
+      if (!request.readableEnded)
+        reject(new SeqError('ABORTED', 'the connection ended before the body did', { definite: true }));
     };
     const onData = (chunk: Buffer): void => {
       sizeBytes += chunk.length;
@@ -179,10 +209,14 @@ export function readBody(request: IncomingMessage, bytesMax: number, sendContinu
 function checkContent(headers: IncomingHttpHeaders): void {
   const type = headers['content-type'];
   if (!/^application\/json\s*(;\s*charset=("?)utf-8\2\s*)?$/i.test(type ?? '')) {
-    throw httpError(415, `a body must come with content-type: application/json, got ${type === undefined ? 'none' : show(type)}`);
+    throw httpError(
+      415,
+      `a body must come with content-type: application/json, got ${type === undefined ? 'none' : show(type)}`,
+    );
   }
   const encoding = headers['content-encoding'] ?? 'identity';
-  if (encoding !== 'identity') throw httpError(415, `the body must not be compressed, got content-encoding ${show(encoding)}`);
+  if (encoding !== 'identity')
+    throw httpError(415, `the body must not be compressed, got content-encoding ${show(encoding)}`);
 }
 
 function denied(message: string): SeqError {

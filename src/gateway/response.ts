@@ -49,7 +49,10 @@ export function httpError(status: number, message: string, headers: Readonly<Rec
 export function errorResponse(error: unknown): HttpResponse {
   if (error instanceof HttpError) return responseFor(error.error, error.status, error.headers);
   if (error instanceof SeqError) return responseFor(error, HTTP_STATUS[error.code], {});
-  return { status: 500, body: { error: { code: 'INTERNAL', message: 'internal error; see the log of the node for details' } } };
+  return {
+    status: 500,
+    body: { error: { code: 'INTERNAL', message: 'internal error; see the log of the node for details' } },
+  };
 }
 
 /** Returns the JSON form of an error. */

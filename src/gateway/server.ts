@@ -153,11 +153,16 @@ export class HttpGateway implements Gateway {
     const isQueued = this.#connections.begin(httpRequest);
     if (isQueued === undefined) return;
     // Addresses are served round-robin, so that a burst from one does not starve the others.
-    if (isQueued && !this.#queue.tryStart()) await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
+    if (isQueued && !this.#queue.tryStart())
+      await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
     const isAdmitted = isQueued && this.#connections.start(httpRequest);
     const answer = isAdmitted ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
     httpRequest.answer(answer, this.#drain.isDraining || !isAdmitted);
-    this.#options.observe({ type: 'requestAnswered', status: answer.status, tookMs: this.#clock.nowMs() - httpRequest.startedMs });
+    this.#options.observe({
+      type: 'requestAnswered',
+      status: answer.status,
+      tookMs: this.#clock.nowMs() - httpRequest.startedMs,
+    });
   }
 
   async #responseFor(httpRequest: HttpRequest): Promise<HttpResponse> {
@@ -191,16 +196,24 @@ export class HttpGateway implements Gateway {
     );
   }
 
-  /** A body counts only once it has arrived, because a chunked one declares no size and a slow one would block others. */
+  /**
+   * A body counts only once it has arrived, because a chunked one declares no size and a slow one would block others.
+   */
   async #readBody(httpRequest: HttpRequest, totalMs: number): Promise<Buffer> {
     const bytes = await readBody(httpRequest.request, this.#limits.bodyBytesMax, () => httpRequest.sendContinue());
     if (bytes.length === 0) return bytes;
     const timeoutMs = this.#leftMsOf(httpRequest, totalMs);
     if (await this.#connections.admitBody(httpRequest, { sizeBytes: bytes.length, timeoutMs })) return bytes;
-    throw httpRequest.signal.aborted ? new SeqError('ABORTED', 'the client disconnected', { definite: true }) : overloadedError();
+    throw httpRequest.signal.aborted
+      ? new SeqError('ABORTED', 'the client disconnected', { definite: true })
+      : overloadedError();
   }
 
-  async #longPoll<Result>(httpRequest: HttpRequest, caller: string, wait: (signal: AbortSignal) => Promise<Result>): Promise<Result | undefined> {
+  async #longPoll<Result>(
+    httpRequest: HttpRequest,
+    caller: string,
+    wait: (signal: AbortSignal) => Promise<Result>,
+  ): Promise<Result | undefined> {
     if (this.#isStopping) return undefined;
     this.#connections.park(httpRequest, caller);
     const ending = new AbortController();
@@ -228,17 +241,23 @@ export class HttpGateway implements Gateway {
   #leftMsOf({ startedMs }: HttpRequest, totalMs: number): number {
     const timeoutMs = Math.ceil(totalMs - (this.#clock.nowMs() - startedMs));
     if (timeoutMs >= 1) return timeoutMs;
-    throw new SeqError('TIMEOUT', `the request took longer to arrive than the ${totalMs}ms timeout`, { definite: true });
+    throw new SeqError('TIMEOUT', `the request took longer to arrive than the ${totalMs}ms timeout`, {
+      definite: true,
+    });
   }
 
   #requireReady(): void {
     this.#requireBackend();
-    if (this.#drain.isDraining) throw new SeqError('UNAVAILABLE', 'this node is draining; it serves requests until it stops', { definite: true });
+    if (this.#drain.isDraining)
+      throw new SeqError('UNAVAILABLE', 'this node is draining; it serves requests until it stops', { definite: true });
   }
 
   #requireBackend(): Backend {
     if (this.#backend !== undefined) return this.#backend;
-    throw new SeqError('UNAVAILABLE', 'this node is starting and has no lease yet', { definite: true, retryAfterMs: STARTING_RETRY_AFTER_MS });
+    throw new SeqError('UNAVAILABLE', 'this node is starting and has no lease yet', {
+      definite: true,
+      retryAfterMs: STARTING_RETRY_AFTER_MS,
+    });
   }
 
   /** Handles a request that Node could not parse or that did not arrive in time. */
@@ -275,12 +294,18 @@ function clientErrorResponse(
   limits: GatewayLimits,
 ): HttpResponse {
   if (code === 'ERR_HTTP_REQUEST_TIMEOUT') {
-    return errorResponse(new HttpError(408, new SeqError('TIMEOUT', 'the request did not arrive in time', { definite: true })));
+    return errorResponse(
+      new HttpError(408, new SeqError('TIMEOUT', 'the request did not arrive in time', { definite: true })),
+    );
   }
   if (code === 'HPE_HEADER_OVERFLOW') {
-    return errorResponse(httpError(431, `request line and headers must be at most ${limits.headerBytesMax} bytes together`));
+    return errorResponse(
+      httpError(431, `request line and headers must be at most ${limits.headerBytesMax} bytes together`),
+    );
   }
-  return errorResponse(new SeqError('INVALID_ARGUMENT', `this is not HTTP/1.1${reason === undefined ? '' : `: ${reason}`}`));
+  return errorResponse(
+    new SeqError('INVALID_ARGUMENT', `this is not HTTP/1.1${reason === undefined ? '' : `: ${reason}`}`),
+  );
 }
 
 /** Serializes a response by hand, because Node creates no ServerResponse for a request that it could not parse. */

@@ -48,10 +48,15 @@ export function cannotListen(address: string, cause: unknown): SeqError {
   const text = messageOf(cause);
   if (TRANSIENT_LISTEN_ERRORS.test(text)) {
     const { host } = splitAddress(address);
-    const why = `${host} is not an address of this machine, or not yet: start again once it is, or correct the config file`;
+    const advice = 'start again once it is, or correct the config file';
+    const why = `${host} is not an address of this machine, or not yet: ${advice}`;
     return new SeqError('UNAVAILABLE', `cannot listen on ${address}: ${why} (${text})`, { cause, definite: true });
   }
-  return new SeqError('INVALID_ARGUMENT', `cannot listen on ${address}: ${portAdvice(text, splitAddress(address).port)}`, { cause });
+  return new SeqError(
+    'INVALID_ARGUMENT',
+    `cannot listen on ${address}: ${portAdvice(text, splitAddress(address).port)}`,
+    { cause },
+  );
 }
 
 function portAdvice(text: string, port: number): string {

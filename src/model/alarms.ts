@@ -44,6 +44,7 @@ export class ActiveAlarms {
 /** Returns `undefined` for '', which selects all kinds. Throws INVALID_ARGUMENT for an unknown kind. */
 export function parseAlarmKind(text: string): AlarmKind | undefined {
   const kind = ALARM_KINDS.find((known) => known === text);
-  if (kind === undefined && text !== '') throw new SeqError('INVALID_ARGUMENT', `an alarm is one of ${ALARM_KINDS.join(', ')}, got ${show(text)}`);
+  if (kind === undefined && text !== '')
+    throw new SeqError('INVALID_ARGUMENT', `an alarm is one of ${ALARM_KINDS.join(', ')}, got ${show(text)}`);
   return kind;
 }

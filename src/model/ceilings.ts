@@ -10,7 +10,9 @@ export const CEILINGS_LEVEL = 3;
 export const CEILINGS_PER_SECTION_MAX = 128;
 const SLOTS_PER_CEILING_MIN = 8;
 
-/** The owner lifts the shared ceiling of a key section at most this many times `raiseBy` above its ordinary counters. */
+/**
+ * The owner lifts the shared ceiling of a key section at most this many times `raiseBy` above its ordinary counters.
+ */
 export const SHARED_LEAD_RAISES = 10n;
 
 /** A key slot that may hand out numbers up to `ceiling`, even above the maxSeq of its section. */
@@ -52,7 +54,11 @@ export function highestOf(shared: Seq, ceilings: Ceilings['ceilings']): Seq {
  * Applies a raise. Each ceiling keeps its larger value, so a retry is harmless. Beyond `countMax` own ceilings, the
  * lowest are folded into maxSeq. An own ceiling ends in no other way (allocation rule 39).
  */
-export function withRaise(before: Ceilings, raise: Ceilings, countMax: number): Ceilings & { readonly foldedCount: number } {
+export function withRaise(
+  before: Ceilings,
+  raise: Ceilings,
+  countMax: number,
+): Ceilings & { readonly foldedCount: number } {
   const maxSeq = raise.maxSeq > before.maxSeq ? raise.maxSeq : before.maxSeq;
   if (raise.ceilings === undefined) return { maxSeq, ceilings: before.ceilings, foldedCount: 0 };
   const bySlot = new Map<Slot, OwnCeiling>();
@@ -60,13 +66,17 @@ export function withRaise(before: Ceilings, raise: Ceilings, countMax: number): 
     if (own.ceiling > (bySlot.get(own.slot)?.ceiling ?? -1n)) bySlot.set(own.slot, own);
   const kept = [...bySlot.values()].sort((one, other) => Number(other.ceiling - one.ceiling) || one.slot - other.slot);
   const folded = kept.splice(countMax);
-  return { maxSeq: highestOf(maxSeq, folded), ceilings: kept.sort((one, other) => one.slot - other.slot), foldedCount: folded.length };
+  return {
+    maxSeq: highestOf(maxSeq, folded),
+    ceilings: kept.sort((one, other) => one.slot - other.slot),
+    foldedCount: folded.length,
+  };
 }
 
 /**
- * Returns the maxSeq that a release leaves. `trueMax` covers only the numbers that the owner handed out under the shared
- * ceiling, and the owner may not have heard of a fold (allocation rule 40). Only a full section has ever folded, and
- * never a ceiling above one that it kept.
+ * Returns the maxSeq that a release leaves. `trueMax` covers only the numbers that the owner handed out under the
+ * shared ceiling, and the owner may not have heard of a fold (allocation rule 40). Only a full section has ever folded,
+ * and never a ceiling above one that it kept.
  */
 export function maxSeqAfterRelease({ maxSeq, ceilings }: Ceilings, trueMax: Seq, countMax: number): Seq {
   if (ceilings === undefined || ceilings.length < countMax) return trueMax;

@@ -21,13 +21,19 @@ export const FOUNDING_LEVEL = 3;
 /** The cluster level from which a release may mark sections as quiet. */
 export const QUIET_LEVEL = 3;
 
-/** The cluster level that lowering the write timeout requires. An older AllocSvr would go on granting the longer one. */
+/**
+ * The cluster level that lowering the write timeout requires. An older AllocSvr would go on granting the longer one.
+ */
 export const LOWERING_LEVEL = 3;
 
 /** The data is intact but requires a newer release. This must never be treated as corruption. */
 export class UnknownLevelError extends SeqError {
   constructor(level: number, what: string) {
-    super('INVALID_ARGUMENT', `${what} is of a cluster at level ${level}, and this program knows levels up to ${NEWEST_LEVEL}: start a newer one`);
+    super(
+      'INVALID_ARGUMENT',
+      `${what} is of a cluster at level ${level}, ` +
+        `and this program knows levels up to ${NEWEST_LEVEL}: start a newer one`,
+    );
   }
 }
 

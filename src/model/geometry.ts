@@ -23,10 +23,16 @@ export const DEFAULT_GEOMETRY: Geometry = { firstUid: 0n, lastUid: 2n ** 32n - 1
 /** Throws INVALID_ARGUMENT if a field or the resulting section count is out of range. */
 export function checkGeometry({ firstUid, lastUid, uidsPerSection }: Geometry): void {
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid) {
-    throw new SeqError('INVALID_ARGUMENT', `a set needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a set needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`,
+    );
   }
   if (!Number.isInteger(uidsPerSection) || uidsPerSection < 1 || uidsPerSection > UIDS_PER_SECTION_MAX) {
-    throw new SeqError('INVALID_ARGUMENT', `uidsPerSection must be a whole number in [1, ${UIDS_PER_SECTION_MAX}], got ${uidsPerSection}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `uidsPerSection must be a whole number in [1, ${UIDS_PER_SECTION_MAX}], got ${uidsPerSection}`,
+    );
   }
   const sections = (lastUid - firstUid) / BigInt(uidsPerSection) + 1n;
   if (sections > BigInt(SECTIONS_MAX)) {
@@ -59,7 +65,10 @@ export function locate(geometry: Geometry, uid: Uid): { readonly section: Sectio
   // An offset below 2^53 divides exactly as a number, and much faster than as a bigint.
   if (offset <= 9_007_199_254_740_991n) {
     const index = Number(offset);
-    return { section: Math.floor(index / geometry.uidsPerSection) as SectionId, slot: (index % geometry.uidsPerSection) as Slot };
+    return {
+      section: Math.floor(index / geometry.uidsPerSection) as SectionId,
+      slot: (index % geometry.uidsPerSection) as Slot,
+    };
   }
   const size = BigInt(geometry.uidsPerSection);
   return { section: Number(offset / size) as SectionId, slot: Number(offset % size) as Slot };
@@ -69,7 +78,8 @@ export function locate(geometry: Geometry, uid: Uid): { readonly section: Sectio
 export function outsideRangeError({ firstUid, lastUid }: Geometry, uid: bigint): SeqError {
   return new SeqError(
     'INVALID_ARGUMENT',
-    `uid must be in this cluster's range [${firstUid}, ${lastUid}], got ${uid}; any other id can be a key: use key() in the client, or --key`,
+    `uid must be in this cluster's range [${firstUid}, ${lastUid}], got ${uid}; ` +
+      'any other id can be a key: use key() in the client, or --key',
   );
 }
 
@@ -102,7 +112,9 @@ export function offsetIn({ firstLow, firstHigh, offsetMax }: NumericGeometry, lo
 }
 
 export function isSameGeometry(one: Geometry, other: Geometry): boolean {
-  return one.firstUid === other.firstUid && one.lastUid === other.lastUid && one.uidsPerSection === other.uidsPerSection;
+  return (
+    one.firstUid === other.firstUid && one.lastUid === other.lastUid && one.uidsPerSection === other.uidsPerSection
+  );
 }
 
 export function showGeometry({ firstUid, lastUid, uidsPerSection }: Geometry): string {

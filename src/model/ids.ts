@@ -56,14 +56,21 @@ export function parseSeq(value: unknown): Seq {
  * mistake and not evidence of a second owner.
  */
 export function parseFloor(floor: bigint): bigint {
-  if (floor > SEQ_MAX) throw new SeqError('INVALID_ARGUMENT', `a floor is a number that was handed out, at most ${SEQ_MAX} (2^63-1), got ${floor}`);
+  if (floor > SEQ_MAX)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a floor is a number that was handed out, at most ${SEQ_MAX} (2^63-1), got ${floor}`,
+    );
   return floor;
 }
 
 /** Parses a node name, which must be safe in file names, metric labels and terminals. Throws INVALID_ARGUMENT. */
 export function parseName(value: string, what: string): string {
   if (!isName(value)) {
-    throw new SeqError('INVALID_ARGUMENT', `${what} must be 1 to 63 of [A-Za-z0-9._-], starting with a letter or digit, got ${show(value)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${what} must be 1 to 63 of [A-Za-z0-9._-], starting with a letter or digit, got ${show(value)}`,
+    );
   }
   return value;
 }

@@ -57,8 +57,10 @@ export function checkKeySlots(slots: KeySlots): void {
   checkKeySlotCount(slotCount);
   if (!Number.isInteger(slotsPerSection) || slotsPerSection < 1 || slotsPerSection > UIDS_PER_SECTION_MAX)
     throw invalid(`slotsPerSection must be a whole number in [1, ${UIDS_PER_SECTION_MAX}], got ${slotsPerSection}`);
-  if (keySectionCountOf(slots) > KEY_SECTIONS_MAX) throw invalid(`a set has at most ${KEY_SECTIONS_MAX} key sections, got ${showKeySlots(slots)}`);
-  if (secret.length !== KEY_SECRET_BYTES) throw invalid(`the secret of the key hash has ${KEY_SECRET_BYTES} bytes, got ${secret.length}`);
+  if (keySectionCountOf(slots) > KEY_SECTIONS_MAX)
+    throw invalid(`a set has at most ${KEY_SECTIONS_MAX} key sections, got ${showKeySlots(slots)}`);
+  if (secret.length !== KEY_SECRET_BYTES)
+    throw invalid(`the secret of the key hash has ${KEY_SECRET_BYTES} bytes, got ${secret.length}`);
 }
 
 /** Throws INVALID_ARGUMENT unless the count is an integer in [1, 2^31]. */
@@ -71,7 +73,9 @@ function checkKeySlotCount(slotCount: number): void {
 export function isSameKeySlots(one: KeySlots | undefined, other: KeySlots | undefined): boolean {
   if (one === undefined || other === undefined) return one === other;
   return (
-    one.slotCount === other.slotCount && one.slotsPerSection === other.slotsPerSection && one.secret.every((byte, at) => byte === other.secret[at])
+    one.slotCount === other.slotCount &&
+    one.slotsPerSection === other.slotsPerSection &&
+    one.secret.every((byte, at) => byte === other.secret[at])
   );
 }
 
@@ -155,13 +159,15 @@ export function checkKeyBytes(bytes: Uint8Array, from = 0, to = bytes.length): v
   checkKeyLength(to - from);
   for (let at = from; at < to; ) {
     const size = (bytes[at] ?? 0xff) < 0x80 ? 1 : sequenceSizeAt(bytes, at);
-    if (size === 0 || at + size > to) throw invalid(`a key must be well-formed UTF-8, got an invalid sequence at byte ${at - from}`);
+    if (size === 0 || at + size > to)
+      throw invalid(`a key must be well-formed UTF-8, got an invalid sequence at byte ${at - from}`);
     at += size;
   }
 }
 
 function checkKeyLength(sizeBytes: number): void {
-  if (sizeBytes < 1 || sizeBytes > KEY_BYTES_MAX) throw invalid(`a key must have 1 to ${KEY_BYTES_MAX} bytes of UTF-8, got ${sizeBytes}`);
+  if (sizeBytes < 1 || sizeBytes > KEY_BYTES_MAX)
+    throw invalid(`a key must have 1 to ${KEY_BYTES_MAX} bytes of UTF-8, got ${sizeBytes}`);
 }
 
 /** Returns the size of a multi-byte UTF-8 sequence, or 0 if it is ill-formed (Unicode, table 3-7). */
@@ -264,7 +270,8 @@ export function sipHashLow(secret: Uint8Array, bytes: Uint8Array, from: number, 
 
 /** Reads 32 bits in little-endian order. Bytes from `to` on count as 0. */
 function wordAt(bytes: Uint8Array, at: number, to: number): number {
-  if (at + 4 <= to) return (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8) | ((bytes[at + 2] ?? 0) << 16) | ((bytes[at + 3] ?? 0) << 24);
+  if (at + 4 <= to)
+    return (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8) | ((bytes[at + 2] ?? 0) << 16) | ((bytes[at + 3] ?? 0) << 24);
   let word = 0;
   for (let next = to - 1; next >= at; next -= 1) word = (word << 8) | (bytes[next] ?? 0);
   return word;

@@ -75,7 +75,8 @@ export function checkRenewal({ leaseMs, renewEveryMs }: { leaseMs: number; renew
   if (renewEveryMs * 4 > leaseMs) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `renewEvery x 4 must not exceed lease: ${renewEveryMs}ms x 4 = ${renewEveryMs * 4}ms > ${leaseMs}ms; shorten renewEvery or lengthen lease`,
+      'renewEvery x 4 must not exceed lease: ' +
+        `${renewEveryMs}ms x 4 = ${renewEveryMs * 4}ms > ${leaseMs}ms; shorten renewEvery or lengthen lease`,
     );
   }
 }
@@ -105,7 +106,8 @@ export function checkElection({ leaseMs, electionMaxMs }: { leaseMs: number; ele
   if (electionMaxMs * 2 >= leaseMs) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a lease must outlast two election rounds: lease ${leaseMs}ms <= 2 x ${electionMaxMs}ms; lengthen lease or shorten election`,
+      'a lease must outlast two election rounds: ' +
+        `lease ${leaseMs}ms <= 2 x ${electionMaxMs}ms; lengthen lease or shorten election`,
     );
   }
 }

@@ -15,15 +15,20 @@ export const BATCH_ITEMS_MAX = 1_000;
  * receiver refers to a counter: a gateway by a client's handle, and an AllocSvr by section and slot.
  *
  * `floor` is the highest number that the caller has seen, or 0. On an AllocSvr, `id` has one character for each byte.
- * `seq` is the number that the writer got for `id`; the owner frees no other. `cancel` says that no record was or will be
- * stored under it. A `stable` with a `token` also stops waiting when the owner's token differs.
+ * `seq` is the number that the writer got for `id`; the owner frees no other. `cancel` says that no record was or will
+ * be stored under it. A `stable` with a `token` also stops waiting when the owner's token differs.
  */
 export type Operation<Counter> = { readonly counter: Counter } & (
   | { readonly type: 'next'; readonly count: number; readonly floor: bigint }
   | { readonly type: 'current'; readonly floor: bigint }
   | { readonly type: 'advance'; readonly to: bigint }
   | { readonly type: 'reserve'; readonly id: string; readonly floor: bigint }
-  | { readonly type: 'settle'; readonly id: string; readonly seq?: bigint | undefined; readonly cancel?: boolean | undefined }
+  | {
+      readonly type: 'settle';
+      readonly id: string;
+      readonly seq?: bigint | undefined;
+      readonly cancel?: boolean | undefined;
+    }
   | { readonly type: 'stable'; readonly after: bigint; readonly waitMs: number; readonly token?: bigint | undefined }
 );
 
@@ -113,7 +118,9 @@ export const OPERATIONS: { readonly [Type in OperationType]: OperationRules<Type
 };
 
 /** Returns the operation. Throws INVALID_ARGUMENT if an argument is outside its limits. */
-export function checked<Type extends OperationType, Counter>(operation: OperationOf<Type, Counter>): OperationOf<Type, Counter> {
+export function checked<Type extends OperationType, Counter>(
+  operation: OperationOf<Type, Counter>,
+): OperationOf<Type, Counter> {
   OPERATIONS[operation.type].check(operation);
   return operation;
 }
@@ -125,7 +132,10 @@ export interface Cost {
 }
 
 /** Returns the cost of an operation, or of a batch of `opCount` such operations. */
-export function costOf({ type, count = 1 }: { readonly type: OperationType; readonly count?: number | undefined }, opCount = 1): Cost {
+export function costOf(
+  { type, count = 1 }: { readonly type: OperationType; readonly count?: number | undefined },
+  opCount = 1,
+): Cost {
   return { opCount, numberCount: OPERATIONS[type].takesNumbers ? count * opCount : 0 };
 }
 

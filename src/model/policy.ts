@@ -41,10 +41,14 @@ export function parsePolicy(raw: {
   readonly silentShareMaxPercent: number;
 }): Policy {
   const placement = PLACEMENTS.find((known) => known === raw.placement);
-  if (placement === undefined) throw invalid(`placement must be one of ${PLACEMENTS.join(', ')}, got ${show(raw.placement)}`);
+  if (placement === undefined)
+    throw invalid(`placement must be one of ${PLACEMENTS.join(', ')}, got ${show(raw.placement)}`);
   const standbys = [...new Set(raw.standbys.map(parseAllocId))].sort();
   if (placement === 'primary-standby' ? standbys.length === 0 : standbys.length > 0)
-    throw invalid(`primary-standby needs at least one standby, and other placements allow none, got ${standbys.length} with ${placement}`);
+    throw invalid(
+      'primary-standby needs at least one standby, ' +
+        `and other placements allow none, got ${standbys.length} with ${placement}`,
+    );
   if (standbys.length > STANDBYS_MAX) throw invalid(`standbys must be at most ${STANDBYS_MAX}, got ${standbys.length}`);
   return {
     placement,
@@ -56,7 +60,8 @@ export function parsePolicy(raw: {
 }
 
 function checkInteger(what: string, value: number, min: number, max: number): number {
-  if (!Number.isInteger(value) || value < min || value > max) throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(value)}`);
+  if (!Number.isInteger(value) || value < min || value > max)
+    throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(value)}`);
   return value;
 }
 

@@ -32,7 +32,8 @@ export interface RoutingDelta {
  */
 export function diffTables(older: RoutingTable, newer: RoutingTable): RoutingDelta | undefined {
   if (!isNewer(newer.version, older.version) || newer.version.generation !== older.version.generation) return undefined;
-  if (!isSameKeySlots(older.keySlots, newer.keySlots) || older.keySlots?.isRetired !== newer.keySlots?.isRetired) return undefined;
+  if (!isSameKeySlots(older.keySlots, newer.keySlots) || older.keySlots?.isRetired !== newer.keySlots?.isRetired)
+    return undefined;
   if (!isSameWriteTerms(older, newer)) return undefined;
   const before = new Map(older.allocs.map((alloc) => [alloc.id, alloc]));
   const after = new Set(newer.allocs.map(({ id }) => id));
@@ -54,12 +55,16 @@ export function diffTables(older: RoutingTable, newer: RoutingTable): RoutingDel
 export function patchTable(table: RoutingTable, delta: RoutingDelta): RoutingTable | undefined {
   if (!isSame(table.version, delta.basedOn)) return undefined;
   const gone = new Set<AllocId>([...delta.goneAllocs, ...delta.allocs.map(({ id }) => id)]);
-  const allocs = [...table.allocs.filter(({ id }) => !gone.has(id)), ...delta.allocs].sort((one, other) => (one.id < other.id ? -1 : 1));
+  const allocs = [...table.allocs.filter(({ id }) => !gone.has(id)), ...delta.allocs].sort((one, other) =>
+    one.id < other.id ? -1 : 1,
+  );
   if (delta.runs.some(({ alloc }) => alloc !== undefined && alloc >= allocs.length)) return undefined;
   const indexOf = new Map(allocs.map(({ id }, index) => [id, index]));
   const reindex = table.allocs.map(({ id }) => indexOf.get(id));
   const runs = patchRanges(table.runs, delta.runs, (alloc) => (alloc === undefined ? undefined : reindex[alloc]));
-  return runs === undefined ? undefined : { ...table, version: delta.version, allocs, stores: delta.stores ?? table.stores, runs };
+  return runs === undefined
+    ? undefined
+    : { ...table, version: delta.version, allocs, stores: delta.stores ?? table.stores, runs };
 }
 
 /** How many recent tables a server keeps as bases for deltas. */
@@ -108,7 +113,11 @@ interface RangeOwner {
 export function forEachChange(
   older: RoutingTable,
   newer: RoutingTable,
-  visit: (range: { readonly firstSection: SectionId; readonly sectionCount: number }, before: RangeOwner, after: RangeOwner) => void,
+  visit: (
+    range: { readonly firstSection: SectionId; readonly sectionCount: number },
+    before: RangeOwner,
+    after: RangeOwner,
+  ) => void,
 ): void {
   const before = new Cursor(older);
   const after = new Cursor(newer);
@@ -132,7 +141,12 @@ function changedRanges(older: RoutingTable, newer: RoutingTable): readonly Chang
 
 function appendChange(ranges: ChangedRange[], next: ChangedRange): void {
   const last = ranges.at(-1);
-  if (last !== undefined && last.firstSection + last.sectionCount === next.firstSection && last.alloc === next.alloc && last.epoch === next.epoch)
+  if (
+    last !== undefined &&
+    last.firstSection + last.sectionCount === next.firstSection &&
+    last.alloc === next.alloc &&
+    last.epoch === next.epoch
+  )
     ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + next.sectionCount };
   else ranges.push(next);
 }
@@ -214,6 +228,8 @@ function isSameAlloc(one: AllocEndpoint | undefined, other: AllocEndpoint): bool
 function isSameStores(one: readonly StoreEndpoint[], other: readonly StoreEndpoint[]): boolean {
   return (
     one.length === other.length &&
-    one.every(({ id, name, address }, at) => id === other[at]?.id && name === other[at].name && address === other[at].address)
+    one.every(
+      ({ id, name, address }, at) => id === other[at]?.id && name === other[at].name && address === other[at].address,
+    )
   );
 }

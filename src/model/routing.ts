@@ -50,10 +50,14 @@ export interface RoutingTable extends WriteTerms {
   readonly foundingId?: string | undefined;
 }
 
-/** The name of every gateway in the tables that it serves. Behind a balancer, a caller cannot know which one it reaches. */
+/**
+ * The name of every gateway in the tables that it serves. Behind a balancer, a caller cannot know which one it reaches.
+ */
 export const GATEWAY_ID = 'gateway' as AllocId;
 
-/** Returns a set's table as a gateway serves it: with one node at `address`, which owns every section, and no stores. */
+/**
+ * Returns a set's table as a gateway serves it: with one node at `address`, which owns every section, and no stores.
+ */
 export function gatewayTableOf(table: RoutingTable, address: string): RoutingTable {
   const runs = [{ sectionCount: totalSectionCountOf(table), alloc: 0, epoch: 1 as Epoch }];
   return { ...table, allocs: [{ id: GATEWAY_ID, address, zone: '' }], stores: [], runs };
@@ -182,6 +186,12 @@ export function keyRouteRowsOf(table: RoutingTable): KeyRouteRow[] {
     const firstSection = nextSection;
     nextSection += sectionCount;
     const owner = alloc === undefined ? undefined : table.allocs[alloc];
-    return { firstSection, lastSection: nextSection - 1, alloc: owner?.id ?? '', address: owner?.address ?? '', epoch: BigInt(epoch) };
+    return {
+      firstSection,
+      lastSection: nextSection - 1,
+      alloc: owner?.id ?? '',
+      address: owner?.address ?? '',
+      epoch: BigInt(epoch),
+    };
   });
 }

@@ -20,7 +20,10 @@ export interface SetEntry {
   readonly isConfirmed?: boolean;
   /** The clusters that served the range before this one, newest first. */
   readonly formerClusterIds?: readonly string[];
-  /** Tells the set from a cluster founded anew under its id (model/identity.ts). NO_FOUNDING_ID if it has none; absent if unknown. */
+  /**
+   * Tells the set from a cluster founded anew under its id (model/identity.ts). NO_FOUNDING_ID if it has none; absent
+   * if unknown.
+   */
   readonly foundingId?: string;
 }
 
@@ -48,8 +51,10 @@ export const LINEAGE_MAX = 16;
 
 /** Returns the map with its sets sorted by uid. Throws INVALID_ARGUMENT if the map is invalid. */
 export function parseSetMap({ version, home, sets }: SetMap): SetMap {
-  if (!Number.isSafeInteger(version) || version < 1) throw invalid(`the version of a set map must be at least 1, got ${version}`);
-  if (sets.length < 1 || sets.length > SETS_MAX) throw invalid(`a set map has 1 to ${SETS_MAX} sets, got ${sets.length}`);
+  if (!Number.isSafeInteger(version) || version < 1)
+    throw invalid(`the version of a set map must be at least 1, got ${version}`);
+  if (sets.length < 1 || sets.length > SETS_MAX)
+    throw invalid(`a set map has 1 to ${SETS_MAX} sets, got ${sets.length}`);
   for (const set of sets) checkEntry(set);
   const sorted = [...sets].sort((one, other) => (one.firstUid < other.firstUid ? -1 : 1));
   for (const [index, set] of sorted.entries()) {
@@ -76,7 +81,8 @@ export function checkSetChange(before: SetMap, after: SetMap): void {
     if (same.firstUid !== firstUid || same.lastUid !== lastUid || !isSameCluster)
       throw invalid(`set ${name} is ${firstUid}..${lastUid} of cluster ${clusterId} and must stay so`);
   }
-  if (before.version > 0 && after.home !== before.home) throw invalid(`the home set is ${before.home} and must stay so, got ${show(after.home)}`);
+  if (before.version > 0 && after.home !== before.home)
+    throw invalid(`the home set is ${before.home} and must stay so, got ${show(after.home)}`);
 }
 
 /** Returns the set that contains the uid, or `undefined` if no set does. */
@@ -104,19 +110,32 @@ export function keySetOf({ home, sets }: SetMap): SetEntry | undefined {
 
 /** Returns `undefined` if the entry does not record its set's founding. */
 export function foundingOf({ clusterId, foundingId }: SetEntry): Founding | undefined {
-  return foundingId === undefined ? undefined : { clusterId, foundingId: foundingId === NO_FOUNDING_ID ? undefined : foundingId };
+  return foundingId === undefined
+    ? undefined
+    : { clusterId, foundingId: foundingId === NO_FOUNDING_ID ? undefined : foundingId };
 }
 
-function checkEntry({ name, firstUid, lastUid, seeds, clusterId, formerClusterIds = [], foundingId = clusterId }: SetEntry): void {
+function checkEntry({
+  name,
+  firstUid,
+  lastUid,
+  seeds,
+  clusterId,
+  formerClusterIds = [],
+  foundingId = clusterId,
+}: SetEntry): void {
   parseName(name, 'set name');
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid)
     throw invalid(`set ${name} needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
-  if (seeds.length < 1 || seeds.length > SEEDS_MAX) throw invalid(`set ${name} needs 1 to ${SEEDS_MAX} seeds, got ${seeds.length}`);
-  for (const seed of seeds) if (!isDialable(seed)) throw invalid(`a seed of set ${name} must be host:port, got ${show(seed)}`);
+  if (seeds.length < 1 || seeds.length > SEEDS_MAX)
+    throw invalid(`set ${name} needs 1 to ${SEEDS_MAX} seeds, got ${seeds.length}`);
+  for (const seed of seeds)
+    if (!isDialable(seed)) throw invalid(`a seed of set ${name} must be host:port, got ${show(seed)}`);
   if (formerClusterIds.length > LINEAGE_MAX)
     throw invalid(`set ${name} has at most ${LINEAGE_MAX} former cluster ids, got ${formerClusterIds.length}`);
   for (const id of [clusterId, foundingId, ...formerClusterIds]) {
-    if (!/^[0-9a-f]{32}$/.test(id)) throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(id)}`);
+    if (!/^[0-9a-f]{32}$/.test(id))
+      throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(id)}`);
   }
 }
 

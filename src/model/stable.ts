@@ -43,12 +43,19 @@ export function stableAfterMsOf(terms: WriteTerms): number {
 
 export function isSameWriteTerms(one: WriteTerms, other: WriteTerms): boolean {
   return (
-    one.writeTimeoutMs === other.writeTimeoutMs && one.grantMs === other.grantMs && one.driftPpm === other.driftPpm && one.marginMs === other.marginMs
+    one.writeTimeoutMs === other.writeTimeoutMs &&
+    one.grantMs === other.grantMs &&
+    one.driftPpm === other.driftPpm &&
+    one.marginMs === other.marginMs
   );
 }
 
 /** Throws INVALID_ARGUMENT unless the timeout is a whole number of milliseconds from 100 ms to 1 h. */
 export function checkWriteTimeout(writeTimeoutMs: number): void {
-  if (!Number.isInteger(writeTimeoutMs) || writeTimeoutMs < WRITE_TIMEOUT_MIN_MS || writeTimeoutMs > WRITE_TIMEOUT_MAX_MS)
+  if (
+    !Number.isInteger(writeTimeoutMs) ||
+    writeTimeoutMs < WRITE_TIMEOUT_MIN_MS ||
+    writeTimeoutMs > WRITE_TIMEOUT_MAX_MS
+  )
     throw new SeqError('INVALID_ARGUMENT', `the write timeout must be 100ms to 1h, got ${writeTimeoutMs}ms`);
 }

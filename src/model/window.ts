@@ -46,7 +46,10 @@ export interface WindowRange {
   readonly base: Seq;
   /** The highest number that may be allocated. */
   readonly maxSeq: Seq;
-  /** The exceptions to `base` and `maxSeq`, for a single key section. Like maxSeq, they may lack the raises of this epoch. */
+  /**
+   * The exceptions to `base` and `maxSeq`, for a single key section. Like maxSeq, they may lack the raises of this
+   * epoch.
+   */
   readonly ceilings?: readonly OwnCeiling[];
   /** True if a planned move is waiting for the owner to seal and release these sections. */
   readonly leaving: boolean;

@@ -69,7 +69,11 @@ export function applySimple(tracked: Tracked, steps: readonly ConfChangeStep[], 
 }
 
 /** Applies any number of steps. Until `leaveJoint`, decisions need a majority of both old and new voters (Raft 6). */
-export function enterJoint(tracked: Tracked, steps: readonly ConfChangeStep[], options: ProgressOptions & { readonly autoLeave: boolean }): Changed {
+export function enterJoint(
+  tracked: Tracked,
+  steps: readonly ConfChangeStep[],
+  options: ProgressOptions & { readonly autoLeave: boolean },
+): Changed {
   const builder = new ConfBuilder(tracked, options);
   if (builder.isJoint) return { refused: 'alreadyJoint' };
   if (builder.voters.size === 0) return { refused: 'noVoters' };
@@ -88,14 +92,16 @@ export function leaveJoint(tracked: Tracked): Changed {
 /** Starts tracking a configuration read from a snapshot or from disk. The members' logs are still unknown. */
 export function trackedFrom(conf: ConfState, { lastIndex, limits }: ProgressOptions): Tracked {
   const progress = new Map<NodeId, Progress>();
-  for (const id of new Set([...conf.voters, ...conf.votersOutgoing])) progress.set(id, newProgress(lastIndex, limits, false));
+  for (const id of new Set([...conf.voters, ...conf.votersOutgoing]))
+    progress.set(id, newProgress(lastIndex, limits, false));
   for (const id of conf.learners) progress.set(id, newProgress(lastIndex, limits, true));
   return checked({ conf, progress: sorted(progress) });
 }
 
 /** Validates a configuration received from a peer or read from disk. */
 export function isValidConf({ voters, votersOutgoing, learners, learnersNext, autoLeave }: ConfState): boolean {
-  const isAscending = (ids: readonly NodeId[]): boolean => ids.every((id, index) => Number.isSafeInteger(id) && id > (ids[index - 1] ?? 0));
+  const isAscending = (ids: readonly NodeId[]): boolean =>
+    ids.every((id, index) => Number.isSafeInteger(id) && id > (ids[index - 1] ?? 0));
   return (
     [voters, votersOutgoing, learners, learnersNext].every(isAscending) &&
     // A learner is never a voter, and a future learner is always an outgoing voter.
@@ -108,7 +114,8 @@ export function isValidConf({ voters, votersOutgoing, learners, learnersNext, au
 
 /** Compares two configurations. Their lists must be ascending. */
 export function isSameConf(one: ConfState, other: ConfState): boolean {
-  const isSameList = (a: readonly NodeId[], b: readonly NodeId[]): boolean => a.length === b.length && a.every((id, index) => id === b[index]);
+  const isSameList = (a: readonly NodeId[], b: readonly NodeId[]): boolean =>
+    a.length === b.length && a.every((id, index) => id === b[index]);
   return (
     isSameList(one.voters, other.voters) &&
     isSameList(one.votersOutgoing, other.votersOutgoing) &&

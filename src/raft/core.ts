@@ -1,7 +1,14 @@
 import { assert } from '../base/assert.js';
 import type { ConfChange } from './conf-change.js';
 import { campaign } from './election.js';
-import { applyConfChange, broadcastHeartbeat, propose, proposeConfChange, readIndex, transferLeader } from './leader.js';
+import {
+  applyConfChange,
+  broadcastHeartbeat,
+  propose,
+  proposeConfChange,
+  readIndex,
+  transferLeader,
+} from './leader.js';
 import type { Message } from './message.js';
 import { jointVoteResult } from './quorum.js';
 import type { AppendAck, Proposed, Stepped } from './ready.js';
@@ -31,7 +38,8 @@ export class RaftCore extends RaftState {
   /** The number of upcoming ticks that would only advance counters, unless input arrives first. */
   get idleTicks(): number {
     const { electionTicks, heartbeatTicks } = this.options;
-    if (this.role === 'leader') return Math.min(electionTicks - this.electionElapsed, heartbeatTicks - this.heartbeatElapsed) - 1;
+    if (this.role === 'leader')
+      return Math.min(electionTicks - this.electionElapsed, heartbeatTicks - this.heartbeatElapsed) - 1;
     return this.isPromotable ? Math.max(0, this.electionTimeoutTicks - this.electionElapsed - 1) : electionTicks - 1;
   }
 
@@ -146,7 +154,8 @@ export class RaftCore extends RaftState {
 
   /** The current leader leaves an `autoLeave` joint configuration as soon as it is applied (Raft hazard 24). */
   #leaveJointIfDue(): void {
-    const isDue = this.tracked.conf.autoLeave && this.log.appliedIndex >= this.pendingConfIndex && this.role === 'leader';
+    const isDue =
+      this.tracked.conf.autoLeave && this.log.appliedIndex >= this.pendingConfIndex && this.role === 'leader';
     // The proposal is rejected during a leadership transfer. Every applied entry retries it.
     if (isDue) proposeConfChange(this, new Uint8Array());
   }

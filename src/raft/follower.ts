@@ -11,12 +11,22 @@ export function onAppend(raft: RaftState, message: MessageOf<'append'>): void {
   // The append is stale. Our committed entries match every leader's log, so acknowledge those.
   if (message.previousIndex < log.commitIndex) return acknowledge(raft, message.from, log.commitIndex);
   if (!isWellFormed(message)) return;
-  const index = log.accept({ index: message.previousIndex, term: message.previousTerm }, message.entries, message.commitIndex);
+  const index = log.accept(
+    { index: message.previousIndex, term: message.previousTerm },
+    message.entries,
+    message.commitIndex,
+  );
   if (index !== undefined) return acknowledge(raft, message.from, index);
 
   // Hint at the highest index that can match, so that the leader backtracks by whole terms.
   const hint = log.findConflictByTerm(Math.min(message.previousIndex, log.lastIndex), message.previousTerm);
-  raft.send(message.from, { type: 'appendReply', index: message.previousIndex, rejected: true, hintIndex: hint.index, hintTerm: hint.term });
+  raft.send(message.from, {
+    type: 'appendReply',
+    index: message.previousIndex,
+    rejected: true,
+    hintIndex: hint.index,
+    hintTerm: hint.term,
+  });
 }
 
 /** Resets the election timer and adopts the leader's commit index. */
@@ -71,7 +81,9 @@ function tryRestore(raft: RaftState, snapshot: Snapshot): boolean {
   const { index, confState } = snapshot;
   if (index <= log.commitIndex) return false;
   // `learnersNext` needs no check, because it is a subset of the outgoing voters.
-  const isMember = [confState.voters, confState.votersOutgoing, confState.learners].some((ids) => ids.includes(raft.id));
+  const isMember = [confState.voters, confState.votersOutgoing, confState.learners].some((ids) =>
+    ids.includes(raft.id),
+  );
   if (!isMember || confState.voters.length === 0 || !isValidConf(confState)) return false;
   if (log.has(snapshot)) {
     // The log already has these entries, so committing them is enough.

@@ -14,7 +14,8 @@ const WAITING_READS_MAX = 10_000;
 export function propose(raft: RaftState, proposals: readonly Proposal[], from: NodeId = raft.id): Proposed {
   if (raft.role === 'leader') return append(raft, proposals);
   const { leaderId } = raft;
-  if (raft.role !== 'follower' || leaderId === undefined || !raft.options.forwardsProposals) return { type: 'refused', why: 'notLeader' };
+  if (raft.role !== 'follower' || leaderId === undefined || !raft.options.forwardsProposals)
+    return { type: 'refused', why: 'notLeader' };
   // Term 0 lets the recipient accept the proposal in any term.
   raft.send(leaderId, { type: 'propose', entries: proposals }, { term: 0, from });
   return { type: 'forwarded', to: leaderId };
@@ -53,7 +54,8 @@ function validated(raft: RaftState, proposal: Proposal, index: number): Proposal
     raft.pendingConfIndex <= raft.log.appliedIndex &&
     isJoint === (change.steps.length === 0) &&
     !('refused' in applyChange(raft.tracked, change, { lastIndex: raft.log.lastIndex, limits: raft.inflightLimits }));
-  if (change === undefined || (!mayChange && raft.options.validatesConfChanges)) return { type: 'normal', data: new Uint8Array() };
+  if (change === undefined || (!mayChange && raft.options.validatesConfChanges))
+    return { type: 'normal', data: new Uint8Array() };
   raft.pendingConfIndex = index;
   if (change.steps.length > 0) raft.options.trace?.({ name: 'ChangeConf', steps: change.steps }, raft);
   return proposal;
@@ -62,8 +64,11 @@ function validated(raft: RaftState, proposal: Proposal, index: number): Proposal
 /** Appends to the leader's own log. The caller replicates the entries in parallel with the local write. */
 export function appendOwn(raft: RaftState, proposals: readonly Proposal[]): void {
   const firstIndex = raft.log.lastIndex + 1;
-  if (raft.options.trace !== undefined) for (const { type } of proposals) if (type === 'normal') raft.options.trace?.({ name: 'Replicate' }, raft);
-  raft.log.append(proposals.map(({ type, data }, offset) => ({ index: firstIndex + offset, term: raft.term, type, data })));
+  if (raft.options.trace !== undefined)
+    for (const { type } of proposals) if (type === 'normal') raft.options.trace?.({ name: 'Replicate' }, raft);
+  raft.log.append(
+    proposals.map(({ type, data }, offset) => ({ index: firstIndex + offset, term: raft.term, type, data })),
+  );
   // The leader sends an acknowledgement to itself, which counts only once the entries are on disk (Raft hazard 19).
   raft.send(raft.id, { type: 'appendReply', index: raft.log.lastIndex, rejected: false, hintIndex: 0, hintTerm: 0 });
 }
@@ -99,7 +104,8 @@ export function onAppendReply(raft: RaftState, message: MessageOf<'appendReply'>
   else if (progress.match + 1 >= raft.log.firstIndex) progress.becomeReplicate();
 
   if (advanceCommit(raft)) broadcastAppend(raft);
-  else if (message.from !== raft.id && progress.canBumpCommit(raft.log.commitIndex)) sendAppend(raft, message.from, { evenIfEmpty: true });
+  else if (message.from !== raft.id && progress.canBumpCommit(raft.log.commitIndex))
+    sendAppend(raft, message.from, { evenIfEmpty: true });
   if (message.from === raft.id) return;
   while (sendAppend(raft, message.from, { evenIfEmpty: false }));
   sendTimeoutNowIfCaughtUp(raft, message.from);
@@ -110,14 +116,16 @@ export function onHeartbeatReply(raft: RaftState, message: MessageOf<'heartbeatR
   if (progress === undefined) return;
   progress.isActive = true;
   progress.isFlowPaused = false;
-  if (progress.match < raft.log.lastIndex || progress.state === 'probe') sendAppend(raft, message.from, { evenIfEmpty: true });
+  if (progress.match < raft.log.lastIndex || progress.state === 'probe')
+    sendAppend(raft, message.from, { evenIfEmpty: true });
   if (message.readRound > 0) acknowledgeReads(raft, message.from, message.readRound);
 }
 
 function onRejection(raft: RaftState, message: MessageOf<'appendReply'>): void {
   const progress = raft.progressOf(message.from);
   // Also skip our entries whose term is above the hint's term, because they cannot match.
-  const hint = message.hintTerm > 0 ? raft.log.findConflictByTerm(message.hintIndex, message.hintTerm).index : message.hintIndex;
+  const hint =
+    message.hintTerm > 0 ? raft.log.findConflictByTerm(message.hintIndex, message.hintTerm).index : message.hintIndex;
   if (!progress.refused(message.index, hint)) return;
   if (progress.state === 'replicate') progress.becomeProbe();
   sendAppend(raft, message.from, { evenIfEmpty: true });
@@ -236,7 +244,8 @@ export function applyConfChange(raft: RaftState, change: ConfChange): ConfState 
   else for (const peer of progress.keys()) if (peer !== raft.id) sendAppend(raft, peer, { evenIfEmpty: false });
   answerConfirmedReads(raft);
   const [voters, outgoing] = raft.voters;
-  if (raft.transferee !== undefined && !voters.includes(raft.transferee) && !outgoing.includes(raft.transferee)) raft.transferee = undefined;
+  if (raft.transferee !== undefined && !voters.includes(raft.transferee) && !outgoing.includes(raft.transferee))
+    raft.transferee = undefined;
   return conf;
 }
 
@@ -245,7 +254,8 @@ export function applyConfChange(raft: RaftState, change: ConfChange): ConfState 
  * `timeoutNow`. It aborts after one election timeout. A follower forwards the request.
  */
 export function transferLeader(raft: RaftState, transferee: NodeId): void {
-  if (raft.role === 'follower' && raft.leaderId !== undefined) return raft.send(raft.leaderId, { type: 'transferLeader', transferee });
+  if (raft.role === 'follower' && raft.leaderId !== undefined)
+    return raft.send(raft.leaderId, { type: 'transferLeader', transferee });
   const progress = raft.role === 'leader' ? raft.progress.get(transferee) : undefined;
   if (progress === undefined || progress.isLearner || raft.transferee === transferee) return;
   raft.transferee = undefined;

@@ -1,5 +1,14 @@
 import { assert } from '../base/assert.js';
-import { type Entry, type EntryId, type Index, payloadSize, sizeOf, type Snapshot, type Term, totalSize } from './types.js';
+import {
+  type Entry,
+  type EntryId,
+  type Index,
+  payloadSize,
+  sizeOf,
+  type Snapshot,
+  type Term,
+  totalSize,
+} from './types.js';
 
 /** Synchronous access to the part of the log that is on disk. The driver's storage implements it. */
 export interface LogReader {
@@ -9,7 +18,9 @@ export interface LogReader {
   readonly lastIndex: Index;
   /** Returns `undefined`, never 0, outside [firstIndex - 1, lastIndex]. Index 0 has term 0. */
   termAt(index: Index): Term | undefined;
-  /** Entries in [from, to], in order, as many as fit into `maxBytes` but at least one. `from` is at least firstIndex. */
+  /**
+   * Entries in [from, to], in order, as many as fit into `maxBytes` but at least one. `from` is at least firstIndex.
+   */
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[];
 }
 
@@ -47,7 +58,10 @@ export class RaftLog {
   #applyingBytes = 0;
   #isApplyingPaused = false;
 
-  constructor(stable: LogReader, { maxApplyBytes, appliesUnstable }: { readonly maxApplyBytes: number; readonly appliesUnstable: boolean }) {
+  constructor(
+    stable: LogReader,
+    { maxApplyBytes, appliesUnstable }: { readonly maxApplyBytes: number; readonly appliesUnstable: boolean },
+  ) {
     this.#stable = stable;
     this.#maxApplyBytes = maxApplyBytes;
     this.#appliesUnstable = appliesUnstable;
@@ -155,7 +169,8 @@ export class RaftLog {
     if (index <= this.commitIndex) return;
     if (index > this.lastIndex) {
       throw new LogLostError(
-        `the leader says that this node holds entry ${index}, but its log ends at ${this.lastIndex}: its disk was lost or is an old copy`,
+        `the leader says that this node holds entry ${index}, ` +
+          `but its log ends at ${this.lastIndex}: its disk was lost or is an old copy`,
       );
     }
     this.commitIndex = index;
@@ -250,7 +265,9 @@ export class RaftLog {
     return payloadSize(entries);
   }
 
-  /** Sets the indexes at startup. Applied entries are committed even if the saved commit index lags (Raft hazard 45). */
+  /**
+   * Sets the indexes at startup. Applied entries are committed even if the saved commit index lags (Raft hazard 45).
+   */
   begin({ commitIndex, appliedIndex }: { readonly commitIndex: Index; readonly appliedIndex: Index }): void {
     assert(appliedIndex >= this.appliedIndex, 'compacted entries are applied');
     this.commitTo(Math.max(commitIndex, appliedIndex));

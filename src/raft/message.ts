@@ -83,5 +83,11 @@ export type MessageOf<Type extends Body['type']> = Envelope & Extract<Body, { ty
 
 /** Whether the message is a reply. Replies are accepted only from members. */
 export function isReply({ type }: Pick<Message, 'type'>): boolean {
-  return type === 'appendReply' || type === 'voteReply' || type === 'preVoteReply' || type === 'heartbeatReply' || type === 'readIndexReply';
+  return (
+    type === 'appendReply' ||
+    type === 'voteReply' ||
+    type === 'preVoteReply' ||
+    type === 'heartbeatReply' ||
+    type === 'readIndexReply'
+  );
 }

@@ -189,7 +189,11 @@ export class Inflights {
 
   /** Frees the appends up to `index`. */
   free(index: Index): void {
-    for (let first = this.#list[this.#head]; first !== undefined && first.lastIndex <= index; first = this.#list[this.#head]) {
+    for (
+      let first = this.#list[this.#head];
+      first !== undefined && first.lastIndex <= index;
+      first = this.#list[this.#head]
+    ) {
       this.#bytes -= first.bytes;
       this.#head += 1;
     }

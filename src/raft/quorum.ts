@@ -16,7 +16,10 @@ export function committedIndex(voters: readonly NodeId[], acknowledged: (voter: 
   return indexes[majorityOf(voters.length) - 1] ?? 0;
 }
 
-export function jointCommittedIndex([incoming, outgoing]: JointVoters, acknowledged: (voter: NodeId) => Index | undefined): Index {
+export function jointCommittedIndex(
+  [incoming, outgoing]: JointVoters,
+  acknowledged: (voter: NodeId) => Index | undefined,
+): Index {
   return Math.min(committedIndex(incoming, acknowledged), committedIndex(outgoing, acknowledged));
 }
 
@@ -35,7 +38,10 @@ export function voteResult(voters: readonly NodeId[], vote: (voter: NodeId) => b
   return granted + missing >= needed ? 'pending' : 'lost';
 }
 
-export function jointVoteResult([incoming, outgoing]: JointVoters, vote: (voter: NodeId) => boolean | undefined): VoteResult {
+export function jointVoteResult(
+  [incoming, outgoing]: JointVoters,
+  vote: (voter: NodeId) => boolean | undefined,
+): VoteResult {
   const one = voteResult(incoming, vote);
   const other = voteResult(outgoing, vote);
   if (one === other) return one;

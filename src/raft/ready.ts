@@ -106,7 +106,13 @@ export class Outbox {
     const apply = log.applicable();
     const append = this.#takeAppendWork(state);
     if (apply.length > 0) log.applying(apply);
-    const ready: Ready = { softState: isSame ? undefined : softState, messages: this.#messages, append, apply, reads: this.#reads };
+    const ready: Ready = {
+      softState: isSame ? undefined : softState,
+      messages: this.#messages,
+      append,
+      apply,
+      reads: this.#reads,
+    };
     this.#messages = [];
     this.#reads = [];
     return ready;
@@ -120,12 +126,20 @@ export class Outbox {
     const isVote = hardState.term !== this.#hardState.term || hardState.votedFor !== this.#hardState.votedFor;
     // Every write acknowledges the end of the log again, because an ack from an earlier term may have been ignored.
     const last = log.hasUnstable ? log.last : undefined;
-    const ack: AppendAck | undefined = last === undefined && snapshot === undefined ? undefined : { term, last, snapshot };
+    const ack: AppendAck | undefined =
+      last === undefined && snapshot === undefined ? undefined : { term, last, snapshot };
     log.saving();
     this.#hardState = hardState;
     const replies = this.#replies;
     this.#replies = [];
-    return { entries, hardState: isSame ? undefined : hardState, snapshot, mustSync: entries.length > 0 || isVote, replies, ack };
+    return {
+      entries,
+      hardState: isSame ? undefined : hardState,
+      snapshot,
+      mustSync: entries.length > 0 || isVote,
+      replies,
+      ack,
+    };
   }
 }
 

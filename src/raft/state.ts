@@ -23,7 +23,16 @@ interface Hooks {
  * requires. Callers write `options.trace?.({ ... }, raft)`, so that no event is allocated without a listener.
  */
 export type TraceEvent =
-  | { readonly name: 'InitState' | 'BecomeFollower' | 'BecomeCandidate' | 'BecomeLeader' | 'Replicate' | 'Commit' | 'Ready' }
+  | {
+      readonly name:
+        | 'InitState'
+        | 'BecomeFollower'
+        | 'BecomeCandidate'
+        | 'BecomeLeader'
+        | 'Replicate'
+        | 'Commit'
+        | 'Ready';
+    }
   | { readonly name: 'ChangeConf'; readonly steps: readonly ConfChangeStep[] }
   | { readonly name: 'ApplyConfChange'; readonly voters: readonly NodeId[] }
   | { readonly name: 'Send' | 'Receive'; readonly message: Message };
@@ -162,7 +171,11 @@ export class RaftState {
     this.tracked = tracked;
   }
 
-  send(to: NodeId, body: Body, { term = this.term, from = this.id }: { readonly term?: Term; readonly from?: NodeId } = {}): void {
+  send(
+    to: NodeId,
+    body: Body,
+    { term = this.term, from = this.id }: { readonly term?: Term; readonly from?: NodeId } = {},
+  ): void {
     const message: Message = { from, to, term, ...body };
     const awaitsWrite = vouchesForDisk(body) || (body.type === 'vote' && this.options.voteRequests === 'afterWrite');
     this.#outbox.add(message, { awaitsWrite });
@@ -209,7 +222,8 @@ export class RaftState {
   #restartProgress(): void {
     const { lastIndex } = this.log;
     const progress = new Map<NodeId, Progress>();
-    for (const [id, { isLearner }] of this.progress) progress.set(id, new Progress(lastIndex + 1, this.inflightLimits, { isLearner }));
+    for (const [id, { isLearner }] of this.progress)
+      progress.set(id, new Progress(lastIndex + 1, this.inflightLimits, { isLearner }));
     const own = progress.get(this.id);
     if (own !== undefined) own.match = lastIndex;
     this.tracked = { conf: this.tracked.conf, progress };

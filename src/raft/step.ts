@@ -12,7 +12,8 @@ export function step(raft: RaftState, message: Message): Stepped {
   if (isReply(message) && !raft.progress.has(message.from)) return 'unknownPeer';
   raft.options.trace?.({ name: 'Receive', message }, raft);
   // Forwarded proposals and reads carry no term, so the term rules do not apply.
-  if (message.type === 'propose') return propose(raft, message.entries, message.from).type === 'refused' ? 'proposalDropped' : 'stepped';
+  if (message.type === 'propose')
+    return propose(raft, message.entries, message.from).type === 'refused' ? 'proposalDropped' : 'stepped';
   if (message.type === 'readIndex') readIndex(raft, message.context, message.from);
   else if (checkTerm(raft, message)) dispatch(raft, message);
   return 'stepped';
@@ -31,7 +32,8 @@ function checkTerm(raft: RaftState, message: TermMessage): boolean {
 /** Returns false if the message must be dropped. */
 function onHigherTerm(raft: RaftState, message: TermMessage): boolean {
   if (message.type === 'vote' || message.type === 'preVote') {
-    const hasLiveLeader = raft.options.checkQuorum && raft.leaderId !== undefined && raft.electionElapsed < raft.options.electionTicks;
+    const hasLiveLeader =
+      raft.options.checkQuorum && raft.leaderId !== undefined && raft.electionElapsed < raft.options.electionTicks;
     // A node with a live leader ignores vote requests (thesis 4.2.3), except in a leadership transfer. This keeps a
     // removed or partitioned node from disrupting the group.
     if (hasLiveLeader && !(message.type === 'vote' && message.isTransfer)) return false;

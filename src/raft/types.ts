@@ -57,7 +57,13 @@ export interface ConfState {
   readonly autoLeave: boolean;
 }
 
-export const EMPTY_CONF_STATE: ConfState = { voters: [], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
+export const EMPTY_CONF_STATE: ConfState = {
+  voters: [],
+  votersOutgoing: [],
+  learners: [],
+  learnersNext: [],
+  autoLeave: false,
+};
 
 /** The state machine after entry `index`, in place of the log up to there. */
 export interface Snapshot extends EntryId {

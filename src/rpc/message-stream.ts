@@ -30,7 +30,9 @@ export interface MessageListener<Message> {
 }
 
 export interface ServerListener<Message> extends MessageListener<Message> {
-  /** Called with PROTOCOL if the caller sends bytes that are not a whole, uncompressed message. It must end the call. */
+  /**
+   * Called with PROTOCOL if the caller sends bytes that are not a whole, uncompressed message. It must end the call.
+   */
   readonly onBroken: (error: SeqError) => void;
 }
 
@@ -65,13 +67,21 @@ export function offerRawCall(metadata: Metadata, call: RawCall): void {
 }
 
 /** Returns the messages of a call that this process serves. The handler must call it before it returns. */
-export function serverMessages<Message>(call: ServerDuplexStream<Message, Buffer>, listener: ServerListener<Message>): MessageStream {
+export function serverMessages<Message>(
+  call: ServerDuplexStream<Message, Buffer>,
+  listener: ServerListener<Message>,
+): MessageStream {
   const raw = rawCalls.get(call.metadata);
   if (raw === undefined) return new PlainStream(call, listener);
   const fail = (message: string): void => listener.onBroken(new SeqError('PROTOCOL', message));
-  const onEnd = (): void => (raw.reader.heldBytes > 0 ? fail('the stream ended in the middle of a message') : listener.onEnd());
+  const onEnd = (): void =>
+    raw.reader.heldBytes > 0 ? fail('the stream ended in the middle of a message') : listener.onEnd();
   const onCompressed = (): void => fail('compressed messages are not supported');
-  const direct = new DirectStream(raw, { ...listener, onEnd }, { sendHeaders: () => call.sendMetadata(new Metadata()), onCompressed });
+  const direct = new DirectStream(
+    raw,
+    { ...listener, onEnd },
+    { sendHeaders: () => call.sendMetadata(new Metadata()), onCompressed },
+  );
   raw.stream.once('end', () => direct.onEnd()).resume();
   return direct;
 }
@@ -91,7 +101,10 @@ export class ClientMessages<Message> implements MessageWriter {
       const { stream, receive } = attempt;
       const abort = (reason: string): void => call.call?.cancelWithStatus(status.RESOURCE_EXHAUSTED, reason);
       const reader = new MessageReader(new ReceiveBudget(RESPONSE_BYTES_MAX), abort);
-      this.#next = { attempt, writer: new DirectStream({ stream, reader, abort }, listener, { onCompressed: receive }) };
+      this.#next = {
+        attempt,
+        writer: new DirectStream({ stream, reader, abort }, listener, { onCompressed: receive }),
+      };
     });
   }
 
@@ -197,7 +210,8 @@ class DirectStream<Message> implements MessageStream {
 
   /** A stream holds at most one block. Node joins the messages that queue up behind it into one write. */
   #bufferOf(sizeBytes: number): Buffer {
-    if (sizeBytes < BLOCK_USE_MIN_BYTES || sizeBytes > BLOCK_BYTES || this.#unsentCount > 0) return Buffer.allocUnsafe(sizeBytes);
+    if (sizeBytes < BLOCK_USE_MIN_BYTES || sizeBytes > BLOCK_BYTES || this.#unsentCount > 0)
+      return Buffer.allocUnsafe(sizeBytes);
     this.#block = spareBlocks.pop() ?? Buffer.allocUnsafeSlow(BLOCK_BYTES);
     return this.#block.subarray(0, sizeBytes);
   }

@@ -2,7 +2,9 @@ import type { Metadata } from '@grpc/grpc-js';
 import { optional, SeqError } from '../base/errors.js';
 import { type ClusterIdentity, type Founding, foundingMismatch, isSameCluster } from '../model/identity.js';
 
-/** These headers name the target of a call. Any other node rejects the call; a release ignores those that it predates. */
+/**
+ * These headers name the target of a call. Any other node rejects the call; a release ignores those that it predates.
+ */
 const CLUSTER_HEADER = 'seqsvr-cluster';
 const NODE_HEADER = 'seqsvr-node';
 /** `CLUSTER/FOUNDING`, with nothing after the slash for a cluster that has no founding id. */
@@ -45,7 +47,10 @@ export function requireTarget(metadata: Pick<Metadata, 'get'>, { cluster: own, i
   if (cluster !== undefined) {
     if (own === undefined) throw startingError(node);
     if (!isSameCluster(cluster, own))
-      throw misdirected('cluster', `this is ${node} of cluster ${own.clusterId}, and the call is for cluster ${cluster.slice(0, 64)}`);
+      throw misdirected(
+        'cluster',
+        `this is ${node} of cluster ${own.clusterId}, and the call is for cluster ${cluster.slice(0, 64)}`,
+      );
   }
   const founding = metadata.get(FOUNDING_HEADER)[0]?.toString();
   if (founding !== undefined) {
@@ -55,7 +60,8 @@ export function requireTarget(metadata: Pick<Metadata, 'get'>, { cluster: own, i
     if (mismatch !== undefined) throw misdirected('cluster', mismatch);
   }
   const name = metadata.get(NODE_HEADER)[0]?.toString();
-  if (name !== undefined && name !== node) throw misdirected('node', `this is ${node}, and the call is for ${name.slice(0, 64)}`);
+  if (name !== undefined && name !== node)
+    throw misdirected('node', `this is ${node}, and the call is for ${name.slice(0, 64)}`);
 }
 
 /** Returns the id of the cluster that a call is intended for, if it names one. */
@@ -64,7 +70,11 @@ export function targetClusterOf(metadata: Pick<Metadata, 'get'>): string | undef
 }
 
 export function misdirected(mismatch: 'cluster' | 'node', message: string, endpoint?: string): SeqError {
-  return new SeqError('UNAVAILABLE', message, { definite: true, misdirected: mismatch, ...optional('endpoint', endpoint) });
+  return new SeqError('UNAVAILABLE', message, {
+    definite: true,
+    misdirected: mismatch,
+    ...optional('endpoint', endpoint),
+  });
 }
 
 function startingError(node: string): SeqError {

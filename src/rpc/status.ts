@@ -43,7 +43,9 @@ const CODE_OF: Readonly<Partial<Record<status, ErrorCode>>> = {
 const DETAILS_MAX = 1_000;
 
 /** Node reports only "Protocol error" if the first bytes from a server are not HTTP/2. */
-const NOT_GRPC = 'Protocol error: this port speaks HTTP/1 or another protocol, not gRPC; use the gRPC port of a node, not its HTTP or admin port';
+const NOT_GRPC =
+  'Protocol error: this port speaks HTTP/1 or another protocol, not gRPC; ' +
+  'use the gRPC port of a node, not its HTTP or admin port';
 
 export interface WireError {
   readonly code: status;
@@ -56,7 +58,10 @@ export function errorToWire(error: unknown, routingVersion?: Version): WireError
   const metadata = new Metadata();
   if (!(error instanceof SeqError)) return { code: status.INTERNAL, details: 'internal error', metadata };
   const details = detailsOf(error.message);
-  metadata.set(DETAIL_TRAILER, Buffer.from(ErrorDetail.encode({ ...errorToDetail(error, routingVersion), message: details }).finish()));
+  metadata.set(
+    DETAIL_TRAILER,
+    Buffer.from(ErrorDetail.encode({ ...errorToDetail(error, routingVersion), message: details }).finish()),
+  );
   return { code: STATUS_OF[error.code], details, metadata };
 }
 
@@ -80,7 +85,11 @@ export function errorFromWire(error: ServiceError, endpoint: string): SeqError {
     try {
       return errorFromDetail(ErrorDetail.decode(packed)).with({ endpoint });
     } catch (cause) {
-      return new SeqError('PROTOCOL', `the error detail from ${endpoint} cannot be read`, { cause, endpoint, definite: false });
+      return new SeqError('PROTOCOL', `the error detail from ${endpoint} cannot be read`, {
+        cause,
+        endpoint,
+        definite: false,
+      });
     }
   }
   const code = isBrokenConnection(error) ? 'UNAVAILABLE' : (CODE_OF[error.code] ?? 'PROTOCOL');
@@ -130,7 +139,10 @@ export function errorFromDetail(detail: ErrorDetail): SeqError {
       // A 0.1.0 StoreSvr lacks this field and uses a message prefix instead.
       superseded: detail.superseded ?? (detail.code === 'NOT_OWNER' && detail.message.startsWith('superseded: ')),
       ...optional('retryAfterMs', detail.retryAfterMs === 0 ? undefined : detail.retryAfterMs),
-      ...optional('redirect', detail.redirectAddress === '' ? undefined : { id: detail.redirectId, address: detail.redirectAddress }),
+      ...optional(
+        'redirect',
+        detail.redirectAddress === '' ? undefined : { id: detail.redirectId, address: detail.redirectAddress },
+      ),
       ...optional('seenVersion', detail.routingVersion && versionFromWire(detail.routingVersion)),
       ...optional('misdirected', misdirectionFrom(detail.misdirected)),
     },

@@ -28,7 +28,10 @@ export function nodeTransport(options: {
   readonly audit: Observer<AuditEvent>;
 }): Transport {
   const { dial, serve, audit } = options;
-  assert((dial === undefined) === (serve === undefined), 'a node uses TLS for both dialing and serving, or for neither');
+  assert(
+    (dial === undefined) === (serve === undefined),
+    'a node uses TLS for both dialing and serving, or for neither',
+  );
   return {
     channel: (given) => new GrpcChannel({ ...given, security: dial }),
     serve: (given) => GrpcServer.start({ ...given, security: serve, audit }),
@@ -37,14 +40,20 @@ export function nodeTransport(options: {
 
 /** Marks all calls as exempt from quotas, for a gateway that has already charged its own callers. */
 export function withoutQuota(transport: Transport): Transport {
-  return { channel: (given) => transport.channel({ ...given, isCounted: true }), serve: (given) => transport.serve(given) };
+  return {
+    channel: (given) => transport.channel({ ...given, isCounted: true }),
+    serve: (given) => transport.serve(given),
+  };
 }
 
 /**
  * A gRPC transport that cannot serve. `security` is `undefined` for plaintext. `request` is the request id that the
  * audit trail records for every call.
  */
-export function clientTransport(options: { readonly security?: DialSecurity | undefined; readonly request?: string | undefined }): Transport {
+export function clientTransport(options: {
+  readonly security?: DialSecurity | undefined;
+  readonly request?: string | undefined;
+}): Transport {
   return {
     channel: (given) => new GrpcChannel({ ...given, ...options }),
     serve: () => Promise.reject(new SeqError('CLOSED', 'a client transport cannot serve')),

@@ -24,7 +24,9 @@ export interface PlacementPort {
   readonly blockedBy: string | undefined;
   /** The moves that the arbiter would make now. */
   plan(): readonly PlannedMove[];
-  /** Resolves once the first batch is committed; the arbiter continues with the rest. A dry run only lists the moves. */
+  /**
+   * Resolves once the first batch is committed; the arbiter continues with the rest. A dry run only lists the moves.
+   */
   move(
     range: { readonly firstSection: number; readonly sectionCount: number },
     to: AllocId,

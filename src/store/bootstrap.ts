@@ -95,7 +95,10 @@ export class Bootstrapper {
     for (const known of state.members) {
       const reported = this.#options.identityOf(known.id);
       if (reported === undefined || reported.nodeUuid !== known.nodeUuid) continue;
-      const isCurrent = known.address === reported.address && known.peerAddress === reported.peerAddress && known.name === reported.name;
+      const isCurrent =
+        known.address === reported.address &&
+        known.peerAddress === reported.peerAddress &&
+        known.name === reported.name;
       if (!isCurrent) return { type: 'member', ...reported };
     }
     return undefined;
@@ -113,7 +116,8 @@ export class Bootstrapper {
     const level = Math.min(...members.map(({ id }) => this.#options.knownLevelOf(id)));
     const { keySlots, writeTimeoutMs, ...settings } = bootstrap;
     // An older member would skip these fields, and its state would differ.
-    const added = level < KEYS_LEVEL ? {} : { ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) };
+    const added =
+      level < KEYS_LEVEL ? {} : { ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) };
     return { type: 'init', clusterId: identity.clusterId, generation, ...settings, ...added, members, level };
   }
 
@@ -122,15 +126,20 @@ export class Bootstrapper {
     const state = this.#options.state();
     const { cluster } = state;
     if (cluster === undefined) return;
-    if (cluster.clusterId !== identity.clusterId) throw invalid(`the log is of cluster ${cluster.clusterId}, this node is of ${identity.clusterId}`);
+    if (cluster.clusterId !== identity.clusterId)
+      throw invalid(`the log is of cluster ${cluster.clusterId}, this node is of ${identity.clusterId}`);
     if (!isSameGeometry(cluster.geometry, bootstrap.geometry)) {
-      throw invalid(`geometry is fixed at bootstrap: committed ${showGeometry(cluster.geometry)}, configured ${showGeometry(bootstrap.geometry)}`);
+      throw invalid(
+        'geometry is fixed at bootstrap: ' +
+          `committed ${showGeometry(cluster.geometry)}, configured ${showGeometry(bootstrap.geometry)}`,
+      );
     }
     checkMembers(state, this.#options.confState());
     const own = state.member(identity.nodeId);
     if (own !== undefined && own.nodeUuid !== identity.nodeUuid) {
       throw invalid(
-        `the cluster knows node ${identity.nodeId} with data directory ${own.nodeUuid}, this one is ${identity.nodeUuid}: a wiped or replaced directory is not the old node`,
+        `the cluster knows node ${identity.nodeId} with data directory ${own.nodeUuid}, ` +
+          `this one is ${identity.nodeUuid}: a wiped or replaced directory is not the old node`,
       );
     }
     checkElection({ leaseMs: leaseMsForValidation(cluster.lease.leaseMs), electionMaxMs });
@@ -138,7 +147,8 @@ export class Bootstrapper {
     this.#reportIgnored('raiseBy', cluster.raiseBy.toString(), bootstrap.raiseBy.toString());
     if (bootstrap.writeTimeoutMs !== undefined)
       this.#reportIgnored('writeTimeout', `${writeTimeoutMsOf(cluster)}ms`, `${bootstrap.writeTimeoutMs}ms`);
-    if (keySlotsInFile !== undefined) this.#reportIgnored('keySlots', String(cluster.keySlots?.slotCount ?? 0), String(keySlotsInFile));
+    if (keySlotsInFile !== undefined)
+      this.#reportIgnored('keySlots', String(cluster.keySlots?.slotCount ?? 0), String(keySlotsInFile));
     // The configured members serve only for discovery.
     this.#reportIgnored('members', showIds(state.members), showIds(this.#options.members));
   }
@@ -155,7 +165,9 @@ export function checkMembers(state: StoreState, { voters, votersOutgoing, learne
   const inRaft = [...ids].sort((one, other) => one - other).join(', ');
   const inTable = state.members.map(({ id }) => id).join(', ');
   if (inRaft !== inTable)
-    throw new CorruptionError(`the members are ${inRaft || 'nobody'} by the Raft group and ${inTable || 'nobody'} by the member table`);
+    throw new CorruptionError(
+      `the members are ${inRaft || 'nobody'} by the Raft group and ${inTable || 'nobody'} by the member table`,
+    );
 }
 
 function showIds(members: readonly { readonly id: number }[]): string {

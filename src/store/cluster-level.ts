@@ -121,7 +121,8 @@ export class LevelKeeper {
    * this node is not the leader.
    */
   get risesInMs(): number | undefined {
-    if (this.#port.level() >= this.#knownLevel || this.#notes.hold !== undefined || !this.#port.isLeading()) return undefined;
+    if (this.#port.level() >= this.#knownLevel || this.#notes.hold !== undefined || !this.#port.isLeading())
+      return undefined;
     return Math.max(0, RISES_AFTER_MS - this.#notes.quietMs);
   }
 
@@ -129,7 +130,10 @@ export class LevelKeeper {
    * Checks a registration or renewal. Throws PERMISSION_DENIED if the AllocSvr does not support the cluster level,
    * because it could not understand the replies. `knownLevel` is 0 if the AllocSvr reports none.
    */
-  admitAlloc({ allocId, incarnation }: { readonly allocId: AllocId; readonly incarnation: Incarnation }, knownLevel: number): void {
+  admitAlloc(
+    { allocId, incarnation }: { readonly allocId: AllocId; readonly incarnation: Incarnation },
+    knownLevel: number,
+  ): void {
     const level = this.#port.level();
     if (knownLevel < level) throw new SeqError('PERMISSION_DENIED', tooOld(allocId, knownLevel, level));
     this.#allocLevels.set(incarnation, { knownLevel, atMs: this.#clock.nowMs() });
@@ -157,7 +161,9 @@ export class LevelKeeper {
     if (hasChanged || this.#isQuietWorthSaving) void this.#save();
   }
 
-  /** Holds or releases the cluster level. Resolves once that is on this node's disk; peers receive it within a second. */
+  /**
+   * Holds or releases the cluster level. Resolves once that is on this node's disk; peers receive it within a second.
+   */
   async hold({ reason, isOver }: { readonly reason: string; readonly isOver: boolean }): Promise<void> {
     const hold = isOver ? undefined : { reason, sinceMs: Math.round(this.#clock.wallMs()) };
     this.#notes = { ...this.#notes, number: this.#notes.number + 1, hold };
@@ -173,10 +179,12 @@ export class LevelKeeper {
     const { hold } = this.#notes;
     this.#port.requireLeading();
     if (this.#port.level() >= this.#knownLevel) return;
-    if (hold !== undefined) throw refusal(`the level is held (${hold.reason}): 'seqctl cluster level release' ends that`);
+    if (hold !== undefined)
+      throw refusal(`the level is held (${hold.reason}): 'seqctl cluster level release' ends that`);
     this.#requireAllocsSeen();
     const behind = this.behind(this.#knownLevel);
-    if (behind.length > 0) throw refusal(`the level stays at ${this.#port.level()}: ${behind.join(', ')}. Upgrade or remove them first`);
+    if (behind.length > 0)
+      throw refusal(`the level stays at ${this.#port.level()}: ${behind.join(', ')}. Upgrade or remove them first`);
     const { result } = await this.#port.propose(this.#raiseCommand(reason));
     // A concurrent request may have raised it already.
     if (result.type === 'refused' && this.#port.level() < this.#knownLevel) throw refusalError(result);
@@ -201,7 +209,10 @@ export class LevelKeeper {
   requireLevel(level: number, what: string): void {
     if (this.#port.level() >= level) return;
     const behind = this.behind(level);
-    const advice = behind.length > 0 ? `${behind.join(', ')}: upgrade them first` : "every node knows it: 'seqctl cluster level raise' raises it";
+    const advice =
+      behind.length > 0
+        ? `${behind.join(', ')}: upgrade them first`
+        : "every node knows it: 'seqctl cluster level raise' raises it";
     throw refusal(`${what} needs level ${level} of the cluster, and it is at ${this.#port.level()}. ${advice}`);
   }
 
@@ -228,9 +239,14 @@ export class LevelKeeper {
   }
 
   #isOlderSeen(nowMs: number): boolean {
-    const isStoreSeen = this.#port.peers().some(({ isConnected, knownLevel = 0 }) => isConnected && knownLevel < this.#knownLevel);
+    const isStoreSeen = this.#port
+      .peers()
+      .some(({ isConnected, knownLevel = 0 }) => isConnected && knownLevel < this.#knownLevel);
     return (
-      isStoreSeen || [...this.#allocLevels.values()].some(({ knownLevel, atMs }) => knownLevel < this.#knownLevel && nowMs - atMs < ALLOC_SEEN_MS)
+      isStoreSeen ||
+      [...this.#allocLevels.values()].some(
+        ({ knownLevel, atMs }) => knownLevel < this.#knownLevel && nowMs - atMs < ALLOC_SEEN_MS,
+      )
     );
   }
 
@@ -238,17 +254,27 @@ export class LevelKeeper {
     const leftMs = (this.#leadsSinceMs ?? this.#clock.nowMs()) + ALLOC_SEEN_MS - this.#clock.nowMs();
     if (leftMs <= 0) return;
     // An incarnation never changes its program, so there is nothing to wait for once all have reported the new level.
-    if (this.#port.allocs().every(({ incarnation }) => (this.#allocLevels.get(incarnation)?.knownLevel ?? 0) >= this.#knownLevel)) return;
-    throw new SeqError('UNAVAILABLE', 'this store has just become the leader and has not heard from every AllocSvr yet', {
-      definite: true,
-      retryAfterMs: Math.ceil(leftMs),
-    });
+    if (
+      this.#port
+        .allocs()
+        .every(({ incarnation }) => (this.#allocLevels.get(incarnation)?.knownLevel ?? 0) >= this.#knownLevel)
+    )
+      return;
+    throw new SeqError(
+      'UNAVAILABLE',
+      'this store has just become the leader and has not heard from every AllocSvr yet',
+      {
+        definite: true,
+        retryAfterMs: Math.ceil(leftMs),
+      },
+    );
   }
 
   /** Forgets superseded incarnations. */
   #forgetAllocs(): void {
     const current = new Set(this.#port.allocs().map(({ incarnation }) => incarnation));
-    for (const incarnation of this.#allocLevels.keys()) if (!current.has(incarnation)) this.#allocLevels.delete(incarnation);
+    for (const incarnation of this.#allocLevels.keys())
+      if (!current.has(incarnation)) this.#allocLevels.delete(incarnation);
   }
 
   #countQuiet(quietMs: number): void {
@@ -276,7 +302,10 @@ function programOf(knownLevel: number): string {
 
 /** The error message for a node that does not support the cluster level. */
 export function tooOld(name: string, knownLevel: number, level: number): string {
-  return `the cluster has risen to level ${level}, and ${name} ${programOf(knownLevel)}: start it with the program of the others ('seqctl cluster version')`;
+  return (
+    `the cluster has risen to level ${level}, and ${name} ${programOf(knownLevel)}: ` +
+    `start it with the program of the others ('seqctl cluster version')`
+  );
 }
 
 function refusal(message: string): SeqError {
@@ -334,8 +363,11 @@ function unreadable(reason: string): LevelNotes {
 function parse(value: unknown): LevelNotes | undefined {
   if (typeof value !== 'object' || value === null) return undefined;
   const { number, hold, quietMs } = value as Partial<Record<string, unknown>>;
-  const isHold = hold === undefined || (typeof hold === 'object' && hold !== null && 'reason' in hold && 'sinceMs' in hold);
-  return isCount(number) && isCount(quietMs) && isHold ? { number, quietMs, hold: hold as LevelHold | undefined } : undefined;
+  const isHold =
+    hold === undefined || (typeof hold === 'object' && hold !== null && 'reason' in hold && 'sinceMs' in hold);
+  return isCount(number) && isCount(quietMs) && isHold
+    ? { number, quietMs, hold: hold as LevelHold | undefined }
+    : undefined;
 }
 
 function isCount(value: unknown): value is number {

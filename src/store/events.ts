@@ -9,9 +9,21 @@ export type StoreEvent =
   /** The stream to the peer is full. Messages are dropped until the peer reads again. */
   | { readonly type: 'peerSlow'; readonly peerId: number; readonly lane: number }
   // Events with a `count` are emitted at once and then at most once a minute, with the occurrences since the last one.
-  | { readonly type: 'peerDropped'; readonly peerId: number; readonly lane: number; readonly why: DropReason; readonly count: number }
+  | {
+      readonly type: 'peerDropped';
+      readonly peerId: number;
+      readonly lane: number;
+      readonly why: DropReason;
+      readonly count: number;
+    }
   /** `nodeId` is the id that the peer claims, or 0 if it sent none. */
-  | { readonly type: 'peerRefused'; readonly nodeId: number; readonly reason: RefusalReason; readonly why: string; readonly count: number }
+  | {
+      readonly type: 'peerRefused';
+      readonly nodeId: number;
+      readonly reason: RefusalReason;
+      readonly why: string;
+      readonly count: number;
+    }
   | { readonly type: 'badMessage'; readonly peerId: number; readonly why: string; readonly count: number }
   | { readonly type: 'snapshotRefused'; readonly peerId: number; readonly why: string; readonly count: number }
   | { readonly type: 'snapshotSending'; readonly peerId: number; readonly index: number; readonly totalBytes: number }
@@ -38,16 +50,28 @@ export type StoreEvent =
   /** A member reports that the cluster has removed this node. */
   | { readonly type: 'removedFromCluster'; readonly by: number }
   /** The config file differs from a committed setting. */
-  | { readonly type: 'settingIgnored'; readonly setting: string; readonly committed: string; readonly configured: string }
+  | {
+      readonly type: 'settingIgnored';
+      readonly setting: string;
+      readonly committed: string;
+      readonly configured: string;
+    }
   | { readonly type: 'initialised'; readonly clusterId: string; readonly sectionCount: number }
-  | { readonly type: 'allocRegistered'; readonly allocId: string; readonly incarnation: string; readonly address: string }
+  | {
+      readonly type: 'allocRegistered';
+      readonly allocId: string;
+      readonly incarnation: string;
+      readonly address: string;
+    }
   | { readonly type: 'memberKnown'; readonly nodeId: number; readonly nodeUuid: string; readonly peerAddress: string }
   | { readonly type: 'memberAdded'; readonly nodeId: number; readonly name: string; readonly nodeUuid: string }
   | { readonly type: 'memberPromoted'; readonly nodeId: number }
   /** In one joint change, `nodeId` becomes a voter and `oldId` leaves. */
   | { readonly type: 'memberReplacing'; readonly nodeId: number; readonly oldId: number }
   | { readonly type: 'memberRemoved'; readonly nodeId: number }
-  /** Another replica has a different state at the same index, and it is unclear which is wrong. This raises an alarm. */
+  /**
+   * Another replica has a different state at the same index, and it is unclear which is wrong. This raises an alarm.
+   */
   | { readonly type: 'stateDiffers'; readonly from: number; readonly index: number }
   /** A file of the data directory is gone, so the store's data exists only while it runs. This raises an alarm. */
   | { readonly type: 'dataDeleted'; readonly path: string }
@@ -57,9 +81,26 @@ export type StoreEvent =
   | { readonly type: 'levelHeld' | 'levelReleased'; readonly reason: string }
   | { readonly type: 'allocDraining'; readonly allocId: string; readonly incarnation: string }
   // Only the node that proposed a decision knows its `cause`.
-  | { readonly type: 'sectionsAssigned'; readonly sectionCount: number; readonly reason: string; readonly version: string; readonly cause?: string }
-  | { readonly type: 'movePlanned'; readonly sectionCount: number; readonly reason: string; readonly version: string; readonly cause?: string }
-  | { readonly type: 'sectionsReleased'; readonly allocId: string; readonly releasedCount: number; readonly refusedCount: number }
+  | {
+      readonly type: 'sectionsAssigned';
+      readonly sectionCount: number;
+      readonly reason: string;
+      readonly version: string;
+      readonly cause?: string;
+    }
+  | {
+      readonly type: 'movePlanned';
+      readonly sectionCount: number;
+      readonly reason: string;
+      readonly version: string;
+      readonly cause?: string;
+    }
+  | {
+      readonly type: 'sectionsReleased';
+      readonly allocId: string;
+      readonly releasedCount: number;
+      readonly refusedCount: number;
+    }
   /** A section had too many own ceilings. The lowest were folded into its maxSeq. */
   | {
       readonly type: 'ceilingsFolded';

@@ -102,8 +102,13 @@ export class GroupAdmin implements MembershipAdmin {
     const { role, lag, isActive } = this.#viewOf(member);
     if (role !== 'learner') throw new SeqError('INVALID_ARGUMENT', `${name} is a ${role}: only a learner is promoted`);
     if (!isActive || lag === undefined || lag > PROMOTE_LAG_MAX) {
-      const why = isActive ? `it is ${lag ?? 'an unknown number of'} entries behind, and may be ${PROMOTE_LAG_MAX}` : 'it does not answer';
-      throw new SeqError('UNAVAILABLE', `${name} has not caught up: ${why}`, { definite: true, retryAfterMs: LEARNER_RETRY_AFTER_MS });
+      const why = isActive
+        ? `it is ${lag ?? 'an unknown number of'} entries behind, and may be ${PROMOTE_LAG_MAX}`
+        : 'it does not answer';
+      throw new SeqError('UNAVAILABLE', `${name} has not caught up: ${why}`, {
+        definite: true,
+        retryAfterMs: LEARNER_RETRY_AFTER_MS,
+      });
     }
     await this.#promote(member);
   }
@@ -150,7 +155,12 @@ export class GroupAdmin implements MembershipAdmin {
     const progress = raft.progress.get(id);
     const goal = this.#goals.get(id) ?? raft.log.commitIndex;
     this.#goals.set(id, goal);
-    return progress !== undefined && progress.wasActiveLately && progress.match >= goal && raft.log.lastIndex - progress.match <= PROMOTE_LAG_MAX;
+    return (
+      progress !== undefined &&
+      progress.wasActiveLately &&
+      progress.match >= goal &&
+      raft.log.lastIndex - progress.match <= PROMOTE_LAG_MAX
+    );
   }
 
   async #promote({ id, replacesId }: MemberEntry): Promise<void> {
@@ -182,10 +192,15 @@ export class GroupAdmin implements MembershipAdmin {
     if (!raft.confState.voters.includes(id)) return;
     const rest = raft.confState.voters.filter((voter) => voter !== id);
     if (rest.length === 0) throw new SeqError('WOULD_LOSE_QUORUM', `${name} is the only voter`);
-    const active = rest.filter((voter) => voter === raft.id || raft.progress.get(voter)?.wasActiveLately === true).length;
+    const active = rest.filter(
+      (voter) => voter === raft.id || raft.progress.get(voter)?.wasActiveLately === true,
+    ).length;
     const needed = majorityOf(rest.length);
     if (active >= needed) return;
-    throw new SeqError('WOULD_LOSE_QUORUM', `without ${name} there are ${rest.length} voters, of which ${needed} must answer, and ${active} do`);
+    throw new SeqError(
+      'WOULD_LOSE_QUORUM',
+      `without ${name} there are ${rest.length} voters, of which ${needed} must answer, and ${active} do`,
+    );
   }
 
   /** Finds a member by name, preferring it to a replacement of the same name. Throws NOT_LEADER or INVALID_ARGUMENT. */
@@ -195,7 +210,10 @@ export class GroupAdmin implements MembershipAdmin {
     const called = members.filter((member) => member.name === name);
     const found = called.find(({ replacesId }) => replacesId === undefined) ?? called[0];
     if (found !== undefined) return found;
-    throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}; there are ${members.map((member) => member.name).join(', ')}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `no member is called ${name}; there are ${members.map((member) => member.name).join(', ')}`,
+    );
   }
 
   #viewOf(member: MemberEntry): MemberView {

@@ -108,7 +108,9 @@ export class StoreNode {
   readonly #growth = new GrowthMeter();
   readonly #listeners = new Set<StoreNodeListener>();
   /** The decision that this node proposed last. The arbiter has at most one pending. */
-  #lastDecision: { readonly arbiterTerm: number; readonly basedOn: Version; readonly cause: string | undefined } | undefined;
+  #lastDecision:
+    | { readonly arbiterTerm: number; readonly basedOn: Version; readonly cause: string | undefined }
+    | undefined;
   #isRemoved = false;
   #isDivergenceReported = false;
   #lastCheckpointSent = { index: 0, atMs: 0 };
@@ -134,7 +136,8 @@ export class StoreNode {
       clock,
       observe: (event) => this.#onRaft(event),
       // The leader saw entries acknowledged that this disk lacks, so it lost data or is an old copy (Raft hazard 29).
-      onFatal: (error) => this.#fail(error instanceof LogLostError ? new CorruptionError(error.message, { cause: error }) : error),
+      onFatal: (error) =>
+        this.#fail(error instanceof LogLostError ? new CorruptionError(error.message, { cause: error }) : error),
     });
     this.#bootstrapper = new Bootstrapper({
       identity,
@@ -146,7 +149,8 @@ export class StoreNode {
       clock,
       state: () => this.state,
       identityOf: (id) => this.#identityOf(id),
-      knownLevelOf: (id) => (id === identity.nodeId ? this.#knownLevel : (this.transport.identityOf(id)?.knownLevel ?? 0)),
+      knownLevelOf: (id) =>
+        id === identity.nodeId ? this.#knownLevel : (this.transport.identityOf(id)?.knownLevel ?? 0),
       confState: () => this.#driver.core.confState,
       propose: (command) => this.propose(command),
       observe,
@@ -235,8 +239,8 @@ export class StoreNode {
   /**
    * Resolves once the command is committed and applied here. Rejects as RaftDriver.propose does.
    *
-   * The `cause` of an arbiter's decision is added to this node's event for the entry. It is NOT written to the log: only
-   * the proposer counts a decision, and the entry stays byte for byte what release 0.1.0 writes.
+   * The `cause` of an arbiter's decision is added to this node's event for the entry. It is NOT written to the log:
+   * only the proposer counts a decision, and the entry stays byte for byte what release 0.1.0 writes.
    */
   async propose(command: Command, cause?: string): Promise<Applied<Result>> {
     if (isDecision(command)) this.#lastDecision = { arbiterTerm: command.arbiterTerm, basedOn: command.basedOn, cause };
@@ -289,11 +293,17 @@ export class StoreNode {
     const [voters] = this.raft.voters;
     if (name === undefined && voters.length === 1)
       throw new SeqError('INVALID_ARGUMENT', `nobody else can lead: ${this.#options.name} is the only voter`);
-    const found = this.state.members.find((member) => (name === undefined ? member.id === mostCaughtUp(this.raft) : member.name === name));
-    if (found === undefined && name === undefined) throw new SeqError('UNAVAILABLE', 'no other voter answers', { definite: true });
+    const found = this.state.members.find((member) =>
+      name === undefined ? member.id === mostCaughtUp(this.raft) : member.name === name,
+    );
+    if (found === undefined && name === undefined)
+      throw new SeqError('UNAVAILABLE', 'no other voter answers', { definite: true });
     if (found === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
     if (!voters.includes(found.id) || found.id === this.identity.nodeId)
-      throw new SeqError('INVALID_ARGUMENT', `${found.name} ${found.id === this.identity.nodeId ? 'leads already' : 'is no voter'}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `${found.name} ${found.id === this.identity.nodeId ? 'leads already' : 'is no voter'}`,
+      );
     return found;
   }
 
@@ -307,7 +317,10 @@ export class StoreNode {
       port: {
         level: () => this.state.level,
         isLeading: () => this.isLeading,
-        peers: () => this.state.members.filter(({ id }) => id !== identity.nodeId).map(({ id, name }) => this.#levelPeer(id, name)),
+        peers: () =>
+          this.state.members
+            .filter(({ id }) => id !== identity.nodeId)
+            .map(({ id, name }) => this.#levelPeer(id, name)),
         allocs: () => this.state.allocs.filter(({ state }) => state !== 'gone'),
         requireLeading: () => this.requireLeading(),
         propose: (command) => this.propose(command),
@@ -360,12 +373,20 @@ export class StoreNode {
     const { members: configured } = this.#options;
     const committed = this.state.members;
     // Peers reject a joining node until it is added, so it waits for them to dial it.
-    const initialMembers = isJoiningMember(this.identity) ? [] : configured.map((member) => ({ ...member, nodeUuid: undefined }));
+    const initialMembers = isJoiningMember(this.identity)
+      ? []
+      : configured.map((member) => ({ ...member, nodeUuid: undefined }));
     const all = committed.length > 0 ? [...committed, ...this.#missedMembers()] : initialMembers;
     return all.map(({ id, name, nodeUuid, peerAddress }) => {
       const reported = this.transport.identityOf(id);
-      const own = reported !== undefined && (nodeUuid === undefined || reported.nodeUuid === nodeUuid) ? reported : undefined;
-      return { id, name, nodeUuid, peerAddress: own?.peerAddress ?? configured.find((member) => member.id === id)?.peerAddress ?? peerAddress };
+      const own =
+        reported !== undefined && (nodeUuid === undefined || reported.nodeUuid === nodeUuid) ? reported : undefined;
+      return {
+        id,
+        name,
+        nodeUuid,
+        peerAddress: own?.peerAddress ?? configured.find((member) => member.id === id)?.peerAddress ?? peerAddress,
+      };
     });
   }
 
@@ -381,7 +402,8 @@ export class StoreNode {
 
   #identityOf(id: NodeId): Member | undefined {
     const { identity, name, advertise, peerAdvertise } = this.#options;
-    if (id === identity.nodeId) return { id, name, nodeUuid: identity.nodeUuid, peerAddress: peerAdvertise, address: advertise };
+    if (id === identity.nodeId)
+      return { id, name, nodeUuid: identity.nodeUuid, peerAddress: peerAdvertise, address: advertise };
     const reported = this.transport.identityOf(id);
     if (reported === undefined) return undefined;
     const { nodeUuid, peerAddress, address } = reported;
@@ -396,8 +418,13 @@ export class StoreNode {
     const { leaderId } = this.#driver.core;
     const known = this.state.members.length > 0 ? this.state.members : this.#options.members;
     const leader = leaderId === this.identity.nodeId ? undefined : known.find(({ id }) => id === leaderId);
-    const message = leader === undefined ? 'no leader is known' : `${this.#options.name} does not lead, ${leader.name} does`;
-    return new SeqError('NOT_LEADER', message, optional('redirect', leader && { id: leader.name, address: leader.address }));
+    const message =
+      leader === undefined ? 'no leader is known' : `${this.#options.name} does not lead, ${leader.name} does`;
+    return new SeqError(
+      'NOT_LEADER',
+      message,
+      optional('redirect', leader && { id: leader.name, address: leader.address }),
+    );
   }
 
   #onRaft(event: RaftEvent): void {
@@ -416,7 +443,11 @@ export class StoreNode {
       this.#membersChanged();
       return this.#versionChanged();
     }
-    emitApplied(applied, { version: this.state.version, cause: this.#causeOf(applied), observe: this.#options.observe });
+    emitApplied(applied, {
+      version: this.state.version,
+      cause: this.#causeOf(applied),
+      observe: this.#options.observe,
+    });
     const { result } = applied;
     if (applied.type === 'membership') {
       this.#membersChanged();
@@ -428,7 +459,8 @@ export class StoreNode {
       this.#bootstrapper.check();
       this.#membersChanged();
     }
-    if (command.type === 'init' && result.type === 'done' && this.isLeading) for (const listener of this.#listeners) listener.onLead();
+    if (command.type === 'init' && result.type === 'done' && this.isLeading)
+      for (const listener of this.#listeners) listener.onLead();
     if (command.type !== 'raise' && result.type !== 'refused') this.#versionChanged();
   }
 
@@ -436,7 +468,9 @@ export class StoreNode {
   #causeOf(applied: AppliedEntry): string | undefined {
     if (applied.type !== 'command' || !isDecision(applied.command)) return undefined;
     const own = this.#lastDecision;
-    return own?.arbiterTerm === applied.command.arbiterTerm && isSame(own.basedOn, applied.command.basedOn) ? own.cause : undefined;
+    return own?.arbiterTerm === applied.command.arbiterTerm && isSame(own.basedOn, applied.command.basedOn)
+      ? own.cause
+      : undefined;
   }
 
   #versionChanged(): void {
@@ -465,7 +499,10 @@ export class StoreNode {
   #sendCheckpoint(): void {
     const latest = this.#replica.checkpoints.latest;
     const nowMs = this.#options.clock.nowMs();
-    if (latest === undefined || (latest.index === this.#lastCheckpointSent.index && nowMs - this.#lastCheckpointSent.atMs < CHECKPOINT_RESEND_MS))
+    if (
+      latest === undefined ||
+      (latest.index === this.#lastCheckpointSent.index && nowMs - this.#lastCheckpointSent.atMs < CHECKPOINT_RESEND_MS)
+    )
       return;
     this.#lastCheckpointSent = { index: latest.index, atMs: nowMs };
     this.transport.sendCheckpoint({ appliedIndex: latest.index, stateHash: latest.stateHash });
@@ -477,7 +514,9 @@ export class StoreNode {
     const [voters] = this.raft.voters;
     const verdict = this.#divergence.check(voters, (index) => this.#replica.checkpoints.at(index));
     if (verdict.type === 'alone')
-      return this.#fail(new CorruptionError(`a majority of the voters holds another state after entry ${verdict.index} than this node`));
+      return this.#fail(
+        new CorruptionError(`a majority of the voters holds another state after entry ${verdict.index} than this node`),
+      );
     if (verdict.type === 'differs' && !this.#isDivergenceReported)
       this.#options.observe({ type: 'stateDiffers', from: verdict.from, index: verdict.index });
     this.#isDivergenceReported = verdict.type === 'differs';
@@ -516,7 +555,8 @@ function emitApplied(applied: Exclude<AppliedEntry, { type: 'restored' }>, conte
   const { observe } = context;
   const { result } = applied;
   const type = applied.type === 'command' ? applied.command.type : applied.change.type;
-  if (result.type === 'refused') return observe({ type: 'commandRefused', command: type, code: result.code, why: result.why });
+  if (result.type === 'refused')
+    return observe({ type: 'commandRefused', command: type, code: result.code, why: result.why });
   if (applied.type === 'membership') emitChange(applied.change, observe);
   else emitCommand(applied.command, result, context);
 }
@@ -532,17 +572,36 @@ function emitChange(change: MembershipChange, observe: Observer<StoreEvent>): vo
 }
 
 function emitCommand(command: Command, result: Result, { version, cause, observe }: EventContext): void {
-  if (command.type === 'init') observe({ type: 'initialised', clusterId: command.clusterId, sectionCount: sectionCountOf(command.geometry) });
+  if (command.type === 'init')
+    observe({ type: 'initialised', clusterId: command.clusterId, sectionCount: sectionCountOf(command.geometry) });
   if (command.type === 'register')
-    observe({ type: 'allocRegistered', allocId: command.allocId, incarnation: command.incarnation, address: command.address });
+    observe({
+      type: 'allocRegistered',
+      allocId: command.allocId,
+      incarnation: command.incarnation,
+      address: command.address,
+    });
   if (isDecision(command) && result.type === 'decided') {
     const type = command.type === 'assign' ? 'sectionsAssigned' : 'movePlanned';
-    observe({ type, sectionCount: result.sectionCount, reason: command.reason, version: showVersion(version), ...optional('cause', cause) });
+    observe({
+      type,
+      sectionCount: result.sectionCount,
+      reason: command.reason,
+      version: showVersion(version),
+      ...optional('cause', cause),
+    });
   }
-  if (command.type === 'member') observe({ type: 'memberKnown', nodeId: command.id, nodeUuid: command.nodeUuid, peerAddress: command.peerAddress });
-  if (command.type === 'drain') observe({ type: 'allocDraining', allocId: command.allocId, incarnation: command.incarnation });
+  if (command.type === 'member')
+    observe({ type: 'memberKnown', nodeId: command.id, nodeUuid: command.nodeUuid, peerAddress: command.peerAddress });
+  if (command.type === 'drain')
+    observe({ type: 'allocDraining', allocId: command.allocId, incarnation: command.incarnation });
   if (result.type === 'raises') for (const fold of result.folds ?? []) observe({ type: 'ceilingsFolded', ...fold });
   if (command.type === 'raiseLevel') observe({ type: 'levelRaised', level: command.level, reason: command.reason });
   if (command.type === 'release' && result.type === 'released')
-    observe({ type: 'sectionsReleased', allocId: command.allocId, releasedCount: result.releasedCount, refusedCount: result.refusedCount });
+    observe({
+      type: 'sectionsReleased',
+      allocId: command.allocId,
+      releasedCount: result.releasedCount,
+      refusedCount: result.refusedCount,
+    });
 }

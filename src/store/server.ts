@@ -130,14 +130,18 @@ export class StoreServer {
 
   /** Starts on storage that is already open. The caller owns the storage until this resolves. */
   static async serve(
-    options: Omit<StoreServerOptions, 'clusterId' | 'dataDir' | 'nodeId'> & Pick<StoreNodeOptions, 'knownLevel' | 'levelNotes'>,
+    options: Omit<StoreServerOptions, 'clusterId' | 'dataDir' | 'nodeId'> &
+      Pick<StoreNodeOptions, 'knownLevel' | 'levelNotes'>,
     identity: Identity,
     opened: OpenedStorage,
   ): Promise<StoreServer> {
     const { clock, observe, onFatal, wire = grpcTransport, peerWire = wire } = options;
     const node = new StoreNode({ ...options, wire: peerWire, identity, opened });
     const { authority, placement } = options.makeArbiter(node);
-    const watchers = new Watchers({ assignmentOf: (caller, query) => assignmentOf(node, caller, query), version: () => node.state.version });
+    const watchers = new Watchers({
+      assignmentOf: (caller, query) => assignmentOf(node, caller, query),
+      version: () => node.state.version,
+    });
     const health = new Health(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
     node.listen(leadershipListener({ node, authority, watchers, health }));
     const routes = recordRoutes(node, clock);
@@ -147,7 +151,11 @@ export class StoreServer {
       onBug: onFatal,
       routingVersion: () => node.state.cluster?.version,
       ownName: () => ({
-        cluster: { clusterId: identity.clusterId, foundingId: node.state.cluster?.foundingId, formerClusterIds: node.state.lineage },
+        cluster: {
+          clusterId: identity.clusterId,
+          foundingId: node.state.cluster?.foundingId,
+          formerClusterIds: node.state.lineage,
+        },
         isFounded: node.state.cluster !== undefined,
         node: options.name,
       }),
@@ -159,7 +167,15 @@ export class StoreServer {
       storeRouteService(node, handlers),
       storeAdminService({ ...options, alarms, node, status, handlers }),
       // Raft picks its election timeout from [min, 2 x min).
-      placementService({ ...options, electionMaxMs: options.electionMinMs * 2, node, authority, placement, routes, handlers }),
+      placementService({
+        ...options,
+        electionMaxMs: options.electionMinMs * 2,
+        node,
+        authority,
+        placement,
+        routes,
+        handlers,
+      }),
       health.service(handlers),
       ...(options.consoleService === undefined ? [] : [options.consoleService(handlers)]),
     ];
@@ -176,7 +192,12 @@ export class StoreServer {
         throw error;
       });
     node.start();
-    observe({ type: 'started', nodeUuid: identity.nodeUuid, lastIndex: node.raft.log.lastIndex, appliedIndex: node.raft.log.appliedIndex });
+    observe({
+      type: 'started',
+      nodeUuid: identity.nodeUuid,
+      lastIndex: node.raft.log.lastIndex,
+      appliedIndex: node.raft.log.appliedIndex,
+    });
     return new StoreServer({ node, servers: [server, peerServer], health, watchers, authority, status });
   }
 
@@ -204,7 +225,12 @@ export class StoreServer {
 }
 
 /** Starts, notifies and stops the parts that depend on leadership. */
-function leadershipListener(parts: { node: StoreNode; authority: Authority; watchers: Watchers; health: Health }): StoreNodeListener {
+function leadershipListener(parts: {
+  node: StoreNode;
+  authority: Authority;
+  watchers: Watchers;
+  health: Health;
+}): StoreNodeListener {
   const { node, authority, watchers, health } = parts;
   return {
     onLead: () => authority.lead(),

@@ -83,7 +83,9 @@ export class AdminServer {
   }
 
   /** Serves only a console, without TLS. Throws like start(). */
-  static startConsole(options: Omit<ListenerOptions, 'security'> & { readonly console: ConsolePort }): Promise<AdminServer> {
+  static startConsole(
+    options: Omit<ListenerOptions, 'security'> & { readonly console: ConsolePort },
+  ): Promise<AdminServer> {
     return AdminServer.#listen(options, (request) => options.console.answer(request, undefined));
   }
 
@@ -95,7 +97,8 @@ export class AdminServer {
       keepAliveTimeout: KEEP_ALIVE_MS,
     });
     server.maxRequestsPerSocket = REQUESTS_PER_CONNECTION_MAX;
-    const handle = (request: IncomingMessage, response: ServerResponse): void => void respond(response, dispatch(request, response), options);
+    const handle = (request: IncomingMessage, response: ServerResponse): void =>
+      void respond(response, dispatch(request, response), options);
     const listener = new Http1Listener({ ...options, limits: { ...LIMITS, ...options.limits } }, server, handle);
     await listener.listen();
     return new AdminServer(listener);
@@ -113,7 +116,11 @@ export class AdminServer {
 }
 
 /** Never rejects. */
-async function respond(response: ServerResponse, answer: Promise<AdminResponse>, { onBug }: ListenerOptions): Promise<void> {
+async function respond(
+  response: ServerResponse,
+  answer: Promise<AdminResponse>,
+  { onBug }: ListenerOptions,
+): Promise<void> {
   const { status, body, type, allow, headers } = await answer.catch((error: unknown): AdminResponse => {
     onBug(error);
     return { status: 500, body: 'this is a bug; see the log of the node\n' };
@@ -145,12 +152,14 @@ class RequestHandler {
     const { path, query } = targetOf(request);
     if (path.startsWith('/debug/')) return { ...(await this.#serveDebug(request, response)), type: 'application/json' };
     const { console: page, security } = this.#options;
-    if (page !== undefined && /^\/(console(\/.*)?)?$/.test(path)) return page.answer(request, security && (() => callerOf(security, request)));
+    if (page !== undefined && /^\/(console(\/.*)?)?$/.test(path))
+      return page.answer(request, security && (() => callerOf(security, request)));
     switch (path) {
       case '/metrics':
       case '/livez':
       case '/readyz':
-        if (methodOf(request) !== 'GET') return { status: 405, body: `${path} is read-only: use GET or HEAD\n`, allow: 'GET, HEAD' };
+        if (methodOf(request) !== 'GET')
+          return { status: 405, body: `${path} is read-only: use GET or HEAD\n`, allow: 'GET, HEAD' };
         if (path === '/metrics') {
           const denied = this.#checkAccess(path, request);
           if (denied !== undefined) return denied;
@@ -162,7 +171,9 @@ class RequestHandler {
       default:
         return {
           status: 404,
-          body: 'not found; try /console/, /metrics, /livez, /readyz, /readyz?verbose, and for admins /debug/status and others\n',
+          body:
+            'not found; try /console/, /metrics, /livez, /readyz, ' +
+            '/readyz?verbose, and for admins /debug/status and others\n',
         };
     }
   }
@@ -171,7 +182,10 @@ class RequestHandler {
     const disconnected = new Canceller();
     response.once('close', () => disconnected.abort('the caller is gone'));
     const { security } = this.#options;
-    return this.#debug.answer(request, { identify: security === undefined ? undefined : () => callerOf(security, request), signal: disconnected });
+    return this.#debug.answer(request, {
+      identify: security === undefined ? undefined : () => callerOf(security, request),
+      signal: disconnected,
+    });
   }
 
   /** Returns a 401 or 403 response, or `undefined` if the caller is authorized. */
@@ -198,14 +212,19 @@ class RequestHandler {
   #ready(isVerbose: boolean): AdminResponse {
     const results = this.#options.checks.map((check) => ({ name: check.name, isPassed: check.isPassed() }));
     const failed = results.filter(({ isPassed }) => !isPassed).map(({ name }) => name);
-    const lines = isVerbose ? results.map(({ name, isPassed }) => `[${isPassed ? '+' : '-'}] ${name} ${isPassed ? 'ok' : 'failed'}\n`) : [];
+    const lines = isVerbose
+      ? results.map(({ name, isPassed }) => `[${isPassed ? '+' : '-'}] ${name} ${isPassed ? 'ok' : 'failed'}\n`)
+      : [];
     const summary = failed.length === 0 ? 'ok\n' : `not ready: ${failed.join(', ')}\n`;
     return { status: failed.length === 0 ? 200 : 503, body: `${lines.join('')}${summary}` };
   }
 }
 
 /** Throws UNAUTHENTICATED for an unknown token. */
-function callerOf({ authenticator }: ServerSecurity, { socket, headers: { authorization } }: IncomingMessage): Principal | undefined {
+function callerOf(
+  { authenticator }: ServerSecurity,
+  { socket, headers: { authorization } }: IncomingMessage,
+): Principal | undefined {
   return authenticator.identify({ certificate: certificateOf(socket), authorization });
 }
 

@@ -84,19 +84,42 @@ export class AllocMetrics {
       label: 'result',
       values: ['ok', 'failed'],
     });
-    this.#leaseLosses = metrics.counter('seqsvr_alloc_lease_losses_total', 'Times that the lease expired or was invalidated before it was renewed.');
-    this.#clockJumps = metrics.counterBy('seqsvr_clock_jump_total', 'Jumps of one system clock relative to the others, by kind.', {
-      label: 'kind',
-      values: ['suspend', 'wallForward', 'wallBack'],
-    });
-    this.#lags = metrics.counter('seqsvr_alloc_lags_total', 'Times that the event loop was blocked for longer than the lease margin.');
-    this.#raises = metrics.counter('seqsvr_alloc_raises_total', 'Committed raises of max_seq, counted once per section.');
-    this.#deprecatedRaises = metrics.counter('seqsvr_alloc_advances_total', 'Deprecated: use seqsvr_alloc_raises_total, which has the same value.');
-    this.#raiseSeconds = metrics.histogram('seqsvr_alloc_advance_duration_seconds', 'Duration of the request that carried a raise of max_seq.');
-    this.#raiseWaits = metrics.counter('seqsvr_alloc_advance_waits_total', 'Calls that found the window empty and waited for a raise of max_seq.');
+    this.#leaseLosses = metrics.counter(
+      'seqsvr_alloc_lease_losses_total',
+      'Times that the lease expired or was invalidated before it was renewed.',
+    );
+    this.#clockJumps = metrics.counterBy(
+      'seqsvr_clock_jump_total',
+      'Jumps of one system clock relative to the others, by kind.',
+      {
+        label: 'kind',
+        values: ['suspend', 'wallForward', 'wallBack'],
+      },
+    );
+    this.#lags = metrics.counter(
+      'seqsvr_alloc_lags_total',
+      'Times that the event loop was blocked for longer than the lease margin.',
+    );
+    this.#raises = metrics.counter(
+      'seqsvr_alloc_raises_total',
+      'Committed raises of max_seq, counted once per section.',
+    );
+    this.#deprecatedRaises = metrics.counter(
+      'seqsvr_alloc_advances_total',
+      'Deprecated: use seqsvr_alloc_raises_total, which has the same value.',
+    );
+    this.#raiseSeconds = metrics.histogram(
+      'seqsvr_alloc_advance_duration_seconds',
+      'Duration of the request that carried a raise of max_seq.',
+    );
+    this.#raiseWaits = metrics.counter(
+      'seqsvr_alloc_advance_waits_total',
+      'Calls that found the window empty and waited for a raise of max_seq.',
+    );
     this.#floorAlarms = metrics.counter(
       'seqsvr_alloc_floor_alarms_total',
-      'Calls that reported a higher number than this owner has handed out. Either the caller is wrong or there is a second owner.',
+      'Calls that reported a higher number than this owner has handed out. ' +
+        'Either the caller is wrong or there is a second owner.',
     );
     this.#released = metrics.counter(
       'seqsvr_alloc_sections_released_total',
@@ -114,10 +137,14 @@ export class AllocMetrics {
         values: ['move', 'release', 'fetch'],
       },
     );
-    this.#strictCalls = metrics.counterBy('seqsvr_alloc_strict_calls_total', 'STRICT calls, by the result of their ownership confirmation.', {
-      label: 'result',
-      values: ['ok', 'failed'],
-    });
+    this.#strictCalls = metrics.counterBy(
+      'seqsvr_alloc_strict_calls_total',
+      'STRICT calls, by the result of their ownership confirmation.',
+      {
+        label: 'result',
+        values: ['ok', 'failed'],
+      },
+    );
     this.#strictSeconds = metrics.histogram(
       'seqsvr_alloc_strict_round_duration_seconds',
       'Duration of the rounds that confirm ownership for STRICT calls.',
@@ -136,7 +163,13 @@ export class AllocMetrics {
     this.#handoffs.add('fell_back', 1);
   }
 
-  handoffUnfinished({ stage, sectionCount }: { readonly stage: 'move' | 'release' | 'fetch'; readonly sectionCount: number }): void {
+  handoffUnfinished({
+    stage,
+    sectionCount,
+  }: {
+    readonly stage: 'move' | 'release' | 'fetch';
+    readonly sectionCount: number;
+  }): void {
     this.#unfinished.add(stage, sectionCount);
   }
 
@@ -190,11 +223,25 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
     const reading = read();
     return reading === undefined ? 0 : of(reading);
   };
-  const gauge = (name: string, help: string, of: (reading: AllocReading) => number): void => metrics.gauge(name, help, zeroOr(of));
-  const counter = (name: string, help: string, of: (reading: AllocReading) => number): void => metrics.counterOf(name, help, zeroOr(of));
-  counter('seqsvr_alloc_sequences_total', 'Numbers handed out since the process started.', ({ handedOutCount }) => handedOutCount);
-  counter('seqsvr_alloc_key_operations_total', 'Operations on keys, in frames and unary calls.', ({ keyOpCount = 0 }) => keyOpCount);
-  gauge('seqsvr_alloc_watches', 'Watches and long polls that wait for a stable number.', ({ watchCount = 0 }) => watchCount);
+  const gauge = (name: string, help: string, of: (reading: AllocReading) => number): void =>
+    metrics.gauge(name, help, zeroOr(of));
+  const counter = (name: string, help: string, of: (reading: AllocReading) => number): void =>
+    metrics.counterOf(name, help, zeroOr(of));
+  counter(
+    'seqsvr_alloc_sequences_total',
+    'Numbers handed out since the process started.',
+    ({ handedOutCount }) => handedOutCount,
+  );
+  counter(
+    'seqsvr_alloc_key_operations_total',
+    'Operations on keys, in frames and unary calls.',
+    ({ keyOpCount = 0 }) => keyOpCount,
+  );
+  gauge(
+    'seqsvr_alloc_watches',
+    'Watches and long polls that wait for a stable number.',
+    ({ watchCount = 0 }) => watchCount,
+  );
   gauge('seqsvr_alloc_streams_open', 'Open Exchange streams.', ({ streamCount }) => streamCount);
   counter('seqsvr_alloc_frames_total', 'Frames received on Exchange streams.', ({ frameCount }) => frameCount);
   counter('seqsvr_alloc_frame_operations_total', 'Operations received in frames.', ({ opCount }) => opCount);
@@ -214,20 +261,35 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
     ({ advanceRefusedCount: burnRefusedCount }) => burnRefusedCount,
   );
   gauge('seqsvr_alloc_sections_owned', 'Sections that this AllocSvr owns.', ({ sectionCount }) => sectionCount);
-  gauge('seqsvr_alloc_lease_remaining_seconds', 'Time until the lease expires, or 0 without a lease.', ({ leaseLeftMs }) => leaseLeftMs / 1000);
-  gauge('seqsvr_alloc_serving', 'Whether this AllocSvr may hand out numbers (1) or not (0).', ({ isServing }) => bit(isServing));
+  gauge(
+    'seqsvr_alloc_lease_remaining_seconds',
+    'Time until the lease expires, or 0 without a lease.',
+    ({ leaseLeftMs }) => leaseLeftMs / 1000,
+  );
+  gauge('seqsvr_alloc_serving', 'Whether this AllocSvr may hand out numbers (1) or not (0).', ({ isServing }) =>
+    bit(isServing),
+  );
   metrics.gaugesTogether(
     {
       seqsvr_alloc_users_resident: 'Uids and key slots with a counter in memory. A dense page counts in full.',
-      seqsvr_alloc_headroom_ratio_min: 'Lowest remaining window of any section, as a ratio. Below 1 a raise is due; at 0 calls wait.',
+      seqsvr_alloc_headroom_ratio_min:
+        'Lowest remaining window of any section, as a ratio. Below 1 a raise is due; at 0 calls wait.',
     },
     async () => {
       const { residentUidCount = 0, headroomRatioMin = 0 } = (await read()?.sectionStats()) ?? {};
       return { seqsvr_alloc_users_resident: residentUidCount, seqsvr_alloc_headroom_ratio_min: headroomRatioMin };
     },
   );
-  gauge('seqsvr_route_generation', 'Generation of the newest routing table seen.', ({ version }) => version?.generation ?? 0);
-  gauge('seqsvr_route_version', 'Version of the newest routing table seen, within its generation.', ({ version }) => version?.value ?? 0);
+  gauge(
+    'seqsvr_route_generation',
+    'Generation of the newest routing table seen.',
+    ({ version }) => version?.generation ?? 0,
+  );
+  gauge(
+    'seqsvr_route_version',
+    'Version of the newest routing table seen, within its generation.',
+    ({ version }) => version?.value ?? 0,
+  );
 
   metrics.countersOf(
     'seqsvr_route_tables_sent_total',
@@ -243,18 +305,51 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
 function addReaderMetrics(metrics: Metrics, read: () => ReadersReading | undefined): void {
   const valueOf = (field: Exclude<keyof ReadersReading, 'settledCounts'>) => (): number => read()?.[field] ?? 0;
   const secondsOf = (field: 'lagMs' | 'writeTimeoutMs') => (): number => (read()?.[field] ?? 0) / 1000;
-  metrics.gauge('seqsvr_alloc_stable_lag_seconds', 'Age of the oldest open reservation, which holds its readers back.', secondsOf('lagMs'));
-  metrics.gauge('seqsvr_alloc_write_timeout_seconds', 'Time that a writer has to store a record.', secondsOf('writeTimeoutMs'));
-  metrics.gauge('seqsvr_alloc_reservations_open', 'Reservations that are neither settled nor expired.', valueOf('openCount'));
-  metrics.gauge('seqsvr_alloc_tracked_counters', 'Counters that have recent readers or open reservations.', valueOf('trackedCount'));
+  metrics.gauge(
+    'seqsvr_alloc_stable_lag_seconds',
+    'Age of the oldest open reservation, which holds its readers back.',
+    secondsOf('lagMs'),
+  );
+  metrics.gauge(
+    'seqsvr_alloc_write_timeout_seconds',
+    'Time that a writer has to store a record.',
+    secondsOf('writeTimeoutMs'),
+  );
+  metrics.gauge(
+    'seqsvr_alloc_reservations_open',
+    'Reservations that are neither settled nor expired.',
+    valueOf('openCount'),
+  );
+  metrics.gauge(
+    'seqsvr_alloc_tracked_counters',
+    'Counters that have recent readers or open reservations.',
+    valueOf('trackedCount'),
+  );
   metrics.counterOf('seqsvr_alloc_reservations_total', 'Numbers that were reserved.', valueOf('reservedCount'));
-  metrics.counterOf('seqsvr_alloc_reservations_expired_total', 'Reservations that expired before they were settled.', valueOf('expiredCount'));
-  metrics.counterOf('seqsvr_alloc_reservations_dropped_total', 'Reservations forgotten because too many were open.', valueOf('droppedCount'));
-  metrics.counterOf('seqsvr_alloc_reservations_cancelled_total', 'Cancels by writers that stored nothing.', valueOf('cancelledCount'));
-  metrics.countersOf('seqsvr_alloc_settles_total', 'Settled reservations, by outcome. A late writer stores its record again.', 'outcome', () => {
-    const { inTime = 0, late = 0, unknown = 0 } = read()?.settledCounts ?? {};
-    return { in_time: inTime, late, unknown };
-  });
+  metrics.counterOf(
+    'seqsvr_alloc_reservations_expired_total',
+    'Reservations that expired before they were settled.',
+    valueOf('expiredCount'),
+  );
+  metrics.counterOf(
+    'seqsvr_alloc_reservations_dropped_total',
+    'Reservations forgotten because too many were open.',
+    valueOf('droppedCount'),
+  );
+  metrics.counterOf(
+    'seqsvr_alloc_reservations_cancelled_total',
+    'Cancels by writers that stored nothing.',
+    valueOf('cancelledCount'),
+  );
+  metrics.countersOf(
+    'seqsvr_alloc_settles_total',
+    'Settled reservations, by outcome. A late writer stores its record again.',
+    'outcome',
+    () => {
+      const { inTime = 0, late = 0, unknown = 0 } = read()?.settledCounts ?? {};
+      return { in_time: inTime, late, unknown };
+    },
+  );
 }
 
 function countOf({ leftOutCount }: ThrottledEvent): number {
@@ -303,9 +398,16 @@ interface FrameStats {
  * Adds the outcomes of requests from both frames and unary calls. `answers` returns `undefined` until the AllocSvr
  * serves.
  */
-export function addRequestMetrics(metrics: Metrics, answers: () => FrameStats | undefined, methods: () => readonly MethodCounts[]): void {
-  metrics.countersOf('seqsvr_alloc_requests_total', 'Frame operations and unary SeqService calls, by result.', 'result', () =>
-    requestsOf(answers(), methods()),
+export function addRequestMetrics(
+  metrics: Metrics,
+  answers: () => FrameStats | undefined,
+  methods: () => readonly MethodCounts[],
+): void {
+  metrics.countersOf(
+    'seqsvr_alloc_requests_total',
+    'Frame operations and unary SeqService calls, by result.',
+    'result',
+    () => requestsOf(answers(), methods()),
   );
   metrics.histogramsOf(
     'seqsvr_alloc_frame_duration_seconds',
@@ -319,7 +421,10 @@ export function addRequestMetrics(metrics: Metrics, answers: () => FrameStats | 
 }
 
 /** Counts requests by outcome. Every outcome is present, because a rate needs an initial value. */
-export function requestsOf(answers: FrameStats | undefined, methods: readonly MethodCounts[]): Readonly<Record<Result, number>> {
+export function requestsOf(
+  answers: FrameStats | undefined,
+  methods: readonly MethodCounts[],
+): Readonly<Record<Result, number>> {
   const counts = Object.fromEntries(RESULTS.map((result) => [result, 0])) as Record<Result, number>;
   if (answers !== undefined) {
     counts.ok += answers.answeredCount;
@@ -346,11 +451,17 @@ export interface ClientReading {
 
 /** Adds the metrics of the gateway's internal client. `read` returns `undefined` if there is no gateway. */
 export function addClientMetrics(metrics: Metrics, read: () => ClientReading | undefined): void {
-  metrics.countersBy('seqsvr_client_requests_total', "Completed calls of the gateway's internal client.", ['method', 'code'], () =>
-    (read()?.requests ?? []).map(({ method, code, count }) => ({ labels: { method, code }, count })),
+  metrics.countersBy(
+    'seqsvr_client_requests_total',
+    "Completed calls of the gateway's internal client.",
+    ['method', 'code'],
+    () => (read()?.requests ?? []).map(({ method, code, count }) => ({ labels: { method, code }, count })),
   );
-  metrics.countersBy('seqsvr_client_retries_total', "Retries of the gateway's internal client, by reason.", ['reason'], () =>
-    (read()?.retries ?? []).map(({ reason, count }) => ({ labels: { reason }, count })),
+  metrics.countersBy(
+    'seqsvr_client_retries_total',
+    "Retries of the gateway's internal client, by reason.",
+    ['reason'],
+    () => (read()?.retries ?? []).map(({ reason, count }) => ({ labels: { reason }, count })),
   );
   metrics.counterOf(
     'seqsvr_client_route_refreshes_total',
@@ -384,18 +495,30 @@ export function addGatewayMetrics(
   metrics: Metrics,
   read: () => GatewayReading | undefined,
 ): (answer: { readonly status: number; readonly tookMs: number }) => void {
-  const answers = metrics.counterBy('seqsvr_http_requests_total', 'Requests that the HTTP gateway answered, by status class.', {
-    label: 'result',
-    values: STATUS_CLASSES,
-  });
-  const seconds = metrics.histogram('seqsvr_http_request_duration_seconds', 'Time from receiving the headers of an HTTP request to its response.');
+  const answers = metrics.counterBy(
+    'seqsvr_http_requests_total',
+    'Requests that the HTTP gateway answered, by status class.',
+    {
+      label: 'result',
+      values: STATUS_CLASSES,
+    },
+  );
+  const seconds = metrics.histogram(
+    'seqsvr_http_request_duration_seconds',
+    'Time from receiving the headers of an HTTP request to its response.',
+  );
   metrics.gauge('seqsvr_http_connections_open', 'Open connections to the HTTP gateway.', () => read()?.openCount ?? 0);
-  metrics.countersOf('seqsvr_http_connections_cut_total', 'Connections that the HTTP gateway rejected or closed, by reason.', 'reason', () => ({
-    too_many: read()?.refusedCount ?? 0,
-    late: read()?.lateCount ?? 0,
-    unread: read()?.unreadCount ?? 0,
-    broken: read()?.brokenCount ?? 0,
-  }));
+  metrics.countersOf(
+    'seqsvr_http_connections_cut_total',
+    'Connections that the HTTP gateway rejected or closed, by reason.',
+    'reason',
+    () => ({
+      too_many: read()?.refusedCount ?? 0,
+      late: read()?.lateCount ?? 0,
+      unread: read()?.unreadCount ?? 0,
+      broken: read()?.brokenCount ?? 0,
+    }),
+  );
   return ({ status, tookMs }) => {
     answers.add(classOf(status), 1);
     seconds.observe(tookMs / 1000);
@@ -411,9 +534,16 @@ export interface RedisReading extends Omit<GatewayReading, 'unreadCount'> {
 
 /** Without such a port, `read` returns `undefined` and all values are 0. */
 export function addRedisMetrics(metrics: Metrics, read: () => RedisReading | undefined): void {
-  metrics.counterOf('seqsvr_redis_commands_total', "Commands received in Redis' protocol.", () => read()?.commandCount ?? 0);
-  metrics.countersBy('seqsvr_redis_errors_total', "Commands in Redis' protocol that failed, by error code.", ['code'], () =>
-    [...(read()?.failedCounts ?? [])].map(([code, count]) => ({ labels: { code }, count })),
+  metrics.counterOf(
+    'seqsvr_redis_commands_total',
+    "Commands received in Redis' protocol.",
+    () => read()?.commandCount ?? 0,
+  );
+  metrics.countersBy(
+    'seqsvr_redis_errors_total',
+    "Commands in Redis' protocol that failed, by error code.",
+    ['code'],
+    () => [...(read()?.failedCounts ?? [])].map(([code, count]) => ({ labels: { code }, count })),
   );
   metrics.gauge('seqsvr_redis_connections_open', "Open connections in Redis' protocol.", () => read()?.openCount ?? 0);
   metrics.countersOf(

@@ -3,7 +3,13 @@ import { type ErrorCode, SeqError } from '../base/errors.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import { versionToWire } from '../rpc/codec/model.js';
-import { AdminServiceService, type AllocMember, type GetStatusResponse, type StoreMember, type StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+import {
+  AdminServiceService,
+  type AllocMember,
+  type GetStatusResponse,
+  type StoreMember,
+  type StoreStatus,
+} from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../rpc/gen/seqsvr/v1/common.js';
 
 /** A node's status, or the error from requesting it. */
@@ -29,7 +35,9 @@ export interface QueryOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The health of a node or a cluster. A boolean would not distinguish impaired service, no service and no information. */
+/**
+ * The health of a node or a cluster. A boolean would not distinguish impaired service, no service and no information.
+ */
 export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
 
 /**
@@ -129,7 +137,9 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
 
   const members = storesOf(known, table.stores);
   const storeRows = members.map((member) => storeRow(member, byAddress.get(member.address), leader));
-  storeRows.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow));
+  storeRows.push(
+    ...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow),
+  );
   const allocs = allocsOf(known, table.allocs);
   const allocRows = allocs.map((member) => allocRow(member, byAddress.get(member.address)));
   const shared = sharedAddressProblems(allocs.filter(({ state }) => state === 'joined'));
@@ -140,20 +150,32 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
   };
   const alarmCount = answers.reduce((sum, { status }) => sum + (status?.alarms.length ?? 0), 0);
-  const deleted = answers.flatMap(({ status }) => (status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : []));
+  const deleted = answers.flatMap(({ status }) =>
+    status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : [],
+  );
   const problems = [
     ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
-    ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
-    ...(leader?.expiredCount ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`] : []),
+    ...(known !== undefined && known.unassignedCount > 0
+      ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`]
+      : []),
+    ...(leader?.expiredCount
+      ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`]
+      : []),
     ...shared,
     ...nodes.flatMap(problemOf),
     ...(pause === undefined ? [] : [pauseText(pause)]),
-    ...(isLoneSurvivor(known) ? ['only one store is left after a recovery: if its disk fails, the cluster is lost'] : []),
+    ...(isLoneSurvivor(known)
+      ? ['only one store is left after a recovery: if its disk fails, the cluster is lost']
+      : []),
   ];
   return {
     clusterId: answers.map(({ status }) => status?.clusterId ?? '').find((id) => id !== '') ?? '',
-    health: healthOf({ isServed: allocRows.some(({ state }) => state === 'serving'), isStoreKnown: known !== undefined, problems }),
+    health: healthOf({
+      isServed: allocRows.some(({ state }) => state === 'serving'),
+      isStoreKnown: known !== undefined,
+      problems,
+    }),
     problems,
     warnings: [...allocRows.flatMap(warningOf), ...redundancyWarnings(redundancy, nodes)],
     redundancy,
@@ -164,7 +186,9 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     expiredCount: leader?.expiredCount,
     pause,
     next:
-      (deleted.length > 0 ? { command: 'seqctl snapshot save FILE', why: 'now, before any store restarts' } : undefined) ??
+      (deleted.length > 0
+        ? { command: 'seqctl snapshot save FILE', why: 'now, before any store restarts' }
+        : undefined) ??
       stepToServe(leader, nodes) ??
       stepToRepair(leader, nodes) ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
@@ -185,30 +209,45 @@ export function isCaughtUp({ lag }: StoreMember, { commitIndex, appliedIndex }: 
 function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): ClusterView['redundancy'] {
   const voters = members.filter(({ role }) => role === 'voter');
   const voting = voters.filter(
-    ({ address, isActive }) => isActive && nodes.some((node) => node.address === address && ['leader', 'follower'].includes(node.state)),
+    ({ address, isActive }) =>
+      isActive && nodes.some((node) => node.address === address && ['leader', 'follower'].includes(node.state)),
   );
   const serving = nodes.filter(({ state, condition }) => state === 'serving' && condition === undefined);
-  return { stores: Math.max(0, voting.length - Math.floor(voters.length / 2) - 1), allocs: Math.max(0, serving.length - 1) };
+  return {
+    stores: Math.max(0, voting.length - Math.floor(voters.length / 2) - 1),
+    allocs: Math.max(0, serving.length - 1),
+  };
 }
 
 /** A cluster that has only one node of a role never had redundancy, and gets no warning. */
 function redundancyWarnings(redundancy: ClusterView['redundancy'], nodes: readonly NodeView[]): string[] {
-  const stores = nodes.filter(({ role, state }) => role === 'store' && !['learner', 'joining', 'removed'].includes(state));
+  const stores = nodes.filter(
+    ({ role, state }) => role === 'store' && !['learner', 'joining', 'removed'].includes(state),
+  );
   const allocs = nodes.filter(({ role, condition }) => role === 'alloc' && condition !== 'removed');
   const isServed = allocs.some(({ state }) => state === 'serving');
   return [
-    ...(redundancy?.stores === 0 && stores.length > 1 ? ['no redundancy: if one more store fails, the quorum is lost'] : []),
-    ...(redundancy?.allocs === 0 && allocs.length > 1 && isServed ? ['no redundancy: if one more AllocSvr fails, no other can take over'] : []),
+    ...(redundancy?.stores === 0 && stores.length > 1
+      ? ['no redundancy: if one more store fails, the quorum is lost']
+      : []),
+    ...(redundancy?.allocs === 0 && allocs.length > 1 && isServed
+      ? ['no redundancy: if one more AllocSvr fails, no other can take over']
+      : []),
   ];
 }
 
 function warningOf({ name, condition }: NodeView): string[] {
-  if (condition === 'absent') return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is gone for good`];
-  if (condition === 'drained' || condition === 'draining') return [`${name} is ${condition}: a restart or 'seqctl alloc resume ${name}' ends that`];
+  if (condition === 'absent')
+    return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is gone for good`];
+  if (condition === 'drained' || condition === 'draining')
+    return [`${name} is ${condition}: a restart or 'seqctl alloc resume ${name}' ends that`];
   return [];
 }
 
-/** Describes each address that several AllocSvrs advertise. It leads to only one of them, which rejects the others' calls. */
+/**
+ * Describes each address that several AllocSvrs advertise. It leads to only one of them, which rejects the others'
+ * calls.
+ */
 export function sharedAddressProblems(allocs: readonly { readonly id: string; readonly address: string }[]): string[] {
   const idsByAddress = new Map<string, string[]>();
   for (const { id, address } of allocs) idsByAddress.set(address, [...(idsByAddress.get(address) ?? []), id]);
@@ -216,7 +255,8 @@ export function sharedAddressProblems(allocs: readonly { readonly id: string; re
     .filter(([, ids]) => ids.length > 1)
     .map(
       ([address, ids]) =>
-        `${ids.join(' and ')} advertise the same address, ${address}: give each its own, and put a gateway behind a shared address ` +
+        `${ids.join(' and ')} advertise the same address, ${address}: ` +
+        'give each its own, and put a gateway behind a shared address ' +
         "(if one of them is gone for good: 'seqctl alloc remove NAME')",
     );
 }
@@ -233,13 +273,18 @@ function isLoneSurvivor(store: StoreStatus | undefined): boolean {
 
 /** The next step if some uids get no numbers, or would get none after a failure. Causes come before their effects. */
 function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
-  const down = (role: NodeView['role']): NodeView | undefined => nodes.find((node) => node.role === role && node.state === 'unreachable');
+  const down = (role: NodeView['role']): NodeView | undefined =>
+    nodes.find((node) => node.role === role && node.state === 'unreachable');
   if (leader === undefined) {
     const store = down('store');
-    return store === undefined ? { command: 'seqctl member list -o wide', why: 'to see which stores can vote' } : startStep(store);
+    return store === undefined
+      ? { command: 'seqctl member list -o wide', why: 'to see which stores can vote' }
+      : startStep(store);
   }
-  if (leader.pause !== undefined) return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
-  if (!nodes.some(({ state }) => state === 'serving' || state === 'noLease')) return startStep(down('alloc') ?? { name: 'an AllocSvr' });
+  if (leader.pause !== undefined)
+    return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
+  if (!nodes.some(({ state }) => state === 'serving' || state === 'noLease'))
+    return startStep(down('alloc') ?? { name: 'an AllocSvr' });
   return leader.unassignedCount + (leader.expiredCount ?? 0) > 0
     ? { command: 'seqctl arbiter status', why: 'to see why sections get no owner' }
     : undefined;
@@ -253,7 +298,10 @@ function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[
     if (state === 'quarantined' || state === 'replaced')
       return { command: `seqctl member replace ${name}`, why: `to let ${name} rejoin with new data` };
     if (state === 'noLease')
-      return { command: 'seqctl check network', why: `on the machine of ${name} (${address}), to see whether it reaches the stores` };
+      return {
+        command: 'seqctl check network',
+        why: `on the machine of ${name} (${address}), to see whether it reaches the stores`,
+      };
   }
   return isLoneSurvivor(leader)
     ? { command: 'seqctl member config NAME HOST:PORT --out FILE', why: 'to prepare each of two more stores' }
@@ -265,10 +313,17 @@ function startStep({ name, role }: { readonly name: string; readonly role?: Node
     store: ` (if its data is lost: 'seqctl member config ${name} --out FILE')`,
     alloc: ` (if it is gone for good: 'seqctl alloc remove ${name}')`,
   };
-  return { command: 'seqsvr start --config FILE', why: `to start ${name} on its machine${role === undefined ? '' : ifLost[role]}` };
+  return {
+    command: 'seqsvr start --config FILE',
+    why: `to start ${name} on its machine${role === undefined ? '' : ifLost[role]}`,
+  };
 }
 
-function healthOf(facts: { readonly isServed: boolean; readonly isStoreKnown: boolean; readonly problems: readonly string[] }): ClusterHealth {
+function healthOf(facts: {
+  readonly isServed: boolean;
+  readonly isStoreKnown: boolean;
+  readonly problems: readonly string[];
+}): ClusterHealth {
   if (!facts.isServed) return 'unavailable';
   if (!facts.isStoreKnown) return 'unknown';
   return facts.problems.length > 0 ? 'degraded' : 'healthy';
@@ -277,7 +332,8 @@ function healthOf(facts: { readonly isServed: boolean; readonly isStoreKnown: bo
 function problemOf(node: NodeView): string[] {
   if (node.state === 'unreachable') return [`${node.name} does not answer: ${node.error}`];
   if (node.state === 'quarantined') return [`${node.name} is quarantined: ${node.error}`];
-  if (node.state === 'replaced') return [`another data directory answers in the place of ${node.name}: see 'seqctl member replace'`];
+  if (node.state === 'replaced')
+    return [`another data directory answers in the place of ${node.name}: see 'seqctl member replace'`];
   if (node.state === 'noLease') return [`${node.name} holds no lease`];
   return [];
 }
@@ -292,7 +348,8 @@ function storesOf(known: StoreStatus | undefined, listed: readonly StoreName[]):
 }
 
 function allocsOf(known: StoreStatus | undefined, listed: readonly Pick<AllocMember, 'id' | 'address'>[]): AllocName[] {
-  const allocs = known === undefined ? listed.map(({ id, address }) => ({ id, address, state: 'joined' })) : known.allocs;
+  const allocs =
+    known === undefined ? listed.map(({ id, address }) => ({ id, address, state: 'joined' })) : known.allocs;
   return [...allocs].sort((one, other) => one.id.localeCompare(other.id, 'en', { numeric: true }));
 }
 
@@ -323,7 +380,13 @@ function nonMemberRow(answer: NodeAnswer): NodeView[] {
   const { address, status } = answer;
   if (status?.role?.$case !== 'store') return [];
   const { standing, term } = status.role.value;
-  return [{ ...baseRow({ name: status.name, role: 'store', address }, status, answer), state: standing === 'joining' ? 'joining' : 'removed', term }];
+  return [
+    {
+      ...baseRow({ name: status.name, role: 'store', address }, status, answer),
+      state: standing === 'joining' ? 'joining' : 'removed',
+      term,
+    },
+  ];
 }
 
 function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
@@ -345,7 +408,11 @@ function conditionOf({ state, isRemoved }: AllocName, isServing: boolean): NodeV
   return state === 'draining' ? 'draining' : undefined;
 }
 
-function baseRow(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetStatusResponse | undefined, answer: NodeAnswer | undefined) {
+function baseRow(
+  node: Pick<NodeView, 'name' | 'role' | 'address'>,
+  status: GetStatusResponse | undefined,
+  answer: NodeAnswer | undefined,
+) {
   return {
     ...node,
     version: status?.version,

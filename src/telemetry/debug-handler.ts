@@ -87,8 +87,14 @@ export class DebugHandler {
         { GET: (query) => toJson(page(sliceOf(query))) },
       ]),
       ['/debug/loglevel', { GET: () => this.#logLevel(), PUT: (query) => this.#setLogLevel(query) }],
-      ['/debug/profile', { POST: (query, signal) => profiler.cpuProfile(numberOf(query, 'forMs') ?? PROFILE_DEFAULT_MS, signal) }],
-      ['/debug/heap', { POST: (query) => profiler.heapSnapshot({ maxMb: numberOf(query, 'maxMb') ?? HEAP_DEFAULT_MAX_MB }) }],
+      [
+        '/debug/profile',
+        { POST: (query, signal) => profiler.cpuProfile(numberOf(query, 'forMs') ?? PROFILE_DEFAULT_MS, signal) },
+      ],
+      [
+        '/debug/heap',
+        { POST: (query) => profiler.heapSnapshot({ maxMb: numberOf(query, 'maxMb') ?? HEAP_DEFAULT_MAX_MB }) },
+      ],
     ]);
   }
 
@@ -108,11 +114,15 @@ export class DebugHandler {
       refuseWebPages(request);
       const actions = this.#endpoints.get(path);
       if (actions === undefined)
-        return { status: 404, body: toJson({ code: 'NOT_FOUND', message: `not found; try ${[...this.#endpoints.keys()].join(', ')}` }) };
+        return {
+          status: 404,
+          body: toJson({ code: 'NOT_FOUND', message: `not found; try ${[...this.#endpoints.keys()].join(', ')}` }),
+        };
       const action = actions[method];
       const methods = Object.keys(actions);
       const message = `${path} takes ${methods.join(', ')}, got ${method}`;
-      if (action === undefined) return { status: 405, body: toJson({ code: 'INVALID_ARGUMENT', message }), allow: allowHeader(methods) };
+      if (action === undefined)
+        return { status: 405, body: toJson({ code: 'INVALID_ARGUMENT', message }), allow: allowHeader(methods) };
       return { status: 200, body: await action(new URLSearchParams(search), signal) };
     } catch (error) {
       if (!SeqError.is(error)) throw error;
@@ -124,7 +134,14 @@ export class DebugHandler {
       if (method !== 'GET' || outcome !== 'OK') {
         const from = `${request.socket.remoteAddress ?? ''}:${request.socket.remotePort ?? ''}`;
         const origin = { from, request: '', arguments: search };
-        this.#options.audit({ type: 'audit', method: `${method} ${path}`, ...callerFields(principal), ...origin, outcome, details });
+        this.#options.audit({
+          type: 'audit',
+          method: `${method} ${path}`,
+          ...callerFields(principal),
+          ...origin,
+          outcome,
+          details,
+        });
       }
     }
   }
@@ -147,20 +164,28 @@ export class DebugHandler {
 function requireLocal(request: IncomingMessage): void {
   const caller = (request.socket.remoteAddress ?? '').replace(/^::ffff:/, '');
   if (!isLoopback(isIP(caller) === 6 ? `[${caller}]:0` : `${caller || 'unknown'}:0`))
-    throw new SeqError('PERMISSION_DENIED', `without TLS /debug answers this machine only, and ${caller} is another one`);
+    throw new SeqError(
+      'PERMISSION_DENIED',
+      `without TLS /debug answers this machine only, and ${caller} is another one`,
+    );
   const host = (targetOf(request).host ?? '').replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1');
   if (host !== 'localhost' && isIP(host) === 0)
-    throw new SeqError('PERMISSION_DENIED', `without TLS /debug must be requested by IP address or as localhost, got the host ${show(host)}`);
+    throw new SeqError(
+      'PERMISSION_DENIED',
+      `without TLS /debug must be requested by IP address or as localhost, got the host ${show(host)}`,
+    );
 }
 
 /** A browser that holds an admin's certificate for the console would present it for any site's request. */
 function refuseWebPages({ headers: { origin } }: IncomingMessage): void {
-  if (origin !== undefined) throw new SeqError('PERMISSION_DENIED', `/debug does not answer web pages, got the origin ${show(origin)}`);
+  if (origin !== undefined)
+    throw new SeqError('PERMISSION_DENIED', `/debug does not answer web pages, got the origin ${show(origin)}`);
 }
 
 function sliceOf(query: URLSearchParams): Slice {
   const limit = numberOf(query, 'limit') ?? ROWS_DEFAULT;
-  if (limit < 1 || limit > ROWS_MAX) throw new SeqError('INVALID_ARGUMENT', `limit must be in [1, ${ROWS_MAX}], got ${limit}`);
+  if (limit < 1 || limit > ROWS_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `limit must be in [1, ${ROWS_MAX}], got ${limit}`);
   return { from: numberOf(query, `from`) ?? 0, limit };
 }
 
@@ -168,12 +193,18 @@ function sliceOf(query: URLSearchParams): Slice {
 function numberOf(query: URLSearchParams, name: string): number | undefined {
   const text = query.get(name);
   if (text === null) return undefined;
-  if (!/^\d{1,15}$/.test(text)) throw new SeqError('INVALID_ARGUMENT', `${name} must be a whole number, got ${show(text)}`);
+  if (!/^\d{1,15}$/.test(text))
+    throw new SeqError('INVALID_ARGUMENT', `${name} must be a whole number, got ${show(text)}`);
   return Number(text);
 }
 
 function toJson(body: object): string {
-  return `${JSON.stringify(body, (_key, value: unknown) => (typeof value === 'bigint' ? value.toString() : value), 2)}\n`;
+  const json = JSON.stringify(
+    body,
+    (_key, value: unknown) => (typeof value === 'bigint' ? value.toString() : value),
+    2,
+  );
+  return `${json}\n`;
 }
 
 /** Profiles this process. Only one profile runs at a time, because it takes CPU and memory from the service. */
@@ -190,7 +221,8 @@ export class Profiler {
    * RESOURCE_EXHAUSTED while another profile is running.
    */
   async cpuProfile(forMs: number, signal: CancelSignal): Promise<string> {
-    if (!(forMs >= 1 && forMs <= PROFILE_MAX_MS)) throw new SeqError('INVALID_ARGUMENT', `forMs must be in [1, ${PROFILE_MAX_MS}], got ${forMs}`);
+    if (!(forMs >= 1 && forMs <= PROFILE_MAX_MS))
+      throw new SeqError('INVALID_ARGUMENT', `forMs must be in [1, ${PROFILE_MAX_MS}], got ${forMs}`);
     const finish = this.#begin('a CPU profile');
     const session = new Session();
     try {
@@ -216,7 +248,8 @@ export class Profiler {
     if (usedMb > maxMb)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `the heap has ${usedMb} MB, more than maxMb=${maxMb}, and a snapshot would pause the process for a long time; increase maxMb if that is acceptable`,
+        `the heap has ${usedMb} MB, more than maxMb=${maxMb}, ` +
+          'and a snapshot would pause the process for a long time; increase maxMb if that is acceptable',
       );
     const finish = this.#begin('a heap snapshot');
     try {

@@ -13,7 +13,8 @@ export const OVERRIDE_MAX_MS = 86_400_000;
 /** Throws INVALID_ARGUMENT. `what` names the value in the message. */
 export function parseLogLevel(value: unknown, what: string): LogLevel {
   const level = LOG_LEVELS.find((known) => known === value);
-  if (level === undefined) throw new SeqError('INVALID_ARGUMENT', `${what} must be one of ${LOG_LEVELS.join(', ')}, got ${show(value)}`);
+  if (level === undefined)
+    throw new SeqError('INVALID_ARGUMENT', `${what} must be one of ${LOG_LEVELS.join(', ')}, got ${show(value)}`);
   return level;
 }
 

@@ -12,7 +12,9 @@ const PROCESS = 'process';
 
 /** Deeper fields are truncated. Events are flat, so deep nesting is a mistake and may be a cycle. */
 const DEPTH_MAX = 5;
-/** A full pipe is retried for a limited time, so a slow reader gets every line and a stuck reader cannot block the node. */
+/**
+ * A full pipe is retried for a limited time, so a slow reader gets every line and a stuck reader cannot block the node.
+ */
 const BUSY_PAUSE_MS = 10;
 const BUSY_PAUSES_MAX = 20;
 
@@ -21,7 +23,9 @@ export const RECENT_CHARS_MAX = 262_144;
 
 /** One line per state change: level, time, node, component, event, the event's own fields, msg. */
 export interface Log {
-  /** `event` is an identifier such as 'maxSeqRaised'. `fields` may hold bigints and errors. Synchronous; never throws. */
+  /**
+   * `event` is an identifier such as 'maxSeqRaised'. `fields` may hold bigints and errors. Synchronous; never throws.
+   */
   write(level: LogLevel, event: string, fields?: object): void;
   /** Returns a view of this log with a different `component` field. */
   component(name: string): Log;
@@ -94,7 +98,9 @@ function serialize(value: unknown, depth = 0): unknown {
   if (depth >= DEPTH_MAX) return '...';
   if (Array.isArray(value)) return value.map((item) => serialize(item, depth + 1));
   // An epoch is a number here but has 64 bits on the wire, so it is a string in all JSON output.
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, key === 'epoch' ? String(item) : serialize(item, depth + 1)]));
+  return Object.fromEntries(
+    Object.entries(value).map(([key, item]) => [key, key === 'epoch' ? String(item) : serialize(item, depth + 1)]),
+  );
 }
 
 function serializeError(error: Error, depth: number): object {

@@ -3,7 +3,9 @@ import { nextTurn } from '../base/clock.js';
 import { eventLoopActiveMs } from '../base/event-loop.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
 
-/** prom-client's gauges that end in `_total`, a suffix reserved for counters. Its per-type gauges have the same data. */
+/**
+ * prom-client's gauges that end in `_total`, a suffix reserved for counters. Its per-type gauges have the same data.
+ */
 const MISNAMED = ['nodejs_active_handles_total', 'nodejs_active_requests_total', 'nodejs_active_resources_total'];
 
 /** A scrape renders about a hundred metrics in a few ms. At one metric per turn, a busy node would respond too late. */
@@ -86,17 +88,25 @@ export class Metrics {
   }
 
   /** Adds gauges that share one slow `read`, called once per scrape. `help` maps each name to its help text. */
-  gaugesTogether<Name extends string>(help: Readonly<Record<Name, string>>, read: () => Promise<Readonly<Record<Name, number>>>): void {
+  gaugesTogether<Name extends string>(
+    help: Readonly<Record<Name, string>>,
+    read: () => Promise<Readonly<Record<Name, number>>>,
+  ): void {
     const gauges = new Map<string, Gauge>();
     const collect = async (): Promise<void> => {
       for (const [name, value] of Object.entries<number>(await read())) gauges.get(name)?.set(value);
     };
     for (const [name, text] of Object.entries<string>(help)) {
-      gauges.set(name, new Gauge({ name, help: text, registers: [this.#registry], ...(gauges.size === 0 ? { collect } : {}) }));
+      gauges.set(
+        name,
+        new Gauge({ name, help: text, registers: [this.#registry], ...(gauges.size === 0 ? { collect } : {}) }),
+      );
     }
   }
 
-  /** Adds a gauge with one label, whose values must be a bounded set. Values that `read` no longer returns disappear. */
+  /**
+   * Adds a gauge with one label, whose values must be a bounded set. Values that `read` no longer returns disappear.
+   */
   gaugesOf(name: string, help: string, label: string, read: () => Readonly<Record<string, number>>): void {
     const gauge: Gauge = new Gauge({
       name,
@@ -110,7 +120,9 @@ export class Metrics {
     });
   }
 
-  /** Adds a counter that the node keeps itself. `read` is called synchronously on each scrape and must never decrease. */
+  /**
+   * Adds a counter that the node keeps itself. `read` is called synchronously on each scrape and must never decrease.
+   */
   counterOf(name: string, help: string, read: () => number): void {
     const counter: Counter = new Counter({
       name,
@@ -162,7 +174,11 @@ export class Metrics {
   }
 
   /** Adds a counter with one label. Every value starts at 0, so that rates include the first event. */
-  counterBy<Value extends string>(name: string, help: string, by: { readonly label: string; readonly values: readonly Value[] }): Counts<Value> {
+  counterBy<Value extends string>(
+    name: string,
+    help: string,
+    by: { readonly label: string; readonly values: readonly Value[] },
+  ): Counts<Value> {
     const counter = new Counter({ name, help, labelNames: [by.label], registers: [this.#registry] });
     for (const value of by.values) counter.inc({ [by.label]: value }, 0);
     return { add: (value, count) => counter.inc({ [by.label]: value }, count) };
@@ -205,9 +221,17 @@ class ScrapedHistogram extends Histogram {
       let total = 0;
       const buckets = [...counts].map((count, index) => {
         total += count;
-        return { metricName: `${name}_bucket`, labels: { ...labels, le: index < bounds.length ? String(bounds[index]) : '+Inf' }, value: total };
+        return {
+          metricName: `${name}_bucket`,
+          labels: { ...labels, le: index < bounds.length ? String(bounds[index]) : '+Inf' },
+          value: total,
+        };
       });
-      return [...buckets, { metricName: `${name}_sum`, labels, value: sum }, { metricName: `${name}_count`, labels, value: total }];
+      return [
+        ...buckets,
+        { metricName: `${name}_sum`, labels, value: sum },
+        { metricName: `${name}_count`, labels, value: total },
+      ];
     });
     return Promise.resolve({ name, help, type: 'histogram', aggregator: 'sum', values });
   }

@@ -33,14 +33,18 @@ export function addCallMetrics(metrics: Metrics, read: () => readonly MethodCoun
   metrics.countersBy('grpc_server_started_total', 'Calls and streams started.', METHOD_LABELS, () =>
     read().map((counts) => ({ labels: labelsOf(counts), count: counts.startedCount })),
   );
-  metrics.countersBy('grpc_server_handled_total', 'Calls and streams completed, by status code.', [...METHOD_LABELS, 'grpc_code'], () =>
-    read().flatMap((counts) =>
-      CODE_NAMES.flatMap((name, code) => {
-        const count = counts.codeCounts[code] ?? 0;
-        // OK is always present, so that an error ratio has a denominator.
-        return count > 0 || name === 'OK' ? [{ labels: { ...labelsOf(counts), grpc_code: name }, count }] : [];
-      }),
-    ),
+  metrics.countersBy(
+    'grpc_server_handled_total',
+    'Calls and streams completed, by status code.',
+    [...METHOD_LABELS, 'grpc_code'],
+    () =>
+      read().flatMap((counts) =>
+        CODE_NAMES.flatMap((name, code) => {
+          const count = counts.codeCounts[code] ?? 0;
+          // OK is always present, so that an error ratio has a denominator.
+          return count > 0 || name === 'OK' ? [{ labels: { ...labelsOf(counts), grpc_code: name }, count }] : [];
+        }),
+      ),
   );
   metrics.histogramsOf(
     'grpc_server_handling_seconds',
@@ -50,7 +54,11 @@ export function addCallMetrics(metrics: Metrics, read: () => readonly MethodCoun
       read()
         // Skip unused methods. Many are only for operators, and each would add eighteen empty buckets.
         .filter(({ durationCounts }) => durationCounts.some((count) => count > 0))
-        .map((counts) => ({ labels: labelsOf(counts), counts: counts.durationCounts, sum: counts.durationSumMs / 1000 })),
+        .map((counts) => ({
+          labels: labelsOf(counts),
+          counts: counts.durationCounts,
+          sum: counts.durationSumMs / 1000,
+        })),
   );
 }
 
@@ -60,28 +68,45 @@ function labelsOf({ type, service, method }: MethodCounts): Record<(typeof METHO
 
 /** Adds the metrics of the connection and call limiters. They are 0 until the node serves and `read` returns stats. */
 export function addLimiterMetrics(metrics: Metrics, read: () => ServerStats | undefined): void {
-  metrics.gauge('seqsvr_connections_open', 'Open connections to the gRPC ports.', () => (read() ?? NO_SERVER_STATS).connections.openCount);
+  metrics.gauge(
+    'seqsvr_connections_open',
+    'Open connections to the gRPC ports.',
+    () => (read() ?? NO_SERVER_STATS).connections.openCount,
+  );
   metrics.countersOf(
     'seqsvr_connections_refused_total',
     'Connections to the gRPC ports that the server rejected or closed, by reason.',
     'reason',
     () => {
-      const { refusedCount, silentCount, wrongProtocolCount, faultyCount, expiredCount } = (read() ?? NO_SERVER_STATS).connections;
-      return { too_many: refusedCount, silent: silentCount, not_http2: wrongProtocolCount, faults: faultyCount, expired: expiredCount };
+      const { refusedCount, silentCount, wrongProtocolCount, faultyCount, expiredCount } = (read() ?? NO_SERVER_STATS)
+        .connections;
+      return {
+        too_many: refusedCount,
+        silent: silentCount,
+        not_http2: wrongProtocolCount,
+        faults: faultyCount,
+        expired: expiredCount,
+      };
     },
   );
   metrics.gauge('seqsvr_calls_open', 'Open calls and streams.', () => (read() ?? NO_SERVER_STATS).calls.openCount);
-  metrics.countersOf('seqsvr_calls_refused_total', 'Calls rejected before they reached a handler, by reason.', 'reason', () => {
-    const { refusedCount, unfinishedCount, compressedCount, deniedCount } = (read() ?? NO_SERVER_STATS).calls;
-    return { too_many: refusedCount, unfinished: unfinishedCount, compressed: compressedCount, denied: deniedCount };
-  });
+  metrics.countersOf(
+    'seqsvr_calls_refused_total',
+    'Calls rejected before they reached a handler, by reason.',
+    'reason',
+    () => {
+      const { refusedCount, unfinishedCount, compressedCount, deniedCount } = (read() ?? NO_SERVER_STATS).calls;
+      return { too_many: refusedCount, unfinished: unfinishedCount, compressed: compressedCount, denied: deniedCount };
+    },
+  );
 }
 
 /** `read` returns the seconds until each certificate expires, by label. It is empty if TLS is disabled. */
 export function addCertificateMetrics(metrics: Metrics, read: () => Readonly<Record<string, number>>): void {
   metrics.gaugesOf(
     'seqsvr_certificate_left_seconds',
-    "Seconds until expiry of the node's certificate on each port, of the CA that expires first, and of callers' certificates. Negative after expiry.",
+    "Seconds until expiry of the node's certificate on each port, " +
+      "of the CA that expires first, and of callers' certificates. Negative after expiry.",
     'certificate',
     read,
   );
@@ -90,10 +115,15 @@ export function addCertificateMetrics(metrics: Metrics, read: () => Readonly<Rec
 /** Adds the encoded size of the routing table. Tables are immutable, so each is measured once, on its first scrape. */
 export function addRoutingMetrics(metrics: Metrics, read: () => RoutingTable | undefined): void {
   let measured: { readonly table: RoutingTable; readonly bytes: number } | undefined;
-  metrics.gauge('seqsvr_route_table_bytes', 'Encoded size of the whole routing table, or 0 if no table is known.', () => {
-    const table = read();
-    if (table === undefined) return 0;
-    if (measured?.table !== table) measured = { table, bytes: common.RoutingTable.encode(tableToWire(table)).finish().length };
-    return measured.bytes;
-  });
+  metrics.gauge(
+    'seqsvr_route_table_bytes',
+    'Encoded size of the whole routing table, or 0 if no table is known.',
+    () => {
+      const table = read();
+      if (table === undefined) return 0;
+      if (measured?.table !== table)
+        measured = { table, bytes: common.RoutingTable.encode(tableToWire(table)).finish().length };
+      return measured.bytes;
+    },
+  );
 }

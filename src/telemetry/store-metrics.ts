@@ -115,12 +115,23 @@ export class StoreMetrics {
     addPeerCounters(metrics, read);
 
     this.#leaderChanges = metrics.counter('seqsvr_raft_leader_changes_total', 'Terms in which this node saw a leader.');
-    this.#fsyncSeconds = metrics.histogram('seqsvr_store_fsync_duration_seconds', 'Duration of one synced write of log entries and state.');
-    this.#batchEntries = metrics.histogram('seqsvr_store_batch_entries', 'Log entries in one synced write.', ENTRY_BUCKETS);
-    this.#snapshots = metrics.counterBy('seqsvr_raft_snapshots_total', 'Snapshot transfers to and from other members, by result.', {
-      label: 'result',
-      values: ['sent', 'failed', 'received'],
-    });
+    this.#fsyncSeconds = metrics.histogram(
+      'seqsvr_store_fsync_duration_seconds',
+      'Duration of one synced write of log entries and state.',
+    );
+    this.#batchEntries = metrics.histogram(
+      'seqsvr_store_batch_entries',
+      'Log entries in one synced write.',
+      ENTRY_BUCKETS,
+    );
+    this.#snapshots = metrics.counterBy(
+      'seqsvr_raft_snapshots_total',
+      'Snapshot transfers to and from other members, by result.',
+      {
+        label: 'result',
+        values: ['sent', 'failed', 'received'],
+      },
+    );
     this.#failovers = metrics.histogram(
       'seqsvr_arbiter_failover_duration_seconds',
       'Time from the last renewal of a failed AllocSvr until the arbiter on this node had reassigned its sections.',
@@ -131,18 +142,35 @@ export class StoreMetrics {
       'Numbers skipped because an AllocSvr ended with unused windows, according to its last renewal.',
       { label: 'reason', values: ['restart', 'takeover'] },
     );
-    metrics.gauge('seqsvr_store_own_ceilings', 'Keys that have a ceiling of their own.', () => read()?.ownCeilingCount?.() ?? 0);
-    this.#folds = metrics.counter('seqsvr_store_ceilings_folded_total', 'Own ceilings of keys that were folded into the max_seq of a full section.');
-    this.#diskStalls = metrics.counter('seqsvr_store_disk_stalls_total', 'Writes that took longer than an election timeout.');
-    this.#dataDeleted = metrics.counter('seqsvr_store_data_deleted_total', 'Checks that found a file of the data directory missing.');
+    metrics.gauge(
+      'seqsvr_store_own_ceilings',
+      'Keys that have a ceiling of their own.',
+      () => read()?.ownCeilingCount?.() ?? 0,
+    );
+    this.#folds = metrics.counter(
+      'seqsvr_store_ceilings_folded_total',
+      'Own ceilings of keys that were folded into the max_seq of a full section.',
+    );
+    this.#diskStalls = metrics.counter(
+      'seqsvr_store_disk_stalls_total',
+      'Writes that took longer than an election timeout.',
+    );
+    this.#dataDeleted = metrics.counter(
+      'seqsvr_store_data_deleted_total',
+      'Checks that found a file of the data directory missing.',
+    );
     this.#stateDiffers = metrics.counter(
       'seqsvr_store_state_differs_total',
       'Times that another replica had a different state at the same index and it was unclear which was wrong.',
     );
-    this.#moves = metrics.counterBy('seqsvr_arbiter_moves_total', 'Sections that the arbiter on this node assigned or planned to move.', {
-      label: 'reason',
-      values: [...MOVE_LABELS.map(({ label }) => label), 'other'],
-    });
+    this.#moves = metrics.counterBy(
+      'seqsvr_arbiter_moves_total',
+      'Sections that the arbiter on this node assigned or planned to move.',
+      {
+        label: 'reason',
+        values: [...MOVE_LABELS.map(({ label }) => label), 'other'],
+      },
+    );
   }
 
   /** Counts a leader change once per term, because a term has at most one leader. */
@@ -158,7 +186,11 @@ export class StoreMetrics {
   }
 
   /** Records that sections of expired incarnations have new owners. */
-  takenOver({ tookMs, skippedCount, ...why }: Explanation & { readonly tookMs: number; readonly skippedCount: bigint }): void {
+  takenOver({
+    tookMs,
+    skippedCount,
+    ...why
+  }: Explanation & { readonly tookMs: number; readonly skippedCount: bigint }): void {
     this.#failovers.observe(tookMs / 1000);
     this.#skipped.add(moveLabel(why) === 'former_run' ? 'restart' : 'takeover', Number(skippedCount));
   }
@@ -205,44 +237,103 @@ function addStateGauges(metrics: Metrics, read: () => StoreReading | undefined):
       const reading = read();
       return reading === undefined ? 0 : of(reading);
     });
-  gauge('seqsvr_raft_has_leader', 'Whether this node knows a leader (1) or not (0).', ({ hasLeader }) => bit(hasLeader));
+  gauge('seqsvr_raft_has_leader', 'Whether this node knows a leader (1) or not (0).', ({ hasLeader }) =>
+    bit(hasLeader),
+  );
   gauge('seqsvr_raft_is_leader', 'Whether this node is the leader (1) or not (0).', ({ isLeader }) => bit(isLeader));
-  gauge('seqsvr_raft_is_learner', 'Whether this node is a learner, which receives the log but has no vote (1), or not (0).', ({ isLearner }) =>
-    bit(isLearner),
+  gauge(
+    'seqsvr_raft_is_learner',
+    'Whether this node is a learner, which receives the log but has no vote (1), or not (0).',
+    ({ isLearner }) => bit(isLearner),
   );
   gauge('seqsvr_raft_term', 'The Raft term that this node is in.', ({ term }) => term);
-  gauge('seqsvr_raft_commit_index', 'Index of the last entry that this node knows to be committed.', ({ commitIndex }) => commitIndex);
-  gauge('seqsvr_raft_applied_index', 'Index of the last entry that this node has applied.', ({ appliedIndex }) => appliedIndex);
-  gauge('seqsvr_raft_members', 'Members of the Raft group, including learners, as applied here.', ({ members }) => members.count);
-  gauge('seqsvr_raft_members_active', 'Members that reply to the leader, including itself; 0 on other nodes.', ({ members }) => members.activeCount);
-  gauge('seqsvr_raft_lag_entries_max', 'Entries by which the slowest member lags the leader; 0 on other nodes.', ({ members }) => members.lagMax);
+  gauge(
+    'seqsvr_raft_commit_index',
+    'Index of the last entry that this node knows to be committed.',
+    ({ commitIndex }) => commitIndex,
+  );
+  gauge(
+    'seqsvr_raft_applied_index',
+    'Index of the last entry that this node has applied.',
+    ({ appliedIndex }) => appliedIndex,
+  );
+  gauge(
+    'seqsvr_raft_members',
+    'Members of the Raft group, including learners, as applied here.',
+    ({ members }) => members.count,
+  );
+  gauge(
+    'seqsvr_raft_members_active',
+    'Members that reply to the leader, including itself; 0 on other nodes.',
+    ({ members }) => members.activeCount,
+  );
+  gauge(
+    'seqsvr_raft_lag_entries_max',
+    'Entries by which the slowest member lags the leader; 0 on other nodes.',
+    ({ members }) => members.lagMax,
+  );
   gauge('seqsvr_store_log_entries', 'Entries that the log on disk holds.', ({ logEntryCount }) => logEntryCount);
   metrics.gaugesOf('seqsvr_arbiter_allocs', 'Registered AllocSvrs by state, as applied here.', 'state', () => {
     return read()?.allocs ?? { joined: 0, draining: 0, gone: 0 };
   });
   gauge('seqsvr_arbiter_active', 'Whether this node is the arbiter (1) or not (0).', ({ isArbiter }) => bit(isArbiter));
-  gauge('seqsvr_arbiter_paused', 'Whether an operator has paused the arbiter (1) or not (0).', ({ isPaused }) => bit(isPaused === true));
-  gauge('seqsvr_arbiter_sections_unassigned', 'Sections without an owner, as applied here.', ({ unassignedCount }) => unassignedCount);
+  gauge('seqsvr_arbiter_paused', 'Whether an operator has paused the arbiter (1) or not (0).', ({ isPaused }) =>
+    bit(isPaused === true),
+  );
+  gauge(
+    'seqsvr_arbiter_sections_unassigned',
+    'Sections without an owner, as applied here.',
+    ({ unassignedCount }) => unassignedCount,
+  );
   gauge(
     'seqsvr_arbiter_sections_expired',
     "Sections not served because their owner's lease has expired; 0 on all but the leader.",
     ({ expiredCount }) => expiredCount?.() ?? 0,
   );
-  gauge('seqsvr_route_generation', 'Generation of the routing table, as applied here.', ({ version }) => version.generation);
-  gauge('seqsvr_route_version', 'Version of the routing table within its generation, as applied here.', ({ version }) => version.value);
+  gauge(
+    'seqsvr_route_generation',
+    'Generation of the routing table, as applied here.',
+    ({ version }) => version.generation,
+  );
+  gauge(
+    'seqsvr_route_version',
+    'Version of the routing table within its generation, as applied here.',
+    ({ version }) => version.value,
+  );
 }
 
 function addPeerCounters(metrics: Metrics, read: () => StoreReading | undefined): void {
   const peers = (): Partial<PeerReading> => read()?.peers ?? {};
-  metrics.countersOf('seqsvr_peer_refused_total', 'Rejected peers and peer streams, by reason.', 'reason', () => peers().refused ?? {});
-  metrics.countersOf('seqsvr_peer_dropped_total', 'Messages to peers that were not sent, by reason.', 'reason', () => peers().dropped ?? {});
-  metrics.counterOf('seqsvr_peer_bad_messages_total', 'Invalid messages from accepted peers that were dropped.', () => peers().badMessages ?? 0);
-  metrics.counterOf('seqsvr_peer_snapshots_refused_total', 'Snapshots from peers that were rejected.', () => peers().snapshotsRefused ?? 0);
+  metrics.countersOf(
+    'seqsvr_peer_refused_total',
+    'Rejected peers and peer streams, by reason.',
+    'reason',
+    () => peers().refused ?? {},
+  );
+  metrics.countersOf(
+    'seqsvr_peer_dropped_total',
+    'Messages to peers that were not sent, by reason.',
+    'reason',
+    () => peers().dropped ?? {},
+  );
+  metrics.counterOf(
+    'seqsvr_peer_bad_messages_total',
+    'Invalid messages from accepted peers that were dropped.',
+    () => peers().badMessages ?? 0,
+  );
+  metrics.counterOf(
+    'seqsvr_peer_snapshots_refused_total',
+    'Snapshots from peers that were rejected.',
+    () => peers().snapshotsRefused ?? 0,
+  );
 }
 
 /** The label of a decision's cause. The first words of the reason are read only if there is no cause. */
 export function moveLabel({ cause, reason }: Explanation): MoveLabel {
-  return MOVE_LABELS.find((row) => (cause === undefined ? reason.startsWith(row.words) : row.cause === cause))?.label ?? 'other';
+  return (
+    MOVE_LABELS.find((row) => (cause === undefined ? reason.startsWith(row.words) : row.cause === cause))?.label ??
+    'other'
+  );
 }
 
 /** The Raft stats of one StoreSvr since it started. */
@@ -280,15 +371,31 @@ export function addRaftMetrics(metrics: Metrics, read: () => RaftStats | undefin
       const stats = read();
       return stats === undefined ? 0 : of(stats);
     });
-  metrics.gauge('seqsvr_raft_proposals_pending', 'Proposals of this node that are not decided yet.', () => read()?.pendingCount ?? 0);
-  counter('seqsvr_raft_proposals_committed_total', 'Proposals of this node that were committed.', ({ committedCount }) => committedCount);
+  metrics.gauge(
+    'seqsvr_raft_proposals_pending',
+    'Proposals of this node that are not decided yet.',
+    () => read()?.pendingCount ?? 0,
+  );
+  counter(
+    'seqsvr_raft_proposals_committed_total',
+    'Proposals of this node that were committed.',
+    ({ committedCount }) => committedCount,
+  );
   counter(
     'seqsvr_raft_proposals_failed_total',
     'Proposals of this node that were refused or whose outcome is unknown.',
     ({ failedCount }) => failedCount,
   );
-  durations('seqsvr_raft_commit_duration_seconds', 'Time from a proposal until it was committed and applied here.', ({ commits }) => commits);
-  durations('seqsvr_raft_apply_duration_seconds', 'Time to apply one batch of committed entries.', ({ applies }) => applies);
+  durations(
+    'seqsvr_raft_commit_duration_seconds',
+    'Time from a proposal until it was committed and applied here.',
+    ({ commits }) => commits,
+  );
+  durations(
+    'seqsvr_raft_apply_duration_seconds',
+    'Time to apply one batch of committed entries.',
+    ({ applies }) => applies,
+  );
   durations(
     'seqsvr_raft_read_index_duration_seconds',
     'Duration of a quorum round that confirms the leader for lease renewals and STRICT calls.',
@@ -296,14 +403,29 @@ export function addRaftMetrics(metrics: Metrics, read: () => RaftStats | undefin
   );
 
   const peers = (): readonly RaftPeer[] => read()?.peers ?? [];
-  metrics.gaugesOf('seqsvr_raft_peer_lag_entries', 'Entries by which a member lags; reported by the leader only.', 'peer', () =>
-    Object.fromEntries(peers().flatMap(({ name, lag }) => (lag === undefined ? [] : [[name, lag]]))),
+  metrics.gaugesOf(
+    'seqsvr_raft_peer_lag_entries',
+    'Entries by which a member lags; reported by the leader only.',
+    'peer',
+    () => Object.fromEntries(peers().flatMap(({ name, lag }) => (lag === undefined ? [] : [[name, lag]]))),
   );
-  metrics.countersOf('seqsvr_raft_heartbeat_failures_total', 'Heartbeats that became due before the previous one was acknowledged.', 'peer', () =>
-    Object.fromEntries(peers().flatMap(({ name, heartbeats }) => (heartbeats === undefined ? [] : [[name, heartbeats.missedCount]]))),
+  metrics.countersOf(
+    'seqsvr_raft_heartbeat_failures_total',
+    'Heartbeats that became due before the previous one was acknowledged.',
+    'peer',
+    () =>
+      Object.fromEntries(
+        peers().flatMap(({ name, heartbeats }) => (heartbeats === undefined ? [] : [[name, heartbeats.missedCount]])),
+      ),
   );
-  metrics.histogramsOf('seqsvr_raft_peer_rtt_seconds', 'Round-trip time of heartbeats from this node to a member.', DURATION_BUCKETS, () =>
-    peers().flatMap(({ name, heartbeats }) => (heartbeats === undefined ? [] : [rowOf(heartbeats.roundTrips, { peer: name })])),
+  metrics.histogramsOf(
+    'seqsvr_raft_peer_rtt_seconds',
+    'Round-trip time of heartbeats from this node to a member.',
+    DURATION_BUCKETS,
+    () =>
+      peers().flatMap(({ name, heartbeats }) =>
+        heartbeats === undefined ? [] : [rowOf(heartbeats.roundTrips, { peer: name })],
+      ),
   );
 }
 
@@ -326,7 +448,11 @@ const UNKNOWN: DiskSpace = { freeBytes: 0, sizeBytes: 0 };
  * Adds gauges for the disk space at `folder`. Each scrape shows the result of the previous scrape's query, so a hung
  * disk never blocks it. The first query starts with the process.
  */
-export function addDiskMetrics(metrics: Metrics, folder: string, query: (folder: string) => Promise<DiskSpace | undefined> = diskSpaceAt): void {
+export function addDiskMetrics(
+  metrics: Metrics,
+  folder: string,
+  query: (folder: string) => Promise<DiskSpace | undefined> = diskSpaceAt,
+): void {
   let space = UNKNOWN;
   let isQuerying = false;
   const refresh = (): void => {
@@ -338,11 +464,19 @@ export function addDiskMetrics(metrics: Metrics, folder: string, query: (folder:
     });
   };
   refresh();
-  metrics.gauge('seqsvr_store_disk_free_bytes', 'Bytes available on the file system of the data directory; 0 if unknown.', () => {
-    refresh();
-    return space.freeBytes;
-  });
-  metrics.gauge('seqsvr_store_disk_size_bytes', 'Size of the file system of the data directory; 0 if unknown.', () => space.sizeBytes);
+  metrics.gauge(
+    'seqsvr_store_disk_free_bytes',
+    'Bytes available on the file system of the data directory; 0 if unknown.',
+    () => {
+      refresh();
+      return space.freeBytes;
+    },
+  );
+  metrics.gauge(
+    'seqsvr_store_disk_size_bytes',
+    'Size of the file system of the data directory; 0 if unknown.',
+    () => space.sizeBytes,
+  );
 }
 
 /** Resolves with `undefined` if the file system cannot be queried. */

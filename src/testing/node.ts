@@ -6,7 +6,18 @@ import type { CounterLocation, Locator } from '../alloc/types.js';
 import { assert } from '../base/assert.js';
 import type { Clock, Instant } from '../base/clock.js';
 import { contains, outsideRangeError, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
-import { NO_SEQ, parseUid, type SectionId, type Seq, SEQ_MAX, type Slot, toEpoch, toSectionId, toSeq, type Uid } from '../model/ids.js';
+import {
+  NO_SEQ,
+  parseUid,
+  type SectionId,
+  type Seq,
+  SEQ_MAX,
+  type Slot,
+  toEpoch,
+  toSectionId,
+  toSeq,
+  type Uid,
+} from '../model/ids.js';
 import { locateKey } from '../model/keys.js';
 import type { OperationOf, OperationType, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
@@ -63,7 +74,11 @@ export class MemoryNode implements Locator, WatchedNode {
 
   locate(name: bigint | Buffer): CounterLocation {
     if (typeof name !== 'bigint')
-      return { section: KEY_SECTION, slot: this.#slotOf(locateKey(this.#table, name).keySlot), key: name.toString('latin1') };
+      return {
+        section: KEY_SECTION,
+        slot: this.#slotOf(locateKey(this.#table, name).keySlot),
+        key: name.toString('latin1'),
+      };
     const uid = parseUid(name);
     if (!contains(this.#table.geometry, uid)) throw outsideRangeError(this.#table.geometry, uid);
     return this.locateAny(uid);

@@ -28,7 +28,14 @@ import { unreachable } from '../base/assert.js';
 import { type Clock, systemClock } from '../base/clock.js';
 import { type ErrorCode, optional, type Redirect, SeqError } from '../base/errors.js';
 import { FairQueue } from '../base/scheduler.js';
-import { checkGeometry, DEFAULT_GEOMETRY, type Geometry, sectionCountOf, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
+import {
+  checkGeometry,
+  DEFAULT_GEOMETRY,
+  type Geometry,
+  sectionCountOf,
+  SECTIONS_MAX,
+  UIDS_PER_SECTION_MAX,
+} from '../model/geometry.js';
 import { NO_SEQ, parseAllocId, parseSeq, parseUid, toEpoch, UID_MAX } from '../model/ids.js';
 import { encodeKey, KEY_SECRET_BYTES, KEY_SLOTS_MAX, keySectionCountOf, makeKeySlots } from '../model/keys.js';
 import { type ManyType, type OperationOf, OPERATIONS, type OperationType, type Results } from '../model/operation.js';
@@ -115,7 +122,14 @@ export class MemorySeqServer {
     if (writeTimeoutMs !== undefined) checkWriteTimeout(writeTimeoutMs);
     this.#clock = clock;
     this.#hasKeys = hasKeys;
-    this.#table = { version: { generation: 1, value: 1 }, geometry, allocs: [], stores: [], runs: [], ...optional('writeTimeoutMs', writeTimeoutMs) };
+    this.#table = {
+      version: { generation: 1, value: 1 },
+      geometry,
+      allocs: [],
+      stores: [],
+      runs: [],
+      ...optional('writeTimeoutMs', writeTimeoutMs),
+    };
     this.#node = new MemoryNode(this.#table, clock);
     this.#watchers = new Watchers({ node: this.#node, clock, stats: { watchCount: 0 } });
     this.#handlers = new Handlers({ clock, onBug: throwLater });
@@ -130,7 +144,11 @@ export class MemorySeqServer {
     const server = await GrpcServer.start({ address: '127.0.0.1:0', services: memory.#services(), clock });
     memory.#server = server;
     const alloc = { id: parseAllocId('memory'), address: server.address, zone: '' };
-    memory.setTable({ ...memory.#table, allocs: [alloc], runs: [{ sectionCount: sectionCountOf(geometry), alloc: 0, epoch: toEpoch(1) }] });
+    memory.setTable({
+      ...memory.#table,
+      allocs: [alloc],
+      runs: [{ sectionCount: sectionCountOf(geometry), alloc: 0, epoch: toEpoch(1) }],
+    });
     return memory;
   }
 
@@ -219,8 +237,12 @@ export class MemorySeqServer {
       sets: BigInt(this.#sets.version) > request.setsVersion ? setMapToWire(this.#sets) : undefined,
     }));
     const implementation = {
-      ...handlersOfOperations((type) => this.#unary(methodOf(type), (request: UnaryRequest, context) => this.#serve(type, request, context))),
-      ...handlersOfMany((type) => this.#unary(methodOf(type), (request: ManyRequest, context) => this.#many(type, request, context))),
+      ...handlersOfOperations((type) =>
+        this.#unary(methodOf(type), (request: UnaryRequest, context) => this.#serve(type, request, context)),
+      ),
+      ...handlersOfMany((type) =>
+        this.#unary(methodOf(type), (request: ManyRequest, context) => this.#many(type, request, context)),
+      ),
       nextMany: batch,
       nextManyKeys: batch,
       exchange: this.#handlers.duplex((stream: OpsServerStream) => this.#exchange(stream)),
@@ -235,14 +257,20 @@ export class MemorySeqServer {
   async #serve(type: OperationType, request: UnaryRequest, context: WaitContext): Promise<object> {
     const operation = decodeOperation(type, request, this.#node);
     await this.#longPoll([operation], context);
-    return encodeResult(this.#node.tryServe(operation), this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)));
+    return encodeResult(
+      this.#node.tryServe(operation),
+      this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)),
+    );
   }
 
   async #many(type: ManyType, request: ManyRequest, context: WaitContext): Promise<Buffer> {
     const operations = decodeMany(type, request, this.#node);
     if (areValid(operations)) await this.#longPoll(operations, context);
     const outcomes = operations.map((operation) => this.#outcomeOf<ManyType>(operation));
-    return Buffer.concat([encodeMany(type, outcomes, undefined), encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)))]);
+    return Buffer.concat([
+      encodeMany(type, outcomes, undefined),
+      encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion))),
+    ]);
   }
 
   #longPoll(operations: readonly LocatedOperation[], context: WaitContext): Promise<void> | undefined {
@@ -251,11 +279,18 @@ export class MemorySeqServer {
   }
 
   #nextMany(request: BatchRequest): Buffer {
-    const items = decodeBatch(request, this.#node)(0, namesOf(request).length).map((operation) => this.#outcomeOf(operation));
-    return Buffer.concat([encodeItems(items, undefined), encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)))]);
+    const items = decodeBatch(request, this.#node)(0, namesOf(request).length).map((operation) =>
+      this.#outcomeOf(operation),
+    );
+    return Buffer.concat([
+      encodeItems(items, undefined),
+      encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion))),
+    ]);
   }
 
-  #outcomeOf<Type extends OperationType>(operation: OperationOf<Type, CounterLocation> | SeqError): Results[Type] | SeqError {
+  #outcomeOf<Type extends OperationType>(
+    operation: OperationOf<Type, CounterLocation> | SeqError,
+  ): Results[Type] | SeqError {
     try {
       return operation instanceof SeqError ? operation : this.#node.tryServe(operation);
     } catch (error) {
@@ -270,16 +305,28 @@ export class MemorySeqServer {
     const answer = (frame: OpsFrame, indexes: readonly number[], fault: MemorySeqFault | undefined): void => {
       this.#reply.begin();
       for (const index of indexes)
-        this.#reply.add(index, fault?.type === 'error' ? refusal(fault) : this.#outcomeOf(operationAt(this.#node, frame, index)), undefined);
+        this.#reply.add(
+          index,
+          fault?.type === 'error' ? refusal(fault) : this.#outcomeOf(operationAt(this.#node, frame, index)),
+          undefined,
+        );
       if (fault?.type === 'dropReply') breakConnection();
-      else messages.write(this.#reply.encode({ id: frame.id, opCount: frame.opCount, route: this.#routingUpdateFor(frame.routingVersion) }));
+      else
+        messages.write(
+          this.#reply.encode({
+            id: frame.id,
+            opCount: frame.opCount,
+            route: this.#routingUpdateFor(frame.routingVersion),
+          }),
+        );
     };
     const messages = serverMessages(stream, {
       decode: SEQ_SERVICE.exchange.requestDeserialize,
       onMessage: (frame) => {
         if (frame instanceof SeqError) return this.#handlers.refuse(stream, frame);
         for (const [fault, indexes] of this.#groupByFault(frame)) {
-          if (fault?.type === 'delay') this.#delay(fault.delayMs, { serve: () => answer(frame, indexes, fault), abort: breakConnection });
+          if (fault?.type === 'delay')
+            this.#delay(fault.delayMs, { serve: () => answer(frame, indexes, fault), abort: breakConnection });
           else answer(frame, indexes, fault);
         }
       },
@@ -344,7 +391,10 @@ export class MemorySeqServer {
           return refuse(call, callback);
         }
         case 'delay':
-          return this.#delay(fault.delayMs, { serve: () => serve(call, callback), abort: () => callback(BROKEN_CONNECTION) });
+          return this.#delay(fault.delayMs, {
+            serve: () => serve(call, callback),
+            abort: () => callback(BROKEN_CONNECTION),
+          });
         case 'dropReply':
           return serve(call, (error) => callback(error ?? BROKEN_CONNECTION));
         default:
@@ -390,13 +440,21 @@ function methodOf(type: OperationType): MemorySeqMethod {
 function withKeySections(table: RoutingTable): RoutingTable {
   const [first] = table.runs;
   if (table.keySlots !== undefined || first === undefined) return table;
-  return { ...table, keySlots: KEY_SLOTS, runs: [...table.runs, { ...first, sectionCount: keySectionCountOf(KEY_SLOTS) }] };
+  return {
+    ...table,
+    keySlots: KEY_SLOTS,
+    runs: [...table.runs, { ...first, sectionCount: keySectionCountOf(KEY_SLOTS) }],
+  };
 }
 
 function geometryOf({ firstUid = 0n, lastUid }: MemorySeqServerOptions): Geometry {
   const first = parseUid(firstUid);
   const last = lastUid === undefined ? first + DEFAULT_GEOMETRY.lastUid : parseUid(lastUid);
-  const geometry = { firstUid: first, lastUid: last > UID_MAX ? UID_MAX : last, uidsPerSection: DEFAULT_GEOMETRY.uidsPerSection };
+  const geometry = {
+    firstUid: first,
+    lastUid: last > UID_MAX ? UID_MAX : last,
+    uidsPerSection: DEFAULT_GEOMETRY.uidsPerSection,
+  };
   // A wide set needs larger sections to stay within SECTIONS_MAX.
   const isWide = geometry.lastUid - first > BigInt(SECTIONS_MAX) * BigInt(geometry.uidsPerSection);
   const wide = isWide ? { ...geometry, uidsPerSection: UIDS_PER_SECTION_MAX } : geometry;
@@ -405,7 +463,11 @@ function geometryOf({ firstUid = 0n, lastUid }: MemorySeqServerOptions): Geometr
 }
 
 function refusal({ code, redirect, retryAfterMs }: Extract<MemorySeqFault, { type: 'error' }>): SeqError {
-  return new SeqError(code, `${code} was injected`, { definite: true, ...optional('redirect', redirect), ...optional('retryAfterMs', retryAfterMs) });
+  return new SeqError(code, `${code} was injected`, {
+    definite: true,
+    ...optional('redirect', redirect),
+    ...optional('retryAfterMs', retryAfterMs),
+  });
 }
 
 /** Rethrows as an uncaught exception, so that a bug in this server fails the test. */

@@ -14,7 +14,8 @@ const ADVANCE = 2;
  * treats each uid and each key separately, because linearizability is local (Herlihy & Wing). Gaps are allowed, so
  * keys that share a slot need no special case: to each of them, the numbers of the others are gaps.
  *
- * The model keeps two values per counter, both initially 0: the largest number so far, c, and the known counter value, h.
+ * The model keeps two values per counter, both initially 0: the largest number so far, c, and the known counter value,
+ * h.
  *   next(n) -> [first, last]      legal if first > c and last = first + n - 1; then c := h := last
  *   current -> seq, exact: false  legal if seq >= c; then c := seq (after a takeover, all later numbers exceed seq)
  *   current -> seq, exact: true   legal if seq = c = h
@@ -84,7 +85,11 @@ interface Group {
 }
 
 /** Groups and counts the operations, fills the columns and validates each answer on its own, all in one pass. */
-function byCounter(columns: Columns, counts: { answered: number; unknown: number }, report: Report): ReadonlyMap<bigint | string, Group> {
+function byCounter(
+  columns: Columns,
+  counts: { answered: number; unknown: number },
+  report: Report,
+): ReadonlyMap<bigint | string, Group> {
   const groups = new Map<bigint | string, Group>();
   let group: Group | undefined;
   for (const [index, operation] of columns.operations.entries()) {
@@ -122,7 +127,9 @@ function validateValue(operation: AnyOperation): string | undefined {
   if (value < 0n || value > SEQ_MAX) return `${value} is not in [0, 2^63-1]`;
   if (key !== undefined && call === 'current' && outcome.type === 'value' && outcome.exact)
     return `current was exactly ${value}, but a key may share its counter and only has an upper bound`;
-  return call === 'advance' && to !== undefined && value < to ? `advance to ${to} left the counter at ${value}` : undefined;
+  return call === 'advance' && to !== undefined && value < to
+    ? `advance to ${to} left the counter at ${value}`
+    : undefined;
 }
 
 function isComparable(operation: AnyOperation): boolean {
@@ -150,7 +157,8 @@ function checkRealTime(answers: Answers, report: Report): void {
     const earlierIndex = at(before, index);
     if (earlierIndex === -1 || at(firsts, index) > at(ends, earlierIndex)) continue;
     const pair = { earlier: operationAt(earlierIndex), operation: operationAt(index) };
-    const earlierText = `${endOf(pair.earlier)} had been ${earlierIndex < rangeCount ? 'returned' : 'reported as current'}`;
+    const verb = earlierIndex < rangeCount ? 'returned' : 'reported as current';
+    const earlierText = `${endOf(pair.earlier)} had been ${verb}`;
     if (index < rangeCount) report('order', pair, `${firstOf(pair.operation)} was handed out after ${earlierText}`);
     else if (at(ends, index) < at(ends, earlierIndex))
       report('current', pair, `${pair.operation.call} said ${endOf(pair.operation)} after ${earlierText}`);
@@ -186,7 +194,8 @@ function checkExact(answers: Answers, unknowns: readonly AnyOperation[], report:
   for (let index = count - 1; index >= 0; index -= 1) indexByRank[at(ends, index)] = index;
   const unexplained: number[] = [];
   for (let index = rangeCount; index < count; index += 1) {
-    if (at(marks, index) === EXACT && at(indexByRank, at(ends, index)) >= rangeCount && endOf(operationAt(index)) > 0n) unexplained.push(index);
+    if (at(marks, index) === EXACT && at(indexByRank, at(ends, index)) >= rangeCount && endOf(operationAt(index)) > 0n)
+      unexplained.push(index);
   }
   if (unexplained.length === 0) return;
   unexplained.sort((one, other) => at(ends, one) - at(ends, other));
@@ -204,7 +213,12 @@ function checkExact(answers: Answers, unknowns: readonly AnyOperation[], report:
     while (belowRank >= 0 && at(indexByRank, belowRank) === -1) belowRank -= 1;
     const below = belowRank === -1 ? 0n : endOf(operationAt(at(indexByRank, belowRank)));
     if (nexts.take({ value, below })) explained = rank;
-    else report('current', { earlier: undefined, operation: operationAt(index) }, `current was exactly ${value}, where no next can have ended`);
+    else
+      report(
+        'current',
+        { earlier: undefined, operation: operationAt(index) },
+        `current was exactly ${value}, where no next can have ended`,
+      );
   }
 }
 
@@ -212,7 +226,8 @@ function checkExact(answers: Answers, unknowns: readonly AnyOperation[], report:
 function advanceTargets(answers: Answers, unknowns: readonly AnyOperation[]): ReadonlySet<bigint> {
   const { count, rangeCount, marks, operationAt } = answers;
   const answered: AnyOperation[] = [];
-  for (let index = rangeCount; index < count; index += 1) if (at(marks, index) === ADVANCE) answered.push(operationAt(index));
+  for (let index = rangeCount; index < count; index += 1)
+    if (at(marks, index) === ADVANCE) answered.push(operationAt(index));
   const reachedTarget = answered.filter((operation) => endOf(operation) === operation.to);
   const advances = [...reachedTarget, ...unknowns.filter(({ call }) => call === 'advance')];
   const before = highestEndBefore(answers, advances);
@@ -320,8 +335,8 @@ class Columns {
 }
 
 /**
- * The answered operations of one counter, with ranges before values. Numbers are replaced by their ranks, which are small
- * and preserve the order.
+ * The answered operations of one counter, with ranges before values. Numbers are replaced by their ranks, which are
+ * small and preserve the order.
  */
 interface Answers {
   readonly count: number;
@@ -339,7 +354,10 @@ interface Answers {
 }
 
 /** Extracts the answers of one counter. `ranges` and `values` are indexes into the columns. */
-function answersOf(columns: Columns, { ranges, values }: { readonly ranges: readonly number[]; readonly values: readonly number[] }): Answers {
+function answersOf(
+  columns: Columns,
+  { ranges, values }: { readonly ranges: readonly number[]; readonly values: readonly number[] },
+): Answers {
   const rows = ranges.concat(values);
   const count = rows.length;
   const numbers = new BigInt64Array(count * 2);
@@ -356,7 +374,14 @@ function answersOf(columns: Columns, { ranges, values }: { readonly ranges: read
   }
   const { ranks, rankCount } = ranksOf(numbers);
   const operationAt = (index: number): AnyOperation => columns.operations[rows[index] as number] as AnyOperation;
-  const byIndex = { firsts: ranks.subarray(0, count), ends: ranks.subarray(count), marks, invoked, returned, operationAt };
+  const byIndex = {
+    firsts: ranks.subarray(0, count),
+    ends: ranks.subarray(count),
+    marks,
+    invoked,
+    returned,
+    operationAt,
+  };
   return { count, rangeCount: ranges.length, rankCount, byReturn: orderOf(returned), ...byIndex };
 }
 

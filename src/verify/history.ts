@@ -168,7 +168,10 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    throw invalid(`a line is one JSON object, got ${show(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}...` : text)}: ${messageOf(error)}`);
+    throw invalid(
+      `a line is one JSON object, got ${show(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}...` : text)}: ` +
+        messageOf(error),
+    );
   }
 }
 
@@ -192,7 +195,10 @@ function operationOf(fields: Fields): AnyOperation {
   const call = CALLS.find((name) => name === fields['call']);
   if (call === undefined) throw invalid(`call must be one of ${CALLS.join(', ')}, got ${show(fields['call'])}`);
   const [invokedNs, returnedNs] = [time(fields, 'invokedNs'), time(fields, 'returnedNs')];
-  if (returnedNs < invokedNs) throw invalid(`a call cannot return before it is invoked: returnedNs must be at least ${invokedNs}, got ${returnedNs}`);
+  if (returnedNs < invokedNs)
+    throw invalid(
+      `a call cannot return before it is invoked: returnedNs must be at least ${invokedNs}, got ${returnedNs}`,
+    );
   const operation = {
     id: integer(fields, 'id', 0),
     client: text(fields, 'client'),
@@ -215,9 +221,13 @@ function uidOrKeyOf(fields: Fields): { readonly uid: bigint } | { readonly key: 
 function outcomeOf(fields: Fields, call: AnyOperation['call']): Outcome {
   const { type } = fields;
   if (type === 'refused' || type === 'unknown') return { type, error: text(fields, 'error') };
-  if (type === 'numbers' && call === 'next') return { type, first: number(fields, 'first'), last: number(fields, 'last') };
-  if (type === 'value' && call !== 'next') return { type, seq: number(fields, 'seq'), exact: call === 'current' && boolean(fields, 'exact') };
-  throw invalid(`outcome.type of ${call} must be ${call === 'next' ? 'numbers' : 'value'}, refused or unknown, got ${show(type)}`);
+  if (type === 'numbers' && call === 'next')
+    return { type, first: number(fields, 'first'), last: number(fields, 'last') };
+  if (type === 'value' && call !== 'next')
+    return { type, seq: number(fields, 'seq'), exact: call === 'current' && boolean(fields, 'exact') };
+  throw invalid(
+    `outcome.type of ${call} must be ${call === 'next' ? 'numbers' : 'value'}, refused or unknown, got ${show(type)}`,
+  );
 }
 
 function fieldsOf(value: unknown, name: string): Fields {

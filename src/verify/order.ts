@@ -69,7 +69,12 @@ function startsOf(words: Uint32Array, shift: number): Uint32Array | undefined {
 
 function scatter(
   from: Uint32Array,
-  { to, starts, words, shift }: { readonly to: Uint32Array; readonly starts: Uint32Array; readonly words: Uint32Array; readonly shift: number },
+  {
+    to,
+    starts,
+    words,
+    shift,
+  }: { readonly to: Uint32Array; readonly starts: Uint32Array; readonly words: Uint32Array; readonly shift: number },
 ): void {
   for (const at of from) {
     const value = ((words[at] as number) >>> shift) & 0xff;

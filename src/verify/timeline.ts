@@ -58,25 +58,33 @@ export function timelineHtml(options: {
 }): string {
   const { title, violations, operations, faults } = options;
   const drawn = violations.slice(0, DRAWN_MAX);
-  const sections = drawn.map((violation, index) => section(violation, index + 1, windowOf(violation, operations, faults)));
+  const sections = drawn.map((violation, index) =>
+    section(violation, index + 1, windowOf(violation, operations, faults)),
+  );
   const more = violations.length > drawn.length ? `<p>and ${violations.length - drawn.length} more</p>` : '';
+  const links = drawn.map(
+    (violation, index) => `<li><a href="#v${index + 1}-operation">${escaped(headlineOf(violation))}</a></li>`,
+  );
   return `<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
-<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
+<meta http-equiv="Content-Security-Policy" \
+content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
 <title>${escaped(title)}</title>
 <style>${STYLE}</style>
 </head>
 <body>
 <h1>${escaped(title)}</h1>
-<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; only the counter of the violation is drawn, because counters are independent.
+<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; \
+only the counter of the violation is drawn, because counters are independent.
 Hover over a bar for its call and its outcome.</p>
 <p class="key">${LEGEND}</p>
-<ol>${drawn.map((violation, index) => `<li><a href="#v${index + 1}-operation">${escaped(headlineOf(violation))}</a></li>`).join('')}</ol>
+<ol>${links.join('')}</ol>
 ${more}
 ${sections.join('\n')}
-<script>document.getElementById(location.hash.slice(1) || 'v1-operation')?.scrollIntoView({ block: 'center', inline: 'center' });</script>
+<script>document.getElementById(location.hash.slice(1) || 'v1-operation')\
+?.scrollIntoView({ block: 'center', inline: 'center' });</script>
 </body>
 </html>
 `;
@@ -109,13 +117,18 @@ const LEGEND = (
 
 function section(violation: Violation, number: number, window: TimelineWindow): string {
   const { earlier, operation } = violation;
-  const pair = [...(earlier === undefined ? [] : [earlier]), operation].map((one) => escaped(operationToLine(one))).join('\n');
+  const pair = [...(earlier === undefined ? [] : [earlier]), operation]
+    .map((one) => escaped(operationToLine(one)))
+    .join('\n');
   const jump = earlier === undefined ? '' : ` &middot; <a href="#v${number}-earlier">what it contradicts</a>`;
-  const faults = window.bands.map(({ fault }) => `<li>${escaped(`${timesOf(fault.fromNs, fault.toNs)}: ${fault.fault}`)}</li>`).join('');
+  const faults = window.bands
+    .map(({ fault }) => `<li>${escaped(`${timesOf(fault.fromNs, fault.toNs)}: ${fault.fault}`)}</li>`)
+    .join('');
   return `<section id="v${number}">
 <h2>${number}. ${escaped(headlineOf(violation))}</h2>
 <pre>${pair}</pre>
-<p><a href="#v${number}-operation">the violation</a>${jump} &middot; ${window.bars.length} operations drawn, ${window.leftOutCount} further away left out</p>
+<p><a href="#v${number}-operation">the violation</a>${jump} &middot; \
+${window.bars.length} operations drawn, ${window.leftOutCount} further away left out</p>
 <div class="frame">${drawing(number, window)}</div>
 ${faults === '' ? '' : `<ul>${faults}</ul>`}
 </section>`;
@@ -132,27 +145,36 @@ function drawing(number: number, { bars, bands, columns, rows }: TimelineWindow)
   );
   const names = rows.map(
     (client, row) =>
-      `<line class="row" x1="0" x2="${width}" y1="${yOf(row)}" y2="${yOf(row)}"/><text x="4" y="${yOf(row) + ROW_PX - 9}">${escaped(client.slice(0, NAME_MAX))}</text>`,
+      `<line class="row" x1="0" x2="${width}" y1="${yOf(row)}" y2="${yOf(row)}"/>` +
+      `<text x="4" y="${yOf(row) + ROW_PX - 9}">${escaped(client.slice(0, NAME_MAX))}</text>`,
   );
   const timeLabels = columns.flatMap((time, column) =>
     column % LABEL_EVERY === 0 ? [`<text class="tick" x="${xOf(column)}" y="${HEAD_PX - 8}">${msOf(time)}</text>`] : [],
   );
-  return `<svg width="${width}" height="${height}" role="img">${[...shades, ...names, ...timeLabels, ...bars.map((bar) => barOf(number, bar))].join('\n')}</svg>`;
+  return (
+    `<svg width="${width}" height="${height}" ` +
+    `role="img">${[...shades, ...names, ...timeLabels, ...bars.map((bar) => barOf(number, bar))].join('\n')}</svg>`
+  );
 }
 
 function barOf(number: number, { operation, row, from, to, role }: Bar): string {
   const id = role === undefined ? '' : ` id="v${number}-${role}"`;
   const width = Math.max(1, to - from) * COLUMN_PX - 3;
   const label = labelOf(operation);
-  const shown = label.length * CHARACTER_PX > width ? '' : `<text x="${xOf(from) + 4}" y="${yOf(row) + ROW_PX - 9}">${escaped(label)}</text>`;
+  const shown =
+    label.length * CHARACTER_PX > width
+      ? ''
+      : `<text x="${xOf(from) + 4}" y="${yOf(row) + ROW_PX - 9}">${escaped(label)}</text>`;
   return (
     `<g><title>${escaped(tooltipOf(operation))}</title>` +
-    `<rect${id} class="bar ${operation.outcome.type} ${role ?? ''}" x="${xOf(from)}" y="${yOf(row) + 3}" width="${width}" height="${ROW_PX - 6}" rx="3"/>${shown}</g>`
+    `<rect${id} class="bar ${operation.outcome.type} ${role ?? ''}" x="${xOf(from)}" ` +
+    `y="${yOf(row) + 3}" width="${width}" height="${ROW_PX - 6}" rx="3"/>${shown}</g>`
   );
 }
 
 function labelOf({ call, outcome }: AnyOperation): string {
-  if (outcome.type === 'numbers') return outcome.first === outcome.last ? `${outcome.last}` : `${outcome.first}..${outcome.last}`;
+  if (outcome.type === 'numbers')
+    return outcome.first === outcome.last ? `${outcome.last}` : `${outcome.first}..${outcome.last}`;
   if (outcome.type === 'value') return `${call === 'advance' ? '^' : outcome.exact ? '=' : '<='}${outcome.seq}`;
   return outcome.type === 'unknown' ? '?' : 'x';
 }
@@ -160,7 +182,12 @@ function labelOf({ call, outcome }: AnyOperation): string {
 function tooltipOf(operation: AnyOperation): string {
   const { id, client, call, uid, key, count, to, outcome, invokedNs, returnedNs } = operation;
   const counter = key === undefined ? uid : JSON.stringify(key);
-  const asked = call === 'next' ? `next(${counter}, ${count})` : call === 'advance' ? `advance(${counter}, ${to})` : `current(${counter})`;
+  const asked =
+    call === 'next'
+      ? `next(${counter}, ${count})`
+      : call === 'advance'
+        ? `advance(${counter}, ${to})`
+        : `current(${counter})`;
   return `#${id} ${client}: ${asked}\n${answerOf(outcome)}\n${timesOf(invokedNs, returnedNs)}`;
 }
 
@@ -186,17 +213,29 @@ function yOf(row: number): number {
   return HEAD_PX + row * ROW_PX;
 }
 
-const ENTITIES: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&quot;', "'": '&#39;' };
+const ENTITIES: Readonly<Record<string, string>> = {
+  '&': '&amp;',
+  '<': '&lt;',
+  '>': '&gt;',
+  '"': '&quot;',
+  "'": '&#39;',
+};
 
 /** Escapes HTML, because names and errors in a history file are untrusted. */
 function escaped(text: string): string {
   return text.replaceAll(/[&<>"']/g, (character) => ENTITIES[character] ?? '');
 }
 
-export function windowOf(violation: Violation, operations: readonly AnyOperation[], faults: readonly Fault[]): TimelineWindow {
+export function windowOf(
+  violation: Violation,
+  operations: readonly AnyOperation[],
+  faults: readonly Fault[],
+): TimelineWindow {
   const ofCounter = operations.filter((operation) => counterOf(operation) === counterOf(violation.operation));
   const drawn = nearest(ofCounter, violation);
-  const columns = [...new Set(drawn.flatMap(({ invokedNs, returnedNs }) => [invokedNs, returnedNs]))].sort((one, other) => one - other);
+  const columns = [...new Set(drawn.flatMap(({ invokedNs, returnedNs }) => [invokedNs, returnedNs]))].sort(
+    (one, other) => one - other,
+  );
   const columnOf = new Map(columns.map((time, column) => [time, column]));
   const rows: string[] = [];
   const freeFrom: number[] = [];
@@ -207,7 +246,12 @@ export function windowOf(violation: Violation, operations: readonly AnyOperation
     freeFrom[row] = Math.max(to, from + 1);
     return { operation, row, from, to, role: roleOf(operation, violation) };
   });
-  return { ...sortRows(bars, rows), bands: bandsOf(faults, columns), columns, leftOutCount: ofCounter.length - drawn.length };
+  return {
+    ...sortRows(bars, rows),
+    bands: bandsOf(faults, columns),
+    columns,
+    leftOutCount: ofCounter.length - drawn.length,
+  };
 }
 
 function roleOf(operation: AnyOperation, violation: Violation): Bar['role'] {
@@ -228,9 +272,14 @@ function nearest(ofCounter: readonly AnyOperation[], { operation, earlier }: Vio
 
 /** Sorts the rows by client name. */
 function sortRows(bars: readonly Bar[], rows: readonly string[]): Pick<TimelineWindow, 'bars' | 'rows'> {
-  const order = [...rows.keys()].sort((one, other) => (rows[one] ?? '').localeCompare(rows[other] ?? '', 'en', { numeric: true }) || one - other);
+  const order = [...rows.keys()].sort(
+    (one, other) => (rows[one] ?? '').localeCompare(rows[other] ?? '', 'en', { numeric: true }) || one - other,
+  );
   const indexOfRow = new Map(order.map((row, index) => [row, index]));
-  return { bars: bars.map((bar) => ({ ...bar, row: indexOfRow.get(bar.row) ?? 0 })), rows: order.map((row) => rows[row] ?? '') };
+  return {
+    bars: bars.map((bar) => ({ ...bar, row: indexOfRow.get(bar.row) ?? 0 })),
+    rows: order.map((row) => rows[row] ?? ''),
+  };
 }
 
 function bandsOf(faults: readonly Fault[], columns: readonly number[]): readonly Band[] {

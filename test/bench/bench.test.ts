@@ -38,7 +38,12 @@ describe('bench', () => {
       results.add(['wire 2000', 'C timer'], { p999Ms: timerMs });
       return goalsOf(results).some(isMet);
     };
-    expect([isMetWith(3, 0.1), isMetWith(3.1, 1), isMetWith(8, 4), isMetWith(8.1, 4)]).to.deep.equal([true, false, true, false]);
+    expect([isMetWith(3, 0.1), isMetWith(3.1, 1), isMetWith(8, 4), isMetWith(8.1, 4)]).to.deep.equal([
+      true,
+      false,
+      true,
+      false,
+    ]);
   });
 
   it('separates the cost of a message from that of an operation', () => {
@@ -88,7 +93,11 @@ describe('bench', () => {
   it('parses its options, and names the rule that a bad one breaks', () => {
     expect(parseOptions(['--help'])).to.equal(undefined);
     expect(parseOptions([])).to.deep.include({ parts: PARTS, allocs: [1, 3] });
-    expect(parseOptions(['--quick', '--only', '50x8,wire', '--allocs', '3'])).to.deep.include({ parts: ['50x8', 'wire'], allocs: [3], rounds: 1 });
+    expect(parseOptions(['--quick', '--only', '50x8,wire', '--allocs', '3'])).to.deep.include({
+      parts: ['50x8', 'wire'],
+      allocs: [3],
+      rounds: 1,
+    });
     expect(() => parseOptions(['--only', 'nxt'])).to.throw(/--only must name some of 1x1, .*, got 'nxt'/);
     expect(() => parseOptions(['--allocs', '2'])).to.throw('--allocs must be 1 or 3, got 2');
     expect(() => parseOptions(['--rounds', '0'])).to.throw('--rounds must be a whole number in [1, 20], got 0');

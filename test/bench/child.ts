@@ -20,7 +20,9 @@ export class Child<Request extends object, Reply> {
   async ask(request: Request): Promise<Reply> {
     const reply = once(this.#process, 'message');
     this.#process.send(request);
-    const failure = this.#exited.then(([code, signal]) => Promise.reject(new Error(`a child process ended with ${String(code ?? signal)}`)));
+    const failure = this.#exited.then(([code, signal]) =>
+      Promise.reject(new Error(`a child process ended with ${String(code ?? signal)}`)),
+    );
     return (await Promise.race([reply, failure]))[0] as Reply;
   }
 

@@ -7,7 +7,9 @@ import { pause } from '../jepsen/until.js';
 const COLLECTIONS = 5;
 const COLLECT_EVERY_MS = 200;
 
-/** Loaded before a program, by --import: at each SIGUSR2 it collects its garbage, and writes what memory is in use then. */
+/**
+ * Loaded before a program, by --import: at each SIGUSR2 it collects its garbage, and writes what memory is in use then.
+ */
 const file = process.env['SEQSVR_BENCH_MEMORY'];
 if (file !== undefined) {
   setFlagsFromString('--expose-gc');

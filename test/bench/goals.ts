@@ -22,7 +22,8 @@ export function isMet({ relation, bound, result }: Goal): boolean {
 
 export function goalsOf(results: Results): Goal[] {
   const { one, three, gateway, redis, redisCluster, http2, http } = SYSTEMS;
-  const cpu = (load: string, system: string, baseline: string) => results.ratio('serverUs', [load, system], [load, baseline]);
+  const cpu = (load: string, system: string, baseline: string) =>
+    results.ratio('serverUs', [load, system], [load, baseline]);
   const writeRate = (load: string) => results.ratio('callsPerSecond', [load, one], ['key next', one]);
   const longestTurn = (during: string) => results.median('longestMs', ['turn', during]);
   const wire = (rate: number, system: string) => results.median('p999Ms', [`wire ${rate}`, system]);
@@ -62,8 +63,16 @@ export function guardsOf(results: Results): Goal[] {
     atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, results.median('bytes', ['counter', 'uid'])),
     atMost('Bytes for each of 1,000,000 keys', 20, results.median('bytes', ['counter', 'key'])),
     ...Object.keys(SMALL_SIZES).flatMap((dimension) => [
-      atMost(`Ten times the ${dimension} and the work: server CPU`, GROWTH_MAX, results.ratio('cpuMs', [dimension, 'large'], [dimension, 'small'])),
-      atMost(`Ten times the ${dimension}: memory`, GROWTH_MAX, results.ratio('bytes', [dimension, 'large'], [dimension, 'small'])),
+      atMost(
+        `Ten times the ${dimension} and the work: server CPU`,
+        GROWTH_MAX,
+        results.ratio('cpuMs', [dimension, 'large'], [dimension, 'small']),
+      ),
+      atMost(
+        `Ten times the ${dimension}: memory`,
+        GROWTH_MAX,
+        results.ratio('bytes', [dimension, 'large'], [dimension, 'small']),
+      ),
     ]),
   ];
 }

@@ -44,7 +44,10 @@ export async function measureGrowth(stage: Stage): Promise<void> {
         const pids = [...cluster.pids.keys()];
         const beforeUs = cpuMicrosOfAll(pids);
         await work();
-        stage.record([dimension, at === 0 ? 'small' : 'large'], { cpuMs: (cpuMicrosOfAll(pids) - beforeUs) / 1_000, bytes });
+        stage.record([dimension, at === 0 ? 'small' : 'large'], {
+          cpuMs: (cpuMicrosOfAll(pids) - beforeUs) / 1_000,
+          bytes,
+        });
       }
     }
     await stage.clear();
@@ -72,7 +75,10 @@ async function growUids(client: SeqClient, size: number): Promise<Subject['work'
 
 async function growSections(client: SeqClient, size: number): Promise<Subject['work']> {
   await takeBatches(size, (sections) => client.nextMany(sections.map((section) => section * UIDS_PER_SECTION)));
-  return () => takeBatches(size * CALLS_PER_SECTION, (indexes) => client.nextMany(indexes.map(() => randomBelow(size) * UIDS_PER_SECTION)));
+  return () =>
+    takeBatches(size * CALLS_PER_SECTION, (indexes) =>
+      client.nextMany(indexes.map(() => randomBelow(size) * UIDS_PER_SECTION)),
+    );
 }
 
 /** The larger size includes the clients of the smaller one. They call one after another, so each call is a message. */

@@ -7,7 +7,10 @@ import { metricOf, type OurProtocol, serverOf, startCluster, untilKeysSpread } f
 import { cpuMicrosOfAll, type Server } from './servers/server.js';
 import type { Stage } from './stage.js';
 
-/** V8 optimizes after a number of calls, however long they take. Our own protocol has the most code to compile, at both ends. */
+/**
+ * V8 optimizes after a number of calls, however long they take. Our own protocol has the most code to compile, at both
+ * ends.
+ */
 const WARM_UP = { seqsvr: { calls: 150_000, secondsMax: 10 }, other: { calls: 60_000, secondsMax: 5 } };
 /** Node clients run this long before each measurement, because their processes have been idle since the last round. */
 const LEAD_IN_SECONDS = 0.2;
@@ -47,7 +50,9 @@ interface Started {
   readonly generator: Generator;
 }
 
-/** Warms up every row, then measures all of them once a round. A row is next to its baseline, and the order alternates. */
+/**
+ * Warms up every row, then measures all of them once a round. A row is next to its baseline, and the order alternates.
+ */
 export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<void> {
   const { rounds, seconds } = stage.options;
   // All servers start BEFORE the clients, so that the stage stops the clients first.
@@ -77,7 +82,9 @@ export function plainLoads(stage: Stage): Row[] {
   const ours = (system: 'one' | 'three' | 'gateway', protocol: OurProtocol) => async (): Promise<Server> => {
     const cluster = await clusters[system === 'one' ? 'one' : 'three']();
     const server = serverOf(cluster, system === 'gateway' ? 'gateway-1' : 'alloc-1', protocol);
-    return system === 'one' && protocol !== 'seqsvr' ? server : { ...server, frameCount: () => metricOf(cluster, 'seqsvr_alloc_frames_total') };
+    return system === 'one' && protocol !== 'seqsvr'
+      ? server
+      : { ...server, frameCount: () => metricOf(cluster, 'seqsvr_alloc_frames_total') };
   };
   const baselines = {
     redis: lazy(() => redisServer(stage)),
@@ -86,10 +93,16 @@ export function plainLoads(stage: Stage): Row[] {
     socket: lazy(() => echoServer(stage, { protocol: 'socket' })),
     http: lazy(() => echoServer(stage, { protocol: 'http' })),
   };
-  const rowsOf = (load: string, systems: readonly System[], protocol: OurProtocol, generator: Row['generator']): Row[] =>
+  const rowsOf = (
+    load: string,
+    systems: readonly System[],
+    protocol: OurProtocol,
+    generator: Row['generator'],
+  ): Row[] =>
     systems.map((system) => ({
       cell: [load, SYSTEMS[system]],
-      server: system === 'one' || system === 'three' || system === 'gateway' ? ours(system, protocol) : baselines[system],
+      server:
+        system === 'one' || system === 'three' || system === 'gateway' ? ours(system, protocol) : baselines[system],
       generator,
     }));
   const byNode = (shape: Shape) => (server: Server) => fleet.generator(server, shape);
@@ -101,7 +114,14 @@ export function plainLoads(stage: Stage): Row[] {
     if (!has(part)) continue;
     const floors = shape.callers === 1 ? on(1, 'socket', 'http2') : [];
     const gateway = part === '50x1' ? on(3, 'gateway') : [];
-    rows.push(...rowsOf(name, [...floors, ...on(1, 'one', 'redis'), ...on(3, 'three', 'redisCluster'), ...gateway], 'seqsvr', byNode(shape)));
+    rows.push(
+      ...rowsOf(
+        name,
+        [...floors, ...on(1, 'one', 'redis'), ...on(3, 'three', 'redisCluster'), ...gateway],
+        'seqsvr',
+        byNode(shape),
+      ),
+    );
   }
   if (has('write')) {
     const shape = { clientCount: 1, callers: 256 };
@@ -111,10 +131,15 @@ export function plainLoads(stage: Stage): Row[] {
   }
   for (const pipeline of has('redis') ? PIPELINES : []) {
     rows.push(
-      ...rowsOf(`INCR -P ${pipeline}`, [...on(1, 'one'), 'redis', ...on(3, 'gateway')], 'redis', (server) => redisBenchmark(stage, server, pipeline)),
+      ...rowsOf(`INCR -P ${pipeline}`, [...on(1, 'one'), 'redis', ...on(3, 'gateway')], 'redis', (server) =>
+        redisBenchmark(stage, server, pipeline),
+      ),
     );
   }
-  if (has('http')) rows.push(...rowsOf('HTTP', [...on(1, 'one'), 'http', ...on(3, 'gateway')], 'http', (server) => wrk(stage, server)));
+  if (has('http'))
+    rows.push(
+      ...rowsOf('HTTP', [...on(1, 'one'), 'http', ...on(3, 'gateway')], 'http', (server) => wrk(stage, server)),
+    );
   return rows;
 }
 
@@ -122,7 +147,11 @@ export function plainLoads(stage: Stage): Row[] {
 export function tlsLoads(stage: Stage): Row[] {
   const fleet = new Fleet(stage);
   const servers = lazy(async () => {
-    const secure = await TlsCluster.prepare({ parentFolder: stage.folder, extraPorts: ['redisListen', 'httpListen'], storeConfig: {} });
+    const secure = await TlsCluster.prepare({
+      parentFolder: stage.folder,
+      extraPorts: ['redisListen', 'httpListen'],
+      storeConfig: {},
+    });
     const { cluster, caFile, token } = secure;
     await stage.keep({ stop: () => cluster.dispose() });
     await secure.start();
@@ -130,7 +159,10 @@ export function tlsLoads(stage: Stage): Row[] {
     const tls = { caFile, token };
     return {
       one: (protocol: OurProtocol): Server => ({ ...serverOf(cluster, 'alloc-1', protocol), tls }),
-      redis: { ...(await redisServer(stage, { tls: files, settings: { 'tls-auth-clients': 'no', requirepass: token } })), tls },
+      redis: {
+        ...(await redisServer(stage, { tls: files, settings: { 'tls-auth-clients': 'no', requirepass: token } })),
+        tls,
+      },
       http: { ...(await echoServer(stage, { protocol: 'http', tls: files })), tls },
     };
   });
@@ -145,25 +177,37 @@ export function tlsLoads(stage: Stage): Row[] {
     ...SHAPES.filter(({ clientCount }) => clientCount > 1).flatMap((shape) =>
       rowsOf(shape.name, 'seqsvr', (server) => fleet.generator(server, shape)),
     ),
-    ...PIPELINES.flatMap((pipeline) => rowsOf(`INCR -P ${pipeline}`, 'redis', (server) => redisBenchmark(stage, server, pipeline))),
+    ...PIPELINES.flatMap((pipeline) =>
+      rowsOf(`INCR -P ${pipeline}`, 'redis', (server) => redisBenchmark(stage, server, pipeline)),
+    ),
     ...rowsOf('HTTP', 'http', (server) => wrk(stage, server)),
   ];
 }
 
-/** Runs every load once, and again until its port has had enough calls. Loads from several processes go first, because they warm up all of them. */
+/**
+ * Runs every load once, and again until its port has had enough calls. Loads from several processes go first, because
+ * they warm up all of them.
+ */
 async function warmUp(started: readonly Started[]): Promise<void> {
   const callCounts = new Map<string, number>();
-  for (const { server, generator } of started.toSorted((one, other) => other.generator.pids.length - one.generator.pids.length)) {
+  for (const { server, generator } of started.toSorted(
+    (one, other) => other.generator.pids.length - one.generator.pids.length,
+  )) {
     const port = server.addresses.join();
     const { calls, secondsMax } = WARM_UP[server.protocol === 'seqsvr' ? 'seqsvr' : 'other'];
     let callCount = callCounts.get(port) ?? 0;
-    for (let runs = 0; runs === 0 || (runs < secondsMax && callCount < calls); runs += 1) callCount += await generator.run(1);
+    for (let runs = 0; runs === 0 || (runs < secondsMax && callCount < calls); runs += 1)
+      callCount += await generator.run(1);
     callCounts.set(port, callCount);
   }
 }
 
 /** The frames are counted outside the measured time, because a scrape takes CPU time too. */
-async function measure({ pids, gatewayPid, frameCount }: Server, generator: Generator, seconds: number): Promise<Figures> {
+async function measure(
+  { pids, gatewayPid, frameCount }: Server,
+  generator: Generator,
+  seconds: number,
+): Promise<Figures> {
   const read = () => ({
     serverUs: cpuMicrosOfAll(pids),
     gatewayUs: cpuMicrosOfAll(gatewayPid === undefined ? [] : [gatewayPid]),

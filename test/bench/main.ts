@@ -49,13 +49,18 @@ async function main(): Promise<number> {
   if (!scratch.isOnDisk) console.log(`NOTE: ${scratch.folder} is in memory, where a sync costs nothing`);
   const stage = new Stage(options, scratch.folder);
   const interrupt = new AbortController();
-  const interrupted = new Promise<number>((resolve) => interrupt.signal.addEventListener('abort', () => resolve(EXIT_INTERRUPTED)));
+  const interrupted = new Promise<number>((resolve) =>
+    interrupt.signal.addEventListener('abort', () => resolve(EXIT_INTERRUPTED)),
+  );
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => interrupt.abort());
   const code = await Promise.race([runSteps(stage, interrupt.signal), interrupted]);
   console.log(`\n${report(stage.results)}`);
   if (options.json !== undefined) {
     const machine = { cpus: cpus().length, model: cpus()[0]?.model, node: process.versions.node };
-    writeFileSync(options.json, `${JSON.stringify({ atUnixMs: Date.now(), machine, options, samples: stage.results.samples }, undefined, 2)}\n`);
+    writeFileSync(
+      options.json,
+      `${JSON.stringify({ atUnixMs: Date.now(), machine, options, samples: stage.results.samples }, undefined, 2)}\n`,
+    );
   }
   await stage.clear();
   scratch.dispose();
@@ -82,5 +87,6 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
 
 async function recordTurns(stage: Stage): Promise<void> {
   const { restMs, moveMs, drainMs } = await measureTurns({ seconds: stage.options.seconds * TURNS_LENGTH_FACTOR });
-  for (const [during, longestMs] of Object.entries({ rest: restMs, move: moveMs, drain: drainMs })) stage.record(['turn', during], { longestMs });
+  for (const [during, longestMs] of Object.entries({ rest: restMs, move: moveMs, drain: drainMs }))
+    stage.record(['turn', during], { longestMs });
 }

@@ -6,7 +6,9 @@ export function markdownTable(columns: readonly string[], rows: readonly (readon
 
 /** NaN, which stands for a figure that was not measured, is shown as a dash. */
 export function showFixed(value: number, digits: number): string {
-  return Number.isFinite(value) ? value.toLocaleString('en', { minimumFractionDigits: digits, maximumFractionDigits: digits }) : '-';
+  return Number.isFinite(value)
+    ? value.toLocaleString('en', { minimumFractionDigits: digits, maximumFractionDigits: digits })
+    : '-';
 }
 
 /** Rounds to three significant digits, which is more than two runs agree on. */

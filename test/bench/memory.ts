@@ -11,7 +11,10 @@ const UID_COUNT = 10_000_000;
 const KEY_COUNT = 1_000_000;
 export const BATCH_SIZE = 250;
 const BATCHES_IN_FLIGHT = 16;
-/** More calls than the AllocSvr's log of recent plain numbers holds. That log has a fixed limit, and is no cost of a counter. */
+/**
+ * More calls than the AllocSvr's log of recent plain numbers holds. That log has a fixed limit, and is no cost of a
+ * counter.
+ */
 const WARM_UP_BATCHES = 5_000;
 const IDLE_CONNECTIONS = 10_000;
 const CONNECT_BATCH = 200;
@@ -19,7 +22,12 @@ const CONNECT_BATCH = 200;
 const SOURCE_ADDRESSES = 4;
 const FIRST_REQUESTS = [
   { name: 'Redis', port: 'redisListen', request: '*2\r\n$4\r\nINCR\r\n$4\r\nidle\r\n', reply: /^:\d+/ },
-  { name: 'HTTP', port: 'httpListen', request: 'GET /v1/uids/1 HTTP/1.1\r\nHost: localhost\r\n\r\n', reply: /^HTTP\/1.1 200/ },
+  {
+    name: 'HTTP',
+    port: 'httpListen',
+    request: 'GET /v1/uids/1 HTTP/1.1\r\nHost: localhost\r\n\r\n',
+    reply: /^HTTP\/1.1 200/,
+  },
 ] as const;
 
 /** Measures what one counter adds to the memory that a warm AllocSvr has in use. */
@@ -36,7 +44,9 @@ export async function measureCounters(stage: Stage): Promise<void> {
   stage.record(['counter', 'key'], { bytes: ((await usedBytesOf(cluster)) - withUids) / KEY_COUNT });
 }
 
-/** Measures how the resident memory of a fresh AllocSvr grows by connections that make one request and then stay silent. */
+/**
+ * Measures how the resident memory of a fresh AllocSvr grows by connections that make one request and then stay silent.
+ */
 export async function measureIdleConnections(stage: Stage): Promise<void> {
   for (const { name, port, request, reply } of FIRST_REQUESTS) {
     const cluster = await startMetered(stage);
@@ -54,7 +64,8 @@ export async function measureIdleConnections(stage: Stage): Promise<void> {
     };
     await open();
     const before = await memoryOf(cluster, 'alloc-1');
-    for (let count = 0; count < IDLE_CONNECTIONS; count += CONNECT_BATCH) await Promise.all(Array.from({ length: CONNECT_BATCH }, open));
+    for (let count = 0; count < IDLE_CONNECTIONS; count += CONNECT_BATCH)
+      await Promise.all(Array.from({ length: CONNECT_BATCH }, open));
     const after = await memoryOf(cluster, 'alloc-1');
     const closedCount = sockets.filter(({ destroyed }) => destroyed).length;
     if (closedCount > 0) throw new Error(`the server closed ${closedCount} idle connections`);

@@ -1,6 +1,20 @@
 import { parseArgs } from 'node:util';
 
-export const PARTS = ['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http', 'tls', 'wire', 'turns', 'connections', 'memory', 'growth'] as const;
+export const PARTS = [
+  '1x1',
+  '50x1',
+  '50x8',
+  '1x256',
+  'write',
+  'redis',
+  'http',
+  'tls',
+  'wire',
+  'turns',
+  'connections',
+  'memory',
+  'growth',
+] as const;
 export type Part = (typeof PARTS)[number];
 
 export interface BenchOptions {
@@ -34,7 +48,8 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
   --seconds S        the length of one measurement (default ${SECONDS})
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
-The exit code is 0 if everything was measured, whether or not the goals are met; 1 if something was not; 2 for a bad option.`;
+The exit code is 0 if everything was measured, whether or not the goals are met; 1 if something was not; \
+2 for a bad option.`;
 
 /** Returns undefined for --help. Throws for a bad option. */
 export function parseOptions(args: readonly string[]): BenchOptions | undefined {
@@ -48,7 +63,8 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
   const seconds = Number(values.seconds ?? SECONDS);
   if (!Number.isInteger(rounds) || rounds < 1 || rounds > ROUNDS_MAX)
     throw new Error(`--rounds must be a whole number in [1, ${ROUNDS_MAX}], got ${values.rounds}`);
-  if (!(seconds >= 0.1 && seconds <= SECONDS_MAX)) throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
+  if (!(seconds >= 0.1 && seconds <= SECONDS_MAX))
+    throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
   const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
   const parts = values.only?.split(',').map(parsePart) ?? (values.quick ? SHAPES : PARTS);

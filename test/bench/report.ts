@@ -15,7 +15,10 @@ interface Table {
   readonly rows: readonly (readonly string[])[];
 }
 
-/** Returns the tables of docs/performance.md and of this folder's README.md, as they stand there. Rows without a figure are left out. */
+/**
+ * Returns the tables of docs/performance.md and of this folder's README.md, as they stand there. Rows without a figure
+ * are left out.
+ */
 export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
     ['The Node client beside Redis', fleetTable(results)],
@@ -49,7 +52,15 @@ function fleetTable(results: Results): Table {
     showRounded(results.median('callsPerFrame', [load, system])),
   ];
   return {
-    columns: ['clients × callers', 'AllocSvrs', 'calls/s', "over Redis'", 'server CPU, µs', "over Redis'", 'calls in a frame'],
+    columns: [
+      'clients × callers',
+      'AllocSvrs',
+      'calls/s',
+      "over Redis'",
+      'server CPU, µs',
+      "over Redis'",
+      'calls in a frame',
+    ],
     labelCount: 2,
     rows: [
       ...SHAPES.map(({ name }) => row(name, one, redis, '1')),
@@ -64,13 +75,22 @@ function floorTable(results: Results): Table {
   return {
     columns: ['server CPU, µs', ...loads],
     labelCount: 1,
-    rows: [socket, http2, redis].map((system) => [system, ...loads.map((load) => showRounded(results.median('serverUs', [load, system])))]),
+    rows: [socket, http2, redis].map((system) => [
+      system,
+      ...loads.map((load) => showRounded(results.median('serverUs', [load, system]))),
+    ]),
   };
 }
 
-/** Solves `CPU of a call = message / calls in a frame + operation` for the loads with the emptiest and the fullest frames. */
+/**
+ * Solves `CPU of a call = message / calls in a frame + operation` for the loads with the emptiest and the fullest
+ * frames.
+ */
 export function costsOf(results: Results): { readonly messageUs: number; readonly operationUs: number } {
-  const point = (load: string) => ({ us: results.median('serverUs', [load, one]), messages: 1 / results.median('callsPerFrame', [load, one]) });
+  const point = (load: string) => ({
+    us: results.median('serverUs', [load, one]),
+    messages: 1 / results.median('callsPerFrame', [load, one]),
+  });
   const [lone, full] = [point('50 × 1'), point('1 × 256')];
   const messageUs = (lone.us - full.us) / (lone.messages - full.messages);
   return { messageUs, operationUs: full.us - messageUs * full.messages };
@@ -101,7 +121,11 @@ function portTable(results: Results): Table {
   return {
     columns: ['load', 'baseline', 'at the owner, µs', 'over the baseline', 'both with TLS', 'through a gateway'],
     labelCount: 2,
-    rows: [row('`INCR`, `-P 1`', 'INCR -P 1', redis), row('`INCR`, `-P 16`', 'INCR -P 16', redis), row('HTTP', 'HTTP', http)],
+    rows: [
+      row('`INCR`, `-P 1`', 'INCR -P 1', redis),
+      row('`INCR`, `-P 16`', 'INCR -P 16', redis),
+      row('HTTP', 'HTTP', http),
+    ],
   };
 }
 
@@ -113,7 +137,12 @@ function gatewayTable(results: Results): Table {
   return {
     columns: ['load', 'gateway, µs', 'cluster, µs', 'calls in a frame'],
     labelCount: 1,
-    rows: [row('Node client, 50 × 1', '50 × 1'), row('`INCR`, `-P 1`', 'INCR -P 1'), row('`INCR`, `-P 16`', 'INCR -P 16'), row('HTTP', 'HTTP')],
+    rows: [
+      row('Node client, 50 × 1', '50 × 1'),
+      row('`INCR`, `-P 1`', 'INCR -P 1'),
+      row('`INCR`, `-P 16`', 'INCR -P 16'),
+      row('HTTP', 'HTTP'),
+    ],
   };
 }
 
@@ -121,7 +150,9 @@ function wireTable(results: Results): Table {
   const row = (rate: number, label: string, system: string): string[] => [
     showFixed(rate, 0),
     label,
-    ...(['p50Ms', 'p99Ms', 'p999Ms', 'longestMs'] as const).map((figure) => showFixed(results.median(figure, [`wire ${rate}`, system]), 2)),
+    ...(['p50Ms', 'p99Ms', 'p999Ms', 'longestMs'] as const).map((figure) =>
+      showFixed(results.median(figure, [`wire ${rate}`, system]), 2),
+    ),
   ];
   return {
     columns: ['calls/s', 'ms', 'p50', 'p99', 'p99.9', 'longest'],
@@ -135,7 +166,10 @@ function turnTable(results: Results): Table {
   return {
     columns: ['longest turn', 'CPU, ms'],
     labelCount: 1,
-    rows: Object.entries(labels).map(([during, label]) => [label, showFixed(results.median('longestMs', ['turn', during]), 1)]),
+    rows: Object.entries(labels).map(([during, label]) => [
+      label,
+      showFixed(results.median('longestMs', ['turn', during]), 1),
+    ]),
   };
 }
 
@@ -154,11 +188,17 @@ function memoryTable(results: Results): Table {
 }
 
 function growthTable(results: Results): Table {
-  const growth = (figure: Figure, dimension: string): string => showTimes(results.ratio(figure, [dimension, 'large'], [dimension, 'small']));
+  const growth = (figure: Figure, dimension: string): string =>
+    showTimes(results.ratio(figure, [dimension, 'large'], [dimension, 'small']));
   return {
     columns: ['ten times the', 'up to', 'server CPU', 'memory'],
     labelCount: 2,
-    rows: Object.entries(SMALL_SIZES).map(([name, size]) => [name, showFixed(size * GROWTH_FACTOR, 0), growth('cpuMs', name), growth('bytes', name)]),
+    rows: Object.entries(SMALL_SIZES).map(([name, size]) => [
+      name,
+      showFixed(size * GROWTH_FACTOR, 0),
+      growth('cpuMs', name),
+      growth('bytes', name),
+    ]),
   };
 }
 
@@ -167,7 +207,12 @@ function goalTable(kind: string, goals: readonly Goal[]): Table {
   return {
     columns: [kind, 'bound', 'result', 'met'],
     labelCount: 2,
-    rows: measured.map((goal) => [goal.measure, `${goal.relation} ${showRounded(goal.bound)}`, showRounded(goal.result), isMet(goal) ? 'yes' : 'no']),
+    rows: measured.map((goal) => [
+      goal.measure,
+      `${goal.relation} ${showRounded(goal.bound)}`,
+      showRounded(goal.result),
+      isMet(goal) ? 'yes' : 'no',
+    ]),
   };
 }
 

@@ -42,7 +42,11 @@ export class Results {
   /** Divides round by round, because the machine's speed drifts, and returns the median. */
   ratio(figure: Figure, cell: Cell, baseline: Cell): number {
     const others = this.#roundsOf(baseline);
-    return medianOf(this.#roundsOf(cell).map((sample) => (sample[figure] ?? Number.NaN) / (others[sample.round]?.[figure] ?? Number.NaN)));
+    return medianOf(
+      this.#roundsOf(cell).map(
+        (sample) => (sample[figure] ?? Number.NaN) / (others[sample.round]?.[figure] ?? Number.NaN),
+      ),
+    );
   }
 
   #roundsOf([load, system]: Cell): Sample[] {

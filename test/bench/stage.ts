@@ -3,7 +3,13 @@ import { showRounded } from './markdown.js';
 import type { BenchOptions } from './options.js';
 import { type Cell, type Figures, Results } from './results.js';
 
-const DEBIAN_PACKAGES = { 'redis-server': 'redis-server', 'redis-benchmark': 'redis-tools', wrk: 'wrk', gcc: 'gcc', tcpdump: 'tcpdump' } as const;
+const DEBIAN_PACKAGES = {
+  'redis-server': 'redis-server',
+  'redis-benchmark': 'redis-tools',
+  wrk: 'wrk',
+  gcc: 'gcc',
+  tcpdump: 'tcpdump',
+} as const;
 
 /** What the parts of one run share: its options, folder and results, and the processes that must be stopped. */
 export class Stage {
@@ -20,14 +26,17 @@ export class Stage {
   /** Adds a round to the results, and prints it. */
   record(cell: Cell, figures: Figures): void {
     const { round } = this.results.add(cell, figures);
-    const shown = Object.entries(figures).flatMap(([name, value]) => (value > 0 ? [`${name} ${showRounded(value)}`] : []));
+    const shown = Object.entries(figures).flatMap(([name, value]) =>
+      value > 0 ? [`${name} ${showRounded(value)}`] : [],
+    );
     console.log(`round ${round + 1}  ${cell[0].padEnd(20)}  ${cell[1].padEnd(22)}  ${shown.join('  ')}`);
   }
 
   /** Returns the path of a program. Throws if it is not installed. */
   program(name: keyof typeof DEBIAN_PACKAGES): string {
     const path = findProgram(name);
-    if (path === undefined) throw new Error(`${name} is not installed (Debian: apt-get install ${DEBIAN_PACKAGES[name]})`);
+    if (path === undefined)
+      throw new Error(`${name} is not installed (Debian: apt-get install ${DEBIAN_PACKAGES[name]})`);
     return path;
   }
 

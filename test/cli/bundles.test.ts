@@ -52,16 +52,23 @@ describe('the bundle for short commands', function () {
   }
 
   it('is not used if a module is preloaded', async () => {
-    expect(await run('version', { env: { NODE_OPTIONS: '--require node:os' } })).to.include({ code: 0, isBundled: false });
+    expect(await run('version', { env: { NODE_OPTIONS: '--require node:os' } })).to.include({
+      code: 0,
+      isBundled: false,
+    });
   });
 
   it('falls back to the modules without a bundle, and exits with 13 if the program never finishes', async () => {
     const root = mkdtempSync(join(tmpdir(), 'seqsvr-launcher-'));
     try {
-      for (const path of ['bin', 'package.json']) cpSync(join(projectRoot, path), join(root, path), { recursive: true });
+      for (const path of ['bin', 'package.json'])
+        cpSync(join(projectRoot, path), join(root, path), { recursive: true });
       mkdirSync(join(root, 'dist/src/cli'), { recursive: true });
       writeFileSync(join(root, 'dist/src/cli/main.js'), "console.log('modules'); await new Promise(() => {});");
-      expect(await runListingScripts(join(root, 'bin', 'seqctl'), 'version')).to.include({ code: 13, out: 'modules\n' });
+      expect(await runListingScripts(join(root, 'bin', 'seqctl'), 'version')).to.include({
+        code: 13,
+        out: 'modules\n',
+      });
     } finally {
       rmSync(root, { recursive: true });
     }
@@ -71,10 +78,17 @@ describe('the bundle for short commands', function () {
     const chunks = readdirSync(join(BUNDLE, 'chunks')).filter((name) => name.endsWith('.js'));
     const code = chunks.map((name) => readFileSync(join(BUNDLE, 'chunks', name), 'utf8')).join('');
     // esbuild names the wrapper of each CommonJS module after its file.
-    const wrapped = [...code.matchAll(/node_modules\/((?:@[\w-]+\/)?[\w.-]+)\/[\w./-]+\.c?js"\(/g)].map(([, name]) => name);
+    const wrapped = [...code.matchAll(/node_modules\/((?:@[\w-]+\/)?[\w.-]+)\/[\w./-]+\.c?js"\(/g)].map(
+      ([, name]) => name,
+    );
     expect(wrapped).to.include('@grpc/grpc-js');
     const notices = readFileSync(join(BUNDLE, 'LICENSES.txt'), 'utf8').split(/^=== /m).slice(1);
-    expect(notices.map((notice) => notice.split(' ')[0])).to.include.members([...new Set(wrapped), 'yargs', 'zod', '@bufbuild/protobuf']);
+    expect(notices.map((notice) => notice.split(' ')[0])).to.include.members([
+      ...new Set(wrapped),
+      'yargs',
+      'zod',
+      '@bufbuild/protobuf',
+    ]);
     for (const notice of notices) expect(notice).to.match(/Permission|Apache License/);
     expect(notices.join('')).to.include('Neither the name of Google Inc.');
   });

@@ -25,7 +25,9 @@ export interface DevCluster {
 
 export async function startDevCluster(): Promise<DevCluster> {
   const parent = mkdtempSync(join(tmpdir(), 'seqsvr-transcript-'));
-  const cluster = await openDevCluster(join(parent, 'data'), { flags: ['--stores', '3', '--allocs', '2', '--no-restart'] });
+  const cluster = await openDevCluster(join(parent, 'data'), {
+    flags: ['--stores', '3', '--allocs', '2', '--no-restart'],
+  });
   const stop = async (): Promise<void> => {
     await cluster.stop();
     rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
@@ -34,7 +36,10 @@ export async function startDevCluster(): Promise<DevCluster> {
 }
 
 /** As `seqsvr dev --data FOLDER`, which stays when it stops. `program`: its main.js, when not this build's. */
-export async function openDevCluster(folder: string, options: { readonly flags: readonly string[]; readonly program?: string }): Promise<DevCluster> {
+export async function openDevCluster(
+  folder: string,
+  options: { readonly flags: readonly string[]; readonly program?: string },
+): Promise<DevCluster> {
   const port = await anyFreePort();
   const child = run(options.program ?? PROGRAM, ['dev', '--data', folder, '--port', String(port), ...options.flags]);
   const stop = (): Promise<void> => end(child);
@@ -42,12 +47,25 @@ export async function openDevCluster(folder: string, options: { readonly flags: 
   return { address: `127.0.0.1:${port}`, folder, stop };
 }
 
-/** A StoreSvr alone with an admin port, which the nodes of a dev cluster do not have. `folder`: where its data go, not its own to remove. */
+/**
+ * A StoreSvr alone with an admin port, which the nodes of a dev cluster do not have. `folder`: where its data go, not
+ * its own to remove.
+ */
 export async function startAdminNode(folder: string): Promise<{ readonly admin: string; stop(): Promise<void> }> {
-  const [listen, peer, admin] = [await anyFreePort(), await anyFreePort(), await anyFreePort()].map((port) => `127.0.0.1:${port}`);
+  const [listen, peer, admin] = [await anyFreePort(), await anyFreePort(), await anyFreePort()].map(
+    (port) => `127.0.0.1:${port}`,
+  );
   const config = join(folder, 'admin-node.yaml');
   const member = { id: 1, name: 'lone', peerAddress: peer, address: listen };
-  const settings = { role: 'store', name: 'lone', cluster: 'c'.repeat(32), nodeId: 1, dataDir: join(folder, 'lone'), listen, peerListen: peer };
+  const settings = {
+    role: 'store',
+    name: 'lone',
+    cluster: 'c'.repeat(32),
+    nodeId: 1,
+    dataDir: join(folder, 'lone'),
+    listen,
+    peerListen: peer,
+  };
   writeFileSync(config, JSON.stringify({ ...settings, adminListen: admin, members: [member] }));
   const child = run(PROGRAM, ['start', '--config', config]);
   const stop = (): Promise<void> => end(child);

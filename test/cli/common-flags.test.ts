@@ -5,7 +5,16 @@ import { parseConnection } from '../../src/cli/connection.js';
 import { chooseCommand } from '../../src/cli/program.js';
 import { processTerminal } from '../../src/cli/terminal.js';
 
-const COMMON = { endpoints: 'h:1', timeout: '9s', context: 'prod', ca: 'ca.crt', cert: 'a.crt', key: 'a.key', 'token-file': 'token', output: 'json' };
+const COMMON = {
+  endpoints: 'h:1',
+  timeout: '9s',
+  context: 'prod',
+  ca: 'ca.crt',
+  cert: 'a.crt',
+  key: 'a.key',
+  'token-file': 'token',
+  output: 'json',
+};
 
 /** Parses a command line without running it. */
 async function parse(args: readonly string[]): Promise<{ isChosen: boolean; out: string; talk: string }> {
@@ -28,7 +37,9 @@ function requiredBy(help: string): string[] {
 
 describe('the common flags', () => {
   const flags = Object.entries(COMMON).flatMap(([flag, value]) => [`--${flag}`, value]);
-  const paths = Object.entries(COMMANDS).flatMap(([noun, commands]) => (commands.length === 0 ? [[noun]] : commands.map((each) => [noun, each])));
+  const paths = Object.entries(COMMANDS).flatMap(([noun, commands]) =>
+    commands.length === 0 ? [[noun]] : commands.map((each) => [noun, each]),
+  );
   for (const path of paths) {
     it(`are accepted by '${path.join(' ')}', which warns of those that it does not use`, async () => {
       const { out: help } = await parse([...path, '--help']);
@@ -47,7 +58,9 @@ describe('the common flags', () => {
   });
 
   it('do not excuse an unknown flag', async () => {
-    const error = await parse(['completion', 'bash', '--endpoints', 'h:1', '--fast']).catch((cause: Error) => cause.message);
+    const error = await parse(['completion', 'bash', '--endpoints', 'h:1', '--fast']).catch(
+      (cause: Error) => cause.message,
+    );
     expect(error).to.include('unknown flag --fast');
   });
 

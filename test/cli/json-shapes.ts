@@ -1,7 +1,8 @@
 /**
- * The shape of a value in the JSON of the tools. A word is a plain value: 'text', 'number' (exact in a double), 'boolean',
- * 'uint64' (a decimal string, up to 2^64 - 1), 'time' (ISO 8601, UTC) or 'any'; with a '?' it may be absent. A list has items
- * of its one shape. An object with the key '*' has keys of any name; a key that ends with '?' may be absent.
+ * The shape of a value in the JSON of the tools. A word is a plain value: 'text', 'number' (exact in a double),
+ * 'boolean', 'uint64' (a decimal string, up to 2^64 - 1), 'time' (ISO 8601, UTC) or 'any'; with a '?' it may be absent.
+ * A list has items of its one shape. An object with the key '*' has keys of any name; a key that ends with '?' may be
+ * absent.
  */
 export type Shape = string | readonly [Shape] | { readonly [key: string]: Shape };
 
@@ -13,7 +14,13 @@ const KEY_RUN = { firstSection: 'number', lastSection: 'number' };
 const RUN = { ...KEY_RUN, firstUid: 'uint64', lastUid: 'uint64' };
 const LEASE = { leaseMs: 'number', driftPpm: 'number', marginMs: 'number' };
 const COMMITTED_LEASE = { ...LEASE, waitMs: 'number' };
-const POLICY = { placement: 'text', standbys: ['text'], isPaused: 'boolean', movesInFlightMax: 'number', silentShareMaxPercent: 'number' } as const;
+const POLICY = {
+  placement: 'text',
+  standbys: ['text'],
+  isPaused: 'boolean',
+  movesInFlightMax: 'number',
+  silentShareMaxPercent: 'number',
+} as const;
 const SNAPSHOT = {
   file: 'text',
   clusterId: 'text',
@@ -118,7 +125,14 @@ const KEY_SECTION = {
   isPinned: 'boolean',
 };
 const SECTION = { ...RUN, ...KEY_SECTION };
-const MOVE = { firstSection: 'number', lastSection: 'number', sectionCount: 'number', from: 'text', to: 'text', reason: 'text' };
+const MOVE = {
+  firstSection: 'number',
+  lastSection: 'number',
+  sectionCount: 'number',
+  from: 'text',
+  to: 'text',
+  reason: 'text',
+};
 const ALARM = { node: 'text', alarm: 'text', since: 'time', last: 'time', what: 'text' };
 const LEADER = { name: 'text', id: 'number', term: 'uint64', address: 'text' };
 const SET_MAP = {
@@ -172,7 +186,10 @@ const BENCH = {
   isInterrupted: 'boolean',
 } as const;
 
-/** What `-o json` and `-o yaml` print, besides apiVersion and kind, by kind. A field may join one of them; none changes its meaning or leaves. */
+/**
+ * What `-o json` and `-o yaml` print, besides apiVersion and kind, by kind. A field may join one of them; none changes
+ * its meaning or leaves.
+ */
 export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   Sequence: { ...COUNTER, seq: 'uint64', first: 'uint64?', last: 'uint64?' },
   SequenceBatch: { items: [{ ...COUNTER, seq: 'uint64?', error: 'text?' }] },
@@ -239,8 +256,18 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     checks: [{ title: 'text', value: 'text', verdict: 'text', details: ['text'], runbook: 'text' }],
     decisions: [{ atUnixMs: 'number', kind: 'text', reason: 'text', sectionCount: 'number' }],
   },
-  CanStop: { names: ['text'], canStop: 'boolean', isLeader: 'boolean', obstacles: [{ kind: 'text', node: 'text?', message: 'text' }] },
-  ClusterVersion: { version: 'text', isSkewed: 'boolean', nodes: [{ name: 'text', role: 'text', version: 'text' }], silent: ['text'] },
+  CanStop: {
+    names: ['text'],
+    canStop: 'boolean',
+    isLeader: 'boolean',
+    obstacles: [{ kind: 'text', node: 'text?', message: 'text' }],
+  },
+  ClusterVersion: {
+    version: 'text',
+    isSkewed: 'boolean',
+    nodes: [{ name: 'text', role: 'text', version: 'text' }],
+    silent: ['text'],
+  },
   ClusterLevel: {
     level: 'number',
     reachable: 'number',
@@ -262,7 +289,16 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   EndpointHealth: { health: 'text', endpoints: [ENDPOINT] },
   EndpointStatus: { health: 'text', endpoints: [ENDPOINT] },
   EndpointHash: {
-    endpoints: [{ name: 'text', endpoint: 'text', appliedIndex: 'uint64', stateHash: 'text', verdict: 'text', comparedAt: 'uint64?' }],
+    endpoints: [
+      {
+        name: 'text',
+        endpoint: 'text',
+        appliedIndex: 'uint64',
+        stateHash: 'text',
+        verdict: 'text',
+        comparedAt: 'uint64?',
+      },
+    ],
   },
   RoutingTable: {
     version: VERSION,
@@ -274,7 +310,16 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   },
   RouteHistory: { steps: [{ version: VERSION, time: 'time', sections: 'number', reason: 'text' }] },
   RouteDiff: {
-    changes: [{ firstSection: 'number', lastSection: 'number', from: 'text', fromEpoch: 'uint64', to: 'text', toEpoch: 'uint64' }],
+    changes: [
+      {
+        firstSection: 'number',
+        lastSection: 'number',
+        from: 'text',
+        fromEpoch: 'uint64',
+        to: 'text',
+        toEpoch: 'uint64',
+      },
+    ],
   },
   RouteExplanation: {
     uid: 'uint64',
@@ -339,7 +384,17 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     allocs: [ALLOC],
   },
   ArbiterHistory: {
-    records: [{ number: 'uint64', time: 'time', term: 'uint64', kind: 'text', sections: 'number', version: VERSION, reason: 'text' }],
+    records: [
+      {
+        number: 'uint64',
+        time: 'time',
+        term: 'uint64',
+        kind: 'text',
+        sections: 'number',
+        version: VERSION,
+        reason: 'text',
+      },
+    ],
   },
   Policy: { policy: POLICY },
   Lease: { lease: COMMITTED_LEASE, writeTimeoutMs: 'number', 'lowering?': { fromMs: 'number', leftMs: 'number' } },
@@ -379,8 +434,17 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
       },
     ],
   },
-  ConfigSettings: { file: 'text', role: 'text', settings: [{ key: 'text', value: 'any?', origin: 'text', line: 'number?' }] },
-  ConfigWritten: { clusterId: 'text', isWritten: 'boolean', files: [{ name: 'text', role: 'text', file: 'text' }], certificates: ['text'] },
+  ConfigSettings: {
+    file: 'text',
+    role: 'text',
+    settings: [{ key: 'text', value: 'any?', origin: 'text', line: 'number?' }],
+  },
+  ConfigWritten: {
+    clusterId: 'text',
+    isWritten: 'boolean',
+    files: [{ name: 'text', role: 'text', file: 'text' }],
+    certificates: ['text'],
+  },
   Doctor: { verdict: 'text', findings: [{ check: 'text', verdict: 'text', what: 'text', todo: 'text' }] },
   LogLevels: { nodes: [{ admin: 'text', level: 'text', usual: 'text', leftMs: 'number?' }] },
   DebugPages: { page: 'text', nodes: [{ admin: 'text', shown: 'any' }] },

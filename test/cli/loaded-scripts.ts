@@ -12,11 +12,21 @@ import { text } from 'node:stream/consumers';
 export async function runListingScripts(program: string, line: string, env: NodeJS.ProcessEnv = {}) {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-loading-'));
   try {
-    const child = spawn(process.execPath, [program, ...line.split(' ')], { env: { ...env, NODE_V8_COVERAGE: folder, XDG_CONFIG_HOME: folder } });
+    const child = spawn(process.execPath, [program, ...line.split(' ')], {
+      env: { ...env, NODE_V8_COVERAGE: folder, XDG_CONFIG_HOME: folder },
+    });
     const [out, talk] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
-    const { result } = JSON.parse(readFileSync(join(folder, readdirSync(folder)[0]!), 'utf8')) as { result: { url: string }[] };
+    const { result } = JSON.parse(readFileSync(join(folder, readdirSync(folder)[0]!), 'utf8')) as {
+      result: { url: string }[];
+    };
     const scripts = result.map(({ url }) => url).filter((url) => url.startsWith('file:'));
-    return { code: child.exitCode, out, talk, scripts, isBundled: scripts.some((url) => url.endsWith('/dist/bundle/main.js')) };
+    return {
+      code: child.exitCode,
+      out,
+      talk,
+      scripts,
+      isBundled: scripts.some((url) => url.endsWith('/dist/bundle/main.js')),
+    };
   } finally {
     rmSync(folder, { recursive: true });
   }

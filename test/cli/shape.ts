@@ -11,7 +11,9 @@ const IS: Readonly<Record<string, (value: unknown) => boolean>> = {
   any: () => true,
 };
 
-/** What of a value is not as its shape says, each with its place: a field too many is as wrong as one that is missing. */
+/**
+ * What of a value is not as its shape says, each with its place: a field too many is as wrong as one that is missing.
+ */
 export function mismatches(value: unknown, shape: Shape, place = '$'): string[] {
   if (typeof shape === 'string') {
     const is = IS[shape.replace(/\?$/, '')];
@@ -26,7 +28,8 @@ export function mismatches(value: unknown, shape: Shape, place = '$'): string[] 
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return [`${place} is no object`];
   const fields = value as Readonly<Record<string, unknown>>;
   const any = shape['*'];
-  if (any !== undefined) return Object.entries(fields).flatMap(([key, field]) => mismatches(field, any, `${place}.${key}`));
+  if (any !== undefined)
+    return Object.entries(fields).flatMap(([key, field]) => mismatches(field, any, `${place}.${key}`));
   const unknown = Object.keys(fields).filter((key) => !Object.hasOwn(shape, key) && !Object.hasOwn(shape, `${key}?`));
   return [
     ...unknown.map((key) => `${place}.${key} is not in the shape`),

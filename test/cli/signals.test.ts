@@ -18,8 +18,14 @@ describe('the signals of a log rotation', function () {
   });
   after(() => rmSync(folder, { recursive: true }));
 
-  /** Runs `seqsvr version` between two pieces of code, in one process. Resolves with whether the debugger is open at the end. */
-  async function isDebuggerOpen(program: string, { first = '', last = '', flag = '--inspect-port=127.0.0.1:0' }): Promise<boolean> {
+  /**
+   * Runs `seqsvr version` between two pieces of code, in one process. Resolves with whether the debugger is open at the
+   * end.
+   */
+  async function isDebuggerOpen(
+    program: string,
+    { first = '', last = '', flag = '--inspect-port=127.0.0.1:0' },
+  ): Promise<boolean> {
     const file = join(folder, 'run.mjs');
     const lines = [
       "import inspector from 'node:inspector';",
@@ -42,7 +48,8 @@ describe('the signals of a log rotation', function () {
     it(`neither end ${program} nor open its debugger`, async () => {
       // SIGWINCH is harmless, and arrives after the others.
       const last = `
-        for (const signal of ['SIGUSR1', 'SIGUSR2', 'SIGHUP']) if (process.listenerCount(signal) === 0) throw new Error(signal);
+        for (const signal of ['SIGUSR1', 'SIGUSR2', 'SIGHUP']) if (process.listenerCount(signal) === 0)
+          throw new Error(signal);
         const arrived = once(process, 'SIGWINCH');
         for (const signal of ['SIGUSR1', 'SIGUSR2', 'SIGHUP', 'SIGWINCH']) process.kill(process.pid, signal);
         await arrived;`;

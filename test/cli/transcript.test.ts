@@ -61,7 +61,10 @@ const HISTORY = `${JSON.stringify({
   outcome: { type: 'numbers', first: '7', last: '7' },
 })}\n`;
 
-/** In this order, on one cluster. `ADDRESS` is where it is, `FOLDER` its data, `OTHER` the AllocSvr that has not the last section, `ADMIN` the admin port of a node beside it. */
+/**
+ * In this order, on one cluster. `ADDRESS` is where it is, `FOLDER` its data, `OTHER` the AllocSvr that has not the
+ * last section, `ADMIN` the admin port of a node beside it.
+ */
 const STEPS: readonly Step[] = [
   { line: 'seq next 42', kind: 'Sequence' },
   { line: 'seq next 42 -n 5', kind: 'Sequence' },
@@ -107,7 +110,11 @@ const STEPS: readonly Step[] = [
   { line: 'member add store-4 127.0.0.1:1', codes: [3], says: 'store-4 does not answer' },
   { line: 'member promote store-2 --dry-run', kind: 'DryRun' },
   { line: 'member promote store-2', codes: [2], says: 'store-2' },
-  { line: 'member remove store-9 --yes', codes: [2], says: 'no member is called store-9; there are store-1, store-2, store-3' },
+  {
+    line: 'member remove store-9 --yes',
+    codes: [2],
+    says: 'no member is called store-9; there are store-1, store-2, store-3',
+  },
   { line: 'member remove store-3 --dry-run', kind: 'DryRun' },
   { line: 'member remove store-3', codes: [5], says: 'give --yes to proceed' },
   { line: 'member replace store-3 --dry-run', codes: [2], says: 'needs no new data' },
@@ -170,7 +177,11 @@ const STEPS: readonly Step[] = [
   { line: 'snapshot list FOLDER', codes: [4, 0], kind: 'SnapshotList', says: 'has no good snapshot' },
   { line: 'snapshot schedule --dir FOLDER --once', says: 'saved FOLDER' },
   { line: 'snapshot list FOLDER --max-age 5m', kind: 'SnapshotList' },
-  { line: 'snapshot restore FOLDER/t.snap --config FOLDER/config/store-1.yaml --data-dir FOLDER/x', codes: [5], says: '--bump auto' },
+  {
+    line: 'snapshot restore FOLDER/t.snap --config FOLDER/config/store-1.yaml --data-dir FOLDER/x',
+    codes: [5],
+    says: '--bump auto',
+  },
   {
     line: 'snapshot restore FOLDER/t.snap --config FOLDER/config/store-1.yaml --data-dir FOLDER/x --bump auto',
     codes: [5],
@@ -190,7 +201,11 @@ const STEPS: readonly Step[] = [
   { line: 'store check', kind: 'EndpointHash' },
   { line: 'store compact', codes: [2], says: 'the log is compacted automatically' },
   { line: 'store recover --force-new-cluster --config FOLDER/config/store-1.yaml --dry-run', kind: 'DryRun' },
-  { line: 'store recover --force-new-cluster --config FOLDER/config/store-1.yaml', codes: [5], says: 'FORCED RECOVERY' },
+  {
+    line: 'store recover --force-new-cluster --config FOLDER/config/store-1.yaml',
+    codes: [5],
+    says: 'FORCED RECOVERY',
+  },
   { line: 'bench --duration 200ms --warm-up 0s --callers 4 --yes', kind: 'Bench' },
   { line: 'bench --keys 100 --duration 200ms --warm-up 0s --callers 4 --yes', kind: 'Bench' },
   { line: 'bench', codes: [5], says: 'give --yes to proceed' },
@@ -199,11 +214,15 @@ const STEPS: readonly Step[] = [
   { line: 'verify --history FOLDER/history.jsonl', kind: 'Verification' },
   { line: 'cert create-ca --out FOLDER/tls', kind: 'CertificateMade' },
   {
-    line: 'cert create-node --role store --name s1 --host s1.example,10.0.0.1 --ca-cert FOLDER/tls/ca.crt --ca-key FOLDER/tls/ca.key --out FOLDER/tls',
+    line:
+      'cert create-node --role store --name s1 --host s1.example,10.0.0.1 ' +
+      '--ca-cert FOLDER/tls/ca.crt --ca-key FOLDER/tls/ca.key --out FOLDER/tls',
     kind: 'CertificateMade',
   },
   {
-    line: 'cert create-client --role admin --name carol --days 3 --ca-cert FOLDER/tls/ca.crt --ca-key FOLDER/tls/ca.key --out FOLDER/tls',
+    line:
+      'cert create-client --role admin --name carol --days 3 --ca-cert ' +
+      'FOLDER/tls/ca.crt --ca-key FOLDER/tls/ca.key --out FOLDER/tls',
     kind: 'CertificateMade',
   },
   { line: 'cert inspect FOLDER/tls/ca.crt FOLDER/tls/s1.crt', kind: 'Certificates' },
@@ -266,7 +285,9 @@ describe('the transcript of the whole command tree', function () {
     process.env['XDG_CONFIG_HOME'] = cluster.folder;
     await untilDealtOut();
   });
-  /** A cluster that has just started may still deal its sections out; what is moved meanwhile is moved on. Sets `other`. */
+  /**
+   * A cluster that has just started may still deal its sections out; what is moved meanwhile is moved on. Sets `other`.
+   */
   async function untilDealtOut(): Promise<void> {
     for (;;) {
       const plan = await run('section rebalance --plan', ...at(''), '-o', 'json');
@@ -274,7 +295,9 @@ describe('the transcript of the whole command tree', function () {
       // Asking takes a processor too, which the cluster needs.
       await delay(ASK_EVERY_MS);
     }
-    const { sections } = JSON.parse((await run('section list', ...at(''), '-o', 'json')).out) as { sections: { alloc: string }[] };
+    const { sections } = JSON.parse((await run('section list', ...at(''), '-o', 'json')).out) as {
+      sections: { alloc: string }[];
+    };
     other = sections.at(-1)?.alloc === 'alloc-1' ? 'alloc-2' : 'alloc-1';
   }
 
@@ -306,7 +329,10 @@ describe('the transcript of the whole command tree', function () {
 
   /** Commands that ask a cluster have the option; the others refuse it. */
   const isOffline = (line: string): boolean =>
-    /^(debug (?!bundle)|store recover|store compact|verify|init|config|version$|cert|snapshot (status|verify|list|restore))\b/.test(line);
+    new RegExp(
+      '^(debug (?!bundle)|store recover|store compact|verify|init|config|version$|cert' +
+        String.raw`|snapshot (status|verify|list|restore))\b`,
+    ).test(line);
   const at = (line: string): string[] => (isOffline(line) ? [] : ['--endpoints', cluster.address]);
 
   for (const { line, codes = [0], kind, says, isByContext } of STEPS) {
@@ -341,15 +367,27 @@ describe('the transcript of the whole command tree', function () {
     const { talk } = await run('section pin 43205..43206', ...at(''));
     const [, endpoint, request = ''] = /\nasked (127\.0\.0\.1:\d+), request ([0-9a-f]{12})\n/.exec(talk) ?? [];
     expect(endpoint, talk).to.be.a('string');
-    const logs = readdirSync(join(cluster.folder, 'logs')).map((file) => readFileSync(join(cluster.folder, 'logs', file), 'utf8'));
+    const logs = readdirSync(join(cluster.folder, 'logs')).map((file) =>
+      readFileSync(join(cluster.folder, 'logs', file), 'utf8'),
+    );
     const lines = logs.flatMap((text) => text.split('\n').filter((line) => line.includes(`"request":"${request}"`)));
     expect(lines).to.have.length(1);
-    expect(JSON.parse(lines[0] ?? '')).to.include({ event: 'audit', method: '/seqsvr.v1.PlacementService/PinSections', outcome: 'INVALID_ARGUMENT' });
+    expect(JSON.parse(lines[0] ?? '')).to.include({
+      event: 'audit',
+      method: '/seqsvr.v1.PlacementService/PinSections',
+      outcome: 'INVALID_ARGUMENT',
+    });
   });
 
   it('prints names alone with -o id, for every list and nothing else', async () => {
     for (const { line, codes = [0], kind, isByContext } of STEPS) {
-      if (kind === undefined || isByContext || !/ (list|show|status|health|version|history|get-contexts)\b/.test(line) || codes[0] !== 0) continue;
+      if (
+        kind === undefined ||
+        isByContext ||
+        !/ (list|show|status|health|version|history|get-contexts)\b/.test(line) ||
+        codes[0] !== 0
+      )
+        continue;
       const { code, out } = await run(line, ...at(line), '-o', 'id');
       const isList = hasIds(pathOf(line.split(' ')));
       // There is only the set that answers, and it has no name.
@@ -362,7 +400,9 @@ describe('the transcript of the whole command tree', function () {
 
   it('ends with 130 on Ctrl-C, whatever it is doing', async () => {
     const main = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
-    const child = spawn(process.execPath, [main, 'seq', 'tail', '42', '--endpoints', cluster.address], { stdio: ['ignore', 'pipe', 'ignore'] });
+    const child = spawn(process.execPath, [main, 'seq', 'tail', '42', '--endpoints', cluster.address], {
+      stdio: ['ignore', 'pipe', 'ignore'],
+    });
     await once(child.stdout, 'data');
     child.kill('SIGINT');
     expect(await once(child, 'exit')).to.deep.equal([130, null]);
@@ -371,8 +411,11 @@ describe('the transcript of the whole command tree', function () {
   it('shows people what it shows programs: a table, a wider one, and YAML', async () => {
     for (const { line, kind, codes = [0] } of STEPS) {
       // Once more is the same again only for what changes nothing.
-      if (kind === undefined || !/ (list|show|status|info|health|hash|explain|history)\b|--dry-run/.test(line)) continue;
-      const [table, wide, yaml] = await Promise.all(['table', 'wide', 'yaml'].map((format) => run(line, ...at(line), '-o', format)));
+      if (kind === undefined || !/ (list|show|status|info|health|hash|explain|history)\b|--dry-run/.test(line))
+        continue;
+      const [table, wide, yaml] = await Promise.all(
+        ['table', 'wide', 'yaml'].map((format) => run(line, ...at(line), '-o', format)),
+      );
       expect(table?.out, line)
         .to.match(/\S/)
         .and.not.to.match(/undefined|\[object|NaN/);
@@ -385,7 +428,9 @@ describe('the transcript of the whole command tree', function () {
 
   it('tells what changed hands by a move, between the versions before and after it', async () => {
     const steps = async () =>
-      JSON.parse((await run('route history --limit 1000', ...at(''), '-o', 'json')).out) as { steps: { version: { value: string } }[] };
+      JSON.parse((await run('route history --limit 1000', ...at(''), '-o', 'json')).out) as {
+        steps: { version: { value: string } }[];
+      };
     const before = (await steps()).steps.at(-1)?.version.value ?? '0';
     await run('section move 42949 --to OTHER --yes', ...at(''));
     await run('section move 42949 --to OWNER --yes', ...at(''));
@@ -408,17 +453,28 @@ describe('the transcript of the whole command tree', function () {
     // A caller that says it has seen more than was ever handed out.
     await client.next(42n, { floor: 2n ** 40n, timeoutMs: 500 }).catch(() => undefined);
     const listed = await run('alarm list', ...at(''), '-o', 'json');
-    expect([listed.code, (JSON.parse(listed.out) as { alarms: { alarm: string }[] }).alarms.map(({ alarm }) => alarm)]).to.deep.equal([4, ['ORDER']]);
+    expect([
+      listed.code,
+      (JSON.parse(listed.out) as { alarms: { alarm: string }[] }).alarms.map(({ alarm }) => alarm),
+    ]).to.deep.equal([4, ['ORDER']]);
     expect((await run('cluster status', ...at(''))).out).to.include("alarms: 1; 'seqctl alarm list' shows them");
     expect((await run('alarm disarm', ...at(''))).out).to.include('ORDER');
     expect((await run('alarm list', ...at(''))).code).to.equal(0);
   });
 
   it('completes names as the cluster has them, and waits for no cluster that is not there', async () => {
-    expect((await run(`__complete --endpoints ${cluster.address} member remove`, '')).out).to.equal('store-1\nstore-2\nstore-3\n');
-    expect((await run(`__complete --endpoints ${cluster.address} section move 5 --to`, 'alloc-1')).out).to.equal('alloc-1\n');
+    expect((await run(`__complete --endpoints ${cluster.address} member remove`, '')).out).to.equal(
+      'store-1\nstore-2\nstore-3\n',
+    );
+    expect((await run(`__complete --endpoints ${cluster.address} section move 5 --to`, 'alloc-1')).out).to.equal(
+      'alloc-1\n',
+    );
     expect((await run('__complete config use-context', '')).out).to.equal('here\nnowhere\n');
-    expect(await run('__complete --endpoints 127.0.0.1:1 member remove', '')).to.deep.equal({ code: 0, out: '', talk: '' });
+    expect(await run('__complete --endpoints 127.0.0.1:1 member remove', '')).to.deep.equal({
+      code: 0,
+      out: '',
+      talk: '',
+    });
   });
 
   it('has exit code 3 where nobody listens, and 2 for what is no command, whatever the format', async () => {
@@ -430,10 +486,19 @@ describe('the transcript of the whole command tree', function () {
   describe('while nodes die', () => {
     const status = async () => {
       const { code, out } = await run('cluster status', ...at('cluster status'), '-o', 'json');
-      return { code, view: JSON.parse(out) as { health: string; nodes: { name: string; role: string; pid?: number; state: string }[] } };
+      return {
+        code,
+        view: JSON.parse(out) as {
+          health: string;
+          nodes: { name: string; role: string; pid?: number; state: string }[];
+        },
+      };
     };
-    const kill = async (isVictim: (node: { readonly name: string; readonly role: string; readonly state: string }) => boolean): Promise<void> => {
-      for (const node of (await status()).view.nodes) if (isVictim(node) && node.pid !== undefined) process.kill(node.pid, 'SIGKILL');
+    const kill = async (
+      isVictim: (node: { readonly name: string; readonly role: string; readonly state: string }) => boolean,
+    ): Promise<void> => {
+      for (const node of (await status()).view.nodes)
+        if (isVictim(node) && node.pid !== undefined) process.kill(node.pid, 'SIGKILL');
     };
     const until = async (health: string, code: number): Promise<void> => {
       let seen = await status();
@@ -445,7 +510,9 @@ describe('the transcript of the whole command tree', function () {
     it('is healthy, exit code 0, when all live', () => until('healthy', 0));
 
     it('is degraded (exit 4) without one of three stores, whose endpoint is unavailable (exit 3)', async () => {
-      const dead = (await status()).view.nodes.find(({ name }) => name === 'store-3') as unknown as { readonly address: string };
+      const dead = (await status()).view.nodes.find(({ name }) => name === 'store-3') as unknown as {
+        readonly address: string;
+      };
       await kill(({ name }) => name === 'store-3');
       await until('degraded', 4);
       expect((await run(`endpoint health --endpoints ${dead.address}`)).code).to.equal(3);

@@ -1,7 +1,9 @@
 import { processOutput } from '../../src/cli/output.js';
 import { runProgram } from '../../src/cli/program.js';
 
-/** Runs each argument as a command line, and prints its exit code. One process serves many, which saves their starts. */
+/**
+ * Runs each argument as a command line, and prints its exit code. One process serves many, which saves their starts.
+ */
 for (const line of process.argv.slice(2)) {
   const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
   const code = await runProgram(line.split(' '), {

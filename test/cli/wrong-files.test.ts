@@ -68,7 +68,9 @@ describe('the wrong file, with a heap of 128 MB', function () {
   for (const [name, write] of Object.entries({ ...FILES, ...YAML_FILES })) {
     it(`is rejected without a control character: ${name}`, async () => {
       write(join(folder, 'wrong'));
-      const lines = (name in FILES ? COMMANDS : ['config check wrong']).map((line) => line.replace('SERVER', server.address));
+      const lines = (name in FILES ? COMMANDS : ['config check wrong']).map((line) =>
+        line.replace('SERVER', server.address),
+      );
       const [files, contexts] = [await run(lines, join(folder, 'none')), await run(['seq next 1'], folder)];
       const expected = [...lines, 'seq next 1'].map((line) => `2 ${line}\n`).join('');
       expect(files.stdout + contexts.stdout, (files.stderr + contexts.stderr).slice(0, 4_000)).to.equal(expected);

@@ -24,7 +24,9 @@ const ANSWER_LIMIT_MS = 30_000;
 /** A counter that was advanced to this can be told from a new one. */
 const SEED = 5_000n;
 
-const LIBRARIES = LANGUAGES.flatMap((language) => Object.entries(language.drivers).map(([name, command]) => ({ name, language, command })));
+const LIBRARIES = LANGUAGES.flatMap((language) =>
+  Object.entries(language.drivers).map(([name, command]) => ({ name, language, command })),
+);
 const EXAMPLES = LANGUAGES.flatMap((language) =>
   language.example === undefined ? [] : [{ name: `the ${language.name} example`, language, command: language.example }],
 );
@@ -45,7 +47,8 @@ describe('real clients', function () {
 
   const newKey = (): string => `key/${(keyCount += 1)}`;
   const urlOf = (node: string): string => `redis://${cluster.addressOf(node, 'redisListen')}`;
-  const isBuilt = ({ language }: { readonly language: Language }): boolean => !absent.has(language) && !buildErrors.has(language);
+  const isBuilt = ({ language }: { readonly language: Language }): boolean =>
+    !absent.has(language) && !buildErrors.has(language);
   const startExample = (command: Command, url: string, inbox = newKey()): Example => {
     const example = new Example(command, { url, inbox, env: url.startsWith('rediss:') ? env : {} });
     programs.push(example);
@@ -65,7 +68,10 @@ describe('real clients', function () {
       await language.fetch();
     } catch (error) {
       absent.add(language);
-      console.log(`    ${language.name} is skipped, because its libraries could not be fetched: ${messageOf(error).trim().slice(0, 500)}`);
+      console.log(
+        `    ${language.name} is skipped, because its libraries could not be fetched: ` +
+          messageOf(error).trim().slice(0, 500),
+      );
       return;
     }
     await language.build?.().catch((error: unknown) => buildErrors.set(language, error));
@@ -77,7 +83,9 @@ describe('real clients', function () {
     // The compilers finish first, so that they cannot starve the leases of a running cluster.
     [secure] = await Promise.all([TlsCluster.prepare(), ...LANGUAGES.map(prepare)]);
     stops.push(() => secure.cluster.dispose());
-    env = await trustIn(secure.caFile, { hasJava: EXAMPLES.some((one) => one.language.name === 'Java' && isBuilt(one)) });
+    env = await trustIn(secure.caFile, {
+      hasJava: EXAMPLES.some((one) => one.language.name === 'Java' && isBuilt(one)),
+    });
     [cluster] = await Promise.all([startPlainCluster(), secure.start()]);
     stops.push(() => cluster.dispose());
     client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: ANSWER_LIMIT_MS });
@@ -110,8 +118,12 @@ describe('real clients', function () {
       itIn(language, 'takes numbers and ranges from the counter that the Node client uses', async () =>
         checkNumbers(await connected(urlOf('gateway-1'))),
       );
-      itIn(language, 'gets the replies of a pipeline and of MULTI in order', async () => checkBatches(await connected(urlOf('alloc-1')), 2_000));
-      itIn(language, 'reserves, settles and reads the stable number', async () => checkWriting(await connected(urlOf('gateway-1'))));
+      itIn(language, 'gets the replies of a pipeline and of MULTI in order', async () =>
+        checkBatches(await connected(urlOf('alloc-1')), 2_000),
+      );
+      itIn(language, 'reserves, settles and reads the stable number', async () =>
+        checkWriting(await connected(urlOf('gateway-1'))),
+      );
 
       itIn(language, 'is told why GET is refused, and keeps its connection', async () => {
         const driver = await connected(urlOf('gateway-1'));
@@ -131,17 +143,25 @@ describe('real clients', function () {
         await checkWriting(driver);
       });
 
-      itIn(language, 'gets every reply of a pipeline of 60,000 (long)', async () => checkBatches(await connected(urlOf('gateway-1')), 60_000));
+      itIn(language, 'gets every reply of a pipeline of 60,000 (long)', async () =>
+        checkBatches(await connected(urlOf('gateway-1')), 60_000),
+      );
     });
   }
 
   for (const { name, language, command } of EXAMPLES) {
     describe(name, () => {
-      itIn(language, 'delivers its messages in order, past one that was rolled back', () => checkExample(startExample(command, urlOf('gateway-1'))));
-      itIn(language, 'does so over TLS with a token', () => checkExample(startExample(command, secure.urlOf('gateway-1'))));
+      itIn(language, 'delivers its messages in order, past one that was rolled back', () =>
+        checkExample(startExample(command, urlOf('gateway-1'))),
+      );
+      itIn(language, 'does so over TLS with a token', () =>
+        checkExample(startExample(command, secure.urlOf('gateway-1'))),
+      );
       const { documentedExample } = language;
       if (documentedExample !== undefined)
-        itIn(language, 'does so when its own build file starts it (long)', () => checkExample(startExample(documentedExample(), urlOf('gateway-1'))));
+        itIn(language, 'does so when its own build file starts it (long)', () =>
+          checkExample(startExample(documentedExample(), urlOf('gateway-1'))),
+        );
 
       itIn(language, 'stores a record again if readers have passed its number (long)', async () => {
         const inbox = newKey();
@@ -168,7 +188,11 @@ describe('real clients', function () {
     }
     const keys = await Promise.all(cluster.allocNames.map(async (alloc) => (await keysOf(cluster, alloc))(newKey())));
     await Promise.all(keys.map((key) => client.key(key).advance(SEED)));
-    const numbers = await callWithGeneratedStub({ folder: cluster.path('stub'), address: cluster.addressOf('gateway-1'), keys });
+    const numbers = await callWithGeneratedStub({
+      folder: cluster.path('stub'),
+      address: cluster.addressOf('gateway-1'),
+      keys,
+    });
     expect(numbers.map((seq) => seq > SEED)).to.deep.equal([true, true]);
   });
 
@@ -193,7 +217,8 @@ describe('real clients', function () {
         callers.set(name, caller);
         workers.set(name, caller);
       }
-      for (const { name, command } of EXAMPLES.filter(isBuilt)) workers.set(name, senderOf(startExample(command, balancer.url, doomedKey(newKey()))));
+      for (const { name, command } of EXAMPLES.filter(isBuilt))
+        workers.set(name, senderOf(startExample(command, balancer.url, doomedKey(newKey()))));
     });
 
     for (const { victim, role, isHidden } of [
@@ -212,7 +237,8 @@ describe('real clients', function () {
             if (failure !== undefined) throw failure;
             const errors = callers.get(name)?.errors.splice(0) ?? [];
             if (isHidden) expect(errors.filter(({ afterMs }) => afterMs < HELD_MS)).to.deep.equal([]);
-            if (errors.length > 0) console.log(`        ${name} reported ${errors.length} errors; the first: ${errors[0]?.message}`);
+            if (errors.length > 0)
+              console.log(`        ${name} reported ${errors.length} errors; the first: ${errors[0]?.message}`);
           });
         }
 
@@ -235,7 +261,10 @@ describe('real clients', function () {
   async function checkBatches(driver: Driver, count: number): Promise<void> {
     const names = Array.from({ length: 10 }, newKey);
     const keys = Array.from({ length: count + 20 }, (_, at) => names[at % names.length]!);
-    checkOrder(keys, [...(await driver.incrAll('pipeline', keys.slice(0, count))), ...(await driver.incrAll('multi', keys.slice(count)))]);
+    checkOrder(keys, [
+      ...(await driver.incrAll('pipeline', keys.slice(0, count))),
+      ...(await driver.incrAll('multi', keys.slice(count))),
+    ]);
   }
 
   async function checkWriting(driver: Driver): Promise<void> {

@@ -6,8 +6,9 @@ export class LibraryError extends Error {
 }
 
 /**
- * One Redis library, in a process of its own language. The process reads a request from each line of its input, runs it by the
- * library's usual method, and prints `ok` and the flattened reply, or `error` and a message. All checks are made on this side.
+ * One Redis library, in a process of its own language. The process reads a request from each line of its input, runs it
+ * by the library's usual method, and prints `ok` and the flattened reply, or `error` and a message. All checks are made
+ * on this side.
  *
  * - `connect URL default|resp2` replaces the client, and sends `ECHO connected`.
  * - `incr KEY`, `incrby KEY COUNT` and `get KEY` send one command.

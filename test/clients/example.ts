@@ -1,15 +1,24 @@
 import { expect } from 'chai';
 import { type Command, type Env, Program } from './program.js';
 
-/** A run of one of the examples. They print `next N`, write each line of their input, and print `received N TEXT` for each record. */
+/**
+ * A run of one of the examples. They print `next N`, write each line of their input, and print `received N TEXT` for
+ * each record.
+ */
 export class Example extends Program {
   #last: { readonly seq: bigint; readonly text: string } | undefined;
 
-  constructor(command: Command, { url, inbox, env }: { readonly url: string; readonly inbox: string; readonly env: Env }) {
+  constructor(
+    command: Command,
+    { url, inbox, env }: { readonly url: string; readonly inbox: string; readonly env: Env },
+  ) {
     super(command, { ...env, SEQSVR_URL: url, INBOX: inbox });
   }
 
-  /** Checks that its follower delivers this text next, and returns its number. A late record may come again under a higher one. */
+  /**
+   * Checks that its follower delivers this text next, and returns its number. A late record may come again under a
+   * higher one.
+   */
   async receive(text: string): Promise<bigint> {
     // Maven may print colour codes first.
     if (this.#last === undefined) expect(await this.read()).to.match(/next [1-9]\d*$/);

@@ -2,7 +2,10 @@ import { Redis, type RedisOptions } from 'ioredis';
 import { messageOf } from '../../src/base/errors.js';
 import { pause } from '../jepsen/until.js';
 
-/** The application of failover.ts: it prints one number after another. Its arguments are a key, the options of ioredis as JSON, and `wait` or not. */
+/**
+ * The application of failover.ts: it prints one number after another. Its arguments are a key, the options of ioredis
+ * as JSON, and `wait` or not.
+ */
 const PACE_MS = 10;
 const WAIT_MS = 1_000;
 const [key = '', options = '', mode] = process.argv.slice(2);

@@ -33,7 +33,10 @@ export interface Site {
   readonly onStop: (stop: () => Promise<unknown>) => void;
 }
 
-/** A store and an AllocSvr on each host, with default settings. The primary's host has both the key's owner and the Raft leader. */
+/**
+ * A store and an AllocSvr on each host, with default settings. The primary's host has both the key's owner and the Raft
+ * leader.
+ */
 export async function startSeqsvr({ network, folder, onStop }: Site): Promise<System> {
   const hostOf = (node: string): string => node.replace(/^\w+/, 'host');
   const nodeAt = (host: string, role: string): string => host.replace('host', role);
@@ -44,33 +47,48 @@ export async function startSeqsvr({ network, folder, onStop }: Site): Promise<Sy
   });
   onStop(() => cluster.dispose());
   await until('the AllocSvrs have equal shares', START_LIMIT_MS, async () => {
-    const shares = await Promise.all(cluster.allocNames.map(async (name) => (await cluster.allocStatus(name)).sectionCount));
+    const shares = await Promise.all(
+      cluster.allocNames.map(async (name) => (await cluster.allocStatus(name)).sectionCount),
+    );
     return Math.min(...shares) >= 0.9 * Math.max(...shares) || undefined;
   });
   const primary = hostOf(await cluster.leader());
   return {
     key: (await keysOf(cluster, nodeAt(primary, 'alloc')))('orders'),
     primary,
-    optionsAt: (host) => ({ host: network.hostOf(host), port: portOf(cluster.addressOf(nodeAt(host, 'alloc'), 'redisListen')) }),
+    optionsAt: (host) => ({
+      host: network.hostOf(host),
+      port: portOf(cluster.addressOf(nodeAt(host, 'alloc'), 'redisListen')),
+    }),
     killPrimary: () => Promise.all(['store', 'alloc'].map((role) => cluster.kill(nodeAt(primary, role)))),
   };
 }
 
 /** A Redis server and a sentinel on each host, with a quorum of two. The lines are added to their default configs. */
-export async function startSentinel(site: Site, lines: { readonly redis: readonly string[]; readonly sentinel: readonly string[] }): Promise<System> {
+export async function startSentinel(
+  site: Site,
+  lines: { readonly redis: readonly string[]; readonly sentinel: readonly string[] },
+): Promise<System> {
   const { network } = site;
   const [primary] = HOSTS;
   const source = `${network.hostOf(primary)} ${REDIS_PORT}`;
-  const servers = HOSTS.map((host) => startServer(site, host, REDIS_PORT, [...(host === primary ? [] : [`replicaof ${source}`]), ...lines.redis]));
+  const servers = HOSTS.map((host) =>
+    startServer(site, host, REDIS_PORT, [...(host === primary ? [] : [`replicaof ${source}`]), ...lines.redis]),
+  );
   await untilInfo(network.hostOf(primary), REDIS_PORT, /state=online[^]*state=online/);
-  const sentinels = HOSTS.map((host) => startServer(site, host, SENTINEL_PORT, [`sentinel monitor counters ${source} 2`, ...lines.sentinel]));
+  const sentinels = HOSTS.map((host) =>
+    startServer(site, host, SENTINEL_PORT, [`sentinel monitor counters ${source} 2`, ...lines.sentinel]),
+  );
   for (const host of HOSTS) await untilInfo(network.hostOf(host), SENTINEL_PORT, /status=ok.*slaves=2,sentinels=3/);
   return {
     key: 'orders',
     primary,
     optionsAt: (own) => ({
       name: 'counters',
-      sentinels: [own, ...HOSTS.filter((host) => host !== own)].map((host) => ({ host: network.hostOf(host), port: SENTINEL_PORT })),
+      sentinels: [own, ...HOSTS.filter((host) => host !== own)].map((host) => ({
+        host: network.hostOf(host),
+        port: SENTINEL_PORT,
+      })),
       // Otherwise the client keeps waiting for the silent primary after the failover.
       failoverDetector: true,
     }),
@@ -78,12 +96,25 @@ export async function startSentinel(site: Site, lines: { readonly redis: readonl
   };
 }
 
-function startServer({ network, folder, onStop }: Site, host: string, port: number, lines: readonly string[]): GuardedProcess {
+function startServer(
+  { network, folder, onStop }: Site,
+  host: string,
+  port: number,
+  lines: readonly string[],
+): GuardedProcess {
   const dir = join(folder, `${host}-${port}`);
   const config = join(dir, 'redis.conf');
   mkdirSync(dir);
-  writeFileSync(config, [`bind ${network.hostOf(host)}`, `port ${port}`, 'protected-mode no', `dir "${dir}"`, ...lines, ''].join('\n'));
-  const [program = '', ...args] = [...network.prefixOf(host), 'redis-server', config, ...(port === SENTINEL_PORT ? ['--sentinel'] : [])];
+  writeFileSync(
+    config,
+    [`bind ${network.hostOf(host)}`, `port ${port}`, 'protected-mode no', `dir "${dir}"`, ...lines, ''].join('\n'),
+  );
+  const [program = '', ...args] = [
+    ...network.prefixOf(host),
+    'redis-server',
+    config,
+    ...(port === SENTINEL_PORT ? ['--sentinel'] : []),
+  ];
   const server = new GuardedProcess({ program, args, logFile: join(dir, 'log') });
   onStop(() => server.stop());
   return server;
@@ -92,7 +123,9 @@ function startServer({ network, folder, onStop }: Site, host: string, port: numb
 async function untilInfo(host: string, port: number, pattern: RegExp): Promise<void> {
   // until() reports the errors of the command.
   const redis = new Redis({ host, port }).on('error', () => undefined);
-  await until(`INFO of ${host}:${port} matches ${pattern}`, START_LIMIT_MS, async () => pattern.test(await redis.info()) || undefined).finally(() =>
-    redis.disconnect(),
-  );
+  await until(
+    `INFO of ${host}:${port} matches ${pattern}`,
+    START_LIMIT_MS,
+    async () => pattern.test(await redis.info()) || undefined,
+  ).finally(() => redis.disconnect());
 }

@@ -17,7 +17,8 @@ const USAGE = `npm run failover -- [--runs N] [--only TEXT]
 
 Puts ioredis through the same failover of Redis with Sentinel and of seqsvr, on three hosts in network namespaces.
 One caller runs on the primary's host and one on another; each sends an INCR of the same key about every 10 ms.
-The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s later. It needs root, iproute2, nftables and redis-server.
+The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s later. It needs root, iproute2,
+  nftables and redis-server.
   --runs  how often each system is tried. Default 1, which takes about three minutes
   --only  the systems whose names contain this text
   --help  this
@@ -28,7 +29,10 @@ const SERVICE_LIMIT_MS = 120_000;
 const IN_FLIGHT_MS = 500;
 const CALLER = fileURLToPath(new URL('./failover-caller.js', import.meta.url));
 const COLUMNS = ['system', 'numbers', 'repeated', 'repeated by the other host alone', 'seconds without service'];
-const TUNED = { redis: ['min-replicas-to-write 1', 'min-replicas-max-lag 2'], sentinel: ['sentinel down-after-milliseconds counters 3000'] };
+const TUNED = {
+  redis: ['min-replicas-to-write 1', 'min-replicas-max-lag 2'],
+  sentinel: ['sentinel down-after-milliseconds counters 3000'],
+};
 const SYSTEMS: Readonly<Record<string, (site: Site) => Promise<System>>> = {
   'Redis with Sentinel, defaults': (site) => startSentinel(site, { redis: [], sentinel: [] }),
   'Redis with Sentinel, tuned': (site) => startSentinel(site, TUNED),
@@ -53,7 +57,11 @@ interface Outcome {
 const stops: (() => unknown)[] = [];
 
 async function main(args: readonly string[]): Promise<number> {
-  const options = { runs: { type: 'string', default: '1' }, only: { type: 'string', default: '' }, help: { type: 'boolean' } } as const;
+  const options = {
+    runs: { type: 'string', default: '1' },
+    only: { type: 'string', default: '' },
+    help: { type: 'boolean' },
+  } as const;
   const { values } = parseArgs({ args: [...args], options });
   if (values.help === true) {
     console.log(USAGE);
@@ -64,7 +72,9 @@ async function main(args: readonly string[]): Promise<number> {
   if (systems.length === 0) throw new Error(`--only must match one of: ${Object.keys(SYSTEMS).join('; ')}`);
   const whyNot = Network.whyNot();
   if (whyNot !== undefined) throw new Error(whyNot);
-  console.log(`${(await run(['redis-server', '--version'])).trim()}\ntuned: ${[...TUNED.redis, ...TUNED.sentinel].join(', ')}`);
+  console.log(
+    `${(await run(['redis-server', '--version'])).trim()}\ntuned: ${[...TUNED.redis, ...TUNED.sentinel].join(', ')}`,
+  );
 
   const scratch = makeScratch('failover');
   const network = Network.create(HOSTS);
@@ -72,15 +82,22 @@ async function main(args: readonly string[]): Promise<number> {
     network.dispose();
     scratch.dispose();
   });
-  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => void stopAll().then(() => process.exit(130)));
+  for (const signal of ['SIGINT', 'SIGTERM'] as const)
+    process.on(signal, () => void stopAll().then(() => process.exit(130)));
   const rows: string[][] = [];
   let isSafe = true;
   for (const [name, start] of systems) {
     for (let count = 1; count <= Number(values.runs); count += 1) {
       console.log(`${name}: run ${count}`);
-      const site: Site = { network, folder: mkdtempSync(join(scratch.folder, 'run-')), onStop: (stop) => void stops.push(stop) };
+      const site: Site = {
+        network,
+        folder: mkdtempSync(join(scratch.folder, 'run-')),
+        onStop: (stop) => void stops.push(stop),
+      };
       const outcome = await measure(start, site);
-      const counts = [outcome.count, outcome.repeatedCount, outcome.majorityRepeatedCount].map((value) => showFixed(value, 0));
+      const counts = [outcome.count, outcome.repeatedCount, outcome.majorityRepeatedCount].map((value) =>
+        showFixed(value, 0),
+      );
       rows.push([name, ...counts, showFixed(outcome.outageMs / 1_000, 1)]);
       isSafe &&= start !== startSeqsvr || outcome.repeatedCount === 0;
     }
@@ -101,18 +118,26 @@ async function failOver(system: System, network: Network): Promise<Outcome> {
   const { primary } = system;
   const others = HOSTS.filter((host) => host !== primary);
   const [minority, majority] = [startCaller(system, network, primary), startCaller(system, network, others[0]!)];
-  await until('both callers get numbers', SERVICE_LIMIT_MS, () => Math.min(minority.length, majority.length) >= WARM_UP_COUNT || undefined);
+  await until(
+    'both callers get numbers',
+    SERVICE_LIMIT_MS,
+    () => Math.min(minority.length, majority.length) >= WARM_UP_COUNT || undefined,
+  );
 
   stops.push(() => network.heal(primary));
   for (const host of others) network.cut(primary, host, 'both');
   const cutMs = performance.now();
   await pause(CUT_MS);
   await system.killPrimary();
-  const recovered = await until('the service returns', SERVICE_LIMIT_MS, () => majority.find(({ atMs }) => atMs > cutMs + IN_FLIGHT_MS));
-  // The successor serves for as long as the old primary did alone, so it reaches the numbers that were handed out there.
+  const recovered = await until('the service returns', SERVICE_LIMIT_MS, () =>
+    majority.find(({ atMs }) => atMs > cutMs + IN_FLIGHT_MS),
+  );
+  // The successor serves for as long as the old primary did alone, so it reaches the numbers that were handed out
+  // there.
   await pause(recovered.atMs + CUT_MS - performance.now());
 
-  const repeatsIn = (answers: readonly Answer[]): number => answers.length - new Set(answers.map(({ seq }) => seq)).size;
+  const repeatsIn = (answers: readonly Answer[]): number =>
+    answers.length - new Set(answers.map(({ seq }) => seq)).size;
   return {
     count: minority.length + majority.length,
     repeatedCount: repeatsIn([...minority, ...majority]),
@@ -123,8 +148,16 @@ async function failOver(system: System, network: Network): Promise<Outcome> {
 
 /** Returns the list to which the caller's numbers are added as they arrive. */
 function startCaller(system: System, network: Network, host: string): readonly Answer[] {
-  const [program, ...args] = [...network.prefixOf(host), process.execPath, CALLER, system.key, JSON.stringify(system.optionsAt(host))];
-  const child = spawn(program, [...args, ...(system.usesWait === true ? ['wait'] : [])], { stdio: ['pipe', 'pipe', 'ignore'] });
+  const [program, ...args] = [
+    ...network.prefixOf(host),
+    process.execPath,
+    CALLER,
+    system.key,
+    JSON.stringify(system.optionsAt(host)),
+  ];
+  const child = spawn(program, [...args, ...(system.usesWait === true ? ['wait'] : [])], {
+    stdio: ['pipe', 'pipe', 'ignore'],
+  });
   stops.push(() => child.kill('SIGKILL'));
   const answers: Answer[] = [];
   createInterface({ input: child.stdout }).on('line', (seq) => answers.push({ seq, atMs: performance.now() }));

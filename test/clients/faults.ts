@@ -15,12 +15,16 @@ export interface Worker {
 }
 
 /**
- * Keeps every worker busy while `strike` runs, and until each has completed a step that began after it. Returns the error of
- * each worker that failed or did not recover.
+ * Keeps every worker busy while `strike` runs, and until each has completed a step that began after it. Returns the
+ * error of each worker that failed or did not recover.
  */
-export async function workThrough(workers: readonly Worker[], strike: () => Promise<void>): Promise<ReadonlyMap<Worker, unknown>> {
+export async function workThrough(
+  workers: readonly Worker[],
+  strike: () => Promise<void>,
+): Promise<ReadonlyMap<Worker, unknown>> {
   const failures = new Map<Worker, unknown>();
-  const attempt = (worker: Worker, work: () => Promise<unknown>) => work().catch((error: unknown) => failures.set(worker, error));
+  const attempt = (worker: Worker, work: () => Promise<unknown>) =>
+    work().catch((error: unknown) => failures.set(worker, error));
   await Promise.all(workers.map((worker) => attempt(worker, () => worker.step())));
   let struckMs = Infinity;
   const work = async (worker: Worker): Promise<void> => {
@@ -41,9 +45,19 @@ export async function workThrough(workers: readonly Worker[], strike: () => Prom
 export class Caller implements Worker {
   /** The errors that the library gave, with how long it had waited. */
   readonly errors: { readonly message: string; readonly afterMs: number }[] = [];
-  readonly #options: { readonly name: string; readonly driver: Driver; readonly keys: readonly string[]; readonly history: History };
+  readonly #options: {
+    readonly name: string;
+    readonly driver: Driver;
+    readonly keys: readonly string[];
+    readonly history: History;
+  };
 
-  constructor(options: { readonly name: string; readonly driver: Driver; readonly keys: readonly string[]; readonly history: History }) {
+  constructor(options: {
+    readonly name: string;
+    readonly driver: Driver;
+    readonly keys: readonly string[];
+    readonly history: History;
+  }) {
     this.#options = options;
   }
 
@@ -51,7 +65,10 @@ export class Caller implements Worker {
     const { driver, keys } = this.#options;
     const pipelined = Array.from({ length: PIPELINE_ROUNDS }, () => keys).flat();
     const [key = ''] = keys;
-    return (await this.#record(pipelined, () => driver.incrAll('pipeline', pipelined))) && this.#record([key], async () => [await driver.incr(key)]);
+    return (
+      (await this.#record(pipelined, () => driver.incrAll('pipeline', pipelined))) &&
+      this.#record([key], async () => [await driver.incr(key)])
+    );
   }
 
   async #record(keys: readonly string[], send: () => Promise<bigint[]>): Promise<boolean> {

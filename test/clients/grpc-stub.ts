@@ -14,10 +14,18 @@ export function whyNoGrpcTools(): Promise<string | undefined> {
   );
 }
 
-/** Generates Python code by the block of docs/grpc.md for Debian, and returns a number for each key from the bare stub. */
-export async function callWithGeneratedStub(options: { folder: string; address: string; keys: readonly string[] }): Promise<bigint[]> {
+/**
+ * Generates Python code by the block of docs/grpc.md for Debian, and returns a number for each key from the bare stub.
+ */
+export async function callWithGeneratedStub(options: {
+  folder: string;
+  address: string;
+  keys: readonly string[];
+}): Promise<bigint[]> {
   const { folder, address, keys } = options;
-  const block = blocksOf(readFileSync(join(projectRoot, 'docs', 'grpc.md'), 'utf8')).find(({ text }) => text.includes(DEBIAN_PYTHON));
+  const block = blocksOf(readFileSync(join(projectRoot, 'docs', 'grpc.md'), 'utf8')).find(({ text }) =>
+    text.includes(DEBIAN_PYTHON),
+  );
   if (block === undefined) throw new Error(`no block of docs/grpc.md uses ${DEBIAN_PYTHON}`);
   cpSync(join(projectRoot, 'src', 'rpc', 'proto'), join(folder, 'proto'), { recursive: true });
   await run(['sh', '-ec', block.text], { cwd: folder });

@@ -1,8 +1,15 @@
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 
-/** Starts a proxy that withholds the reply to the first SEQ.RESERVE until `until` settles. Returns a function that closes it. */
-export async function holdFirstReservation(options: { port: number; targetPort: number; until: Promise<unknown> }): Promise<() => Promise<void>> {
+/**
+ * Starts a proxy that withholds the reply to the first SEQ.RESERVE until `until` settles. Returns a function that
+ * closes it.
+ */
+export async function holdFirstReservation(options: {
+  port: number;
+  targetPort: number;
+  until: Promise<unknown>;
+}): Promise<() => Promise<void>> {
   const sockets: Socket[] = [];
   let hasHeld = false;
   const server = createServer((near) => {

@@ -13,7 +13,11 @@ const EXAMPLES = join(projectRoot, 'examples');
 const WORK = join(projectRoot, 'dist', 'client-libraries');
 /** These programs are short-lived, so a quick start counts for more than fast code. */
 const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];
-const QUICK_GO = { GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`, CGO_ENABLED: '0', GOGC: '400' };
+const QUICK_GO = {
+  GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`,
+  CGO_ENABLED: '0',
+  GOGC: '400',
+};
 const MAVEN_ENV = { MAVEN_OPTS: `${process.env['MAVEN_OPTS'] ?? ''} ${QUICK_JVM.join(' ')}` };
 const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
 const JAVA_VERSION_MIN = 17;
@@ -36,12 +40,22 @@ export interface Language {
 export const LANGUAGES: readonly Language[] = [node(), python(), go(), java()];
 
 /** Runs a program to its end and returns its output. Throws with that output unless it exits with 0. */
-export function run([program, ...args]: Command, options: { cwd?: string; env?: Env; limitMs?: number } = {}): Promise<string> {
+export function run(
+  [program, ...args]: Command,
+  options: { cwd?: string; env?: Env; limitMs?: number } = {},
+): Promise<string> {
   const { cwd = projectRoot, env = {}, limitMs = STEP_LIMIT_MS } = options;
   return new Promise((resolve, reject) => {
     execFile(program, args, { cwd, env: { ...process.env, ...env }, timeout: limitMs }, (error, stdout, stderr) => {
       if (error === null) resolve(stdout);
-      else reject(new Error(error.code === 'ENOENT' ? `${program} is not installed` : `${program} failed: ${stdout + stderr || messageOf(error)}`));
+      else
+        reject(
+          new Error(
+            error.code === 'ENOENT'
+              ? `${program} is not installed`
+              : `${program} failed: ${stdout + stderr || messageOf(error)}`,
+          ),
+        );
     });
   });
 }
@@ -63,21 +77,32 @@ export async function trustIn(caFile: string, { hasJava }: { readonly hasJava: b
     '-storepass',
     'changeit',
   ]);
-  return { ...env, JDK_JAVA_OPTIONS: `-Djavax.net.ssl.trustStore=${store} -Djavax.net.ssl.trustStorePassword=changeit` };
+  return {
+    ...env,
+    JDK_JAVA_OPTIONS: `-Djavax.net.ssl.trustStore=${store} -Djavax.net.ssl.trustStorePassword=changeit`,
+  };
 }
 
 function node(): Language {
   const folder = join(WORK, 'node');
   const pins = join(HERE, 'node', 'package.json');
-  const driver = (library: string): Command => [process.execPath, join(projectRoot, 'dist/test/clients/node/driver.js'), library, folder];
+  const driver = (library: string): Command => [
+    process.execPath,
+    join(projectRoot, 'dist/test/clients/node/driver.js'),
+    library,
+    folder,
+  ];
   return {
     name: 'Node',
     fetch: () =>
       installOnce(folder, [pins], async () => {
         cpSync(pins, join(folder, 'package.json'));
-        await run(['npm', 'install', '--prefix', folder, '--no-package-lock', '--no-audit', '--no-fund', '--ignore-scripts'], {
-          limitMs: FETCH_LIMIT_MS,
-        });
+        await run(
+          ['npm', 'install', '--prefix', folder, '--no-package-lock', '--no-audit', '--no-fund', '--ignore-scripts'],
+          {
+            limitMs: FETCH_LIMIT_MS,
+          },
+        );
       }),
     drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
   };
@@ -95,7 +120,9 @@ function python(): Language {
     fetch: () =>
       installOnce(folder, pins, async () => {
         const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
-        await run(['python3', '-m', 'pip', 'install', ...flags, ...pins.flatMap((file) => ['-r', file])], { limitMs: FETCH_LIMIT_MS });
+        await run(['python3', '-m', 'pip', 'install', ...flags, ...pins.flatMap((file) => ['-r', file])], {
+          limitMs: FETCH_LIMIT_MS,
+        });
       }),
     lint: async () => {
       await ruff('format', '--diff');
@@ -115,7 +142,8 @@ function go(): Language {
       for (const cwd of Object.values(modules)) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
     },
     build: async () => {
-      for (const [name, cwd] of Object.entries(modules)) await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
+      for (const [name, cwd] of Object.entries(modules))
+        await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
     },
     lint: async () => {
       const difference = await run(['gofmt', '-d', ...Object.values(modules)]);
@@ -141,20 +169,38 @@ function java(): Language {
       if (!(version >= JAVA_VERSION_MIN)) throw new Error(`javac ${JAVA_VERSION_MIN} or newer is not installed`);
       await installOnce(folder, [pom], async () => {
         const jars = join(folder, 'jars');
-        await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, `-Dmdep.outputFile=${jars}`], { env: MAVEN_ENV, limitMs: FETCH_LIMIT_MS });
+        await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, `-Dmdep.outputFile=${jars}`], {
+          env: MAVEN_ENV,
+          limitMs: FETCH_LIMIT_MS,
+        });
         writeFileSync(argumentFile, `-cp "${folder}:${readFileSync(jars, 'utf8').trim()}"\n`);
       });
     },
     build: async () => {
-      await run(['javac', ...QUICK_JVM.map((flag) => `-J${flag}`), '-Xlint:all', '-Werror', classPath, '-d', folder, ...sources]);
+      await run([
+        'javac',
+        ...QUICK_JVM.map((flag) => `-J${flag}`),
+        '-Xlint:all',
+        '-Werror',
+        classPath,
+        '-d',
+        folder,
+        ...sources,
+      ]);
     },
     lint: async () => {
       const exports = ['api', 'code', 'file', 'main', 'parser', 'tree', 'util'].map(
         (name) => `--add-exports=jdk.compiler/com.sun.tools.javac.${name}=ALL-UNNAMED`,
       );
-      await run(main(...exports, 'com.google.googlejavaformat.java.Main', '--dry-run', '--set-exit-if-changed', ...sources));
+      await run(
+        main(...exports, 'com.google.googlejavaformat.java.Main', '--dry-run', '--set-exit-if-changed', ...sources),
+      );
     },
-    drivers: { Jedis: main('Driver', 'jedis'), Lettuce: main('Driver', 'lettuce'), "Spring's StringRedisTemplate": main('Driver', 'spring') },
+    drivers: {
+      Jedis: main('Driver', 'jedis'),
+      Lettuce: main('Driver', 'lettuce'),
+      "Spring's StringRedisTemplate": main('Driver', 'spring'),
+    },
     example: main('Inbox'),
     documentedExample: () => {
       // Maven builds beside the sources, so it gets a copy.

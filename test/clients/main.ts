@@ -6,7 +6,8 @@ import { projectRoot } from '../project-root.js';
 
 const USAGE = `npm run test:clients -- [--short | --only TEXT]
 
-Runs real Redis libraries and the examples in Go, Java and Python against real clusters, and their formatters and linters.
+Runs real Redis libraries and the examples in Go, Java and Python against real clusters, \
+and their formatters and linters.
 A language is skipped if its toolchain or registry is absent.
   --short  what the CI gate runs: all but the cases marked "(long)"
   --only   the cases whose titles contain this text
@@ -21,7 +22,9 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
-  const { default: reporter } = (await import(join(projectRoot, 'test', 'reporter.mjs'))) as { default: Mocha.ReporterConstructor };
+  const { default: reporter } = (await import(join(projectRoot, 'test', 'reporter.mjs'))) as {
+    default: Mocha.ReporterConstructor;
+  };
   const mocha = new Mocha({ reporter, failZero: true });
   if (values.short) mocha.fgrep(LONG).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);

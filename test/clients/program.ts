@@ -16,7 +16,8 @@ export class Program {
 
   constructor([program, ...args]: Command, env: Env) {
     const child = spawn(program, args, { env: { ...process.env, ...env } });
-    const note = (text: unknown): void => void (this.#errorText = `${this.#errorText}${String(text)}`.slice(-ERROR_CHARS_KEPT));
+    const note = (text: unknown): void =>
+      void (this.#errorText = `${this.#errorText}${String(text)}`.slice(-ERROR_CHARS_KEPT));
     child.on('error', note).stdin.on('error', note);
     child.stderr.on('data', note);
     this.#child = child;

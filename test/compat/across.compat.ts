@@ -75,7 +75,10 @@ for (const isReleased of [false, true]) {
         const open = await counter.reserve();
         const last = await counter.write(() => undefined);
         const { id: owner } = client.owner(READER_UID)!;
-        await side.foreign.ok(`section move 0 --to ${cluster.allocNames.find((name) => name !== owner)} --yes`, cluster.storeEndpoints);
+        await side.foreign.ok(
+          `section move 0 --to ${cluster.allocNames.find((name) => name !== owner)} --yes`,
+          cluster.storeEndpoints,
+        );
         expect(await stableNow()).to.equal(first);
         expect(client.owner(READER_UID)?.id).not.to.equal(owner);
         await counter.settle(open.id, { seq: open.seq });
@@ -87,14 +90,24 @@ for (const isReleased of [false, true]) {
       const history = new History();
       const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));
       const connect = (endpoints: readonly string[]) => side.client.SeqClient.connect({ endpoints });
-      const options = { endpoints: cluster.endpoints, uids, history, workers: 3, seed: 22, strictPercent: 10, advancePercent: 2 };
+      const options = {
+        endpoints: cluster.endpoints,
+        uids,
+        history,
+        workers: 3,
+        seed: 22,
+        strictPercent: 10,
+        advancePercent: 2,
+      };
       const workload = await Workload.start({ ...options, connect });
       await side.foreign.ok('alloc drain alloc-1', cluster.storeEndpoints);
       await side.foreign.ok('alloc resume alloc-1', cluster.storeEndpoints);
       await pause(LOAD_MS);
       await workload.stop();
       await workload.close();
-      const failed = history.operations.filter(({ outcome }) => outcome.type === 'refused' || outcome.type === 'unknown');
+      const failed = history.operations.filter(
+        ({ outcome }) => outcome.type === 'refused' || outcome.type === 'unknown',
+      );
       const { violations } = checkHistory(history.operations);
       figure(this, `${failed.length} of ${history.operations.length} calls failed, ${violations.length} violations`);
       expect(failed).to.deep.equal([]);
@@ -103,7 +116,8 @@ for (const isReleased of [false, true]) {
 
     it('reports errors to a client with the same codes', async () => {
       const client = await side.client.SeqClient.connect({ endpoints: cluster.endpoints });
-      const codeOf = (call: Promise<unknown>): Promise<unknown> => call.then(String, (error: { readonly code: unknown }) => error.code);
+      const codeOf = (call: Promise<unknown>): Promise<unknown> =>
+        call.then(String, (error: { readonly code: unknown }) => error.code);
       try {
         expect(await codeOf(client.next(GEOMETRY.lastUid + 1))).to.equal('INVALID_ARGUMENT');
         expect(await codeOf(client.advance(5, 2n ** 63n - 1n))).to.equal('INVALID_ARGUMENT');
@@ -133,7 +147,8 @@ for (const isReleased of [false, true]) {
       // Whoever saves it, the file has the whole state, which the program of the nodes can read.
       expect((await side.own.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
       // 0.1.0 cannot read the key slots of a new cluster.
-      if (hasKeys(release)) expect((await side.foreign.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
+      if (hasKeys(release))
+        expect((await side.foreign.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
     });
 
     function run(seqctl: Seqctl, { line, isLocal }: Step) {

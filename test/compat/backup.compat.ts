@@ -18,7 +18,10 @@ const LARGE_SEQ = 10n ** 12n;
 const SMALL_KEYS = Array.from({ length: 3_000 }, (_, at) => `small/${at}`);
 const WAIT_LIMIT_MS = 60_000;
 
-/** The backup host keeps its old seqctl while the cluster is upgraded, rises, and uses what the new level adds to the state. */
+/**
+ * The backup host keeps its old seqctl while the cluster is upgraded, rises, and uses what the new level adds to the
+ * state.
+ */
 describeEachRelease('backups by the released seqctl at the newest cluster level', function (release) {
   this.timeout(120_000);
   this.bail(true);
@@ -31,7 +34,12 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
   before(async function () {
     const released = await releasedOrSkip(this, release);
     [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
-    cluster = await TestCluster.start({ ...SMALL, allocs: hasKeys(release) ? 2 : 1, program: released.main, storeConfig: { geometry: HOME } });
+    cluster = await TestCluster.start({
+      ...SMALL,
+      allocs: hasKeys(release) ? 2 : 1,
+      program: released.main,
+      storeConfig: { geometry: HOME },
+    });
     clusters.push(cluster);
     await cluster.stopAll();
     for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, PROGRAM);
@@ -41,12 +49,16 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     const other = await TestCluster.start({ ...SMALL, storeConfig: { geometry: OTHER, keySlots: 0 } });
     clusters.push(other);
     writeFileSync(cluster.path('counters.csv'), 'uid,seq\n7,70000\n');
-    await until('the level rises', WAIT_LIMIT_MS, () => current.ok('cluster level raise --yes --timeout 30s', cluster.storeEndpoints));
+    await until('the level rises', WAIT_LIMIT_MS, () =>
+      current.ok('cluster level raise --yes --timeout 30s', cluster.storeEndpoints),
+    );
     const lines = [
       `set add west --home east --seeds ${other.storeEndpoints} --yes`,
       `import --from csv --file ${cluster.path('counters.csv')} --yes`,
       // This lowering outlasts the test. Release 0.1.0 cannot read a backup with a write timeout.
-      ...(hasKeys(release) ? ['lease set --write-timeout 1h --yes', 'lease set --write-timeout 5s --allow-lower --yes'] : []),
+      ...(hasKeys(release)
+        ? ['lease set --write-timeout 1h --yes', 'lease set --write-timeout 5s --allow-lower --yes']
+        : []),
     ];
     for (const line of lines) await current.ok(line, cluster.storeEndpoints);
     expect((await cluster.storeStatus('store-1')).level).to.equal(NEWEST_LEVEL);
@@ -71,7 +83,9 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
         WAIT_LIMIT_MS,
         () => /"renewalFailed".*has risen to level/.test(cluster.lastLines('alloc-2', 100)) || undefined,
       );
-      expect((await cluster.allocStatus('alloc-2')).isServing, 'it would start the key below its ceiling').to.equal(false);
+      expect((await cluster.allocStatus('alloc-2')).isServing, 'it would start the key below its ceiling').to.equal(
+        false,
+      );
       await cluster.kill('alloc-2');
       await cluster.start('alloc-1');
       expect((await client.key('large').next()) > LARGE_SEQ).to.equal(true);
@@ -97,7 +111,8 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     const restored = await restoreBy(current, 'auto');
     const { sets } = await current.ok('set list', restored.storeEndpoints);
     expect((sets as { readonly name: string }[]).map(({ name }) => name)).to.deep.equal(['east', 'west']);
-    if (hasKeys(release)) expect(await current.ok('lease show', restored.storeEndpoints)).to.include({ writeTimeoutMs: 3_600_000 });
+    if (hasKeys(release))
+      expect(await current.ok('lease show', restored.storeEndpoints)).to.include({ writeTimeoutMs: 3_600_000 });
   });
 
   if (hasKeys(release)) {
@@ -114,7 +129,9 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     const restored = await TestCluster.prepare({ ...SMALL, storeConfig: { geometry: HOME } });
     clusters.push(restored);
     const folder = restored.path('restored');
-    const restore = `snapshot restore ${cluster.path('saved.snap')} --config ${restored.configOf('store-1')} --data-dir ${folder}`;
+    const restore =
+      `snapshot restore ${cluster.path('saved.snap')} --config ` +
+      `${restored.configOf('store-1')} --data-dir ${folder}`;
     await seqctl.ok(`${restore} --bump ${bump} --confirm ${restored.clusterId}`);
     renameSync(join(folder, 'store-1'), restored.dataDirOf('store-1'));
     await restored.startAll();

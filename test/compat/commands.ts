@@ -112,23 +112,32 @@ export interface Answers {
   readonly shapes: Readonly<Record<string, Shape>>;
 }
 
-/** What is wrong with the answer to the other version: its exit code, its kind, a field that the released program documents, or a value. */
+/**
+ * What is wrong with the answer to the other version: its exit code, its kind, a field that the released program
+ * documents, or a value.
+ */
 export function differences({ line, codes = [0], kind }: Step, { own, foreign, shapes }: Answers): readonly string[] {
   const { code, out, talk } = foreign;
   if (!codes.includes(code)) return [`${line}: exit code ${code}, not ${codes.join(' or ')}: ${talk}`];
   if (own !== undefined && own.code !== code) return [`${line}: exit code ${code}, and ${own.code} for its own seqctl`];
   if (kind === undefined) return out === '' ? [] : [`${line}: prints ${out}`];
   const { apiVersion, kind: printed, ...body } = JSON.parse(out) as Record<string, unknown>;
-  if (apiVersion !== 'seqsvr/v1' || printed !== kind) return [`${line}: prints a ${String(apiVersion)} ${String(printed)}`];
+  if (apiVersion !== 'seqsvr/v1' || printed !== kind)
+    return [`${line}: prints a ${String(apiVersion)} ${String(printed)}`];
   // A field may join a kind.
-  const wrong = mismatches(body, shapes[kind] ?? 'nothing').filter((problem) => !problem.endsWith('is not in the shape'));
-  const other = own === undefined || PASSING_KINDS.has(kind) ? [] : valueDifferences(JSON.parse(own.out), JSON.parse(out), '$');
+  const wrong = mismatches(body, shapes[kind] ?? 'nothing').filter(
+    (problem) => !problem.endsWith('is not in the shape'),
+  );
+  const other =
+    own === undefined || PASSING_KINDS.has(kind) ? [] : valueDifferences(JSON.parse(own.out), JSON.parse(out), '$');
   return [...wrong, ...other].map((problem) => `${line}: ${problem}`);
 }
 
 function valueDifferences(own: unknown, foreign: unknown, place: string): readonly string[] {
   if (typeof own !== 'object' || own === null || typeof foreign !== 'object' || foreign === null)
-    return own === foreign ? [] : [`${place} is ${JSON.stringify(foreign)}, and ${JSON.stringify(own)} for its own seqctl`];
+    return own === foreign
+      ? []
+      : [`${place} is ${JSON.stringify(foreign)}, and ${JSON.stringify(own)} for its own seqctl`];
   const others = foreign as Readonly<Record<string, unknown>>;
   return Object.entries(own)
     .filter(([key]) => Object.hasOwn(others, key) && !OF_THE_MOMENT.has(key))

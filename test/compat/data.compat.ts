@@ -28,13 +28,16 @@ const COMPACTED_LIMIT_MS = 30_000;
 const REMOVED_LIMIT_MS = 30_000;
 
 /**
- * One story on real processes: a cluster of the released program is used, this program opens its data and goes on, the released one takes
- * them back, and so on. One history of all calls from start to end shows whatever is handed out twice or out of order.
+ * One story on real processes: a cluster of the released program is used, this program opens its data and goes on, the
+ * released one takes them back, and so on. One history of all calls from start to end shows whatever is handed out
+ * twice or out of order.
  */
 describeEachRelease('data of the released program', function (release) {
   this.timeout(120_000);
   this.bail(true);
-  const uids = Array.from({ length: SECTIONS * 2 }, (_, at) => BigInt((at % SECTIONS) * UIDS_PER_SECTION + Math.floor(at / SECTIONS) * 70));
+  const uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
+    BigInt((at % SECTIONS) * UIDS_PER_SECTION + Math.floor(at / SECTIONS) * 70),
+  );
   const history = new History();
   const clusters: TestCluster[] = [];
   let released: Released;
@@ -83,7 +86,9 @@ describeEachRelease('data of the released program', function (release) {
     cluster.forget(gone);
     await old.ok(`snapshot save ${cluster.path('old.snap')}`, cluster.storeEndpoints);
     const starts = await until('every log begins with a snapshot', COMPACTED_LIMIT_MS, async () => {
-      const firsts = await Promise.all(cluster.storeNames.map(async (name) => (await cluster.storeStatus(name)).firstIndex));
+      const firsts = await Promise.all(
+        cluster.storeNames.map(async (name) => (await cluster.storeStatus(name)).firstIndex),
+      );
       return firsts.every((index) => index > KEEP_LOG_ENTRIES) ? firsts : undefined;
     });
     await remember(old);
@@ -127,14 +132,18 @@ describeEachRelease('data of the released program', function (release) {
     const restored = await TestCluster.prepare({ storeConfig: { geometry: GEOMETRY } });
     clusters.push(restored);
     const folder = restored.path('restored');
-    const restore = `snapshot restore ${cluster.path('old.snap')} --config ${restored.configOf('store-1')} --data-dir ${folder}`;
+    const config = restored.configOf('store-1');
+    const restore = `snapshot restore ${cluster.path('old.snap')} --config ${config} --data-dir ${folder}`;
     const { bump } = await current.ok(`${restore} --bump auto --confirm ${restored.clusterId}`);
     for (const name of restored.storeNames) renameSync(join(folder, name), restored.dataDirOf(name));
     await restored.startAll();
     load = await startLoad(restored);
     await countKeys(restored, 'above');
     const { policy, pinned } = await viewOf(current, restored.storeEndpoints);
-    expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([view.policy, view.pinned.map(({ section }) => section)]);
+    expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([
+      view.policy,
+      view.pinned.map(({ section }) => section),
+    ]);
     figure(this, `raised by ${String(bump)}`);
   });
 
@@ -148,7 +157,9 @@ describeEachRelease('data of the released program', function (release) {
   async function countKeys(on: TestCluster, growth: 'by one' | 'above'): Promise<void> {
     await using client = await SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
     const numbers = await Promise.all(lastOfKeys.map((_, at) => client.key(KEYS[at]!).next()));
-    const wrong = numbers.filter((seq, at) => (growth === 'by one' ? seq !== lastOfKeys[at]! + 1n : seq <= lastOfKeys[at]!));
+    const wrong = numbers.filter((seq, at) =>
+      growth === 'by one' ? seq !== lastOfKeys[at]! + 1n : seq <= lastOfKeys[at]!,
+    );
     expect(wrong, `keys that stood at ${lastOfKeys.join(', ')}`).to.deep.equal([]);
     lastOfKeys = numbers;
   }
@@ -167,7 +178,9 @@ describeEachRelease('data of the released program', function (release) {
     });
   }
 
-  /** A call that is under way while the last AllocSvr ends may take a number that nobody gets: so the load ends first. */
+  /**
+   * A call that is under way while the last AllocSvr ends may take a number that nobody gets: so the load ends first.
+   */
   async function stopCleanly(): Promise<void> {
     const { samples } = load!;
     await load!.stop();
@@ -180,10 +193,14 @@ describeEachRelease('data of the released program', function (release) {
     await cluster.startAll();
   }
 
-  /** Starts the load anew, and compares the first number of each uid with the one before the stop. Returns the figure. */
+  /**
+   * Starts the load anew, and compares the first number of each uid with the one before the stop. Returns the figure.
+   */
   async function goOnByOne(): Promise<string> {
     const { samples } = await startLoad(cluster);
-    const jumped = uids.filter((uid) => samples.find((sample) => sample.uid === uid && sample.seq !== undefined)?.seq !== last.get(uid)! + 1n);
+    const jumped = uids.filter(
+      (uid) => samples.find((sample) => sample.uid === uid && sample.seq !== undefined)?.seq !== last.get(uid)! + 1n,
+    );
     expect(jumped, 'uids whose counters jumped').to.deep.equal([]);
     await countKeys(cluster, 'by one');
     return `${jumped.length} of ${uids.length} counters jumped`;

@@ -30,11 +30,18 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
   it('upgrades and rolls back, and no counter jumps', async function () {
     const numbers: (readonly bigint[])[] = [];
     for (const program of [released.main, PROGRAM, released.main]) {
-      const cluster = await openDevCluster(join(parent, 'data'), { program, flags: ['--stores', '1', '--allocs', '2'] });
+      const cluster = await openDevCluster(join(parent, 'data'), {
+        program,
+        flags: ['--stores', '1', '--allocs', '2'],
+      });
       try {
         await using client = await SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
-        const counters = [...UIDS.map((uid) => client.uid(uid)), ...(hasKeys(release) ? [client.key('invoice-2026')] : [])];
-        for (let call = 0; call < CALLS; call += 1) numbers.push(await Promise.all(counters.map((counter) => counter.next())));
+        const counters = [
+          ...UIDS.map((uid) => client.uid(uid)),
+          ...(hasKeys(release) ? [client.key('invoice-2026')] : []),
+        ];
+        for (let call = 0; call < CALLS; call += 1)
+          numbers.push(await Promise.all(counters.map((counter) => counter.next())));
       } finally {
         await cluster.stop();
       }
@@ -53,9 +60,15 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
     const cluster = await openDevCluster(folder, { flags });
     try {
       const seqctl = await Seqctl.of(projectRoot);
-      expect(await seqctl.ok('seq next --key invoice-2026', cluster.address).catch(messageOf)).to.include('seqctl keys enable');
+      expect(await seqctl.ok('seq next --key invoice-2026', cluster.address).catch(messageOf)).to.include(
+        'seqctl keys enable',
+      );
       await seqctl.ok('cluster level raise --yes', cluster.address);
-      await until('keys are enabled', 30_000, async () => (await seqctl.ok('keys show', cluster.address))['state'] === 'enabled' || undefined);
+      await until(
+        'keys are enabled',
+        30_000,
+        async () => (await seqctl.ok('keys show', cluster.address))['state'] === 'enabled' || undefined,
+      );
       await using client = await SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
       expect(await client.key('invoice-2026').next()).to.equal(1n);
     } finally {

@@ -39,7 +39,12 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
     cluster = await TestCluster.start({ program: released.main, allocs: 2, storeConfig: { geometry: GEOMETRY } });
     const module = await clientOf(released);
-    load = await UpgradeLoad.start({ modules: { released: module }, endpoints: cluster.endpoints, uids: UIDS, history });
+    load = await UpgradeLoad.start({
+      modules: { released: module },
+      endpoints: cluster.endpoints,
+      uids: UIDS,
+      history,
+    });
     client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
   });
 
@@ -57,7 +62,9 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     const counter = client.uid(7n);
     const stored: bigint[] = [];
     const read: bigint[] = [];
-    const writes = Promise.all([2_000, 0].map((delayMs) => counter.write((seq) => pause(delayMs).then(() => void stored.push(seq)))));
+    const writes = Promise.all(
+      [2_000, 0].map((delayMs) => counter.write((seq) => pause(delayMs).then(() => void stored.push(seq)))),
+    );
     for await (const { after, upTo } of counter.follow(0n)) {
       read.push(...stored.filter((seq) => seq > after && seq <= upTo));
       if (upTo >= 2n) break;
@@ -74,7 +81,11 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     expect(await refusal('keys enable --yes')).to.include('alloc-1 runs 0.1.0, alloc-2 runs 0.1.0');
     await restart(cluster.allocNames);
     expect(await refusal('keys enable --yes')).to.include('seqctl cluster level raise');
-    for (const line of ['cluster level raise --yes --timeout 30s', 'keys enable --yes', 'lease set --write-timeout 20s --yes'])
+    for (const line of [
+      'cluster level raise --yes --timeout 30s',
+      'keys enable --yes',
+      'lease set --write-timeout 20s --yes',
+    ])
       await current.ok(line, cluster.storeEndpoints);
     await countKeys();
   });
@@ -83,11 +94,18 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     // The AllocSvr that restarted last may not have its share yet.
     await current.ok('section rebalance --yes', cluster.storeEndpoints);
     await current.ok('section move 12..267 --to alloc-1 --yes', cluster.storeEndpoints);
-    for (const line of ['section move 0..11 --to alloc-1 --yes', 'section rebalance --yes', 'cluster status', 'arbiter status', 'route explain 1199'])
+    for (const line of [
+      'section move 0..11 --to alloc-1 --yes',
+      'section rebalance --yes',
+      'cluster status',
+      'arbiter status',
+      'route explain 1199',
+    ])
       await old.ok(line, cluster.storeEndpoints);
     const { routes } = await old.ok('route show', cluster.storeEndpoints);
     const { sections } = await old.ok('section list', cluster.storeEndpoints);
-    for (const rows of [routes, sections]) expect((rows as object[]).at(-1)).to.include({ lastSection: 11, lastUid: '1199' });
+    for (const rows of [routes, sections])
+      expect((rows as object[]).at(-1)).to.include({ lastSection: 11, lastUid: '1199' });
     await countKeys();
   });
 
@@ -100,7 +118,9 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
       .then(() => restart(cluster.allocNames))
       .finally(() => stop.abort());
     expect(
-      (await Promise.allSettled([counting, restarting])).flatMap((end) => (end.status === 'rejected' ? messageOf(end.reason) : [])),
+      (await Promise.allSettled([counting, restarting])).flatMap((end) =>
+        end.status === 'rejected' ? messageOf(end.reason) : [],
+      ),
     ).to.deep.equal([]);
     figure(this, `${KEYS.length} keys counted to ${roundCount}, 0 jumps`);
   });

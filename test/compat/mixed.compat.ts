@@ -44,7 +44,10 @@ const KINDS = [
   'setSets',
 ];
 
-/** StoreSvrs of both versions in one group, each leading for a while: whatever one writes, the others must apply as it does. */
+/**
+ * StoreSvrs of both versions in one group, each leading for a while: whatever one writes, the others must apply as it
+ * does.
+ */
 describeEachRelease('a group of stores of both versions', function (release) {
   this.timeout(120_000);
   this.bail(true);
@@ -148,14 +151,21 @@ describeEachRelease('a group of stores of both versions', function (release) {
     }
   }
 
-  /** Every store is seen at an index of another one with its very state, none was ever found to differ, and none is quarantined. */
+  /**
+   * Every store is seen at an index of another one with its very state, none was ever found to differ, and none is
+   * quarantined.
+   */
   async function agreed(): Promise<string> {
     const hashes = await until('every store was compared', AGREED_LIMIT_MS, async () => {
       const { endpoints } = await current.ok('endpoint hash', cluster.storeEndpoints);
       const lines = endpoints as { readonly name: string; readonly verdict: string; readonly appliedIndex: string }[];
-      return lines.every(({ verdict }) => verdict !== 'alone') && lines.length === cluster.storeNames.length ? lines : undefined;
+      return lines.every(({ verdict }) => verdict !== 'alone') && lines.length === cluster.storeNames.length
+        ? lines
+        : undefined;
     });
-    expect(hashes.map(({ name, verdict }) => `${name} ${verdict}`)).to.deep.equal(cluster.storeNames.map((name) => `${name} same`));
+    expect(hashes.map(({ name, verdict }) => `${name} ${verdict}`)).to.deep.equal(
+      cluster.storeNames.map((name) => `${name} same`),
+    );
     for (const name of cluster.storeNames) {
       expect(cluster.logHas(name, 'stateDiffers'), `${name} told of another state`).to.equal(false);
       expect((await cluster.storeStatus(name)).quarantine, name).to.equal(undefined);

@@ -3,7 +3,10 @@ import { type Counter, RolledBack, SeqClient } from '../../src/client/client.js'
 import { pause, until } from '../jepsen/until.js';
 import type { ClientModule } from './upgrade-load.js';
 
-/** How long the writers of one client take to store a record. The slow one is overtaken, and is open during most restarts. */
+/**
+ * How long the writers of one client take to store a record. The slow one is overtaken, and is open during most
+ * restarts.
+ */
 const STORE_TIMES_MS = [100, 1_500];
 /** Every so many transactions over both counters, one is rolled back. */
 const ROLLBACK_EVERY = 3;
@@ -25,7 +28,10 @@ export interface ReaderReport {
   readonly missed: readonly string[];
 }
 
-/** Clients of several versions write to one uid and one key, and follow both. The current one also uses writeMany, rollbacks and `early`. */
+/**
+ * Clients of several versions write to one uid and one key, and follow both. The current one also uses writeMany,
+ * rollbacks and `early`.
+ */
 export class ReaderLoad {
   readonly #clients: readonly SeqClient[];
   readonly #inboxes: Inbox[] = [];
@@ -39,14 +45,18 @@ export class ReaderLoad {
 
   private constructor(clients: ReadonlyMap<string, SeqClient>) {
     this.#clients = [...clients.values()];
-    const counters = { 'uid 2': (client: SeqClient) => client.uid(2n), 'key inbox': (client: SeqClient) => client.key('inbox') };
+    const counters = {
+      'uid 2': (client: SeqClient) => client.uid(2n),
+      'key inbox': (client: SeqClient) => client.key('inbox'),
+    };
     for (const [name, counterOf] of Object.entries(counters)) {
       const inbox: Inbox = { name, records: new Map(), followers: [] };
       this.#inboxes.push(inbox);
       for (const [version, client] of clients) {
         this.#writers.push(...STORE_TIMES_MS.map((storeMs) => this.#write(counterOf(client), inbox, storeMs)));
         this.#followers.push(this.#follow(counterOf(client), inbox, { name: version, isEarly: false }));
-        if (client instanceof SeqClient) this.#followers.push(this.#follow(counterOf(client), inbox, { name: `${version}, early`, isEarly: true }));
+        if (client instanceof SeqClient)
+          this.#followers.push(this.#follow(counterOf(client), inbox, { name: `${version}, early`, isEarly: true }));
       }
     }
     for (const client of this.#clients.filter((each) => each instanceof SeqClient)) {
@@ -61,7 +71,8 @@ export class ReaderLoad {
     readonly endpoints: readonly string[];
   }): Promise<ReaderLoad> {
     const clients = new Map<string, SeqClient>();
-    for (const [name, module] of Object.entries(options.modules)) clients.set(name, await module.SeqClient.connect({ endpoints: options.endpoints }));
+    for (const [name, module] of Object.entries(options.modules))
+      clients.set(name, await module.SeqClient.connect({ endpoints: options.endpoints }));
     return new ReaderLoad(clients);
   }
 
@@ -78,7 +89,9 @@ export class ReaderLoad {
     );
     const missed = this.#inboxes.flatMap(({ name, records, followers }) =>
       followers.flatMap((follower) =>
-        [...records].filter(([id]) => !follower.read.has(id)).map(([, seq]) => `${follower.name} missed ${seq} of ${name}`),
+        [...records]
+          .filter(([id]) => !follower.read.has(id))
+          .map(([, seq]) => `${follower.name} missed ${seq} of ${name}`),
       ),
     );
     return { recordCount: this.#recordCount, rollbackCount: this.#rollbackCount, errors: this.#errors, missed };
@@ -122,12 +135,18 @@ export class ReaderLoad {
   }
 
   /** An early follower is also judged by what it read up to `upTo`, since that is what it saves. */
-  async #follow(counter: Counter, inbox: Inbox, { name, isEarly }: { readonly name: string; readonly isEarly: boolean }): Promise<void> {
+  async #follow(
+    counter: Counter,
+    inbox: Inbox,
+    { name, isEarly }: { readonly name: string; readonly isEarly: boolean },
+  ): Promise<void> {
     const follower = { name, read: new Set<number>(), cursor: 0n };
     inbox.followers.push(follower);
     try {
       const { signal } = this.#closing;
-      for await (const { after, upTo } of isEarly ? counter.follow(0n, { signal, early: true }) : counter.follow(0n, { signal })) {
+      for await (const { after, upTo } of isEarly
+        ? counter.follow(0n, { signal, early: true })
+        : counter.follow(0n, { signal })) {
         for (const [id, seq] of inbox.records) if (seq > after && seq <= upTo) follower.read.add(id);
         follower.cursor = upTo;
       }

@@ -32,7 +32,14 @@ export const RELEASES: readonly Release[] = [
     version: '0.2.0',
     commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584',
     level: 2,
-    modules: ['src/cli/command-tree', 'test/cli/json-shapes', 'src/config/config', 'src/config/schema', 'src/config/keys', 'src/cli/program'],
+    modules: [
+      'src/cli/command-tree',
+      'test/cli/json-shapes',
+      'src/config/config',
+      'src/config/schema',
+      'src/config/keys',
+      'src/cli/program',
+    ],
     transcript: 'cli',
   },
 ];
@@ -65,7 +72,12 @@ export interface ReleasedSource {
 }
 
 export function sourceOf({ commit }: Release): ReleasedSource {
-  return { repository: projectRoot, commit, cacheFolder: join(projectRoot, 'node_modules', '.cache'), build: installAndCompile };
+  return {
+    repository: projectRoot,
+    commit,
+    cacheFolder: join(projectRoot, 'node_modules', '.cache'),
+    build: installAndCompile,
+  };
 }
 
 /** Defines one suite for each chosen release. Its title begins with the version. */
@@ -94,8 +106,8 @@ export function clientOf({ root }: Released): Promise<typeof Client> {
 }
 
 /**
- * The released program, built from this repository's own history the first time and kept. Undefined in a clone without that history
- * (a shallow clone, an unpacked tarball): nothing is fetched.
+ * The released program, built from this repository's own history the first time and kept. Undefined in a clone without
+ * that history (a shallow clone, an unpacked tarball): nothing is fetched.
  */
 export async function releasedProgram(source: ReleasedSource): Promise<Released | undefined> {
   const { repository, commit, cacheFolder, build } = source;
@@ -127,7 +139,8 @@ async function hasCommit(repository: string, commit: string): Promise<boolean> {
     await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: repository });
     return true;
   } catch (error) {
-    // Git ends with a code when the commit or the repository is not there, and cannot be run at all where it is not installed.
+    // Git ends with a code when the commit or the repository is not there, and cannot be run at all where it is not
+    // installed.
     if (error instanceof Error && 'code' in error) return false;
     throw error;
   }
@@ -157,14 +170,21 @@ async function checkOut(repository: string, commit: string, folder: string): Pro
   rmSync(archive);
 }
 
-/** Its sources alone: its examples import it by its name, and that does not compile below a folder called node_modules. */
+/**
+ * Its sources alone: its examples import it by its name, and that does not compile below a folder called node_modules.
+ */
 async function installAndCompile(root: string): Promise<void> {
   console.error('building a released version (once)...');
   const options = { cwd: root, timeout: BUILD_LIMIT_MS };
-  await run('npm', ['ci', '--include=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', '--loglevel=error'], options);
+  await run(
+    'npm',
+    ['ci', '--include=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', '--loglevel=error'],
+    options,
+  );
   const config = join(root, 'tsconfig.released.json');
   writeFileSync(config, JSON.stringify({ extends: './tsconfig.json', include: ['src', 'test/cli/json-shapes.ts'] }));
   await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
   // The console's files, since 0.2.0.
-  if (existsSync(join(root, 'scripts', 'assets.mjs'))) await run(process.execPath, [join('scripts', 'assets.mjs')], options);
+  if (existsSync(join(root, 'scripts', 'assets.mjs')))
+    await run(process.execPath, [join('scripts', 'assets.mjs')], options);
 }

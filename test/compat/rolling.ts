@@ -46,7 +46,11 @@ export async function rollOut(roll: Roll, procedure: string, names: readonly str
  * Runs the commands in the numbered steps of `PAGE#HEADING` with this build's seqctl, and rejects at the first that
  * fails. `words` replaces words of the commands, and `systemctl` acts on the process of the node NAME.
  */
-export async function follow(roll: Roll, procedure: string, words: { readonly NAME: string; readonly [word: string]: string }): Promise<void> {
+export async function follow(
+  roll: Roll,
+  procedure: string,
+  words: { readonly NAME: string; readonly [word: string]: string },
+): Promise<void> {
   let output = '';
   for (const step of stepsOf(procedure)) {
     for (const [, command = ''] of step.matchAll(/`((?:seqctl|sudo) [^`]+)`/g)) {
@@ -73,7 +77,11 @@ async function type({ cluster, timeout }: Roll, args: readonly string[]): Promis
   try {
     return (await promisify(execFile)(process.execPath, [PROGRAM, ...args, ...flags])).stdout;
   } catch (error) {
-    const { code, stdout, stderr } = error as { readonly code: number; readonly stdout: string; readonly stderr: string };
+    const { code, stdout, stderr } = error as {
+      readonly code: number;
+      readonly stdout: string;
+      readonly stderr: string;
+    };
     throw new Error(`seqctl ${args.join(' ')} ended with ${code}: ${stdout}${stderr}`, { cause: error });
   }
 }
@@ -97,9 +105,15 @@ async function systemctl({ cluster, program }: Roll, command: string, name: stri
 export async function untilHealthy({ cluster, program }: Roll): Promise<void> {
   const endMs = performance.now() + HEALTHY_LIMIT_MS;
   for (;;) {
-    const { code, stdout, stderr } = await runProgram(program, ['cluster', 'status', '--endpoints', cluster.storeEndpoints]);
+    const { code, stdout, stderr } = await runProgram(program, [
+      'cluster',
+      'status',
+      '--endpoints',
+      cluster.storeEndpoints,
+    ]);
     if (code === 0) return;
-    if (performance.now() > endMs) throw new Error(`the cluster is not healthy after ${HEALTHY_LIMIT_MS} ms:\n${stdout}${stderr}`);
+    if (performance.now() > endMs)
+      throw new Error(`the cluster is not healthy after ${HEALTHY_LIMIT_MS} ms:\n${stdout}${stderr}`);
     await pause(LOOK_EVERY_MS);
   }
 }

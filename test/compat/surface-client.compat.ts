@@ -14,7 +14,12 @@ const run = promisify(execFile);
 /** Ways to break programs, each by a change of the released declarations that the comparison must notice. */
 const BREAKS: readonly (Edit & { readonly what: string })[] = [
   { what: 'a method that is gone', file: 'src/client/testing', from: 'heal(): void;', to: '' },
-  { what: 'a parameter that takes less', file: 'src/client/client', from: 'next(uid: UidLike,', to: 'next(uid: bigint,' },
+  {
+    what: 'a parameter that takes less',
+    file: 'src/client/client',
+    from: 'next(uid: UidLike,',
+    to: 'next(uid: bigint,',
+  },
   {
     what: 'an argument that must be given now',
     file: 'src/client/client',
@@ -22,11 +27,26 @@ const BREAKS: readonly (Edit & { readonly what: string })[] = [
     to: 'current(uid: UidLike, options:',
   },
   { what: 'an option that is gone', file: 'src/client/options', from: 'readonly auditedUids?: number;', to: '' },
-  { what: 'an option that must be given now', file: 'src/client/options', from: 'readonly baseMs?:', to: 'readonly baseMs:' },
+  {
+    what: 'an option that must be given now',
+    file: 'src/client/options',
+    from: 'readonly baseMs?:',
+    to: 'readonly baseMs:',
+  },
   { what: 'a field that is gone', file: 'src/client/auditor', from: 'readonly earlier: Given;', to: '' },
-  { what: 'a field that may be absent now', file: 'src/client/client', from: 'readonly inFlightCount:', to: 'readonly inFlightCount?:' },
+  {
+    what: 'a field that may be absent now',
+    file: 'src/client/client',
+    from: 'readonly inFlightCount:',
+    to: 'readonly inFlightCount?:',
+  },
   { what: 'an event that is gone', file: 'src/client/events', from: 'readonly closed:', to: 'readonly shut:' },
-  { what: 'a type that has lost its name', file: 'src/client/client', from: '{ CallMethod, SeqClientMetrics }', to: '{ SeqClientMetrics }' },
+  {
+    what: 'a type that has lost its name',
+    file: 'src/client/client',
+    from: '{ CallMethod, SeqClientMetrics }',
+    to: '{ SeqClientMetrics }',
+  },
   {
     what: 'a code that an exhaustive switch does not know',
     file: 'src/base/errors',
@@ -95,14 +115,28 @@ describeEachRelease('a program for the released client', function (release) {
         ...types.map((type) => `export type ${type}${at} = Has<KeyOf<now${at}.${type}>, KeyOf<before${at}.${type}>>;`),
       ];
     });
-    const help = ['type KeyOf<Type> = Type extends unknown ? keyof Type : never;', 'type Has<All, Some extends All> = Some;'];
+    const help = [
+      'type KeyOf<Type> = Type extends unknown ? keyof Type : never;',
+      'type Has<All, Some extends All> = Some;',
+    ];
     writeFileSync(join(folder, `${name}.ts`), [...parts.flat(), ...help].join('\n'));
     return `${name}.ts`;
   }
 
   function compile(files: readonly string[]): string[] {
-    const libraries = { target: 'es2023', lib: ['es2023', 'esnext.disposable'], module: 'nodenext', types: ['node'], skipLibCheck: true };
-    const compilerOptions = { ...libraries, strict: true, exactOptionalPropertyTypes: true, noUncheckedIndexedAccess: true };
+    const libraries = {
+      target: 'es2023',
+      lib: ['es2023', 'esnext.disposable'],
+      module: 'nodenext',
+      types: ['node'],
+      skipLibCheck: true,
+    };
+    const compilerOptions = {
+      ...libraries,
+      strict: true,
+      exactOptionalPropertyTypes: true,
+      noUncheckedIndexedAccess: true,
+    };
     writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, files }));
     const compiler = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
     const { stdout, stderr } = spawnSync(process.execPath, [compiler, '-p', '.'], { cwd: folder, encoding: 'utf8' });
@@ -123,7 +157,9 @@ describeEachRelease('a program for the released client', function (release) {
     const ca = ['--ca-cert', join(certificates, 'ca.crt'), '--ca-key', join(certificates, 'ca.key')];
     await make('create-client', '--role', 'client', '--name', 'client', ...ca);
     const [before, now] = await Promise.all(
-      ['released', 'today'].map(async (project) => (await run(process.execPath, [join(folder, project, 'program.js'), certificates])).stdout),
+      ['released', 'today'].map(
+        async (project) => (await run(process.execPath, [join(folder, project, 'program.js'), certificates])).stdout,
+      ),
     );
     expect(before).to.match(/^same class: true$/m);
     expect(now).to.equal(before);
@@ -140,6 +176,8 @@ describeEachRelease('a program for the released client', function (release) {
 
   it('detects every kind of break', function () {
     figure(this, `${BREAKS.length} kinds`);
-    expect(BREAKS.filter((_edit, at) => complaintsAt(`break-${at}.ts`).length === 0).map(({ what }) => what)).to.deep.equal([]);
+    expect(
+      BREAKS.filter((_edit, at) => complaintsAt(`break-${at}.ts`).length === 0).map(({ what }) => what),
+    ).to.deep.equal([]);
   });
 });

@@ -51,13 +51,17 @@ describeEachRelease('a script for the released commands', function (release) {
   }
 
   it('finds every command, argument and flag', async function () {
-    const paths = Object.entries(old.commands).flatMap(([group, commands]) => [[group], ...commands.map((command) => [group, command])]);
+    const paths = Object.entries(old.commands).flatMap(([group, commands]) => [
+      [group],
+      ...commands.map((command) => [group, command]),
+    ]);
     const lost: string[] = [];
     let flagCount = 0;
     for (const path of [[], ...paths]) {
       const [group, command] = path;
       const isThere =
-        group === undefined || (today.commands[group] !== undefined && (command === undefined || today.commands[group].includes(command)));
+        group === undefined ||
+        (today.commands[group] !== undefined && (command === undefined || today.commands[group].includes(command)));
       if (!isThere) {
         lost.push(`${path.join(' ')} is gone`);
         continue;
@@ -86,11 +90,17 @@ describeEachRelease('a script for the released commands', function (release) {
     try {
       const { port } = taken.address() as AddressInfo;
       const config = { role: 'alloc', name: 'x', listen: `127.0.0.1:${port}`, stores: ['127.0.0.1:1'] };
-      const files = { 'is not there': undefined, 'has an unknown key': { ...config, lisen: '' }, 'wants a port that is in use': config };
+      const files = {
+        'is not there': undefined,
+        'has an unknown key': { ...config, lisen: '' },
+        'wants a port that is in use': config,
+      };
       for (const [what, text] of Object.entries(files)) {
         const file = join(folder, `${what}.yaml`);
         if (text !== undefined) writeFileSync(file, JSON.stringify(text));
-        const codes = await Promise.all([released.main, PROGRAM].map((main) => exitCodeOf([main, 'start', '--config', file])));
+        const codes = await Promise.all(
+          [released.main, PROGRAM].map((main) => exitCodeOf([main, 'start', '--config', file])),
+        );
         expect(codes, `the file ${what}`).to.deep.equal([2, 2]);
       }
       figure(this, `${Object.keys(files).length} cases`);

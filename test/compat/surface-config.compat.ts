@@ -12,8 +12,8 @@ import { loadVersion, type Version } from './surface/version.js';
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
 
 /**
- * Keys whose default was wrong: a clock that chrony corrects could break the order. They count when a cluster is founded, and one that exists keeps
- * what it has; how often a lease is renewed follows from how long it is.
+ * Keys whose default was wrong: a clock that chrony corrects could break the order. They count when a cluster is
+ * founded, and one that exists keeps what it has; how often a lease is renewed follows from how long it is.
  */
 const CORRECTED_DEFAULTS = ['lease', 'drift', 'renewEvery'];
 
@@ -35,7 +35,9 @@ describeEachRelease('a config file of the released program', function (release) 
     if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
-  /** What `config show` says of a file: the value of each key, and whether the file, a default or another key says so. */
+  /**
+   * What `config show` says of a file: the value of each key, and whether the file, a default or another key says so.
+   */
   async function settingsIn({ run }: Version, file: string): Promise<Readonly<Record<string, readonly unknown[]>>> {
     const { code, out, talk } = await run('config', 'show', file, '-o', 'json');
     expect(code, talk).to.equal(0);
@@ -62,7 +64,9 @@ describeEachRelease('a config file of the released program', function (release) 
   it('keeps the meaning of the example configs', async function () {
     const deploy = join(released.root, 'deploy');
     const yaml = readdirSync(deploy, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.yaml'));
-    const files = yaml.map((name) => join(deploy, name)).filter((file) => /^role: (store|alloc)$/m.test(readFileSync(file, 'utf8')));
+    const files = yaml
+      .map((name) => join(deploy, name))
+      .filter((file) => /^role: (store|alloc)$/m.test(readFileSync(file, 'utf8')));
     figure(this, `${files.length} files`);
     expect(files).to.have.length.greaterThan(20);
     await expectSame(files);
@@ -86,12 +90,23 @@ describeEachRelease('a config file of the released program', function (release) 
       expect((await old.run('cert', 'create-ca', '--out', folder)).code).to.equal(0);
       const [certificate, key] = ['ca.crt', 'ca.key'].map((file) => join(folder, file)) as [string, string];
       const tls = ['--ca', certificate, '--cert', certificate, '--key', key];
-      const settings = ['--endpoints', '10.0.0.1:7071,10.0.0.2:7071', '--timeout', '7s', '--default-output', 'yaml', ...tls];
+      const settings = [
+        '--endpoints',
+        '10.0.0.1:7071,10.0.0.2:7071',
+        '--timeout',
+        '7s',
+        '--default-output',
+        'yaml',
+        ...tls,
+      ];
       const { code, talk } = await old.run('config', 'set-context', 'east', ...settings);
       expect(code, talk).to.equal(0);
       expect((await old.run('config', 'use-context', 'east')).code).to.equal(0);
       for (const command of ['get-contexts', 'view']) {
-        const [before, now] = [await old.run('config', command, '-o', 'json'), await today.run('config', command, '-o', 'json')];
+        const [before, now] = [
+          await old.run('config', command, '-o', 'json'),
+          await today.run('config', command, '-o', 'json'),
+        ];
         expect(before.out).to.include('10.0.0.2:7071');
         expect(now.out).to.equal(before.out);
       }
@@ -109,7 +124,9 @@ describeEachRelease('a config file of the released program', function (release) 
     });
     for (const role of ['store', 'alloc'] as const) {
       const paths = pathsOf(old.configKeysOf(old.configSchemas[role]));
-      const used = fullConfigs.filter((config) => 'role' in config && config.role === role).flatMap((config) => usedIn(config));
+      const used = fullConfigs
+        .filter((config) => 'role' in config && config.role === role)
+        .flatMap((config) => usedIn(config));
       expect(used, role).to.include.members(paths);
       figure(this, `${role} ${paths.length}`);
     }
@@ -117,7 +134,8 @@ describeEachRelease('a config file of the released program', function (release) 
   });
 
   it('accepts every released value', function () {
-    const problemsBy = ({ examineConfig }: Version, config: object): readonly unknown[] => examineConfig(stringify(config), 'x.yaml').problems;
+    const problemsBy = ({ examineConfig }: Version, config: object): readonly unknown[] =>
+      examineConfig(stringify(config), 'x.yaml').problems;
     let count = 0;
     for (const full of fullConfigs) {
       const role = 'role' in full && full.role === 'alloc' ? 'alloc' : 'store';

@@ -57,7 +57,9 @@ describeEachRelease('what was set up around the released nodes', function (relea
 
   it('finds every metric, with its type and its series', async function () {
     for (const [what, addressesOf] of NODES) {
-      const [before = [], now = []] = await Promise.all([old, today].map((cluster) => seriesOf(cluster, addressesOf(cluster))));
+      const [before = [], now = []] = await Promise.all(
+        [old, today].map((cluster) => seriesOf(cluster, addressesOf(cluster))),
+      );
       figure(this, `${before.length} series of ${what}`);
       expect(before).to.have.length.greaterThan(150);
       if (what === 'the stores')
@@ -77,7 +79,9 @@ describeEachRelease('what was set up around the released nodes', function (relea
     ];
     const shown = await shownMetrics();
     const known = new Set(
-      [...shown].flatMap(([name, { type }]) => (type === 'histogram' ? ['_bucket', '_sum', '_count'].map((end) => name + end) : name)),
+      [...shown].flatMap(([name, { type }]) =>
+        type === 'histogram' ? ['_bucket', '_sum', '_count'].map((end) => name + end) : name,
+      ),
     );
     const others = ['up', ...recordings(released.root).map(({ record }) => record)];
     const asked = new Set(expressions.flatMap(metricsIn));
@@ -89,7 +93,10 @@ describeEachRelease('what was set up around the released nodes', function (relea
   it('answers HTTP requests as the released OpenAPI document says', async function () {
     // A field may join an answer.
     const withoutEnd = (key: string, value: unknown): unknown => (key === 'additionalProperties' ? undefined : value);
-    const described = JSON.parse(readFileSync(join(released.root, 'docs', 'openapi.json'), 'utf8'), withoutEnd) as Description;
+    const described = JSON.parse(
+      readFileSync(join(released.root, 'docs', 'openapi.json'), 'utf8'),
+      withoutEnd,
+    ) as Description;
     const { schemas } = described.components;
     const requests = requestsOf(described);
     figure(this, `${requests.length} requests`);
@@ -104,13 +111,22 @@ describeEachRelease('what was set up around the released nodes', function (relea
   it('finds every probe and page of the admin port', async () => {
     for (const [, addressesOf] of NODES) {
       for (const address of addressesOf(today)) {
-        for (const path of ['/livez', '/readyz', '/readyz?verbose']) expect((await today.ask(address, { path })).status, path).to.equal(200);
+        for (const path of ['/livez', '/readyz', '/readyz?verbose'])
+          expect((await today.ask(address, { path })).status, path).to.equal(200);
       }
       const { text: refusal } = await old.ask(addressesOf(old)[0] ?? '', { path: '/debug/nothing' });
       const pages = refusal.match(/\/debug\/\w+/g)?.filter((path) => !/profile|heap/.test(path)) ?? [];
-      expect(pages).to.include.members(['/debug/status', '/debug/routes', '/debug/sections', '/debug/config', '/debug/loglevel']);
+      expect(pages).to.include.members([
+        '/debug/status',
+        '/debug/routes',
+        '/debug/sections',
+        '/debug/config',
+        '/debug/loglevel',
+      ]);
       for (const path of pages) {
-        const [before, now] = await Promise.all([old, today].map((cluster) => pageOf(cluster, addressesOf(cluster), path)));
+        const [before, now] = await Promise.all(
+          [old, today].map((cluster) => pageOf(cluster, addressesOf(cluster), path)),
+        );
         expect(lostKeys(before, now, path)).to.deep.equal([]);
       }
     }
@@ -137,14 +153,19 @@ describeEachRelease('what was set up around the released nodes', function (relea
 
   it('finds every service, method, message and field of the protocol', () => {
     const tool = join(projectRoot, 'scripts', 'tool.mjs');
-    const { status, stdout, stderr } = spawnSync(process.execPath, [tool, 'breaking', released.root], { encoding: 'utf8' });
+    const { status, stdout, stderr } = spawnSync(process.execPath, [tool, 'breaking', released.root], {
+      encoding: 'utf8',
+    });
     expect(status, stdout + stderr).to.equal(0);
   });
 });
 
 /** Labels whose values differ from run to run, or with what happened in it. */
 const CHANCE = /\b(version|node|peer|code|grpc_\w+)=".*?"/g;
-/** Metrics of which a run may have no series at all: what Node says of the process, and what only an unlucky client counts. */
+/**
+ * Metrics of which a run may have no series at all: what Node says of the process, and what only an unlucky client
+ * counts.
+ */
 const RARE = /^(nodejs|process)_|^seqsvr_client_retries_total$/;
 
 /** Every metric of some nodes as `type name`, and every series as `type name{labels}`, each once. */
@@ -161,7 +182,8 @@ async function seriesOf({ ask }: Cluster, addresses: readonly string[]): Promise
 
 /** Keys that an answer had and has no longer, each with its place. Of a list the first item counts. */
 function lostKeys(before: unknown, now: unknown, place: string): string[] {
-  if (Array.isArray(before) && Array.isArray(now)) return before.length > 0 && now.length > 0 ? lostKeys(before[0], now[0], `${place}[]`) : [];
+  if (Array.isArray(before) && Array.isArray(now))
+    return before.length > 0 && now.length > 0 ? lostKeys(before[0], now[0], `${place}[]`) : [];
   if (typeof before !== typeof now) return [`${place} was of type ${typeof before}, and is ${typeof now}`];
   if (typeof before !== 'object' || before === null || now === null) return [];
   const fields: Readonly<Record<string, unknown>> = { ...now };

@@ -3,7 +3,10 @@ import type { Operation } from '../../src/verify/history.js';
 import type { History } from '../jepsen/history.js';
 import { pause, until } from '../jepsen/until.js';
 
-/** Between two calls of one caller on one uid, in ms. Callers whose answers came in one frame go on in one turn, so their next calls share one, too. */
+/**
+ * Between two calls of one caller on one uid, in ms. Callers whose answers came in one frame go on in one turn, so
+ * their next calls share one, too.
+ */
 const PACE_MS = 200;
 /** In this many calls of a caller one takes a range, and one asks where the counter stands. */
 const ROUND_CALLS = 10;
@@ -33,12 +36,17 @@ export function keyOf(standIn: bigint): string {
 /** Avoids `client.uid()`, which 0.1.0 lacks. */
 function callsOn(client: SeqClient, uid: bigint): Calls {
   if (uid >= KEY_BASE) return client.key(keyOf(uid));
-  return { next: () => client.next(uid), nextRange: (count) => client.nextRange(uid, count), current: () => client.current(uid) };
+  return {
+    next: () => client.next(uid),
+    nextRange: (count) => client.nextRange(uid, count),
+    current: () => client.current(uid),
+  };
 }
 
 /**
- * Clients of several versions, and nobody else, call on the same uids: on each uid every client makes one call at a time. So every
- * number that nobody got shows in the history, and a range of one version must fit between the numbers of the other.
+ * Clients of several versions, and nobody else, call on the same uids: on each uid every client makes one call at a
+ * time. So every number that nobody got shows in the history, and a range of one version must fit between the numbers
+ * of the other.
  */
 export class UpgradeLoad {
   readonly #history: History;
@@ -63,13 +71,14 @@ export class UpgradeLoad {
   ): Promise<UpgradeLoad> {
     const { modules, uids, history, ...clientOptions } = options;
     const callers = new Map<string, SeqClient>();
-    for (const [name, module] of Object.entries(modules)) callers.set(name, await module.SeqClient.connect(clientOptions));
+    for (const [name, module] of Object.entries(modules))
+      callers.set(name, await module.SeqClient.connect(clientOptions));
     return new UpgradeLoad(callers, uids, history);
   }
 
   /**
-   * Runs `act` while no other call is under way: whatever keeps this process busy would otherwise look like nodes that are slow to answer, and clients
-   * would try again and lose the first number.
+   * Runs `act` while no other call is under way: whatever keeps this process busy would otherwise look like nodes that
+   * are slow to answer, and clients would try again and lose the first number.
    */
   async whileResting<Value>(act: () => Promise<Value>): Promise<Value> {
     this.#isResting = true;

@@ -34,12 +34,20 @@ interface Level {
   readonly nodes: readonly { readonly name: string; readonly knownLevel: number }[];
 }
 
-/** One story on one cluster, by the steps of docs/upgrade.md. Clients of both versions call on the same uids all the time. */
+/**
+ * One story on one cluster, by the steps of docs/upgrade.md. Clients of both versions call on the same uids all the
+ * time.
+ */
 describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
   this.timeout(1_800_000);
   this.bail(true);
-  /** Two uids of every section, called only between the steps. One is called twice, so that a fallback to the section's maximum shows as a jump. */
-  const quietUids = Array.from({ length: SECTIONS }, (_, section) => [1, 3, 3].map((slot) => BigInt(section * UIDS_PER_SECTION + slot))).flat();
+  /**
+   * Two uids of every section, called only between the steps. One is called twice, so that a fallback to the section's
+   * maximum shows as a jump.
+   */
+  const quietUids = Array.from({ length: SECTIONS }, (_, section) =>
+    [1, 3, 3].map((slot) => BigInt(section * UIDS_PER_SECTION + slot)),
+  ).flat();
   const history = new History();
   let released: Released;
   let cluster: TestCluster;
@@ -57,7 +65,9 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     newer = { cluster, program: PROGRAM };
     const releasedClient = await clientOf(released);
     const count = Math.min(SECTIONS, BUSY_UIDS_MAX);
-    const uids = Array.from({ length: count }, (_, at) => BigInt(Math.floor((at * SECTIONS) / count) * UIDS_PER_SECTION));
+    const uids = Array.from({ length: count }, (_, at) =>
+      BigInt(Math.floor((at * SECTIONS) / count) * UIDS_PER_SECTION),
+    );
     const keys = keysAsUids(hasKeys(release) ? BUSY_KEYS : 0);
     const clients = { modules: { released: releasedClient, this: thisClient }, endpoints: cluster.endpoints };
     load = await UpgradeLoad.start({ ...clients, uids: [...uids, ...keys], history });
@@ -83,7 +93,8 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       await replaceStores(newer);
       await expectHeldBack(cluster.allocNames);
       // A key that 0.1.0 does not know.
-      for (const name of cluster.allocNames) cluster.editConfig(name, (file) => ({ ...file, cluster: cluster.clusterId }));
+      for (const name of cluster.allocNames)
+        cluster.editConfig(name, (file) => ({ ...file, cluster: cluster.clusterId }));
       await drainAndReplaceAllocs(newer);
       await seqctl(newer, 'cluster', 'version');
     });
@@ -117,14 +128,19 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   it('then refuses the released version with a message, and harms no data', async function () {
     await measured(this, async () => {
       expect(await refusalOf('store-1')).to.match(/ended with 2: .*(use the version that wrote it|start a newer one)/s);
-      expect(await refusalOf('alloc-1')).to.match(/ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs /s);
+      expect(await refusalOf('alloc-1')).to.match(
+        /ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs /s,
+      );
     });
   });
 
   if (hasKeys(release)) {
     it('kept writes open across every restart, and no follower missed a record', async function () {
       const { recordCount, rollbackCount, errors, missed } = await readers!.finish();
-      figure(this, `${recordCount} writes, ${rollbackCount} rolled back, ${errors.length} errors, ${missed.length} missed`);
+      figure(
+        this,
+        `${recordCount} writes, ${rollbackCount} rolled back, ${errors.length} errors, ${missed.length} missed`,
+      );
       expect([errors.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
       expect(rollbackCount).to.be.within(1, recordCount - 1);
     });
@@ -138,15 +154,26 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     expect(alarmingLines(cluster.path('logs'))).to.deep.equal([]);
   });
 
-  /** These nodes still run the released program: the level stays, and whoever wants to raise it is told who is behind. */
+  /**
+   * These nodes still run the released program: the level stays, and whoever wants to raise it is told who is behind.
+   */
   async function expectHeldBack(names: readonly string[]): Promise<void> {
     const { level: at, nodes } = await level();
     const behind = nodes.filter(({ knownLevel }) => knownLevel === release.level).map(({ name }) => name);
     expect({ at, behind }).to.deep.equal({ at: release.level, behind: names });
-    const { code, stderr } = await cluster.run('cluster', 'level', 'raise', '--yes', '--endpoints', cluster.storeEndpoints);
+    const { code, stderr } = await cluster.run(
+      'cluster',
+      'level',
+      'raise',
+      '--yes',
+      '--endpoints',
+      cluster.storeEndpoints,
+    );
     expect({ code, stderr }).to.deep.equal({
       code: 2,
-      stderr: `error INVALID_ARGUMENT: the level stays at ${release.level}: an older program runs on ${names.map((name) => `${name} (${release.version})`).join(', ')}\n`,
+      stderr:
+        `error INVALID_ARGUMENT: the level stays at ${release.level}: ` +
+        `an older program runs on ${names.map((name) => `${name} (${release.version})`).join(', ')}\n`,
     });
   }
 
@@ -159,7 +186,10 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     return JSON.parse(await seqctl(newer, 'cluster', 'level', '-o', 'json')) as Level;
   }
 
-  /** What the released program says when it is to run this node. The node runs the new one again afterwards, on the same data. */
+  /**
+   * What the released program says when it is to run this node. The node runs the new one again afterwards, on the same
+   * data.
+   */
   async function refusalOf(name: string): Promise<string> {
     await cluster.stop(name);
     cluster.useProgram(name, released.main);
@@ -171,7 +201,9 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     return refusal;
   }
 
-  /** Fails the test for a call that failed or a number that jumped while `act` ran, and puts the figures into its row. */
+  /**
+   * Fails the test for a call that failed or a number that jumped while `act` ran, and puts the figures into its row.
+   */
   async function measured(context: Mocha.Context, act: () => Promise<void>): Promise<void> {
     const fromNs = history.nowNs();
     await act();
@@ -187,8 +219,14 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   }
 });
 
-/** Those of a stretch of time and what came after it, where many uids were called on at once: how long that took is no matter. */
-function callsOf(operations: readonly Operation[], { fromNs, toNs }: { readonly fromNs: number; readonly toNs: number }) {
+/**
+ * Those of a stretch of time and what came after it, where many uids were called on at once: how long that took is no
+ * matter.
+ */
+function callsOf(
+  operations: readonly Operation[],
+  { fromNs, toNs }: { readonly fromNs: number; readonly toNs: number },
+) {
   const calls = operations.filter(({ returnedNs }) => returnedNs >= fromNs);
   const within = calls.filter(({ invokedNs }) => invokedNs <= toNs);
   const longestNs = within.reduce((longest, { invokedNs, returnedNs }) => Math.max(longest, returnedNs - invokedNs), 0);
@@ -204,6 +242,8 @@ function callsOf(operations: readonly Operation[], { fromNs, toNs }: { readonly 
 function alarmingLines(folder: string): readonly string[] {
   return readdirSync(folder).flatMap((file) => {
     const lines = readFileSync(join(folder, file), 'utf8').split('\n');
-    return lines.filter((line) => /"event":"(?:stateDiffers|quarantined)"|"level":"(?:error|fatal)"/.test(line)).map((line) => `${file}: ${line}`);
+    return lines
+      .filter((line) => /"event":"(?:stateDiffers|quarantined)"|"level":"(?:error|fatal)"/.test(line))
+      .map((line) => `${file}: ${line}`);
   });
 }

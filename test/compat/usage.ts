@@ -15,7 +15,13 @@ const MOVED_LIMIT_MS = 20_000;
 /** An AllocSvr that is known, has died and is removed. */
 const GHOST = 'alloc-ghost' as AllocId;
 /** The set that the cluster is told of lies far from the uids that are called on; nobody asks for it. */
-const FAR = { name: 'far', firstUid: 1_000_000_000n, lastUid: 1_000_000_001n, seeds: ['127.0.0.1:1'], clusterId: 'f'.repeat(32) };
+const FAR = {
+  name: 'far',
+  firstUid: 1_000_000_000n,
+  lastUid: 1_000_000_001n,
+  seeds: ['127.0.0.1:1'],
+  clusterId: 'f'.repeat(32),
+};
 
 export interface Operating {
   readonly cluster: TestCluster;
@@ -25,8 +31,9 @@ export interface Operating {
 }
 
 /**
- * Whatever a cluster is told besides calls for numbers: sections moved and pinned, an AllocSvr drained and resumed, another one dead and
- * removed, policy, lease and set map changed. With load and a founding its log then has every kind of entry.
+ * Whatever a cluster is told besides calls for numbers: sections moved and pinned, an AllocSvr drained and resumed,
+ * another one dead and removed, policy, lease and set map changed. With load and a founding its log then has every kind
+ * of entry.
  */
 export async function operate({ cluster, seqctl, geometry }: Operating): Promise<void> {
   const ok = (line: string): Promise<Record<string, unknown>> => seqctl.ok(line, cluster.storeEndpoints);
@@ -48,16 +55,27 @@ export async function operate({ cluster, seqctl, geometry }: Operating): Promise
     const { waitMs, ...terms } = (await ok('lease show'))['lease'] as LeaseTerms & { readonly waitMs: number };
     return waitMs === waitMsOf(terms) || undefined;
   });
-  await until('nothing moves any more', MOVED_LIMIT_MS, async () => (await ok('arbiter status'))['movingCount'] === 0 || undefined);
+  await until(
+    'nothing moves any more',
+    MOVED_LIMIT_MS,
+    async () => (await ok('arbiter status'))['movingCount'] === 0 || undefined,
+  );
 }
 
 /** While the arbiter is paused: it would give sections to an AllocSvr that nobody runs. */
 async function buryGhost(cluster: TestCluster, ok: (line: string) => Promise<unknown>): Promise<void> {
   await ok('arbiter pause --yes');
-  const store = new StoreClient({ endpoints: cluster.storeEndpoints.split(','), clock: systemClock, random: systemRandom });
+  const store = new StoreClient({
+    endpoints: cluster.storeEndpoints.split(','),
+    clock: systemClock,
+    random: systemRandom,
+  });
   try {
     const ghost = { allocId: GHOST, incarnation: systemRandom.id128() as Incarnation };
-    await store.register({ ...ghost, address: '127.0.0.1:1', zone: '', clusterId: cluster.clusterId }, { timeoutMs: CALL_LIMIT_MS });
+    await store.register(
+      { ...ghost, address: '127.0.0.1:1', zone: '', clusterId: cluster.clusterId },
+      { timeoutMs: CALL_LIMIT_MS },
+    );
     await store.reportDeath({ ...ghost, reason: 'a test' }, { timeoutMs: CALL_LIMIT_MS });
   } finally {
     store.close();
@@ -70,10 +88,23 @@ async function tellOfFarSet(cluster: TestCluster, { firstUid, lastUid }: Operati
   const pool = new ChannelPool({ clock: systemClock });
   const endpoint = cluster.addressOf(await cluster.leader());
   try {
-    const { sets: known } = await pool.to(endpoint).call(PlacementServiceService.getSets, {}, { timeoutMs: CALL_LIMIT_MS });
+    const { sets: known } = await pool
+      .to(endpoint)
+      .call(PlacementServiceService.getSets, {}, { timeoutMs: CALL_LIMIT_MS });
     const basedOn = known?.version ?? 0n;
-    const own = { name: 'own', firstUid: BigInt(firstUid), lastUid: BigInt(lastUid), seeds: [endpoint], clusterId: cluster.clusterId };
-    const request = { basedOn, sets: setMapToWire({ version: Number(basedOn) + 1, home: 'own', sets: [own, FAR] }), isCopy: false, reason: 'a test' };
+    const own = {
+      name: 'own',
+      firstUid: BigInt(firstUid),
+      lastUid: BigInt(lastUid),
+      seeds: [endpoint],
+      clusterId: cluster.clusterId,
+    };
+    const request = {
+      basedOn,
+      sets: setMapToWire({ version: Number(basedOn) + 1, home: 'own', sets: [own, FAR] }),
+      isCopy: false,
+      reason: 'a test',
+    };
     await pool.to(endpoint).call(PlacementServiceService.setSets, request, { timeoutMs: CALL_LIMIT_MS });
   } finally {
     pool.close();

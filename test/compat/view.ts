@@ -34,14 +34,16 @@ export async function viewOf(seqctl: Seqctl, endpoints: string): Promise<Cluster
   return {
     clusterId,
     // Who leads is no part of the data.
-    members: (members as Readonly<Record<string, unknown>>[]).map(({ name, id, wantsVote, peerAddress, address, nodeUuid }) => ({
-      name,
-      id,
-      wantsVote,
-      peerAddress,
-      address,
-      nodeUuid,
-    })),
+    members: (members as Readonly<Record<string, unknown>>[]).map(
+      ({ name, id, wantsVote, peerAddress, address, nodeUuid }) => ({
+        name,
+        id,
+        wantsVote,
+        peerAddress,
+        address,
+        nodeUuid,
+      }),
+    ),
     pinned: (sections as SectionRun[])
       .filter(({ isPinned }) => isPinned)
       .flatMap(({ firstSection, lastSection, alloc }) =>

@@ -29,7 +29,11 @@ const NO_LIMIT = Number.MAX_SAFE_INTEGER;
 export function addNodes(env: Environment, block: Block): void {
   const args = new Args(block, { options: OPTIONS });
   const [count = 0] = args.exactly(1).map(parseNumber);
-  const plan: NodePlan = { isAsync: args.flag('async-storage-writes') ?? false, options: optionsOf(args), begin: beginOf(args) };
+  const plan: NodePlan = {
+    isAsync: args.flag('async-storage-writes') ?? false,
+    options: optionsOf(args),
+    begin: beginOf(args),
+  };
   for (let left = count; left > 0; left--) env.nodes.push(new ScriptedNode(env.nodes.length + 1, plan));
 }
 
@@ -45,7 +49,12 @@ function beginOf(args: Args): NodePlan['begin'] {
   const content = args.value('content') ?? '';
   if (voters.length === 0 && learners.length === 0 && index === 0 && content === '') return EMPTY_SNAPSHOT;
   if (index <= 1) throw new Refusal('index must be specified as > 1 due to bootstrap');
-  return { index, term: 1, confState: { ...EMPTY_CONF_STATE, voters, learners }, data: new TextEncoder().encode(content) };
+  return {
+    index,
+    term: 1,
+    confState: { ...EMPTY_CONF_STATE, voters, learners },
+    data: new TextEncoder().encode(content),
+  };
 }
 
 function optionsOf(args: Args): NodePlan['options'] {

@@ -5,9 +5,13 @@ export class Args {
   readonly inOrder: readonly Argument[];
   readonly #command: string;
 
-  constructor({ command, args, input }: Block, allows: { readonly options?: readonly string[]; readonly input?: boolean } = {}) {
+  constructor(
+    { command, args, input }: Block,
+    allows: { readonly options?: readonly string[]; readonly input?: boolean } = {},
+  ) {
     for (const { key, isOption } of args) {
-      if (isOption && allows.options?.includes(key) !== true) throw new ScriptError(`unknown option "${key}" of ${command}`);
+      if (isOption && allows.options?.includes(key) !== true)
+        throw new ScriptError(`unknown option "${key}" of ${command}`);
     }
     if (input !== '' && allows.input !== true) throw new ScriptError(`${command} takes no input, got "${input}"`);
     this.inOrder = args;
@@ -22,7 +26,8 @@ export class Args {
   /** Exactly that many of them. */
   exactly(count: number): readonly string[] {
     const { plain } = this;
-    if (plain.length !== count) throw new ScriptError(`${this.#command} takes ${count} plain arguments, got ${plain.length}`);
+    if (plain.length !== count)
+      throw new ScriptError(`${this.#command} takes ${count} plain arguments, got ${plain.length}`);
     return plain;
   }
 
@@ -54,7 +59,8 @@ export class Args {
 /** A whole number that is exact in a double. */
 export function parseNumber(text: string): number {
   const number = Number(text);
-  if (!/^\d+$/.test(text) || !Number.isSafeInteger(number)) throw new ScriptError(`"${text}" is not a whole number below 2^53`);
+  if (!/^\d+$/.test(text) || !Number.isSafeInteger(number))
+    throw new ScriptError(`"${text}" is not a whole number below 2^53`);
   return number;
 }
 

@@ -9,8 +9,8 @@ export interface Difference {
 const LOG_LINE = /^\s*(DEBUG|INFO|WARN|ERROR|FATAL) /;
 
 /**
- * Free-text log lines are not part of what is compared, on either side. Everything else must be the same, byte for byte.
- * A command that prints nothing says `ok`; so does one of which only log lines were expected.
+ * Free-text log lines are not part of what is compared, on either side. Everything else must be the same, byte for
+ * byte. A command that prints nothing says `ok`; so does one of which only log lines were expected.
  */
 export function firstDifference(expected: readonly string[], actual: string): Difference | undefined {
   const wanted = expected.map((line, at) => ({ line, at })).filter(({ line }) => !LOG_LINE.test(line));

@@ -1,13 +1,28 @@
-import { type ConfChange, type ConfChangeStep, type ConfChangeType, decodeConfChange } from '../../src/raft/conf-change.js';
+import {
+  type ConfChange,
+  type ConfChangeStep,
+  type ConfChangeType,
+  decodeConfChange,
+} from '../../src/raft/conf-change.js';
 import type { ConfState, NodeId } from '../../src/raft/types.js';
 import { Refusal } from './refusal.js';
 
-const TYPE_OF_LETTER: Readonly<Record<string, ConfChangeType>> = { v: 'addVoter', l: 'addLearner', r: 'remove', u: 'update' };
-const LETTER_OF_TYPE: Readonly<Record<ConfChangeType, string>> = { addVoter: 'v', addLearner: 'l', remove: 'r', update: 'u' };
+const TYPE_OF_LETTER: Readonly<Record<string, ConfChangeType>> = {
+  v: 'addVoter',
+  l: 'addLearner',
+  r: 'remove',
+  u: 'update',
+};
+const LETTER_OF_TYPE: Readonly<Record<ConfChangeType, string>> = {
+  addVoter: 'v',
+  addLearner: 'l',
+  remove: 'r',
+  update: 'u',
+};
 
 /**
- * The language has two forms of a membership change and prints which one an entry is; our log has one. The older form is
- * told by this context, which no state machine reads here.
+ * The language has two forms of a membership change and prints which one an entry is; our log has one. The older form
+ * is told by this context, which no state machine reads here.
  */
 const V1_CONTEXT = 'v1';
 
@@ -34,7 +49,8 @@ export function parseSteps(text: string): readonly ConfChangeStep[] {
       const type = TYPE_OF_LETTER[token.charAt(0)];
       if (type === undefined) throw new Refusal(`unknown input: ${token}`);
       const nodeId = Number(token.slice(1));
-      if (!/^\d+$/.test(token.slice(1)) || !Number.isSafeInteger(nodeId)) throw new Refusal(`unknown node id in ${token}`);
+      if (!/^\d+$/.test(token.slice(1)) || !Number.isSafeInteger(nodeId))
+        throw new Refusal(`unknown node id in ${token}`);
       return { type, nodeId };
     });
 }

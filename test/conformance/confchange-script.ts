@@ -1,4 +1,11 @@
-import { applySimple, type Changed, enterJoint, leaveJoint, type Refused, type Tracked } from '../../src/raft/conf-change.js';
+import {
+  applySimple,
+  type Changed,
+  enterJoint,
+  leaveJoint,
+  type Refused,
+  type Tracked,
+} from '../../src/raft/conf-change.js';
 import { EMPTY_CONF_STATE } from '../../src/raft/types.js';
 import { Args } from './args.js';
 import { describeConfig, parseSteps } from './conf-text.js';
@@ -18,7 +25,10 @@ const SENTENCES: Readonly<Record<Refused, string>> = {
 };
 const LIMITS = { messages: 10, bytes: 0 };
 
-/** Changes of one configuration that begins empty. The last index grows with every command, so that `next` tells when a member came. */
+/**
+ * Changes of one configuration that begins empty. The last index grows with every command, so that `next` tells when a
+ * member came.
+ */
 export function confChangeScript(): (block: Block) => string {
   let tracked: Tracked = { conf: EMPTY_CONF_STATE, progress: new Map() };
   let lastIndex = 0;

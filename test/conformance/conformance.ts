@@ -9,10 +9,14 @@ const SHARED_FOLDERS = ['../shared/conformance/etcd-raft', '../shared/conformanc
 export const SCENARIO_FOLDER = 'test/conformance/scenarios';
 
 /**
- * Runs every data file below the given folders, by default ours and what is shared, and prints a line for each. Returns the exit
- * code: 0 when all pass, 1 when one does not, 2 when a folder is missing or has no data file: nothing was proved then.
+ * Runs every data file below the given folders, by default ours and what is shared, and prints a line for each. Returns
+ * the exit code: 0 when all pass, 1 when one does not, 2 when a folder is missing or has no data file: nothing was
+ * proved then.
  */
-export function runConformance(given: readonly string[], options: { readonly cwd: string; readonly print: (line: string) => void }): number {
+export function runConformance(
+  given: readonly string[],
+  options: { readonly cwd: string; readonly print: (line: string) => void },
+): number {
   const { cwd, print } = options;
   const folders = given.length > 0 ? given.map((folder) => resolve(cwd, folder)) : defaultFolders(print);
   const listed = folders.map((folder) => ({ folder, files: dataFilesBelow(folder) }));
@@ -26,7 +30,8 @@ export function runConformance(given: readonly string[], options: { readonly cwd
     const { commandCount, passedCount, failure } = runFile(path);
     const shown = relative(cwd, path);
     print(
-      `${failure === undefined ? 'ok  ' : 'FAIL'} ${shown} ${passedCount}/${commandCount} commands, ${Math.round(performance.now() - startedAt)} ms`,
+      `${failure === undefined ? 'ok  ' : 'FAIL'} ${shown} ${passedCount}/${commandCount} commands, ` +
+        `${Math.round(performance.now() - startedAt)} ms`,
     );
     if (failure !== undefined) print(`     ${shown}:${failure.line}: ${failure.text.replaceAll('\n', '\n     ')}`);
     counts.files += 1;
@@ -34,7 +39,9 @@ export function runConformance(given: readonly string[], options: { readonly cwd
     counts.commands += commandCount;
     counts.passedCommands += passedCount;
   }
-  print(`conformance: ${counts.passedFiles}/${counts.files} files, ${counts.passedCommands}/${counts.commands} commands`);
+  print(
+    `conformance: ${counts.passedFiles}/${counts.files} files, ${counts.passedCommands}/${counts.commands} commands`,
+  );
   return counts.passedFiles === counts.files ? 0 : 1;
 }
 

@@ -1,4 +1,7 @@
-/** `key`, `key=value` (one value) or `key=(value, value)`. Without `=` it has no values: then the key is the argument itself. */
+/**
+ * `key`, `key=value` (one value) or `key=(value, value)`. Without `=` it has no values: then the key is the argument
+ * itself.
+ */
 export interface Argument {
   readonly key: string;
   readonly values: readonly string[];
@@ -25,8 +28,9 @@ export class ScriptError extends Error {
 const SEPARATOR = '----';
 
 /**
- * The format of cockroachdb/datadriven: `#` comments and blank lines between blocks; a directive, which a `\` at its end continues;
- * input; `----`; output up to a blank line. After a second `----` the output may hold blank lines and ends at two `----` in a row.
+ * The format of cockroachdb/datadriven: `#` comments and blank lines between blocks; a directive, which a `\` at its
+ * end continues; input; `----`; output up to a blank line. After a second `----` the output may hold blank lines and
+ * ends at two `----` in a row.
  */
 export function parseDataFile(text: string): readonly Block[] {
   const lines = text.split(/\r?\n/);
@@ -37,18 +41,28 @@ export function parseDataFile(text: string): readonly Block[] {
     const start = at;
     let directive = (lines[at++] ?? '').trim();
     if (directive === '' || directive.startsWith('#')) continue;
-    while (directive.endsWith('\\') && at < lines.length) directive = `${directive.slice(0, -1)} ${(lines[at++] ?? '').trim()}`;
+    while (directive.endsWith('\\') && at < lines.length)
+      directive = `${directive.slice(0, -1)} ${(lines[at++] ?? '').trim()}`;
     const separatorAt = lines.indexOf(SEPARATOR, at);
     if (separatorAt === -1) throw new ScriptError(`line ${start + 1}: no ${SEPARATOR} after "${directive}"`);
     const input = lines.slice(at, separatorAt).join('\n').trim();
     const { expected, expectedAt, next } = readExpected(lines, separatorAt + 1);
-    blocks.push({ line: start + 1, ...parseDirective(directive, start + 1), input, expected, expectedLine: expectedAt + 1 });
+    blocks.push({
+      line: start + 1,
+      ...parseDirective(directive, start + 1),
+      input,
+      expected,
+      expectedLine: expectedAt + 1,
+    });
     at = next;
   }
   return blocks;
 }
 
-function readExpected(lines: readonly string[], from: number): { expected: readonly string[]; expectedAt: number; next: number } {
+function readExpected(
+  lines: readonly string[],
+  from: number,
+): { expected: readonly string[]; expectedAt: number; next: number } {
   if (lines[from] !== SEPARATOR) {
     let end = from;
     while (end < lines.length && lines[end]?.trim() !== '') end += 1;

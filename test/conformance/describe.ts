@@ -14,12 +14,18 @@ const ROLE_NAMES: Readonly<Record<Role, string>> = {
 const PROGRESS_NAMES = { probe: 'StateProbe', replicate: 'StateReplicate', snapshot: 'StateSnapshot' } as const;
 
 /** Everything that a node wants done, with the messages that leave it, in the order they leave. */
-export function describeReady(ready: Ready, messages: readonly MessageView[], contextOf: (context: number) => Uint8Array): string {
+export function describeReady(
+  ready: Ready,
+  messages: readonly MessageView[],
+  contextOf: (context: number) => Uint8Array,
+): string {
   const { softState, append, apply, reads } = ready;
   const parts = [
     softState === undefined ? '' : `Lead:${softState.leaderId ?? 0} State:${describeRole(softState.role)}\n`,
     append?.hardState === undefined ? '' : `HardState ${describeHardState(append.hardState)}\n`,
-    reads.length === 0 ? '' : `ReadStates ${goList(reads.map(({ index, context }) => `{${index} ${goList(contextOf(context))}}`))}\n`,
+    reads.length === 0
+      ? ''
+      : `ReadStates ${goList(reads.map(({ index, context }) => `{${index} ${goList(contextOf(context))}}`))}\n`,
     append === undefined || append.entries.length === 0 ? '' : `Entries:\n${describeEntries(append.entries)}`,
     append?.snapshot === undefined ? '' : `Snapshot ${describeSnapshot(append.snapshot)}\n`,
     apply.length === 0 ? '' : `CommittedEntries:\n${describeEntries(apply)}`,
@@ -30,7 +36,20 @@ export function describeReady(ready: Ready, messages: readonly MessageView[], co
 
 /** Several lines when it carries several entries, a snapshot or responses; without a line break at the end. */
 export function describeMessage(view: MessageView, indent = ''): string {
-  const { from, to, type, term, logTerm = 0, index = 0, rejectHint, commit = 0, vote = 0, entries = [], snapshot, responses = [] } = view;
+  const {
+    from,
+    to,
+    type,
+    term,
+    logTerm = 0,
+    index = 0,
+    rejectHint,
+    commit = 0,
+    vote = 0,
+    entries = [],
+    snapshot,
+    responses = [],
+  } = view;
   const inner = `${indent}  `;
   return [
     `${indent}${describePlace(from)}->${describePlace(to)} ${type} Term:${term} Log:${logTerm}/${index}`,
@@ -39,7 +58,9 @@ export function describeMessage(view: MessageView, indent = ''): string {
     vote === 0 ? '' : ` Vote:${vote}`,
     entries.length === 0 ? '' : ` Entries:[${entriesIn(entries, indent)}]`,
     snapshot === undefined || snapshot.index === 0 ? '' : `\n${inner}Snapshot: ${describeSnapshot(snapshot)}`,
-    responses.length === 0 ? '' : ` Responses:[${responses.map((each) => `\n${describeMessage(each, inner)}`).join('')}\n${indent}]`,
+    responses.length === 0
+      ? ''
+      : ` Responses:[${responses.map((each) => `\n${describeMessage(each, inner)}`).join('')}\n${indent}]`,
   ].join('');
 }
 

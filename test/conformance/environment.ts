@@ -59,16 +59,22 @@ export class Environment {
     const { ack, replies } = work;
     this.#sendResponses([
       ...replies.map((reply) => this.#parcelOf(reply)),
-      ...(ack === undefined ? [] : [acknowledgement(storageAppendReplyView(node.core.id, ack), (core) => core.appended(ack))]),
+      ...(ack === undefined
+        ? []
+        : [acknowledgement(storageAppendReplyView(node.core.id, ack), (core) => core.appended(ack))]),
     ]);
   }
 
   processApplyThread(node: ScriptedNode): void {
     const entries = node.applyWork.shift();
     if (entries === undefined) return this.output.write('no apply work to perform');
-    this.output.write(`Processing:\n${describeMessage({ ...storageApplyView(node.core.id, entries), responses: [] })}\n`);
+    this.output.write(
+      `Processing:\n${describeMessage({ ...storageApplyView(node.core.id, entries), responses: [] })}\n`,
+    );
     node.apply(entries);
-    this.#sendResponses([acknowledgement(storageApplyReplyView(node.core.id, entries), (core) => core.applied(entries))]);
+    this.#sendResponses([
+      acknowledgement(storageApplyReplyView(node.core.id, entries), (core) => core.applied(entries)),
+    ]);
   }
 
   /** Queues a message as if a core had sent it, and prints it. */
@@ -82,7 +88,8 @@ export class Environment {
   deliver(recipients: readonly Recipient[], type?: MessageTypeName): number {
     let count = 0;
     for (const { id, drops } of recipients) {
-      const isTaken = ({ view }: Parcel): boolean => view.to === id && (type === undefined || view.type === type) && !(drops && isLocal(view));
+      const isTaken = ({ view }: Parcel): boolean =>
+        view.to === id && (type === undefined || view.type === type) && !(drops && isLocal(view));
       const taken = this.#parcels.filter(isTaken);
       this.#parcels = this.#parcels.filter((parcel) => !isTaken(parcel));
       for (const { view, deliver } of taken) {
@@ -96,7 +103,10 @@ export class Environment {
     return count;
   }
 
-  /** Lets these nodes work, and delivers to them, until there is nothing left. Each phase runs over all of them before the next. */
+  /**
+   * Lets these nodes work, and delivers to them, until there is nothing left. Each phase runs over all of them before
+   * the next.
+   */
   stabilize(nodes: readonly ScriptedNode[]): void {
     for (let round = 0; round < ROUNDS_MAX; round++) if (!this.#stabilizeOnce(nodes)) return;
     throw new Error(`not quiet after ${ROUNDS_MAX} rounds`);
@@ -112,7 +122,8 @@ export class Environment {
     for (const node of nodes) if (node.core.hasReady) during(node, 'handling Ready', () => this.processReady(node));
     for (const node of nodes) {
       const { id } = node.core;
-      if (this.#parcels.some(({ view }) => view.to === id)) during(node, 'receiving messages', () => this.deliver([{ id, drops: false }]));
+      if (this.#parcels.some(({ view }) => view.to === id))
+        during(node, 'receiving messages', () => this.deliver([{ id, drops: false }]));
     }
     for (const node of nodes) {
       if (node.appendWork.length === 0) continue;
@@ -134,7 +145,9 @@ export class Environment {
     const { core } = node;
     const { append, apply } = ready;
     const replies = append?.replies ?? [];
-    const parcels = [...ready.messages, ...replies.filter(({ to }) => to !== core.id)].map((message) => this.#parcelOf(message));
+    const parcels = [...ready.messages, ...replies.filter(({ to }) => to !== core.id)].map((message) =>
+      this.#parcelOf(message),
+    );
     this.#print(
       ready,
       parcels.map(({ view }) => view),
@@ -152,7 +165,8 @@ export class Environment {
     const { append, apply } = ready;
     const parcels = ready.messages.map((message) => this.#parcelOf(message));
     const ackViews = append?.ack === undefined ? [] : [storageAppendReplyView(id, append.ack)];
-    const replyViews = append === undefined ? [] : [...append.replies.map((reply) => this.#parcelOf(reply).view), ...ackViews];
+    const replyViews =
+      append === undefined ? [] : [...append.replies.map((reply) => this.#parcelOf(reply).view), ...ackViews];
     this.#print(ready, [
       ...parcels.map(({ view }) => view),
       ...(append === undefined ? [] : [storageAppendView(id, append, replyViews)]),
@@ -173,7 +187,10 @@ export class Environment {
   }
 
   #parcelOf(message: Message): Parcel {
-    return { view: viewOf(message, (context) => this.contexts.bytesOf(context)), deliver: (core) => core.step(message) };
+    return {
+      view: viewOf(message, (context) => this.contexts.bytesOf(context)),
+      deliver: (core) => core.step(message),
+    };
   }
 }
 

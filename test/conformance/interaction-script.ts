@@ -17,7 +17,14 @@ import {
   tickHeartbeat,
   transferLeadership,
 } from './state-commands.js';
-import { deliverMessages, processAppendThread, processApplyThread, processReady, sendSnapshot, stabilize } from './traffic-commands.js';
+import {
+  deliverMessages,
+  processAppendThread,
+  processApplyThread,
+  processReady,
+  sendSnapshot,
+  stabilize,
+} from './traffic-commands.js';
 
 type Command = (env: Environment, block: Block) => void;
 
@@ -48,7 +55,10 @@ export const INTERACTION_COMMANDS: ReadonlyMap<string, Command> = new Map<string
   ['transfer-leadership', transferLeadership],
 ]);
 
-/** Runs the commands of one file, one after the other, over nodes that begin with none. Each call returns what a command prints. */
+/**
+ * Runs the commands of one file, one after the other, over nodes that begin with none. Each call returns what a command
+ * prints.
+ */
 export function interactionScript(): (block: Block) => string {
   const env = new Environment();
   return (block) => {

@@ -1,6 +1,15 @@
 import { assert } from '../../src/base/assert.js';
 import type { LogReader } from '../../src/raft/log.js';
-import { type Entry, type EntryId, type HardState, type Index, INITIAL_HARD_STATE, sizeOf, type Snapshot, type Term } from '../../src/raft/types.js';
+import {
+  type Entry,
+  type EntryId,
+  type HardState,
+  type Index,
+  INITIAL_HARD_STATE,
+  sizeOf,
+  type Snapshot,
+  type Term,
+} from '../../src/raft/types.js';
 import { Refusal } from './refusal.js';
 
 /** The disk of one node in a data file: written at once, read synchronously. */
@@ -45,7 +54,8 @@ export class MemoryLog implements LogReader {
 
   /** The snapshot takes the place of the whole log. */
   install({ index, term }: Snapshot): void {
-    if (this.#snapshotIndex !== 0 && this.#snapshotIndex >= index) throw new Refusal('requested index is older than the existing snapshot');
+    if (this.#snapshotIndex !== 0 && this.#snapshotIndex >= index)
+      throw new Refusal('requested index is older than the existing snapshot');
     this.#snapshotIndex = index;
     this.#before = { index, term };
     this.#entries = [];

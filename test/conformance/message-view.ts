@@ -72,7 +72,12 @@ export function viewOf(message: Message, contextOf: (context: number) => Uint8Ar
     }
     case 'appendReply': {
       const { index, rejected, hintIndex, hintTerm } = message;
-      return { ...envelope, type: 'MsgAppResp', index, ...(rejected ? { logTerm: hintTerm, rejectHint: hintIndex } : {}) };
+      return {
+        ...envelope,
+        type: 'MsgAppResp',
+        index,
+        ...(rejected ? { logTerm: hintTerm, rejectHint: hintIndex } : {}),
+      };
     }
     case 'snapshot':
       return { ...envelope, type: 'MsgSnap', snapshot: message.snapshot };
@@ -98,8 +103,14 @@ export function viewOf(message: Message, contextOf: (context: number) => Uint8Ar
   }
 }
 
-/** A write for the disk of `id`, and what it sends once that is done. Without a hard state: term, vote and commit are 0. */
-export function storageAppendView(id: NodeId, { entries, hardState, snapshot }: AppendWork, responses: readonly MessageView[]): MessageView {
+/**
+ * A write for the disk of `id`, and what it sends once that is done. Without a hard state: term, vote and commit are 0.
+ */
+export function storageAppendView(
+  id: NodeId,
+  { entries, hardState, snapshot }: AppendWork,
+  responses: readonly MessageView[],
+): MessageView {
   return {
     from: id,
     to: 'AppendThread',
@@ -114,7 +125,15 @@ export function storageAppendView(id: NodeId, { entries, hardState, snapshot }: 
 }
 
 export function storageAppendReplyView(id: NodeId, { term, last, snapshot }: AppendAck): MessageView {
-  return { from: 'AppendThread', to: id, type: 'MsgStorageAppendResp', term, logTerm: last?.term ?? 0, index: last?.index ?? 0, snapshot };
+  return {
+    from: 'AppendThread',
+    to: id,
+    type: 'MsgStorageAppendResp',
+    term,
+    logTerm: last?.term ?? 0,
+    index: last?.index ?? 0,
+    snapshot,
+  };
 }
 
 export function storageApplyView(id: NodeId, entries: readonly Entry[]): MessageView {

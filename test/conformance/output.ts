@@ -1,6 +1,8 @@
 import { ScriptError } from './data-file.js';
 
-/** Free-text log lines are never printed here, so all levels but NONE are the same: at NONE nothing is printed at all. */
+/**
+ * Free-text log lines are never printed here, so all levels but NONE are the same: at NONE nothing is printed at all.
+ */
 export const LOG_LEVELS = ['DEBUG', 'INFO', 'WARN', 'ERROR', 'FATAL', 'NONE'] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
@@ -40,6 +42,7 @@ export class Output {
 
 export function parseLogLevel(name: string): LogLevel {
   const level = LOG_LEVELS.find((known) => known === name.toUpperCase());
-  if (level === undefined) throw new ScriptError(`unknown log level "${name}", must be one of ${LOG_LEVELS.join(', ')}`);
+  if (level === undefined)
+    throw new ScriptError(`unknown log level "${name}", must be one of ${LOG_LEVELS.join(', ')}`);
   return level;
 }

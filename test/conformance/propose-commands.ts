@@ -13,14 +13,18 @@ export function proposeData(env: Environment, block: Block): void {
   propose(env.nodeOf(parseNumber(id)), { type: 'normal', data: new TextEncoder().encode(data) });
 }
 
-/** `propose-conf-change i [v1=bool] [transition=auto|implicit|explicit]`, and as input `v1 l2 r3 u4`. Without input it leaves a joint configuration. */
+/**
+ * `propose-conf-change i [v1=bool] [transition=auto|implicit|explicit]`, and as input `v1 l2 r3 u4`. Without input it
+ * leaves a joint configuration.
+ */
 export function proposeConfChange(env: Environment, block: Block): void {
   const args = new Args(block, { options: ['v1', 'transition'], input: true });
   const node = env.nodeOf(parseNumber(args.exactly(1)[0] ?? ''));
   const isV1 = args.flag('v1') ?? false;
   const transition = parseTransition(args.value('transition') ?? 'auto');
   const steps = parseSteps(block.input);
-  if (isV1 && (steps.length > 1 || transition !== 'auto')) throw new Refusal('v1 conf change can only have one operation and no transition');
+  if (isV1 && (steps.length > 1 || transition !== 'auto'))
+    throw new Refusal('v1 conf change can only have one operation and no transition');
   if (isV1 && steps.length === 0) throw new ScriptError('a v1 conf change needs an operation');
   const change: ConfChange = { transition, steps, context: confChangeContext(isV1) };
   propose(node, { type: 'confChange', data: encodeConfChange(change) });

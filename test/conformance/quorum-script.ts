@@ -1,4 +1,10 @@
-import { committedIndex, jointCommittedIndex, jointVoteResult, type VoteResult, voteResult } from '../../src/raft/quorum.js';
+import {
+  committedIndex,
+  jointCommittedIndex,
+  jointVoteResult,
+  type VoteResult,
+  voteResult,
+} from '../../src/raft/quorum.js';
 import type { Index, NodeId } from '../../src/raft/types.js';
 import { Args, parseNumber } from './args.js';
 import { goList } from './conf-text.js';
@@ -31,7 +37,9 @@ export function quorumScript(): (block: Block) => string {
       return `error: mismatched input (explicit or _) for voters map${goList(ids)}: ${goList(values)}`;
     }
     // 0 stands for unknown, which is not the same as an index of 0: that cannot be written.
-    const said: Said = new Map(voters.map((id, place) => [id, values[place] ?? 0] as const).filter(([, value]) => value !== 0));
+    const said: Said = new Map(
+      voters.map((id, place) => [id, values[place] ?? 0] as const).filter(([, value]) => value !== 0),
+    );
     const isJoint = joint.length > 0;
     if (isVote) return isJoint ? jointVote(incoming, outgoing, said) : vote(incoming, said);
     return isJoint ? jointCommitted(incoming, outgoing, said) : committed(incoming, said);
@@ -50,13 +58,17 @@ function committed(voters: readonly NodeId[], said: Said): string {
   // What is below the committed index could be lower still and would change nothing.
   for (const [id, own] of said) {
     if (own >= index) continue;
-    others.push([of(new Map([...said, [id, own - 1]])), `overlaying ${id}->${own - 1}`], [of(new Map([...said, [id, 0]])), `overlaying ${id}->0`]);
+    others.push(
+      [of(new Map([...said, [id, own - 1]])), `overlaying ${id}->${own - 1}`],
+      [of(new Map([...said, [id, 0]])), `overlaying ${id}->0`],
+    );
   }
   return `${describeCommitted(voters, said)}${differences(index, others, formatIndex)}${formatIndex(index)}`;
 }
 
 function jointCommitted(incoming: readonly NodeId[], outgoing: readonly NodeId[], said: Said): string {
-  const of = (one: readonly NodeId[], other: readonly NodeId[]): Index => jointCommittedIndex([one, other], (id) => said.get(id));
+  const of = (one: readonly NodeId[], other: readonly NodeId[]): Index =>
+    jointCommittedIndex([one, other], (id) => said.get(id));
   const index = of(incoming, outgoing);
   const others: [Index, string][] = [[of(outgoing, incoming), 'via symmetry']];
   const chart = describeCommitted(unique([...incoming, ...outgoing]), said);
@@ -84,7 +96,11 @@ function countedIndex(voters: readonly NodeId[], said: Said): Index {
   return Math.max(0, ...[...said.values()].filter((index) => reached(index) * 2 > voters.length));
 }
 
-function differences<Value>(value: Value, others: readonly (readonly [Value, string])[], format: (value: Value) => string): string {
+function differences<Value>(
+  value: Value,
+  others: readonly (readonly [Value, string])[],
+  format: (value: Value) => string,
+): string {
   return others
     .filter(([other]) => other !== value)
     .map(([other, how]) => `${format(other)} <-- ${how}\n`)

@@ -26,8 +26,14 @@ export function runFile(path: string): FileReport {
 /** Runs every command, also after one has failed: what else is wrong counts too. */
 export function runText(text: string): FileReport {
   const blocks = parsed(text);
-  if (blocks instanceof ScriptError) return { commandCount: 0, passedCount: 0, failure: { line: 1, text: blocks.message } };
-  if (blocks.length === 0) return { commandCount: 0, passedCount: 0, failure: { line: 1, text: 'a data file without a command proves nothing' } };
+  if (blocks instanceof ScriptError)
+    return { commandCount: 0, passedCount: 0, failure: { line: 1, text: blocks.message } };
+  if (blocks.length === 0)
+    return {
+      commandCount: 0,
+      passedCount: 0,
+      failure: { line: 1, text: 'a data file without a command proves nothing' },
+    };
   const run = scriptFor(blocks)();
   const failures = blocks.flatMap((block) => failureOf(block, run) ?? []);
   return { commandCount: blocks.length, passedCount: blocks.length - failures.length, failure: failures[0] };
@@ -56,7 +62,12 @@ function failureOf(block: Block, run: (block: Block) => string): Failure | undef
     actual = run(block);
   } catch (error) {
     // A command that cannot be run, or an invariant of the core that broke: told, and the run goes on to the next file.
-    const why = error instanceof ScriptError ? error.message : error instanceof Error ? (error.stack ?? error.message) : String(error);
+    const why =
+      error instanceof ScriptError
+        ? error.message
+        : error instanceof Error
+          ? (error.stack ?? error.message)
+          : String(error);
     return { line, text: `${command}: ${why}` };
   }
   const difference = firstDifference(expected, actual);
@@ -64,6 +75,8 @@ function failureOf(block: Block, run: (block: Block) => string): Failure | undef
   const shown = (text: string | undefined): string => (text === undefined ? '(nothing)' : text);
   return {
     line: expectedLine + difference.at,
-    text: `${command}, line ${line}\n  expected: ${shown(difference.expected)}\n  actual:   ${shown(difference.actual)}`,
+    text:
+      `${command}, line ${line}\n  expected: ${shown(difference.expected)}\n` +
+      `  actual:   ${shown(difference.actual)}`,
   };
 }

@@ -1,7 +1,14 @@
 import { unreachable } from '../../src/base/assert.js';
 import type { Random } from '../../src/base/random.js';
 import { type AppendWork, RaftCore, type RaftOptions, type Stepped } from '../../src/raft/core.js';
-import { type ConfState, EMPTY_CONF_STATE, type Entry, type HardState, type NodeId, type Snapshot } from '../../src/raft/types.js';
+import {
+  type ConfState,
+  EMPTY_CONF_STATE,
+  type Entry,
+  type HardState,
+  type NodeId,
+  type Snapshot,
+} from '../../src/raft/types.js';
 import { readConfChange } from './conf-text.js';
 import { MemoryLog } from './memory-log.js';
 import { Refusal } from './refusal.js';
@@ -63,7 +70,11 @@ export class ScriptedNode {
     return this.latest;
   }
 
-  persist(work: { readonly hardState: HardState | undefined; readonly snapshot: Snapshot | undefined; readonly entries: readonly Entry[] }): void {
+  persist(work: {
+    readonly hardState: HardState | undefined;
+    readonly snapshot: Snapshot | undefined;
+    readonly entries: readonly Entry[];
+  }): void {
     const { hardState, snapshot, entries } = work;
     if (hardState !== undefined) this.log.hardState = hardState;
     if (snapshot === undefined) return this.log.append(entries);
@@ -73,7 +84,8 @@ export class ScriptedNode {
 
   apply(entries: readonly Entry[]): void {
     for (const { index, term, type, data } of entries) {
-      const { confState, update } = type === 'normal' ? { confState: this.latest.confState, update: data } : this.#changeMembers(data);
+      const { confState, update } =
+        type === 'normal' ? { confState: this.latest.confState, update: data } : this.#changeMembers(data);
       this.#history.push({ index, term, confState, data: Buffer.concat([this.latest.data, update]) });
     }
   }

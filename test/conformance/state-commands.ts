@@ -85,6 +85,7 @@ function theNode(env: Environment, block: Block): ScriptedNode {
 
 function writeLog(env: Environment, { log }: ScriptedNode): void {
   const { firstIndex, lastIndex } = log;
-  if (lastIndex < firstIndex) return env.output.write(`log is empty: first index=${firstIndex}, last index=${lastIndex}`);
+  if (lastIndex < firstIndex)
+    return env.output.write(`log is empty: first index=${firstIndex}, last index=${lastIndex}`);
   env.output.write(describeEntries(log.entries(firstIndex, lastIndex, Number.MAX_SAFE_INTEGER)));
 }

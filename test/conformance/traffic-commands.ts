@@ -17,7 +17,8 @@ export function deliverMessages(env: Environment, block: Block): void {
       throw new ScriptError(`messages to ${id} are both delivered and dropped`);
   }
   const type = args.value('type');
-  if (env.deliver(recipients, type === undefined ? undefined : messageType(type)) === 0) env.output.write('no messages\n');
+  if (env.deliver(recipients, type === undefined ? undefined : messageType(type)) === 0)
+    env.output.write('no messages\n');
 }
 
 /** `stabilize [i ...] [log-level=L]`, all nodes when none is named; the level is for this command alone. */

@@ -22,7 +22,9 @@ const FLAGS = [
 /** Starts the Chromium on PATH. Returns `undefined` if there is none. */
 export async function launchChromium(): Promise<Browser | undefined> {
   const folders = (process.env['PATH'] ?? '').split(delimiter);
-  const executablePath = folders.flatMap((folder) => [join(folder, 'chromium'), join(folder, 'chromium-browser')]).find(existsSync);
+  const executablePath = folders
+    .flatMap((folder) => [join(folder, 'chromium'), join(folder, 'chromium-browser')])
+    .find(existsSync);
   return executablePath === undefined ? undefined : chromium.launch({ executablePath, args: FLAGS });
 }
 
@@ -38,7 +40,9 @@ export interface DevCluster {
 export async function startDevCluster(): Promise<DevCluster> {
   const data = mkdtempSync(join(tmpdir(), 'seqsvr-console-'));
   const [port] = await freePorts(1);
-  const child = spawn(process.execPath, [MAIN, 'dev', '--data', data, '--port', String(port)], { stdio: ['ignore', 'pipe', 'inherit'] });
+  const child = spawn(process.execPath, [MAIN, 'dev', '--data', data, '--port', String(port)], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
   const exited = once(child, 'exit');
   let text = '';
   child.stdout.on('data', (chunk) => (text += String(chunk)));
@@ -49,10 +53,17 @@ export async function startDevCluster(): Promise<DevCluster> {
   };
   const seqctl = (...args: string[]): Promise<string> =>
     new Promise(
-      (resolve) => void execFile(process.execPath, [MAIN, ...args, '--endpoints', `127.0.0.1:${port}`], (_error, out, talk) => resolve(out + talk)),
+      (resolve) =>
+        void execFile(process.execPath, [MAIN, ...args, '--endpoints', `127.0.0.1:${port}`], (_error, out, talk) =>
+          resolve(out + talk),
+        ),
     );
   try {
-    const consoleUrl = await until('the console address', READY_LIMIT_MS, () => /^console: (http:\/\/127\.0\.0\.1:\d+\/\S*)$/m.exec(text)?.[1]);
+    const consoleUrl = await until(
+      'the console address',
+      READY_LIMIT_MS,
+      () => /^console: (http:\/\/127\.0\.0\.1:\d+\/\S*)$/m.exec(text)?.[1],
+    );
     return { consoleUrl, httpUrl: `http://${/HTTP is at (\S+)/.exec(text)?.[1]}/`, seqctl, stop };
   } catch (error) {
     await stop();

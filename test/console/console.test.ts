@@ -46,11 +46,13 @@ describe('the console in a browser', function () {
     page.on('pageerror', (error) => complaints.push(error.message));
     page.on('console', (message) => message.type() === 'error' && complaints.push(message.text()));
     page.on('request', (request) => {
-      if (!request.isNavigationRequest() && new URL(request.url()).origin !== new URL(page.url()).origin) complaints.push(request.url());
+      if (!request.isNavigationRequest() && new URL(request.url()).origin !== new URL(page.url()).origin)
+        complaints.push(request.url());
     });
     await page.goto(url);
   }
-  const sees = (selector: string, hasText: string | RegExp): Promise<void> => page.locator(selector, { hasText }).first().waitFor();
+  const sees = (selector: string, hasText: string | RegExp): Promise<void> =>
+    page.locator(selector, { hasText }).first().waitFor();
   const press = (name: string): Promise<void> => page.getByRole('button', { name }).click();
 
   async function tabTo(selector: string): Promise<void> {
@@ -219,7 +221,9 @@ describe('the console in a browser', function () {
         clientCertificates: [{ origin, cert: Buffer.from(monitor.cert), key: Buffer.from(monitor.key) }],
       });
       await sees('#summary', 'AllocSvr a1 only');
-      expect(await page.getByRole('link', { name: 's1' }).getAttribute('href')).to.equal(`//${new URL(cluster.storeOrigin).host}/console/`);
+      expect(await page.getByRole('link', { name: 's1' }).getAttribute('href')).to.equal(
+        `//${new URL(cluster.storeOrigin).host}/console/`,
+      );
     });
   });
 });
@@ -233,12 +237,21 @@ async function startSecureCluster() {
     return path;
   };
   const validity = { fromMs: Date.now() - 60_000, toMs: Date.now() + 30 * 86_400_000 };
-  const [callers, peers] = await Promise.all([makeCa({ name: 'callers', validity, random }), makeCa({ name: 'peers', validity, random })]);
+  const [callers, peers] = await Promise.all([
+    makeCa({ name: 'callers', validity, random }),
+    makeCa({ name: 'peers', validity, random }),
+  ]);
   const leaf = (role: Role, name: string, ca = callers): Promise<KeyedCertificate> =>
     makeLeaf({ ca, principal: { role, name }, hosts: ['127.0.0.1'], isServer: role !== 'monitor', validity, random });
-  const files = ({ cert, key }: KeyedCertificate, ca = callers): object => ({ cert: save(cert), key: save(key), ca: save(ca.cert) });
+  const files = ({ cert, key }: KeyedCertificate, ca = callers): object => ({
+    cert: save(cert),
+    key: save(key),
+    ca: save(ca.cert),
+  });
   const tokens = save(
-    ['client', 'monitor'].map((role) => `${createHash('sha256').update(`token-of-${role}`).digest('hex')} ${role} ${role}\n`).join(''),
+    ['client', 'monitor']
+      .map((role) => `${createHash('sha256').update(`token-of-${role}`).digest('hex')} ${role} ${role}\n`)
+      .join(''),
   );
   const [listen, peerListen, storeAdmin, allocAdmin] = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
   const members = [{ id: 1, name: 's1', address: listen, peerAddress: peerListen }];
@@ -256,19 +269,40 @@ async function startSecureCluster() {
       members,
       tls,
     },
-    { role: 'alloc', name: 'a1', listen: '127.0.0.1:0', stores: [listen], adminListen: allocAdmin, tls: files(await leaf('alloc', 'a1')) },
+    {
+      role: 'alloc',
+      name: 'a1',
+      listen: '127.0.0.1:0',
+      stores: [listen],
+      adminListen: allocAdmin,
+      tls: files(await leaf('alloc', 'a1')),
+    },
   ].map((config) => parseConfig(JSON.stringify(config), 'node.yaml'));
   const log: ProcessContext['log'] = { write: () => undefined, component: () => log };
   const context = { clock, random, log, logThreshold: new LogThreshold({ level: 'info', clock }), fail };
   const running: Running[] = [];
   for (const config of configs)
-    running.unshift(await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config as AllocConfig, context)));
-  const gateway = { role: 'gateway', name: 'g1', httpListen: '127.0.0.1:0', endpoints: [listen], tls: files(await leaf('gateway', 'g1')) };
+    running.unshift(
+      await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config as AllocConfig, context)),
+    );
+  const gateway = {
+    role: 'gateway',
+    name: 'g1',
+    httpListen: '127.0.0.1:0',
+    endpoints: [listen],
+    tls: files(await leaf('gateway', 'g1')),
+  };
   running.unshift(await serveGateway(parseConfig(JSON.stringify(gateway), 'node.yaml') as GatewayConfig, context));
   const stopGateway = () => running.shift()?.stop();
   const stop = async (): Promise<void> => {
     for (const node of running) await node.stop();
     rmSync(folder, { recursive: true });
   };
-  return { storeOrigin: `https://${storeAdmin}`, allocOrigin: `https://${allocAdmin}`, monitor: await leaf('monitor', 'ada'), stopGateway, stop };
+  return {
+    storeOrigin: `https://${storeAdmin}`,
+    allocOrigin: `https://${allocAdmin}`,
+    monitor: await leaf('monitor', 'ada'),
+    stopGateway,
+    stop,
+  };
 }

@@ -15,7 +15,12 @@ const cronJob = z.object({
         template: z.object({
           metadata: z.object({ labels: z.record(z.string(), z.string()) }),
           spec: z.object({
-            containers: z.tuple([z.object({ args: z.array(z.string()), env: z.tuple([z.object({ name: z.string(), value: z.string() })]) })]),
+            containers: z.tuple([
+              z.object({
+                args: z.array(z.string()),
+                env: z.tuple([z.object({ name: z.string(), value: z.string() })]),
+              }),
+            ]),
           }),
         }),
       }),
@@ -43,7 +48,10 @@ describe('what makes backups', () => {
   it('asks the stores of the cluster, and is one whom the policies let through', () => {
     const [{ name, value }] = job.spec.containers[0].env;
     const [store] = clusterIn('deploy/k8s/base/config').stores.values();
-    expect({ name, value }).to.deep.equal({ name: 'SEQSVR_ENDPOINTS', value: store!.members.map(({ address }) => address).join() });
+    expect({ name, value }).to.deep.equal({
+      name: 'SEQSVR_ENDPOINTS',
+      value: store!.members.map(({ address }) => address).join(),
+    });
     expect(job.metadata.labels).to.include({ 'seqsvr/role': 'operator' });
   });
 });

@@ -10,8 +10,10 @@ const SPACES = ['--mount', '--net', '--uts', '--ipc', '--pid'];
 const TOOLS = ['unshare', 'nsenter', 'mount', 'ip', 'systemctl', 'systemd-sysusers'];
 /** A container may have root and no right to any of this. */
 const TRY =
-  'mkdir "$1/memory" "$1/groups"; mount -t tmpfs tmpfs "$1/memory"; mount -t cgroup2 cgroup2 "$1/groups"; mkdir "$1/groups/$2"; rmdir "$1/groups/$2"';
-const REMOVE = 'mkdir -p "$1/groups"; mount -t cgroup2 cgroup2 "$1/groups"; find "$1/groups/$2" -depth -type d -exec rmdir {} +';
+  'mkdir "$1/memory" "$1/groups"; mount -t tmpfs tmpfs "$1/memory"; ' +
+  'mount -t cgroup2 cgroup2 "$1/groups"; mkdir "$1/groups/$2"; rmdir "$1/groups/$2"';
+const REMOVE =
+  'mkdir -p "$1/groups"; mount -t cgroup2 cgroup2 "$1/groups"; find "$1/groups/$2" -depth -type d -exec rmdir {} +';
 
 /** What is missing to boot a systemd on this machine; undefined: nothing. */
 export function missingForSystemd(): string | undefined {
@@ -39,8 +41,11 @@ export class BootedSystemd {
   constructor() {
     mkdirSync(join(this.#work, 'memory'));
     const boot = [join(projectRoot, 'test/deploy/boot-systemd.sh'), process.execPath, this.#work];
-    this.#child = spawn('unshare', [...SPACES, '--fork', '--kill-child', 'sh', ...boot], { stdio: ['ignore', 'pipe', 'pipe'] });
-    for (const stream of [this.#child.stdout, this.#child.stderr]) stream?.on('data', (chunk: Buffer) => (this.#said += chunk.toString()));
+    this.#child = spawn('unshare', [...SPACES, '--fork', '--kill-child', 'sh', ...boot], {
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
+    for (const stream of [this.#child.stdout, this.#child.stderr])
+      stream?.on('data', (chunk: Buffer) => (this.#said += chunk.toString()));
   }
 
   /** The id of its first process, as this machine sees it. */
@@ -53,7 +58,20 @@ export class BootedSystemd {
   /** The arguments of nsenter that run the script after them in a fresh home directory there, as ssh would. */
   get login(): string[] {
     const environment = ['HOME=/home/operator', 'PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin'];
-    return ['--target', this.pid, ...SPACES, '--root', '--wd', 'env', '-i', '-C', '/home/operator', ...environment, 'sh', '-ec'];
+    return [
+      '--target',
+      this.pid,
+      ...SPACES,
+      '--root',
+      '--wd',
+      'env',
+      '-i',
+      '-C',
+      '/home/operator',
+      ...environment,
+      'sh',
+      '-ec',
+    ];
   }
 
   /** Runs a script there and returns what it printed. Throws, with its stderr, for an exit code that is not 0. */

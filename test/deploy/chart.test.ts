@@ -9,7 +9,16 @@ import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509
 import { principalOfAltNames } from '../../src/rpc/auth/access.js';
 import { projectRoot } from '../project-root.js';
 import { checkCertificates, describeDeployment } from './k8s-rules.js';
-import { clusterOf, configOf, isAllowed, makeSecrets, matches, parseManifests, type Rendered, type Secrets } from './manifests.js';
+import {
+  clusterOf,
+  configOf,
+  isAllowed,
+  makeSecrets,
+  matches,
+  parseManifests,
+  type Rendered,
+  type Secrets,
+} from './manifests.js';
 import { need, run, type Said } from './tools.js';
 
 const CHART = 'deploy/helm/seqsvr';
@@ -20,8 +29,16 @@ const DAY_MS = 86_400_000;
 
 for (const { values, counts, pods } of [
   { values: '', counts: { stores: 3, allocs: 3, monitors: 0 }, pods: ['backup'] },
-  { values: `${EVERYTHING},store.replicas=5,alloc.replicas=17`, counts: { stores: 5, allocs: 17, monitors: 3 }, pods: ['backup', 'gateway'] },
-  { values: 'tls.mode=none,backup.enabled=false,store.replicas=1,alloc.replicas=1', counts: { stores: 1, allocs: 1, monitors: 0 }, pods: [] },
+  {
+    values: `${EVERYTHING},store.replicas=5,alloc.replicas=17`,
+    counts: { stores: 5, allocs: 17, monitors: 3 },
+    pods: ['backup', 'gateway'],
+  },
+  {
+    values: 'tls.mode=none,backup.enabled=false,store.replicas=1,alloc.replicas=1',
+    counts: { stores: 1, allocs: 1, monitors: 0 },
+    pods: [],
+  },
 ]) {
   describeDeployment(`the chart with ${values || 'its defaults'}`, {
     tool: 'helm',
@@ -66,9 +83,13 @@ describe('the chart', () => {
 
   it('refuses every cluster id that the manual and the deployment files show', () => {
     const paths = ['docs', 'deploy'].flatMap((folder) =>
-      readdirSync(join(projectRoot, folder), { recursive: true, encoding: 'utf8' }).map((name) => join(projectRoot, folder, name)),
+      readdirSync(join(projectRoot, folder), { recursive: true, encoding: 'utf8' }).map((name) =>
+        join(projectRoot, folder, name),
+      ),
     );
-    const texts = paths.filter((path) => /\.(?:md|ya?ml)$/.test(path) && !path.includes('templates')).map((path) => readFileSync(path, 'utf8'));
+    const texts = paths
+      .filter((path) => /\.(?:md|ya?ml)$/.test(path) && !path.includes('templates'))
+      .map((path) => readFileSync(path, 'utf8'));
     const examples = new Set(texts.flatMap((text) => text.match(/\b[0-9a-f]{32}\b/g) ?? []));
     expect(examples).not.to.have.lengthOf(0);
     for (const id of examples) expect(template(`clusterId=${id}`).text, id).to.include('clusterId must be your own');
@@ -85,44 +106,68 @@ describe('the chart', () => {
       const changed = render(`${EVERYTHING},${change}`);
       for (const [at, { spec }] of changed.sets.entries())
         expect(spec.volumeClaimTemplates).not.to.deep.equal(installed.sets[at]!.spec.volumeClaimTemplates);
-      for (const { metadata } of changed.configMaps) expect(installed.configMaps.map((one) => one.metadata.name)).not.to.include(metadata.name);
+      for (const { metadata } of changed.configMaps)
+        expect(installed.configMaps.map((one) => one.metadata.name)).not.to.include(metadata.name);
     });
   }
 
   it('lets added stores and one without its volume join, and changes no pod template for that', () => {
     const scaled = render(`${EVERYTHING},store.replicas=5,store.initialReplicas=3,store.join={1},alloc.replicas=6`);
     const stores = [...clusterOf(scaled).stores.values()];
-    expect(stores.map(({ join: joins, nodeId }) => (joins ? 'joins' : nodeId))).to.deep.equal([1, 'joins', 3, 'joins', 'joins']);
-    for (const { name, advertise } of stores) expect(advertise).to.equal(`${name}.ids-seqsvr-store.shop.svc.cluster.local:7071`);
+    expect(stores.map(({ join: joins, nodeId }) => (joins ? 'joins' : nodeId))).to.deep.equal([
+      1,
+      'joins',
+      3,
+      'joins',
+      'joins',
+    ]);
+    for (const { name, advertise } of stores)
+      expect(advertise).to.equal(`${name}.ids-seqsvr-store.shop.svc.cluster.local:7071`);
     expect(scaled.templates).to.deep.equal(installed.templates);
-    expect(scaled.sets.map(({ spec }) => spec.volumeClaimTemplates)).to.deep.equal(installed.sets.map(({ spec }) => spec.volumeClaimTemplates));
+    expect(scaled.sets.map(({ spec }) => spec.volumeClaimTemplates)).to.deep.equal(
+      installed.sets.map(({ spec }) => spec.volumeClaimTemplates),
+    );
   });
 
   it('passes config keys to the nodes of one role, and marks only their pods as outdated', () => {
     const changed = render(`${EVERYTHING},store.config.raiseBy=20000000,gateway.config.limits.burst=2s`);
-    expect([...clusterOf(changed).stores.values()].map(({ raiseBy }) => raiseBy)).to.deep.equal(Array(3).fill(20_000_000n));
+    expect([...clusterOf(changed).stores.values()].map(({ raiseBy }) => raiseBy)).to.deep.equal(
+      Array(3).fill(20_000_000n),
+    );
     expect(configOf('any', changed.templates.get('gateway')!, changed)).to.have.nested.property('limits.burstMs', 2000);
-    const outdated = [...changed.templates].filter(([name, one]) => JSON.stringify(one) !== JSON.stringify(installed.templates.get(name)));
+    const outdated = [...changed.templates].filter(
+      ([name, one]) => JSON.stringify(one) !== JSON.stringify(installed.templates.get(name)),
+    );
     expect(outdated.map(([name]) => name)).to.have.members(['store', 'gateway']);
   });
 
   it('stops a gateway only once its successor is ready', () => {
     const gateway = installed.deployments.find(({ metadata }) => metadata.name === 'ids-seqsvr-gateway');
-    expect(gateway?.spec.strategy).to.deep.equal({ type: 'RollingUpdate', rollingUpdate: { maxUnavailable: 0, maxSurge: 1 } });
+    expect(gateway?.spec.strategy).to.deep.equal({
+      type: 'RollingUpdate',
+      rollingUpdate: { maxUnavailable: 0, maxSurge: 1 },
+    });
   });
 
   it('can require a machine for each store and an even spread over zones', () => {
     const { spec } = render('store.spread=required').templates.get('store')!;
     expect(spec.affinity?.podAntiAffinity).to.have.all.keys('requiredDuringSchedulingIgnoredDuringExecution');
-    expect(spec.topologySpreadConstraints).to.deep.equal([{ topologyKey: 'topology.kubernetes.io/zone', whenUnsatisfiable: 'DoNotSchedule' }]);
+    expect(spec.topologySpreadConstraints).to.deep.equal([
+      { topologyKey: 'topology.kubernetes.io/zone', whenUnsatisfiable: 'DoNotSchedule' },
+    ]);
   });
 
   it('starts no store and no backup during maintenance, and shows seqctl the backups', () => {
     const { templates, cronJobs } = render('store.maintenance=true,seqctl.mountBackups=true,backup.existingClaim=old');
-    expect(templates.get('store')!.spec.containers[0]).to.include.keys('command').and.not.to.have.any.keys('args', 'livenessProbe', 'lifecycle');
+    expect(templates.get('store')!.spec.containers[0])
+      .to.include.keys('command')
+      .and.not.to.have.any.keys('args', 'livenessProbe', 'lifecycle');
     expect(cronJobs.map(({ spec }) => spec.suspend)).to.deep.equal([true]);
     for (const name of ['seqctl', 'backup'])
-      expect(templates.get(name)!.spec.volumes).to.deep.include({ name: 'backup', persistentVolumeClaim: { claimName: 'old' } });
+      expect(templates.get(name)!.spec.volumes).to.deep.include({
+        name: 'backup',
+        persistentVolumeClaim: { claimName: 'old' },
+      });
   });
 
   it('shares no name with another release in its namespace, and selects no pods but its own', () => {
@@ -134,15 +179,21 @@ describe('the chart', () => {
       ...[...installed.sets, ...installed.budgets, ...installed.monitors].map(({ spec }) => spec.selector.matchLabels),
       ...installed.policies.map(({ spec }) => spec.podSelector.matchLabels),
     ];
-    for (const { metadata } of other.templates.values()) expect(selectors.filter((one) => matches(one, metadata.labels))).to.deep.equal([]);
+    for (const { metadata } of other.templates.values())
+      expect(selectors.filter((one) => matches(one, metadata.labels))).to.deep.equal([]);
     expect(
-      isAllowed(installed, { from: other.templates.get('store')!.metadata, to: installed.templates.get('store')!.metadata, port: 7081 }),
+      isAllowed(installed, {
+        from: other.templates.get('store')!.metadata,
+        to: installed.templates.get('store')!.metadata,
+        port: 7081,
+      }),
     ).to.equal(false);
   });
 
   it('ships the rules of deploy/prometheus unchanged', () => {
     const rules = z.object({ groups: z.array(z.unknown()) });
-    const groupsIn = (name: string): unknown[] => rules.parse(parse(readFileSync(join(projectRoot, 'deploy/prometheus', name), 'utf8'))).groups;
+    const groupsIn = (name: string): unknown[] =>
+      rules.parse(parse(readFileSync(join(projectRoot, 'deploy/prometheus', name), 'utf8'))).groups;
     const shipped = installed.of('PrometheusRule', z.object({ spec: rules }));
     expect(shipped).to.deep.equal([{ spec: { groups: [...groupsIn('recording.yml'), ...groupsIn('alerts.yml')] } }]);
   });
@@ -158,8 +209,16 @@ describe('the chart', () => {
   it('mounts valid certificates from secrets.sh', function () {
     need(this, 'kubectl');
     this.timeout(120_000);
-    const secrets = makeSecrets({ RELEASE: 'ids', NAMESPACE: 'shop', STORES: '1', ALLOCS: '1', GATEWAY_HOSTS: 'ids.example.net' });
-    const rendered = render(`${EVERYTHING},tls.mode=secret,store.replicas=1,alloc.replicas=1,gateway.advertise=ids.example.net:7091`);
+    const secrets = makeSecrets({
+      RELEASE: 'ids',
+      NAMESPACE: 'shop',
+      STORES: '1',
+      ALLOCS: '1',
+      GATEWAY_HOSTS: 'ids.example.net',
+    });
+    const rendered = render(
+      `${EVERYTHING},tls.mode=secret,store.replicas=1,alloc.replicas=1,gateway.advertise=ids.example.net:7091`,
+    );
     expect(rendered.all.map(({ kind }) => kind)).not.to.include('Certificate');
     checkCertificates(rendered, secrets, ENTRY);
   });
@@ -179,9 +238,16 @@ function render(values: string, release?: string): Rendered {
 async function issueCertificates(rendered: Rendered): Promise<Secrets> {
   const texts = z.array(z.string()).default([]);
   const fields = { isCA: z.boolean().default(false), uris: texts, dnsNames: texts, ipAddresses: texts, usages: texts };
-  const certificate = z.object({ spec: z.object({ secretName: z.string(), issuerRef: z.object({ name: z.string() }), ...fields }) });
-  const issuer = z.object({ metadata: z.object({ name: z.string() }), spec: z.object({ ca: z.object({ secretName: z.string() }).optional() }) });
-  const issuers = new Map(rendered.of('Issuer', issuer).map(({ metadata, spec }) => [metadata.name, spec.ca?.secretName]));
+  const certificate = z.object({
+    spec: z.object({ secretName: z.string(), issuerRef: z.object({ name: z.string() }), ...fields }),
+  });
+  const issuer = z.object({
+    metadata: z.object({ name: z.string() }),
+    spec: z.object({ ca: z.object({ secretName: z.string() }).optional() }),
+  });
+  const issuers = new Map(
+    rendered.of('Issuer', issuer).map(({ metadata, spec }) => [metadata.name, spec.ca?.secretName]),
+  );
   const requests = rendered.of('Certificate', certificate).map(({ spec }) => spec);
   const common = { validity: { fromMs: Date.now() - DAY_MS, toMs: Date.now() + 90 * DAY_MS }, random: systemRandom };
 

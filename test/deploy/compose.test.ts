@@ -20,7 +20,9 @@ const service = z.object({
 });
 const compose = z.object({ services: z.record(z.string(), service), volumes: z.record(z.string(), z.null()) });
 const prometheus = z.object({
-  scrape_configs: z.array(z.object({ job_name: z.string(), static_configs: z.array(z.object({ targets: z.array(z.string()) })) })),
+  scrape_configs: z.array(
+    z.object({ job_name: z.string(), static_configs: z.array(z.object({ targets: z.array(z.string()) })) }),
+  ),
 });
 
 describe('the compose file', () => {
@@ -30,7 +32,16 @@ describe('the compose file', () => {
 
   it('is one that docker-compose takes, with every profile', function () {
     need(this, 'docker-compose');
-    const { code, text } = run('docker-compose', ['-f', FILE, '--profile', 'tools', '--profile', 'observability', 'config', '--quiet']);
+    const { code, text } = run('docker-compose', [
+      '-f',
+      FILE,
+      '--profile',
+      'tools',
+      '--profile',
+      'observability',
+      'config',
+      '--quiet',
+    ]);
     expect(code, text).to.equal(0);
   });
 
@@ -48,8 +59,10 @@ describe('the compose file', () => {
       expect(config.dataDir).to.match(new RegExp(`^${inside}/`));
       expect(config.advertise).to.equal(`${hostname}:${portOf(config.listen)}`);
       expect(grace, 'a drain takes up to 20 s').to.equal('30s');
-      // Only what clients dial leaves the network, under the same number, for the table names it. HTTP: one of them answers for all.
-      const dialled = config.role === 'alloc' ? [config.listen, ...(name === 'alloc-1' ? [config.httpListen!] : [])].map(portOf) : [];
+      // Only what clients dial leaves the network, under the same number, for the table names it. HTTP: one of them
+      // answers for all.
+      const dialled =
+        config.role === 'alloc' ? [config.listen, ...(name === 'alloc-1' ? [config.httpListen!] : [])].map(portOf) : [];
       expect(ports).to.deep.equal(dialled.map((port) => `127.0.0.1:${port}:${port}`));
     });
   }
@@ -60,12 +73,18 @@ describe('the compose file', () => {
   });
 
   it('publishes nothing beyond this machine', () => {
-    for (const [name, { ports }] of Object.entries(file.services)) for (const port of ports) expect(port, name).to.match(/^127\.0\.0\.1:/);
+    for (const [name, { ports }] of Object.entries(file.services))
+      for (const port of ports) expect(port, name).to.match(/^127\.0\.0\.1:/);
   });
 
   it('has Prometheus scrape the admin port of every node, under the jobs that rules and dashboard ask for', () => {
-    const { scrape_configs: jobs } = prometheus.parse(parse(readFileSync(join(projectRoot, 'deploy/prometheus/prometheus.yml'), 'utf8')));
-    const targets = jobs.map(({ job_name: job, static_configs: groups }) => [job, groups.flatMap((group) => group.targets)]);
+    const { scrape_configs: jobs } = prometheus.parse(
+      parse(readFileSync(join(projectRoot, 'deploy/prometheus/prometheus.yml'), 'utf8')),
+    );
+    const targets = jobs.map(({ job_name: job, static_configs: groups }) => [
+      job,
+      groups.flatMap((group) => group.targets),
+    ]);
     const admin = (configs: Iterable<{ readonly name: string; readonly adminListen: string | undefined }>): string[] =>
       [...configs].map(({ name, adminListen }) => `${name}:${portOf(adminListen!)}`);
     expect(targets).to.deep.equal([

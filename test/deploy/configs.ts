@@ -13,7 +13,9 @@ export interface Cluster {
 export function clusterIn(folder: string): Cluster {
   const stores = new Map<string, StoreConfig>();
   const allocs = new Map<string, AllocConfig>();
-  for (const name of readdirSync(join(projectRoot, folder)).filter((file) => /^(?:store|alloc)[\w-]*\.yaml$/.test(file))) {
+  for (const name of readdirSync(join(projectRoot, folder)).filter((file) =>
+    /^(?:store|alloc)[\w-]*\.yaml$/.test(file),
+  )) {
     const config: NodeConfig = parseConfig(readFileSync(join(projectRoot, folder, name), 'utf8'), join(folder, name));
     if (config.role === 'store') stores.set(name.replace('.yaml', ''), config);
     else if (config.role === 'alloc') allocs.set(name.replace('.yaml', ''), config);
@@ -30,7 +32,8 @@ export function discordIn({ stores, allocs }: Cluster): string[] {
     JSON.stringify([config.cluster, config.members, config.lease, String(config.raiseBy), show(config.geometry)]);
   for (const [file, config] of stores) {
     if (config.name !== file) wrong.push(`${file}: is named ${config.name}`);
-    if (agreed(config) !== agreed(first)) wrong.push(`${file}: cluster, members, lease, raiseBy and geometry must be those of ${first.name}`);
+    if (agreed(config) !== agreed(first))
+      wrong.push(`${file}: cluster, members, lease, raiseBy and geometry must be those of ${first.name}`);
   }
   const names = first.members.map(({ name }) => name);
   if (names.toSorted().join() !== [...stores.keys()].toSorted().join())
@@ -38,7 +41,8 @@ export function discordIn({ stores, allocs }: Cluster): string[] {
   const addresses = first.members.map(({ address }) => address);
   for (const [file, config] of allocs) {
     if (config.name !== file) wrong.push(`${file}: is named ${config.name}`);
-    for (const store of config.stores) if (!addresses.includes(store)) wrong.push(`${file}: no member has the address ${store}`);
+    for (const store of config.stores)
+      if (!addresses.includes(store)) wrong.push(`${file}: no member has the address ${store}`);
   }
   return wrong;
 }

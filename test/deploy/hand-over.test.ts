@@ -11,9 +11,16 @@ describe('the hook before a store stops', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  /** Runs the hook of a store with this name against a seqctl that writes down what it is asked, and says that store-1 leads. */
+  /**
+   * Runs the hook of a store with this name against a seqctl that writes down what it is asked, and says that store-1
+   * leads.
+   */
   const handOver = (name: string, code = 0, more = ''): Said & { readonly asked: string } => {
-    const [config, program, asked] = ['store.yaml', 'seqctl.mjs', 'asked'].map((file) => join(folder, file)) as [string, string, string];
+    const [config, program, asked] = ['store.yaml', 'seqctl.mjs', 'asked'].map((file) => join(folder, file)) as [
+      string,
+      string,
+      string,
+    ];
     writeFileSync(config, `role: store\nname: ${name}\nlisten: 0.0.0.0:7071\n${more}`);
     writeFileSync(asked, '');
     writeFileSync(
@@ -41,8 +48,13 @@ describe('the hook before a store stops', () => {
 
   it('shows the certificate of the store, and dials it as others do, for that is what the certificate names', () => {
     const members = "members: [{id: 1, name: store-1, address: 'store-1.example:7071'}]";
-    const { asked } = handOver('store-1', 0, `${members}\ntls: {ca: /t/ca.crt, cert: /t/store-1.crt, key: /t/store-1.key}\n`);
-    const asks = '--endpoints store-1.example:7071 --ca /t/ca.crt --cert /t/store-1.crt --key /t/store-1.key --timeout 5s leader';
+    const { asked } = handOver(
+      'store-1',
+      0,
+      `${members}\ntls: {ca: /t/ca.crt, cert: /t/store-1.crt, key: /t/store-1.key}\n`,
+    );
+    const asks =
+      '--endpoints store-1.example:7071 --ca /t/ca.crt --cert /t/store-1.crt --key /t/store-1.key --timeout 5s leader';
     expect(asked).to.equal(`${asks} show -o json\n${asks} transfer\n`);
   });
 

@@ -23,7 +23,9 @@ describe('the image', () => {
   it('is built in one stage and runs in another, without npm and without what only the build needs', () => {
     expect(stages).to.have.length(2);
     expect(last.filter(({ word, text }) => word === 'RUN' || text.includes('npm'))).to.deep.equal([]);
-    expect(stages[0]?.some(({ word, text }) => word === 'RUN' && text.startsWith('npm prune --omit=dev'))).to.equal(true);
+    expect(stages[0]?.some(({ word, text }) => word === 'RUN' && text.startsWith('npm prune --omit=dev'))).to.equal(
+      true,
+    );
   });
 
   it('runs as a user with a number, for Kubernetes cannot tell whether a name is root', () => {
@@ -50,7 +52,10 @@ describe('the image', () => {
 
   it('is healthy while the admin port answers 200, and only then', async () => {
     let status = 200;
-    const server = createServer((request, response) => response.writeHead(status).end(`${request.url}\n`)).listen(0, '127.0.0.1');
+    const server = createServer((request, response) => response.writeHead(status).end(`${request.url}\n`)).listen(
+      0,
+      '127.0.0.1',
+    );
     await once(server, 'listening');
     const port = String((server.address() as AddressInfo).port);
     expect(await healthOn(port)).to.deep.equal({ code: 0, text: '/livez' });
@@ -65,7 +70,9 @@ describe('the image', () => {
   });
 
   it('is healthy over TLS as well, whatever certificate the node has', async () => {
-    const server = createSecureServer(await leaf({ role: 'alloc', name: 'a1' }), (_request, response) => response.end('ok\n')).listen(0, '127.0.0.1');
+    const server = createSecureServer(await leaf({ role: 'alloc', name: 'a1' }), (_request, response) =>
+      response.end('ok\n'),
+    ).listen(0, '127.0.0.1');
     await once(server, 'listening');
     try {
       expect(await healthOn(String((server.address() as AddressInfo).port))).to.deep.equal({ code: 0, text: 'ok' });
@@ -92,10 +99,13 @@ function stagesOf(text: string): Instruction[][] {
   return stages;
 }
 
-async function healthOn(port: string, ...args: readonly string[]): Promise<{ readonly code: number; readonly text: string }> {
+async function healthOn(
+  port: string,
+  ...args: readonly string[]
+): Promise<{ readonly code: number; readonly text: string }> {
   const script = join(projectRoot, 'deploy/docker/healthcheck.mjs');
-  const said = await promisify(execFile)(process.execPath, [script, ...args], { env: { ...process.env, SEQSVR_ADMIN_PORT: port } }).catch(
-    (error: { readonly code: number; readonly stdout: string; readonly stderr: string }) => error,
-  );
+  const said = await promisify(execFile)(process.execPath, [script, ...args], {
+    env: { ...process.env, SEQSVR_ADMIN_PORT: port },
+  }).catch((error: { readonly code: number; readonly stdout: string; readonly stderr: string }) => error);
   return { code: 'code' in said ? said.code : 0, text: `${said.stdout}${said.stderr}`.trim() };
 }

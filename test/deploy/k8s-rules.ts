@@ -50,7 +50,10 @@ export function describeDeployment(title: string, expected: Deployment): void {
 
     it('gives every pod a config file, all of one cluster', () => {
       const cluster = clusterOf(rendered);
-      expect([cluster.stores.size, cluster.allocs.size]).to.deep.equal([expected.counts.stores, expected.counts.allocs]);
+      expect([cluster.stores.size, cluster.allocs.size]).to.deep.equal([
+        expected.counts.stores,
+        expected.counts.allocs,
+      ]);
       expect(discordIn(cluster)).to.deep.equal([]);
       expect([...rendered.templates.keys()]).to.have.members(expected.pods);
     });
@@ -64,7 +67,9 @@ export function describeDeployment(title: string, expected: Deployment): void {
           const config = configOf(pod, set.spec.template, rendered);
           const dialed = config.role === 'store' ? [config.advertise, config.peerAdvertise] : [config.advertise!];
           const listened = config.role === 'store' ? [config.listen, config.peerListen] : [config.listen!];
-          expect(dialed).to.deep.equal(listened.map((address) => `${pod}.${set.spec.serviceName}${expected.domain}:${portOf(address)}`));
+          expect(dialed).to.deep.equal(
+            listened.map((address) => `${pod}.${set.spec.serviceName}${expected.domain}:${portOf(address)}`),
+          );
         }
       }
     });
@@ -73,8 +78,11 @@ export function describeDeployment(title: string, expected: Deployment): void {
       for (const { template, config } of nodes) {
         const [container] = template.spec.containers;
         expect(container.ports.map(({ containerPort }) => containerPort)).to.have.members(portsOf(config));
-        for (const { spec } of rendered.services.filter((service) => matches(service.spec.selector, template.metadata.labels))) {
-          for (const { port, targetPort } of spec.ports) expect(container.ports).to.deep.include({ name: targetPort, containerPort: port });
+        for (const { spec } of rendered.services.filter((service) =>
+          matches(service.spec.selector, template.metadata.labels),
+        )) {
+          for (const { port, targetPort } of spec.ports)
+            expect(container.ports).to.deep.include({ name: targetPort, containerPort: port });
         }
       }
     });
@@ -102,13 +110,19 @@ export function describeDeployment(title: string, expected: Deployment): void {
     });
 
     it('gives a node time for the hook and a clean stop', () => {
-      for (const { template } of nodes) expect(template.spec.terminationGracePeriodSeconds * 1000).to.be.greaterThan(STOP_LIMIT_MS + HOOK_LIMIT_MS);
+      for (const { template } of nodes)
+        expect(template.spec.terminationGracePeriodSeconds * 1000).to.be.greaterThan(STOP_LIMIT_MS + HOOK_LIMIT_MS);
     });
 
     it('meets the restricted pod security level, with a read-only file system and no CPU limit', () => {
       for (const { spec } of rendered.templates.values()) {
         const { securityContext, automountServiceAccountToken, containers } = spec;
-        expect(securityContext).to.deep.include({ runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: 'RuntimeDefault' } });
+        expect(securityContext).to.deep.include({
+          runAsNonRoot: true,
+          runAsUser: 65532,
+          fsGroup: 65532,
+          seccompProfile: { type: 'RuntimeDefault' },
+        });
         expect(automountServiceAccountToken).to.equal(false);
         expect(containers[0].securityContext).to.deep.equal({
           allowPrivilegeEscalation: false,
@@ -122,7 +136,9 @@ export function describeDeployment(title: string, expected: Deployment): void {
     it('never lets a change delete a store or an AllocSvr, and lets a drain evict one node of a kind at a time', () => {
       for (const { spec } of rendered.sets) expect(spec.updateStrategy).to.include({ type: 'OnDelete' });
       for (const { template } of nodes) {
-        const budgets = rendered.budgets.filter((one) => matches(one.spec.selector.matchLabels, template.metadata.labels));
+        const budgets = rendered.budgets.filter((one) =>
+          matches(one.spec.selector.matchLabels, template.metadata.labels),
+        );
         expect(budgets.map((one) => one.spec.maxUnavailable)).to.deep.equal([1]);
       }
     });
@@ -130,7 +146,9 @@ export function describeDeployment(title: string, expected: Deployment): void {
     it('points seqctl and the backups at the stores, with a certificate if those have TLS', () => {
       const stores = [...clusterOf(rendered).stores.values()];
       for (const template of operatorsOf(rendered)) {
-        expect(variableOf(template, 'SEQSVR_ENDPOINTS')?.split(',')).to.deep.equal(stores.slice(0, 3).map(({ advertise }) => advertise));
+        expect(variableOf(template, 'SEQSVR_ENDPOINTS')?.split(',')).to.deep.equal(
+          stores.slice(0, 3).map(({ advertise }) => advertise),
+        );
         expect(variableOf(template, 'SEQSVR_CERT') !== undefined).to.equal(stores[0]!.tls !== undefined);
       }
     });
@@ -145,8 +163,14 @@ export function describeDeployment(title: string, expected: Deployment): void {
       ]);
       for (const { template, config } of nodes) {
         for (const port of portsOf(config)) {
-          const admitted = [...ends].filter(([, from]) => isAllowed(rendered, { from, to: template.metadata, port })).map(([name]) => name);
-          const special: Record<number, readonly string[]> = { 7081: ['store'], 7071: expected.pods, 7072: [...expected.pods, 'prometheus'] };
+          const admitted = [...ends]
+            .filter(([, from]) => isAllowed(rendered, { from, to: template.metadata, port }))
+            .map(([name]) => name);
+          const special: Record<number, readonly string[]> = {
+            7081: ['store'],
+            7071: expected.pods,
+            7072: [...expected.pods, 'prometheus'],
+          };
           expect(admitted, `${config.role}:${port}`).to.have.members(special[port] ?? [...expected.pods, 'client']);
         }
       }
@@ -158,11 +182,17 @@ export function describeDeployment(title: string, expected: Deployment): void {
     it('gives the metrics the labels that the rules and the dashboard use', () => {
       expect(rendered.monitors).to.have.length(expected.counts.monitors);
       for (const { spec } of rendered.monitors) {
-        const scraped = [...rendered.templates].filter(([, { metadata }]) => matches(spec.selector.matchLabels, metadata.labels));
+        const scraped = [...rendered.templates].filter(([, { metadata }]) =>
+          matches(spec.selector.matchLabels, metadata.labels),
+        );
         const [{ port, relabelings }] = spec.podMetricsEndpoints;
         expect(port).to.equal('admin');
-        const labels = Object.fromEntries(relabelings.map(({ targetLabel, replacement }) => [targetLabel, replacement]));
-        expect(scraped.map(([role]) => ({ job: `seqsvr-${role}`, set: expected.set, instance: undefined }))).to.deep.equal([labels]);
+        const labels = Object.fromEntries(
+          relabelings.map(({ targetLabel, replacement }) => [targetLabel, replacement]),
+        );
+        expect(
+          scraped.map(([role]) => ({ job: `seqsvr-${role}`, set: expected.set, instance: undefined })),
+        ).to.deep.equal([labels]);
       }
     });
 
@@ -173,7 +203,10 @@ export function describeDeployment(title: string, expected: Deployment): void {
   });
 }
 
-/** Checks the certificates that every pod mounts, and those of Prometheus. `entries` are names of the AllocSvrs' Service. */
+/**
+ * Checks the certificates that every pod mounts, and those of Prometheus. `entries` are names of the AllocSvrs'
+ * Service.
+ */
 export function checkCertificates(rendered: Rendered, secrets: Secrets, entries: readonly string[]): void {
   const root = mountedIn(rendered.templates.get('store')!, secrets, '/etc/seqsvr-tls/ca.crt');
   const scrapes = rendered.monitors.map(({ spec }) => spec.podMetricsEndpoints[0].tlsConfig!);
@@ -181,14 +214,27 @@ export function checkCertificates(rendered: Rendered, secrets: Secrets, entries:
     const setups = tlsSetupsOf(config);
     expect(setups).to.have.length(config.role === 'store' ? 2 : 1);
     for (const setup of setups) {
-      for (const host of [setup.host, ...scrapes.map(({ serverName }) => serverName), ...(config.role === 'alloc' ? entries : [])])
-        expect(checkMountedTls(template, secrets, { ...setup, host })).to.deep.equal([`ok ${setup.key}: seqsvr://${config.role}/${config.name}`]);
-      expect(mountedIn(template, secrets, setup.files.ca) === root, 'only the peer port has another root').to.equal(setup.key === 'tls');
+      for (const host of [
+        setup.host,
+        ...scrapes.map(({ serverName }) => serverName),
+        ...(config.role === 'alloc' ? entries : []),
+      ])
+        expect(checkMountedTls(template, secrets, { ...setup, host })).to.deep.equal([
+          `ok ${setup.key}: seqsvr://${config.role}/${config.name}`,
+        ]);
+      expect(mountedIn(template, secrets, setup.files.ca) === root, 'only the peer port has another root').to.equal(
+        setup.key === 'tls',
+      );
     }
   }
   for (const template of operatorsOf(rendered)) {
     const [ca = '', cert, key] = ['SEQSVR_CA', 'SEQSVR_CERT', 'SEQSVR_KEY'].map((name) => variableOf(template, name));
-    const findings = checkMountedTls(template, secrets, { key: 'tls', files: { ca, cert, key }, owner: undefined, host: undefined });
+    const findings = checkMountedTls(template, secrets, {
+      key: 'tls',
+      files: { ca, cert, key },
+      owner: undefined,
+      host: undefined,
+    });
     expect(findings.join()).to.match(/^ok tls: seqsvr:\/\/admin\/\w+$/);
     expect(mountedIn(template, secrets, ca)).to.equal(root);
   }
@@ -210,5 +256,7 @@ function operatorsOf({ templates }: Rendered): PodTemplate[] {
 
 function portsOf(config: NodeConfig): number[] {
   const keys: readonly string[] = Object.keys(PORTS[config.role]);
-  return Object.entries(config).flatMap(([key, value]) => (keys.includes(key) && typeof value === 'string' ? [Number(portOf(value))] : []));
+  return Object.entries(config).flatMap(([key, value]) =>
+    keys.includes(key) && typeof value === 'string' ? [Number(portOf(value))] : [],
+  );
 }

@@ -45,16 +45,29 @@ describe('the kustomize files', () => {
     need(this, 'kubectl');
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-overlay-'));
     try {
-      const patch = { apiVersion: 'apps/v1', kind: 'StatefulSet', metadata: { name: 'store', namespace: 'seqsvr' }, spec: { minReadySeconds: 1 } };
+      const patch = {
+        apiVersion: 'apps/v1',
+        kind: 'StatefulSet',
+        metadata: { name: 'store', namespace: 'seqsvr' },
+        spec: { minReadySeconds: 1 },
+      };
       const resources = [relative(folder, join(projectRoot, 'deploy/k8s/base'))];
-      writeFileSync(join(folder, 'kustomization.yaml'), JSON.stringify({ resources, patches: [{ patch: JSON.stringify(patch) }] }));
+      writeFileSync(
+        join(folder, 'kustomization.yaml'),
+        JSON.stringify({ resources, patches: [{ patch: JSON.stringify(patch) }] }),
+      );
       const { sets } = render(folder);
       for (const [name, storage] of Object.entries({ store: '8Gi', alloc: '1Gi' })) {
         expect(sets.find(({ metadata }) => metadata.name === name)?.spec).to.deep.include({
           serviceName: name,
           podManagementPolicy: 'Parallel',
           selector: { matchLabels: { 'app.kubernetes.io/name': 'seqsvr', 'app.kubernetes.io/component': name } },
-          volumeClaimTemplates: [{ metadata: { name: 'data' }, spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage } } } }],
+          volumeClaimTemplates: [
+            {
+              metadata: { name: 'data' },
+              spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage } } },
+            },
+          ],
           updateStrategy: { type: 'OnDelete', rollingUpdate: null },
         });
       }
@@ -72,13 +85,16 @@ describe('the kustomize files', () => {
     need(this, 'kubectl');
     const { spec } = render('deploy/k8s/overlays/prod').templates.get('store')!;
     expect(spec.affinity?.podAntiAffinity).to.have.all.keys('requiredDuringSchedulingIgnoredDuringExecution');
-    expect(spec.topologySpreadConstraints).to.deep.equal([{ topologyKey: 'topology.kubernetes.io/zone', whenUnsatisfiable: 'DoNotSchedule' }]);
+    expect(spec.topologySpreadConstraints).to.deep.equal([
+      { topologyKey: 'topology.kubernetes.io/zone', whenUnsatisfiable: 'DoNotSchedule' },
+    ]);
   });
 
   it('mount valid certificates from secrets.sh in every pod of the TLS overlays', function () {
     need(this, 'kubectl');
     this.timeout(120_000);
     const secrets = makeSecrets({});
-    for (const overlay of ['tls', 'tls-backup']) checkCertificates(render(`deploy/k8s/overlays/${overlay}`), secrets, ['seqsvr.seqsvr']);
+    for (const overlay of ['tls', 'tls-backup'])
+      checkCertificates(render(`deploy/k8s/overlays/${overlay}`), secrets, ['seqsvr.seqsvr']);
   });
 });

@@ -13,19 +13,26 @@ const MAIN = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
 /** What is missing for machines on this one; undefined: nothing. */
 export function missingForMachines(): string | undefined {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'root on Linux';
-  return ['ip', 'unshare', 'mount'].find((tool) => !hasTool(tool)) ?? (isAllowed() ? undefined : 'the right to make networks');
+  return (
+    ['ip', 'unshare', 'mount'].find((tool) => !hasTool(tool)) ??
+    (isAllowed() ? undefined : 'the right to make networks')
+  );
 }
 
 /** A container may have root and no right to any of this. */
 function isAllowed(): boolean {
   const name = `sqtry${process.pid}`;
   const tries = [`link add ${name} type bridge`, `link del ${name}`, `netns add ${name}`, `netns del ${name}`];
-  return tries.every((line) => spawnSync('ip', line.split(' ')).status === 0) && spawnSync('unshare', ['-m', 'true']).status === 0;
+  return (
+    tries.every((line) => spawnSync('ip', line.split(' ')).status === 0) &&
+    spawnSync('unshare', ['-m', 'true']).status === 0
+  );
 }
 
 /**
- * A network namespace for each name, on one bridge, where the names resolve; and for each a mount namespace with a folder of its own at
- * /var/lib/seqsvr. So files that were written for containers run as they are. `close` ends every process and removes all of it.
+ * A network namespace for each name, on one bridge, where the names resolve; and for each a mount namespace with a
+ * folder of its own at /var/lib/seqsvr. So files that were written for containers run as they are. `close` ends every
+ * process and removes all of it.
  */
 export class Machines {
   readonly folder = mkdtempSync(join(tmpdir(), 'seqsvr-machines-'));
@@ -49,7 +56,10 @@ export class Machines {
       ip(`-n ${space} link set lo up`);
       mkdirSync(join(this.folder, name));
     }
-    writeFileSync(join(this.folder, 'hosts'), ['127.0.0.1 localhost', ...names.map((name) => `${this.addressOf(name)} ${name}`), ''].join('\n'));
+    writeFileSync(
+      join(this.folder, 'hosts'),
+      ['127.0.0.1 localhost', ...names.map((name) => `${this.addressOf(name)} ${name}`), ''].join('\n'),
+    );
   }
 
   /** Reached from the tests themselves too. */
@@ -93,10 +103,22 @@ export class Machines {
 
   #on(name: string, program: readonly string[]): { readonly command: string; readonly args: readonly string[] } {
     const hosts = `mount --bind ${this.folder}/hosts /etc/hosts`;
-    const data = `mount -t tmpfs none /var/lib; mkdir /var/lib/seqsvr; mount --bind ${this.folder}/${name} /var/lib/seqsvr`;
+    const source = `${this.folder}/${name}`;
+    const data = `mount -t tmpfs none /var/lib; mkdir /var/lib/seqsvr; mount --bind ${source} /var/lib/seqsvr`;
     return {
       command: 'ip',
-      args: ['netns', 'exec', this.#spaceOf(name), 'unshare', '-m', 'sh', '-ec', `${hosts}; ${data}; exec "$@"`, 'sh', ...program],
+      args: [
+        'netns',
+        'exec',
+        this.#spaceOf(name),
+        'unshare',
+        '-m',
+        'sh',
+        '-ec',
+        `${hosts}; ${data}; exec "$@"`,
+        'sh',
+        ...program,
+      ],
     };
   }
 }

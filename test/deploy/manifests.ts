@@ -10,7 +10,9 @@ import type { Cluster } from './configs.js';
 import { run } from './tools.js';
 
 const labels = z.record(z.string(), z.string());
-const probe = z.object({ httpGet: z.object({ path: z.string(), port: z.string(), scheme: z.string().default('HTTP') }) });
+const probe = z.object({
+  httpGet: z.object({ path: z.string(), port: z.string(), scheme: z.string().default('HTTP') }),
+});
 const container = z.object({
   name: z.string(),
   image: z.string(),
@@ -26,7 +28,11 @@ const container = z.object({
   volumeMounts: z.array(z.object({ name: z.string(), mountPath: z.string() })),
 });
 const projection = z.object({
-  secret: z.object({ name: z.string(), optional: z.boolean(), items: z.array(z.object({ key: z.string(), path: z.string() })) }),
+  secret: z.object({
+    name: z.string(),
+    optional: z.boolean(),
+    items: z.array(z.object({ key: z.string(), path: z.string() })),
+  }),
 });
 const volume = z.object({
   name: z.string(),
@@ -76,9 +82,13 @@ const service = z.object({
   }),
 });
 const configMap = z.object({ metadata: z.object({ name: z.string() }), data: labels });
-const budget = z.object({ spec: z.object({ maxUnavailable: z.number(), selector: z.object({ matchLabels: labels }) }) });
+const budget = z.object({
+  spec: z.object({ maxUnavailable: z.number(), selector: z.object({ matchLabels: labels }) }),
+});
 const selector = z.strictObject({ matchLabels: labels.default({}) });
-const peers = z.array(z.strictObject({ podSelector: selector.optional(), namespaceSelector: selector.optional() })).min(1);
+const peers = z
+  .array(z.strictObject({ podSelector: selector.optional(), namespaceSelector: selector.optional() }))
+  .min(1);
 const ports = z.array(z.object({ port: z.number() })).optional();
 const policy = z.object({
   metadata: named,
@@ -96,11 +106,16 @@ const monitor = z.object({
   metadata: z.object({ name: z.string() }),
   spec: z.object({
     selector: z.object({ matchLabels: labels }),
-    podMetricsEndpoints: z.tuple([z.object({ port: z.string(), tlsConfig: scrapeTls.optional(), relabelings: z.array(relabeling) })]),
+    podMetricsEndpoints: z.tuple([
+      z.object({ port: z.string(), tlsConfig: scrapeTls.optional(), relabelings: z.array(relabeling) }),
+    ]),
   }),
 });
 
-const anything = z.looseObject({ kind: z.string(), metadata: z.object({ name: z.string(), namespace: z.string().optional() }) });
+const anything = z.looseObject({
+  kind: z.string(),
+  metadata: z.object({ name: z.string(), namespace: z.string().optional() }),
+});
 
 export type StatefulSet = z.infer<typeof statefulSet>;
 export type PodTemplate = z.infer<typeof template>;
@@ -119,11 +134,15 @@ export function render(folder: string): Rendered {
 /** Throws if an object lacks a field that the tests need. */
 export function parseManifests(text: string) {
   const all = z.array(anything).parse(parseAllDocuments(text).map((document): unknown => document.toJS()));
-  const of = <Part extends z.ZodType>(kind: string, part: Part): z.infer<Part>[] => z.array(part).parse(all.filter((one) => one.kind === kind));
+  const of = <Part extends z.ZodType>(kind: string, part: Part): z.infer<Part>[] =>
+    z.array(part).parse(all.filter((one) => one.kind === kind));
   const sets = of('StatefulSet', statefulSet);
   const deployments = of('Deployment', deployment);
   const cronJobs = of('CronJob', cronJob);
-  const templates = [...[...sets, ...deployments].map(({ spec }) => spec.template), ...cronJobs.map(({ spec }) => spec.jobTemplate.spec.template)];
+  const templates = [
+    ...[...sets, ...deployments].map(({ spec }) => spec.template),
+    ...cronJobs.map(({ spec }) => spec.jobTemplate.spec.template),
+  ];
   return {
     all,
     of,
@@ -145,13 +164,18 @@ export function podsOf({ metadata, spec }: StatefulSet): string[] {
   return Array.from({ length: spec.replicas }, (_, ordinal) => `${metadata.name}-${ordinal}`);
 }
 
-/** The file that a pod runs with, as its mounts and variables say, read by the program's own parser. Throws when there is none. */
+/**
+ * The file that a pod runs with, as its mounts and variables say, read by the program's own parser. Throws when there
+ * is none.
+ */
 export function configOf(pod: string, from: PodTemplate, { configMaps }: Rendered): NodeConfig {
   const { containers, volumes } = from.spec;
   const path = variableOf(from, 'SEQSVR_CONFIG')?.replace('$(POD_NAME)', pod) ?? '';
   const mount = containers[0].volumeMounts.find(({ mountPath }) => path.startsWith(`${mountPath}/`));
   const map = volumes.find(({ name }) => name === mount?.name)?.configMap?.name;
-  const text = configMaps.find(({ metadata }) => metadata.name === map)?.data[path.slice((mount?.mountPath.length ?? 0) + 1)];
+  const text = configMaps.find(({ metadata }) => metadata.name === map)?.data[
+    path.slice((mount?.mountPath.length ?? 0) + 1)
+  ];
   if (text === undefined) throw new Error(`${pod}: no ConfigMap has ${path}`);
   return parseConfig(text, path);
 }
@@ -162,7 +186,9 @@ export function variableOf({ spec }: PodTemplate, variable: string): string | un
 
 /** All pods of the overlay, by name. */
 export function clusterOf(rendered: Rendered): Cluster {
-  const configs = rendered.sets.flatMap((set) => podsOf(set).map((pod) => [pod, configOf(pod, set.spec.template, rendered)] as const));
+  const configs = rendered.sets.flatMap((set) =>
+    podsOf(set).map((pod) => [pod, configOf(pod, set.spec.template, rendered)] as const),
+  );
   return {
     stores: new Map(configs.flatMap(([pod, config]) => (config.role === 'store' ? [[pod, config] as const] : []))),
     allocs: new Map(configs.flatMap(([pod, config]) => (config.role === 'alloc' ? [[pod, config] as const] : []))),
@@ -187,13 +213,23 @@ export function isAllowed(
 ): boolean {
   const passes = (type: 'Ingress' | 'Egress', self: Endpoint, other: Endpoint): boolean => {
     const applying = policies.filter(
-      ({ spec }) => self.namespace === undefined && spec.policyTypes.includes(type) && matches(spec.podSelector.matchLabels, self.labels),
+      ({ spec }) =>
+        self.namespace === undefined &&
+        spec.policyTypes.includes(type) &&
+        matches(spec.podSelector.matchLabels, self.labels),
     );
-    const rules = applying.flatMap(({ spec }) => (type === 'Ingress' ? spec.ingress : spec.egress.map((rule) => ({ ...rule, from: rule.to }))));
+    const rules = applying.flatMap(({ spec }) =>
+      type === 'Ingress' ? spec.ingress : spec.egress.map((rule) => ({ ...rule, from: rule.to })),
+    );
     const selects = ({ podSelector, namespaceSelector }: z.infer<typeof peers>[number]): boolean =>
       matches(podSelector?.matchLabels ?? {}, other.labels) &&
-      (namespaceSelector === undefined ? other.namespace === undefined : matches(namespaceSelector.matchLabels, other.namespace ?? {}));
-    return applying.length === 0 || rules.some((rule) => (rule.ports?.some((one) => one.port === port) ?? true) && rule.from.some(selects));
+      (namespaceSelector === undefined
+        ? other.namespace === undefined
+        : matches(namespaceSelector.matchLabels, other.namespace ?? {}));
+    return (
+      applying.length === 0 ||
+      rules.some((rule) => (rule.ports?.some((one) => one.port === port) ?? true) && rule.from.some(selects))
+    );
   };
   return passes('Egress', from, to) && passes('Ingress', to, from);
 }
@@ -205,9 +241,14 @@ export function makeSecrets(variables: Readonly<Record<string, string>>): Secret
     const SEQCTL = `${process.execPath} ${join(projectRoot, 'dist/src/cli/main.js')}`;
     const { code, text } = run('deploy/k8s/overlays/tls/secrets.sh', [folder], { ...variables, SEQCTL });
     if (code !== 0) throw new Error(`secrets.sh: ${text}`);
-    const secrets = parseManifests(readFileSync(text.replace('kubectl apply -f ', '').trim(), 'utf8')).of('Secret', configMap);
+    const secrets = parseManifests(readFileSync(text.replace('kubectl apply -f ', '').trim(), 'utf8')).of(
+      'Secret',
+      configMap,
+    );
     const decode = ([name, value]: [string, string]) => [name, Buffer.from(value, 'base64').toString()] as const;
-    return new Map(secrets.map(({ metadata, data }) => [metadata.name, Object.fromEntries(Object.entries(data).map(decode))]));
+    return new Map(
+      secrets.map(({ metadata, data }) => [metadata.name, Object.fromEntries(Object.entries(data).map(decode))]),
+    );
   } finally {
     rmSync(folder, { recursive: true });
   }
@@ -217,7 +258,9 @@ export function makeSecrets(variables: Readonly<Record<string, string>>): Secret
 export function checkMountedTls(from: PodTemplate, secrets: Secrets, setup: TlsSetup): string[] {
   const read = (path: string | undefined): string => mountedIn(from, secrets, path ?? '');
   const texts = { ca: read(setup.files.ca), cert: read(setup.files.cert), key: read(setup.files.key), keyMode: 0o440 };
-  return checkTlsSetup(setup, texts, Date.now()).map(({ verdict, what }) => `${verdict} ${what.replace(/, days left.*/, '')}`);
+  return checkTlsSetup(setup, texts, Date.now()).map(
+    ({ verdict, what }) => `${verdict} ${what.replace(/, days left.*/, '')}`,
+  );
 }
 
 /** The file that a container finds at this path, where Secrets are mounted. Throws if there is none. */

@@ -23,7 +23,12 @@ describe('what is delivered for Prometheus and Grafana', function () {
 
   it('has rules that Prometheus takes', function () {
     need(this, 'promtool');
-    const { code, text } = run('promtool', ['check', 'rules', 'deploy/prometheus/alerts.yml', 'deploy/prometheus/recording.yml']);
+    const { code, text } = run('promtool', [
+      'check',
+      'rules',
+      'deploy/prometheus/alerts.yml',
+      'deploy/prometheus/recording.yml',
+    ]);
     expect(code, text).to.equal(0);
   });
 
@@ -45,7 +50,9 @@ describe('what is delivered for Prometheus and Grafana', function () {
     for (const { alert, labels, annotations } of alerts()) {
       const [page, anchor = ''] = annotations.runbook_url.split('#');
       expect(page, alert).to.equal('docs/runbooks.md');
-      expect(sections.get(anchor)?.text.split('\n')[2]?.toLowerCase(), `the severity of ${alert}`).to.include(labels.severity);
+      expect(sections.get(anchor)?.text.split('\n')[2]?.toLowerCase(), `the severity of ${alert}`).to.include(
+        labels.severity,
+      );
       named.add(anchor);
     }
     expect([...named]).to.have.members([...sections.keys()]);
@@ -57,16 +64,22 @@ describe('what is delivered for Prometheus and Grafana', function () {
     for (const [anchor, { page, text }] of sections) {
       expect(index).to.match(new RegExp(`^### ${anchor}\n\n.*\\(runbooks/${page}#${anchor}\\)`, 'im'));
       expect(text).to.match(/\*\*What you see:\*\* .+\n\n\*\*Cause:\*\* .+\n\n1\. [^]*`seq(ctl|svr) /);
-      for (const [link, to = page, target = ''] of text.matchAll(/\]\((\w+\.md)?#(\w+)\)/g)) expect(sections.get(target)?.page, link).to.equal(to);
+      for (const [link, to = page, target = ''] of text.matchAll(/\]\((\w+\.md)?#(\w+)\)/g))
+        expect(sections.get(target)?.page, link).to.equal(to);
     }
   });
 
   it('has runbooks whose commands and flags exist', async () => {
-    const commands = [...runbooks().values()].flatMap(({ text }) => [...text.matchAll(/`seq(?:ctl|svr) ([a-z]+(?: [a-z][a-z-]*)?)([^`]*)`/g)]);
+    const commands = [...runbooks().values()].flatMap(({ text }) => [
+      ...text.matchAll(/`seq(?:ctl|svr) ([a-z]+(?: [a-z][a-z-]*)?)([^`]*)`/g),
+    ]);
     expect(commands.length).to.be.above(50);
     for (const [whole, words = '', rest = ''] of commands) {
       let help = '';
-      await runProgram([...words.split(' '), '--help'], { name: 'seqctl', output: { out: (text) => void (help += text), talk: () => undefined } });
+      await runProgram([...words.split(' '), '--help'], {
+        name: 'seqctl',
+        output: { out: (text) => void (help += text), talk: () => undefined },
+      });
       expect(help, whole).to.include(`seqctl ${words}`);
       expect(flagsIn(help), whole).to.include.members(rest.match(/(?<= --)[a-z-]+/g) ?? []);
     }
@@ -77,7 +90,11 @@ describe('what is delivered for Prometheus and Grafana', function () {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-rules-'));
     try {
       const file = join(folder, 'panels.yml');
-      const rules = panelExpressions().map(({ title, expr }, at) => ({ record: `panel:${at}`, expr, labels: { title } }));
+      const rules = panelExpressions().map(({ title, expr }, at) => ({
+        record: `panel:${at}`,
+        expr,
+        labels: { title },
+      }));
       writeFileSync(file, stringify({ groups: [{ name: 'panels', rules }] }));
       const { code, text } = run('promtool', ['check', 'rules', file]);
       expect(code, text).to.equal(0);
@@ -95,7 +112,11 @@ describe('what is delivered for Prometheus and Grafana', function () {
       expect(names, `${title}: ${expr}`).to.have.length.greaterThan(0);
       for (const name of names) {
         const base = name.replace(/_(bucket|sum|count)$/, '');
-        const isKnown = shown.has(name) || shown.get(base)?.type === 'histogram' || recorded.includes(name) || OF_PROMETHEUS.includes(name);
+        const isKnown =
+          shown.has(name) ||
+          shown.get(base)?.type === 'histogram' ||
+          recorded.includes(name) ||
+          OF_PROMETHEUS.includes(name);
         expect(isKnown, `${title}: no node shows ${name}`).to.equal(true);
       }
     }
@@ -113,7 +134,9 @@ describe('what is delivered for Prometheus and Grafana', function () {
 
   it('asks for values of a label that the metric has', async () => {
     const shown = await shownMetrics();
-    const asked = expressions().flatMap(({ expr }) => [...expr.matchAll(/(seqsvr_\w+)\{[^}]*?\b(result|reason|kind|outcome)="([^"]+)"/g)]);
+    const asked = expressions().flatMap(({ expr }) => [
+      ...expr.matchAll(/(seqsvr_\w+)\{[^}]*?\b(result|reason|kind|outcome)="([^"]+)"/g),
+    ]);
     expect(asked.length).to.be.greaterThan(4);
     for (const [whole, name = '', label = '', value = ''] of asked) {
       const samples = [...(shown.get(name)?.samples.keys() ?? [])];
@@ -125,11 +148,11 @@ describe('what is delivered for Prometheus and Grafana', function () {
   });
 
   it('reads names out of expressions, and no labels, functions or words', () => {
-    expect(metricsIn('sum by (set, le) (rate(a_total{x="b_c", y=~"d_.+"}[5m])) / on (set) group_right () e_f > 0.1 and up == 0')).to.deep.equal([
-      'a_total',
-      'e_f',
-      'up',
-    ]);
+    expect(
+      metricsIn(
+        'sum by (set, le) (rate(a_total{x="b_c", y=~"d_.+"}[5m])) / on (set) group_right () e_f > 0.1 and up == 0',
+      ),
+    ).to.deep.equal(['a_total', 'e_f', 'up']);
     expect(metricsIn('instance:a_b:rate5m > 1')).to.deep.equal(['instance:a_b:rate5m']);
   });
 });

@@ -9,15 +9,26 @@ import { readPage, type Shown } from '../unit/telemetry/page.js';
 
 const annotations = z.strictObject({ summary: z.string(), description: z.string(), runbook_url: z.string() });
 const severity = z.enum(['critical', 'warning', 'info']);
-const alert = z.strictObject({ alert: z.string(), expr: z.string(), for: z.string(), labels: z.strictObject({ severity }), annotations });
+const alert = z.strictObject({
+  alert: z.string(),
+  expr: z.string(),
+  for: z.string(),
+  labels: z.strictObject({ severity }),
+  annotations,
+});
 const recording = z.strictObject({ record: z.string(), expr: z.string() });
-const group = <Rule extends z.ZodType>(rule: Rule) => z.object({ groups: z.array(z.object({ name: z.string(), rules: z.array(rule) })) });
+const group = <Rule extends z.ZodType>(rule: Rule) =>
+  z.object({ groups: z.array(z.object({ name: z.string(), rules: z.array(rule) })) });
 const ruleTest = z.object({
-  tests: z.array(z.object({ alert_rule_test: z.array(z.object({ alertname: z.string(), exp_alerts: z.array(z.unknown()) })) })),
+  tests: z.array(
+    z.object({ alert_rule_test: z.array(z.object({ alertname: z.string(), exp_alerts: z.array(z.unknown()) })) }),
+  ),
 });
 const dashboard = z.object({
   annotations: z.object({ list: z.array(z.object({ expr: z.string() })) }),
-  panels: z.array(z.object({ id: z.number(), title: z.string(), targets: z.array(z.object({ expr: z.string() })).default([]) })),
+  panels: z.array(
+    z.object({ id: z.number(), title: z.string(), targets: z.array(z.object({ expr: z.string() })).default([]) }),
+  ),
 });
 
 export type Alert = z.infer<typeof alert>;
@@ -56,15 +67,23 @@ export function expectations(): ReadonlyMap<string, ReadonlySet<'fires' | 'quiet
 
 /** Every expression of the dashboard, its variables filled in as Grafana does. */
 export function panelExpressions(root = projectRoot): { readonly title: string; readonly expr: string }[] {
-  const { annotations: marks, panels } = dashboard.parse(JSON.parse(readFileSync(join(root, 'deploy/grafana/seqsvr.json'), 'utf8')));
+  const { annotations: marks, panels } = dashboard.parse(
+    JSON.parse(readFileSync(join(root, 'deploy/grafana/seqsvr.json'), 'utf8')),
+  );
   const all = [
     ...panels.flatMap(({ title, targets }) => targets.map(({ expr }) => ({ title, expr }))),
     ...marks.list.map(({ expr }) => ({ title: 'annotation', expr })),
   ];
-  return all.map(({ title, expr }) => ({ title, expr: expr.replaceAll('$__rate_interval', '1m').replaceAll('$set', '.*') }));
+  return all.map(({ title, expr }) => ({
+    title,
+    expr: expr.replaceAll('$__rate_interval', '1m').replaceAll('$set', '.*'),
+  }));
 }
 
-/** The pages of a StoreSvr and an AllocSvr, as their registries render them before the node runs, and what else the program writes for Prometheus. */
+/**
+ * The pages of a StoreSvr and an AllocSvr, as their registries render them before the node runs, and what else the
+ * program writes for Prometheus.
+ */
 export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
   const pages = [
     storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' }).metrics,
@@ -78,7 +97,10 @@ export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
   ]);
   // A gateway registers its own gauge only when it starts.
   const gateway = readFileSync(join(projectRoot, 'src/daemon/gateway.ts'), 'utf8');
-  const gauges = [...gateway.matchAll(/\.gauge\(\s*'(\w+)'/g)].map(([, name = '']): [string, Shown] => [name, { type: 'gauge', samples: new Map() }]);
+  const gauges = [...gateway.matchAll(/\.gauge\(\s*'(\w+)'/g)].map(([, name = '']): [string, Shown] => [
+    name,
+    { type: 'gauge', samples: new Map() },
+  ]);
   return new Map([...(await Promise.all(pages)).flatMap((page) => [...readPage(page)]), ...written, ...gauges]);
 }
 

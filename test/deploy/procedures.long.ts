@@ -10,7 +10,9 @@ import { RESTART, rollOutTypo, underLoad } from './procedures.js';
 /** The default write timeout with its margins, and a second. */
 const OLD_READER_DELAY_MAX_MS = 13_000;
 
-/** `npm run test:procedures`. Every node has default settings. The limit of a second for readers needs a quiet machine. */
+/**
+ * `npm run test:procedures`. Every node has default settings. The limit of a second for readers needs a quiet machine.
+ */
 describe("the manual's procedures under load", function () {
   this.timeout(600_000);
   let roll: Roll;

@@ -5,7 +5,10 @@ import { rollOutTypo, underLoad } from './procedures.js';
 /** A busy machine may delay a reader for seconds. A reader that stalls waits for the write timeout, which is longer. */
 const READER_DELAY_MAX_MS = 10_000;
 
-/** `npm run test:procedures` runs all procedures, and `npm run compat` follows the manual through upgrades and rollbacks. */
+/**
+ * `npm run test:procedures` runs all procedures, and `npm run compat` follows the manual through upgrades and
+ * rollbacks.
+ */
 describe("the manual's rolling restart", function () {
   this.timeout(180_000);
   let cluster: TestCluster | undefined;

@@ -6,7 +6,11 @@ import { assertUndisturbed, showReport, SteadyLoad } from './steady-load.js';
 export const RESTART = 'changes.md#Restart the nodes';
 
 /** Runs `act` under load, prints the figures, and fails if the application was disturbed. */
-export async function underLoad({ cluster }: Roll, act: () => Promise<void>, limits?: Parameters<typeof assertUndisturbed>[1]): Promise<void> {
+export async function underLoad(
+  { cluster }: Roll,
+  act: () => Promise<void>,
+  limits?: Parameters<typeof assertUndisturbed>[1],
+): Promise<void> {
   const { geometry } = await cluster.storeStatus(await cluster.leader());
   const load = await SteadyLoad.start({ endpoints: cluster.endpoints, lastUid: geometry!.lastUid });
   try {

@@ -77,7 +77,9 @@ describe('the runbooks, from alert to cure', function () {
     expect(stdout)
       .to.include(`  ${sectionCount} of `)
       .and.to.match(/paused since \d{4}.*new switch.*@[^]*seqctl arbiter resume\n$/);
-    expect((await follow('SectionsUnassigned', 'arbiter status')).stdout).to.include(`\n${sectionCount} sections are not served`);
+    expect((await follow('SectionsUnassigned', 'arbiter status')).stdout).to.include(
+      `\n${sectionCount} sections are not served`,
+    );
     await follow('ArbiterPaused', 'arbiter resume');
     await cluster.start('alloc-1');
     await ends('ArbiterPaused', 'AllocDown', 'SectionsUnassigned');
@@ -85,7 +87,9 @@ describe('the runbooks, from alert to cure', function () {
 
   it('a bundle has that pause and the log of every node, without being told the admin ports', async () => {
     const file = cluster.path('bundle.tar.gz');
-    const { files, missing } = JSON.parse((await seqctl('debug', 'bundle', '--out', file, '-o', 'json')).stdout) as Record<string, string[]>;
+    const { files, missing } = JSON.parse(
+      (await seqctl('debug', 'bundle', '--out', file, '-o', 'json')).stdout,
+    ) as Record<string, string[]>;
     expect(missing).to.deep.equal([]);
     expect(run('tar', ['-xzOf', file, 'seqsvr-debug/decisions.json']).text).to.include('operator: pause: new switch');
     const logs = run('tar', ['-xzOf', file, ...files!.filter((name) => name.endsWith('log.jsonl'))]).text;
@@ -107,7 +111,9 @@ describe('the runbooks, from alert to cure', function () {
     await fires('StoreDown', 'MemberSilent');
     await cluster.start('store-3');
     await fires('StoreApart', 'PeersRefused');
-    expect((await seqctl('member', 'replace', 'store-3', '--yes')).stderr).to.include(`'join: true', 'advertise: ${cluster.addressOf('store-3')}'`);
+    expect((await seqctl('member', 'replace', 'store-3', '--yes')).stderr).to.include(
+      `'join: true', 'advertise: ${cluster.addressOf('store-3')}'`,
+    );
     await cluster.kill('store-3');
     await startEmpty('store-3', { alert: 'StoreDown', command: 'member config NAME --from OLD.yaml --out NEW.yaml' });
     await follow('StoreDown', 'member replace NAME', { NAME: 'store-3' }, '--yes');
@@ -139,9 +145,17 @@ describe('the runbooks, from alert to cure', function () {
     expect(recovery.code, recovery.stderr).to.equal(0);
     await Promise.all(['store-1', 'alloc-1'].map((name) => cluster.start(name)));
     await Promise.all([fires('LoneStore'), cluster.untilServing()]);
-    expect((await seqctl('cluster', 'status')).stdout).to.match(/is degraded.*\n.*only one store[^]*seqctl member config .*\n$/);
-    await startEmpty('store-2', { alert: 'LoneStore', command: 'member config NAME HOST:PORT --from OLD.yaml --out NEW.yaml' });
-    await follow('LoneStore', 'member add NAME HOST:PORT', { NAME: 'store-2', 'HOST:PORT': cluster.addressOf('store-2') });
+    expect((await seqctl('cluster', 'status')).stdout).to.match(
+      /is degraded.*\n.*only one store[^]*seqctl member config .*\n$/,
+    );
+    await startEmpty('store-2', {
+      alert: 'LoneStore',
+      command: 'member config NAME HOST:PORT --from OLD.yaml --out NEW.yaml',
+    });
+    await follow('LoneStore', 'member add NAME HOST:PORT', {
+      NAME: 'store-2',
+      'HOST:PORT': cluster.addressOf('store-2'),
+    });
     await ends('LoneStore', 'InsufficientStores', 'NoLeader', 'NothingServes');
   });
 
@@ -150,7 +164,12 @@ describe('the runbooks, from alert to cure', function () {
   }
 
   /** Runs a command that must stand in the alert's runbook, and must succeed. */
-  async function follow(name: string, command: string, values: Readonly<Record<string, string>> = {}, ...flags: readonly string[]): Promise<Ran> {
+  async function follow(
+    name: string,
+    command: string,
+    values: Readonly<Record<string, string>> = {},
+    ...flags: readonly string[]
+  ): Promise<Ran> {
     const anchor = alerts()
       .find(({ alert }) => alert === `Seqsvr${name}`)
       ?.annotations.runbook_url.split('#')[1];
@@ -160,9 +179,17 @@ describe('the runbooks, from alert to cure', function () {
     return ran;
   }
 
-  async function startEmpty(name: string, { alert, command }: { readonly alert: string; readonly command: string }): Promise<void> {
+  async function startEmpty(
+    name: string,
+    { alert, command }: { readonly alert: string; readonly command: string },
+  ): Promise<void> {
     const file = cluster.path('new.yaml');
-    await follow(alert, command, { NAME: name, 'HOST:PORT': cluster.addressOf(name), 'OLD.yaml': cluster.configOf(name), 'NEW.yaml': file });
+    await follow(alert, command, {
+      NAME: name,
+      'HOST:PORT': cluster.addressOf(name),
+      'OLD.yaml': cluster.configOf(name),
+      'NEW.yaml': file,
+    });
     renameSync(file, cluster.configOf(name));
     rmSync(cluster.dataDirOf(name), { recursive: true });
     await cluster.start(name);
@@ -175,20 +202,27 @@ describe('the runbooks, from alert to cure', function () {
   }
 
   async function fires(...names: readonly string[]): Promise<void> {
-    for (const name of names) await until(`${name} fires`, LIMIT_MS, async () => (await firing()).includes(`Seqsvr${name}`) || undefined);
+    for (const name of names)
+      await until(`${name} fires`, LIMIT_MS, async () => (await firing()).includes(`Seqsvr${name}`) || undefined);
   }
 
   async function ends(...names: readonly string[]): Promise<void> {
-    for (const name of names) await until(`${name} ends`, LIMIT_MS, async () => !(await firing()).includes(`Seqsvr${name}`) || undefined);
+    for (const name of names)
+      await until(`${name} ends`, LIMIT_MS, async () => !(await firing()).includes(`Seqsvr${name}`) || undefined);
   }
 });
 
-/** Gives each node an admin port and scrapes it. The delivered alerts fire without delay, and minutes become seconds. */
-async function startPrometheus(cluster: TestCluster): Promise<{ readonly child: ChildProcess; readonly address: string }> {
+/**
+ * Gives each node an admin port and scrapes it. The delivered alerts fire without delay, and minutes become seconds.
+ */
+async function startPrometheus(
+  cluster: TestCluster,
+): Promise<{ readonly child: ChildProcess; readonly address: string }> {
   const [address = '', ...admins] = (await freePorts(7)).map((port) => `127.0.0.1:${port}`);
   const jobOf = (role: string, names: readonly string[]): object => {
     const targets = admins.splice(0, names.length);
-    for (const [at, name] of names.entries()) cluster.editConfig(name, (config) => ({ ...config, adminListen: targets[at] }));
+    for (const [at, name] of names.entries())
+      cluster.editConfig(name, (config) => ({ ...config, adminListen: targets[at] }));
     return { job_name: `seqsvr-${role}`, static_configs: [{ targets, labels: { set: 'main' } }] };
   };
   const rules = readFileSync(join(projectRoot, 'deploy/prometheus/alerts.yml'), 'utf8');
@@ -199,6 +233,10 @@ async function startPrometheus(cluster: TestCluster): Promise<{ readonly child: 
     scrape_configs: [jobOf('store', cluster.storeNames), jobOf('alloc', cluster.allocNames)],
   };
   writeFileSync(cluster.path('prometheus.yml'), JSON.stringify(config));
-  const flags = [`--config.file=${cluster.path('prometheus.yml')}`, `--storage.tsdb.path=${cluster.path('tsdb')}`, `--web.listen-address=${address}`];
+  const flags = [
+    `--config.file=${cluster.path('prometheus.yml')}`,
+    `--storage.tsdb.path=${cluster.path('tsdb')}`,
+    `--web.listen-address=${address}`,
+  ];
   return { child: spawn('prometheus', flags, { stdio: 'ignore' }), address };
 }

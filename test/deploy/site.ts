@@ -26,7 +26,9 @@ export class Site {
   /** The operator's home and working directory. */
   readonly home = mkdtempSync(join(tmpdir(), 'seqsvr-operator-'));
   /** Holds the operator's network namespace until its stdin closes. */
-  readonly #network = spawn('unshare', ['--net', 'sh', '-c', 'echo ready; exec cat'], { stdio: ['pipe', 'pipe', 'inherit'] });
+  readonly #network = spawn('unshare', ['--net', 'sh', '-c', 'echo ready; exec cat'], {
+    stdio: ['pipe', 'pipe', 'inherit'],
+  });
 
   /** Waits for the machines to boot, and connects them. */
   async connect(): Promise<void> {
@@ -34,20 +36,31 @@ export class Site {
     this.run('ip link add lan type bridge; ip addr add 10.0.0.254/24 dev lan; ip link set lan up');
     for (const [at, machine] of this.machines.entries()) {
       // Until the boot script has changed its root, a command would see this machine's files and its systemd.
-      await until('the machine has booted', () => execFileSync('grep', ['-qx', 'systemd', `/proc/${machine.pid}/comm`], { stdio: 'ignore' }));
+      await until('the machine has booted', () =>
+        execFileSync('grep', ['-qx', 'systemd', `/proc/${machine.pid}/comm`], { stdio: 'ignore' }),
+      );
       await until('the system runs', () => machine.run('systemctl is-system-running'));
-      this.run(`ip link add port${at} type veth peer name eth0 netns ${machine.pid}; ip link set port${at} master lan up`);
+      this.run(
+        `ip link add port${at} type veth peer name eth0 netns ${machine.pid}; ip link set port${at} master lan up`,
+      );
       machine.run(`ip addr add ${HOSTS[at]}/24 dev eth0; ip link set eth0 up`);
     }
-    const logins = this.machines.map((machine, at) => `'-t ${HOSTS[at]}') shift 2; exec nsenter ${machine.login.join(' ')} "$*" ;;`);
+    const logins = this.machines.map(
+      (machine, at) => `'-t ${HOSTS[at]}') shift 2; exec nsenter ${machine.login.join(' ')} "$*" ;;`,
+    );
     mkdirSync(join(this.home, 'bin'));
-    writeFileSync(join(this.home, 'bin', 'ssh'), `#!/bin/sh\ncase "$1 $2" in\n${logins.join('\n')}\nesac\nexit 255\n`, { mode: 0o755 });
+    writeFileSync(join(this.home, 'bin', 'ssh'), `#!/bin/sh\ncase "$1 $2" in\n${logins.join('\n')}\nesac\nexit 255\n`, {
+      mode: 0o755,
+    });
     writeFileSync(join(this.home, 'bin', 'scp'), SCP, { mode: 0o755 });
   }
 
   /** Runs a script as the operator and returns what it printed. Throws at the first command that fails. */
   run(script: string): string {
-    const env = { HOME: this.home, PATH: `${this.home}/bin:${dirname(process.execPath)}:/usr/bin:/bin:/usr/sbin:/sbin` };
+    const env = {
+      HOME: this.home,
+      PATH: `${this.home}/bin:${dirname(process.execPath)}:/usr/bin:/bin:/usr/sbin:/sbin`,
+    };
     const args = ['--target', String(this.#network.pid), '--net', 'sh', '-ec', script];
     return execFileSync('nsenter', args, { cwd: this.home, env, encoding: 'utf8', stdio: 'pipe' }).trim();
   }

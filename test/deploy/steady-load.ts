@@ -31,7 +31,9 @@ export interface LoadReport {
   readonly readerDelayMs: number;
 }
 
-/** An application with default settings: it takes numbers, writes records and follows them, all over the range of uids. */
+/**
+ * An application with default settings: it takes numbers, writes records and follows them, all over the range of uids.
+ */
 export class SteadyLoad {
   readonly #history: History;
   readonly #calls: UpgradeLoad;
@@ -56,21 +58,33 @@ export class SteadyLoad {
    * Resolves once every follower has read a record. Nobody else may use the cluster's counters, but one load may follow
    * another. The options besides `lastUid` are those of the client.
    */
-  static async start({ lastUid = LAST_UID, ...options }: ClientOptions & { readonly lastUid?: bigint }): Promise<SteadyLoad> {
+  static async start({
+    lastUid = LAST_UID,
+    ...options
+  }: ClientOptions & { readonly lastUid?: bigint }): Promise<SteadyLoad> {
     const spread = (count: number, slot: bigint): bigint[] =>
-      Array.from({ length: count }, (_, at) => ((BigInt(at) * lastUid) / BigInt(count) / UIDS_PER_SECTION) * UIDS_PER_SECTION + slot);
+      Array.from(
+        { length: count },
+        (_, at) => ((BigInt(at) * lastUid) / BigInt(count) / UIDS_PER_SECTION) * UIDS_PER_SECTION + slot,
+      );
     const history = new History();
     const client = await SeqClient.connect(options);
     const uids = [...spread(CALLED_UID_COUNT, 11n), ...keysAsUids(CALLED_KEY_COUNT)];
-    const load = new SteadyLoad(history, await UpgradeLoad.start({ ...options, modules: { steady: { SeqClient } }, uids, history }), client);
+    const load = new SteadyLoad(
+      history,
+      await UpgradeLoad.start({ ...options, modules: { steady: { SeqClient } }, uids, history }),
+      client,
+    );
     const counters = [...spread(FOLLOWED_UID_COUNT, 12n).map((uid) => client.uid(uid)), client.key('steady-inbox')];
     const firstReads = counters.map((counter) => load.#startInbox(counter));
-    await until('every follower has read a record', CAUGHT_UP_LIMIT_MS, () => firstReads.every((hasRead) => hasRead()) || undefined).catch(
-      async (error: unknown) => {
-        await load.#close();
-        throw error;
-      },
-    );
+    await until(
+      'every follower has read a record',
+      CAUGHT_UP_LIMIT_MS,
+      () => firstReads.every((hasRead) => hasRead()) || undefined,
+    ).catch(async (error: unknown) => {
+      await load.#close();
+      throw error;
+    });
     // A cluster that has just started or recovered may delay its first readers.
     await load.#untilCaughtUp();
     load.#readerDelayMs = 0;
@@ -137,7 +151,11 @@ export class SteadyLoad {
   async #untilCaughtUp(): Promise<void> {
     const nowMs = performance.now();
     const isRead = (unread: Map<bigint, number>): boolean => [...unread.values()].every((storedMs) => storedMs > nowMs);
-    await until('the followers catch up', CAUGHT_UP_LIMIT_MS, () => this.#failures.length > 0 || this.#unread.every(isRead) || undefined);
+    await until(
+      'the followers catch up',
+      CAUGHT_UP_LIMIT_MS,
+      () => this.#failures.length > 0 || this.#unread.every(isRead) || undefined,
+    );
   }
 
   async #close(): Promise<void> {
@@ -151,11 +169,17 @@ export class SteadyLoad {
 /** Fails unless load flowed, no call failed, no number jumped, and no reader was delayed by a second. */
 export function assertUndisturbed(report: LoadReport, { readerDelayMaxMs = READER_DELAY_MAX_MS } = {}): void {
   const { callCount, recordCount, failures, jumps, readerDelayMs } = report;
-  expect({ failures: failures.slice(0, SHOWN_MAX), jumps: jumps.slice(0, SHOWN_MAX) }).to.deep.equal({ failures: [], jumps: [] });
+  expect({ failures: failures.slice(0, SHOWN_MAX), jumps: jumps.slice(0, SHOWN_MAX) }).to.deep.equal({
+    failures: [],
+    jumps: [],
+  });
   expect(Math.min(callCount, recordCount), 'calls and records').to.be.above(0);
   expect(readerDelayMs, "the longest delay of a reader's cursor, in ms").to.be.below(readerDelayMaxMs);
 }
 
 export function showReport({ callCount, recordCount, failures, jumps, readerDelayMs }: LoadReport): string {
-  return `${callCount} calls, ${recordCount} records, ${failures.length} failures, ${jumps.length} jumps, readers delayed by up to ${readerDelayMs} ms`;
+  return (
+    `${callCount} calls, ${recordCount} records, ${failures.length} failures, ` +
+    `${jumps.length} jumps, readers delayed by up to ${readerDelayMs} ms`
+  );
 }

@@ -39,7 +39,10 @@ describe('three empty machines without a registry', function () {
     }
     site = new Site();
     [first, second, third] = site.machines;
-    await Promise.all([site.connect(), promisify(execFile)(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home])]);
+    await Promise.all([
+      site.connect(),
+      promisify(execFile)(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home]),
+    ]);
     first.run(`mkdir -p /srv/disk /var/lib/seqsvr; echo '/srv/disk /var/lib/seqsvr none bind,nofail' >/etc/fstab`);
     first.run('systemctl daemon-reload; mount /var/lib/seqsvr');
   });
@@ -56,30 +59,42 @@ describe('three empty machines without a registry', function () {
     expect(await next()).to.equal(1n);
     const asStore = 'set -a; . /etc/seqsvr/environment; seqctl seq next 42 --timeout 1m';
     expect(() => first.run(asStore)).to.throw('PERMISSION_DENIED');
-    expect(third.run('systemctl is-enabled seqsvr-store seqsvr-alloc seqsvr-backup')).to.equal('enabled\nenabled\nenabled');
+    expect(third.run('systemctl is-enabled seqsvr-store seqsvr-alloc seqsvr-backup')).to.equal(
+      'enabled\nenabled\nenabled',
+    );
   });
 
   it('have exactly the packages that the SBOM lists', () => {
-    const { components } = JSON.parse(site.run(`cat ${RELEASE}.cdx.json`)) as { components: { name: string; version: string }[] };
+    const { components } = JSON.parse(site.run(`cat ${RELEASE}.cdx.json`)) as {
+      components: { name: string; version: string }[];
+    };
     const manifests = "find /opt/seqsvr/ -regextype egrep -regex '.*/node_modules/(@[^/]+/)?[^/@]+/package.json'";
-    const ids = first.run(`node -p 'process.argv.slice(1).map(require).map((p) => p.name + "@" + p.version).join()' $(${manifests})`).split(',');
-    const [, uplot] = /v([\d.]+)/.exec(first.run('head -1 /opt/seqsvr/dist/src/console/page/uplot.js | cut -c1-80')) ?? [];
-    expect(new Set([...ids, `uplot@${uplot}`])).to.deep.equal(new Set(components.map(({ name, version }) => `${name}@${version}`)));
+    const ids = first
+      .run(`node -p 'process.argv.slice(1).map(require).map((p) => p.name + "@" + p.version).join()' $(${manifests})`)
+      .split(',');
+    const [, uplot] =
+      /v([\d.]+)/.exec(first.run('head -1 /opt/seqsvr/dist/src/console/page/uplot.js | cut -c1-80')) ?? [];
+    expect(new Set([...ids, `uplot@${uplot}`])).to.deep.equal(
+      new Set(components.map(({ name, version }) => `${name}@${version}`)),
+    );
   });
 
   it('take backups, although each has only the keys of its own nodes', async () => {
-    expect(second.run("grep -rl 'PRIVATE KEY' /etc/seqsvr 10.0.0.2/etc | sed 's,.*/tls/,,' | sort -u").split('\n')).to.deep.equal([
-      'alloc-2/alloc-2.key',
-      'store-2/peers/store-2.key',
-      'store-2/store-2.key',
-    ]);
+    expect(
+      second.run("grep -rl 'PRIVATE KEY' /etc/seqsvr 10.0.0.2/etc | sed 's,.*/tls/,,' | sort -u").split('\n'),
+    ).to.deep.equal(['alloc-2/alloc-2.key', 'store-2/peers/store-2.key', 'store-2/store-2.key']);
     await until('a snapshot is there', () => first.run('seqctl snapshot list /var/lib/seqsvr/backup'));
-    await until('its figures are there', () => first.run("grep '^seqsvr_backup_taken_timestamp_seconds [1-9]' /run/seqsvr-backup/seqsvr.prom"));
+    await until('its figures are there', () =>
+      first.run("grep '^seqsvr_backup_taken_timestamp_seconds [1-9]' /run/seqsvr-backup/seqsvr.prom"),
+    );
   });
 
   it('keep their files, their release and their processes when a bundle is installed again', () => {
     first.run('echo "# edited" >>/etc/seqsvr/store.yaml; echo >>/etc/seqsvr/tls/store-1/store-1.crt');
-    const state = (): string[] => [first.run('find /etc/seqsvr -type f | sort | xargs sha256sum; ls /opt'), first.show('seqsvr-store', 'MainPID')];
+    const state = (): string[] => [
+      first.run('find /etc/seqsvr -type f | sort | xargs sha256sum; ls /opt'),
+      first.show('seqsvr-store', 'MainPID'),
+    ];
     const before = state();
     expect(first.run('10.0.0.1/install.sh')).to.include('kept /etc/seqsvr/store.yaml');
     expect(state()).to.deep.equal(before);
@@ -89,7 +104,8 @@ describe('three empty machines without a registry', function () {
     const refusal = (bundle: string): string => first.run(`${bundle}/install.sh 2>&1 || echo "exit $?"`);
     site.run('scp -r nodes/hosts/10.0.0.2 10.0.0.1:');
     first.run(`cp -r 10.0.0.1 other; sed -i 's/^cluster: .*/cluster: ${'c'.repeat(32)}/' other/etc/*.yaml`);
-    for (const bundle of ['10.0.0.2', 'other']) expect(refusal(bundle)).to.match(/nothing was changed: .* belongs to store-1 of cluster .*\nexit 5$/);
+    for (const bundle of ['10.0.0.2', 'other'])
+      expect(refusal(bundle)).to.match(/nothing was changed: .* belongs to store-1 of cluster .*\nexit 5$/);
     first.run('mkdir aside; mv /etc/seqsvr/*.yaml aside');
     const withoutConfigs = refusal('other');
     first.run('mv aside/* /etc/seqsvr');
@@ -100,8 +116,13 @@ describe('three empty machines without a registry', function () {
     // The next release differs in two units. The operator has edited one of them.
     const changed = ['alloc', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`).join(' ');
     const [checksum, unpack, install] = commandsOf('services.md', '## Install a release');
-    first.run(`cp 10.0.0.1/release.tgz ${RELEASE}.tgz; echo '${site.run(`cat ${RELEASE}.tgz.sha256`)}' >${RELEASE}.tgz.sha256`);
-    first.run(`${checksum}; ${unpack}; cd ${RELEASE}; sed -i '1i# next' ${changed}; sed -i -E '/-(alloc|backup).service/d' SHA256SUMS`);
+    first.run(
+      `cp 10.0.0.1/release.tgz ${RELEASE}.tgz; echo '${site.run(`cat ${RELEASE}.tgz.sha256`)}' >${RELEASE}.tgz.sha256`,
+    );
+    first.run(
+      `${checksum}; ${unpack}; cd ${RELEASE}; sed -i '1i# next' ${changed}; ` +
+        `sed -i -E '/-(alloc|backup).service/d' SHA256SUMS`,
+    );
     first.run('echo "# edited" >>/etc/systemd/system/seqsvr-backup.service');
     const [previous, pid] = [first.run('realpath /opt/seqsvr'), first.show('seqsvr-alloc', 'MainPID')];
     const updatedUnits = (): string => first.run("cd /etc/systemd/system; grep -l '^# next' *.service || true");
@@ -112,7 +133,10 @@ describe('three empty machines without a registry', function () {
     expect([first.run('realpath /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([previous, 'seqsvr-alloc.service']);
 
     first.run(commandsOf('services.md', '### Go back to the previous release').join('\n'));
-    expect([first.run('realpath /opt/seqsvr /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([`${previous}\n${current}`, '']);
+    expect([first.run('realpath /opt/seqsvr /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([
+      `${previous}\n${current}`,
+      '',
+    ]);
     expect(first.show('seqsvr-alloc', 'MainPID')).to.equal(pid);
   });
 
@@ -129,13 +153,19 @@ describe('three empty machines without a registry', function () {
     const owner = site.machines[Number(number) - 1]!;
     owner.run('systemctl stop seqsvr-alloc');
     expect(await next(), 'a clean stop skips no number').to.equal(before + 1n);
-    owner.run(`systemd-run --unit squatter node -e 'net.createServer((socket) => socket.destroy()).listen(7091, "0.0.0.0")'`);
+    owner.run(
+      `systemd-run --unit squatter node -e 'net.createServer((socket) => socket.destroy()).listen(7091, "0.0.0.0")'`,
+    );
     await until('the port is taken', () => owner.run('ss -Hltn sport 7091 | grep .'));
     owner.run('systemctl start seqsvr-alloc');
-    const gateway = 'role: gateway\nname: g\nendpoints: [127.0.0.1:7071]\ninsecure: true\nlisten: 127.0.0.1:7100\nadminListen: 10.0.0.9:7103';
+    const gateway =
+      'role: gateway\nname: g\nendpoints: [127.0.0.1:7071]\n' +
+      'insecure: true\nlisten: 127.0.0.1:7100\nadminListen: 10.0.0.9:7103';
     third.run(`echo '${gateway}' >/etc/seqsvr/gateway.yaml; systemctl start seqsvr-gateway`);
     await Promise.all([untilRestarted(owner, 'seqsvr-alloc'), untilRestarted(third, 'seqsvr-gateway')]);
-    expect(owner.run('journalctl --unit seqsvr-alloc --output cat')).to.include('port 7091 is in use').and.include('status=2');
+    expect(owner.run('journalctl --unit seqsvr-alloc --output cat'))
+      .to.include('port 7091 is in use')
+      .and.include('status=2');
 
     owner.run('systemctl stop squatter');
     third.run('ip addr add 10.0.0.9/24 dev eth0');

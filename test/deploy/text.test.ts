@@ -19,7 +19,9 @@ describe('files of the deployment', () => {
     ...new Set([...runbooks().values()].map((runbook) => `docs/runbooks/${runbook.page}`)),
   ]) {
     it(`${page} links to files that exist`, () => {
-      const links = [...readFileSync(join(projectRoot, page), 'utf8').matchAll(/\]\((?!https?:|#)([^)#]+)/g)].map(([, target = '']) => target);
+      const links = [...readFileSync(join(projectRoot, page), 'utf8').matchAll(/\]\((?!https?:|#)([^)#]+)/g)].map(
+        ([, target = '']) => target,
+      );
       expect(links).to.have.length.greaterThan(0);
       for (const target of links) expect(existsSync(join(projectRoot, page, '..', target)), target).to.equal(true);
     });
@@ -35,7 +37,9 @@ describe('files of the deployment', () => {
 
 /** The gate with what it calls, and every file of deploy/ that begins as a shell script does. */
 function scripts(): string[] {
-  const inDeploy = readdirSync(join(projectRoot, 'deploy'), { recursive: true, encoding: 'utf8' }).map((name) => join('deploy', name));
+  const inDeploy = readdirSync(join(projectRoot, 'deploy'), { recursive: true, encoding: 'utf8' }).map((name) =>
+    join('deploy', name),
+  );
   return ['.ci/run', 'scripts/install-packages.sh', ...inDeploy].filter((name) => {
     const path = join(projectRoot, name);
     return statSync(path).isFile() && /^#!.*\b(?:ba)?sh\b/.test(readFileSync(path, 'utf8'));

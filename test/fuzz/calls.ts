@@ -26,7 +26,10 @@ interface WireError {
 }
 
 /** What a call came to: the answer as its caller decodes it, or how it was refused. Pending: it waits for something. */
-export type Answered = { readonly answer: unknown; readonly request: unknown } | { readonly refused: string } | 'pending';
+export type Answered =
+  | { readonly answer: unknown; readonly request: unknown }
+  | { readonly refused: string }
+  | 'pending';
 
 /** One call to a service as grpc-js would make it, without its sockets. */
 export class Call {
@@ -36,10 +39,15 @@ export class Call {
   answered: Answered = 'pending';
 
   /** `deadline`: by the wall clock of the stage. */
-  constructor(services: readonly Service[], method: Method, { bytes, deadline }: { readonly bytes: Uint8Array; readonly deadline: Date }) {
+  constructor(
+    services: readonly Service[],
+    method: Method,
+    { bytes, deadline }: { readonly bytes: Uint8Array; readonly deadline: Date },
+  ) {
     this.method = method;
     const { definition, handle } = methodOf(services, method);
-    const answer = (value: unknown): unknown => definition.responseDeserialize(definition.responseSerialize(value as never));
+    const answer = (value: unknown): unknown =>
+      definition.responseDeserialize(definition.responseSerialize(value as never));
     let request: unknown;
     try {
       request = definition.requestDeserialize(Buffer.from(bytes));
@@ -51,10 +59,20 @@ export class Call {
     this.request = request;
     if (definition.responseStream) this.#stream(handle, request, answer);
     else
-      handle({ request, getDeadline: () => deadline, getPeer: () => '10.0.0.1:1', getAuthContext: () => ({}), cancelled: false }, (error, value) => {
-        mustHold(this.answered === 'pending', 'a call is answered once');
-        this.answered = error === null ? { answer: answer(value), request } : { refused: `${error.code} ${error.details}` };
-      });
+      handle(
+        {
+          request,
+          getDeadline: () => deadline,
+          getPeer: () => '10.0.0.1:1',
+          getAuthContext: () => ({}),
+          cancelled: false,
+        },
+        (error, value) => {
+          mustHold(this.answered === 'pending', 'a call is answered once');
+          this.answered =
+            error === null ? { answer: answer(value), request } : { refused: `${error.code} ${error.details}` };
+        },
+      );
   }
 
   get outcome(): Outcome {
@@ -83,10 +101,16 @@ export class Call {
   }
 }
 
-export function methodOf(services: readonly Service[], { service, method }: Method): { readonly definition: Definition; readonly handle: Handle } {
+export function methodOf(
+  services: readonly Service[],
+  { service, method }: Method,
+): { readonly definition: Definition; readonly handle: Handle } {
   const found = services.find(({ definition }) => definition[method]?.path.startsWith(`/seqsvr.v1.${service}/`));
   if (found === undefined) throw new Error(`there is no ${service}.${method} on this stage`);
-  return { definition: found.definition[method] as unknown as Definition, handle: found.implementation[method] as unknown as Handle };
+  return {
+    definition: found.definition[method] as unknown as Definition,
+    handle: found.implementation[method] as unknown as Handle,
+  };
 }
 
 /** One request of any of these methods, as a frame. */

@@ -40,7 +40,11 @@ describe('fuzzing', function () {
   describe('a short random run', () => {
     for (const { name, about } of targets) {
       it(`of ${name} finds nothing: ${about}`, async () => {
-        const { inputs, findings } = await watchdog.run(name, { seed: SEED, inputs: Number.MAX_SAFE_INTEGER, seconds: SECONDS_EACH });
+        const { inputs, findings } = await watchdog.run(name, {
+          seed: SEED,
+          inputs: Number.MAX_SAFE_INTEGER,
+          seconds: SECONDS_EACH,
+        });
         expect(findings.map(show)).to.deep.equal([]);
         expect(inputs).to.be.at.least(INPUTS_MIN);
       });
@@ -70,7 +74,8 @@ describe('the fuzzer itself', function () {
 
   it('finds the same input again with the same seed', async () => {
     const runs = [];
-    for (const seed of [7, 7, 8]) runs.push((await watchdog.run('planted-crash', { seed, inputs: 1e6, seconds: 50 })).findings[0]?.number);
+    for (const seed of [7, 7, 8])
+      runs.push((await watchdog.run('planted-crash', { seed, inputs: 1e6, seconds: 50 })).findings[0]?.number);
     expect(runs[0]).to.equal(runs[1]).and.to.not.equal(runs[2]);
   });
 
@@ -108,5 +113,6 @@ async function takenOf(target: Target, count: number): Promise<number> {
 function show(result: Finding | string): string {
   return typeof result === 'string'
     ? ''
-    : `${result.kind}: ${result.what}\nnpm run fuzz -- --target ${result.target} --replay '${Buffer.from(result.input).toString('base64url')}'`;
+    : `${result.kind}: ${result.what}\n` +
+        `npm run fuzz -- --target ${result.target} --replay '${Buffer.from(result.input).toString('base64url')}'`;
 }

@@ -59,8 +59,8 @@ export type OnInput = (input: Uint8Array, number: number) => void;
 const collect = gc();
 
 /**
- * Makes inputs from one seed, feeds them, and keeps those that come to something new to change them further. Ends with the
- * first finding. The same seed makes the same inputs, as long as the target gives the same outcomes.
+ * Makes inputs from one seed, feeds them, and keeps those that come to something new to change them further. Ends with
+ * the first finding. The same seed makes the same inputs, as long as the target gives the same outcomes.
  */
 export async function fuzz(target: Target, { seed, inputs, seconds }: RunOptions, onInput: OnInput): Promise<Report> {
   const random = new SeededRandom(seed);
@@ -68,7 +68,11 @@ export async function fuzz(target: Target, { seed, inputs, seconds }: RunOptions
   const outcomes = new Map<string, number>();
   const beganMs = performance.now();
   let [number, acceptedCount, slowestMs, firstBytes, finding] = [0, 0, 0, 0, undefined as Finding | undefined];
-  while (finding === undefined && number < inputs && (number % 16 !== 0 || performance.now() - beganMs < seconds * 1_000)) {
+  while (
+    finding === undefined &&
+    number < inputs &&
+    (number % 16 !== 0 || performance.now() - beganMs < seconds * 1_000)
+  ) {
     number += 1;
     const input = number <= SEEDS ? (corpus[number - 1] ?? new Uint8Array()) : nextInput(target, corpus, random);
     onInput(input, number);
@@ -78,7 +82,14 @@ export async function fuzz(target: Target, { seed, inputs, seconds }: RunOptions
       const feeding = target.feed(input);
       fed = feeding instanceof Promise ? await feeding : feeding;
     } catch (error) {
-      finding = { target: target.name, seed, number, kind: 'error', input: await shrunk(target, input, error, onInput), what: textOf(error) };
+      finding = {
+        target: target.name,
+        seed,
+        number,
+        kind: 'error',
+        input: await shrunk(target, input, error, onInput),
+        what: textOf(error),
+      };
       break;
     }
     slowestMs = Math.max(slowestMs, performance.now() - sinceMs);
@@ -160,7 +171,11 @@ async function shrunk(target: Target, input: Uint8Array, error: unknown, onInput
   const wanted = nameOf(textOf(error).split('\n')[0] ?? '');
   let smallest = input;
   let tries = 0;
-  for (let size = Math.ceil(input.length / 2); size >= 1 && tries < SHRINK_TRIES_MAX; size = size === 1 ? 0 : Math.ceil(size / 2)) {
+  for (
+    let size = Math.ceil(input.length / 2);
+    size >= 1 && tries < SHRINK_TRIES_MAX;
+    size = size === 1 ? 0 : Math.ceil(size / 2)
+  ) {
     for (let at = 0; at < smallest.length && tries < SHRINK_TRIES_MAX; tries += 1) {
       const smaller = Buffer.concat([smallest.subarray(0, at), smallest.subarray(at + size)]);
       const again = await replay(target, smaller, onInput);

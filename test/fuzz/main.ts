@@ -5,7 +5,10 @@ import { Watchdog } from './watchdog.js';
 
 const SECONDS_DEFAULT = 10;
 
-/** `npm run fuzz [-- --target NAME] [--seconds N] [--seed S] [--inputs N] [--outcomes] [--replay BASE64]`: exit code 1 with a finding. */
+/**
+ * `npm run fuzz [-- --target NAME] [--seconds N] [--seed S] [--inputs N] [--outcomes] [--replay BASE64]`: exit code 1
+ * with a finding.
+ */
 const { values } = parseArgs({
   options: {
     target: { type: 'string', multiple: true },
@@ -29,9 +32,15 @@ else if (unknown !== undefined) {
 async function runAll(): Promise<number> {
   const seed = whole('seed', values.seed, 1);
   const inputs = whole('inputs', values.inputs, Number.MAX_SAFE_INTEGER);
-  const seconds = whole('seconds', values.seconds, values.inputs === undefined ? SECONDS_DEFAULT : Number.MAX_SAFE_INTEGER);
+  const seconds = whole(
+    'seconds',
+    values.seconds,
+    values.inputs === undefined ? SECONDS_DEFAULT : Number.MAX_SAFE_INTEGER,
+  );
   console.log(
-    `${names.length} targets, seed ${seed}, each ${values.seconds === undefined && values.inputs !== undefined ? '' : `${seconds} s`}${values.inputs === undefined ? '' : ` at most ${inputs} inputs`}`,
+    `${names.length} targets, seed ${seed}, ` +
+      `each ${values.seconds === undefined && values.inputs !== undefined ? '' : `${seconds} s`}` +
+      (values.inputs === undefined ? '' : ` at most ${inputs} inputs`),
   );
   const watchdog = new Watchdog();
   const reports: Report[] = [];
@@ -62,11 +71,29 @@ async function replayOne(text: string): Promise<number> {
   return typeof result === 'string' ? 0 : 1;
 }
 
-function lineOf({ target, inputs, seconds, outcomes, acceptedCount, slowestMs, growthBytes, findings }: Report): string {
+function lineOf({
+  target,
+  inputs,
+  seconds,
+  outcomes,
+  acceptedCount,
+  slowestMs,
+  growthBytes,
+  findings,
+}: Report): string {
   const rate = Math.round(inputs / Math.max(seconds, 1e-3));
   const share = Math.round((100 * acceptedCount) / Math.max(1, inputs));
-  const facts = [`${inputs} inputs`, `${rate}/s`, `${outcomes.size} outcomes`, `${share}% taken`, `slowest ${slowestMs.toFixed(1)} ms`];
-  return `${findings.length === 0 ? 'ok  ' : 'FAIL'} ${target.padEnd(18)} ${facts.join(', ')}, memory ${growthBytes >= 0 ? '+' : ''}${(growthBytes / 2 ** 20).toFixed(1)} MiB`;
+  const facts = [
+    `${inputs} inputs`,
+    `${rate}/s`,
+    `${outcomes.size} outcomes`,
+    `${share}% taken`,
+    `slowest ${slowestMs.toFixed(1)} ms`,
+  ];
+  return (
+    `${findings.length === 0 ? 'ok  ' : 'FAIL'} ${target.padEnd(18)} ${facts.join(', ')}, ` +
+    `memory ${growthBytes >= 0 ? '+' : ''}${(growthBytes / 2 ** 20).toFixed(1)} MiB`
+  );
 }
 
 function tell({ target, seed, number, kind, input, what }: Finding): void {
@@ -79,6 +106,7 @@ function tell({ target, seed, number, kind, input, what }: Finding): void {
 
 function whole(name: string, text: string | undefined, fallback: number): number {
   const value = text === undefined ? fallback : Number(text);
-  if (!Number.isSafeInteger(value) || value < 1) throw new Error(`--${name} must be a whole number of at least 1, got '${text}'`);
+  if (!Number.isSafeInteger(value) || value < 1)
+    throw new Error(`--${name} must be a whole number of at least 1, got '${text}'`);
   return value;
 }

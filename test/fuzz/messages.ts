@@ -20,7 +20,9 @@ export function typeOf(name: string): protobuf.Type {
 
 /** The request of a method, such as 'StoreService.Raise'. */
 export function requestTypeOf(service: string, method: string): protobuf.Type {
-  const declared = root.lookupService(`seqsvr.v1.${service}`).methodsArray.find(({ name }) => name.toLowerCase() === method.toLowerCase());
+  const declared = root
+    .lookupService(`seqsvr.v1.${service}`)
+    .methodsArray.find(({ name }) => name.toLowerCase() === method.toLowerCase());
   if (!declared?.resolvedRequestType) throw new Error(`there is no method ${service}.${method}`);
   return declared.resolvedRequestType;
 }
@@ -48,7 +50,9 @@ function meant(type: protobuf.Type, plain: Plain, random: SeededRandom, words: W
 
 /** The first words more often than the last: they are the ones that fit. */
 function likely(choices: readonly Value[], random: SeededRandom): Value {
-  return choices[Math.min(random.below(choices.length), random.below(choices.length), random.below(choices.length))] ?? '';
+  return (
+    choices[Math.min(random.below(choices.length), random.below(choices.length), random.below(choices.length))] ?? ''
+  );
 }
 
 function loaded(): protobuf.Root {

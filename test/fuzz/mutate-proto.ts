@@ -30,7 +30,10 @@ const VARINTS = [
 const NESTING_MAX = 2_000;
 const FIELDS_MAX = 2_000;
 
-/** The message with one field changed, lost, doubled, moved or nested; its lengths stay right. Undefined: these bytes are no message. */
+/**
+ * The message with one field changed, lost, doubled, moved or nested; its lengths stay right. Undefined: these bytes
+ * are no message.
+ */
 export function mutateMessage(bytes: Uint8Array, other: Uint8Array, random: SeededRandom): Uint8Array | undefined {
   const fields = fieldsOf(bytes);
   if (fields === undefined || fields.length === 0) return undefined;
@@ -40,7 +43,13 @@ export function mutateMessage(bytes: Uint8Array, other: Uint8Array, random: Seed
     case 0:
       return joined(fields.toSpliced(at, 1));
     case 1:
-      return joined(fields.toSpliced(random.below(fields.length), 0, ...Array.from({ length: random.chance(0.1) ? 100 : 1 }, () => field)));
+      return joined(
+        fields.toSpliced(
+          random.below(fields.length),
+          0,
+          ...Array.from({ length: random.chance(0.1) ? 100 : 1 }, () => field),
+        ),
+      );
     case 2: {
       const taken = fieldsOf(other) ?? [];
       return joined(fields.toSpliced(at, random.below(2), ...(taken.length === 0 ? [] : [random.pick(taken)])));
@@ -50,7 +59,9 @@ export function mutateMessage(bytes: Uint8Array, other: Uint8Array, random: Seed
     case 4:
       return joined(fields.with(at, { ...field, wireType: random.below(8) }));
     case 5:
-      return random.chance(0.05) ? nested(field, 1 + random.below(NESTING_MAX)) : joined(fields.with(at, changed(field, other, random)));
+      return random.chance(0.05)
+        ? nested(field, 1 + random.below(NESTING_MAX))
+        : joined(fields.with(at, changed(field, other, random)));
     default:
       return joined(fields.with(at, changed(field, other, random)));
   }
@@ -58,7 +69,10 @@ export function mutateMessage(bytes: Uint8Array, other: Uint8Array, random: Seed
 
 function changed(field: Field, other: Uint8Array, random: SeededRandom): Field {
   if (field.wireType === VARINT)
-    return { ...field, content: varint(random.chance(0.7) ? random.pick(VARINTS) : random.bits64() >> BigInt(random.below(64))) };
+    return {
+      ...field,
+      content: varint(random.chance(0.7) ? random.pick(VARINTS) : random.bits64() >> BigInt(random.below(64))),
+    };
   if (field.wireType !== BYTES) return { ...field, content: field.content.map(() => random.below(256)) };
   const { content } = field;
   // A message inside, most likely: what decodes as one is taken for one.
@@ -75,7 +89,8 @@ function changed(field: Field, other: Uint8Array, random: SeededRandom): Field {
 /** The field within itself, again and again. */
 function nested({ number, content }: Field, depth: number): Uint8Array {
   let bytes = content;
-  for (let level = 0; level < depth && bytes.length < 0x8000; level += 1) bytes = joined([{ number, wireType: BYTES, content: bytes }]);
+  for (let level = 0; level < depth && bytes.length < 0x8000; level += 1)
+    bytes = joined([{ number, wireType: BYTES, content: bytes }]);
   return bytes;
 }
 

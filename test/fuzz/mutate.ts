@@ -9,7 +9,9 @@ export const INPUT_BYTES_MAX = 64 * 1024;
 const CHANGES_MAX = 5;
 /** How often checksums are made right again after a change: the others test that a wrong one is seen. */
 const SEALED = 0.85;
-const INTERESTING = [0, 1, 2, 0x7f, 0x80, 0xff, 0x100, 0x7fff, 0x8000, 0xffff, 0x1_0000, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff];
+const INTERESTING = [
+  0, 1, 2, 0x7f, 0x80, 0xff, 0x100, 0x7fff, 0x8000, 0xffff, 0x1_0000, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff,
+];
 const INTERESTING_64 = [0n, 1n, 2n ** 32n, 2n ** 53n - 1n, 2n ** 53n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n];
 const SIGNS = [
   '\n',
@@ -42,11 +44,16 @@ const SIGNS = [
 ];
 
 /** A changed copy of an input. `other` is one more input of the same target, to take pieces from. */
-export function mutate(input: Uint8Array, { shape, random, other }: { shape: Shape; random: SeededRandom; other: Uint8Array }): Uint8Array {
+export function mutate(
+  input: Uint8Array,
+  { shape, random, other }: { shape: Shape; random: SeededRandom; other: Uint8Array },
+): Uint8Array {
   let changed = input;
   for (let changes = 1 + random.below(CHANGES_MAX); changes > 0; changes -= 1) {
     changed =
-      shape.parts === 'frames' && random.chance(0.95) ? mutateFrames(changed, other, shape, random) : mutatePayload(changed, other, shape, random);
+      shape.parts === 'frames' && random.chance(0.95)
+        ? mutateFrames(changed, other, shape, random)
+        : mutatePayload(changed, other, shape, random);
   }
   return changed.subarray(0, INPUT_BYTES_MAX);
 }
@@ -62,12 +69,18 @@ function mutateFrames(input: Uint8Array, other: Uint8Array, shape: Shape, random
   const at = random.below(frames.length + 1);
   const frame = frames[at];
   const swap = random.below(8);
-  if (frame === undefined || swap === 0) return packFrames([...frames.slice(0, at), ...some(others, random), ...frames.slice(at)].slice(0, 64));
+  if (frame === undefined || swap === 0)
+    return packFrames([...frames.slice(0, at), ...some(others, random), ...frames.slice(at)].slice(0, 64));
   if (swap === 1) return packFrames(frames.toSpliced(at, 1));
   if (swap === 2) return packFrames(frames.toSpliced(random.below(frames.length), 0, frame));
   if (swap === 3) return packFrames(frames.with(at, { ...frame, kind: random.below(32) }));
   const from = others.length === 0 ? frame : random.pick(others);
-  return packFrames(frames.with(at, { ...frame, payload: mutatePayload(frame.payload, from.payload, shape, random).subarray(0, 0xffff) }));
+  return packFrames(
+    frames.with(at, {
+      ...frame,
+      payload: mutatePayload(frame.payload, from.payload, shape, random).subarray(0, 0xffff),
+    }),
+  );
 }
 
 function some(frames: readonly Frame[], random: SeededRandom): readonly Frame[] {
@@ -80,9 +93,16 @@ function mutatePayload(payload: Uint8Array, other: Uint8Array, shape: Shape, ran
   return shape.seal !== undefined && random.chance(SEALED) ? shape.seal(changed) : changed;
 }
 
-function changeOnce(payload: Uint8Array, other: Uint8Array, { payload: kind, words = [] }: Shape, random: SeededRandom): Uint8Array {
-  if (kind === 'proto' && random.chance(0.7)) return mutateMessage(payload, other, random) ?? mutateBytes(payload, other, random);
-  if (kind === 'text' && random.chance(0.5)) return insert(payload, Buffer.from(random.pick([...words, ...SIGNS])), random);
+function changeOnce(
+  payload: Uint8Array,
+  other: Uint8Array,
+  { payload: kind, words = [] }: Shape,
+  random: SeededRandom,
+): Uint8Array {
+  if (kind === 'proto' && random.chance(0.7))
+    return mutateMessage(payload, other, random) ?? mutateBytes(payload, other, random);
+  if (kind === 'text' && random.chance(0.5))
+    return insert(payload, Buffer.from(random.pick([...words, ...SIGNS])), random);
   if (words.length > 0 && random.chance(0.1)) return insert(payload, Buffer.from(random.pick(words)), random);
   return mutateBytes(payload, other, random);
 }

@@ -14,7 +14,12 @@ import { ReplicaWatch } from './watch-replica.js';
 /** A leading StoreNode without Raft: what is proposed is applied at once, by two replicas that must agree. */
 export class StageNode {
   readonly watch = new ReplicaWatch();
-  readonly raft = { role: 'leader', term: 1, leaderId: 1, log: { firstIndex: 1, lastIndex: 1, commitIndex: 1, appliedIndex: 1 } };
+  readonly raft = {
+    role: 'leader',
+    term: 1,
+    leaderId: 1,
+    log: { firstIndex: 1, lastIndex: 1, commitIndex: 1, appliedIndex: 1 },
+  };
   readonly identity = { clusterId: INIT.clusterId, nodeId: 1, nodeUuid: '1'.repeat(32) };
   readonly random = new SeededRandom(1);
   readonly isRemoved = false;
@@ -23,9 +28,16 @@ export class StageNode {
   afterProposal: () => void = () => undefined;
 
   constructor(clock: Clock) {
-    const members = [1, 2, 3].map((id) => ({ id, name: `s${id}`, nodeUuid: String(id).repeat(32), peerAddress: `p${id}:1`, address: `h${id}:1` }));
+    const members = [1, 2, 3].map((id) => ({
+      id,
+      name: `s${id}`,
+      nodeUuid: String(id).repeat(32),
+      peerAddress: `p${id}:1`,
+      address: `h${id}:1`,
+    }));
     this.#run({ ...INIT, level: NEWEST_LEVEL, members });
-    for (const caller of [A, B]) this.#run({ type: 'register', ...caller, address: `${caller.allocId}:7000`, zone: '' });
+    for (const caller of [A, B])
+      this.#run({ type: 'register', ...caller, address: `${caller.allocId}:7000`, zone: '' });
     const runs = [
       { ...A, firstSection: section(0), sectionCount: 35 },
       { ...B, firstSection: section(35), sectionCount: 30 },

@@ -29,8 +29,9 @@ export interface Target {
   /** A valid input, or one that nearly is. */
   generate(random: SeededRandom): Uint8Array;
   /**
-   * Feeds one input to a stage of its own, so that the bytes alone replay it. Throws what must not happen: anything that is no
-   * documented error, and every invariant that does not hold. Several outcomes when the input is several steps.
+   * Feeds one input to a stage of its own, so that the bytes alone replay it. Throws what must not happen: anything
+   * that is no documented error, and every invariant that does not hold. Several outcomes when the input is several
+   * steps.
    */
   feed(input: Uint8Array): Fed | Promise<Fed>;
 }
@@ -45,7 +46,10 @@ export function mustHold(condition: boolean, rule: string | (() => string)): ass
 }
 
 /** Runs it; a SeqError is an answer, and so is a DamageError where the door documents one. */
-export function outcomeOf(run: () => Outcome | undefined, documented: 'SeqError' | 'DamageError too' = 'SeqError'): Outcome {
+export function outcomeOf(
+  run: () => Outcome | undefined,
+  documented: 'SeqError' | 'DamageError too' = 'SeqError',
+): Outcome {
   try {
     return run() ?? 'ok';
   } catch (error) {

@@ -10,7 +10,10 @@ import { mustHold, type Outcome } from './target.js';
 /** An entry, with the change that it carries when it carries one. */
 export type Committed = Entry & { readonly confChange?: ConfChange };
 
-/** Two replicas that get the same entries, one of them through a disk, and what must be true of them (ARCHITECTURE, invariants 4 and 6). */
+/**
+ * Two replicas that get the same entries, one of them through a disk, and what must be true of them (ARCHITECTURE,
+ * invariants 4 and 6).
+ */
 export class ReplicaWatch {
   readonly #one = new Replica(new Map(), () => undefined);
   readonly #other = new Replica(new Map(), () => undefined);
@@ -37,21 +40,36 @@ export class ReplicaWatch {
     const results = [this.#one, this.#other].map((replica) => resultOf(replica, entry));
     const [result, same] = results;
     if (result === undefined || same === undefined || 'thrown' in result || 'thrown' in same) {
-      mustHold(String(thrownBy(result)) === String(thrownBy(same)), 'an entry that one replica cannot read no replica can');
-      mustHold(this.#one.takeWrites().length === 0 && this.#other.takeWrites().length === 0, 'an entry that cannot be read changes nothing');
+      mustHold(
+        String(thrownBy(result)) === String(thrownBy(same)),
+        'an entry that one replica cannot read no replica can',
+      );
+      mustHold(
+        this.#one.takeWrites().length === 0 && this.#other.takeWrites().length === 0,
+        'an entry that cannot be read changes nothing',
+      );
       throw thrownBy(result);
     }
-    mustHold(JSON.stringify(result.of, bigints) === JSON.stringify(same.of, bigints), 'replicas come to the same result');
+    mustHold(
+      JSON.stringify(result.of, bigints) === JSON.stringify(same.of, bigints),
+      'replicas come to the same result',
+    );
     mustHold(this.#one.hash === this.#other.hash, 'replicas that applied the same index hold the same state');
     this.#save(result.of);
     this.#checkState(result.of, entry);
     return result.of;
   }
 
-  /** What the disk holds and what a snapshot holds is the state. `isThorough`: compared value by value too, and not by its records alone. */
+  /**
+   * What the disk holds and what a snapshot holds is the state. `isThorough`: compared value by value too, and not by
+   * its records alone.
+   */
   end({ isThorough }: { readonly isThorough: boolean }): void {
     const isSame = isThorough ? isSameState : hasSameRecords;
-    mustHold(isSame(new Replica(this.#disk, () => undefined), this.#one), 'a restart brings back the state that was there');
+    mustHold(
+      isSame(new Replica(this.#disk, () => undefined), this.#one),
+      'a restart brings back the state that was there',
+    );
     if (this.#one.state.cluster === undefined || !isThorough) return;
     const records = this.#one.parseSnapshot(this.#one.snapshot());
     mustHold(records !== undefined, 'a snapshot can be read');
@@ -86,10 +104,17 @@ export class ReplicaWatch {
         now.maxSeq >= was.maxSeq || (mayFall && now.maxSeq >= was.base),
         'maxSeq never goes back except in the release entry that retires an epoch',
       );
-      mustHold(now.epoch === was.epoch || now.base >= was.base, 'the base of an epoch is at or above that of the one before');
-      if (now.owner !== undefined && now.owner.incarnation !== was.owner?.incarnation) mustHold(now.epoch > was.epoch, 'a new owner has a new epoch');
+      mustHold(
+        now.epoch === was.epoch || now.base >= was.base,
+        'the base of an epoch is at or above that of the one before',
+      );
+      if (now.owner !== undefined && now.owner.incarnation !== was.owner?.incarnation)
+        mustHold(now.epoch > was.epoch, 'a new owner has a new epoch');
     }
-    mustHold(result.type !== 'refused' || !isNewer(version, this.#version), () => `a refusal is no new version, entry ${entry.index}`);
+    mustHold(
+      result.type !== 'refused' || !isNewer(version, this.#version),
+      () => `a refusal is no new version, entry ${entry.index}`,
+    );
     this.#before = [...sections];
     this.#version = version;
   }
@@ -99,7 +124,10 @@ type Tried = { readonly of: Result } | { readonly thrown: unknown };
 
 function resultOf(replica: Replica, entry: Committed): Tried {
   try {
-    return { of: entry.confChange === undefined ? replica.apply(entry) : replica.applyConfChange(entry, entry.confChange).result };
+    return {
+      of:
+        entry.confChange === undefined ? replica.apply(entry) : replica.applyConfChange(entry, entry.confChange).result,
+    };
   } catch (thrown) {
     return { thrown };
   }
@@ -114,7 +142,10 @@ export function hasSameRecords(one: Replica, other: Replica): boolean {
 }
 
 export function isSameState(one: Replica, other: Replica): boolean {
-  return one.hash === other.hash && JSON.stringify(dump(one.state), sortedFields) === JSON.stringify(dump(other.state), sortedFields);
+  return (
+    one.hash === other.hash &&
+    JSON.stringify(dump(one.state), sortedFields) === JSON.stringify(dump(other.state), sortedFields)
+  );
 }
 
 /** The order of an object's fields depends on the order in which they were set, and means nothing. */

@@ -19,7 +19,9 @@ export interface Shared {
 export type ToWorker =
   | ({ readonly type: 'run'; readonly target: string } & RunOptions)
   | { readonly type: 'replay'; readonly target: string; readonly input: Uint8Array };
-export type FromWorker = { readonly type: 'ready' } | { readonly type: 'done'; readonly result: Report | Finding | Outcome };
+export type FromWorker =
+  | { readonly type: 'ready' }
+  | { readonly type: 'done'; readonly result: Report | Finding | Outcome };
 
 /** Runs targets in a thread of its own, one after the other, and reports the input that hangs or ends that thread. */
 export class Watchdog {
@@ -73,7 +75,8 @@ export class Watchdog {
         const isMemory = 'code' in error && error.code === 'ERR_WORKER_OUT_OF_MEMORY';
         end(this.#finding(job.target, isMemory ? 'memory' : 'error', error.stack ?? String(error)));
       };
-      const onExit = (code: number): void => end(this.#finding(job.target, 'died', `the thread ended with code ${code}`));
+      const onExit = (code: number): void =>
+        end(this.#finding(job.target, 'died', `the thread ended with code ${code}`));
       const timer = this.#watch(() => end(this.#finding(job.target, 'hang', `no answer for ${this.#hangLimitMs} ms`)));
       worker.on('message', onMessage).on('error', onError).on('exit', onExit).postMessage(job);
     });
@@ -110,8 +113,13 @@ export class Watchdog {
   }
 }
 
-/** After a hang the thread never comes back, after an error that nobody caught it is gone, and memory that it leaks stays. */
+/**
+ * After a hang the thread never comes back, after an error that nobody caught it is gone, and memory that it leaks
+ * stays.
+ */
 function isLost(result: Report | Finding | Outcome): boolean {
   if (typeof result === 'string') return false;
-  return 'outcomes' in result ? result.findings.some(({ kind }) => kind !== 'error') : result.kind !== 'error' || result.number > 0;
+  return 'outcomes' in result
+    ? result.findings.some(({ kind }) => kind !== 'error')
+    : result.kind !== 'error' || result.number > 0;
 }

@@ -19,7 +19,9 @@ const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
 const ALLOCS = ['alloc-1', 'alloc-2', 'alloc-3'];
 const [VICTIM] = ALLOCS as [string];
-/** Shorter than what users get, so that many leases end in little time; the arithmetic between the figures is the same. */
+/**
+ * Shorter than what users get, so that many leases end in little time; the arithmetic between the figures is the same.
+ */
 const LEASE = { leaseMs: 1_500, driftPpm: 10_000, marginMs: 100 };
 const WORKERS = 6;
 const QUEUED = 200;
@@ -35,7 +37,9 @@ const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
 describe('sections whose owner is in trouble', function () {
   this.timeout(180_000);
   this.bail(true);
-  const uids = Array.from({ length: SECTIONS * 2 }, (_, at) => BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)));
+  const uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
+    BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)),
+  );
   const history = new History();
   let network: Network;
   let cluster: TestCluster;
@@ -56,7 +60,11 @@ describe('sections whose owner is in trouble', function () {
     cluster = await TestCluster.start({
       placeOf: (name) => {
         const place = ALLOCS.includes(name) ? name : 'stores';
-        return { host: network.hostOf(place), prefix: network.prefixOf(place), env: name === VICTIM ? fakeClock(name) : {} };
+        return {
+          host: network.hostOf(place),
+          prefix: network.prefixOf(place),
+          env: name === VICTIM ? fakeClock(name) : {},
+        };
       },
       storeConfig: { geometry, keySlots: 0, raiseBy: 2_000, ...times },
       allocConfig: { renewEvery: '300ms' },
@@ -93,7 +101,9 @@ describe('sections whose owner is in trouble', function () {
     const codes = await Promise.all(queued);
     channel.close();
     const servedLate = codes.filter((code) => code === 'served').length;
-    console.log(`      ${QUEUED} requests waited in a paused owner, ${servedLate} of them were served late; ${countsOf(codes)}`);
+    console.log(
+      `      ${QUEUED} requests waited in a paused owner, ${servedLate} of them were served late; ${countsOf(codes)}`,
+    );
     expect(servedLate).to.equal(0);
     await cluster.untilServing();
   });
@@ -142,7 +152,10 @@ describe('sections whose owner is in trouble', function () {
     await pause(waitMsOf(LEASE) - 300);
     await cluster.kill(leader);
     const backMs = await untilServed(sections, fromNs);
-    console.log(`      AllocSvr and, in the middle of the assignment, the leader killed: ${sections.length} sections serve again after ${backMs} ms`);
+    console.log(
+      '      AllocSvr and, in the middle of the assignment, the leader killed: ' +
+        `${sections.length} sections serve again after ${backMs} ms`,
+    );
     await cluster.startAll();
   });
 
@@ -169,12 +182,16 @@ describe('sections whose owner is in trouble', function () {
   }
 
   it(`lets ${CLIENTS} clients with the oldest table through a failover`, async () => {
-    const clients = Array.from({ length: CLIENTS }, () => SeqClient.lazy({ endpoints: cluster.endpoints, timeoutMs: 30_000 }));
+    const clients = Array.from({ length: CLIENTS }, () =>
+      SeqClient.lazy({ endpoints: cluster.endpoints, timeoutMs: 30_000 }),
+    );
     const callAll = (): Promise<readonly (bigint | SeqError)[]> =>
       Promise.all(clients.map((client, at) => recorded(client, uids[at % uids.length]!)));
     // They connect a hundred at a time: what is looked at is the failover.
     for (let at = 0; at < CLIENTS; at += 100) {
-      const first = await Promise.all(clients.slice(at, at + 100).map((client, index) => recorded(client, uids[(at + index) % uids.length]!)));
+      const first = await Promise.all(
+        clients.slice(at, at + 100).map((client, index) => recorded(client, uids[(at + index) % uids.length]!)),
+      );
       expect(first.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
     }
     await cluster.kill(VICTIM);
@@ -195,7 +212,8 @@ describe('sections whose owner is in trouble', function () {
     const { violations, answeredCount, unknownCount } = checkHistory(history.operations);
     const count = (kind: string): number => violations.filter((violation) => violation.kind === kind).length;
     console.log(
-      `      ${history.operations.length} operations: ${answeredCount} answered, ${unknownCount} with an unknown outcome; ` +
+      `      ${history.operations.length} operations: ` +
+        `${answeredCount} answered, ${unknownCount} with an unknown outcome; ` +
         `uniqueness violated ${count('uniqueness')} times, order ${count('order')} times`,
     );
     expect(violations.length, showViolations(violations)).to.equal(0);
@@ -235,7 +253,9 @@ describe('sections whose owner is in trouble', function () {
 
   /** Milliseconds since `fromNs` until every one of the sections answered. */
   async function untilServed(sections: readonly SectionId[], fromNs: number): Promise<number> {
-    const answers = await Promise.all(sections.map((section) => workload.next(BigInt(section * UIDS_PER_SECTION + 50), 40_000)));
+    const answers = await Promise.all(
+      sections.map((section) => workload.next(BigInt(section * UIDS_PER_SECTION + 50), 40_000)),
+    );
     expect(answers.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
     return Math.round((history.nowNs() - fromNs) / 1e6);
   }

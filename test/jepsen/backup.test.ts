@@ -41,7 +41,13 @@ describe('seqctl snapshot against a real cluster under load', function () {
     const saved = await ok('snapshot', 'save', file, '--endpoints', cluster.storeEndpoints);
     expect(saved['clusterId']).to.equal(cluster.clusterId);
     const status = await ok('snapshot', 'status', file);
-    expect(status).to.deep.include({ clusterId: cluster.clusterId, index: saved['index'], sections: SECTIONS, sectionsUsed: SECTIONS, allocs: 2 });
+    expect(status).to.deep.include({
+      clusterId: cluster.clusterId,
+      index: saved['index'],
+      sections: SECTIONS,
+      sectionsUsed: SECTIONS,
+      allocs: 2,
+    });
     expect(status['members']).to.deep.equal([...cluster.storeNames]);
     expect(BigInt(String(status['maxSeq'])) > 0n).to.equal(true);
     expect((await ok('snapshot', 'verify', file))['verdict']).to.equal('OK');
@@ -56,7 +62,15 @@ describe('seqctl snapshot against a real cluster under load', function () {
   it('never writes over a file, and needs a leader', async () => {
     const again = await seqctl('snapshot', 'save', cluster.path('a.snap'), '--endpoints', cluster.storeEndpoints);
     expect([again.code, again.stderr.includes('is there already')], again.stderr).to.deep.equal([5, true]);
-    const nobody = await seqctl('snapshot', 'save', cluster.path('c.snap'), '--endpoints', '127.0.0.1:1', '--timeout', '1s');
+    const nobody = await seqctl(
+      'snapshot',
+      'save',
+      cluster.path('c.snap'),
+      '--endpoints',
+      '127.0.0.1:1',
+      '--timeout',
+      '1s',
+    );
     expect([nobody.code, existsSync(cluster.path('c.snap'))], nobody.stderr).to.deep.equal([3, false]);
   });
 
@@ -87,10 +101,19 @@ describe('seqctl snapshot against a real cluster under load', function () {
       cluster.runInterrupted(9_000, ...schedule, ...reached),
     ]);
     for (const ran of both)
-      expect([ran.code, ran.stderr.includes('removed'), ran.stderr.includes('failed')], ran.stderr).to.deep.equal([0, true, false]);
+      expect([ran.code, ran.stderr.includes('removed'), ran.stderr.includes('failed')], ran.stderr).to.deep.equal([
+        0,
+        true,
+        false,
+      ]);
     const { snapshots, isFresh } = await ok('snapshot', 'list', folder, '--max-age', '5m');
-    expect([isFresh, (snapshots as { state: string }[]).map(({ state }) => state)]).to.deep.equal([true, ['good', 'good']]);
-    expect(readFileSync(cluster.path('backup.prom'), 'utf8')).to.match(/^seqsvr_backup_taken_timestamp_seconds [1-9]\d+$/m);
+    expect([isFresh, (snapshots as { state: string }[]).map(({ state }) => state)]).to.deep.equal([
+      true,
+      ['good', 'good'],
+    ]);
+    expect(readFileSync(cluster.path('backup.prom'), 'utf8')).to.match(
+      /^seqsvr_backup_taken_timestamp_seconds [1-9]\d+$/m,
+    );
 
     const stale = await seqctl('snapshot', 'list', folder, '--max-age', '1ms');
     expect([stale.code, stale.stderr.includes('old, more than')], stale.stderr).to.deep.equal([4, true]);
@@ -151,24 +174,48 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     const highest = await takeBeyond(first, BigInt(String(maxSeq)));
 
     const second = await prepared();
-    const restore = ['snapshot', 'restore', snapshot, '--config', second.configOf('store-1'), '--data-dir', second.path('restored')];
+    const restore = [
+      'snapshot',
+      'restore',
+      snapshot,
+      '--config',
+      second.configOf('store-1'),
+      '--data-dir',
+      second.path('restored'),
+    ];
     const unasked = await second.run(...restore, '--confirm', second.clusterId);
-    expect([unasked.code, unasked.stderr.includes('would be handed out again')], unasked.stderr).to.deep.equal([5, true]);
+    expect([unasked.code, unasked.stderr.includes('would be handed out again')], unasked.stderr).to.deep.equal([
+      5,
+      true,
+    ]);
     const living = await second.run(...restore, '--bump', 'auto', '--confirm', second.clusterId);
     expect([living.code, living.stderr.includes('the old cluster lives')], living.stderr).to.deep.equal([5, true]);
     await first.killAll();
     const unconfirmed = await second.run(...restore, '--bump', 'auto');
-    expect([unconfirmed.code, unconfirmed.stderr.includes('there is no terminal to confirm on')], unconfirmed.stderr).to.deep.equal([5, true]);
+    expect(
+      [unconfirmed.code, unconfirmed.stderr.includes('there is no terminal to confirm on')],
+      unconfirmed.stderr,
+    ).to.deep.equal([5, true]);
     expect(existsSync(second.path('restored'))).to.equal(false);
 
     const { bump } = await bringUp(second, [...restore, '--bump', 'auto', '--confirm', second.clusterId]);
-    expect(BigInt(String(maxSeq)) + BigInt(String(bump)) > highest, 'above everything that was handed out').to.equal(true);
+    expect(BigInt(String(maxSeq)) + BigInt(String(bump)) > highest, 'above everything that was handed out').to.equal(
+      true,
+    );
     await load(second, 3);
     await ok(second, 'snapshot', 'save', second.path('b.snap'), '--endpoints', second.storeEndpoints);
     await second.killAll();
 
     const third = await prepared();
-    const again = ['snapshot', 'restore', second.path('b.snap'), '--config', third.configOf('store-1'), '--data-dir', third.path('restored')];
+    const again = [
+      'snapshot',
+      'restore',
+      second.path('b.snap'),
+      '--config',
+      third.configOf('store-1'),
+      '--data-dir',
+      third.path('restored'),
+    ];
     await bringUp(third, [...again, '--bump', '5000000', '--confirm', third.clusterId]);
     await load(third, 4);
     const decisions = JSON.stringify(await ok(third, 'arbiter', 'history', '--endpoints', third.storeEndpoints));
@@ -188,7 +235,14 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     await ok(first, 'import', '--from', 'csv', '--file', table, '--yes', '--endpoints', first.storeEndpoints);
     await ok(first, 'snapshot', 'save', snapshot, '--endpoints', first.storeEndpoints);
     await first.killAll();
-    const where = ['--config', second.configOf('store-1'), '--data-dir', second.path('restored'), '--confirm', second.clusterId];
+    const where = [
+      '--config',
+      second.configOf('store-1'),
+      '--data-dir',
+      second.path('restored'),
+      '--confirm',
+      second.clusterId,
+    ];
     const { bump } = await bringUp(second, ['snapshot', 'restore', snapshot, ...where, '--bump', 'auto']);
     expect(bump).to.equal('10000000');
     await using client = await SeqClient.connect({ endpoints: second.endpoints });
@@ -210,7 +264,14 @@ describe('a cluster that is backed up, destroyed and restored', function () {
   }
 
   async function load(cluster: TestCluster, seed: number): Promise<void> {
-    const workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 3, seed, advancePercent: 2 });
+    const workload = await Workload.start({
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      workers: 3,
+      seed,
+      advancePercent: 2,
+    });
     await new Promise((resolve) => setTimeout(resolve, 2_000));
     await workload.stop();
     await workload.close();

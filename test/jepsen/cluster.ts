@@ -95,7 +95,10 @@ export class TestCluster {
     this.gatewayNames = namesOf('gateway', options.gateways ?? 0);
   }
 
-  /** Resolves once every section has an owner that serves, and every AllocSvr has a share. Leaves nothing behind when that fails. */
+  /**
+   * Resolves once every section has an owner that serves, and every AllocSvr has a share. Leaves nothing behind when
+   * that fails.
+   */
   static async start(options: ClusterOptions = {}): Promise<TestCluster> {
     const cluster = new TestCluster(options);
     try {
@@ -121,14 +124,29 @@ export class TestCluster {
     return this.#storeNames;
   }
 
-  /** A store that is no member yet: it waits to be added. Returns where it listens. `program`: its main.js, when not that of the others. */
+  /**
+   * A store that is no member yet: it waits to be added. Returns where it listens. `program`: its main.js, when not
+   * that of the others.
+   */
   async startJoiner(name: string, program = this.#program): Promise<string> {
     const ports = await freePorts(4);
     const [api, peer] = [await this.#doorOf(name, ports), await this.#doorOf(name, ports.slice(2))];
     const founders = this.#founders;
     this.#storeNames.push(name);
-    const own = { role: 'store', name, join: true, cluster: this.clusterId, dataDir: this.dataDirOf(name), members: founders };
-    const addresses = { listen: api.listen, peerListen: peer.listen, advertise: api.address, peerAdvertise: peer.address };
+    const own = {
+      role: 'store',
+      name,
+      join: true,
+      cluster: this.clusterId,
+      dataDir: this.dataDirOf(name),
+      members: founders,
+    };
+    const addresses = {
+      listen: api.listen,
+      peerListen: peer.listen,
+      advertise: api.address,
+      peerAdvertise: peer.address,
+    };
     this.#add(name, api.address, { ...own, ...addresses, ...this.#storeConfig });
     this.useProgram(name, program);
     await this.start(name);
@@ -285,7 +303,9 @@ export class TestCluster {
       .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: ASK_LIMIT_MS });
     const index = new RoutingIndex(tableFromWire(routing ?? fail(`${teller} has no table`)));
     const count = index.table.runs.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
-    return Array.from({ length: count }, (_, section) => section as SectionId).filter((section) => index.ownerOf(section).alloc?.id === owner);
+    return Array.from({ length: count }, (_, section) => section as SectionId).filter(
+      (section) => index.ownerOf(section).alloc?.id === owner,
+    );
   }
 
   /** Waits until every section has an owner and every running AllocSvr serves a share of them. */
@@ -294,7 +314,10 @@ export class TestCluster {
       const { unassignedCount } = await this.storeStatus(await this.leader());
       const running = this.allocNames.filter((name) => this.#node(name).isRunning);
       const statuses = await Promise.all(running.map((name) => this.allocStatus(name)));
-      return (unassignedCount === 0 && statuses.every(({ isServing, sectionCount }) => isServing && sectionCount > 0)) || undefined;
+      return (
+        (unassignedCount === 0 && statuses.every(({ isServing, sectionCount }) => isServing && sectionCount > 0)) ||
+        undefined
+      );
     });
   }
 
@@ -306,7 +329,9 @@ export class TestCluster {
 
   /** For a failed test: what each node said last. */
   lastWords(): string {
-    return [...this.#nodes.values()].map((node) => `--- ${node.name} (pid ${node.pid})\n${node.lastWords(LOG_LINES_SHOWN)}`).join('\n');
+    return [...this.#nodes.values()]
+      .map((node) => `--- ${node.name} (pid ${node.pid})\n${node.lastWords(LOG_LINES_SHOWN)}`)
+      .join('\n');
   }
 
   /** What the last run of a node ended with; undefined while it runs, and before. */
@@ -343,7 +368,9 @@ export class TestCluster {
   }
 
   /** Three stores, and one supervisor 'alloc-1' with as many workers, each an AllocSvr: 'alloc-1-1' and so on. */
-  static async startWorkers(options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder'> & { readonly workers: number }): Promise<TestCluster> {
+  static async startWorkers(
+    options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder'> & { readonly workers: number },
+  ): Promise<TestCluster> {
     const cluster = new TestCluster({ ...options, allocs: 1 });
     try {
       await cluster.#layOut({ ...options, allocConfig: { workers: options.workers } });
@@ -382,8 +409,15 @@ export class TestCluster {
     const ports = await freePorts(this.storeNames.length * 4 + (this.allocNames.length + this.gatewayNames.length) * 2);
     const doorOf = (name: string): Promise<Door> => this.#doorOf(name, ports.splice(0, 2));
     const cluster = this.clusterId;
-    const doors = await Promise.all(this.storeNames.map(async (name) => ({ name, api: await doorOf(name), peer: await doorOf(name) })));
-    const members = doors.map(({ name, api, peer }, at) => ({ id: at + 1, name, address: api.address, peerAddress: peer.address }));
+    const doors = await Promise.all(
+      this.storeNames.map(async (name) => ({ name, api: await doorOf(name), peer: await doorOf(name) })),
+    );
+    const members = doors.map(({ name, api, peer }, at) => ({
+      id: at + 1,
+      name,
+      address: api.address,
+      peerAddress: peer.address,
+    }));
     this.#founders = members;
     mkdirSync(join(this.#folder, 'logs'));
     for (const [at, { name, api, peer }] of doors.entries()) {
@@ -452,7 +486,10 @@ export class TestCluster {
     writeFileSync(configFile, JSON.stringify({ insecure: true, ...config }, undefined, 2));
     this.#addresses.set(name, address);
     const logFolder = join(this.#folder, 'logs');
-    this.#nodes.set(name, new NodeProcess({ name, configFile, logFolder, program: this.#program, ...this.#placeOf(name) }));
+    this.#nodes.set(
+      name,
+      new NodeProcess({ name, configFile, logFolder, program: this.#program, ...this.#placeOf(name) }),
+    );
   }
 
   #status(name: string) {

@@ -6,7 +6,10 @@ const CLIENTS = 1_000;
 /** The machine may be busy. `npm run scale -- --clients 1000` checks the goal of 5 s. */
 const PATIENCE_MS = 30_000;
 
-/** A load balancer, a NAT or one machine with many workers: a server sees one address, and a thousand clients that mean well. */
+/**
+ * A load balancer, a NAT or one machine with many workers: a server sees one address, and a thousand clients that mean
+ * well.
+ */
 describe('a real cluster with many clients behind one address', function () {
   this.timeout(240_000);
   let cluster: TestCluster;
@@ -20,9 +23,16 @@ describe('a real cluster with many clients behind one address', function () {
   });
 
   it(`turns none of ${CLIENTS} away that come at once`, async () => {
-    const numbers = await runCrowd({ endpoints: cluster.endpoints, clientCount: CLIENTS, overMs: 0, timeoutMs: PATIENCE_MS });
+    const numbers = await runCrowd({
+      endpoints: cluster.endpoints,
+      clientCount: CLIENTS,
+      overMs: 0,
+      timeoutMs: PATIENCE_MS,
+    });
     const errors = numbers.flatMap(({ error }) => error ?? []);
-    console.log(`      the last one had its number after ${Math.round(Math.max(...numbers.map(({ tookMs }) => tookMs)))} ms`);
+    console.log(
+      `      the last one had its number after ${Math.round(Math.max(...numbers.map(({ tookMs }) => tookMs)))} ms`,
+    );
     expect([...new Set(errors)]).to.deep.equal([]);
     expect(numbers).to.have.length(CLIENTS);
   });

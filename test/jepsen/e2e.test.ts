@@ -29,7 +29,9 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
   this.timeout(120_000);
   // Later chapters mean nothing after one that failed.
   this.bail(true);
-  const uids = Array.from({ length: SECTIONS * 2 }, (_, at) => BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)));
+  const uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
+    BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)),
+  );
   const history = new History();
   let cluster: TestCluster;
   let workload: Workload;
@@ -55,8 +57,14 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
   });
 
   it('serves every uid, all AllocSvrs sharing the sections', async () => {
-    await until(`${QUIET_COUNT_MIN} calls came back`, 60_000, () => history.operations.length >= QUIET_COUNT_MIN || undefined);
-    expect(history.operations.filter(({ outcome }) => outcome.type === 'refused' || outcome.type === 'unknown')).to.deep.equal([]);
+    await until(
+      `${QUIET_COUNT_MIN} calls came back`,
+      60_000,
+      () => history.operations.length >= QUIET_COUNT_MIN || undefined,
+    );
+    expect(
+      history.operations.filter(({ outcome }) => outcome.type === 'refused' || outcome.type === 'unknown'),
+    ).to.deep.equal([]);
     const shares = await Promise.all(cluster.allocNames.map((name) => cluster.sectionsOf(name, name)));
     expect(shares.map(({ length }) => length)).to.deep.equal([10, 10, 10]);
   });
@@ -82,7 +90,8 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await pause(DEFAULT_LEASE_TERMS.leaseMs + 2_000);
     const { count, failed, longestMs } = summaryOf(history.operations, { fromNs, toNs: history.nowNs() });
     console.log(
-      `      StoreSvr leader killed: another one leads after ${electedMs} ms; ${count} next, ${failed.length} failed, longest ${longestMs} ms`,
+      `      StoreSvr leader killed: another one leads after ${electedMs} ms; ` +
+        `${count} next, ${failed.length} failed, longest ${longestMs} ms`,
     );
     expect(next).not.to.equal(leader);
     expect(failed).to.deep.equal([]);
@@ -100,7 +109,10 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     const worstMs = Math.round(Math.max(...backMs));
     const isElsewhere = ({ uid }: Operation): boolean => !sections.includes(sectionOf(uid));
     const elsewhere = summaryOf(history.operations.filter(isElsewhere), { fromNs, toNs: history.nowNs() });
-    console.log(`      AllocSvr killed: its ${sections.length} sections serve again after ${worstMs} ms (allowed: ${BACK_WITHIN_MS})`);
+    console.log(
+      '      AllocSvr killed: ' +
+        `its ${sections.length} sections serve again after ${worstMs} ms (allowed: ${BACK_WITHIN_MS})`,
+    );
     console.log(`      meanwhile in the other sections: ${elsewhere.count} next, ${elsewhere.failed.length} failed`);
     expect(sections).not.to.deep.equal([]);
     expect(worstMs).to.be.at.most(BACK_WITHIN_MS);
@@ -131,7 +143,10 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
     expect(history.openCount).to.equal(0);
     const { violations, answeredCount, unknownCount } = checkHistory(history.operations);
-    console.log(`      ${history.operations.length} operations: ${answeredCount} answered, ${unknownCount} with an unknown outcome`);
+    console.log(
+      `      ${history.operations.length} operations: ` +
+        `${answeredCount} answered, ${unknownCount} with an unknown outcome`,
+    );
     expect(violations.length, showViolations(violations)).to.equal(0);
     await untilAgreed();
   });
@@ -159,11 +174,15 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     for (const uid of uids) {
       const seq = await workload.next(uid, 15_000);
       expect(seq, `uid ${uid}`).to.be.a('bigint');
-      expect((seq as bigint) > (before.get(uid) ?? 0n), `uid ${uid}: ${String(seq)} after ${before.get(uid)}`).to.equal(true);
+      expect((seq as bigint) > (before.get(uid) ?? 0n), `uid ${uid}: ${String(seq)} after ${before.get(uid)}`).to.equal(
+        true,
+      );
     }
   }
 
-  /** Invariant 6: replicas that applied the same index hold the same state. Polls until all three are at the same index. */
+  /**
+   * Invariant 6: replicas that applied the same index hold the same state. Polls until all three are at the same index.
+   */
   async function untilAgreed(): Promise<void> {
     const hashes = await until('all StoreSvrs are at the same index', 30_000, async () => {
       const statuses = await Promise.all(cluster.storeNames.map((name) => cluster.storeStatus(name)));
@@ -175,7 +194,12 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
 
   async function seqctl(...args: string[]): Promise<Record<string, unknown>> {
     const program = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
-    const { stdout } = await promisify(execFile)(process.execPath, [program, ...args, '--endpoints', cluster.endpoints.join(',')]);
+    const { stdout } = await promisify(execFile)(process.execPath, [
+      program,
+      ...args,
+      '--endpoints',
+      cluster.endpoints.join(','),
+    ]);
     return JSON.parse(stdout) as Record<string, unknown>;
   }
 });

@@ -59,14 +59,20 @@ describe('a faulty disk', function () {
 
   it('fails the sync that it is told to, and with once no other', () => {
     disk.failSync({ after: 1, once: true });
-    const { stdout } = run("for (let at = 0; at < 3; at++) try { fs.fsyncSync(fd); console.log('ok') } catch (error) { console.log(error.code) }");
+    const { stdout } = run(
+      'for (let at = 0; at < 3; at++) try { fs.fsyncSync(fd); ' +
+        "console.log('ok') } catch (error) { console.log(error.code) }",
+    );
     expect(stdout.trim().split('\n')).to.deep.equal(['ok', 'EIO', 'ok']);
     expect(disk.counts.failed).to.equal(1);
   });
 
   it('is full at the byte that it is told, and again has space when it is healed', () => {
     disk.fill(4);
-    const { stdout } = run("console.log(fs.writeSync(fd, 'abcdef')); try { fs.writeSync(fd, 'gh') } catch (error) { console.log(error.code) }");
+    const { stdout } = run(
+      "console.log(fs.writeSync(fd, 'abcdef')); " +
+        "try { fs.writeSync(fd, 'gh') } catch (error) { console.log(error.code) }",
+    );
     expect(stdout.trim().split('\n')).to.deep.equal(['4', 'ENOSPC']);
     expect(readFileSync(path(), 'utf8')).to.equal('abcd');
     disk.heal();
@@ -96,7 +102,8 @@ describe('a faulty disk', function () {
       import { ClassicLevel } from 'classic-level';
       const level = new ClassicLevel(${JSON.stringify(join(folder, 'data', 'db'))});
       await level.open();
-      for (let at = 0; ; at++) await level.put('key ' + at, 'x'.repeat(1000), { sync: true }).catch((error) => (console.log(error.code), process.kill(process.pid, 'SIGKILL')));
+      for (let at = 0; ; at++) await level.put('key ' + at, 'x'.repeat(1000), { sync: true }).catch((error) =>
+        (console.log(error.code), process.kill(process.pid, 'SIGKILL')));
     `,
       () => disk.fill(100_000),
     );
@@ -112,6 +119,11 @@ describe('a faulty disk', function () {
   function script(source: string, before: () => void = () => undefined) {
     before();
     const args = ['--input-type=module', '-e', source];
-    return spawnSync(process.execPath, args, { cwd: projectRoot, encoding: 'utf8', timeout: 30_000, env: { ...process.env, ...disk.env } });
+    return spawnSync(process.execPath, args, {
+      cwd: projectRoot,
+      encoding: 'utf8',
+      timeout: 30_000,
+      env: { ...process.env, ...disk.env },
+    });
   }
 });

@@ -20,7 +20,19 @@ import { projectRoot } from '../project-root.js';
 
 const SOURCE = join(projectRoot, 'test', 'jepsen', 'shim', 'faulty-disk.c');
 /** struct control of the C source: where each field is, and how long all of it is. */
-const AT = { mode: 0, after: 4, once: 8, hangMs: 12, isFull: 16, spaceLeft: 24, syncs: 32, failed: 40, lied: 48, hung: 56, refused: 64 } as const;
+const AT = {
+  mode: 0,
+  after: 4,
+  once: 8,
+  hangMs: 12,
+  isFull: 16,
+  spaceLeft: 24,
+  syncs: 32,
+  failed: 40,
+  lied: 48,
+  hung: 56,
+  refused: 64,
+} as const;
 const CONTROL_BYTES = 72;
 const MODE = { honest: 0, fails: 1, lies: 2, hangs: 3 } as const;
 
@@ -47,7 +59,9 @@ export function whyNoShim(): string | undefined {
 /** Builds the shim into a folder. Returns the path of the library. */
 export function buildShim(folder: string): string {
   const library = join(folder, 'faulty-disk.so');
-  execFileSync('gcc', ['-shared', '-fPIC', '-O2', '-Wall', '-Werror', '-o', library, SOURCE, '-ldl'], { stdio: 'pipe' });
+  execFileSync('gcc', ['-shared', '-fPIC', '-O2', '-Wall', '-Werror', '-o', library, SOURCE, '-ldl'], {
+    stdio: 'pipe',
+  });
   return library;
 }
 
@@ -124,8 +138,9 @@ export class FaultyDisk {
   }
 
   /**
-   * The process is gone, and so is what it wrote and did not sync: each file is cut back to what was synced, and what was
-   * overwritten since is back. By chance a part of the unsynced end stays, as a real disk may have got it. Returns how many bytes are gone.
+   * The process is gone, and so is what it wrote and did not sync: each file is cut back to what was synced, and what
+   * was overwritten since is back. By chance a part of the unsynced end stays, as a real disk may have got it. Returns
+   * how many bytes are gone.
    */
   losePower(random: Random): number {
     let lostBytes = 0;

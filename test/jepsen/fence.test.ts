@@ -31,11 +31,17 @@ interface Database {
   readonly modes: readonly string[];
   readonly clashError: RegExp;
   /** Returns the statements that lock and that insert for number 101 of each counter, in one transaction. */
-  many(form: Readonly<Record<string, string>>, counters: readonly string[]): { readonly lock: string; readonly insert: string };
+  many(
+    form: Readonly<Record<string, string>>,
+    counters: readonly string[],
+  ): { readonly lock: string; readonly insert: string };
   readonly setIsolation: string;
   readonly beginSnapshot: string;
   readonly countLockWaits: string;
-  start(programs: { server: string; client: string }, folder: string): Promise<{ args: readonly string[]; stop(): Promise<void> }>;
+  start(
+    programs: { server: string; client: string },
+    folder: string,
+  ): Promise<{ args: readonly string[]; stop(): Promise<void> }>;
 }
 
 const DATABASES: readonly Database[] = [
@@ -47,13 +53,17 @@ const DATABASES: readonly Database[] = [
     weakLocks: ['', 'FOR KEY SHARE'],
     released: {
       lock: 'BEGIN; SELECT 1 FROM marks WHERE counter = :counter AND mark < :seq FOR SHARE;',
-      raise: 'INSERT INTO marks VALUES (:counter, :up_to) ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(marks.mark, excluded.mark);',
+      raise:
+        'INSERT INTO marks VALUES (:counter, ' +
+        ':up_to) ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(marks.mark, excluded.mark);',
     },
     modes: [''],
     clashError: /duplicate key value violates unique constraint "records_counter_seq_key"/,
     many(form, counters) {
       const fill = (sql: string): string =>
-        sql.replaceAll(':counters', `ARRAY[${counters.join()}]`).replaceAll(':seqs', `ARRAY[${counters.map(() => 101).join()}]`);
+        sql
+          .replaceAll(':counters', `ARRAY[${counters.join()}]`)
+          .replaceAll(':seqs', `ARRAY[${counters.map(() => 101).join()}]`);
       return { lock: fill(form['lock-many']!), insert: fill(form['insert-many']!) };
     },
     setIsolation: 'SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL',
@@ -70,7 +80,9 @@ const DATABASES: readonly Database[] = [
     programs: ['mariadbd', 'mariadb'],
     shareLock: 'LOCK IN SHARE MODE',
     weakLocks: [''],
-    released: { insert: 'INSERT INTO records VALUES (:counter, :id, :seq, :body) ON DUPLICATE KEY UPDATE seq = seq; COMMIT;' },
+    released: {
+      insert: 'INSERT INTO records VALUES (:counter, :id, :seq, :body) ON DUPLICATE KEY UPDATE seq = seq; COMMIT;',
+    },
     modes: ["SET sql_mode = 'STRICT_ALL_TABLES';", "SET sql_mode = '';"],
     clashError: /Column 'seq' cannot be null/,
     many(form, counters) {
@@ -79,11 +91,16 @@ const DATABASES: readonly Database[] = [
           .sort()
           .map((counter) => sql.replaceAll(':counter', counter).replaceAll(':seq', '101'))
           .join('');
-      return { lock: `BEGIN; ${forEach(form['lock']!.replace('BEGIN;', ''))}`, insert: `${forEach(form['insert']!.replace('COMMIT;', ''))} COMMIT;` };
+      return {
+        lock: `BEGIN; ${forEach(form['lock']!.replace('BEGIN;', ''))}`,
+        insert: `${forEach(form['insert']!.replace('COMMIT;', ''))} COMMIT;`,
+      };
     },
     setIsolation: 'SET SESSION TRANSACTION ISOLATION LEVEL',
     beginSnapshot: 'START TRANSACTION WITH CONSISTENT SNAPSHOT;',
-    countLockWaits: "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS';",
+    countLockWaits:
+      'SELECT variable_value FROM information_schema.global_status ' +
+      "WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS';",
     async start(programs, folder) {
       const { connection, run, stop } = await startMariaDb(programs, folder);
       await run('CREATE DATABASE fence');
@@ -214,7 +231,9 @@ for (const database of DATABASES) {
     });
 
     it('never lowers the mark for a reader that is behind', async () => {
-      expect(await readerFirst({ ...right, raise: right.raise + right.raise.replaceAll(':up_to', '5') })).to.equal('refused');
+      expect(await readerFirst({ ...right, raise: right.raise + right.raise.replaceAll(':up_to', '5') })).to.equal(
+        'refused',
+      );
     });
 
     it('lets writers lock side by side, and stores a retried record once', async () => {
@@ -226,16 +245,22 @@ for (const database of DATABASES) {
 
     for (const lock of database.weakLocks) {
       it(`misses the record with ${lock || 'no lock'}`, async () => {
-        expect(await readerInBetween({ ...right, lock: released.lock.replace(database.shareLock, lock) })).to.equal('missed');
+        expect(await readerInBetween({ ...right, lock: released.lock.replace(database.shareLock, lock) })).to.equal(
+          'missed',
+        );
       });
     }
 
     it('misses the record if the writer takes no row lock and the reader is of 0.2.0', async () => {
-      expect(await readerInBetween({ ...right, lock: right.lock.replace(database.shareLock, ''), raise: released.raise })).to.equal('missed');
+      expect(
+        await readerInBetween({ ...right, lock: right.lock.replace(database.shareLock, ''), raise: released.raise }),
+      ).to.equal('missed');
     });
 
     it('misses the record if a missing row counts as mark 0', async () => {
-      const lock = `BEGIN; SELECT 1 WHERE COALESCE((SELECT mark FROM marks WHERE counter = :counter ${database.shareLock}), 0) < :seq;`;
+      const lock =
+        'BEGIN; SELECT 1 WHERE COALESCE((SELECT mark FROM marks ' +
+        `WHERE counter = :counter ${database.shareLock}), 0) < :seq;`;
       expect(await readerInBetween({ ...right, 'create-mark': '', lock })).to.equal('missed');
     });
 
@@ -244,12 +269,16 @@ for (const database of DATABASES) {
     });
 
     it('misses the record if the raise does not create a missing row', async () => {
-      expect(await readerFirst({ ...right, raise: 'UPDATE marks SET mark = :up_to WHERE counter = :counter;' })).to.equal('missed');
+      expect(
+        await readerFirst({ ...right, raise: 'UPDATE marks SET mark = :up_to WHERE counter = :counter;' }),
+      ).to.equal('missed');
     });
 
     it('misses the record if the raising transaction reads, under REPEATABLE READ', async () => {
       await isolate('REPEATABLE READ');
-      expect(await readerInBetween({ ...right, raise: database.beginSnapshot + right.raise, read: `${right.read} COMMIT;` })).to.equal('missed');
+      expect(
+        await readerInBetween({ ...right, raise: database.beginSnapshot + right.raise, read: `${right.read} COMMIT;` }),
+      ).to.equal('missed');
     });
 
     /** The writer checks the mark, the reader goes as far as it can, and the writer commits. */
@@ -308,8 +337,19 @@ for (const database of DATABASES) {
     }
 
     function bind(sql: string, changes: Values = {}): string {
-      const values: Values = { counter: `'inbox/${counterCount}'`, id: "'a'", body: "'hello'", seq: '101', after: '0', up_to: '101', ...changes };
-      return sql.replaceAll(/:(\w+)/g, (_, name: string) => values[name] ?? expect.fail(`no parameter is called ${name}`));
+      const values: Values = {
+        counter: `'inbox/${counterCount}'`,
+        id: "'a'",
+        body: "'hello'",
+        seq: '101',
+        after: '0',
+        up_to: '101',
+        ...changes,
+      };
+      return sql.replaceAll(
+        /:(\w+)/g,
+        (_, name: string) => values[name] ?? expect.fail(`no parameter is called ${name}`),
+      );
     }
   });
 }

@@ -18,8 +18,9 @@ export interface GuardedOptions {
 }
 
 /**
- * A server that knows no parent. A shell stands between: it ends the server when its own input ends, whatever this process died of.
- * Both are in a group of their own, so that a Ctrl-C at the terminal reaches neither before this process has its say.
+ * A server that knows no parent. A shell stands between: it ends the server when its own input ends, whatever this
+ * process died of. Both are in a group of their own, so that a Ctrl-C at the terminal reaches neither before this
+ * process has its say.
  */
 export class GuardedProcess {
   readonly #shell: ChildProcess;
@@ -52,6 +53,10 @@ export class GuardedProcess {
   async stop(): Promise<void> {
     const shell = this.#shell;
     shell.stdin?.destroy();
-    await until(`what process ${shell.pid} started ends`, EXIT_LIMIT_MS, () => shell.exitCode !== null || shell.signalCode !== null || undefined);
+    await until(
+      `what process ${shell.pid} started ends`,
+      EXIT_LIMIT_MS,
+      () => shell.exitCode !== null || shell.signalCode !== null || undefined,
+    );
   }
 }

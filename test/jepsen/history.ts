@@ -14,7 +14,10 @@ import {
 /** An operation under way. Exactly one of its methods is to be called, once. */
 export interface Pending {
   numbers(first: bigint, last: bigint): void;
-  /** Say `exact` only while no call is retried: a number that a lost attempt took is current, and is no operation's answer. */
+  /**
+   * Say `exact` only while no call is retried: a number that a lost attempt took is current, and is no operation's
+   * answer.
+   */
   value(seq: bigint, exact: boolean): void;
   /** A SeqError says by itself if it is definite; anything else leaves the outcome unknown. */
   failed(error: unknown): void;

@@ -14,7 +14,11 @@ describe('a real cluster whose stores lose their directories', function () {
 
   before(async () => {
     cluster = await TestCluster.start({ allocs: 1 });
-    running = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: LIMIT_MS, retry: { maxAttempts: 200 } });
+    running = await SeqClient.connect({
+      endpoints: cluster.endpoints,
+      timeoutMs: LIMIT_MS,
+      retry: { maxAttempts: 200 },
+    });
     await running.key('order').nextRange(5_000);
   });
 
@@ -30,7 +34,12 @@ describe('a real cluster whose stores lose their directories', function () {
   }
 
   async function nextOfNewClient(timeoutMs: number): Promise<unknown> {
-    const client = SeqClient.lazy({ endpoints: cluster.endpoints, cluster: cluster.clusterId, timeoutMs, retry: { maxAttempts: 200 } });
+    const client = SeqClient.lazy({
+      endpoints: cluster.endpoints,
+      cluster: cluster.clusterId,
+      timeoutMs,
+      retry: { maxAttempts: 200 },
+    });
     const outcome = await client
       .key('order')
       .next()
@@ -46,7 +55,8 @@ describe('a real cluster whose stores lose their directories', function () {
     await until(
       'the AllocSvr names the cure',
       LIMIT_MS,
-      () => /founded anew.*snapshot restore.*start-over/.test(readFileSync(cluster.logOf('alloc-1'), 'utf8')) || undefined,
+      () =>
+        /founded anew.*snapshot restore.*start-over/.test(readFileSync(cluster.logOf('alloc-1'), 'utf8')) || undefined,
     );
     expect(await nextOfNewClient(1_000)).to.be.instanceOf(Error);
     await restartStores((dataDir) => {
@@ -63,7 +73,9 @@ describe('a real cluster whose stores lose their directories', function () {
     await until('a store notices', LIMIT_MS, () => cluster.logHas('store-1', 'dataDeleted') || undefined);
     const { code, stdout, stderr } = await status();
     expect([code, stdout + stderr]).to.match(/^4,[^]*data directory of store-1 were deleted[^]*seqctl snapshot save/);
-    expect((await cluster.run('snapshot', 'save', cluster.path('last.snap'), '--endpoints', cluster.storeEndpoints)).code).to.equal(0);
+    expect(
+      (await cluster.run('snapshot', 'save', cluster.path('last.snap'), '--endpoints', cluster.storeEndpoints)).code,
+    ).to.equal(0);
   });
 
   it('starts at 1 again only after start-over, and never for a client that ran before', async () => {

@@ -22,9 +22,11 @@ const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
 const SEGMENTS = 5_000;
 const CLUSTER_KEYS = 2_000;
 /** As Leaf has it, but for what nobody reads. */
-const LEAF_TABLE = 'CREATE TABLE leaf_alloc (biz_tag varchar(128) PRIMARY KEY, max_id bigint NOT NULL, step int NOT NULL)';
+const LEAF_TABLE =
+  'CREATE TABLE leaf_alloc (biz_tag varchar(128) PRIMARY KEY, max_id bigint NOT NULL, step int NOT NULL)';
 /** As TinyID has them, but for what nobody reads. */
-const TINYID_COLUMNS = `id bigint PRIMARY KEY, biz_type varchar(63), begin_id bigint, max_id bigint, step int, delta int, remainder int,
+const TINYID_COLUMNS = `id bigint PRIMARY KEY, biz_type varchar(63), begin_id bigint, max_id bigint,
+  step int, delta int, remainder int,
   create_time timestamp, update_time timestamp, version bigint`;
 /** Keys that a wrong character set, a wrong escape or a collation would change. */
 const TAGS = ['订单', 'room/🎉', 'café', 'a\\b'];
@@ -64,7 +66,11 @@ describe('seqctl import into a real cluster', function () {
     expect([dry['uidCount'], dry['highest'], (await client.current(2n)).seq]).to.deep.equal([3, '5000000000000', 0n]);
     expect((await seqctl('--from', 'csv', '--file', file, '--shadow')).code, 'nothing was lifted yet').to.equal(1);
     expect((await seqctl('--from', 'csv', '--file', file)).code, 'nobody confirmed it').to.equal(5);
-    expect(await ok('--from', 'csv', '--file', file, '--yes')).to.deep.include({ uidCount: 3, behindCount: 0, leastAhead: '0' });
+    expect(await ok('--from', 'csv', '--file', file, '--yes')).to.deep.include({
+      uidCount: 3,
+      behindCount: 0,
+      leastAhead: '0',
+    });
     expect(await client.next(1n)).to.equal(71n);
     expect(await client.next(2n)).to.equal(5_000_000_000_001n);
     const again = await seqctl('--from', 'csv', '--file', file, '--yes');
@@ -87,11 +93,19 @@ describe('seqctl import into a real cluster', function () {
       const startedMs = performance.now();
       const imported = await ok(...args, '--margin', String(MARGIN), '--yes');
       const tookS = (performance.now() - startedMs) / 1000;
-      expect(imported).to.deep.include({ uidCount: KEYS, behindCount: 0, ignoredCount: 1, ignoredExample: 'seq:notes' });
+      expect(imported).to.deep.include({
+        uidCount: KEYS,
+        behindCount: 0,
+        ignoredCount: 1,
+        ignoredExample: 'seq:notes',
+      });
       const shadow = await ok(...args, '--shadow');
       expect(shadow, 'while Redis goes on').to.deep.include({ behindCount: 0 });
       await load.stop();
-      console.log(`      ${KEYS} keys in ${tookS.toFixed(0)} s, ${load.count} INCRs meanwhile; least ahead ${String(shadow['leastAhead'])}`);
+      console.log(
+        `      ${KEYS} keys in ${tookS.toFixed(0)} s, ${load.count} INCRs meanwhile; ` +
+          `least ahead ${String(shadow['leastAhead'])}`,
+      );
       await noneRepeats(other);
 
       await other.set('seq:77', String((await client.current(77n)).seq + 5n));
@@ -100,10 +114,23 @@ describe('seqctl import into a real cluster', function () {
 
       // 180 MB of cached pages beside one counter, for the manual's user and for one that may not run GETRANGE.
       await other.select(3);
-      await other.eval(`redis.call('SET', 'app:order', 5) for n = 1, 1500 do redis.call('SETRANGE', 'app:page:' .. n, 120000, 'x') end`, 0);
+      await other.eval(
+        `redis.call('SET', 'app:order', 5) for n = 1, ` +
+          `1500 do redis.call('SETRANGE', 'app:page:' .. n, 120000, 'x') end`,
+        0,
+      );
       for (const acl of [manualAcl(), ['+scan', '+get', '+select']]) {
         await other.acl('SETUSER', 'importer', 'reset', 'on', '>secret', '~app:*', ...acl);
-        const source = ['--from', 'redis', '--redis', `redis://importer@127.0.0.1:${redis.port}/3`, '--prefix', 'app:', '--keys', '--dry-run'];
+        const source = [
+          '--from',
+          'redis',
+          '--redis',
+          `redis://importer@127.0.0.1:${redis.port}/3`,
+          '--prefix',
+          'app:',
+          '--keys',
+          '--dry-run',
+        ];
         const ran = await runAfter('SEQSVR_REDIS_PASSWORD=secret NODE_OPTIONS=--max-old-space-size=128 ', source);
         expect([ran.code, ran.stdout.startsWith('1 keys')], ran.stderr).to.deep.equal([0, true]);
       }
@@ -120,7 +147,9 @@ describe('seqctl import into a real cluster', function () {
     const acl = ['importer', 'on', '>geheim', '~user:*', ...manualAcl()];
     const redis = await startRedisCluster(program, folder('redis-cluster'), { tls, acl });
     try {
-      await Promise.all(Array.from({ length: CLUSTER_KEYS }, (_, uid) => redis.client.set(`user:{${uid}}`, String(100_000_000 + uid))));
+      await Promise.all(
+        Array.from({ length: CLUSTER_KEYS }, (_, uid) => redis.client.set(`user:{${uid}}`, String(100_000_000 + uid))),
+      );
       const address = `rediss://importer@127.0.0.1:${redis.ports[1]}`;
       const args = [
         '--from',
@@ -139,7 +168,8 @@ describe('seqctl import into a real cluster', function () {
       const imported = await runAfter('SEQSVR_REDIS_PASSWORD=geheim ', [...args, '--yes', '-o', 'json']);
       expect(imported.code, imported.stderr).to.equal(0);
       expect(JSON.parse(imported.stdout)).to.deep.include({ uidCount: CLUSTER_KEYS, ignoredCount: 0, behindCount: 0 });
-      for (let uid = 0; uid < CLUSTER_KEYS; uid += 97) expect(await client.next(uid)).to.equal(BigInt(100_000_001 + uid));
+      for (let uid = 0; uid < CLUSTER_KEYS; uid += 97)
+        expect(await client.next(uid)).to.equal(BigInt(100_000_001 + uid));
 
       await redis.kill(2);
       const partly = await runAfter('SEQSVR_REDIS_PASSWORD=geheim ', [...args, '--shadow']);
@@ -155,23 +185,55 @@ describe('seqctl import into a real cluster', function () {
     const home = mkdtempSync(join(tmpdir(), 'seqsvr-import-'));
     const server = await startPostgresServer(postgres, home);
     try {
-      const connection = ['-h', '127.0.0.1', '-p', String(server.port), '-U', server.user, '-d', 'postgres', '-q', '-v', 'ON_ERROR_STOP=1'];
+      const connection = [
+        '-h',
+        '127.0.0.1',
+        '-p',
+        String(server.port),
+        '-U',
+        server.user,
+        '-d',
+        'postgres',
+        '-q',
+        '-v',
+        'ON_ERROR_STOP=1',
+      ];
       const run = (sql: string) => promisify(execFile)(psql, [...connection, '-c', sql]);
       const query = (sql: string) => [psql, ...connection, '-c', sql].map(quoted).join(' ');
       await run(LEAF_TABLE);
-      await run(`INSERT INTO leaf_alloc SELECT uid, 3000000 + uid * 1000, 1000 FROM generate_series(0, ${SEGMENTS - 1}) AS uid`);
+      await run(
+        `INSERT INTO leaf_alloc SELECT uid, 3000000 + uid * 1000, 1000 FROM generate_series(0, ${SEGMENTS - 1}) AS uid`,
+      );
       const copy = 'COPY (SELECT biz_tag, max_id, step FROM leaf_alloc) TO STDOUT';
       await allLifted('postgres', query(copy), 3_000_000);
-      const piped = await runAfter(`${query(`${copy} WITH (FORMAT csv, HEADER)`)} | `, ['--from', 'postgres', '--yes', '-o', 'json']);
+      const piped = await runAfter(`${query(`${copy} WITH (FORMAT csv, HEADER)`)} | `, [
+        '--from',
+        'postgres',
+        '--yes',
+        '-o',
+        'json',
+      ]);
       expect([piped.code, JSON.parse(piped.stdout).uidCount], piped.stderr).to.deep.equal([0, SEGMENTS]);
 
-      const cut = await seqctl('--from', 'postgres', '--yes', '--command', query(copy.replace('max_id', '6 / (4998 - biz_tag::int)')));
+      const cut = await seqctl(
+        '--from',
+        'postgres',
+        '--yes',
+        '--command',
+        query(copy.replace('max_id', '6 / (4998 - biz_tag::int)')),
+      );
       expect([cut.code, cut.stderr.includes('counters may be missing')], cut.stderr).to.deep.equal([2, true]);
-      const unchecked = [psql, ...connection.slice(0, -2), '-c', 'SELECT * FROM missing', '-c', copy].map(quoted).join(' ');
+      const unchecked = [psql, ...connection.slice(0, -2), '-c', 'SELECT * FROM missing', '-c', copy]
+        .map(quoted)
+        .join(' ');
       const partial = await seqctl('--from', 'postgres', '--yes', '--command', unchecked);
-      expect([partial.code, partial.stderr.includes('counters may be missing')], partial.stderr).to.deep.equal([2, true]);
+      expect([partial.code, partial.stderr.includes('counters may be missing')], partial.stderr).to.deep.equal([
+        2,
+        true,
+      ]);
 
-      await run(`TRUNCATE leaf_alloc; INSERT INTO leaf_alloc SELECT 'pg-' || tag, 5000, 1000 FROM unnest(ARRAY['${TAGS.join("','")}']) AS tag;
+      await run(`TRUNCATE leaf_alloc; INSERT INTO leaf_alloc SELECT 'pg-' || tag, 5000, 1000
+        FROM unnest(ARRAY['${TAGS.join("','")}']) AS tag;
         CREATE EXTENSION citext; CREATE TABLE messages (uid bigint, room citext, seq bigint);
         INSERT INTO messages VALUES (7000, 'pg-Lobby', 70), (7000, 'pg-lobby', 500000000), (7001, 'pg-lobby', 9)`);
       writeFileSync(join(home, '.psqlrc'), '\\encoding LATIN1\n\\pset tuples_only on\n\\set ON_ERROR_STOP off\n');
@@ -197,27 +259,38 @@ describe('seqctl import into a real cluster', function () {
       await allLifted('mysql', query('SELECT SUBSTR(biz_tag, 7), max_id FROM leaf_alloc'), 9_000_000);
 
       await server.run(
-        `CREATE TABLE shop.tiny_id_info (${TINYID_COLUMNS}); INSERT INTO shop.tiny_id_info VALUES (1, '4999', 1, 20000001, 100000, 1, 0, NOW(), NOW(), 200)`,
+        `CREATE TABLE shop.tiny_id_info (${TINYID_COLUMNS}); ` +
+          `INSERT INTO shop.tiny_id_info VALUES (1, '4999', 1, 20000001, 100000, 1, 0, NOW(), NOW(), 200)`,
       );
       const all = await ok('--from', 'mysql', '--yes', '--command', query('SELECT * FROM tiny_id_info'));
-      expect([all['uidCount'], await client.next(4_999)], 'TinyID, with all its columns').to.deep.equal([1, 20_000_002n]);
+      expect([all['uidCount'], await client.next(4_999)], 'TinyID, with all its columns').to.deep.equal([
+        1,
+        20_000_002n,
+      ]);
 
       await server.run(`INSERT INTO shop.leaf_alloc VALUES ('refund', 5, 1000)`);
-      const words = query("SELECT CASE biz_tag WHEN 'order-1' THEN 1 END, max_id FROM leaf_alloc WHERE biz_tag IN ('order-1', 'refund')");
+      const words = query(
+        "SELECT CASE biz_tag WHEN 'order-1' THEN 1 END, max_id FROM leaf_alloc WHERE biz_tag IN ('order-1', 'refund')",
+      );
       const unnamed = await seqctl('--from', 'mysql', '--yes', '--command', words);
       expect([unnamed.code, unnamed.stderr.includes("got 'NULL'")], unnamed.stderr).to.deep.equal([2, true]);
 
       const home = folder('mariadb-home');
-      const values = (row: (tag: string, at: number) => string): string => TAGS.map((tag, at) => row(tag.replace('\\', '\\\\'), at)).join();
+      const values = (row: (tag: string, at: number) => string): string =>
+        TAGS.map((tag, at) => row(tag.replace('\\', '\\\\'), at)).join();
       await server.run(`SET NAMES utf8mb4;
         CREATE DATABASE leaf CHARACTER SET utf8mb4; USE leaf; ${LEAF_TABLE};
         INSERT INTO leaf_alloc VALUES ${values((tag) => `('leaf-${tag}', 5000, 1000)`)};
         INSERT INTO leaf_alloc SELECT CONCAT('leaf-', seq), 5000, 1000 FROM seq_1000_to_2499;
         CREATE DATABASE tinyid CHARACTER SET utf8mb4; CREATE TABLE tinyid.tiny_id_info (${TINYID_COLUMNS});
-        INSERT INTO tinyid.tiny_id_info VALUES ${values((tag, at) => `(${at}, 'tiny-${tag}', 1, 100001, 100000, 1, 0, NOW(), NOW(), 1)`)};
+        INSERT INTO tinyid.tiny_id_info VALUES
+          ${values((tag, at) => `(${at}, 'tiny-${tag}', 1, 100001, 100000, 1, 0, NOW(), NOW(), 1)`)};
         CREATE DATABASE chat CHARACTER SET latin1; CREATE TABLE chat.messages (room varchar(64), seq bigint);
         INSERT INTO chat.messages VALUES ('my-Lobby', 70), ('my-lobby', 500), ('my-lobby', 9), ('my-café', 500)`);
-      writeFileSync(join(home, '.my.cnf'), '[mysql]\nsafe-updates\nraw\nforce\nskip-column-names\ndefault-character-set=latin1\n');
+      writeFileSync(
+        join(home, '.my.cnf'),
+        '[mysql]\nsafe-updates\nraw\nforce\nskip-column-names\ndefault-character-set=latin1\n',
+      );
       const at = { program: mariadb, home, host: server.connection.slice(1).join(' ') };
       await importAsInManual('LEAF', at);
       await expectAbove(5_000n, 'leaf-', [...TAGS, '2499']);
@@ -228,13 +301,18 @@ describe('seqctl import into a real cluster', function () {
 
       await server.run('SET GLOBAL sql_select_limit = 1000');
       const limited = await runManual('LEAF', at);
-      expect([limited.code, limited.stderr.includes("after 1000 rows, but expected_rows is '1504'")], limited.stderr).to.deep.equal([2, true]);
+      expect(
+        [limited.code, limited.stderr.includes("after 1000 rows, but expected_rows is '1504'")],
+        limited.stderr,
+      ).to.deep.equal([2, true]);
     } finally {
       await server.stop();
     }
   });
 
-  /** Runs the manual's block that sets `variable`, with only its host and its mode replaced, in a locale without UTF-8. */
+  /**
+   * Runs the manual's block that sets `variable`, with only its host and its mode replaced, in a locale without UTF-8.
+   */
   function runManual(variable: string, { program, home, host }: ManualDatabase): Promise<Ran> {
     const block =
       manual()
@@ -242,7 +320,8 @@ describe('seqctl import into a real cluster', function () {
         .find((each) => each.startsWith(`sh\n${variable}=`)) ?? '';
     expect(block).to.include('-h db');
     const script = block.slice('sh\n'.length).replaceAll('-h db', host).replaceAll('--dry-run', '--yes');
-    const environment = `export HOME=${quoted(home)} PATH=${quoted(dirname(program))}:"$PATH" LC_ALL=C PGCLIENTENCODING=LATIN1`;
+    const path = `${quoted(dirname(program))}:"$PATH"`;
+    const environment = `export HOME=${quoted(home)} PATH=${path} LC_ALL=C PGCLIENTENCODING=LATIN1`;
     return runShell(`set -e; ${environment}; seqctl() { ${commandOf([])} "$@"; }\n${script}`);
   }
 
@@ -261,7 +340,17 @@ describe('seqctl import into a real cluster', function () {
     const root = { ca: join(out, 'ca.crt'), key: join(out, 'ca.key') };
     await cluster.run('cert', 'create-ca', '--out', out);
     const names = ['--role', 'alloc', '--name', 'redis', '--host', '127.0.0.1'];
-    const made = await cluster.run('cert', 'create-node', ...names, '--ca-cert', root.ca, '--ca-key', root.key, '--out', out);
+    const made = await cluster.run(
+      'cert',
+      'create-node',
+      ...names,
+      '--ca-cert',
+      root.ca,
+      '--ca-key',
+      root.key,
+      '--out',
+      out,
+    );
     expect(made.code, made.stderr).to.equal(0);
     return { ca: root.ca, cert: join(out, 'redis.crt'), key: join(out, 'redis.key') };
   }

@@ -15,7 +15,11 @@ describe('examples/inbox-sync on a real cluster', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: 599, uidsPerSection: 100 };
-    cluster = await TestCluster.start({ stores: 1, allocs: 2, storeConfig: { geometry, keySlots: 0, writeTimeout: '1s' } });
+    cluster = await TestCluster.start({
+      stores: 1,
+      allocs: 2,
+      storeConfig: { geometry, keySlots: 0, writeTimeout: '1s' },
+    });
   });
 
   after(() => cluster?.dispose());

@@ -26,8 +26,16 @@ describe('key slots of two real sets, through seqctl', function () {
   before(async () => {
     const geometryFrom = (firstUid: number) => ({ firstUid, lastUid: firstUid + 199, uidsPerSection: 10 });
     seqctl = await Seqctl.of(projectRoot);
-    home = await TestCluster.start({ stores: 1, allocs: 2, storeConfig: { geometry: geometryFrom(0), keySlots: 0, awaitAllocs: 2 } });
-    west = await TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry: geometryFrom(200), keySlots: 64 } });
+    home = await TestCluster.start({
+      stores: 1,
+      allocs: 2,
+      storeConfig: { geometry: geometryFrom(0), keySlots: 0, awaitAllocs: 2 },
+    });
+    west = await TestCluster.start({
+      stores: 1,
+      allocs: 1,
+      storeConfig: { geometry: geometryFrom(200), keySlots: 64 },
+    });
   });
 
   after(() => Promise.all([home?.dispose(), west?.dispose()]));
@@ -35,12 +43,18 @@ describe('key slots of two real sets, through seqctl', function () {
   it('need a bump after a forced recovery, whatever the config says', async () => {
     await home.killAll();
     home.editConfig('store-1', (file) => ({ ...file, keySlots: 64 }));
-    await seqctl.ok(`store recover --force-new-cluster --config ${home.configOf('store-1')} --confirm ${home.clusterId}`);
+    await seqctl.ok(
+      `store recover --force-new-cluster --config ${home.configOf('store-1')} --confirm ${home.clusterId}`,
+    );
     await home.startAll();
     expect(await ok('keys show')).to.include({ state: 'disabled' });
     expect(await nextAt(home).catch(messageOf)).to.include('seqctl keys enable');
     expect(await refusal('keys enable --yes')).to.include('--bump N');
-    expect(await ok('keys enable --slots 128 --bump 500 --yes')).to.include({ state: 'enabled', slotCount: 128, sectionCount: 8 });
+    expect(await ok('keys enable --slots 128 --bump 500 --yes')).to.include({
+      state: 'enabled',
+      slotCount: 128,
+      sectionCount: 8,
+    });
     expect(await nextAt(home)).to.equal(501n);
     expect(await refusal('keys enable --slots 256 --yes')).to.include('never change');
   });
@@ -50,7 +64,11 @@ describe('key slots of two real sets, through seqctl', function () {
     expect(await refusal('section move 0..27 --to alloc-1 --yes')).to.include('uid sections end at 19');
     for (const range of ['0..19', '20..27']) await ok(`section move ${range} --to alloc-1 --yes`);
     const explained = await ok(`route explain --key ${KEY}`);
-    expect(explained).to.include({ key: KEY, alloc: 'alloc-1', section: 20 + Math.floor(Number(explained['keySlot']) / 16) });
+    expect(explained).to.include({
+      key: KEY,
+      alloc: 'alloc-1',
+      section: 20 + Math.floor(Number(explained['keySlot']) / 16),
+    });
     expect(await ok('section rebalance --yes')).to.include({ state: 'done' });
     expect((await ok('keys show'))['owners']).to.deep.equal(home.allocNames.map((alloc) => ({ alloc, sections: 4 })));
     expect(await nextAt(home)).to.equal(502n);

@@ -72,7 +72,14 @@ for (const { name, config, onesRange } of ROWS) {
       // The new config says nothing of key slots: the snapshot has them.
       cluster = await TestCluster.prepare({ stores: 1, allocs: 1, storeConfig: { geometry: GEOMETRY } });
       clusters.push(cluster);
-      const target = ['--config', cluster.configOf('store-1'), '--data-dir', cluster.path('restored'), '--confirm', cluster.clusterId];
+      const target = [
+        '--config',
+        cluster.configOf('store-1'),
+        '--data-dir',
+        cluster.path('restored'),
+        '--confirm',
+        cluster.clusterId,
+      ];
       await seqctl('snapshot', 'restore', snapshot, ...target, '--bump', 'auto');
       renameSync(cluster.path('restored/store-1'), cluster.dataDirOf('store-1'));
       await cluster.startAll();
@@ -97,7 +104,9 @@ for (const { name, config, onesRange } of ROWS) {
         while (from < keys.length) {
           const batch = keys.slice(from, from + BATCH_SIZE);
           from += BATCH_SIZE;
-          const seqs = await (isBatched ? client.nextManyKeys(batch) : Promise.all(batch.map((key) => client.key(key).next())));
+          const seqs = await (isBatched
+            ? client.nextManyKeys(batch)
+            : Promise.all(batch.map((key) => client.key(key).next())));
           for (const [at, key] of batch.entries()) record(key, seqs[at]!);
           onBatch?.();
         }
@@ -117,7 +126,8 @@ for (const { name, config, onesRange } of ROWS) {
 
     function record(key: string, seq: bigint | Error): void {
       if (typeof seq !== 'bigint') throw seq;
-      if (seq <= (lastSeqs.get(key) ?? 0n)) expect.fail(`key ${JSON.stringify(key)} got ${seq} after ${lastSeqs.get(key)}`);
+      if (seq <= (lastSeqs.get(key) ?? 0n))
+        expect.fail(`key ${JSON.stringify(key)} got ${seq} after ${lastSeqs.get(key)}`);
       lastSeqs.set(key, seq);
     }
 
@@ -134,7 +144,8 @@ for (const { name, config, onesRange } of ROWS) {
 
 /** UUIDs, snowflakes, any code points, one text in all four normal forms, prefixes of each other, and 512 bytes. */
 function randomKeys(random: SeededRandom): string[] {
-  const codePoint = (): number => random.pick([random.below(0x80), random.below(0x800), random.below(0xd800), 0xe000 + random.below(0x10_2000)]);
+  const codePoint = (): number =>
+    random.pick([random.below(0x80), random.below(0x800), random.below(0xd800), 0xe000 + random.below(0x10_2000)]);
   const kinds: ((id: string) => string[])[] = [
     (id) => [id.replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')],
     () => [String(random.bits64())],

@@ -28,10 +28,20 @@ describe('live runs', function () {
         this.skip();
       }
       const inNamespaces = !isOnLoopback && whyNot('namespaces') === undefined;
-      const report = await runOnce({ seed, seconds: SECONDS, nemeses, stores: 3, allocs: 2, inNamespaces, out: undefined });
-      for (const { nemesis, what, proof } of report.strikes) console.log(`      ${nemesis}: ${what} (${proof ?? 'nothing happened'})`);
+      const report = await runOnce({
+        seed,
+        seconds: SECONDS,
+        nemeses,
+        stores: 3,
+        allocs: 2,
+        inNamespaces,
+        out: undefined,
+      });
+      for (const { nemesis, what, proof } of report.strikes)
+        console.log(`      ${nemesis}: ${what} (${proof ?? 'nothing happened'})`);
       console.log(
-        `      ${report.operations} operations, ${report.answered} answered, ${report.unknown} of unknown outcome; ${report.setMapCalls} compare-and-set calls`,
+        `      ${report.operations} operations, ${report.answered} answered, ` +
+          `${report.unknown} of unknown outcome; ${report.setMapCalls} compare-and-set calls`,
       );
       expect(report.problems, `${report.problems.join('\n')}\n${report.out ?? ''}`).to.deep.equal([]);
       expect(report.verdict).to.equal('valid');

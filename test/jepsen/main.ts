@@ -6,9 +6,11 @@ import { machineLimits, NEMESES } from './nemesis/all.js';
 import type { Nemesis } from './nemesis/nemesis.js';
 import { runOnce, type RunReport } from './run.js';
 
-const USAGE = `npm run jepsen -- [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] [--loopback] [--out DIR]
+const USAGE = `npm run jepsen -- [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] \
+[--loopback] [--out DIR]
 
-One run, or with --campaign N runs over the nemeses of the list in turn. A run that fails, or proves nothing, makes the exit code 1.
+One run, or with --campaign N runs over the nemeses of the list in turn. A run that fails, or proves nothing, \
+makes the exit code 1.
   --seed       of all choices; a campaign takes the N seeds from here on. Default: from the clock, and printed
   --seconds    how long faults go on in each run. Default 30
   --nemesis    names with commas between, or 'all': ${NEMESES.map(({ name }) => name).join(', ')}. Default all
@@ -27,7 +29,9 @@ async function main(args: readonly string[]): Promise<number> {
   const noNamespaces = options.isLoopback ? 'as asked for' : whyNot('namespaces');
   if (noNamespaces !== undefined) console.log(`on loopback, with proxies: ${noNamespaces}`);
   const able = options.nemeses.filter(({ name, needs }) => {
-    const why = needs.map((need) => (need === 'namespaces' ? noNamespaces : whyNot(need))).find((reason) => reason !== undefined);
+    const why = needs
+      .map((need) => (need === 'namespaces' ? noNamespaces : whyNot(need)))
+      .find((reason) => reason !== undefined);
     if (why !== undefined) console.log(`${name} is left out: ${why}`);
     return why === undefined;
   });
@@ -42,9 +46,21 @@ async function main(args: readonly string[]): Promise<number> {
     const sizes = new SeededRandom(seed);
     const stores = options.stores ?? (sizes.chance(0.25) ? 5 : 3);
     const allocs = options.allocs ?? 2 + sizes.below(3);
-    const out = options.out === undefined ? undefined : join(options.out, `${nemeses.length === 1 ? nemeses[0]?.name : 'mixed'}-${seed}`);
+    const out =
+      options.out === undefined
+        ? undefined
+        : join(options.out, `${nemeses.length === 1 ? nemeses[0]?.name : 'mixed'}-${seed}`);
     const inNamespaces = noNamespaces === undefined;
-    const report = await runOnce({ seed, seconds: options.seconds, nemeses, stores, allocs, inNamespaces, out, signal: interruption.signal });
+    const report = await runOnce({
+      seed,
+      seconds: options.seconds,
+      nemeses,
+      stores,
+      allocs,
+      inNamespaces,
+      out,
+      signal: interruption.signal,
+    });
     reports.push(report);
     console.log(lineOf(report));
     for (const problem of report.problems) console.log(`    ${problem}`);
@@ -102,14 +118,30 @@ function parse(args: readonly string[]) {
 
 /** One line a run. */
 function lineOf(report: RunReport): string {
-  const { verdict, seed, nemeses, stores, allocs, operations, answered, unknown, redisAnswered, gatewayAnswered, setMapCalls, strikes, endings } =
-    report;
+  const {
+    verdict,
+    seed,
+    nemeses,
+    stores,
+    allocs,
+    operations,
+    answered,
+    unknown,
+    redisAnswered,
+    gatewayAnswered,
+    setMapCalls,
+    strikes,
+    endings,
+  } = report;
   const proven = strikes.filter(({ proof }) => proof !== undefined).length;
   return (
-    `${verdict === 'valid' ? 'ok' : verdict.toUpperCase()} seed ${seed} ${nemeses.length > 3 ? 'mixed' : nemeses.join(',')} ${stores}S+${allocs}A: ` +
-    `${operations} operations (${answered} answered, ${redisAnswered} of them in Redis' protocol and ${gatewayAnswered} by the gateway; ` +
+    `${verdict === 'valid' ? 'ok' : verdict.toUpperCase()} seed ${seed} ` +
+    `${nemeses.length > 3 ? 'mixed' : nemeses.join(',')} ${stores}S+${allocs}A: ` +
+    `${operations} operations (${answered} answered, ` +
+    `${redisAnswered} of them in Redis' protocol and ${gatewayAnswered} by the gateway; ` +
     `${unknown} unknown), ${setMapCalls} compare-and-set calls, ` +
-    `${proven} of ${strikes.length} faults proven, ${endings.length} ended by themselves${report.out === undefined ? '' : `, ${report.out}`}`
+    `${proven} of ${strikes.length} faults proven, ` +
+    `${endings.length} ended by themselves${report.out === undefined ? '' : `, ${report.out}`}`
   );
 }
 
@@ -135,7 +167,11 @@ function tableOf(reports: readonly RunReport[]): string {
   ];
   const widths = all[0]?.map((_, column) => Math.max(...all.map((row) => row[column]?.length ?? 0))) ?? [];
   return all
-    .map((row) => row.map((cell, column) => (column === 0 ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[column] ?? 0))).join('  '))
+    .map((row) =>
+      row
+        .map((cell, column) => (column === 0 ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[column] ?? 0)))
+        .join('  '),
+    )
     .join('\n');
 }
 
@@ -143,7 +179,15 @@ function sums(runs: readonly RunReport[], proven: number, faults: number): reado
   const count = (of: RunReport['verdict']): string => String(runs.filter(({ verdict }) => verdict === of).length);
   const operations = runs.reduce((sum, run) => sum + run.operations, 0);
   const calls = runs.reduce((sum, run) => sum + run.setMapCalls, 0);
-  return [String(runs.length), String(operations), String(calls), `${proven}/${faults}`, count('valid'), count('violation'), count('invalid')];
+  return [
+    String(runs.length),
+    String(operations),
+    String(calls),
+    `${proven}/${faults}`,
+    count('valid'),
+    count('violation'),
+    count('invalid'),
+  ];
 }
 
 main(process.argv.slice(2)).then(

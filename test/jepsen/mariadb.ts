@@ -17,8 +17,14 @@ export interface MariaDbServer {
   readonly stop: () => Promise<void>;
 }
 
-/** One that answers on loopback, with its data below `folder`. It has no table of users, so anybody may do anything, and nothing need be installed first. */
-export async function startMariaDb({ server, client }: { readonly server: string; readonly client: string }, folder: string): Promise<MariaDbServer> {
+/**
+ * One that answers on loopback, with its data below `folder`. It has no table of users, so anybody may do anything, and
+ * nothing need be installed first.
+ */
+export async function startMariaDb(
+  { server, client }: { readonly server: string; readonly client: string },
+  folder: string,
+): Promise<MariaDbServer> {
   const [port = 0] = await freePorts(1);
   const dataDir = join(folder, 'mariadb');
   mkdirSync(dataDir);
@@ -30,7 +36,8 @@ export async function startMariaDb({ server, client }: { readonly server: string
     logFile: join(folder, 'mariadb.log'),
   });
   const connection = ['--no-defaults', '--host=127.0.0.1', `--port=${port}`];
-  const run = async (sql: string): Promise<string> => (await promisify(execFile)(client, [...connection, '-e', sql])).stdout;
+  const run = async (sql: string): Promise<string> =>
+    (await promisify(execFile)(client, [...connection, '-e', sql])).stdout;
   try {
     await until(`MariaDB answers on port ${port}`, START_LIMIT_MS, () => run('SELECT 1'));
   } catch (error) {

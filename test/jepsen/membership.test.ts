@@ -31,8 +31,14 @@ describe('a real group of StoreSvr whose members change under load', function ()
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * 100 - 1, uidsPerSection: 100 };
-    cluster = await TestCluster.startStores({ storeConfig: { geometry, keySlots: 0, keepLogEntries: KEEP_LOG_ENTRIES } });
-    load = await StoreLoad.start({ endpoints: cluster.storeNames.map((name) => cluster.addressOf(name)), seed: 7, workers: WORKERS });
+    cluster = await TestCluster.startStores({
+      storeConfig: { geometry, keySlots: 0, keepLogEntries: KEEP_LOG_ENTRIES },
+    });
+    load = await StoreLoad.start({
+      endpoints: cluster.storeNames.map((name) => cluster.addressOf(name)),
+      seed: 7,
+      workers: WORKERS,
+    });
   });
 
   afterEach(function () {
@@ -61,7 +67,10 @@ describe('a real group of StoreSvr whose members change under load', function ()
     const removed = ['store-3', 'store-4', 'store-5'].filter((name) => name !== leader).slice(0, 2);
     for (const name of removed) {
       await seqctl('member', 'remove', name, '--yes');
-      expect(await cluster.ended(name, SETTLE_LIMIT_MS), `${name} ends, and says that it must not be started again`).to.equal(5);
+      expect(
+        await cluster.ended(name, SETTLE_LIMIT_MS),
+        `${name} ends, and says that it must not be started again`,
+      ).to.equal(5);
     }
     expect(await voters()).to.have.length(3);
     await load.untilMore(200);
@@ -102,7 +111,11 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await cluster.kill(away);
     await untilCompactedPast(lastIndex);
     await cluster.start(away);
-    await until(`${away} has got a snapshot`, SETTLE_LIMIT_MS, async () => (await cluster.storeStatus(away)).firstIndex > lastIndex || undefined);
+    await until(
+      `${away} has got a snapshot`,
+      SETTLE_LIMIT_MS,
+      async () => (await cluster.storeStatus(away)).firstIndex > lastIndex || undefined,
+    );
     await untilAgreed();
   });
 
@@ -124,7 +137,14 @@ describe('a real group of StoreSvr whose members change under load', function ()
     const [dead = '', alive = ''] = await followers();
     await cluster.kill(dead);
     await pause(2_000);
-    const { code, stderr } = await cluster.run('member', 'remove', alive, '--yes', '--endpoints', cluster.storeEndpoints);
+    const { code, stderr } = await cluster.run(
+      'member',
+      'remove',
+      alive,
+      '--yes',
+      '--endpoints',
+      cluster.storeEndpoints,
+    );
     expect(code, stderr).to.equal(5);
     await cluster.start(dead);
     await untilAgreed();
@@ -134,7 +154,11 @@ describe('a real group of StoreSvr whose members change under load', function ()
     const [victim = ''] = await followers();
     const before = (await member(victim)).nodeUuid;
     const folder = join(cluster.dataDirOf(victim), 'db');
-    await until('there is enough to damage', SETTLE_LIMIT_MS, () => statSync(newestLogOf(folder)).size > 2 * DAMAGED_BYTES_MIN || undefined);
+    await until(
+      'there is enough to damage',
+      SETTLE_LIMIT_MS,
+      () => statSync(newestLogOf(folder)).size > 2 * DAMAGED_BYTES_MIN || undefined,
+    );
     await cluster.kill(victim);
     await load.untilMore(100);
     flipABit(folder);
@@ -185,7 +209,13 @@ describe('a real group of StoreSvr whose members change under load', function ()
   it('recovers from a lost majority as one node, above every acknowledged number', async () => {
     const survivor = await cluster.leader();
     await cluster.killAll();
-    const { stdout } = await cluster.run('store', 'recover', '--force-new-cluster', '--config', cluster.configOf(survivor));
+    const { stdout } = await cluster.run(
+      'store',
+      'recover',
+      '--force-new-cluster',
+      '--config',
+      cluster.configOf(survivor),
+    );
     expect(stdout, 'not without the typed word').to.equal('');
     const args = ['--config', cluster.configOf(survivor), '--confirm', cluster.clusterId, '-o', 'json'];
     const recovered = await cluster.run('store', 'recover', '--force-new-cluster', ...args);
@@ -229,7 +259,11 @@ describe('a real group of StoreSvr whose members change under load', function ()
   }
 
   async function untilCompactedPast(index: bigint): Promise<void> {
-    await until(`the leader has no entry ${index} any more`, 60_000, async () => (await leaderStatus()).firstIndex > index + 1n || undefined);
+    await until(
+      `the leader has no entry ${index} any more`,
+      60_000,
+      async () => (await leaderStatus()).firstIndex > index + 1n || undefined,
+    );
   }
 
   /** All members hold the same at the same place. Under load the places differ most of the time. */
@@ -247,8 +281,9 @@ describe('a real group of StoreSvr whose members change under load', function ()
 });
 
 /**
- * Of LevelDB's newest log, in the first record of the last block that has some length: LevelDB drops the rest of a block whose checksum is
- * wrong, so the end of the Raft log is gone. What stood further ahead may have been compacted away since, and then its loss is none.
+ * Of LevelDB's newest log, in the first record of the last block that has some length: LevelDB drops the rest of a
+ * block whose checksum is wrong, so the end of the Raft log is gone. What stood further ahead may have been compacted
+ * away since, and then its loss is none.
  */
 function flipABit(folder: string): void {
   const path = newestLogOf(folder);

@@ -16,7 +16,10 @@ const UIDS_PER_SECTION = 1_000;
 const UIDS_EACH = 2;
 const CLIENTS = 3;
 const MOVES = 200;
-/** The goal is 50 ms at the 99th percentile, printed below; a busy machine is not a broken one, so the test only fails far from it. */
+/**
+ * The goal is 50 ms at the 99th percentile, printed below; a busy machine is not a broken one, so the test only fails
+ * far from it.
+ */
 const UNAVAILABLE_MAX_MS = 5_000;
 const QUIET_MS = 3_000;
 const STRICT_CALLERS = 32;
@@ -24,13 +27,15 @@ const STRICT_ROUNDS = 4;
 const STRICT_ROUND_MS = 1_000;
 
 /**
- * Everything that is planned: moves, a clean change of the leader, a rolling restart, a clean stop. One writer a uid calls
- * all the time; none of its calls may fail, and none of its counters may skip a number.
+ * Everything that is planned: moves, a clean change of the leader, a rolling restart, a clean stop. One writer a uid
+ * calls all the time; none of its calls may fail, and none of its counters may skip a number.
  */
 describe('a real cluster under load, and what its operators plan', function () {
   this.timeout(180_000);
   this.bail(true);
-  const uids = Array.from({ length: SECTIONS * UIDS_EACH }, (_, at) => BigInt((at % SECTIONS) * UIDS_PER_SECTION + Math.floor(at / SECTIONS) * 700));
+  const uids = Array.from({ length: SECTIONS * UIDS_EACH }, (_, at) =>
+    BigInt((at % SECTIONS) * UIDS_PER_SECTION + Math.floor(at / SECTIONS) * 700),
+  );
   const history = new History();
   let cluster: TestCluster;
   let steady: Steady;
@@ -75,8 +80,10 @@ describe('a real cluster under load, and what its operators plan', function () {
     const samples = steady.within(fromNs, history.nowNs());
     const [failed, jumped] = [failedOf(samples), jumpedOf(samples)];
     console.log(
-      `      ${MOVES} planned moves: a section does not answer for ${shown(moved.median)} ms (median), ${shown(moved.p99)} ms (p99), ` +
-        `${shown(moved.most)} ms at most; one that stays, meanwhile, for ${shown(beside.median)}, ${shown(beside.p99)} and ${shown(beside.most)} ms; ` +
+      `      ${MOVES} planned moves: ` +
+        `a section does not answer for ${shown(moved.median)} ms (median), ${shown(moved.p99)} ms (p99), ` +
+        `${shown(moved.most)} ms at most; one that stays, meanwhile, ` +
+        `for ${shown(beside.median)}, ${shown(beside.p99)} and ${shown(beside.most)} ms; ` +
         `${samples.length} calls, ${failed.length} failed, ${jumped.size} uids jumped`,
     );
     expect(failed).to.deep.equal([]);
@@ -88,7 +95,8 @@ describe('a real cluster under load, and what its operators plan', function () {
     const fromNs = history.nowNs();
     const section = 5 as SectionId;
     const home = await ownerOf(section);
-    for (let turn = 0; turn < 20; turn += 1) await moveTo(section, turn % 2 === 0 ? await otherThanOwner(section) : home);
+    for (let turn = 0; turn < 20; turn += 1)
+      await moveTo(section, turn % 2 === 0 ? await otherThanOwner(section) : home);
     await settled(section, history.nowNs());
     await pauseArbiter(false);
     const samples = steady.within(fromNs, history.nowNs());
@@ -101,14 +109,17 @@ describe('a real cluster under load, and what its operators plan', function () {
     try {
       for (let round = 0; round < STRICT_ROUNDS; round += 1)
         for (const mode of ['plain', 'strict'] as const)
-          for (const latencyMs of await callersFor(client, STRICT_ROUND_MS, mode === 'strict')) latencies[mode].push(latencyMs);
+          for (const latencyMs of await callersFor(client, STRICT_ROUND_MS, mode === 'strict'))
+            latencies[mode].push(latencyMs);
     } finally {
       await client.close();
     }
     const [plain, strict] = [figuresOf(latencies.plain), figuresOf(latencies.strict)];
     console.log(
-      `      ${STRICT_CALLERS} callers, ${STRICT_ROUNDS} rounds each in turn: plain ${plain.perSecond} next/s, p50 ${shown(plain.p50)} ms, p99 ${shown(plain.p99)} ms; ` +
-        `STRICT ${strict.perSecond} next/s, p50 ${shown(strict.p50)} ms, p99 ${shown(strict.p99)} ms: ${(plain.perSecond / strict.perSecond).toFixed(2)} x fewer, ` +
+      `      ${STRICT_CALLERS} callers, ${STRICT_ROUNDS} rounds each in turn: ` +
+        `plain ${plain.perSecond} next/s, p50 ${shown(plain.p50)} ms, p99 ${shown(plain.p99)} ms; ` +
+        `STRICT ${strict.perSecond} next/s, p50 ${shown(strict.p50)} ms, p99 ${shown(strict.p99)} ms: ` +
+        `${(plain.perSecond / strict.perSecond).toFixed(2)} x fewer, ` +
         `p50 ${(strict.p50 / plain.p50).toFixed(2)} x as long`,
     );
     expect(strict.perSecond).to.be.above(0);
@@ -125,7 +136,8 @@ describe('a real cluster under load, and what its operators plan', function () {
     });
     const share = 0.999;
     console.log(
-      `      StoreSvr leader killed: ${lossy.length} calls, ${failedOf(lossy).length} failed; p99.9 of next ${shown(latencyMs(lossy, share))} ms, ` +
+      `      StoreSvr leader killed: ${lossy.length} calls, ${failedOf(lossy).length} failed; ` +
+        `p99.9 of next ${shown(latencyMs(lossy, share))} ms, ` +
         `${shown(latencyMs(quiet, share))} ms before, in ${quiet.length} calls`,
     );
     expect(failedOf(lossy)).to.deep.equal([]);
@@ -142,7 +154,8 @@ describe('a real cluster under load, and what its operators plan', function () {
     });
     const [failed, jumped] = [failedOf(samples), jumpedOf(samples)];
     console.log(
-      `      rolling restart of ${cluster.storeNames.length} + ${cluster.allocNames.length} processes: ${samples.length} calls, ${failed.length} failed, ` +
+      `      rolling restart of ${cluster.storeNames.length} + ${cluster.allocNames.length} processes: ` +
+        `${samples.length} calls, ${failed.length} failed, ` +
         `${jumped.size} uids jumped; longest call ${shown(longestMs(samples))} ms`,
     );
     expect(failed).to.deep.equal([]);
@@ -157,9 +170,17 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect([...ends].filter(([, code]) => code !== 0)).to.deep.equal([]);
     await cluster.startAll();
     steady = await Steady.start({ endpoints: cluster.endpoints, uids, history, clients: CLIENTS });
-    await until('every uid was called', 20_000, () => new Set(steady.samples.map(({ uid }) => uid)).size === uids.length || undefined);
-    const jumped = uids.filter((uid) => steady.samples.find((sample) => sample.uid === uid)?.seq !== last.get(uid)! + 1n);
-    console.log(`      clean stop and start of everything after ${before} calls: ${jumped.length} of ${uids.length} uids jumped`);
+    await until(
+      'every uid was called',
+      20_000,
+      () => new Set(steady.samples.map(({ uid }) => uid)).size === uids.length || undefined,
+    );
+    const jumped = uids.filter(
+      (uid) => steady.samples.find((sample) => sample.uid === uid)?.seq !== last.get(uid)! + 1n,
+    );
+    console.log(
+      `      clean stop and start of everything after ${before} calls: ${jumped.length} of ${uids.length} uids jumped`,
+    );
     expect(jumped).to.deep.equal([]);
   });
 
@@ -170,7 +191,10 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect(violations.length, showViolations(violations)).to.equal(0);
   });
 
-  /** Callers that call `next` on uids of their own, one call at a time, for a while. Returns how long each call took, in ms. */
+  /**
+   * Callers that call `next` on uids of their own, one call at a time, for a while. Returns how long each call took, in
+   * ms.
+   */
   async function callersFor(client: SeqClient, forMs: number, strict: boolean): Promise<number[]> {
     const latencies: number[] = [];
     const endMs = performance.now() + forMs;
@@ -195,7 +219,9 @@ describe('a real cluster under load, and what its operators plan', function () {
   async function settled(section: SectionId, fromNs: number): Promise<readonly Sample[]> {
     const doneNs = history.nowNs();
     await until(`section ${section} answers`, 20_000, () => {
-      const later = steady.samples.slice(-2_000).filter((sample) => isOf(section)(sample) && sample.fromNs > doneNs && sample.seq !== undefined);
+      const later = steady.samples
+        .slice(-2_000)
+        .filter((sample) => isOf(section)(sample) && sample.fromNs > doneNs && sample.seq !== undefined);
       return new Set(later.map(({ uid }) => uid)).size === UIDS_EACH || undefined;
     });
     return steady.within(fromNs, history.nowNs());
@@ -228,14 +254,20 @@ describe('a real cluster under load, and what its operators plan', function () {
     await askLeader(`section ${section} moves to ${toAllocId}`, (channel) =>
       channel.call(PlacementServiceService.moveSections, request, { timeoutMs: 5_000 }),
     );
-    await until(`section ${section} has moved to ${toAllocId}`, 20_000, async () => (await ownerOf(section)) === toAllocId || undefined);
+    await until(
+      `section ${section} has moved to ${toAllocId}`,
+      20_000,
+      async () => (await ownerOf(section)) === toAllocId || undefined,
+    );
   }
 
   async function ownerOf(section: SectionId): Promise<string> {
     const { sections } = await askLeader('sections', (channel) =>
       channel.call(PlacementServiceService.listSections, { allocId: '' }, { timeoutMs: 5_000 }),
     );
-    const run = sections.find(({ firstSection, sectionCount }) => section >= firstSection && section < firstSection + sectionCount);
+    const run = sections.find(
+      ({ firstSection, sectionCount }) => section >= firstSection && section < firstSection + sectionCount,
+    );
     return run?.allocId ?? '';
   }
 
@@ -249,7 +281,11 @@ function isOf(section: SectionId): (sample: Sample) => boolean {
   return ({ uid }) => Number(uid / BigInt(UIDS_PER_SECTION)) === section;
 }
 
-function pausesOf(pausesMs: readonly number[]): { readonly median: number; readonly p99: number; readonly most: number } {
+function pausesOf(pausesMs: readonly number[]): {
+  readonly median: number;
+  readonly p99: number;
+  readonly most: number;
+} {
   const sorted = [...pausesMs].sort((one, other) => one - other);
   const at = (share: number): number => sorted[Math.ceil(sorted.length * share) - 1] ?? 0;
   return { median: at(0.5), p99: at(0.99), most: at(1) };
@@ -260,10 +296,18 @@ function longestMs(samples: readonly Sample[]): number {
   return latencyMs(samples, 1);
 }
 
-function figuresOf(latencies: readonly number[]): { readonly perSecond: number; readonly p50: number; readonly p99: number } {
+function figuresOf(latencies: readonly number[]): {
+  readonly perSecond: number;
+  readonly p50: number;
+  readonly p99: number;
+} {
   const sorted = [...latencies].sort((one, other) => one - other);
   const at = (share: number): number => sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0;
-  return { perSecond: Math.round((sorted.length * 1_000) / (STRICT_ROUNDS * STRICT_ROUND_MS)), p50: at(0.5), p99: at(0.99) };
+  return {
+    perSecond: Math.round((sorted.length * 1_000) / (STRICT_ROUNDS * STRICT_ROUND_MS)),
+    p50: at(0.5),
+    p99: at(0.99),
+  };
 }
 
 function shown(ms: number): string {

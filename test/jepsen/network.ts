@@ -5,8 +5,8 @@ import { messageOf } from '../../src/base/errors.js';
 export type Way = 'in' | 'out' | 'both';
 
 /**
- * Network namespaces of this machine, one for each place, joined by a bridge: the test itself lives at the bridge. Every
- * connection between two places can be cut, in one direction too, without either end hearing of it.
+ * Network namespaces of this machine, one for each place, joined by a bridge: the test itself lives at the bridge.
+ * Every connection between two places can be cut, in one direction too, without either end hearing of it.
  */
 export class Network {
   readonly #tag: string;
@@ -26,7 +26,10 @@ export class Network {
       execFileSync('ip', ['netns', 'del', `sqp${process.pid}`], { stdio: 'pipe' });
       return undefined;
     } catch (error) {
-      return `network namespaces are not to be had here (root, iproute2 and nftables are needed): ${messageOf(error).split('\n', 1)[0]}`;
+      return (
+        'network namespaces are not to be had here (root, iproute2 and nftables are needed): ' +
+        messageOf(error).split('\n', 1)[0]
+      );
     }
   }
 
@@ -74,10 +77,13 @@ export class Network {
     return ['ip', 'netns', 'exec', this.#namespaceOf(place)];
   }
 
-  /** From now on packets between a place and a peer (another place, or `outside`) are dropped, on the side of the place. */
+  /**
+   * From now on packets between a place and a peer (another place, or `outside`) are dropped, on the side of the place.
+   */
   cut(place: string, peer: string, way: Way): void {
     const host = peer === 'outside' ? this.outside : this.hostOf(peer);
-    for (const side of ['in', 'out'] as const) if (way === side || way === 'both') this.#nft(place, `add element inet chaos ${side} { ${host} }`);
+    for (const side of ['in', 'out'] as const)
+      if (way === side || way === 'both') this.#nft(place, `add element inet chaos ${side} { ${host} }`);
   }
 
   /** From now on so many percent of the packets that come to a place and leave it are lost, at random; in [1, 99]. */
@@ -91,8 +97,11 @@ export class Network {
 
   /** How many packets of a place were dropped since it was made: by cuts, and at random. */
   dropped(place: string): { readonly cut: number; readonly lost: number } {
-    const listed = execFileSync('ip', ['netns', 'exec', this.#namespaceOf(place), 'nft', 'list', 'counters'], { encoding: 'utf8' });
-    const count = (name: string): number => Number(new RegExp(`counter ${name} \\{\\s*packets (\\d+)`).exec(listed)?.[1] ?? 0);
+    const listed = execFileSync('ip', ['netns', 'exec', this.#namespaceOf(place), 'nft', 'list', 'counters'], {
+      encoding: 'utf8',
+    });
+    const count = (name: string): number =>
+      Number(new RegExp(`counter ${name} \\{\\s*packets (\\d+)`).exec(listed)?.[1] ?? 0);
     return { cut: count('cut'), lost: count('lost') };
   }
 
@@ -129,7 +138,8 @@ const RULES = `table inet chaos {
   set out { type ipv4_addr; }
   chain loss { }
   chain input { type filter hook input priority 0; iifname "lo" accept; ip saddr @in counter name cut drop; jump loss; }
-  chain output { type filter hook output priority 0; oifname "lo" accept; ip daddr @out counter name cut drop; jump loss; }
+  chain output { type filter hook output priority 0; oifname "lo" accept;
+    ip daddr @out counter name cut drop; jump loss; }
 }`;
 
 function run([command = '', ...args]: readonly string[], input = ''): void {

@@ -62,10 +62,14 @@ export class NodeProcess {
     });
     child.on('error', () => undefined);
     await until(`${this.name} serves`, READY_LIMIT_MS, () => this.#isReady || !this.isRunning || undefined);
-    if (!this.isRunning) throw new Error(`${this.name} ended with ${child.exitCode ?? child.signalCode}: ${this.lastWords(END_LINES)}`);
+    if (!this.isRunning)
+      throw new Error(`${this.name} ended with ${child.exitCode ?? child.signalCode}: ${this.lastWords(END_LINES)}`);
   }
 
-  /** Sends the signal to this very process and waits until it is gone. Returns its exit code, or the signal that ended it. */
+  /**
+   * Sends the signal to this very process and waits until it is gone. Returns its exit code, or the signal that ended
+   * it.
+   */
   async stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<number | string | null> {
     const child = this.#process;
     if (child === undefined || !this.isRunning) throw new Error(`${this.name} is not running`);

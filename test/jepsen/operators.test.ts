@@ -16,7 +16,10 @@ const BENCH_UIDS = 50;
 /** A program has begun its load by then. */
 const INTERRUPT_AFTER_MS = 4_000;
 
-/** What operators do, by the commands that they have: one story on real processes under load, and a second set beside it. */
+/**
+ * What operators do, by the commands that they have: one story on real processes under load, and a second set beside
+ * it.
+ */
 describe('seqctl against real clusters under load', function () {
   this.timeout(120_000);
   this.bail(true);
@@ -34,7 +37,8 @@ describe('seqctl against real clusters under load', function () {
       TestCluster.start({ stores: 1, storeConfig: { geometry, keySlots: 0 } }),
       TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry: second, keySlots: 0 } }),
     ]);
-    // So few that no section is called 50 times a second: then all weigh the same, and a third of them is a third of the load.
+    // So few that no section is called 50 times a second: then all weigh the same, and a third of them is a third of
+    // the load.
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 1, seed: 4 });
   });
 
@@ -62,7 +66,12 @@ describe('seqctl against real clusters under load', function () {
     const moved = await ok('section', 'move', '0..2', '--to', target, '--yes', '--reason', 'to see');
     expect(moved['state']).to.equal('done');
     expect((await ownersOf()).slice(0, 3)).to.deep.equal([target, target, target]);
-    expect((await ok('section', 'show', '1'))['section']).to.deep.include({ alloc: target, firstUid: '100', lastUid: '199', next: '' });
+    expect((await ok('section', 'show', '1'))['section']).to.deep.include({
+      alloc: target,
+      firstUid: '100',
+      lastUid: '199',
+      next: '',
+    });
   });
 
   it('reassigns nothing while it is paused, not even from a dead AllocSvr, until it is resumed', async () => {
@@ -74,9 +83,14 @@ describe('seqctl against real clusters under load', function () {
     expect(await ownersOf()).to.include(victim);
     expect((await ok('arbiter', 'status'))['heldBackBy']).to.include('paused');
     await ok('arbiter', 'resume');
-    await until('nobody waits for the dead one', TAKEOVER_MS, async () => !(await ownersOf()).includes(victim) || undefined);
+    await until(
+      'nobody waits for the dead one',
+      TAKEOVER_MS,
+      async () => !(await ownersOf()).includes(victim) || undefined,
+    );
     console.log(
-      `      paused for ${Math.round((history.nowNs() - fromNs) / 1e6)} ms with ${victim} dead; its sections served elsewhere after the resume`,
+      `      paused for ${Math.round((history.nowNs() - fromNs) / 1e6)} ms with ${victim} dead; ` +
+        'its sections served elsewhere after the resume',
     );
     await cluster.start(victim);
   });
@@ -84,13 +98,21 @@ describe('seqctl against real clusters under load', function () {
   it('spreads evenly on demand, empties an AllocSvr and lets it come back', async () => {
     await ok('section', 'rebalance', '--yes');
     const counts = async (): Promise<number[]> => (await allocs()).map(({ sections }) => sections);
-    await until('each has its third', 20_000, async () => (await counts()).every((count) => count === SECTIONS / 3) || undefined);
+    await until(
+      'each has its third',
+      20_000,
+      async () => (await counts()).every((count) => count === SECTIONS / 3) || undefined,
+    );
     expect((await ok('section', 'rebalance', '--plan'))['moves']).to.deep.equal([]);
     const drained = (await ok('alloc', 'drain', 'alloc-1', '--reason', 'maintenance'))['alloc'];
     expect(drained).to.deep.include({ name: 'alloc-1', state: 'draining', sections: 0 });
     expect(await ownersOf()).not.to.include('alloc-1');
     await ok('alloc', 'resume', 'alloc-1');
-    await until('alloc-1 has its third again', 20_000, async () => (await counts()).every((count) => count === SECTIONS / 3) || undefined);
+    await until(
+      'alloc-1 has its third again',
+      20_000,
+      async () => (await counts()).every((count) => count === SECTIONS / 3) || undefined,
+    );
   });
 
   it('lets a standby idle, and lengthens the lease, each with a dry run before', async () => {
@@ -101,13 +123,20 @@ describe('seqctl against real clusters under load', function () {
     await ok('section', 'rebalance', '--yes', '--reason', 'it has become a standby');
     await until('the standby idles', 20_000, async () => !(await ownersOf()).includes('alloc-3') || undefined);
     await ok('policy', 'set', '--placement', 'balanced', '--yes');
-    expect((await ok('lease', 'set', '--lease', '5s', '--yes'))['lease']).to.deep.include({ leaseMs: 5000, waitMs: 6029 });
+    expect((await ok('lease', 'set', '--lease', '5s', '--yes'))['lease']).to.deep.include({
+      leaseMs: 5000,
+      waitMs: 6029,
+    });
     const short = await seqctl('lease', 'set', '--lease', '1500ms', '--yes');
     expect([short.code, short.stderr.includes('1500ms <= 2 x 1000ms')], short.stderr).to.deep.equal([2, true]);
   });
 
   it('tells all of it in the history, with time, term, version and reason', async () => {
-    const records = (await ok('arbiter', 'history', '--limit', '500'))['records'] as { kind: string; reason: string; time: string }[];
+    const records = (await ok('arbiter', 'history', '--limit', '500'))['records'] as {
+      kind: string;
+      reason: string;
+      time: string;
+    }[];
     const reasons = records.map(({ kind, reason }) => `${kind}: ${reason}`);
     for (const wanted of [
       'setPolicy: operator: pause: a move by hand',
@@ -139,15 +168,45 @@ describe('seqctl against real clusters under load', function () {
     expect(bench).to.include({ violationCount: 0, failedCount: 0, callCount: 1_000, uids: BENCH_UIDS });
     const refused = await seqctl('bench', '--duration', '1s');
     expect([refused.code, refused.stderr.includes('give --yes to proceed')], refused.stderr).to.deep.equal([5, true]);
-    const check = await seqctl('check', 'perf', '--load', 's', '--duration', '2s', '--uids', String(BENCH_UIDS), '--yes');
+    const check = await seqctl(
+      'check',
+      'perf',
+      '--load',
+      's',
+      '--duration',
+      '2s',
+      '--uids',
+      String(BENCH_UIDS),
+      '--yes',
+    );
     expect([0, 1], check.stdout).to.include(check.code);
-    const { checks } = JSON.parse(check.stdout) as { readonly checks: readonly { readonly name: string; readonly isPassed: boolean }[] };
+    const { checks } = JSON.parse(check.stdout) as {
+      readonly checks: readonly { readonly name: string; readonly isPassed: boolean }[];
+    };
     expect(checks.filter(({ isPassed }) => isPassed).map(({ name }) => name)).to.include.members(['failed', 'order']);
   });
 
   it('ends its load early for a Ctrl-C, and prints the report of what there is', async () => {
-    const args = ['bench', '--rate', '200', '--warm-up', '0s', '--duration', '1h', '--uids', String(BENCH_UIDS), '--yes', '-o', 'json'];
-    const { code, stdout, stderr } = await cluster.runInterrupted(INTERRUPT_AFTER_MS, ...args, '--endpoints', cluster.storeEndpoints);
+    const args = [
+      'bench',
+      '--rate',
+      '200',
+      '--warm-up',
+      '0s',
+      '--duration',
+      '1h',
+      '--uids',
+      String(BENCH_UIDS),
+      '--yes',
+      '-o',
+      'json',
+    ];
+    const { code, stdout, stderr } = await cluster.runInterrupted(
+      INTERRUPT_AFTER_MS,
+      ...args,
+      '--endpoints',
+      cluster.storeEndpoints,
+    );
     expect(code, stderr).to.equal(130);
     const report = JSON.parse(stdout) as { readonly callCount: number };
     expect(report).to.include({ kind: 'Bench', isInterrupted: true, violationCount: 0, failedCount: 0 });
@@ -161,10 +220,22 @@ describe('seqctl against real clusters under load', function () {
     expect(added).to.deep.include({ version: '1', home: 'main' });
     for (const endpoints of [cluster.storeEndpoints, seeds]) {
       const { stdout } = await cluster.run('set', 'list', '-o', 'json', '--endpoints', endpoints);
-      expect((JSON.parse(stdout) as { sets: { name: string }[] }).sets.map(({ name }) => name)).to.deep.equal(['main', 'west']);
+      expect((JSON.parse(stdout) as { sets: { name: string }[] }).sets.map(({ name }) => name)).to.deep.equal([
+        'main',
+        'west',
+      ]);
     }
     // From the other set, too: its map names the home set.
-    const again = await cluster.run('set', 'add', 'west', '--seeds', `${seeds},${west.addressOf('alloc-1')}`, '--yes', '--endpoints', seeds);
+    const again = await cluster.run(
+      'set',
+      'add',
+      'west',
+      '--seeds',
+      `${seeds},${west.addressOf('alloc-1')}`,
+      '--yes',
+      '--endpoints',
+      seeds,
+    );
     expect(again.code, again.stderr).to.equal(0);
     await west.kill('store-1');
     const repeated = await seqctl('set', 'list');
@@ -198,7 +269,13 @@ describe('seqctl against real clusters under load', function () {
 
   /** The owner of each section. */
   async function ownersOf(): Promise<string[]> {
-    const sections = (await ok('section', 'list'))['sections'] as { firstSection: number; lastSection: number; alloc: string }[];
-    return sections.flatMap(({ firstSection, lastSection, alloc }) => Array.from({ length: lastSection - firstSection + 1 }, () => alloc));
+    const sections = (await ok('section', 'list'))['sections'] as {
+      firstSection: number;
+      lastSection: number;
+      alloc: string;
+    }[];
+    return sections.flatMap(({ firstSection, lastSection, alloc }) =>
+      Array.from({ length: lastSection - firstSection + 1 }, () => alloc),
+    );
   }
 });

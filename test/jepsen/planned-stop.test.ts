@@ -10,7 +10,10 @@ describe('a real cluster with all default sections in use', function () {
 
   it('stops one of two AllocSvrs without a failed call or a jump', async () => {
     const { stopMs, exitCode, callCount, errors, jumpedCount } = await liveStop({ ...ALL_IN_USE, allocCount: 2 });
-    console.log(`      stopped within ${Math.round(stopMs)} ms; ${callCount} calls, ${errors.length} failed, ${jumpedCount} uids jumped`);
+    console.log(
+      `      stopped within ${Math.round(stopMs)} ms; ` +
+        `${callCount} calls, ${errors.length} failed, ${jumpedCount} uids jumped`,
+    );
     expect([exitCode, errors, jumpedCount]).to.deep.equal([0, [], 0]);
     expect(stopMs).to.be.below(LIMIT_MS);
   });

@@ -76,7 +76,13 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
       nodes.push({ name: name === STOPPED ? `${name}, started again` : name, ...(await turnsIn(cluster.logOf(name))) });
     }
     const after = await takeAll(patient, uids);
-    return { ...stop, startMs, ...calls, jumpedCount: after.filter((seq, at) => seq !== (before[at] ?? 0n) + 1n).length, nodes };
+    return {
+      ...stop,
+      startMs,
+      ...calls,
+      jumpedCount: after.filter((seq, at) => seq !== (before[at] ?? 0n) + 1n).length,
+      nodes,
+    };
   } finally {
     await Promise.all([patient.close(), ordinary.close()]);
     await cluster.dispose();
@@ -88,7 +94,8 @@ function uidsOf({ sectionCount, usedCount, uidsPerUsed }: StopOptions): Float64A
   const random = new SeededRandom(1);
   return Float64Array.from({ length: usedCount * uidsPerUsed }, (_, at) => {
     const section = Math.floor((Math.floor(at / uidsPerUsed) * sectionCount) / usedCount);
-    const uidCount = sectionCount === DEFAULT_SECTIONS ? Math.min(uidsPerSection, 2 ** 32 - section * uidsPerSection) : uidsPerSection;
+    const uidCount =
+      sectionCount === DEFAULT_SECTIONS ? Math.min(uidsPerSection, 2 ** 32 - section * uidsPerSection) : uidsPerSection;
     const pairsEach = Math.floor(uidCount / 2 / uidsPerUsed);
     return section * uidsPerSection + 2 * ((at % uidsPerUsed) * pairsEach + random.below(pairsEach));
   });
@@ -120,18 +127,23 @@ async function callUntil(
   const over = end.then(() => true);
   while (!(await Promise.race([over, sleep(PACE_MS, false)]))) {
     const fromMs = performance.now();
-    await client.next(spareBeside(uids[random.below(uids.length)] ?? 0)).catch((error: unknown) => calls.errors.push(String(error)));
+    await client
+      .next(spareBeside(uids[random.below(uids.length)] ?? 0))
+      .catch((error: unknown) => calls.errors.push(String(error)));
     calls.callCount += 1;
     calls.slowestCallMs = Math.max(calls.slowestCallMs, performance.now() - fromMs);
   }
   return calls;
 }
 
-/** Returns the time until `uid` gets a number. Turns are measured from the registration, after the modules have loaded. */
+/**
+ * Returns the time until `uid` gets a number. Turns are measured from the registration, after the modules have loaded.
+ */
 async function restart(cluster: TestCluster, endpoints: readonly string[], uid: number): Promise<number> {
   const fromMs = performance.now();
   const started = cluster.start(STOPPED);
-  const hasLogged = (event: string) => until(`${STOPPED} logs ${event}`, LIMIT_MS, () => cluster.logHas(STOPPED, event) || undefined);
+  const hasLogged = (event: string) =>
+    until(`${STOPPED} logs ${event}`, LIMIT_MS, () => cluster.logHas(STOPPED, event) || undefined);
   await hasLogged('registered');
   cluster.signal(STOPPED, 'SIGUSR2');
   await started;

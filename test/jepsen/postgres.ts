@@ -42,7 +42,13 @@ export async function startPostgresServer(program: string, folder: string): Prom
     options,
   );
   const [port = 0] = await freePorts(1);
-  const settings = { port, listen_addresses: '127.0.0.1', unix_socket_directories: '', max_connections: CONNECTIONS_MAX, synchronous_commit: 'on' };
+  const settings = {
+    port,
+    listen_addresses: '127.0.0.1',
+    unix_socket_directories: '',
+    max_connections: CONNECTIONS_MAX,
+    synchronous_commit: 'on',
+  };
   const server = new GuardedProcess({
     program,
     args: ['-D', dataDir, ...Object.entries(settings).flatMap(([name, value]) => ['-c', `${name}=${value}`])],
@@ -77,6 +83,7 @@ function accountOf(names: readonly string[]): Owner {
     .split('\n')
     .map((line) => line.split(':'));
   const [found] = names.flatMap((name) => entries.filter(([account]) => account === name));
-  if (found === undefined) throw new Error(`PostgreSQL does not run as root, and there is none of the accounts ${names.join(', ')}`);
+  if (found === undefined)
+    throw new Error(`PostgreSQL does not run as root, and there is none of the accounts ${names.join(', ')}`);
   return { uid: Number(found[2]), gid: Number(found[3]) };
 }

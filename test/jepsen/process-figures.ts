@@ -9,11 +9,15 @@ const TELLS_OF_PROCESSES = process.platform === 'linux';
 /** A process and everything below it, as of now. One that is gone has nobody. */
 export function familyOf(pid: number): number[] {
   const threads = namesIn(`/proc/${pid}/task`);
-  const children = threads.flatMap((thread) => (textOf(`/proc/${pid}/task/${thread}/children`) ?? '').split(' ').filter((text) => text !== ''));
+  const children = threads.flatMap((thread) =>
+    (textOf(`/proc/${pid}/task/${thread}/children`) ?? '').split(' ').filter((text) => text !== ''),
+  );
   return threads.length === 0 ? [] : [pid, ...children.flatMap((child) => familyOf(Number(child)))];
 }
 
-/** Time on a processor of all threads of these processes, in us, since they began; NaN where the system does not tell. */
+/**
+ * Time on a processor of all threads of these processes, in us, since they began; NaN where the system does not tell.
+ */
 export function cpuMicrosOf(pids: readonly number[]): number {
   return TELLS_OF_PROCESSES ? pids.reduce((sum, pid) => sum + cpuMicrosOfOne(pid), 0) : Number.NaN;
 }

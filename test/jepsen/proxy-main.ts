@@ -9,7 +9,8 @@ export interface ProxyAnswer {
   readonly error?: string;
 }
 
-// A process of its own, in the network namespace of its place: `proxy-main.js PLACE`. It ends with the test. Ways are not told apart here: the packet filter does that.
+// A process of its own, in the network namespace of its place: `proxy-main.js PLACE`. It ends with the test. Ways are
+// not told apart here: the packet filter does that.
 const proxy = new Proxy({ place: process.argv[2] ?? '', sourceOf: () => '' });
 // A Ctrl-C reaches the whole group; the test decides when this ends.
 process.on('SIGINT', () => undefined);

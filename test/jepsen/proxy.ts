@@ -31,7 +31,10 @@ export interface ProxyRoute {
   readonly targetPort: number;
 }
 
-/** Connections to one place go through it: delay and jitter, black holes one way, an end in the middle of a message, resets. */
+/**
+ * Connections to one place go through it: delay and jitter, black holes one way, an end in the middle of a message,
+ * resets.
+ */
 export class Proxy {
   readonly #place: string;
   readonly #sourceOf: (socket: Socket) => string;
@@ -120,10 +123,12 @@ class Link {
 
   apply(faults: ProxyFaults): void {
     if (faults.cutAfterBytes !== this.#faults.cutAfterBytes) {
-      this.#leftBytes = faults.cutAfterBytes === undefined ? undefined : Math.floor(Math.random() * faults.cutAfterBytes);
+      this.#leftBytes =
+        faults.cutAfterBytes === undefined ? undefined : Math.floor(Math.random() * faults.cutAfterBytes);
     }
     this.#faults = faults;
-    for (const pipe of this.#pipes) pipe.hold(faults.held?.some(({ from, to }) => from === pipe.way.from && to === pipe.way.to) ?? false);
+    for (const pipe of this.#pipes)
+      pipe.hold(faults.held?.some(({ from, to }) => from === pipe.way.from && to === pipe.way.to) ?? false);
   }
 
   forget(): void {
@@ -143,7 +148,9 @@ class Link {
     if (pipe.isHeld) this.#counts.held += 1;
     if (this.#leftBytes !== undefined && (this.#leftBytes -= bytes.length) < 0) {
       this.#counts.cut += 1;
-      pipe.output.write(bytes.subarray(0, Math.max(0, bytes.length + this.#leftBytes)), () => this.end(this.#faults.isReset ?? false));
+      pipe.output.write(bytes.subarray(0, Math.max(0, bytes.length + this.#leftBytes)), () =>
+        this.end(this.#faults.isReset ?? false),
+      );
       this.#leftBytes = undefined;
       return;
     }

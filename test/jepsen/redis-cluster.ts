@@ -21,27 +21,42 @@ export interface RedisCluster {
   readonly stop: () => Promise<void>;
 }
 
-/** Starts three masters on loopback. With `tls` they speak only TLS and ask for a certificate. `acl` is a user, as ACL SETUSER takes it. */
+/**
+ * Starts three masters on loopback. With `tls` they speak only TLS and ask for a certificate. `acl` is a user, as ACL
+ * SETUSER takes it.
+ */
 export async function startRedisCluster(
   program: string,
   folder: string,
   { tls, acl }: { readonly tls?: RedisTls; readonly acl?: readonly string[] } = {},
 ): Promise<RedisCluster> {
   const ports = await freePorts(2 * MASTERS);
-  const nodes = Array.from({ length: MASTERS }, (_, at) => ({ port: ports[at] ?? 0, busPort: ports[at + MASTERS] ?? 0 }));
-  const processes = nodes.map(({ port, busPort }) => startNode(program, join(folder, `redis-${port}`), { port, busPort, tls }));
+  const nodes = Array.from({ length: MASTERS }, (_, at) => ({
+    port: ports[at] ?? 0,
+    busPort: ports[at + MASTERS] ?? 0,
+  }));
+  const processes = nodes.map(({ port, busPort }) =>
+    startNode(program, join(folder, `redis-${port}`), { port, busPort, tls }),
+  );
   const secure = tls && { tls: { ca: readFileSync(tls.ca), cert: readFileSync(tls.cert), key: readFileSync(tls.key) } };
   const options = { host: '127.0.0.1', ...secure, maxRetriesPerRequest: 0 };
-  const admins = nodes.map(({ port }) => new Redis({ ...options, port, enableOfflineQueue: false, retryStrategy: () => 100 }));
+  const admins = nodes.map(
+    ({ port }) => new Redis({ ...options, port, enableOfflineQueue: false, retryStrategy: () => 100 }),
+  );
   for (const admin of admins) admin.on('error', () => undefined);
   const stop = async () => void (await Promise.all(processes.map((process) => process.stop())));
   try {
     for (const [at, admin] of admins.entries()) {
-      await until(`the Redis at port ${nodes[at]?.port} answers`, START_LIMIT_MS, async () => (await admin.ping()) === 'PONG' || undefined);
+      await until(
+        `the Redis at port ${nodes[at]?.port} answers`,
+        START_LIMIT_MS,
+        async () => (await admin.ping()) === 'PONG' || undefined,
+      );
       const [first, next] = [at, at + 1].map((border) => Math.floor((SLOTS * border) / MASTERS));
       await admin.call('CLUSTER', 'ADDSLOTSRANGE', String(first), String((next ?? 0) - 1));
       if (acl !== undefined) await admin.call('ACL', 'SETUSER', ...acl);
-      for (const { port, busPort } of nodes) await admin.call('CLUSTER', 'MEET', '127.0.0.1', String(port), String(busPort));
+      for (const { port, busPort } of nodes)
+        await admin.call('CLUSTER', 'MEET', '127.0.0.1', String(port), String(busPort));
     }
     for (const admin of admins)
       await until('the Redis Cluster is one', START_LIMIT_MS, async () => {

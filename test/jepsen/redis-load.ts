@@ -35,8 +35,8 @@ interface Connection {
 }
 
 /**
- * Callers that pipeline commands in Redis' protocol, and record them. Pipelined commands overlap in a history, so their order is
- * checked here: on one connection, each command must see the effect of the earlier ones on its counter.
+ * Callers that pipeline commands in Redis' protocol, and record them. Pipelined commands overlap in a history, so their
+ * order is checked here: on one connection, each command must see the effect of the earlier ones on its counter.
  */
 export class RedisLoad {
   /** Replies out of order, and errors that no valid command may get. */
@@ -47,7 +47,9 @@ export class RedisLoad {
 
   constructor(options: RedisLoadOptions) {
     this.#options = options;
-    this.#running = [...options.addresses].map(([name, address], at) => this.#work(name, address, new SeededRandom(options.seed * 100 + at)));
+    this.#running = [...options.addresses].map(([name, address], at) =>
+      this.#work(name, address, new SeededRandom(options.seed * 100 + at)),
+    );
   }
 
   /** Resolves once every command has ended. */
@@ -72,7 +74,11 @@ export class RedisLoad {
       while (!this.#isStopping && redis.status !== 'end') {
         const counters = [random.pick(this.#options.counters), random.pick(this.#options.counters)];
         inFlight.push(
-          Promise.all(Array.from({ length: 1 + random.below(PIPELINE_MAX) }, () => this.#send(connection, random.pick(counters), random))),
+          Promise.all(
+            Array.from({ length: 1 + random.below(PIPELINE_MAX) }, () =>
+              this.#send(connection, random.pick(counters), random),
+            ),
+          ),
         );
         if (inFlight.length === PIPELINES_IN_FLIGHT) await inFlight.shift();
         await pause(PACE_MS);
@@ -93,12 +99,14 @@ export class RedisLoad {
     } catch (error) {
       pending.failed(error);
       const isReply = error instanceof Error && error.name === 'ReplyError';
-      if (isReply && !RETRYABLE.test(error.message)) this.violations.push(`${name}: ${words.join(' ')} failed with ${messageOf(error)}`);
+      if (isReply && !RETRYABLE.test(error.message))
+        this.violations.push(`${name}: ${words.join(' ')} failed with ${messageOf(error)}`);
       return;
     }
     const seq = BigInt(String(Array.isArray(reply) ? reply[0] : reply));
     const floor = floors.get(counter) ?? 0n;
-    if (seq - BigInt(call.count) < floor) this.violations.push(`${name}: ${words.join(' ')} gave ${seq} after ${floor} on one connection`);
+    if (seq - BigInt(call.count) < floor)
+      this.violations.push(`${name}: ${words.join(' ')} gave ${seq} after ${floor} on one connection`);
     if (call.call === 'next') pending.numbers(seq - BigInt(call.count - 1), seq);
     else pending.value(seq, false);
     // The answers of `current` and `advance` may be upper bounds, so only the target of an advance counts.

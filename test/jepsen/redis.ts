@@ -5,8 +5,17 @@ import { freePorts } from './ports.js';
 import { until } from './until.js';
 
 const START_LIMIT_MS = 20_000;
-/** The append-only file is synced every second and never rewritten, because a rewrite would take a processor from the server. */
-const SETTINGS = { bind: '127.0.0.1', save: '', appendonly: 'yes', appendfsync: 'everysec', 'auto-aof-rewrite-percentage': 0 };
+/**
+ * The append-only file is synced every second and never rewritten, because a rewrite would take a processor from the
+ * server.
+ */
+const SETTINGS = {
+  bind: '127.0.0.1',
+  save: '',
+  appendonly: 'yes',
+  appendfsync: 'everysec',
+  'auto-aof-rewrite-percentage': 0,
+};
 
 /** PEM files for both ends of a connection. */
 export interface RedisTls {
@@ -33,7 +42,11 @@ export async function startRedis(program: string, folder: string, options: Redis
   const [port = 0] = await freePorts(1);
   const server = spawnRedis(program, mkdtempSync(join(folder, 'redis-')), { ...options, port });
   try {
-    await until(`redis-server listens on port ${port}`, START_LIMIT_MS, () => /ready to accept connections/i.test(server.lastWords()) || undefined);
+    await until(
+      `redis-server listens on port ${port}`,
+      START_LIMIT_MS,
+      () => /ready to accept connections/i.test(server.lastWords()) || undefined,
+    );
   } catch (error) {
     console.error(server.lastWords());
     await server.stop();
@@ -43,9 +56,18 @@ export async function startRedis(program: string, folder: string, options: Redis
 }
 
 /** Starts a redis-server with its data in `folder`, and waits for nothing. */
-export function spawnRedis(program: string, folder: string, { port, tls, settings }: RedisOptions & { readonly port: number }): GuardedProcess {
+export function spawnRedis(
+  program: string,
+  folder: string,
+  { port, tls, settings }: RedisOptions & { readonly port: number },
+): GuardedProcess {
   const ports =
-    tls === undefined ? { port } : { port: 0, 'tls-port': port, 'tls-ca-cert-file': tls.ca, 'tls-cert-file': tls.cert, 'tls-key-file': tls.key };
-  const args = Object.entries({ ...SETTINGS, ...ports, dir: folder, ...settings }).flatMap(([name, value]) => [`--${name}`, String(value)]);
+    tls === undefined
+      ? { port }
+      : { port: 0, 'tls-port': port, 'tls-ca-cert-file': tls.ca, 'tls-cert-file': tls.cert, 'tls-key-file': tls.key };
+  const args = Object.entries({ ...SETTINGS, ...ports, dir: folder, ...settings }).flatMap(([name, value]) => [
+    `--${name}`,
+    String(value),
+  ]);
   return new GuardedProcess({ program, args, logFile: join(folder, 'log') });
 }

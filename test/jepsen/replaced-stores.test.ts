@@ -16,7 +16,12 @@ describe('a real AllocSvr whose stores are all replaced', function () {
 
   before(async () => {
     cluster = await TestCluster.start({ allocs: 1, allocConfig: { adminListen: '127.0.0.1:0' } });
-    steady = await Steady.start({ endpoints: cluster.endpoints, uids: [UID, 2_000_000_000n], history: new History(), clients: 1 });
+    steady = await Steady.start({
+      endpoints: cluster.endpoints,
+      uids: [UID, 2_000_000_000n],
+      history: new History(),
+      clients: 1,
+    });
   });
 
   after(async () => {
@@ -28,7 +33,16 @@ describe('a real AllocSvr whose stores are all replaced', function () {
     for (const number of [1, 2, 3]) {
       const [old, name] = [`store-${number}`, `store-${number + 3}`];
       const address = await cluster.startJoiner(name);
-      const { code, stderr } = await cluster.run('member', 'replace', old, name, address, '--yes', '--endpoints', cluster.storeEndpoints);
+      const { code, stderr } = await cluster.run(
+        'member',
+        'replace',
+        old,
+        name,
+        address,
+        '--yes',
+        '--endpoints',
+        cluster.storeEndpoints,
+      );
       expect(code, stderr).to.equal(0);
       expect(stderr).to.include(`'stores' in the config of alloc-1 still names ${cluster.addressOf(old)}`);
       await cluster.ended(old, LIMIT_MS);
@@ -56,7 +70,9 @@ describe("a real AllocSvr whose store's address goes to another cluster", functi
   before(async () => {
     own = await TestCluster.start({ stores: 1, allocs: 1 });
     foreign = await TestCluster.prepare({ stores: 1, allocs: 0 });
-    foreign.editConfig('store-1', (config) => JSON.parse(JSON.stringify(config).replaceAll(foreign.addressOf('store-1'), own.addressOf('store-1'))));
+    foreign.editConfig('store-1', (config) =>
+      JSON.parse(JSON.stringify(config).replaceAll(foreign.addressOf('store-1'), own.addressOf('store-1'))),
+    );
   });
 
   after(() => Promise.all([own?.dispose(), foreign?.dispose()]));
@@ -64,7 +80,11 @@ describe("a real AllocSvr whose store's address goes to another cluster", functi
   it('waits for its own cluster, also after a restart, and then continues above its last number', async () => {
     const last = await nextAt(own);
     const turnedAway = () =>
-      until('the AllocSvr meets the foreign store', LIMIT_MS, () => own.lastLines('alloc-1', 50).includes(foreign.clusterId) || undefined);
+      until(
+        'the AllocSvr meets the foreign store',
+        LIMIT_MS,
+        () => own.lastLines('alloc-1', 50).includes(foreign.clusterId) || undefined,
+      );
     await own.kill('store-1');
     await foreign.start('store-1');
     await turnedAway();

@@ -39,7 +39,10 @@ export interface RunOptions {
   readonly signal?: AbortSignal;
 }
 
-/** valid: load flowed, faults happened, everything worked again. violation: a guarantee was broken. invalid: it proves nothing. */
+/**
+ * valid: load flowed, faults happened, everything worked again. violation: a guarantee was broken. invalid: it proves
+ * nothing.
+ */
 export type Verdict = 'valid' | 'violation' | 'invalid';
 
 export interface RunReport {
@@ -82,7 +85,9 @@ class Run {
   readonly #options: RunOptions;
   readonly #world: World;
   readonly #history = new History();
-  readonly #uids = Array.from({ length: SECTIONS * 2 }, (_, at) => BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)));
+  readonly #uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
+    BigInt(Math.floor(at / 2) * UIDS_PER_SECTION + (at % 2) * (UIDS_PER_SECTION - 1)),
+  );
   readonly #strikes: (Strike & { nemesis: string; fromMs: number; toMs: number })[] = [];
   readonly #invalid: string[] = [];
   readonly #violations: string[] = [];
@@ -114,7 +119,9 @@ class Run {
 
   report(): RunReport {
     const { seed, nemeses, stores, allocs } = this.#options;
-    const bugs = this.#world.endings.filter(({ isBug }) => isBug).map(({ name, lastLine }) => `${name} broke: ${lastLine}`);
+    const bugs = this.#world.endings
+      .filter(({ isBug }) => isBug)
+      .map(({ name, lastLine }) => `${name} broke: ${lastLine}`);
     const violations = [...this.#violations, ...bugs];
     const verdict = violations.length > 0 ? 'violation' : this.#invalid.length > 0 ? 'invalid' : 'valid';
     this.#isKept = verdict !== 'valid';
@@ -165,7 +172,10 @@ class Run {
     });
     this.#redisLoad = new RedisLoad({
       addresses: this.#redisAddresses(),
-      counters: [...uids.filter((_, at) => at % 4 === 0).map((uid) => ({ uid })), ...Array.from({ length: KEYS }, (_, at) => ({ key: `key/${at}` }))],
+      counters: [
+        ...uids.filter((_, at) => at % 4 === 0).map((uid) => ({ uid })),
+        ...Array.from({ length: KEYS }, (_, at) => ({ key: `key/${at}` })),
+      ],
       history,
       seed,
     });
@@ -189,15 +199,22 @@ class Run {
   /** One caller uses the Redis port of an AllocSvr, which owns some of the counters, and one that of each gateway. */
   #redisAddresses(): ReadonlyMap<string, string> {
     const { allocs, gateways, cluster } = this.#world;
-    return new Map([...allocs.slice(0, 1), ...gateways].map((name) => [`redis-at-${name}`, cluster.addressOf(name, 'redisListen')]));
+    return new Map(
+      [...allocs.slice(0, 1), ...gateways].map((name) => [`redis-at-${name}`, cluster.addressOf(name, 'redisListen')]),
+    );
   }
 
   /** Waits until every caller of a Redis port or a gateway has an answer to a new call. */
   async #untilAllPathsServe(when: string): Promise<void> {
     const fromNs = this.#history.nowNs();
-    for (const name of [...this.#redisAddresses().keys(), ...this.#world.gateways.map((_, at) => gatewayWorkerOf(at))]) {
+    for (const name of [
+      ...this.#redisAddresses().keys(),
+      ...this.#world.gateways.map((_, at) => gatewayWorkerOf(at)),
+    ]) {
       await until(`${name} is answered ${when}`, FLOW_LIMIT_MS, () =>
-        this.#history.operations.findLast((operation) => operation.client === name && operation.invokedNs > fromNs && isAnswered(operation)),
+        this.#history.operations.findLast(
+          (operation) => operation.client === name && operation.invokedNs > fromNs && isAnswered(operation),
+        ),
       );
     }
   }
@@ -223,17 +240,23 @@ class Run {
       await pause(random.below(1_000));
     }
     const silent = this.#strikes.filter(({ proof }) => proof === undefined);
-    if (silent.length === this.#strikes.length) this.#invalid.push(`no fault really happened: ${silent.map(({ what }) => what).join('; ')}`);
+    if (silent.length === this.#strikes.length)
+      this.#invalid.push(`no fault really happened: ${silent.map(({ what }) => what).join('; ')}`);
   }
 
   async #heal(): Promise<void> {
     await this.#world.wires.heal();
     await this.#world.untilWhole();
-    const last = await Promise.all(this.#uids.map(async (uid) => ({ uid, seq: await this.#workload?.next(uid, LAST_CALL_LIMIT_MS) })));
+    const last = await Promise.all(
+      this.#uids.map(async (uid) => ({ uid, seq: await this.#workload?.next(uid, LAST_CALL_LIMIT_MS) })),
+    );
     const failed = last.filter(({ seq }) => typeof seq !== 'bigint');
     if (failed.length > 0) {
       const [{ uid, seq }] = failed as [(typeof failed)[number]];
-      this.#invalid.push(`after healing, the last call on ${failed.length} uids failed; on ${uid}: ${SeqError.is(seq) ? seq.message : String(seq)}`);
+      this.#invalid.push(
+        `after healing, the last call on ${failed.length} uids failed; ` +
+          `on ${uid}: ${SeqError.is(seq) ? seq.message : String(seq)}`,
+      );
     }
     await this.#untilAllPathsServe('after healing');
     await this.#setMap?.stop();
@@ -241,7 +264,10 @@ class Run {
     await this.#redisLoad?.stop();
   }
 
-  /** What the stores have committed covers what was handed out (invariant 2), and all of them have the same (invariant 6). */
+  /**
+   * What the stores have committed covers what was handed out (invariant 2), and all of them have the same (invariant
+   * 6).
+   */
   async #checkStores(): Promise<void> {
     const { cluster } = this.#world;
     const listed = JSON.parse(await this.#world.seqctl('section', 'list')) as {
@@ -253,13 +279,17 @@ class Run {
         return section >= firstSection && section <= lastSection && highest(outcome) > BigInt(maxSeq);
       });
       if (above !== undefined)
-        this.#violations.push(`uid ${above.uid} got ${highest(above.outcome)}, above the committed maxSeq ${maxSeq} of its section`);
+        this.#violations.push(
+          `uid ${above.uid} got ${highest(above.outcome)}, above the committed maxSeq ${maxSeq} of its section`,
+        );
     }
     await until('all stores are at the same index', AGREE_LIMIT_MS, async () => {
       const statuses = await Promise.all(this.#world.stores.map((name) => cluster.storeStatus(name)));
       const byIndex = new Map<bigint, Set<string>>();
-      for (const { appliedIndex, stateHash } of statuses) byIndex.set(appliedIndex, (byIndex.get(appliedIndex) ?? new Set()).add(stateHash));
-      for (const [index, hashes] of byIndex) if (hashes.size > 1) this.#violations.push(`stores differ at index ${index}: ${[...hashes].join(' ')}`);
+      for (const { appliedIndex, stateHash } of statuses)
+        byIndex.set(appliedIndex, (byIndex.get(appliedIndex) ?? new Set()).add(stateHash));
+      for (const [index, hashes] of byIndex)
+        if (hashes.size > 1) this.#violations.push(`stores differ at index ${index}: ${[...hashes].join(' ')}`);
       return byIndex.size === 1 || this.#violations.length > 0 || undefined;
     });
   }
@@ -271,19 +301,32 @@ class Run {
     if (this.#history.openCount > 0) this.#invalid.push(`${this.#history.openCount} operations never ended`);
     const verdict = this.#setMap?.verdict();
     if (verdict?.type === 'illegal')
-      this.#violations.push(`compare-and-set on the stores is not linearizable: stuck at ${JSON.stringify(this.#setMap?.calls[verdict.stuckAt])}`);
+      this.#violations.push(
+        'compare-and-set on the stores is not linearizable: ' +
+          `stuck at ${JSON.stringify(this.#setMap?.calls[verdict.stuckAt])}`,
+      );
     if (verdict?.type === 'unknown') this.#invalid.push(`compare-and-set on the stores: ${verdict.why}`);
   }
 
   #save(out: string, report: RunReport): void {
     mkdirSync(out, { recursive: true });
-    const faults = this.#strikes.map(({ nemesis, what, fromMs, toMs }) => ({ fault: `${nemesis}: ${what}`, fromNs: fromMs * 1e6, toNs: toMs * 1e6 }));
+    const faults = this.#strikes.map(({ nemesis, what, fromMs, toMs }) => ({
+      fault: `${nemesis}: ${what}`,
+      fromNs: fromMs * 1e6,
+      toNs: toMs * 1e6,
+    }));
     const operations = this.#history.all;
     this.#history.save(join(out, 'history.jsonl'), faults);
     const { violations } = checkHistory(operations);
     if (violations.length > 0)
-      writeFileSync(join(out, 'timeline.html'), timelineHtml({ title: `seed ${report.seed}`, violations, operations, faults }));
-    writeFileSync(join(out, 'set-map.jsonl'), (this.#setMap?.calls ?? []).map((call) => `${JSON.stringify(call)}\n`).join(''));
+      writeFileSync(
+        join(out, 'timeline.html'),
+        timelineHtml({ title: `seed ${report.seed}`, violations, operations, faults }),
+      );
+    writeFileSync(
+      join(out, 'set-map.jsonl'),
+      (this.#setMap?.calls ?? []).map((call) => `${JSON.stringify(call)}\n`).join(''),
+    );
     writeFileSync(join(out, 'report.json'), JSON.stringify(report, undefined, 2));
   }
 

@@ -85,7 +85,11 @@ describe('the life cycle of two sets', function () {
       run(home, `set add west --seeds ${rehearsal.storeEndpoints} --replaces ${west.clusterId} --yes`),
     ]);
     await rehearsal.killAll();
-    expect([imported.code, linked.code, linked.stderr.includes('is a rehearsal')], linked.stderr).to.deep.equal([2, 2, true]);
+    expect([imported.code, linked.code, linked.stderr.includes('is a rehearsal')], linked.stderr).to.deep.equal([
+      2,
+      2,
+      true,
+    ]);
     expect(await post(home, 'keys:next', { key: KEY })).to.equal(keySeqs.at(-1)! + 1n);
   });
 
@@ -109,7 +113,10 @@ describe('the life cycle of two sets', function () {
     expect((await ok(west, 'keys show')).stdout).to.include('serves no keys');
     const add = `set add west --seeds ${west.storeEndpoints} --yes`;
     const refused = await run(home, add);
-    expect([refused.code, refused.stderr.includes(`--replaces ${replaced.clusterId}`)], refused.stderr).to.deep.equal([2, true]);
+    expect([refused.code, refused.stderr.includes(`--replaces ${replaced.clusterId}`)], refused.stderr).to.deep.equal([
+      2,
+      true,
+    ]);
     await ok(home, `${add} --replaces ${replaced.clusterId}`);
     await expectLinked();
   });
@@ -127,7 +134,15 @@ describe('the life cycle of two sets', function () {
     // The directory as it was before the last link stands for a survivor that was behind.
     rmSync(home.dataDirOf('store-1'), { recursive: true });
     renameSync(`${home.path('restored')}/store-1`, home.dataDirOf('store-1'));
-    const recovered = await home.run('store', 'recover', '--force-new-cluster', '--config', home.configOf('store-1'), '--confirm', home.clusterId);
+    const recovered = await home.run(
+      'store',
+      'recover',
+      '--force-new-cluster',
+      '--config',
+      home.configOf('store-1'),
+      '--confirm',
+      home.clusterId,
+    );
     expect(recovered.code, recovered.stderr).to.equal(0);
     await home.startAll();
     expect((await statusOf(west)).text).to.include('set main has no copy');
@@ -157,8 +172,12 @@ describe('the life cycle of two sets', function () {
 
   async function restore(set: number, file: string, flags = '', allocAddress?: string, bump = 10n ** 9n) {
     const cluster = await prepare(set, allocAddress);
-    const where = `--config ${cluster.configOf('store-1')} --data-dir ${cluster.path('restored')} --confirm ${cluster.clusterId}`;
-    const { code, stderr } = await cluster.run(...`snapshot restore ${file} ${where} --bump ${bump} ${flags}`.trim().split(' '));
+    const where =
+      `--config ${cluster.configOf('store-1')} --data-dir ` +
+      `${cluster.path('restored')} --confirm ${cluster.clusterId}`;
+    const { code, stderr } = await cluster.run(
+      ...`snapshot restore ${file} ${where} --bump ${bump} ${flags}`.trim().split(' '),
+    );
     expect(code, stderr).to.equal(0);
     cpSync(`${cluster.path('restored')}/store-1`, cluster.dataDirOf('store-1'), { recursive: true });
     await cluster.startAll();
@@ -172,7 +191,8 @@ describe('the life cycle of two sets', function () {
   }
 
   async function expectLinked(): Promise<void> {
-    for (const status of await Promise.all([statusOf(home), statusOf(west)])) expect(status, status.text).to.deep.include({ code: 0, sets: [] });
+    for (const status of await Promise.all([statusOf(home), statusOf(west)]))
+      expect(status, status.text).to.deep.include({ code: 0, sets: [] });
     await untilServed();
     await expectOneKeyCounter();
   }

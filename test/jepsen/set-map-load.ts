@@ -40,7 +40,9 @@ export class SetMapLoad {
 
   constructor(options: SetMapLoadOptions) {
     this.#options = options;
-    this.#running = Array.from({ length: options.workers }, (_, at) => this.#work(new SeededRandom(options.seed * 31 + at), at));
+    this.#running = Array.from({ length: options.workers }, (_, at) =>
+      this.#work(new SeededRandom(options.seed * 31 + at), at),
+    );
   }
 
   /** Resolves once every worker has ended its call. */
@@ -90,7 +92,13 @@ export class SetMapLoad {
   async #set(endpoint: string, basedOn: number, port: number): Promise<boolean> {
     const { clusterId, uids, nowNs } = this.#options;
     const own = { name: 'own', firstUid: uids.first, lastUid: uids.last, seeds: [endpoint], clusterId };
-    const far = { name: 'far', firstUid: FAR_UID, lastUid: FAR_UID + 1n, seeds: [`127.0.0.1:${port}`], clusterId: FAR_CLUSTER };
+    const far = {
+      name: 'far',
+      firstUid: FAR_UID,
+      lastUid: FAR_UID + 1n,
+      seeds: [`127.0.0.1:${port}`],
+      clusterId: FAR_CLUSTER,
+    };
     const request = {
       basedOn: BigInt(basedOn),
       sets: setMapToWire({ version: basedOn + 1, home: 'own', sets: [own, far] }),

@@ -15,7 +15,8 @@ describe('two sets, of which one is lost', function () {
   this.timeout(120_000);
   this.bail(true);
   const history = new History();
-  const uidsOf = (set: number): bigint[] => Array.from({ length: SECTIONS }, (_, at) => BigInt(set * SET_SIZE + at * UIDS_PER_SECTION));
+  const uidsOf = (set: number): bigint[] =>
+    Array.from({ length: SECTIONS }, (_, at) => BigInt(set * SET_SIZE + at * UIDS_PER_SECTION));
   let east: TestCluster;
   let west: TestCluster;
   let steady: Steady;
@@ -29,10 +30,25 @@ describe('two sets, of which one is lost', function () {
       TestCluster.start({ stores: 1, allocs: 2, storeConfig: set(0) }),
       TestCluster.start({ stores: 1, allocs: 1, storeConfig: set(1) }),
     ]);
-    const added = await east.run('set', 'add', 'west', '--home', 'east', '--seeds', west.storeEndpoints, '--yes', '--endpoints', east.storeEndpoints);
+    const added = await east.run(
+      'set',
+      'add',
+      'west',
+      '--home',
+      'east',
+      '--seeds',
+      west.storeEndpoints,
+      '--yes',
+      '--endpoints',
+      east.storeEndpoints,
+    );
     expect(added.code, added.stderr).to.equal(0);
     steady = await Steady.start({ endpoints: east.endpoints, uids: [...uidsOf(0), ...uidsOf(1)], history, clients: 2 });
-    await until('every uid of both sets was called', 20_000, () => new Set(steady.samples.map(({ uid }) => uid)).size === 2 * SECTIONS || undefined);
+    await until(
+      'every uid of both sets was called',
+      20_000,
+      () => new Set(steady.samples.map(({ uid }) => uid)).size === 2 * SECTIONS || undefined,
+    );
     await pause(2_000);
   });
 
@@ -58,8 +74,10 @@ describe('two sets, of which one is lost', function () {
     const down = steady.within(fromNs, history.nowNs()).filter(ofEast);
     const lost = steady.samples.filter((sample) => !ofEast(sample) && sample.fromNs > fromNs);
     console.log(
-      `      a whole set killed: ${down.length} calls on the other, ${failedOf(down).length} failed, p99 ${latencyMs(down, 0.99).toFixed(1)} ms, ` +
-        `${latencyMs(quiet, 0.99).toFixed(1)} ms before; ${lost.filter(({ seq }) => seq !== undefined).length} calls on the lost one answered`,
+      `      a whole set killed: ${down.length} calls on the other, ` +
+        `${failedOf(down).length} failed, p99 ${latencyMs(down, 0.99).toFixed(1)} ms, ` +
+        `${latencyMs(quiet, 0.99).toFixed(1)} ms before; ` +
+        `${lost.filter(({ seq }) => seq !== undefined).length} calls on the lost one answered`,
     );
     expect(down.length).to.be.above(100);
     expect(failedOf(down)).to.deep.equal([]);
@@ -70,7 +88,9 @@ describe('two sets, of which one is lost', function () {
     await west.startAll();
     const fromNs = history.nowNs();
     await until('the lost set answers', 60_000, () => {
-      const back = steady.samples.filter(({ uid, seq, fromNs: begun }) => uid >= BigInt(SET_SIZE) && seq !== undefined && begun > fromNs);
+      const back = steady.samples.filter(
+        ({ uid, seq, fromNs: begun }) => uid >= BigInt(SET_SIZE) && seq !== undefined && begun > fromNs,
+      );
       return new Set(back.map(({ uid }) => uid)).size === SECTIONS || undefined;
     });
     await steady.stop();

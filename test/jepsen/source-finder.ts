@@ -1,7 +1,10 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
-/** Whose connection is it that came in on loopback? By the kernel's table of sockets, and the open files of each process. Linux only. */
+/**
+ * Whose connection is it that came in on loopback? By the kernel's table of sockets, and the open files of each
+ * process. Linux only.
+ */
 export class SourceFinder {
   readonly #pids: () => ReadonlyMap<number, string>;
 

@@ -45,7 +45,9 @@ export class Steady {
     readonly paceMs?: number;
   }) {
     const { endpoints, uids, history } = options;
-    const clients = await Promise.all(Array.from({ length: options.clients }, () => SeqClient.connect({ endpoints, timeoutMs: 20_000 })));
+    const clients = await Promise.all(
+      Array.from({ length: options.clients }, () => SeqClient.connect({ endpoints, timeoutMs: 20_000 })),
+    );
     return new Steady(clients, uids, history, options.paceMs ?? PACE_MS);
   }
 
@@ -75,7 +77,14 @@ export class Steady {
       } catch (error) {
         pending.failed(error);
         if (!SeqError.is(error)) throw error;
-        this.samples.push({ uid, fromNs, toNs: this.#history.nowNs(), seq: undefined, skipped: 0n, error: `${error.code}: ${error.message}` });
+        this.samples.push({
+          uid,
+          fromNs,
+          toNs: this.#history.nowNs(),
+          seq: undefined,
+          skipped: 0n,
+          error: `${error.code}: ${error.message}`,
+        });
         await pause(FAILED_PAUSE_MS);
       }
     }

@@ -20,8 +20,8 @@ interface Owned {
 }
 
 /**
- * Load on the StoreSvrs alone, in place of an AllocSvr: it owns every section of the set and raises them at random. What
- * was acknowledged must be there for ever.
+ * Load on the StoreSvrs alone, in place of an AllocSvr: it owns every section of the set and raises them at random.
+ * What was acknowledged must be there for ever.
  */
 export class StoreLoad {
   readonly #client: StoreClient;
@@ -44,7 +44,11 @@ export class StoreLoad {
   }
 
   /** Resolves once all sections are its own and `workers` raise them. */
-  static async start(options: { readonly endpoints: readonly string[]; readonly seed: number; readonly workers: number }): Promise<StoreLoad> {
+  static async start(options: {
+    readonly endpoints: readonly string[];
+    readonly seed: number;
+    readonly workers: number;
+  }): Promise<StoreLoad> {
     const load = new StoreLoad(options.endpoints, options.seed);
     await load.#takeSections();
     load.#workers = [load.#renew(), ...Array.from({ length: options.workers }, () => load.#raise())];
@@ -106,7 +110,8 @@ export class StoreLoad {
       return owned === sectionCount ? assignment.windows : undefined;
     });
     for (const { firstSection, sectionCount: length, epoch, maxSeq } of windows)
-      for (let at = 0; at < length; at += 1) this.#owned.push({ section: (firstSection + at) as SectionId, epoch, base: maxSeq });
+      for (let at = 0; at < length; at += 1)
+        this.#owned.push({ section: (firstSection + at) as SectionId, epoch, base: maxSeq });
   }
 
   async #renew(): Promise<void> {
@@ -128,7 +133,10 @@ export class StoreLoad {
       const { section, epoch, base } = this.#random.pick(this.#owned);
       const to = ((this.acknowledged.get(section) ?? base) + BigInt(1 + this.#random.below(RAISE_STEP_MAX))) as Seq;
       try {
-        const [outcome] = await this.#client.raise({ ...this.#caller, raises: [{ section, epoch, to }] }, { timeoutMs: CALL_TIMEOUT_MS });
+        const [outcome] = await this.#client.raise(
+          { ...this.#caller, raises: [{ section, epoch, to }] },
+          { timeoutMs: CALL_TIMEOUT_MS },
+        );
         if (outcome?.type !== 'raised') throw outcome?.error ?? new Error('no outcome');
         const before = this.acknowledged.get(section) ?? 0n;
         if (to > before) this.acknowledged.set(section, to);

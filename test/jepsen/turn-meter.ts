@@ -28,12 +28,13 @@ function start(): void {
   const first = read();
   let [turnCount, last] = [0, first];
   const endTurn = (end: Reading): void => {
-    if (end.cpuMs - last.cpuMs >= LONG_TURN_MS) long.push({ cpuMs: end.cpuMs - last.cpuMs, fromMs: last.atMs, toMs: end.atMs });
+    if (end.cpuMs - last.cpuMs >= LONG_TURN_MS)
+      long.push({ cpuMs: end.cpuMs - last.cpuMs, fromMs: last.atMs, toMs: end.atMs });
     turnCount += 1;
     last = end;
   };
-  // A turn runs from one poll for I/O to the next. An immediate without a reference fires in every turn and causes none,
-  // but precedes the other immediates. A timer follows them, and is due after every long turn.
+  // A turn runs from one poll for I/O to the next. An immediate without a reference fires in every turn and causes
+  // none, but precedes the other immediates. A timer follows them, and is due after every long turn.
   let polled: Reading | undefined;
   let immediate = setImmediate(onPolled).unref();
   function onPolled(): void {

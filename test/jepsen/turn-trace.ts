@@ -10,7 +10,10 @@ interface Call {
   readonly callees: Map<string, Call>;
 }
 
-/** Tells what ran in a turn of this process, from the samples of V8's profiler. Sampling makes turns about a fifth longer. */
+/**
+ * Tells what ran in a turn of this process, from the samples of V8's profiler. Sampling makes turns about a fifth
+ * longer.
+ */
 export class TurnTrace {
   readonly #session = new Session();
   readonly #samples: { readonly atMs: number; readonly stack: readonly string[] }[] = [];
@@ -66,7 +69,10 @@ export class TurnTrace {
 }
 
 /** Omits the functions through which Node reaches ours. */
-function namesOf({ functionName, url }: Profiler.ProfileNode['callFrame'], { isLeaf }: { readonly isLeaf: boolean }): string[] {
+function namesOf(
+  { functionName, url }: Profiler.ProfileNode['callFrame'],
+  { isLeaf }: { readonly isLeaf: boolean },
+): string[] {
   if (!isLeaf && (url === '' || url.startsWith('node:'))) return [];
   return [url === '' ? functionName : `${basename(url, '.js')}:${functionName}`];
 }

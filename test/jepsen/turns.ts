@@ -25,7 +25,10 @@ export interface LongTurn {
 
 /** Runs a node with turn-meter.ts, so that SIGUSR2 starts and ends measurements. */
 export function meteredPlace({ isTraced = false }): Place {
-  return { host: '127.0.0.1', env: { NODE_OPTIONS: `--import=${METER}`, ...(isTraced && { SEQSVR_TRACE_TURNS: '1' }) } };
+  return {
+    host: '127.0.0.1',
+    env: { NODE_OPTIONS: `--import=${METER}`, ...(isTraced && { SEQSVR_TRACE_TURNS: '1' }) },
+  };
 }
 
 /** Waits until a node has logged the measurement with this index. */

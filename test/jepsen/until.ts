@@ -2,8 +2,15 @@ import { messageOf } from '../../src/base/errors.js';
 
 const POLL_EVERY_MS = 25;
 
-/** Asks again and again until `probe` answers something. Throws with the last thing known when that takes longer than `limitMs`. */
-export async function until<Value>(what: string, limitMs: number, probe: () => Promise<Value | undefined> | Value | undefined): Promise<Value> {
+/**
+ * Asks again and again until `probe` answers something. Throws with the last thing known when that takes longer than
+ * `limitMs`.
+ */
+export async function until<Value>(
+  what: string,
+  limitMs: number,
+  probe: () => Promise<Value | undefined> | Value | undefined,
+): Promise<Value> {
   const endMs = performance.now() + limitMs;
   let last = 'nothing';
   for (;;) {

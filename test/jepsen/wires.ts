@@ -29,7 +29,9 @@ export interface Wires {
   dispose(): void;
 }
 
-/** `cut`, `lost`: packets, or pieces that were taken in and held. `ended`: connections cut in the middle of a message. */
+/**
+ * `cut`, `lost`: packets, or pieces that were taken in and held. `ended`: connections cut in the middle of a message.
+ */
 export interface WireCounts {
   readonly cut: number;
   readonly lost: number;
@@ -54,7 +56,11 @@ export class NamespaceWires implements Wires {
       this.#network.add(name);
       this.#names.push(name);
     }
-    return { host: this.#network.hostOf(name), prefix: this.#network.prefixOf(name), ...(this.#isProxied && { listenHost: '127.0.0.1' }) };
+    return {
+      host: this.#network.hostOf(name),
+      prefix: this.#network.prefixOf(name),
+      ...(this.#isProxied && { listenHost: '127.0.0.1' }),
+    };
   }
 
   async front(name: string, route: ProxyRoute): Promise<void> {
@@ -103,7 +109,10 @@ export class NamespaceWires implements Wires {
   }
 }
 
-/** All nodes on loopback, each behind a proxy of this process. Where a connection comes from is told by whose socket it is. */
+/**
+ * All nodes on loopback, each behind a proxy of this process. Where a connection comes from is told by whose socket it
+ * is.
+ */
 export class LoopbackWires implements Wires {
   readonly kind = 'loopback';
   readonly #proxies = new Map<string, Proxy>();
@@ -121,7 +130,9 @@ export class LoopbackWires implements Wires {
   }
 
   async front(name: string, route: ProxyRoute): Promise<void> {
-    const proxy = this.#proxies.get(name) ?? new Proxy({ place: name, sourceOf: (socket) => this.#sources.placeOf(socket) ?? OUTSIDE });
+    const proxy =
+      this.#proxies.get(name) ??
+      new Proxy({ place: name, sourceOf: (socket) => this.#sources.placeOf(socket) ?? OUTSIDE });
     this.#proxies.set(name, proxy);
     await proxy.open(route);
   }
@@ -150,7 +161,8 @@ export class LoopbackWires implements Wires {
   }
 
   counts(): Promise<WireCounts> {
-    const sum = (of: keyof ProxyCounts): number => [...this.#proxies.values()].reduce((total, { counts }) => total + counts[of], 0);
+    const sum = (of: keyof ProxyCounts): number =>
+      [...this.#proxies.values()].reduce((total, { counts }) => total + counts[of], 0);
     return Promise.resolve({ cut: sum('held'), lost: 0, delayed: sum('delayed'), ended: sum('cut') });
   }
 
@@ -170,7 +182,12 @@ class RemoteProxy {
   #orders = 0;
 
   constructor(name: string, prefix: readonly string[]) {
-    const [command, ...args] = [...prefix, process.execPath, join(projectRoot, 'dist', 'test', 'jepsen', 'proxy-main.js'), name];
+    const [command, ...args] = [
+      ...prefix,
+      process.execPath,
+      join(projectRoot, 'dist', 'test', 'jepsen', 'proxy-main.js'),
+      name,
+    ];
     this.#process = spawn(command, args, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] });
     this.#process.on('message', (answer: ProxyAnswer) => this.#waiting.get(answer.id)?.(answer));
   }

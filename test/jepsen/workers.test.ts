@@ -11,7 +11,9 @@ const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
 const WORKERS = 2;
 const KILLS = 5;
-/** The goal is 200 ms; a busy machine is not a broken one, so the test only fails far from it, and well below a lease. */
+/**
+ * The goal is 200 ms; a busy machine is not a broken one, so the test only fails far from it, and well below a lease.
+ */
 const BACK_WITHIN_MS = 1_500;
 
 /** A supervisor that sees its child die says so, and nobody waits for the lease. */
@@ -26,7 +28,10 @@ describe('AllocSvrs under a supervisor', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
-    cluster = await TestCluster.startWorkers({ workers: WORKERS, storeConfig: { geometry, keySlots: 0, raiseBy: 2_000 } });
+    cluster = await TestCluster.startWorkers({
+      workers: WORKERS,
+      storeConfig: { geometry, keySlots: 0, raiseBy: 2_000 },
+    });
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 4, seed: 3 });
     await until('the load flows', 30_000, () => history.operations.length > 200 || undefined);
     workload.expectFaults();
@@ -53,7 +58,9 @@ describe('AllocSvrs under a supervisor', function () {
       });
       const fromNs = history.nowNs();
       process.kill(workerPid(victim), 'SIGKILL');
-      const answers = await Promise.all(sections.map((section) => workload.next(BigInt(section * UIDS_PER_SECTION + 50), 15_000)));
+      const answers = await Promise.all(
+        sections.map((section) => workload.next(BigInt(section * UIDS_PER_SECTION + 50), 15_000)),
+      );
       expect(answers.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
       backMs.push((history.nowNs() - fromNs) / 1e6);
       // Until it was started again and has a share.
@@ -61,7 +68,8 @@ describe('AllocSvrs under a supervisor', function () {
     }
     backMs.sort((one, other) => one - other);
     console.log(
-      `      worker killed with kill -9, ${KILLS} times: its sections serve elsewhere after ${backMs.map((ms) => Math.round(ms)).join(', ')} ms`,
+      `      worker killed with kill -9, ${KILLS} times: ` +
+        `its sections serve elsewhere after ${backMs.map((ms) => Math.round(ms)).join(', ')} ms`,
     );
     expect(backMs.at(-1)).to.be.below(BACK_WITHIN_MS);
   });

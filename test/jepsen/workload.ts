@@ -35,13 +35,18 @@ interface Worker {
   readonly random: SeededRandom;
 }
 
-/** Workers that call next, nextRange, nextMany and current on uids that they share, each with a client of its own, and record it all. */
+/**
+ * Workers that call next, nextRange, nextMany and current on uids that they share, each with a client of its own, and
+ * record it all.
+ */
 export class Workload {
   readonly #options: WorkloadOptions;
   readonly #clients: SeqClient[];
   readonly #running: Promise<void>[];
   #isStopping = false;
-  /** True until the first fault. Then calls are retried inside, and a number that a lost attempt took may be current. */
+  /**
+   * True until the first fault. Then calls are retried inside, and a number that a lost attempt took may be current.
+   */
   #isQuiet = true;
 
   private constructor(options: WorkloadOptions, clients: SeqClient[]) {
@@ -49,14 +54,19 @@ export class Workload {
     this.#clients = clients;
     this.#running = clients.map((client, at) => {
       const isDirect = at < options.workers;
-      const [name, uids] = isDirect ? [`worker-${at + 1}`, shareOf(options.uids, at)] : [gatewayWorkerOf(at - options.workers), options.uids];
+      const [name, uids] = isDirect
+        ? [`worker-${at + 1}`, shareOf(options.uids, at)]
+        : [gatewayWorkerOf(at - options.workers), options.uids];
       return this.#work({ client, name, uids, random: new SeededRandom(options.seed + at) });
     });
   }
 
   static async start(options: WorkloadOptions): Promise<Workload> {
     const { gateways = [], connect = (endpoints) => SeqClient.connect({ endpoints }) } = options;
-    const seeds = [...Array.from({ length: options.workers }, () => options.endpoints), ...gateways.map((address) => [address])];
+    const seeds = [
+      ...Array.from({ length: options.workers }, () => options.endpoints),
+      ...gateways.map((address) => [address]),
+    ];
     const clients = await Promise.all(seeds.map((endpoints) => connect(endpoints)));
     return new Workload(options, clients);
   }
@@ -66,7 +76,10 @@ export class Workload {
     this.#isQuiet = false;
   }
 
-  /** One recorded `next` by a client of the workload, with a budget of its own in ms. Resolves with the number, or the error. */
+  /**
+   * One recorded `next` by a client of the workload, with a budget of its own in ms. Resolves with the number, or the
+   * error.
+   */
   async next(uid: bigint, timeoutMs: number): Promise<bigint | SeqError> {
     const pending = this.#options.history.begin({ client: 'probe', call: 'next', uid, count: 1 });
     try {
@@ -121,7 +134,9 @@ export class Workload {
     const pending = this.#options.history.begin({ client: name, call: 'next', uid, count });
     try {
       const { first, last } =
-        count === 1 ? await client.next(uid, { strict }).then((seq) => ({ first: seq, last: seq })) : await client.nextRange(uid, count);
+        count === 1
+          ? await client.next(uid, { strict }).then((seq) => ({ first: seq, last: seq }))
+          : await client.nextRange(uid, count);
       pending.numbers(first, last);
       return true;
     } catch (error) {
@@ -148,7 +163,9 @@ export class Workload {
 
   /** From where the counter is about to stand, a little further. */
   async #advance({ client, name, random }: Worker, uid: bigint): Promise<boolean> {
-    const known = this.#options.history.operations.findLast((operation) => operation.uid === uid && operation.outcome.type === 'numbers')?.outcome;
+    const known = this.#options.history.operations.findLast(
+      (operation) => operation.uid === uid && operation.outcome.type === 'numbers',
+    )?.outcome;
     const to = (known?.type === 'numbers' ? known.last : 0n) + BigInt(1 + random.below(ADVANCE_MAX));
     const pending = this.#options.history.begin({ client: name, call: 'advance', uid, count: 0, to });
     try {
@@ -180,14 +197,22 @@ export function gatewayWorkerOf(index: number): string {
 }
 
 /** How a stretch of time went for `next`: of the calls that were under way in it. */
-export function summaryOf(operations: readonly Operation[], { fromNs, toNs }: { readonly fromNs: number; readonly toNs: number }) {
-  const within = operations.filter(({ call, invokedNs, returnedNs }) => call === 'next' && invokedNs <= toNs && returnedNs >= fromNs);
+export function summaryOf(
+  operations: readonly Operation[],
+  { fromNs, toNs }: { readonly fromNs: number; readonly toNs: number },
+) {
+  const within = operations.filter(
+    ({ call, invokedNs, returnedNs }) => call === 'next' && invokedNs <= toNs && returnedNs >= fromNs,
+  );
   const failed = within.filter(({ outcome }) => outcome.type !== 'numbers');
   const longestNs = within.reduce((longest, { invokedNs, returnedNs }) => Math.max(longest, returnedNs - invokedNs), 0);
   return { count: within.length, failed, longestMs: Math.round(longestNs / 1e6) };
 }
 
-/** Every fourth worker calls on all uids, the others on a third each: those go on while another third is down, and no uid is one worker's. */
+/**
+ * Every fourth worker calls on all uids, the others on a third each: those go on while another third is down, and no
+ * uid is one worker's.
+ */
 function shareOf(uids: readonly bigint[], at: number): readonly bigint[] {
   const third = (at % 4) - 1;
   return third < 0 ? uids : uids.filter((_, place) => Math.floor((place * 3) / uids.length) === third);

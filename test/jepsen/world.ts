@@ -40,7 +40,10 @@ export interface WorldOptions {
   readonly inNamespaces: boolean;
 }
 
-/** A real cluster and all that can go wrong with it. Nodes that end by themselves are started again, as a service manager would, and noted. */
+/**
+ * A real cluster and all that can go wrong with it. Nodes that end by themselves are started again, as a service
+ * manager would, and noted.
+ */
 export class World {
   readonly cluster: TestCluster;
   readonly wires: Wires;
@@ -53,7 +56,12 @@ export class World {
   #isEnding = false;
   #joiners: number;
 
-  private constructor(parts: { cluster: TestCluster; wires: Wires; folder: string; disks: ReadonlyMap<string, FaultyDisk> }) {
+  private constructor(parts: {
+    cluster: TestCluster;
+    wires: Wires;
+    folder: string;
+    disks: ReadonlyMap<string, FaultyDisk>;
+  }) {
     this.cluster = parts.cluster;
     this.wires = parts.wires;
     this.#folder = parts.folder;
@@ -68,7 +76,9 @@ export class World {
     const library = needs.has('shim') ? buildShim(folder) : undefined;
     const disks = new Map<string, FaultyDisk>();
     let pids = (): ReadonlyMap<number, string> => new Map();
-    const wires = inNamespaces ? new NamespaceWires({ isProxied: needs.has('proxy') }) : new LoopbackWires(() => pids());
+    const wires = inNamespaces
+      ? new NamespaceWires({ isProxied: needs.has('proxy') })
+      : new LoopbackWires(() => pids());
     try {
       const cluster = await TestCluster.start({
         stores,
@@ -167,14 +177,22 @@ export class World {
         await this.cluster.start(name);
       } catch (error) {
         if (attempt === tries)
-          throw new Error(`${name} does not start: ${messageOf(error)}\n${this.cluster.lastLines(name, LINES_LOOKED_AT)}`, { cause: error });
+          throw new Error(
+            `${name} does not start: ${messageOf(error)}\n${this.cluster.lastLines(name, LINES_LOOKED_AT)}`,
+            { cause: error },
+          );
       }
     }
   }
 
-  /** A store that came up after its disk was in trouble: when it is quarantined, the operator's command makes it a new member. True when that was needed. */
+  /**
+   * A store that came up after its disk was in trouble: when it is quarantined, the operator's command makes it a new
+   * member. True when that was needed.
+   */
   async mend(store: string): Promise<boolean> {
-    const { quarantine } = await until(`${store} says how it is`, WHOLE_LIMIT_MS, () => this.cluster.storeStatus(store));
+    const { quarantine } = await until(`${store} says how it is`, WHOLE_LIMIT_MS, () =>
+      this.cluster.storeStatus(store),
+    );
     if (quarantine === undefined) return false;
     await this.seqctl('member', 'replace', store, '--yes');
     return true;
@@ -183,14 +201,23 @@ export class World {
   /** A command of an operator that must work. It may meet an election, so it is given three times. */
   async seqctl(...args: readonly string[]): Promise<string> {
     for (let attempt = 1; ; attempt += 1) {
-      const { code, stdout, stderr } = await this.cluster.run(...args, '-o', 'json', '--endpoints', this.cluster.storeEndpoints);
+      const { code, stdout, stderr } = await this.cluster.run(
+        ...args,
+        '-o',
+        'json',
+        '--endpoints',
+        this.cluster.storeEndpoints,
+      );
       if (code === 0) return stdout;
       if (attempt === 3) throw new Error(`seqctl ${args.join(' ')} ended with ${code}: ${stdout}${stderr}`);
       await pause(1_000);
     }
   }
 
-  /** Resolves once nothing is wrong: every node runs, every store is a voter that counts, every AllocSvr serves. Stores that are quarantined are replaced. */
+  /**
+   * Resolves once nothing is wrong: every node runs, every store is a voter that counts, every AllocSvr serves. Stores
+   * that are quarantined are replaced.
+   */
   async untilWhole(): Promise<void> {
     let last = '';
     await until(`the cluster is whole`, WHOLE_LIMIT_MS, async () => {
@@ -226,14 +253,16 @@ export class World {
       if (member?.role !== 'voter') return `${name} is no voter: ${member?.role ?? 'no member'}`;
     }
     if (unassignedCount > 0) return `${unassignedCount} sections have no owner`;
-    for (const name of this.allocs) if (!(await this.cluster.allocStatus(name)).isServing) return `${name} does not serve`;
+    for (const name of this.allocs)
+      if (!(await this.cluster.allocStatus(name)).isServing) return `${name} does not serve`;
     return '';
   }
 
   /** The service manager: starts again what ended by itself. */
   async #watchOver(): Promise<void> {
     while (!this.#isEnding) {
-      for (const name of this.nodes) if (!this.#held.has(name) && !this.cluster.isRunning(name)) await this.#startAgain(name);
+      for (const name of this.nodes)
+        if (!this.#held.has(name) && !this.cluster.isRunning(name)) await this.#startAgain(name);
       await pause(LOOK_EVERY_MS);
     }
   }
@@ -242,7 +271,9 @@ export class World {
     const lines = this.cluster.lastLines(name, LINES_LOOKED_AT);
     const isBug = /InvariantError|TypeError|RangeError|ReferenceError|unhandled/i.test(lines);
     this.endings.push({ name, end: String(this.cluster.endOf(name)), lastLine: lines.split('\n').at(-1) ?? '', isBug });
-    await this.cluster.start(name).catch((error: unknown) => console.error(`      ${name} was started again, and ${messageOf(error)}`));
+    await this.cluster
+      .start(name)
+      .catch((error: unknown) => console.error(`      ${name} was started again, and ${messageOf(error)}`));
   }
 }
 
@@ -262,7 +293,10 @@ function clockEnv(folder: string, name: string): Record<string, string> {
 /** Several libraries to load before, one after the other. */
 function merge(parts: readonly Readonly<Record<string, string>>[]): Record<string, string> {
   const preloads = parts.flatMap(({ LD_PRELOAD }) => LD_PRELOAD ?? []);
-  return { ...Object.assign({}, ...parts), ...(preloads.length > 0 && { LD_PRELOAD: preloads.join(':') }) } as Record<string, string>;
+  return { ...Object.assign({}, ...parts), ...(preloads.length > 0 && { LD_PRELOAD: preloads.join(':') }) } as Record<
+    string,
+    string
+  >;
 }
 
 function offset(seconds: number): string {

@@ -25,7 +25,8 @@ describe('chart:', function () {
   let caller: Caller;
   let isInstalled = false;
   const seqctl = (words: string): Promise<string> => cluster.run(`${SEQCTL_FUNCTION}\nseqctl ${words}`);
-  const namesIn = async (noun: string): Promise<string[]> => (await seqctl(`${noun} list --output id`)).split('\n').sort();
+  const namesIn = async (noun: string): Promise<string[]> =>
+    (await seqctl(`${noun} list --output id`)).split('\n').sort();
   const planned = async (context: Mocha.Context, step: () => Promise<unknown>): Promise<string[]> =>
     deletedDuring(cluster, () => undisturbed(context, cluster, caller, step));
 
@@ -46,7 +47,8 @@ describe('chart:', function () {
     expect(await seqctl('cluster status')).to.include('is healthy');
     const zones = nodePods(cluster).map(({ spec }) => NODES.get(spec.nodeName!));
     expect([new Set(zones.slice(0, 3)).size, new Set(zones.slice(3)).size]).to.deep.equal([3, 3]);
-    const dial = (pod: string): string => `kubectl --namespace apps exec ${pod} -- timeout 2 bash -c ': > /dev/tcp/seqsvr.seqsvr/7091'`;
+    const dial = (pod: string): string =>
+      `kubectl --namespace apps exec ${pod} -- timeout 2 bash -c ': > /dev/tcp/seqsvr.seqsvr/7091'`;
     await until('the Service leads to an AllocSvr', WAIT_LIMIT_MS, () => cluster.run(dial('inside')));
     expect((await cluster.attempt(dial('outside'))).code).to.equal(124);
   });
@@ -54,7 +56,9 @@ describe('chart:', function () {
   for (const role of ['alloc', 'store']) {
     it(`stops a bad config at the first ${role} pod, and rolls it back`, async function () {
       const deleted = await planned(this, async () => {
-        const { code, text } = await cluster.attempt(procedureOf('Change the config', { SETTING: `${role}.config.misspelt=1` }));
+        const { code, text } = await cluster.attempt(
+          procedureOf('Change the config', { SETTING: `${role}.config.misspelt=1` }),
+        );
         expect(code, text).to.equal(1);
         expect(text).to.include('misspelt').and.include('keeps crashing');
         await cluster.run(procedureOf('Roll back'));
@@ -65,11 +69,17 @@ describe('chart:', function () {
   }
 
   it('upgrades the stores first, and rolls back the AllocSvrs first', async function () {
-    const tags = (): string[] => [...new Set(nodePods(cluster).map(({ spec }) => spec.containers[0]!.image.split(':').at(-1)!))];
+    const tags = (): string[] => [
+      ...new Set(nodePods(cluster).map(({ spec }) => spec.containers[0]!.image.split(':').at(-1)!)),
+    ];
     const before = tags();
-    expect(rolesOf(await planned(this, () => cluster.run(procedureOf('Upgrade', { VERSION: 'next' }))))).to.deep.equal(STORES_FIRST);
+    expect(rolesOf(await planned(this, () => cluster.run(procedureOf('Upgrade', { VERSION: 'next' }))))).to.deep.equal(
+      STORES_FIRST,
+    );
     expect(tags()).to.deep.equal(['next']);
-    expect(rolesOf(await planned(this, () => cluster.run(procedureOf('Roll back'))))).to.deep.equal(STORES_FIRST.toReversed());
+    expect(rolesOf(await planned(this, () => cluster.run(procedureOf('Roll back'))))).to.deep.equal(
+      STORES_FIRST.toReversed(),
+    );
     expect(tags()).to.deep.equal(before);
   });
 
@@ -89,7 +99,9 @@ describe('chart:', function () {
         expect(second.text).to.include(`${down} is not ready`);
         const refusal = await cluster.attempt(`${SEQCTL_FUNCTION}\nseqctl cluster can-stop seqsvr-store-2`);
         expect(refusal.code, refusal.text).to.equal(5);
-        const eviction = await cluster.attempt(`kubectl drain ${nodeOf('seqsvr-store-1')} --delete-emptydir-data --dry-run=server --timeout 2s`);
+        const eviction = await cluster.attempt(
+          `kubectl drain ${nodeOf('seqsvr-store-1')} --delete-emptydir-data --dry-run=server --timeout 2s`,
+        );
         expect(eviction.text).to.include('disruption budget');
       });
       await cluster.run(`kubectl uncordon ${nodes}`);
@@ -116,7 +128,11 @@ describe('chart:', function () {
   it('scales the AllocSvrs up and down', async function () {
     const deleted = await planned(this, async () => {
       await cluster.run(procedureOf('Add an AllocSvr'));
-      await until('the new AllocSvr owns sections', WAIT_LIMIT_MS, async () => (await seqctl('section list')).match('seqsvr-alloc-3') ?? undefined);
+      await until(
+        'the new AllocSvr owns sections',
+        WAIT_LIMIT_MS,
+        async () => (await seqctl('section list')).match('seqsvr-alloc-3') ?? undefined,
+      );
       await cluster.run(procedureOf('Remove an AllocSvr'));
     });
     expect(deleted).to.deep.equal([]);
@@ -126,7 +142,8 @@ describe('chart:', function () {
 
   it('takes no other pod while a new AllocSvr cannot start, and repairs it', async function () {
     await cluster.run(
-      'RELEASE=seqsvr ALLOCS=4 deploy/k8s/overlays/tls/secrets.sh certificates | sh; helm get values seqsvr --output yaml > good.yaml',
+      'RELEASE=seqsvr ALLOCS=4 deploy/k8s/overlays/tls/secrets.sh certificates | sh; ' +
+        'helm get values seqsvr --output yaml > good.yaml',
     );
     const grow = 'helm upgrade seqsvr deploy/helm/seqsvr --values good.yaml --set alloc.replicas=4';
     const rollout = 'kubectl wait pod/seqsvr-alloc-3 --for create --timeout 5m; deploy/rollout.sh seqsvr';
@@ -155,8 +172,12 @@ describe('chart:', function () {
   it('replaces a lost volume while the other pods keep running', async function () {
     const lost = 'seqsvr-store-0';
     const deleted = await planned(this, async () => {
-      await cluster.run(`kubectl delete pvc/data-${lost} pod/${lost}; kubectl wait pod/${lost} --for create --timeout 5m`);
-      await until('the empty store runs', WAIT_LIMIT_MS, () => cluster.kubelet.workerOf('seqsvr', lost)?.runs.get('store'));
+      await cluster.run(
+        `kubectl delete pvc/data-${lost} pod/${lost}; kubectl wait pod/${lost} --for create --timeout 5m`,
+      );
+      await until('the empty store runs', WAIT_LIMIT_MS, () =>
+        cluster.kubelet.workerOf('seqsvr', lost)?.runs.get('store'),
+      );
       await cluster.run(procedureOf('A lost volume'));
     });
     expect(deleted).to.deep.equal([lost]);

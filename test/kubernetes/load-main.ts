@@ -1,4 +1,5 @@
-// Runs in an application's pod. It reads its options as one line, prints a line once the load flows, and prints the report after the next line.
+// Runs in an application's pod. It reads its options as one line, prints a line once the load flows, and prints the
+// report after the next line.
 import { createInterface } from 'node:readline';
 import { SteadyLoad } from '../deploy/steady-load.js';
 

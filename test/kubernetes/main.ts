@@ -18,7 +18,15 @@ Runs the procedures of the Kubernetes pages under load, on a real control plane 
   --keep-logs  keep the logs after a success too
   --help       this`;
 
-const KUBERNETES_TOOLS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-proxy', 'kubectl', 'helm'];
+const KUBERNETES_TOOLS = [
+  'etcd',
+  'kube-apiserver',
+  'kube-controller-manager',
+  'kube-scheduler',
+  'kube-proxy',
+  'kubectl',
+  'helm',
+];
 const TOOLS = [...KUBERNETES_TOOLS, 'ip', 'nft', 'unshare', 'nsenter', 'setpriv', 'chroot', 'openssl'];
 /** The suite sees no network but its own, and its processes and mounts end with it. */
 const ISOLATION = ['--net', '--mount', '--pid', '--mount-proc', '--kill-child'];
@@ -46,11 +54,22 @@ async function main(args: readonly string[]): Promise<number> {
 
   const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
   const texts = values.short ? SHORT_CASES : values.only;
-  const selection = texts === undefined ? [] : ['--grep', texts.map((text) => text.replaceAll(/[^\w ]/g, String.raw`\$&`)).join('|')];
+  const selection =
+    texts === undefined ? [] : ['--grep', texts.map((text) => text.replaceAll(/[^\w ]/g, String.raw`\$&`)).join('|')];
   const flags = ['--reporter', './test/compat/reporter.mjs', '--exit', '--fail-zero', ...selection];
-  const mocha = [process.execPath, '--enable-source-maps', 'node_modules/mocha/bin/mocha.js', 'dist/test/kubernetes/*.kube.js', ...flags];
+  const mocha = [
+    process.execPath,
+    '--enable-source-maps',
+    'node_modules/mocha/bin/mocha.js',
+    'dist/test/kubernetes/*.kube.js',
+    ...flags,
+  ];
   const env = { ...process.env, [LOGS_VARIABLE]: logs, [SHORT_VARIABLE]: `${values.short}` };
-  const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...ISOLATION, ...mocha], { cwd: projectRoot, stdio: 'inherit', env });
+  const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...ISOLATION, ...mocha], {
+    cwd: projectRoot,
+    stdio: 'inherit',
+    env,
+  });
   for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => child.kill('SIGKILL'));
   const code = await exitCodeOf(child);
   if (code === 0 && !values['keep-logs']) rmSync(logs, { recursive: true });
@@ -62,9 +81,13 @@ function whatIsMissing(): string | undefined {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'root on Linux';
   const absent = TOOLS.filter((tool) => !hasTool(tool));
   if (absent.length > 0) return `${absent.join(', ')} on the PATH (see docs/kubernetes.md)`;
-  const nat = 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; }; add rule ip t c ct state new dnat to 10.0.0.1';
+  const nat =
+    'add table ip t; add chain ip t c { type nat hook prerouting priority 0; ' +
+    '}; add rule ip t c ct state new dnat to 10.0.0.1';
   const trial = spawnSync('unshare', [...ISOLATION, 'nft', nat], { encoding: 'utf8' });
-  return trial.status === 0 ? undefined : `the right to create namespaces, and a kernel with NAT: ${trial.stderr.trim()}`;
+  return trial.status === 0
+    ? undefined
+    : `the right to create namespaces, and a kernel with NAT: ${trial.stderr.trim()}`;
 }
 
 main(process.argv.slice(2)).then(

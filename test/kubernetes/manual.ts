@@ -17,7 +17,9 @@ for (const page of PAGES) {
 /** The manual's definition of the shell function `seqctl`. */
 export const SEQCTL_FUNCTION = BLOCKS.get('Run seqctl')!.join('\n');
 
-/** The blocks below a heading, each ready to run. `values` replaces the examples in lines of the form `NAME=example`. */
+/**
+ * The blocks below a heading, each ready to run. `values` replaces the examples in lines of the form `NAME=example`.
+ */
 export function stepsOf(heading: string, values: Readonly<Record<string, string>> = {}): string[] {
   let scripts = BLOCKS.get(heading);
   if (scripts === undefined) throw new Error(`the Kubernetes pages have no commands below "${heading}"`);

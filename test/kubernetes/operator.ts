@@ -33,7 +33,9 @@ let started: Promise<Cluster> | undefined;
 export async function emptyCluster(): Promise<Cluster> {
   const cluster = await (started ??= startCluster());
   await cluster.run(`
-    if kubectl get namespace seqsvr; then kubectl --namespace seqsvr delete statefulsets,deployments,pods --all --grace-period 1 --wait=false; fi
+    if kubectl get namespace seqsvr; then
+      kubectl --namespace seqsvr delete statefulsets,deployments,pods --all --grace-period 1 --wait=false
+    fi
     kubectl delete namespace seqsvr --ignore-not-found
     kubectl uncordon ${[...NODES.keys()].join(' ')}
     rm -rf certificates orders`);
@@ -41,10 +43,17 @@ export async function emptyCluster(): Promise<Cluster> {
 }
 
 /** Runs a planned step under load, and throws if a call failed, a number jumped or a reader waited. */
-export async function undisturbed(context: Mocha.Context, cluster: Cluster, caller: Caller, step: () => Promise<unknown>): Promise<void> {
+export async function undisturbed(
+  context: Mocha.Context,
+  cluster: Cluster,
+  caller: Caller,
+  step: () => Promise<unknown>,
+): Promise<void> {
   const { pod, readerDelayMaxMs = READER_DELAY_MAX_MS, ...options } = caller;
   await cluster.run(`kubectl --namespace apps wait pod/${pod} --for condition=Ready --timeout 5m`);
-  const load = cluster.spawn(`kubectl --namespace apps exec -i ${pod} -- node /opt/seqsvr/dist/test/kubernetes/load-main.js`);
+  const load = cluster.spawn(
+    `kubectl --namespace apps exec -i ${pod} -- node /opt/seqsvr/dist/test/kubernetes/load-main.js`,
+  );
   const errors = text(load.stderr);
   const lines = createInterface(load.stdout)[Symbol.asyncIterator]();
   const nextLine = async (): Promise<string> => {
@@ -64,7 +73,11 @@ export async function undisturbed(context: Mocha.Context, cluster: Cluster, call
 /** The certificate that "Connect an application" has issued. */
 export function applicationTls({ home }: Cluster): ClientTls {
   const read = (file: string): string => readFileSync(join(home, file), 'utf8');
-  return { ca: read('certificates/roots/callers/ca.crt'), cert: read('orders/orders.crt'), key: read('orders/orders.key') };
+  return {
+    ca: read('certificates/roots/callers/ca.crt'),
+    cert: read('orders/orders.crt'),
+    key: read('orders/orders.key'),
+  };
 }
 
 /** The pods of the stores and AllocSvrs, sorted by name. */
@@ -79,7 +92,9 @@ export async function deletedDuring(cluster: Cluster, step: () => Promise<unknow
   const remaining = new Map(nodePods(cluster).map(({ metadata }) => [metadata.uid, metadata.name]));
   const deleted: string[] = [];
   const compare = (): void => {
-    const living = nodePods(cluster).flatMap(({ metadata }) => (metadata.deletionTimestamp === undefined ? [metadata.uid] : []));
+    const living = nodePods(cluster).flatMap(({ metadata }) =>
+      metadata.deletionTimestamp === undefined ? [metadata.uid] : [],
+    );
     for (const [uid, name] of remaining) if (!living.includes(uid) && remaining.delete(uid)) deleted.push(name);
   };
   cluster.api.on('change', compare);
@@ -94,7 +109,8 @@ export function rolesOf(names: readonly string[]): string[] {
 
 /** Waits until so many stores and AllocSvrs exist, and all are ready. */
 export async function untilReady(cluster: Cluster, count: number): Promise<void> {
-  const isReady = ({ status }: Pod): boolean => status.conditions?.some((each) => each.type === 'Ready' && each.status === 'True') ?? false;
+  const isReady = ({ status }: Pod): boolean =>
+    status.conditions?.some((each) => each.type === 'Ready' && each.status === 'True') ?? false;
   await until(`${count} ready pods`, WAIT_LIMIT_MS, () => {
     const pods = nodePods(cluster);
     return pods.length === count && pods.every(isReady) ? true : undefined;

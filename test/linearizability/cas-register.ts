@@ -17,7 +17,8 @@ export const casRegister: Model<string, RegisterInput, RegisterOutput> = {
   isReadOnly: (input, output) => input.type === 'read' || (output.type === 'compared' && !output.isDone),
   step(state, input, output) {
     if (input.type === 'write') return textOf(input.value);
-    if (input.type === 'read') return output === undefined || (output.type === 'read' && textOf(output.value) === state) ? state : undefined;
+    if (input.type === 'read')
+      return output === undefined || (output.type === 'read' && textOf(output.value) === state) ? state : undefined;
     const isEqual = state === textOf(input.from);
     if (output !== undefined && (output.type !== 'compared' || output.isDone !== isEqual)) return undefined;
     return isEqual ? textOf(input.to) : state;

@@ -17,5 +17,7 @@ export const keyValue: Model<string, KeyValueInput, string> = {
   },
   // What a get returned begins with what is there, or with what a put left there.
   isDeadEnd: (state, { input, output }, before) =>
-    input.type === 'get' && !output.startsWith(state) && !before.some(({ type, value }) => type === 'put' && output.startsWith(value)),
+    input.type === 'get' &&
+    !output.startsWith(state) &&
+    !before.some(({ type, value }) => type === 'put' && output.startsWith(value)),
 };

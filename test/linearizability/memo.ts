@@ -6,8 +6,9 @@ const LOAD_MAX = 0.5;
 const BYTES_PER_WORD = 4;
 
 /**
- * The configurations that a search has been in: which calls were placed, as a set of bits, and the state they led to, as its number.
- * Open addressing over 32-bit words. The hash only finds the place: what is there is compared word for word.
+ * The configurations that a search has been in: which calls were placed, as a set of bits, and the state they led to,
+ * as its number. Open addressing over 32-bit words. The hash only finds the place: what is there is compared word for
+ * word.
  */
 export class Memo {
   readonly #stride: number;

@@ -1,12 +1,17 @@
 import type { Call, Model, State } from './model.js';
 import { DEFAULT_LIMITS, type Limits, search, type Verdict } from './search.js';
 
-/** The verdict of a whole history, and the part that gave it: the first illegal one, else the first that ran out of its limits. */
+/**
+ * The verdict of a whole history, and the part that gave it: the first illegal one, else the first that ran out of its
+ * limits.
+ */
 export interface WholeVerdict {
   readonly type: Verdict['type'];
   readonly steps: number;
   /** Undefined when all is well. */
-  readonly part: { readonly key: string; readonly calls: readonly Call<unknown, unknown>[]; readonly verdict: Verdict } | undefined;
+  readonly part:
+    | { readonly key: string; readonly calls: readonly Call<unknown, unknown>[]; readonly verdict: Verdict }
+    | undefined;
 }
 
 /** Steps that each part may take in the first round, and how many times more it may in each that follows. */
@@ -14,9 +19,10 @@ const FIRST_STEPS = 20_000;
 const MORE_STEPS = 4;
 
 /**
- * Checks each object by itself: a history is linearizable exactly when those of its objects are (linearizability is local: Herlihy & Wing,
- * theorem 1), and the cost falls from the product of the parts to their sum. The limits are for each part. In rounds, the hard parts
- * later with more steps: one part that is soon found illegal decides, however hard the others are. The rounds cost a third more at most.
+ * Checks each object by itself: a history is linearizable exactly when those of its objects are (linearizability is
+ * local: Herlihy & Wing, theorem 1), and the cost falls from the product of the parts to their sum. The limits are for
+ * each part. In rounds, the hard parts later with more steps: one part that is soon found illegal decides, however hard
+ * the others are. The rounds cost a third more at most.
  */
 export function searchEach<S extends State, Input, Output>(
   modelOf: (key: string) => Model<S, Input, Output>,
@@ -27,7 +33,11 @@ export function searchEach<S extends State, Input, Output>(
   let left = partsOf(calls, options.keyOf);
   let steps = 0;
   let unknown: WholeVerdict['part'];
-  for (let stepsMax = Math.min(FIRST_STEPS, limits.stepsMax); left.length > 0; stepsMax = Math.min(stepsMax * MORE_STEPS, limits.stepsMax)) {
+  for (
+    let stepsMax = Math.min(FIRST_STEPS, limits.stepsMax);
+    left.length > 0;
+    stepsMax = Math.min(stepsMax * MORE_STEPS, limits.stepsMax)
+  ) {
     const hard: typeof left = [];
     for (const part of left) {
       const verdict = search(modelOf(part.key), part.calls, { ...limits, stepsMax });

@@ -11,7 +11,8 @@ export class LineRecorder<Input, Output> {
   readonly #open = new Map<string, { readonly place: number; readonly input: Input; readonly invokedAt: number }>();
 
   invoke(process: string, input: Input, line: number): void {
-    if (this.#open.has(process)) throw new RecordError(`line ${line}: process ${process} invokes before its last call has ended`);
+    if (this.#open.has(process))
+      throw new RecordError(`line ${line}: process ${process} invokes before its last call has ended`);
     this.#open.set(process, { place: this.#calls.push(undefined) - 1, input, invokedAt: line });
   }
 
@@ -25,7 +26,10 @@ export class LineRecorder<Input, Output> {
     if (output !== 'nothing') this.#calls[place] = { input, output, invokedAt, returnedAt: line };
   }
 
-  /** In the order of invocation. `outputAtEnd`: what a call that is still open returned after the last line; by default nobody knows. */
+  /**
+   * In the order of invocation. `outputAtEnd`: what a call that is still open returned after the last line; by default
+   * nobody knows.
+   */
   calls(outputAtEnd?: Output): Call<Input, Output>[] {
     for (const { place, input, invokedAt } of this.#open.values())
       this.#calls[place] = { input, output: outputAtEnd, invokedAt, returnedAt: Number.POSITIVE_INFINITY };

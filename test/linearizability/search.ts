@@ -18,17 +18,21 @@ const LOOK_AHEAD = 16;
 
 export type Verdict =
   | { readonly type: 'ok'; readonly steps: number }
-  /** `placed`: the longest order that was found, as places in the list of calls. `stuckAt`: the call that had to come next at the latest, and could not. */
+  /**
+   * `placed`: the longest order that was found, as places in the list of calls. `stuckAt`: the call that had to come
+   * next at the latest, and could not.
+   */
   | { readonly type: 'illegal'; readonly steps: number; readonly placed: readonly number[]; readonly stuckAt: number }
   | { readonly type: 'unknown'; readonly steps: number; readonly limit: 'steps' | 'bytes'; readonly why: string };
 
 /**
- * Is there an order of these calls that real time allows and that the model answers so? (Wing & Gong, JPDC 1993, with the memo of Lowe,
- * "Testing for linearizability", 2016.) Iterative: the depth is the number of calls. Exponential in the number of calls that overlap.
+ * Is there an order of these calls that real time allows and that the model answers so? (Wing & Gong, JPDC 1993, with
+ * the memo of Lowe, "Testing for linearizability", 2016.) Iterative: the depth is the number of calls. Exponential in
+ * the number of calls that overlap.
  *
- * Two rules cut branches. A call that is legal now and never changes anything is placed at once and nothing else is tried in its stead: whatever
- * order completes the rest, this call can be moved to its front. And one of unknown outcome that changes nothing is not placed: it need
- * not have happened. A model may cut more (`isDeadEnd`).
+ * Two rules cut branches. A call that is legal now and never changes anything is placed at once and nothing else is
+ * tried in its stead: whatever order completes the rest, this call can be moved to its front. And one of unknown
+ * outcome that changes nothing is not placed: it need not have happened. A model may cut more (`isDeadEnd`).
  */
 export function search<S extends State, Input, Output>(
   model: Model<S, Input, Output>,
@@ -62,7 +66,9 @@ class Search<S extends State, Input, Output> {
     this.#calls = calls;
     this.#limits = limits;
     this.#timeline = new Timeline(calls);
-    this.#readOnly = Uint8Array.from(calls, ({ input, output }) => (output !== undefined && model.isReadOnly?.(input, output) === true ? 1 : 0));
+    this.#readOnly = Uint8Array.from(calls, ({ input, output }) =>
+      output !== undefined && model.isReadOnly?.(input, output) === true ? 1 : 0,
+    );
     this.#words = new Uint32Array(Math.ceil(calls.length / 32));
     this.#memo = new Memo({ wordCount: this.#words.length, bytesMax: limits.bytesMax });
     this.#state = this.#states.numberOf(model.initial);

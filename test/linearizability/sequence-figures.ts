@@ -7,7 +7,10 @@ const UIDS = 100;
 const CLIENTS = 20;
 const RANGE = 50;
 
-/** How long the exact check takes for that many operations of a correct service, beside a plain sort of the same operations by invocation. */
+/**
+ * How long the exact check takes for that many operations of a correct service, beside a plain sort of the same
+ * operations by invocation.
+ */
 export function sequenceFigures(count: number): string {
   const operations = playedOperations(count);
   const sort = costOf(() => operations.toSorted((one, other) => one.invokedNs - other.invokedNs));
@@ -15,7 +18,10 @@ export function sequenceFigures(count: number): string {
   const check = costOf(() => {
     isValid = checkHistory(operations).isValid;
   });
-  return `sequence check: ${count} operations ${isValid ? 'ok' : 'violated'} in ${check}; a plain sort of them by invocation: ${sort}`;
+  return (
+    `sequence check: ${count} operations ${isValid ? 'ok' : 'violated'} in ${check}; ` +
+    `a plain sort of them by invocation: ${sort}`
+  );
 }
 
 /** In the order in which they end, as a recorder has them: ranges, unknown outcomes and exact reads among them. */
@@ -32,7 +38,10 @@ function playedOperations(count: number): Operation[] {
     const invokedNs = id * 1_000 - random.below(10_000);
     const call = { id, client: `w${id % CLIENTS}`, uid, count: size, invokedNs, returnedNs: id * 1_000 + 900 };
     if (size === 0) return { ...call, call: 'current', outcome: { type: 'value', seq: after, exact: true } };
-    const outcome = draw >= 98 ? ({ type: 'unknown', error: 'TIMEOUT' } as const) : ({ type: 'numbers', first: before + 1n, last: after } as const);
+    const outcome =
+      draw >= 98
+        ? ({ type: 'unknown', error: 'TIMEOUT' } as const)
+        : ({ type: 'numbers', first: before + 1n, last: after } as const);
     return { ...call, call: 'next', outcome };
   });
 }

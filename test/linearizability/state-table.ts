@@ -1,6 +1,9 @@
 import type { State } from './model.js';
 
-/** States by number, so that a configuration has a fixed size. A Map compares whole values: equal numbers are equal states. */
+/**
+ * States by number, so that a configuration has a fixed size. A Map compares whole values: equal numbers are equal
+ * states.
+ */
 export class StateTable<S extends State> {
   readonly #numbers = new Map<S, number>();
   readonly #states: S[] = [];

@@ -4,8 +4,9 @@ import type { Call } from './model.js';
 export const END = -1;
 
 /**
- * Invocations and returns in the order of time, as a list from which calls are taken out and put back in O(1) (Wing & Gong; Lowe 4.2).
- * At one instant invocations come before returns, and a call of unknown outcome has no return. Entry 2c is the invocation of call c, 2c + 1 its return.
+ * Invocations and returns in the order of time, as a list from which calls are taken out and put back in O(1) (Wing &
+ * Gong; Lowe 4.2). At one instant invocations come before returns, and a call of unknown outcome has no return. Entry
+ * 2c is the invocation of call c, 2c + 1 its return.
  */
 export class Timeline {
   readonly #next: Int32Array;

@@ -16,7 +16,8 @@ export const USAGE = `npm run model [-- OPTIONS]
   --scope NAME     one of ${Object.keys(SCOPES).join(', ')}, or whole
   --ceilings       only the own ceilings of keys: their scopes, then their mutants
   --mutant NAME    one of ${MUTANTS.join(', ')}
-  --KEY NUMBER     a bound of your own, of ${Object.keys(SMALL).join(', ')}; what is not said is smallest (booleans: 0 or 1)
+  --KEY NUMBER     a bound of your own, of ${Object.keys(SMALL).join(', ')}; what is not said is smallest (booleans: \
+0 or 1)
   --recover N      ask one state in N whether it can get well again (20)`;
 
 const RECOVER_EVERY = 20;
@@ -39,7 +40,8 @@ export function parseArgs(args: readonly string[]): Wanted | undefined {
     else if (key === 'mutant') mutant = mutantOf(value);
     else if (key === 'recover') recoverEvery = wholeOf(key, value, 1);
     else if (Object.hasOwn(SMALL, key))
-      own[key] = typeof SMALL[key as keyof Bounds] === 'boolean' ? wholeOf(key, value, 0) === 1 : wholeOf(key, value, 0);
+      own[key] =
+        typeof SMALL[key as keyof Bounds] === 'boolean' ? wholeOf(key, value, 0) === 1 : wholeOf(key, value, 0);
     else throw new RangeError(`there is no option --${key}\n${USAGE}`);
   }
   const isCustom = base !== undefined || Object.keys(own).length > 0;
@@ -51,9 +53,11 @@ export function parseArgs(args: readonly string[]): Wanted | undefined {
 }
 
 function check({ allocs, sections, uids, lease, terms, raiseBy }: Bounds): void {
-  if (allocs < 1 || allocs > 2 || sections < 1 || sections > 2) throw new RangeError(`allocs and sections are 1 or 2, got ${allocs} and ${sections}`);
+  if (allocs < 1 || allocs > 2 || sections < 1 || sections > 2)
+    throw new RangeError(`allocs and sections are 1 or 2, got ${allocs} and ${sections}`);
   if (uids < 1 || uids > 4) throw new RangeError(`uids are 1 to 4, got ${uids}`);
-  for (const [name, value] of Object.entries({ lease, terms, raiseBy })) if (value < 1) throw new RangeError(`${name} is at least 1, got ${value}`);
+  for (const [name, value] of Object.entries({ lease, terms, raiseBy }))
+    if (value < 1) throw new RangeError(`${name} is at least 1, got ${value}`);
 }
 
 function scopeOf(name: string): Bounds {
@@ -69,6 +73,7 @@ function mutantOf(name: string): Mutant {
 }
 
 function wholeOf(key: string, value: string, min: number): number {
-  if (!/^\d{1,6}$/.test(value) || Number(value) < min) throw new RangeError(`--${key} must be a whole number from ${min}, got ${value}`);
+  if (!/^\d{1,6}$/.test(value) || Number(value) < min)
+    throw new RangeError(`--${key} must be a whole number from ${min}, got ${value}`);
   return Number(value);
 }

@@ -7,7 +7,9 @@ export interface Bounds {
   readonly sections: number;
   /** Uids of each section. */
   readonly uids: number;
-  /** How far the leader's clock may run ahead of an AllocSvr's between any two moments that somebody measures, in ticks. */
+  /**
+   * How far the leader's clock may run ahead of an AllocSvr's between any two moments that somebody measures, in ticks.
+   */
   readonly skew: number;
   /** A lease, in ticks. */
   readonly lease: number;
@@ -43,11 +45,15 @@ export interface Bounds {
 export const TICK_MS = 1_000;
 
 /**
- * Real lease terms whose wait is exactly the lease and `skew` ticks: for while a clock that is slow counts one lease, one that is
- * fast counts lease x (1 + d) / (1 - d), which is lease + skew ticks for this d. Where the lease changes the margin is the skew, so
- * that it is the same for each lease.
+ * Real lease terms whose wait is exactly the lease and `skew` ticks: for while a clock that is slow counts one lease,
+ * one that is fast counts lease x (1 + d) / (1 - d), which is lease + skew ticks for this d. Where the lease changes
+ * the margin is the skew, so that it is the same for each lease.
  */
-export function leaseTermsOf({ lease, skew, leaseChanges }: Pick<Bounds, 'lease' | 'skew' | 'leaseChanges'>): LeaseTerms {
+export function leaseTermsOf({
+  lease,
+  skew,
+  leaseChanges,
+}: Pick<Bounds, 'lease' | 'skew' | 'leaseChanges'>): LeaseTerms {
   if (leaseChanges > 0) return { leaseMs: lease * TICK_MS, driftPpm: 0, marginMs: skew * TICK_MS };
   return { leaseMs: lease * TICK_MS, driftPpm: Math.floor((1e6 * skew) / (2 * lease + skew)), marginMs: 0 };
 }

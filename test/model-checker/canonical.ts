@@ -14,8 +14,9 @@ interface Swap {
 }
 
 /**
- * The one state that stands for all that are the same but for which AllocSvr and which section is which. Sound, for no step and
- * no check prefers one to another: what the planner would pick by its name is tried with every choice (leader-steps.ts).
+ * The one state that stands for all that are the same but for which AllocSvr and which section is which. Sound, for no
+ * step and no check prefers one to another: what the planner would pick by its name is tried with every choice
+ * (leader-steps.ts).
  */
 export class Canonical {
   readonly #world: World;
@@ -65,8 +66,10 @@ export class Canonical {
     to.set(at.staleStore, stale === 0 ? 0 : this.#store(stale - 1, swap) + 1);
     for (let run = 0; run < at.runCount; run += 1) this.#moveRun(state, to, run, swap);
     for (let section = 0; section < bounds.sections; section += 1) {
-      for (let uid = 0; uid < bounds.uids; uid += 1) to.set(at.issued(swap.section(section), uid), state.get(at.issued(section, uid)));
-      for (let name = 0; name < bounds.allocs; name += 1) to.set(at.file(swap.name(name), swap.section(section)), state.get(at.file(name, section)));
+      for (let uid = 0; uid < bounds.uids; uid += 1)
+        to.set(at.issued(swap.section(section), uid), state.get(at.issued(section, uid)));
+      for (let name = 0; name < bounds.allocs; name += 1)
+        to.set(at.file(swap.name(name), swap.section(section)), state.get(at.file(name, section)));
     }
   }
 
@@ -75,7 +78,8 @@ export class Canonical {
     const other = swap.run(run);
     to.set(at.waitAge(other), state.get(at.waitAge(run)));
     const shift = at.status(other) - at.status(run);
-    if (shift !== 0) for (let place = at.status(run); place < at.memory(run, 0); place += 1) to.set(place + shift, state.get(place));
+    if (shift !== 0)
+      for (let place = at.status(run); place < at.memory(run, 0); place += 1) to.set(place + shift, state.get(place));
     // Which AllocSvr it is of means nothing before it was started.
     to.set(at.name(other), state.get(at.status(run)) === 0 ? 0 : swap.name(state.get(at.name(run))));
     to.set(at.call(other), moveCall(state.get(at.call(run)), swap.section));
@@ -131,7 +135,8 @@ export class Canonical {
       if (value === null) return 0;
       return answers.numberOf({
         ...value,
-        windows: value.windows.length === 0 ? [] : moved(value.windows, swap.section).map((window) => windowIn(window, swap)),
+        windows:
+          value.windows.length === 0 ? [] : moved(value.windows, swap.section).map((window) => windowIn(window, swap)),
       });
     });
   }
@@ -164,7 +169,11 @@ function moved<Value>(values: readonly Value[], to: (place: number) => number): 
 
 function windowIn(window: WindowValue | null, swap: Swap): WindowValue | null {
   if (window === null) return null;
-  return { ...window, next: window.next < 0 ? window.next : swap.name(window.next), handoff: handoffIn(window.handoff, swap) };
+  return {
+    ...window,
+    next: window.next < 0 ? window.next : swap.name(window.next),
+    handoff: handoffIn(window.handoff, swap),
+  };
 }
 
 function handoffIn(handoff: HandoffValue | null, swap: Swap): HandoffValue | null {

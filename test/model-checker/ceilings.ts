@@ -100,9 +100,10 @@ const CALLER = callerOf(0, 0);
 const MEMBER = { id: 1, name: 'store', nodeUuid: '', peerAddress: '', address: '' };
 
 /**
- * Visits every state of one key section with own ceilings. The owner may raise any ceiling at any time, which covers every
- * policy. The state machine, the windows, the restore, the counters and the readers' timeline are the product's.
- * Leases are left out: a former owner that goes on serving could have handed out the same numbers before it lost the section.
+ * Visits every state of one key section with own ceilings. The owner may raise any ceiling at any time, which covers
+ * every policy. The state machine, the windows, the restore, the counters and the readers' timeline are the product's.
+ * Leases are left out: a former owner that goes on serving could have handed out the same numbers before it lost the
+ * section.
  */
 export function exploreCeilings(
   bounds: CeilingBounds,
@@ -113,7 +114,9 @@ export function exploreCeilings(
   const stored = { isOwned: true, epoch: 1, base: 0, maxSeq: 1, own: zeros };
   const first: State = { stored, owner: null, raise: null, handoff: null, snapshot: null, last: zeros };
   // A Map visits the entries that are added during its iteration, so this is breadth first.
-  const visited = new Map<string, readonly [parent: string, what: string] | undefined>([[JSON.stringify(first), undefined]]);
+  const visited = new Map<string, readonly [parent: string, what: string] | undefined>([
+    [JSON.stringify(first), undefined],
+  ]);
   for (const text of visited.keys()) {
     try {
       for (const [what, next] of model.stepsFrom(JSON.parse(text) as State)) {
@@ -149,7 +152,10 @@ class CeilingModel {
     else if (stored.isOwned) yield* this.#openSteps(state);
     yield* this.#raiseSteps(state);
     if (stored.epoch >= this.#bounds.epochs) return;
-    yield ['the section is granted', { ...state, stored: this.#granted(stored), owner: null, handoff: stored.isOwned ? null : state.handoff }];
+    yield [
+      'the section is granted',
+      { ...state, stored: this.#granted(stored), owner: null, handoff: stored.isOwned ? null : state.handoff },
+    ];
     if (this.#bounds.restores && snapshot === null) yield ['a snapshot is taken', { ...state, snapshot: stored }];
     if (snapshot !== null) yield ['the snapshot is restored', this.#restored(state, snapshot)];
   }
@@ -162,7 +168,10 @@ class CeilingModel {
     const { ceilings: _, ...withoutCeilings } = window;
     if (last.some((seq) => seq > 0) && !waitsForWriters(this.#mutant === 'unused-by-base' ? withoutCeilings : window))
       throw new Violation('R. Readers wait for the writers of earlier epochs');
-    yield ['the owner opens without counters', opened(this.#open(this.#mutant === 'open-at-base' ? withoutCeilings : window, null))];
+    yield [
+      'the owner opens without counters',
+      opened(this.#open(this.#mutant === 'open-at-base' ? withoutCeilings : window, null)),
+    ];
     if (handoff !== null) yield ['the owner installs the counters', opened(this.#open(window, handoff))];
     // Release 0.2.0 states no cluster level, and skips the fields that it does not know.
     if (this.#windowOf(stored, this.#mutant === 'window-to-old-alloc' ? CEILINGS_LEVEL : undefined) !== undefined)
@@ -177,7 +186,8 @@ class CeilingModel {
       const after = this.#take(owner, slot);
       const seq = after?.cur[slot];
       if (after === undefined || seq === undefined) continue;
-      if (seq <= before) throw new Violation(`0. No number is handed out twice for a uid: ${seq} after ${before} in slot ${slot}`);
+      if (seq <= before)
+        throw new Violation(`0. No number is handed out twice for a uid: ${seq} after ${before} in slot ${slot}`);
       yield [`slot ${slot} gets ${seq}`, { ...state, owner: after, last: last.with(slot, seq) }];
     }
     for (let slot = -1; slot < last.length && state.raise?.epoch !== stored.epoch; slot++) {
@@ -203,25 +213,42 @@ class CeilingModel {
     const after = this.#mutant === 'fold-drops-ceiling' && slot >= 0 ? { ...applied, maxSeq: stored.maxSeq } : applied;
     const isOwn = owner !== null && epoch === stored.epoch;
     // The reply may stay on its way for ever, which is its loss.
-    yield [`the raise to ${to} is applied`, { ...state, stored: after, raise: isOwn ? { ...raise, reply: after.maxSeq } : null }];
+    yield [
+      `the raise to ${to} is applied`,
+      { ...state, stored: after, raise: isOwn ? { ...raise, reply: after.maxSeq } : null },
+    ];
     if (!isOwn || reply === 0) return;
     const own = slot < 0 ? owner.own : owner.own.with(slot, to);
-    yield ['the reply arrives', { ...state, owner: { ...owner, maxSeq: Math.max(owner.maxSeq, reply), own }, raise: null }];
+    yield [
+      'the reply arrives',
+      { ...state, owner: { ...owner, maxSeq: Math.max(owner.maxSeq, reply), own }, raise: null },
+    ];
   }
 
   #granted(stored: Stored): Stored {
     const runs = [{ ...CALLER, firstSection: SECTION, sectionCount: 1 }];
-    return this.#apply(stored, { type: 'assign', arbiterTerm: 1, basedOn: { generation: 1, value: 1 }, runs, reason: '', atMs: 0 });
+    return this.#apply(stored, {
+      type: 'assign',
+      arbiterTerm: 1,
+      basedOn: { generation: 1, value: 1 },
+      runs,
+      reason: '',
+      atMs: 0,
+    });
   }
 
   #released(stored: Stored, trueMax: number): Stored {
-    const releases = [{ firstSection: SECTION, sectionCount: 1, epoch: toEpoch(stored.epoch), trueMax: seqOf(trueMax) }];
+    const releases = [
+      { firstSection: SECTION, sectionCount: 1, epoch: toEpoch(stored.epoch), trueMax: seqOf(trueMax) },
+    ];
     const after = this.#apply(stored, { type: 'release', ...CALLER, generation: 1, releases });
     if (after.isOwned) throw new Violation('the release of an owner is refused');
     return this.#mutant === 'release-undoes-fold' ? { ...after, base: trueMax, maxSeq: trueMax } : after;
   }
 
-  /** Uses the least bump that GUARANTEES.md allows: the largest growth of any counter above its ceiling in the snapshot. */
+  /**
+   * Uses the least bump that GUARANTEES.md allows: the largest growth of any counter above its ceiling in the snapshot.
+   */
   #restored(state: State, snapshot: Stored): State {
     const section = this.#sectionOf(snapshot);
     const bump = Math.max(0, ...state.last.map((seq, slot) => seq - Number(ceilingOf(section, slot))));
@@ -231,27 +258,51 @@ class CeilingModel {
       return this.#read(store);
     });
     // The restore itself is not counted as an epoch. The new generation makes every earlier request stale.
-    const stored = { ...restored, epoch: state.stored.epoch, own: this.#mutant === 'bump-shared-only' ? snapshot.own : restored.own };
+    const stored = {
+      ...restored,
+      epoch: state.stored.epoch,
+      own: this.#mutant === 'bump-shared-only' ? snapshot.own : restored.own,
+    };
     return { ...state, stored, owner: null, raise: null, handoff: null, snapshot: null };
   }
 
   #open({ base, maxSeq, ceilings }: WindowRange, handoff: Counters | null): Owner {
     const installed = handoff === null ? undefined : pagesOf(handoff);
-    const counters = new SectionCounters({ uidCount: this.#slotCount, isKeySection: true, base, maxSeq, ceilings, installed });
+    const counters = new SectionCounters({
+      uidCount: this.#slotCount,
+      isKeySection: true,
+      base,
+      maxSeq,
+      ceilings,
+      installed,
+    });
     return this.#ownerOf(counters, this.#ownOf(ceilings));
   }
 
   #take(owner: Owner, slot: number): Owner | undefined {
     return this.#once(['take', owner, slot], () => {
       const window = { base: seqOf(owner.sharedMax), maxSeq: seqOf(owner.maxSeq) };
-      const counters = new SectionCounters({ uidCount: this.#slotCount, isKeySection: true, ...window, installed: pagesOf(owner) });
-      return counters.next(slot as Slot, 1, seqOf(owner.own[slot] ?? 0)) === undefined ? undefined : this.#ownerOf(counters, owner.own);
+      const counters = new SectionCounters({
+        uidCount: this.#slotCount,
+        isKeySection: true,
+        ...window,
+        installed: pagesOf(owner),
+      });
+      return counters.next(slot as Slot, 1, seqOf(owner.own[slot] ?? 0)) === undefined
+        ? undefined
+        : this.#ownerOf(counters, owner.own);
     });
   }
 
   #ownerOf(counters: SectionCounters, own: readonly number[]): Owner {
     const cur = own.map((_, slot) => Number(counters.current(slot as Slot).seq));
-    return { defaultSeq: Number(counters.defaultSeq), cur, sharedMax: Number(counters.sharedMax), maxSeq: Number(counters.maxSeq), own };
+    return {
+      defaultSeq: Number(counters.defaultSeq),
+      cur,
+      sharedMax: Number(counters.sharedMax),
+      maxSeq: Number(counters.maxSeq),
+      own,
+    };
   }
 
   #windowOf(stored: Stored, knownLevel: number | undefined): WindowRange | undefined {
@@ -274,27 +325,56 @@ class CeilingModel {
     const store = new StoreState();
     const keySlots = { slotCount: this.#slotCount, slotsPerSection: this.#slotCount, secret: new Uint8Array(16) };
     const geometry = { firstUid: 0n, lastUid: 0n, uidsPerSection: 1 };
-    const settings = { clusterId: 'model', generation: 1, lease: DEFAULT_LEASE_TERMS, raiseBy: 1n, members: [], level: CEILINGS_LEVEL };
+    const settings = {
+      clusterId: 'model',
+      generation: 1,
+      lease: DEFAULT_LEASE_TERMS,
+      raiseBy: 1n,
+      members: [],
+      level: CEILINGS_LEVEL,
+    };
     apply(store, { type: 'init', geometry, keySlots, ...settings }, 1);
-    store.setAlloc({ id: CALLER.allocId, incarnation: CALLER.incarnation, address: 'a:1', zone: '', state: 'joined', former: [], dead: [] });
+    store.setAlloc({
+      id: CALLER.allocId,
+      incarnation: CALLER.incarnation,
+      address: 'a:1',
+      zone: '',
+      state: 'joined',
+      former: [],
+      dead: [],
+    });
     store.setSection(SECTION, this.#sectionOf(stored));
     return store;
   }
 
   #sectionOf({ isOwned, epoch, base, maxSeq, own }: Stored): Section {
-    const ceilings = own.flatMap((ceiling, slot) => (ceiling === 0 ? [] : [{ slot: slot as Slot, ceiling: seqOf(ceiling) }]));
-    const numbers = { base: seqOf(base), maxSeq: seqOf(maxSeq), ceilings: ceilings.length === 0 ? undefined : ceilings };
+    const ceilings = own.flatMap((ceiling, slot) =>
+      ceiling === 0 ? [] : [{ slot: slot as Slot, ceiling: seqOf(ceiling) }],
+    );
+    const numbers = {
+      base: seqOf(base),
+      maxSeq: seqOf(maxSeq),
+      ceilings: ceilings.length === 0 ? undefined : ceilings,
+    };
     return { ...UNTOUCHED, owner: isOwned ? CALLER : undefined, epoch: toEpoch(epoch), ...numbers };
   }
 
   #read(store: StoreState): Stored {
     const { owner, epoch, base, maxSeq, ceilings = [] } = store.sections[SECTION] ?? UNTOUCHED;
     if (ceilings.length >= this.#bounds.slots) throw new Violation('a section keeps more own ceilings than its limit');
-    return { isOwned: owner !== undefined, epoch, base: Number(base), maxSeq: Number(maxSeq), own: this.#ownOf(ceilings) };
+    return {
+      isOwned: owner !== undefined,
+      epoch,
+      base: Number(base),
+      maxSeq: Number(maxSeq),
+      own: this.#ownOf(ceilings),
+    };
   }
 
   #ownOf(ceilings: readonly OwnCeiling[] = []): number[] {
-    return Array.from({ length: this.#bounds.slots }, (_, slot) => Number(ceilings.find((own) => own.slot === slot)?.ceiling ?? 0n));
+    return Array.from({ length: this.#bounds.slots }, (_, slot) =>
+      Number(ceilings.find((own) => own.slot === slot)?.ceiling ?? 0n),
+    );
   }
 
   /** Runs the product's code once for each distinct input. */

@@ -1,7 +1,9 @@
 import type { State } from './layout.js';
 import { Violation, type World } from './world.js';
 
-/** What must hold in every state. Invariants 0 and 1 are checked by each call (section-steps.ts). Throws a Violation. */
+/**
+ * What must hold in every state. Invariants 0 and 1 are checked by each call (section-steps.ts). Throws a Violation.
+ */
 export function checkState(world: World, state: State): void {
   const { at, memories, stores } = world;
   const { sections } = stores.valueOf(state.get(at.store));
@@ -15,10 +17,14 @@ export function checkState(world: World, state: State): void {
       const isPresent = owner === run && allocator.epoch === epoch;
       if (!allocator.isSealed && allocator.counters.maxSeq > (isPresent ? maxSeq : base))
         throw new Violation(
-          `2. curSeq <= maxSeq in memory <= maxSeq committed by Raft: run ${run} has ${allocator.counters.maxSeq} in section ${section}`,
+          '2. curSeq <= maxSeq in memory <= maxSeq committed by Raft: ' +
+            `run ${run} has ${allocator.counters.maxSeq} in section ${section}`,
         );
     }
-    if (holderCount > 1) throw new Violation(`3. At most one AllocSvr holds a valid lease on a section: ${holderCount} do on section ${section}`);
+    if (holderCount > 1)
+      throw new Violation(
+        `3. At most one AllocSvr holds a valid lease on a section: ${holderCount} do on section ${section}`,
+      );
   }
 }
 
@@ -32,7 +38,8 @@ export function checkStep({ at, stores }: World, state: State, next: State): voi
     const isRetired = after.epoch > was.epoch || (after.owner < 0 && was.owner >= 0);
     if (after.epoch < was.epoch || after.base < was.base || (after.maxSeq < was.maxSeq && !isRetired))
       throw new Violation(
-        '4. Within a generation, `epoch` and `routingVersion` never go back, and `maxSeq` never does except in the release entry that retires an epoch',
+        '4. Within a generation, `epoch` and `routingVersion` never go back, ' +
+          'and `maxSeq` never does except in the release entry that retires an epoch',
       );
   }
 }

@@ -33,7 +33,11 @@ export interface ExploreOptions {
   /** Gives up beyond that many states. */
   readonly statesMax?: number;
   /** Told after each level. */
-  readonly onLevel?: (progress: { readonly depth: number; readonly stateCount: number; readonly waitingCount: number }) => void;
+  readonly onLevel?: (progress: {
+    readonly depth: number;
+    readonly stateCount: number;
+    readonly waitingCount: number;
+  }) => void;
 }
 
 function textOf({ cells }: State): string {
@@ -44,7 +48,9 @@ function stateOf(text: string): State {
   return new State(Array.from({ length: text.length }, (_, place) => text.charCodeAt(place)));
 }
 
-/** Visits every state that can be reached within the bounds, nearest first. Stops at the first that breaks a promise. */
+/**
+ * Visits every state that can be reached within the bounds, nearest first. Stops at the first that breaks a promise.
+ */
 export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onLevel }: ExploreOptions): Exploration {
   const world = new World(bounds, mutant);
   const canonical = new Canonical(world);
@@ -84,11 +90,15 @@ export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onL
           // Not of mutants: their violations are others.
           if (mutant !== undefined || added % recoverEvery !== 0) return;
           recoveredCount += 1;
-          if (!getsWell(world, found)) throw new Violation('with no fault any more no way leads back to a state in which every section is served');
+          if (!getsWell(world, found))
+            throw new Violation('with no fault any more no way leads back to a state in which every section is served');
         });
       } catch (error) {
         if (!(error instanceof Violation) && !(error instanceof InvariantError)) throw error;
-        return done({ violation: { what: error.message, trace: traceOf(world, canonical, visited, number) }, isWhole: false });
+        return done({
+          violation: { what: error.message, trace: traceOf(world, canonical, visited, number) },
+          isWhole: false,
+        });
       }
       if (stepCount === before) stuckCount += 1;
       if (visited.count > statesMax) return done({ violation: undefined, isWhole: false });
@@ -100,8 +110,8 @@ export function explore({ bounds, mutant, recoverEvery = 1, statesMax = 1e8, onL
 }
 
 /**
- * The steps of a way, in words, and the one that broke a promise. Along the way nothing changes places, so that a name means the same
- * all the time.
+ * The steps of a way, in words, and the one that broke a promise. Along the way nothing changes places, so that a name
+ * means the same all the time.
  */
 function traceOf(world: World, canonical: Canonical, visited: Visited, to: number): readonly string[] {
   const trace: string[] = [];
@@ -110,7 +120,8 @@ function traceOf(world: World, canonical: Canonical, visited: Visited, to: numbe
   for (const number of visited.pathTo(to).slice(1)) {
     let found: { readonly next: State; readonly words: string } | undefined;
     stepsFrom(world, state, (next, ...about) => {
-      if (found === undefined && visited.numberOf(canonical.of(next).cells) === number) found = { next, words: wordsOf(about) };
+      if (found === undefined && visited.numberOf(canonical.of(next).cells) === number)
+        found = { next, words: wordsOf(about) };
     });
     if (found === undefined) throw new RangeError('every state on the way came from the one before');
     trace.push(found.words);
@@ -136,6 +147,8 @@ function lastOf(world: World, state: State): string {
   throw new RangeError('the last step breaks a promise');
 }
 
-function wordsOf([what, run = -1, section = -1]: Parameters<Emit> extends [unknown, ...infer About] ? About : never): string {
+function wordsOf([what, run = -1, section = -1]: Parameters<Emit> extends [unknown, ...infer About]
+  ? About
+  : never): string {
   return `${what}${run < 0 ? '' : ` ${run}`}${section < 0 ? '' : `, section ${section}`}`;
 }

@@ -1,4 +1,6 @@
-/** Values that are alike by their JSON get one number, from 0 in the order in which they came. Values must never change. */
+/**
+ * Values that are alike by their JSON get one number, from 0 in the order in which they came. Values must never change.
+ */
 export class Interner<Value> {
   readonly #values: Value[] = [];
   readonly #numbers = new Map<string, number>();
@@ -31,7 +33,9 @@ export class Interner<Value> {
   }
 }
 
-/** Remembers what a pure function made of each key: the real code runs once for each question, not once for each state. */
+/**
+ * Remembers what a pure function made of each key: the real code runs once for each question, not once for each state.
+ */
 export class Memo<Answer> {
   readonly #answers = new Map<string | number, Answer>();
 

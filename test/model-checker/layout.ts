@@ -55,8 +55,8 @@ export class Layout {
   }
 
   /**
-   * How long the leader has waited for this run, on its clock: since it answered it last, or since it leads; no more than the
-   * longest wait.
+   * How long the leader has waited for this run, on its clock: since it answered it last, or since it leads; no more
+   * than the longest wait.
    */
   waitAge(run: number): number {
     return HEAD_CELLS + run;
@@ -101,8 +101,8 @@ export class Layout {
   }
 
   /**
-   * Where leases differ in length a former one may outlast the last: how far the leader's clock has run ahead of its own, at most,
-   * since any moment at which something was granted that still counts.
+   * Where leases differ in length a former one may outlast the last: how far the leader's clock has run ahead of its
+   * own, at most, since any moment at which something was granted that still counts.
    */
   skew(run: number): number {
     return this.#run(run) + 8;
@@ -158,7 +158,13 @@ export class Layout {
 
   /** The counters in the file of an AllocSvr. */
   file(name: number, section: number): number {
-    return HEAD_CELLS + this.runCount * (1 + this.#runSize) + this.sectionCount * this.uidCount + name * this.sectionCount + section;
+    return (
+      HEAD_CELLS +
+      this.runCount * (1 + this.#runSize) +
+      this.sectionCount * this.uidCount +
+      name * this.sectionCount +
+      section
+    );
   }
 
   #run(run: number): number {

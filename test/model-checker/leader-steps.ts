@@ -9,7 +9,10 @@ import type { DecisionValue, Emit, World } from './world.js';
 export const NEW_LEADER = 'another StoreSvr leads';
 const MOTIVE = { reason: '', atMs: 0 };
 
-/** What the StoreSvrs do by themselves: another leader, decisions of the arbiter, and what people and supervisors tell them. */
+/**
+ * What the StoreSvrs do by themselves: another leader, decisions of the arbiter, and what people and supervisors tell
+ * them.
+ */
 export function leaderSteps(world: World, state: State, emit: Emit): void {
   newLeader(world, state, emit);
   if (isUnready(world, state)) return ready(world, state, emit);
@@ -22,9 +25,9 @@ export function leaderSteps(world: World, state: State, emit: Emit): void {
 }
 
 /**
- * Another leader, at the moment when it has applied an entry of its own term. What the former one had confirmed it may still answer,
- * from what it had applied; a decision of its that was not taken may come to a log later; one that was taken by then is the same as
- * one that was committed just before.
+ * Another leader, at the moment when it has applied an entry of its own term. What the former one had confirmed it may
+ * still answer, from what it had applied; a decision of its that was not taken may come to a log later; one that was
+ * taken by then is the same as one that was committed just before.
  */
 function newLeader(world: World, state: State, emit: Emit): void {
   const { at, bounds, mutant } = world;
@@ -76,14 +79,19 @@ function takeover(world: World, state: State, emit: Emit): void {
   const waitAges = Array.from({ length: at.runCount }, (_, run) => state.get(at.waitAge(run)));
   const found = world.takeovers.of({ store, term: state.get(at.term), waitAges });
   if (found === undefined || found.sections.length === 0) return;
-  if (found.sections.some((section) => (stores.valueOf(store).sections[section]?.epoch ?? 0) >= world.epochsMax)) return;
+  if (found.sections.some((section) => (stores.valueOf(store).sections[section]?.epoch ?? 0) >= world.epochsMax))
+    return;
   for (const takers of choices(found.sections.length, ownersToBe(world, state))) {
     const moves = found.sections.map((section, index) => ({ section, to: takers[index] ?? 0 }));
     const decision: DecisionValue = { term: state.get(at.term), moves, disowned: found.disowned };
     const next = state.copy();
     next.set(at.decision, world.decisions.numberOf(decision));
     next.set(at.isDecisionCurrent, 1);
-    emit(next, `the wait is over: the arbiter proposes ${moves.map(({ section, to }) => `section ${section} to run ${to}`).join(', ')}`);
+    emit(
+      next,
+      'the wait is over: ' +
+        `the arbiter proposes ${moves.map(({ section, to }) => `section ${section} to run ${to}`).join(', ')}`,
+    );
   }
 }
 
@@ -105,13 +113,22 @@ function lateDecision(world: World, state: State, emit: Emit): void {
   next.set(at.oldDecision, 0);
   next.set(at.isOldCurrent, 0);
   const { result } = world.commit(next, commandOf(world, state, at.oldDecision, at.isOldCurrent));
-  emit(next, `the decision of a former term comes to the log and is ${result.type === 'refused' ? 'refused' : 'committed'}`);
+  emit(
+    next,
+    `the decision of a former term comes to the log and is ${result.type === 'refused' ? 'refused' : 'committed'}`,
+  );
 }
 
 function commandOf({ at, decisions }: World, state: State, place: number, isCurrentPlace: number): Command {
   const decision = decisions.valueOf(state.get(place));
   const runs = (decision?.moves ?? []).map(({ section, to }) => runOf(state.get(at.name(to)), section, to));
-  return { type: 'assign', arbiterTerm: decision?.term ?? 0, basedOn: basedOn(state.get(isCurrentPlace) === 1), runs, ...MOTIVE };
+  return {
+    type: 'assign',
+    arbiterTerm: decision?.term ?? 0,
+    basedOn: basedOn(state.get(isCurrentPlace) === 1),
+    runs,
+    ...MOTIVE,
+  };
 }
 
 /** Nothing is waited for where nobody owns a section: the entry is proposed and committed in one step. */
@@ -128,7 +145,8 @@ function planMove(world: World, state: State, emit: Emit): void {
   for (const [section, { owner, epoch, next: planned }] of sectionsOf(world, state)) {
     if (owner === NOBODY || epoch >= world.epochsMax) continue;
     for (const run of ownersToBe(world, state))
-      if (run === owner ? planned !== NOBODY : planned !== run) decide(world, state, { type: 'planMove', section, run }, emit);
+      if (run === owner ? planned !== NOBODY : planned !== run)
+        decide(world, state, { type: 'planMove', section, run }, emit);
   }
 }
 
@@ -151,7 +169,8 @@ function reportDeath(world: World, state: State, emit: Emit): void {
   const { at, stores } = world;
   for (let run = 0; run < at.runCount; run += 1) {
     const name = state.get(at.name(run));
-    if (state.get(at.status(run)) !== DEAD || stores.valueOf(state.get(at.store)).allocs[name]?.dead.includes(run)) continue;
+    if (state.get(at.status(run)) !== DEAD || stores.valueOf(state.get(at.store)).allocs[name]?.dead.includes(run))
+      continue;
     const next = state.copy();
     world.commit(next, { type: 'reportDeath', ...callerOf(run, name), ...MOTIVE });
     emit(next, 'is reported dead: run', run);
@@ -168,13 +187,16 @@ export function processSteps(world: World, state: State, emit: Emit): void {
     next.set(at.crashesLeft, state.get(at.crashesLeft) - 1);
     emit(next, 'crashes: run', run);
   }
-  if (state.get(at.spawnsLeft) > 0) for (let name = 0; name < world.bounds.allocs; name += 1) spawn(world, state, name, emit);
+  if (state.get(at.spawnsLeft) > 0)
+    for (let name = 0; name < world.bounds.allocs; name += 1) spawn(world, state, name, emit);
 }
 
 /** A new run registers. It knows the counters that a former run of it left in its file. */
 function spawn(world: World, state: State, name: number, emit: Emit): void {
   const { at, bounds } = world;
-  const run = Array.from({ length: at.runCount }, (_, each) => each).find((each) => state.get(at.status(each)) === ABSENT);
+  const run = Array.from({ length: at.runCount }, (_, each) => each).find(
+    (each) => state.get(at.status(each)) === ABSENT,
+  );
   if (run === undefined) return;
   const next = state.copy();
   const caller = callerOf(run, name);
@@ -184,13 +206,16 @@ function spawn(world: World, state: State, name: number, emit: Emit): void {
   next.set(at.name(run), name);
   next.set(at.leaseAge(run), bounds.lease);
   next.set(at.newest(run), 1);
-  for (let section = 0; section < bounds.sections; section += 1) next.set(at.kept(run, section), state.get(at.file(name, section)));
+  for (let section = 0; section < bounds.sections; section += 1)
+    next.set(at.kept(run, section), state.get(at.file(name, section)));
   emit(next, `a new run of AllocSvr ${name} registers: run`, run);
 }
 
 /** Newest runs that may be given sections, whether they were heard or not. */
 function ownersToBe({ at, stores }: World, state: State): readonly number[] {
-  return stores.valueOf(state.get(at.store)).allocs.flatMap(({ run, state: standing }) => (standing === 'joined' ? [run] : []));
+  return stores
+    .valueOf(state.get(at.store))
+    .allocs.flatMap(({ run, state: standing }) => (standing === 'joined' ? [run] : []));
 }
 
 function sectionsOf({ at, stores }: World, state: State) {

@@ -32,11 +32,15 @@ function main(args: readonly string[]): number {
     stateCount += found.stateCount;
     if (!found.isWhole || found.stuckCount > 0) failureCount += 1;
     console.log(`  ${found.isWhole && found.stuckCount === 0 ? 'PASS' : 'FAIL'}  ${figuresOf(found, seconds)}`);
-    console.log(`        ${found.stuckCount} stuck; of ${found.recoveredCount.toLocaleString('en')} asked, all can get well again`);
+    console.log(
+      `        ${found.stuckCount} stuck; ` +
+        `of ${found.recoveredCount.toLocaleString('en')} asked, all can get well again`,
+    );
     tellViolation(found);
   }
   if (!isRuleTest) console.log(`${stateCount.toLocaleString('en')} states in all`);
-  for (const mutant of mutants) failureCount += tellMutant(mutant, isCustom ? (scopes[0]?.[1] ?? SMALL) : boundsOf(mutant), isRuleTest) ? 0 : 1;
+  for (const mutant of mutants)
+    failureCount += tellMutant(mutant, isCustom ? (scopes[0]?.[1] ?? SMALL) : boundsOf(mutant), isRuleTest) ? 0 : 1;
   return verdictOf(failureCount + (args.length === 0 ? checkCeilings() : 0));
 }
 
@@ -45,13 +49,18 @@ function checkCeilings(): number {
   let failureCount = 0;
   for (const [name, bounds] of Object.entries(CEILING_SCOPES)) {
     const { stateCount, violation } = exploreCeilings(bounds);
-    console.log(`own ceilings, ${name}: ${violation === undefined ? 'PASS' : 'FAIL'}, ${stateCount.toLocaleString('en')} states`);
+    console.log(
+      `own ceilings, ${name}: ${violation === undefined ? 'PASS' : 'FAIL'}, ${stateCount.toLocaleString('en')} states`,
+    );
     tellViolation({ violation });
     if (violation !== undefined) failureCount += 1;
   }
   for (const [mutant, without] of Object.entries(CEILING_MUTANTS)) {
     const { violation } = exploreCeilings(ceilingBoundsOf(mutant as CeilingMutant), mutant as CeilingMutant);
-    console.log(`  ${mutant.padEnd(22)} ${violation === undefined ? 'NOT FOUND' : `found, ${violation.trace.length} steps`}: ${without}`);
+    console.log(
+      `  ${mutant.padEnd(22)} ${violation === undefined ? 'NOT FOUND' : `found, ${violation.trace.length} steps`}: ` +
+        without,
+    );
     if (violation === undefined) failureCount += 1;
   }
   return failureCount;
@@ -67,7 +76,10 @@ function verdictOf(failureCount: number): number {
 function tellMutant(mutant: Mutant, bounds: Bounds, isTold: boolean): boolean {
   const { seconds, ...found } = timed(() => explore({ bounds, mutant }));
   const outcome = found.violation === undefined ? 'NOT FOUND' : `found, ${found.violation.trace.length} steps`;
-  console.log(`  ${mutant.padEnd(22)} ${outcome}, ${found.stateCount.toLocaleString('en')} states, ${seconds.toFixed(1)} s: ${withoutOf(mutant)}`);
+  console.log(
+    `  ${mutant.padEnd(22)} ${outcome}, ${found.stateCount.toLocaleString('en')} states, ` +
+      `${seconds.toFixed(1)} s: ${withoutOf(mutant)}`,
+  );
   if (isTold) tellViolation(found);
   return found.violation !== undefined;
 }
@@ -80,7 +92,10 @@ function tellViolation({ violation }: Partial<Pick<Exploration, 'violation'>>): 
 
 function figuresOf({ stateCount, stepCount, depth }: Exploration, seconds: number): string {
   const [states, steps] = [stateCount.toLocaleString('en'), stepCount.toLocaleString('en')];
-  return `${states} states, ${steps} transitions, depth ${depth}, ${seconds.toFixed(1)} s, ${(process.memoryUsage().rss / 1e6).toFixed(0)} MB`;
+  return (
+    `${states} states, ${steps} transitions, depth ${depth}, ` +
+    `${seconds.toFixed(1)} s, ${(process.memoryUsage().rss / 1e6).toFixed(0)} MB`
+  );
 }
 
 /** Only what is not smallest is said. */
@@ -90,12 +105,19 @@ function wordsOf(bounds: Bounds): string {
   return said.map(([key, value]) => (value === true ? key : `${key} ${value}`)).join(', ');
 }
 
-function teller(): (progress: { readonly depth: number; readonly stateCount: number; readonly waitingCount: number }) => void {
+function teller(): (progress: {
+  readonly depth: number;
+  readonly stateCount: number;
+  readonly waitingCount: number;
+}) => void {
   let toldAtMs = processorMs();
   return ({ depth, stateCount, waitingCount }) => {
     if (processorMs() - toldAtMs < TELL_EVERY_MS) return;
     toldAtMs = processorMs();
-    console.log(`        depth ${depth}: ${stateCount.toLocaleString('en')} states, ${waitingCount.toLocaleString('en')} of them new`);
+    console.log(
+      `        depth ${depth}: ${stateCount.toLocaleString('en')} states, ` +
+        `${waitingCount.toLocaleString('en')} of them new`,
+    );
   };
 }
 

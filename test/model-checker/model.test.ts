@@ -8,7 +8,12 @@ import { boundsOf, MUTANTS, withoutOf } from './mutants.js';
 const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {
   'leases and takeovers': {},
   'two sections that share leases': { sections: 2, epochs: 2 },
-  'every stage of a renewal, two leaders, processes that stop in the middle of a call': { isFine: true, pauses: true, terms: 2, epochs: 2 },
+  'every stage of a renewal, two leaders, processes that stop in the middle of a call': {
+    isFine: true,
+    pauses: true,
+    terms: 2,
+    epochs: 2,
+  },
   'counters that change hands': { moves: 1, epochs: 2 },
   'a process that crashes': { crashes: 1, epochs: 2 },
 };
@@ -61,7 +66,9 @@ describe('own ceilings of keys, in every order within small bounds', function ()
 
   for (const [mutant, without] of Object.entries(CEILING_MUTANTS)) {
     it(`break a guarantee when ${without}`, () => {
-      expect(exploreCeilings(ceilingBoundsOf(mutant as CeilingMutant), mutant as CeilingMutant).violation?.what).to.match(/^[02R]\. /);
+      expect(
+        exploreCeilings(ceilingBoundsOf(mutant as CeilingMutant), mutant as CeilingMutant).violation?.what,
+      ).to.match(/^[02R]\. /);
     });
   }
 });

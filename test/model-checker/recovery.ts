@@ -25,13 +25,14 @@ const URGENT = [
 ];
 
 /**
- * With no fault any more, is there a way on which every section is served again? Searched greedily, past the bounds on epochs. True as
- * well where no AllocSvr is left that could: then there is none.
+ * With no fault any more, is there a way on which every section is served again? Searched greedily, past the bounds on
+ * epochs. True as well where no AllocSvr is left that could: then there is none.
  */
 export function getsWell(world: World, from: State): boolean {
   const first = from.copy();
   const { at } = world;
-  for (const place of [at.movesLeft, at.crashesLeft, at.spawnsLeft, at.stopsLeft, at.leaseChangesLeft]) first.set(place, 0);
+  for (const place of [at.movesLeft, at.crashesLeft, at.spawnsLeft, at.stopsLeft, at.leaseChangesLeft])
+    first.set(place, 0);
   const runs = Array.from({ length: at.runCount }, (_, run) => run);
   if (!runs.some((run) => world.isAlive(first, run) && world.isNewest(first, run))) return true;
   const { epochsMax } = world;
@@ -50,7 +51,8 @@ function search(world: World, first: State): boolean {
     if (isWell(world, state)) return true;
     const steps: { readonly next: State; readonly urgency: number }[] = [];
     stepsFrom(world, state, (next, what, run = -1) => {
-      if (what.startsWith(NEW_LEADER) || what.includes('answer lost') || isRenewedAlready(world, state, what, run)) return;
+      if (what.startsWith(NEW_LEADER) || what.includes('answer lost') || isRenewedAlready(world, state, what, run))
+        return;
       const found = next.copy();
       tidy(world, found);
       const key = found.cells.join();
@@ -83,6 +85,8 @@ function willBringLease({ at, answers, stores }: World, state: State, run: numbe
 function isWell(world: World, state: State): boolean {
   const { at } = world;
   return Array.from({ length: at.sectionCount }, (_, section) => section).every((section) =>
-    Array.from({ length: at.runCount }, (_, run) => run).some((run) => world.serves(state, run, section) && world.isNewest(state, run)),
+    Array.from({ length: at.runCount }, (_, run) => run).some(
+      (run) => world.serves(state, run, section) && world.isNewest(state, run),
+    ),
   );
 }

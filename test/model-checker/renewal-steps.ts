@@ -3,7 +3,9 @@ import { ANSWERED, CONFIRMED, SENT, type State } from './layout.js';
 import { dropRenewal } from './time-steps.js';
 import type { Emit, World } from './world.js';
 
-/** Renewals of one run: sent, confirmed by a quorum, answered, received; each of them late, never, or past another one. */
+/**
+ * Renewals of one run: sent, confirmed by a quorum, answered, received; each of them late, never, or past another one.
+ */
 export function renewalSteps(world: World, state: State, run: number, emit: Emit): void {
   const { at, bounds } = world;
   for (let slot = 0; slot < bounds.renewals; slot += 1) {
@@ -32,9 +34,10 @@ function send(world: World, state: State, run: number, slot: number, emit: Emit)
 }
 
 /**
- * A quorum round that began after the renewal came says that nobody leads in a later term. When the renewal came is no step of
- * its own: it could only be refused then. With `isFine` the renewal may be late, and the leader may be deposed before it answers;
- * otherwise it is sent, confirmed and answered in one step: what is late only makes the lease shorter.
+ * A quorum round that began after the renewal came says that nobody leads in a later term. When the renewal came is no
+ * step of its own: it could only be refused then. With `isFine` the renewal may be late, and the leader may be deposed
+ * before it answers; otherwise it is sent, confirmed and answered in one step: what is late only makes the lease
+ * shorter.
  */
 function confirm(world: World, state: State, run: number, slot: number, emit: Emit): void {
   const { at, bounds } = world;
@@ -45,7 +48,9 @@ function confirm(world: World, state: State, run: number, slot: number, emit: Em
   else answer(world, next, run, slot);
   emit(
     next,
-    bounds.isFine ? 'a quorum confirms the leader for the renewal of run' : 'the leader, confirmed by a quorum, answers the renewal of run',
+    bounds.isFine
+      ? 'a quorum confirms the leader for the renewal of run'
+      : 'the leader, confirmed by a quorum, answers the renewal of run',
     run,
   );
 }
@@ -83,7 +88,10 @@ export function answer(world: World, next: State, run: number, slot: number): vo
 }
 
 function answerOf({ stores, answers }: World, store: number, run: number, name: number): number {
-  return answers.numberOf({ windows: stores.windowsOf(store, run, name), leaseTicks: stores.valueOf(store).leaseMs / TICK_MS });
+  return answers.numberOf({
+    windows: stores.windowsOf(store, run, name),
+    leaseTicks: stores.valueOf(store).leaseMs / TICK_MS,
+  });
 }
 
 /** The table BEFORE the lease; and the lease counts from the send, of the renewal that was sent last. */
@@ -106,8 +114,14 @@ function receive(world: World, state: State, run: number, slot: number, emit: Em
 /** The newest table comes on the stream; it extends no lease. */
 function push(world: World, state: State, run: number, emit: Emit): void {
   const { at, stores } = world;
-  if (!world.isRunning(state, run) || state.get(at.seen(run)) === state.get(at.newest(run)) || isUnready(world, state)) return;
+  if (!world.isRunning(state, run) || state.get(at.seen(run)) === state.get(at.newest(run)) || isUnready(world, state))
+    return;
   const next = state.copy();
-  world.adopt(next, run, stores.windowsOf(state.get(at.store), run, state.get(at.name(run))), state.get(at.newest(run)));
+  world.adopt(
+    next,
+    run,
+    stores.windowsOf(state.get(at.store), run, state.get(at.name(run))),
+    state.get(at.newest(run)),
+  );
   emit(next, 'sees the newest table: run', run);
 }

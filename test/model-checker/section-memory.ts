@@ -53,8 +53,8 @@ interface Made {
 }
 
 /**
- * What runs have of sections, and the REAL OwnedSections, SectionAllocator and SectionCounters over it: each step runs once
- * for each value, on objects that are made anew from it. Failed asserts of theirs are found as violations.
+ * What runs have of sections, and the REAL OwnedSections, SectionAllocator and SectionCounters over it: each step runs
+ * once for each value, on objects that are made anew from it. Failed asserts of theirs are found as violations.
  */
 export class Memories {
   readonly values = new Interner<MemoryValue>(NOTHING);
@@ -135,7 +135,11 @@ export class Memories {
 
   /** The section is ours, and waits for counters or for giving them up. */
   isAwaited(memory: number): boolean {
-    return this.#numbers.get(`awaited ${memory}`, () => (this.#make(memory).sections.awaited(SECTION) === undefined ? 0 : 1)) === 1;
+    return (
+      this.#numbers.get(`awaited ${memory}`, () =>
+        this.#make(memory).sections.awaited(SECTION) === undefined ? 0 : 1,
+      ) === 1
+    );
   }
 
   isOpen(memory: number): boolean {
@@ -168,12 +172,21 @@ export class Memories {
       const isFresh = allocator !== null && before.allocator?.epoch !== allocator.epoch;
       const kept = former === undefined ? {} : { former };
       if (isFresh && former !== undefined)
-        return this.values.numberOf({ ...after, ...kept, allocator: { ...allocator, counters: { ...former, maxSeq: allocator.counters.maxSeq } } });
+        return this.values.numberOf({
+          ...after,
+          ...kept,
+          allocator: { ...allocator, counters: { ...former, maxSeq: allocator.counters.maxSeq } },
+        });
       return this.values.numberOf({ ...after, ...kept });
     }
     if (this.#mutant === 'open-twice' && allocator !== null && !allocator.isSealed && window !== null) {
       const { base } = window;
-      const counters = { defaultSeq: base, cur: allocator.counters.cur.map(() => base), trueMax: base, maxSeq: window.maxSeq };
+      const counters = {
+        defaultSeq: base,
+        cur: allocator.counters.cur.map(() => base),
+        trueMax: base,
+        maxSeq: window.maxSeq,
+      };
       return this.values.numberOf({ ...after, allocator: { ...allocator, counters } });
     }
     return this.values.numberOf(after);
@@ -211,7 +224,10 @@ export class Memories {
   #pagesOf({ defaultSeq, cur }: CountersValue): CounterPages {
     const isTouched = cur.some((seq) => seq > defaultSeq);
     const seq = toSeq(BigInt(defaultSeq));
-    const distances = Uint32Array.from(cur, (each) => each - defaultSeq).subarray(0, slotCountOf({ uidCount: this.#uidCount, page: 0 }));
+    const distances = Uint32Array.from(cur, (each) => each - defaultSeq).subarray(
+      0,
+      slotCountOf({ uidCount: this.#uidCount, page: 0 }),
+    );
     const bytes = encodePage(distances);
     return {
       defaultSeq: seq,
@@ -220,7 +236,12 @@ export class Memories {
     };
   }
 
-  #read(sections: OwnedSections, allocator: SectionAllocator | undefined, window: WindowValue | null, openedBefore: number): number {
+  #read(
+    sections: OwnedSections,
+    allocator: SectionAllocator | undefined,
+    window: WindowValue | null,
+    openedBefore: number,
+  ): number {
     const opened = Math.max(openedBefore, allocator?.epoch ?? 0);
     // Once an epoch is open, the window only says whether it is to leave: so values that act alike are one.
     const isOpened = window !== null && window.epoch <= opened;
@@ -228,7 +249,8 @@ export class Memories {
     return this.values.numberOf({
       window: isOpened ? { epoch: window.epoch, base: 0, maxSeq: 0, next: window.next, handoff: null } : window,
       opened,
-      allocator: known === undefined ? null : { epoch: known.epoch, isSealed: !known.isOpen, counters: this.#countersOf(known) },
+      allocator:
+        known === undefined ? null : { epoch: known.epoch, isSealed: !known.isOpen, counters: this.#countersOf(known) },
     });
   }
 
@@ -242,4 +264,11 @@ export class Memories {
   }
 }
 
-const PLAIN: WindowRange = { firstSection: SECTION, sectionCount: 1, epoch: toEpoch(0), base: toSeq(0n), maxSeq: toSeq(0n), leaving: false };
+const PLAIN: WindowRange = {
+  firstSection: SECTION,
+  sectionCount: 1,
+  epoch: toEpoch(0),
+  base: toSeq(0n),
+  maxSeq: toSeq(0n),
+  leaving: false,
+};

@@ -51,14 +51,19 @@ function take(world: World, state: State, run: number, emit: Emit): void {
   if (seq > 15) throw new RangeError('numbers above 15 do not fit a state: choose smaller bounds');
   next.set(at.issued(section, uid), issued | (1 << seq));
   emit(next, `hands out ${seq} for uid ${uid}: run`, run, section);
-  if ((issued & (1 << seq)) !== 0) throw new Violation(`0. No number is handed out twice for a uid: ${seq} of uid ${uid} in section ${section}`);
+  if ((issued & (1 << seq)) !== 0)
+    throw new Violation(`0. No number is handed out twice for a uid: ${seq} of uid ${uid} in section ${section}`);
   if (seq <= floor)
     throw new Violation(
-      `1. Every number handed out for a uid is greater than every number for that uid whose call had returned before this call began: ${seq} after ${floor}`,
+      '1. Every number handed out for a uid is greater than every number for that ' +
+        `uid whose call had returned before this call began: ${seq} after ${floor}`,
     );
 }
 
-/** What was asked before and not answered is forgotten here, and may come to the leader all the same: then it is another epoch's. */
+/**
+ * What was asked before and not answered is forgotten here, and may come to the leader all the same: then it is another
+ * epoch's.
+ */
 function askRaise(world: World, state: State, run: number, section: number, emit: Emit): void {
   const { at, bounds, memories, raises } = world;
   const memory = state.get(at.memory(run, section));
@@ -106,10 +111,18 @@ function seal(world: World, state: State, run: number, section: number, emit: Em
   const memory = memories.values.valueOf(state.get(at.memory(run, section)));
   if (mutant === 'seal-opens-again' && memory.allocator?.isSealed && state.get(at.release(run, section)) > 0) {
     const next = state.copy();
-    next.set(at.memory(run, section), memories.values.numberOf({ ...memory, allocator: { ...memory.allocator, isSealed: false } }));
+    next.set(
+      at.memory(run, section),
+      memories.values.numberOf({ ...memory, allocator: { ...memory.allocator, isSealed: false } }),
+    );
     emit(next, 'opens again what it sealed: run', run, section);
   }
-  if (!memories.isOpen(state.get(at.memory(run, section))) || memory.window?.next === undefined || memory.window.next === NOBODY) return;
+  if (
+    !memories.isOpen(state.get(at.memory(run, section))) ||
+    memory.window?.next === undefined ||
+    memory.window.next === NOBODY
+  )
+    return;
   const next = state.copy();
   sealInto(world, next, run, section);
   emit(next, 'seals, and asks to release: run', run, section);
@@ -123,7 +136,10 @@ function sealInto({ at, memories, releases }: World, next: State, run: number, s
   next.set(at.kept(run, section), kept);
   if (value === null) return;
   const { epoch, counters } = value;
-  next.set(at.release(run, section), releases.numberOf({ epoch, trueMax: counters.trueMax, digest: memories.digestOf(kept) ?? null }));
+  next.set(
+    at.release(run, section),
+    releases.numberOf({ epoch, trueMax: counters.trueMax, digest: memories.digestOf(kept) ?? null }),
+  );
 }
 
 function commitRelease(world: World, state: State, run: number, section: number, emit: Emit): void {
@@ -133,9 +149,19 @@ function commitRelease(world: World, state: State, run: number, section: number,
   if (release === null || isUnready(world, state)) return;
   const { epoch, trueMax, digest } = release;
   const next = state.copy();
-  const item = { firstSection: toSectionId(section), sectionCount: 1, epoch: toEpoch(epoch), trueMax: toSeq(BigInt(trueMax)) };
+  const item = {
+    firstSection: toSectionId(section),
+    sectionCount: 1,
+    epoch: toEpoch(epoch),
+    trueMax: toSeq(BigInt(trueMax)),
+  };
   const releasesOf = [digest === null ? item : { ...item, digest }];
-  const { result } = world.commit(next, { type: 'release', ...callerOf(run, state.get(at.name(run))), generation: 1, releases: releasesOf });
+  const { result } = world.commit(next, {
+    type: 'release',
+    ...callerOf(run, state.get(at.name(run))),
+    generation: 1,
+    releases: releasesOf,
+  });
   const isDone = result.type === 'released' && result.releasedCount === 1;
   if (bounds.repeats && isDone) emit(next.copy(), 'a release is committed, and its answer lost: run', run, section);
   next.set(place, 0);
@@ -155,7 +181,8 @@ function copy(world: World, state: State, run: number, section: number, emit: Em
     const isLeaving = window?.next === state.get(at.name(run)) && allocator !== null && !allocator.isSealed;
     const sources = [isLeaving ? memories.keptOf(memory) : 0, state.get(at.kept(owner, section))];
     for (const found of new Set(sources)) {
-      if (found === 0 || found === state.get(at.staged(run, section)) || !isOfUse(world, state, run, section, found)) continue;
+      if (found === 0 || found === state.get(at.staged(run, section)) || !isOfUse(world, state, run, section, found))
+        continue;
       const next = state.copy();
       next.set(at.staged(run, section), found);
       emit(next, `copies the counters of run ${owner}: run`, run, section);
@@ -179,7 +206,9 @@ function install(world: World, state: State, run: number, section: number, emit:
   if (!memories.isAwaited(memory)) return;
   const handoff = memories.values.valueOf(memory).window?.handoff;
   for (const found of new Set([state.get(at.staged(run, section)), state.get(at.kept(run, section))])) {
-    const isFit = memories.kept.valueOf(found)?.epoch === handoff?.epoch && (mutant === 'no-digest' || memories.digestOf(found) === handoff?.digest);
+    const isFit =
+      memories.kept.valueOf(found)?.epoch === handoff?.epoch &&
+      (mutant === 'no-digest' || memories.digestOf(found) === handoff?.digest);
     if (found !== 0 && isFit) into(found, 'installs the counters that were handed over: run');
   }
   into(0, 'gives up waiting for counters: run');
@@ -221,7 +250,15 @@ function stop(world: World, state: State, run: number, emit: Emit): void {
 const FLOORS = 16;
 const UIDS = 4;
 
-function callOf({ section, uid, floor }: { readonly section: number; readonly uid: number; readonly floor: number }): number {
+function callOf({
+  section,
+  uid,
+  floor,
+}: {
+  readonly section: number;
+  readonly uid: number;
+  readonly floor: number;
+}): number {
   return 1 + floor + FLOORS * (uid + UIDS * section);
 }
 

@@ -5,7 +5,10 @@ import type { Alloc, StoreState } from '../../src/store/state/state.js';
 import type { Mutant } from './mutants.js';
 import type { Stores, StoreValue } from './store-values.js';
 
-/** A command as a state machine would take it that lacks a guard: with what the guard looks at set to what it wants to see. */
+/**
+ * A command as a state machine would take it that lacks a guard: with what the guard looks at set to what it wants to
+ * see.
+ */
 export function spoiltCommand(
   mutant: Mutant | undefined,
   { command, state, entryTerm }: { readonly command: Command; readonly state: StoreState; readonly entryTerm: number },
@@ -14,12 +17,16 @@ export function spoiltCommand(
   if (mutant === 'no-epoch-in-raise' && command.type === 'raise') {
     const [item] = command.raises;
     const section = item && state.sections[item.section];
-    return item && section?.owner ? { ...command, ...section.owner, raises: [{ ...item, epoch: section.epoch }] } : command;
+    return item && section?.owner
+      ? { ...command, ...section.owner, raises: [{ ...item, epoch: section.epoch }] }
+      : command;
   }
   if (mutant === 'no-epoch-in-release' && command.type === 'release') {
     const [item] = command.releases;
     const section = item && state.sections[item.firstSection];
-    return item && section?.owner ? { ...command, ...section.owner, releases: [{ ...item, epoch: toEpoch(section.epoch) }] } : command;
+    return item && section?.owner
+      ? { ...command, ...section.owner, releases: [{ ...item, epoch: toEpoch(section.epoch) }] }
+      : command;
   }
   return command;
 }
@@ -36,11 +43,15 @@ export function spoiltState(
     });
     return { ...after, sections };
   }
-  if (mutant === 'lease-lowered-at-once' && command.type === 'setLease') return { ...after, waitMs: waitMsOf(command.lease), isSettling: false };
+  if (mutant === 'lease-lowered-at-once' && command.type === 'setLease')
+    return { ...after, waitMs: waitMsOf(command.lease), isSettling: false };
   return after;
 }
 
-/** One more AllocSvr that has joined and is well: so the arbiter always finds somebody to take over, and what it waits for is all that counts. */
+/**
+ * One more AllocSvr that has joined and is well: so the arbiter always finds somebody to take over, and what it waits
+ * for is all that counts.
+ */
 export const TAKER: Alloc = {
   id: 'z' as AllocId,
   incarnation: 'f'.repeat(32) as Incarnation,
@@ -56,7 +67,9 @@ export function viewOf(mutant: Mutant | undefined, stores: Stores, store: number
   const value = stores.valueOf(store);
   const waitMs = mutant === 'short-wait' ? value.leaseMs : value.waitMs;
   const isSkipping = mutant === 'no-wait-superseded';
-  const allocs = value.allocs.map((alloc) => (isSkipping ? { ...alloc, dead: [...new Set([...alloc.dead, ...alloc.former])] } : alloc));
+  const allocs = value.allocs.map((alloc) =>
+    isSkipping ? { ...alloc, dead: [...new Set([...alloc.dead, ...alloc.former])] } : alloc,
+  );
   const state = stores.make({ ...value, waitMs, allocs });
   state.setAlloc(TAKER);
   return state;

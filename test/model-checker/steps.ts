@@ -6,7 +6,10 @@ import { settingsSteps } from './settings-steps.js';
 import { timeSteps } from './time-steps.js';
 import type { Emit, World } from './world.js';
 
-/** Everything that may come next. Throws a Violation, or what an assert of the product throws, for a step that must not be. */
+/**
+ * Everything that may come next. Throws a Violation, or what an assert of the product throws, for a step that must not
+ * be.
+ */
 export function stepsFrom(world: World, state: State, emit: Emit): void {
   timeSteps(world, state, emit);
   leaderSteps(world, state, emit);

@@ -92,8 +92,8 @@ export function basedOn(isCurrent: boolean): { readonly generation: number; read
 }
 
 /**
- * The replicated states that were ever reached, and the REAL state machine over them: `apply` runs once for each state and
- * command, on a StoreState that is made anew from the value.
+ * The replicated states that were ever reached, and the REAL state machine over them: `apply` runs once for each state
+ * and command, on a StoreState that is made anew from the value.
  */
 export class Stores {
   readonly values = new Interner<StoreValue | null>(null);
@@ -116,7 +116,12 @@ export class Stores {
     const owned: SectionValue = { owner: 0, epoch: 1, base: 0, maxSeq: raiseBy, next: NOBODY, handoff: null };
     return this.values.numberOf({
       sections: Array.from({ length: sections }, () => owned),
-      allocs: Array.from({ length: allocs }, (_, name) => ({ run: name, state: 'joined' as const, former: [], dead: [] })),
+      allocs: Array.from({ length: allocs }, (_, name) => ({
+        run: name,
+        state: 'joined' as const,
+        former: [],
+        dead: [],
+      })),
       leaseMs: this.#terms.leaseMs,
       waitMs: waitMsOf(this.#terms),
       isSettling: false,
@@ -130,7 +135,9 @@ export class Stores {
   }
 
   apply(store: number, command: Command, entryTerm: number): Applied {
-    const key = `${store} ${entryTerm} ${JSON.stringify(command, (_, value: unknown) => (typeof value === 'bigint' ? Number(value) : value))}`;
+    const key =
+      `${store} ${entryTerm} ` +
+      JSON.stringify(command, (_, value: unknown) => (typeof value === 'bigint' ? Number(value) : value));
     return this.#applied.get(key, () => {
       const before = this.valueOf(store);
       const state = this.make(before);
@@ -187,7 +194,8 @@ export class Stores {
         dead: dead.map(incarnationOf),
       });
     }
-    const nameOf = (run: number): number => allocs.findIndex(({ run: newest, former }) => newest === run || former.includes(run));
+    const nameOf = (run: number): number =>
+      allocs.findIndex(({ run: newest, former }) => newest === run || former.includes(run));
     const caller = (run: number): Caller | undefined => (run === NOBODY ? undefined : callerOf(run, nameOf(run)));
     for (const [section, { owner, epoch, base, maxSeq, next, handoff }] of sections.entries()) {
       state.setSection(section, {
@@ -245,7 +253,8 @@ function windowValueOf({ epoch, base, maxSeq, next, handoff }: WindowRange): Win
     base: Number(base),
     maxSeq: Number(maxSeq),
     next: nameOf(next),
-    handoff: handoff === undefined ? null : { epoch: handoff.epoch, digest: handoff.digest, from: nameOf(handoff.from) },
+    handoff:
+      handoff === undefined ? null : { epoch: handoff.epoch, digest: handoff.digest, from: nameOf(handoff.from) },
   };
 }
 
@@ -256,7 +265,8 @@ function sectionValueOf({ owner, epoch, base, maxSeq, next, handoff }: Section):
     base: Number(base),
     maxSeq: Number(maxSeq),
     next: runOf(next?.incarnation),
-    handoff: handoff === undefined ? null : { epoch: handoff.epoch, digest: handoff.digest, from: nameOf(handoff.from) },
+    handoff:
+      handoff === undefined ? null : { epoch: handoff.epoch, digest: handoff.digest, from: nameOf(handoff.from) },
   };
 }
 

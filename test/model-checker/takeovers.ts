@@ -28,8 +28,9 @@ export interface LeaderView {
 const NOW_MS = 1_000_000;
 
 /**
- * What the REAL arbiter decides: a Reign is led through the moments at which it heard each run and asked at the present one.
- * Nothing of it is copied or replaced but its port to the log, which notes the entry and never says what became of it.
+ * What the REAL arbiter decides: a Reign is led through the moments at which it heard each run and asked at the present
+ * one. Nothing of it is copied or replaced but its port to the log, which notes the entry and never says what became of
+ * it.
  */
 export class Takeovers {
   readonly #stores: Stores;
@@ -81,7 +82,9 @@ export class Takeovers {
     reign.recordRenewal(TAKER.incarnation, [], 0n);
     isAsked = true;
     reign.wake();
-    return proposed?.type === 'assign' ? takeoverOf(proposed, { reign, waitAges, stores: this.#stores, store }) : undefined;
+    return proposed?.type === 'assign'
+      ? takeoverOf(proposed, { reign, waitAges, stores: this.#stores, store })
+      : undefined;
   }
 }
 
@@ -92,9 +95,16 @@ function takeoverOf(
     waitAges,
     stores,
     store,
-  }: { readonly reign: ArbiterTerm; readonly waitAges: readonly number[]; readonly stores: Stores; readonly store: number },
+  }: {
+    readonly reign: ArbiterTerm;
+    readonly waitAges: readonly number[];
+    readonly stores: Stores;
+    readonly store: number;
+  },
 ): Takeover {
-  const all = runs.flatMap(({ firstSection, sectionCount }) => Array.from({ length: sectionCount }, (_, at) => firstSection + at));
+  const all = runs.flatMap(({ firstSection, sectionCount }) =>
+    Array.from({ length: sectionCount }, (_, at) => firstSection + at),
+  );
   const { sections } = stores.valueOf(store);
   return {
     // What nobody owns needs no wait: it is given away by an action of its own.

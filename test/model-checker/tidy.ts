@@ -3,12 +3,19 @@ import type { Mutant } from './mutants.js';
 import type { World } from './world.js';
 
 /** Of mutants that use what nobody could use otherwise: it is kept for them. */
-const KEEPERS: ReadonlySet<Mutant | undefined> = new Set<Mutant>(['former-memory', 'open-twice', 'no-digest', 'install-late', 'base-not-lifted']);
+const KEEPERS: ReadonlySet<Mutant | undefined> = new Set<Mutant>([
+  'former-memory',
+  'open-twice',
+  'no-digest',
+  'install-late',
+  'base-not-lifted',
+]);
 
 /**
- * Makes states that act alike one and the same: changes `state`. Versions become their places in the order in which one run may
- * see them, what nobody asks about any more becomes nothing, and a wait that waits for nothing is over: time passes where nobody
- * counts it. The last one lets the arbiter do more than it could; all others change nothing of what can happen.
+ * Makes states that act alike one and the same: changes `state`. Versions become their places in the order in which one
+ * run may see them, what nobody asks about any more becomes nothing, and a wait that waits for nothing is over: time
+ * passes where nobody counts it. The last one lets the arbiter do more than it could; all others change nothing of what
+ * can happen.
  */
 export function tidy(world: World, state: State): void {
   const { at, mutant } = world;
@@ -22,10 +29,17 @@ export function tidy(world: World, state: State): void {
     rankVersions(world, state, run);
     for (let slot = 0; slot < at.renewalCount; slot += 1) {
       // A table that is not newer than the newest seen is ignored.
-      if (state.get(at.renewal(run, slot)) !== ANSWERED || state.get(at.renewalVersion(run, slot)) > state.get(at.seen(run))) continue;
+      if (
+        state.get(at.renewal(run, slot)) !== ANSWERED ||
+        state.get(at.renewalVersion(run, slot)) > state.get(at.seen(run))
+      )
+        continue;
       const answer = world.answers.valueOf(state.get(at.renewalAnswer(run, slot)));
       state.set(at.renewalVersion(run, slot), 0);
-      state.set(at.renewalAnswer(run, slot), world.answers.numberOf({ leaseTicks: answer?.leaseTicks ?? 0, windows: [] }));
+      state.set(
+        at.renewalAnswer(run, slot),
+        world.answers.numberOf({ leaseTicks: answer?.leaseTicks ?? 0, windows: [] }),
+      );
     }
     rankVersions(world, state, run);
   }
@@ -44,7 +58,8 @@ function rankVersions({ at }: World, state: State, run: number): void {
     if (state.get(at.renewal(run, slot)) === ANSWERED) versions.push(state.get(at.renewalVersion(run, slot)));
   const rankOf = (version: number): number => new Set(versions.filter((other) => other < version)).size;
   for (let slot = 0; slot < at.renewalCount; slot += 1)
-    if (state.get(at.renewal(run, slot)) === ANSWERED) state.set(at.renewalVersion(run, slot), rankOf(state.get(at.renewalVersion(run, slot))));
+    if (state.get(at.renewal(run, slot)) === ANSWERED)
+      state.set(at.renewalVersion(run, slot), rankOf(state.get(at.renewalVersion(run, slot))));
   state.set(at.seen(run), rankOf(seen));
   state.set(at.newest(run), rankOf(newest));
 }
@@ -67,13 +82,19 @@ function isOfUse({ at, memories, stores, answers }: World, state: State, section
   for (let run = 0; run < at.runCount; run += 1) {
     if (memories.values.valueOf(state.get(at.memory(run, section))).window?.handoff?.epoch === epoch) return true;
     for (let slot = 0; slot < at.renewalCount; slot += 1)
-      if (answers.valueOf(state.get(at.renewalAnswer(run, slot)))?.windows[section]?.handoff?.epoch === epoch) return true;
+      if (answers.valueOf(state.get(at.renewalAnswer(run, slot)))?.windows[section]?.handoff?.epoch === epoch)
+        return true;
   }
   return false;
 }
 
 /** Numbers that were handed out and that nobody can hand out, or hand out one below, any more. */
-function dropPassed({ at, bounds, memories, stores, answers }: World, state: State, section: number, uid: number): void {
+function dropPassed(
+  { at, bounds, memories, stores, answers }: World,
+  state: State,
+  section: number,
+  uid: number,
+): void {
   const issued = state.get(at.issued(section, uid));
   if (issued === 0) return;
   let least = stores.valueOf(state.get(at.store)).sections[section]?.base ?? 0;
@@ -86,8 +107,10 @@ function dropPassed({ at, bounds, memories, stores, answers }: World, state: Sta
     if (window !== null && window.epoch > opened) meet(window.base);
     meet(memories.kept.valueOf(state.get(at.kept(run, section)))?.counters.cur[uid]);
     meet(memories.kept.valueOf(state.get(at.staged(run, section)))?.counters.cur[uid]);
-    for (let slot = 0; slot < at.renewalCount; slot += 1) meet(answers.valueOf(state.get(at.renewalAnswer(run, slot)))?.windows[section]?.base);
+    for (let slot = 0; slot < at.renewalCount; slot += 1)
+      meet(answers.valueOf(state.get(at.renewalAnswer(run, slot)))?.windows[section]?.base);
   }
-  for (let name = 0; name < bounds.allocs; name += 1) meet(memories.kept.valueOf(state.get(at.file(name, section)))?.counters.cur[uid]);
+  for (let name = 0; name < bounds.allocs; name += 1)
+    meet(memories.kept.valueOf(state.get(at.file(name, section)))?.counters.cur[uid]);
   state.set(at.issued(section, uid), issued & ~((2 << least) - 1));
 }

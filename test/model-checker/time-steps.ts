@@ -4,12 +4,14 @@ import type { Emit, World } from './world.js';
 /** Clocks move, each for itself, as far as the skew lets them. */
 export function timeSteps(world: World, state: State, emit: Emit): void {
   leaderTicks(world, state, emit);
-  for (let run = 0; run < world.at.runCount; run += 1) if (world.isCounting(state, run)) runTicks(world, state, run, emit);
+  for (let run = 0; run < world.at.runCount; run += 1)
+    if (world.isCounting(state, run)) runTicks(world, state, run, emit);
 }
 
 /**
  * The leader's clock may run ahead of each AllocSvr's by `skew` ticks, counted from its last answer to it, for as long
- * as something that was granted still counts. The other way round nothing is bounded: an AllocSvr whose clock is fast only stops earlier.
+ * as something that was granted still counts. The other way round nothing is bounded: an AllocSvr whose clock is fast
+ * only stops earlier.
  */
 function leaderTicks(world: World, state: State, emit: Emit): void {
   const { at, bounds, waitTicks } = world;

@@ -18,8 +18,9 @@ class Row {
 }
 
 /**
- * Which states were seen, and by which one each was found first. Of a state 64 bits of hash are kept: that two of N states share
- * them, so that one is taken for the other, has a chance of about N x N / 2^65 (10 million states: 1 in 370,000).
+ * Which states were seen, and by which one each was found first. Of a state 64 bits of hash are kept: that two of N
+ * states share them, so that one is taken for the other, has a chance of about N x N / 2^65 (10 million states: 1 in
+ * 370,000).
  */
 export class Visited {
   readonly #high = new Row();
@@ -73,7 +74,8 @@ export class Visited {
 
   #grow(): void {
     this.#places = new Uint32Array(this.#places.length * 2);
-    for (let number = 0; number < this.#count; number += 1) this.#places[this.#placeOf(this.#low.at(number), this.#high.at(number))] = number + 1;
+    for (let number = 0; number < this.#count; number += 1)
+      this.#places[this.#placeOf(this.#low.at(number), this.#high.at(number))] = number + 1;
   }
 }
 

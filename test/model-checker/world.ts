@@ -40,7 +40,9 @@ export interface ReleaseValue {
   readonly digest: string | null;
 }
 
-/** All that one exploration shares: its bounds, the values that its states name by numbers, and the real code over them. */
+/**
+ * All that one exploration shares: its bounds, the values that its states name by numbers, and the real code over them.
+ */
 export class World {
   readonly bounds: Bounds;
   readonly mutant: Mutant | undefined;
@@ -54,7 +56,9 @@ export class World {
   readonly releases = new Interner<ReleaseValue | null>(null);
   /** The longest wait that is ever committed, in ticks: no age above it makes a difference. */
   readonly waitTicks: number;
-  /** No assignment brings a section to an epoch above it. Lifted while it is asked whether a state can get well again. */
+  /**
+   * No assignment brings a section to an epoch above it. Lifted while it is asked whether a state can get well again.
+   */
   epochsMax: number;
   readonly #valid = new Memo<boolean>();
 
@@ -69,7 +73,10 @@ export class World {
     this.waitTicks = waitTicksOf(leaseTermsOf(bounds));
   }
 
-  /** Every AllocSvr has one run, which has registered and seen the first table; the first one owns everything. No lease holds yet. */
+  /**
+   * Every AllocSvr has one run, which has registered and seen the first table; the first one owns everything. No lease
+   * holds yet.
+   */
   first(): State {
     const { at, bounds } = this;
     const state = new State(Array.from({ length: at.cellCount }, () => 0));
@@ -117,7 +124,11 @@ export class World {
 
   /** It could hand out a number of the section now, if its window has one. */
   serves(state: State, run: number, section: number): boolean {
-    return this.isAlive(state, run) && this.hasLease(state, run) && this.memories.isOpen(state.get(this.at.memory(run, section)));
+    return (
+      this.isAlive(state, run) &&
+      this.hasLease(state, run) &&
+      this.memories.isOpen(state.get(this.at.memory(run, section)))
+    );
   }
 
   /** Something is counted on its clock: a lease, or a renewal that may bring one. */
@@ -135,7 +146,8 @@ export class World {
     if (!this.isAlive(state, run)) return false;
     if (state.get(at.leaseAge(run)) < bounds.lease) return true;
     for (let slot = 0; slot < bounds.renewals; slot += 1)
-      if (state.get(at.renewal(run, slot)) >= fromStage && state.get(at.renewalAge(run, slot)) < bounds.lease) return true;
+      if (state.get(at.renewal(run, slot)) >= fromStage && state.get(at.renewalAge(run, slot)) < bounds.lease)
+        return true;
     return false;
   }
 
@@ -147,7 +159,8 @@ export class World {
     if (applied.isNewVersion) {
       next.set(at.isDecisionCurrent, 0);
       next.set(at.isOldCurrent, 0);
-      for (let run = 0; run < at.runCount; run += 1) if (this.isAlive(next, run)) next.set(at.newest(run), next.get(at.newest(run)) + 1);
+      for (let run = 0; run < at.runCount; run += 1)
+        if (this.isAlive(next, run)) next.set(at.newest(run), next.get(at.newest(run)) + 1);
     }
     return applied;
   }
@@ -167,7 +180,10 @@ export class World {
   /** The process is over. What it sent is still on its way. */
   end(next: State, run: number): void {
     const { at, bounds } = this;
-    const sent = Array.from({ length: bounds.sections }, (_, section) => [next.get(at.raise(run, section)), next.get(at.release(run, section))]);
+    const sent = Array.from({ length: bounds.sections }, (_, section) => [
+      next.get(at.raise(run, section)),
+      next.get(at.release(run, section)),
+    ]);
     const name = next.get(at.name(run));
     for (let place = at.status(run); place < at.status(run + 1); place += 1) next.set(place, 0);
     next.set(at.status(run), DEAD);

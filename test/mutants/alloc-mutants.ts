@@ -71,7 +71,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/exchange-stream.ts',
     from: 'finally { frames.removePending(frame.opCount); }',
     to: 'finally { if (!this.#isClosed) frames.removePending(frame.opCount); }',
-    test: ['alloc/api/exchange-stream.test.ts', 'leaves its room to others when its caller went away before the round was over'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'leaves its room to others when its caller went away before the round was over',
+    ],
   }),
   mutant('frame-without-a-lease', {
     rule: 'rule 19: each frame asks for the lease, on a clock read after it came',
@@ -321,7 +324,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/owned-sections.ts',
     from: 'allocator.learnMaxSeq(range.maxSeq); continue;',
     to: 'this.#allocators.delete(section); this.#openedEpochs.delete(section); continue;',
-    test: ['alloc/counters/owned-sections.test.ts', 'keeps the same object, with its counters, as long as the epoch is the same'],
+    test: [
+      'alloc/counters/owned-sections.test.ts',
+      'keeps the same object, with its counters, as long as the epoch is the same',
+    ],
     isForSim: true,
   }),
   mutant('counters-of-any-epoch', {
@@ -336,14 +342,20 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/owned-sections.ts',
     from: 'this.isGivenUp(section) || ',
     to: '',
-    test: ['alloc/counters/owned-sections.test.ts', 'releases unused sections as ranges, and never reopens them in that epoch'],
+    test: [
+      'alloc/counters/owned-sections.test.ts',
+      'releases unused sections as ranges, and never reopens them in that epoch',
+    ],
   }),
   mutant('section-in-use-given-up-as-idle', {
     rule: 'rule 13a: only sections that nobody asked for are given up without their counters',
     file: 'alloc/counters/owned-sections.ts',
     from: '...used.map((firstSection) => ({ firstSection, sectionCount: 1 })),',
     to: '',
-    test: ['alloc/counters/owned-sections.test.ts', 'releases unused sections as ranges, and never reopens them in that epoch'],
+    test: [
+      'alloc/counters/owned-sections.test.ts',
+      'releases unused sections as ranges, and never reopens them in that epoch',
+    ],
   }),
   mutant('answers-before-it-installed', {
     rule: 'rule 16: counters are installed before the first answer',
@@ -356,7 +368,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'rule 16: falling back is final',
     file: 'alloc/counters/owned-sections.ts',
     from: 'const range = this.awaited(section); if (range?.epoch !== epoch) return false;',
-    to: 'const range = this.#windows.findLast((each) => each.firstSection <= section); if (range?.epoch !== epoch) return false;',
+    to:
+      'const range = this.#windows.findLast((each) => each.firstSection <= section); ' +
+      'if (range?.epoch !== epoch) return false;',
     test: ['alloc/counters/owned-sections.test.ts', 'start at base and ignore a late handoff if none arrived in time'],
   }),
   mutant('installed-into-a-later-epoch', {
@@ -371,14 +385,20 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/page.ts',
     from: 'head.writeBigUInt64BE(counters.defaultSeq, 0);',
     to: '',
-    test: ['alloc/counters/counters.test.ts', 'changes its digest when any counter, flag, default, page or size changes'],
+    test: [
+      'alloc/counters/counters.test.ts',
+      'changes its digest when any counter, flag, default, page or size changes',
+    ],
   }),
   mutant('digest-without-place', {
     rule: 'rule 16: the digest covers the place of each page',
     file: 'alloc/counters/page.ts',
     from: 'index.writeUInt32BE(page, 0);',
     to: '',
-    test: ['alloc/counters/counters.test.ts', 'changes its digest when any counter, flag, default, page or size changes'],
+    test: [
+      'alloc/counters/counters.test.ts',
+      'changes its digest when any counter, flag, default, page or size changes',
+    ],
   }),
   mutant('wide-counters-as-numbers', {
     rule: 'H20, F27: counters more than 2^53 above their default keep every digit on their way',
@@ -391,7 +411,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'H16, invariant 2: a number leaves only after the raise that covers it is committed',
     file: 'alloc/counters/section-allocator.ts',
     from: 'this.#isInFlight = this.#raisingTo !== undefined;',
-    to: 'this.#isInFlight = this.#raisingTo !== undefined; if (this.#isInFlight) this.#counters.raiseTo(this.#raisingTo);',
+    to:
+      'this.#isInFlight = this.#raisingTo !== undefined; ' +
+      'if (this.#isInFlight) this.#counters.raiseTo(this.#raisingTo);',
     test: ['alloc/counters/section-allocator.test.ts', 'returns a number above the old ceiling only after the raise'],
     isForSim: true,
   }),
@@ -400,7 +422,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: 'raiseFailed() {',
     to: 'raiseFailed() { if (this.#raisingTo !== undefined) this.#counters.raiseTo(this.#raisingTo);',
-    test: ['alloc/counters/section-allocator.test.ts', 'assumes nothing of a raise whose outcome is unknown: no number above the old ceiling leaves'],
+    test: [
+      'alloc/counters/section-allocator.test.ts',
+      'assumes nothing of a raise whose outcome is unknown: no number above the old ceiling leaves',
+    ],
     isForSim: true,
   }),
   mutant('raise-retried-with-another-number', {
@@ -408,7 +433,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: 'this.#isInFlight = false; this.#isHeld = true; }',
     to: 'this.#isInFlight = false; this.#isHeld = true; this.#raisingTo = undefined; }',
-    test: ['alloc/counters/section-allocator.test.ts', 'repeats the identical raise after an unknown outcome, and not before it is told to'],
+    test: [
+      'alloc/counters/section-allocator.test.ts',
+      'repeats the identical raise after an unknown outcome, and not before it is told to',
+    ],
   }),
   mutant('two-raises-in-flight', {
     rule: 'H26: one raise in flight per section',
@@ -429,7 +457,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: "this.#end('sealed');",
     to: '',
-    test: ['alloc/counters/section-allocator.test.ts', 'never serves or raises again after seal, and wakes who waits to be told'],
+    test: [
+      'alloc/counters/section-allocator.test.ts',
+      'never serves or raises again after seal, and wakes who waits to be told',
+    ],
     isForSim: true,
   }),
   mutant('place-kept-after-the-timeout', {
@@ -437,7 +468,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: "this.#waiters.delete(waiter); reject(new SeqError('TIMEOUT'",
     to: "reject(new SeqError('TIMEOUT'",
-    test: ['alloc/counters/section-allocator.test.ts', 'gives the places of calls that timed out to those that come after them'],
+    test: [
+      'alloc/counters/section-allocator.test.ts',
+      'gives the places of calls that timed out to those that come after them',
+    ],
   }),
   mutant('frame-never-makes-a-raise-due', {
     rule: 'the number that makes a raise due goes the way that asks for it',
@@ -451,7 +485,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: "limit = this.#state === 'open' && this.#isActive",
     to: 'limit = this.#isActive',
-    test: ['alloc/api/exchange-stream.test.ts', 'for a section that was sealed for its successor are told where it went'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'for a section that was sealed for its successor are told where it went',
+    ],
     isForSim: true,
   }),
   mutant('released-before-saved', {
@@ -501,7 +538,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'rule 13: retries of a release repeat identical values',
     file: 'alloc/handoff/releaser.ts',
     from: '(call) => this.#options.release(releases, call)',
-    to: '(call) => this.#options.release(releases.map((range) => ({ ...range, trueMax: range.trueMax + BigInt(this.retries = (this.retries ?? -1) + 1) })), call)',
+    to:
+      '(call) => this.#options.release(releases.map((range) => ({ ...range, trueMax: ' +
+      'range.trueMax + BigInt(this.retries = (this.retries ?? -1) + 1) })), call)',
     test: ['alloc/handoff/releaser.test.ts', 'retries with identical values until it gets an answer'],
   }),
   mutant('changes-after-the-copy-are-lost', {
@@ -516,7 +555,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/handoff/sender.ts',
     from: 'allocator?.epoch === epoch && allocator.isOpen && this.#options.isLeavingTo(section, allocId)',
     to: 'allocator?.epoch === epoch && allocator.isOpen',
-    also: [{ from: 'allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId)', to: 'allocator.isOpen' }],
+    also: [
+      { from: 'allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId)', to: 'allocator.isOpen' },
+    ],
     test: ['alloc/handoff/handoff.test.ts', 'is not done for whoever is not the successor'],
   }),
   mutant('lease-flag-by-timer', {
@@ -525,8 +566,14 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     from: 'isValidAt(now) { return this.leftMsAt(now) > 0; }',
     to: 'isValidAt(now) { return this.#isHeld; }',
     also: [
-      { from: '!this.#isHeld || this.#isStopped || this.isValidAt(now)', to: '!this.#isHeld || this.#isStopped || this.leftMsAt(now) > 0' },
-      { from: 'if (this.#isHeld || !this.isValidAt(now)) return;', to: 'if (this.#isHeld || this.leftMsAt(now) <= 0) return;' },
+      {
+        from: '!this.#isHeld || this.#isStopped || this.isValidAt(now)',
+        to: '!this.#isHeld || this.#isStopped || this.leftMsAt(now) > 0',
+      },
+      {
+        from: 'if (this.#isHeld || !this.isValidAt(now)) return;',
+        to: 'if (this.#isHeld || this.leftMsAt(now) <= 0) return;',
+      },
     ],
     test: ['alloc/lease/lease-keeper.test.ts', 'expires as soon as any of the three clocks says so, without a timer'],
     isForSim: true,
@@ -544,7 +591,12 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/lease/lease-keeper.ts',
     from: 'const sentAt = this.#clock.now();',
     to: 'const sentAt = (this.newestSentAt = this.#clock.now());',
-    also: [{ from: 'this.#renewed({ attempt, sentAt, renewal })', to: 'this.#renewed({ attempt, sentAt: this.newestSentAt, renewal })' }],
+    also: [
+      {
+        from: 'this.#renewed({ attempt, sentAt, renewal })',
+        to: 'this.#renewed({ attempt, sentAt: this.newestSentAt, renewal })',
+      },
+    ],
     test: ['alloc/lease/lease-keeper.test.ts', 'matches a reply to its own attempt, not to the newest'],
     isForSim: true,
   }),
@@ -559,7 +611,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'rule 4: a table is taken in before the lease that came with it counts',
     file: 'alloc/lease/lease-keeper.ts',
     from: 'const error = caught(() => this.#options.adopt(renewal));',
-    to: 'this.#take({ attempt, sentAt, leaseMs: renewal.lease.leaseMs }); const error = caught(() => this.#options.adopt(renewal));',
+    to:
+      'this.#take({ attempt, sentAt, leaseMs: renewal.lease.leaseMs }); ' +
+      'const error = caught(() => this.#options.adopt(renewal));',
     test: ['alloc/lease/lease-keeper.test.ts', 'grants itself no lease on a reply whose table it cannot take in'],
   }),
   mutant('liar-takes-a-section-down', {
@@ -567,7 +621,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/lease/ownership-check.ts',
     from: 'owned[index] === false && isOpen',
     to: 'isOpen',
-    test: ['alloc/lease/self-fence.test.ts', 'ends nothing when the section is ours: a lying client takes nothing down'],
+    test: [
+      'alloc/lease/self-fence.test.ts',
+      'ends nothing when the section is ours: a lying client takes nothing down',
+    ],
   }),
   mutant('second-owner-goes-unnoticed', {
     rule: 'rule 25: a section that is not ours any more ends this incarnation',
@@ -580,7 +637,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'rule 29: a STRICT call waits for a round that begins after it came',
     file: 'alloc/lease/ownership-check.ts',
     from: 'for (const call of calls) call.confirmed(owned);',
-    to: 'const late = [...this.#queue]; this.#queue.clear(); for (const call of [...calls, ...late]) call.confirmed(owned);',
+    to:
+      'const late = [...this.#queue]; this.#queue.clear(); ' +
+      'for (const call of [...calls, ...late]) call.confirmed(owned);',
     test: ['alloc/lease/ownership-check.test.ts', 'makes a call that arrives during a round wait for the next round'],
     isForSim: true,
   }),
@@ -588,7 +647,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'rule 19, H8: after a wait for the window lease, epoch and seal are asked again',
     file: 'alloc/node.ts',
     from: 'const result = this.tryServe(operation, this.#clock.now(), confirmed);',
-    to: 'const result = allocator?.isOpen ? this.executor.execute(allocator, operation, this.#clock.now()) : this.tryServe(operation, this.#clock.now(), confirmed);',
+    to:
+      'const result = allocator?.isOpen ? this.executor.execute(allocator, operation, ' +
+      'this.#clock.now()) : this.tryServe(operation, this.#clock.now(), confirmed);',
     test: ['alloc/node.test.ts', 'takes nothing for a waiter when the lease ended before the raise came'],
     isForSim: true,
   }),
@@ -648,7 +709,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'onAnomaly: () => undefined,',
     test: [
       'alloc/node.test.ts',
-      'when the event loop was blocked for longer than the lease margin: rejects queued calls until a later renewal succeeds',
+      'when the event loop was blocked for longer than the lease margin: ' +
+        'rejects queued calls until a later renewal succeeds',
     ],
   }),
   // Only the idle check at the end of these tests finds the following leaks.

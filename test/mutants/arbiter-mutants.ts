@@ -21,7 +21,10 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/arbiter.ts',
     from: 'return this.#term?.mayRenew(incarnation) ?? false;',
     to: 'return this.#term?.mayRenew(incarnation) ?? true;',
-    test: ['arbiter/arbiter.test.ts', 'ends with its leadership: nobody may renew, nothing is decided, no timer is left'],
+    test: [
+      'arbiter/arbiter.test.ts',
+      'ends with its leadership: nobody may renew, nothing is decided, no timer is left',
+    ],
   }),
   mutant('silent-is-as-good-as-over', {
     rule: 'rule 21, H13: a section is given away only when its lease is surely over',
@@ -35,8 +38,13 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     rule: 'rule 9: the lease of a superseded run is waited out, though its successor is well',
     file: 'arbiter/leader-term.ts',
     from: 'view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0',
-    to: 'view.dead.has(incarnation) || !newest.includes(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0',
-    test: ['arbiter/arbiter.test.ts', 'waits for the lease of a superseded incarnation, even if its successor is alive'],
+    to:
+      'view.dead.has(incarnation) || !newest.includes(incarnation) ' +
+      '|| liveness.leftMs(incarnation, now, view.waitMs) === 0',
+    test: [
+      'arbiter/arbiter.test.ts',
+      'waits for the lease of a superseded incarnation, even if its successor is alive',
+    ],
     isForSim: true,
   }),
   mutant('reported-death-waited-for', {
@@ -80,7 +88,10 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'return this.#seen.wait.leftMsAt(now, this.#seen.delayMs);',
     to: 'return 0;',
-    test: ['arbiter/arbiter.test.ts', 'lets the wait follow a lowered lease after one whole former wait under this leader'],
+    test: [
+      'arbiter/arbiter.test.ts',
+      'lets the wait follow a lowered lease after one whole former wait under this leader',
+    ],
   }),
   mutant('refusals-add-up', {
     rule: 'what was refused before a decision got through delays nothing after it',
@@ -131,7 +142,10 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/planner.ts',
     from: '!index.isMoving(owned) && !owned.isPinned',
     to: '!index.isMoving(owned)',
-    test: ['arbiter/balancer.test.ts', 'leaves pinned sections with whoever has them, and makes up for them with others'],
+    test: [
+      'arbiter/balancer.test.ts',
+      'leaves pinned sections with whoever has them, and makes up for them with others',
+    ],
   }),
   mutant('slots-on-one-node', {
     rule: 'key sections are spread in their own right',

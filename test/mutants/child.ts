@@ -28,7 +28,8 @@ export async function runNode(bench: Workbench, args: readonly string[], env: No
   rmSync(cpuFile, { force: true });
   const meter = fileURLToPath(new URL('meter.js', import.meta.url));
   const node = [process.execPath, '--import', meter, ...args];
-  const limited = process.platform === 'win32' ? node : ['sh', '-c', 'ulimit -t "$0" && exec "$@"', String(CPU_BUDGET_S), ...node];
+  const limited =
+    process.platform === 'win32' ? node : ['sh', '-c', 'ulimit -t "$0" && exec "$@"', String(CPU_BUDGET_S), ...node];
   const [command = '', ...rest] = limited;
   const child = spawn(command, rest, {
     cwd: bench.root,
@@ -37,20 +38,28 @@ export async function runNode(bench: Workbench, args: readonly string[], env: No
   });
   running.add(child);
   let output = '';
-  for (const stream of [child.stdout, child.stderr]) stream.on('data', (data: Buffer) => (output = (output + data.toString()).slice(-OUTPUT_MAX)));
+  for (const stream of [child.stdout, child.stderr])
+    stream.on('data', (data: Buffer) => (output = (output + data.toString()).slice(-OUTPUT_MAX)));
   let isLate = false;
   const timer = setTimeout(() => {
     isLate = true;
     child.kill('SIGKILL');
   }, WALL_LIMIT_MS);
-  const { code, signal } = await new Promise<{ code: number | null; signal: NodeJS.Signals | null }>((resolve, reject) => {
-    child.once('error', reject);
-    child.once('close', (exitCode, exitSignal) => resolve({ code: exitCode, signal: exitSignal }));
-  });
+  const { code, signal } = await new Promise<{ code: number | null; signal: NodeJS.Signals | null }>(
+    (resolve, reject) => {
+      child.once('error', reject);
+      child.once('close', (exitCode, exitSignal) => resolve({ code: exitCode, signal: exitSignal }));
+    },
+  );
   clearTimeout(timer);
   running.delete(child);
   const isOverBudget = isLate || signal === 'SIGXCPU' || (signal === 'SIGKILL' && !isLate);
-  return { code: code ?? undefined, cpuSeconds: isOverBudget ? CPU_BUDGET_S : cpuSecondsIn(cpuFile), isOverBudget, output };
+  return {
+    code: code ?? undefined,
+    cpuSeconds: isOverBudget ? CPU_BUDGET_S : cpuSecondsIn(cpuFile),
+    isOverBudget,
+    output,
+  };
 }
 
 /** Ends whatever is running: this process is about to end. */

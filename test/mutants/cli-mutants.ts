@@ -14,7 +14,10 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     file: 'cli/cert/x509.ts',
     from: 'rejectedUses(result, request)',
     to: '[]',
-    test: ['cli/cert/foreign-ca.test.ts', 'are not issued by an intermediate CA that the path length of its root forbids'],
+    test: [
+      'cli/cert/foreign-ca.test.ts',
+      'are not issued by an intermediate CA that the path length of its root forbids',
+    ],
   }),
   mutant('failed-backup-waits-for-its-turn', {
     rule: 'a backup that failed is tried again within a minute',

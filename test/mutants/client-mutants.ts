@@ -63,7 +63,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/order-checker.ts',
     from: 'return this.#second.contradicts(answer) ? this.#second : undefined;',
     to: 'return undefined;',
-    test: ['client/order-checker.test.ts', 'finds what had returned behind a younger answer, while calls overlap without end'],
+    test: [
+      'client/order-checker.test.ts',
+      'finds what had returned behind a younger answer, while calls overlap without end',
+    ],
   }),
   mutant('redirects-for-ever', {
     rule: 'H28: two nodes that point at each other do not keep a call busy',
@@ -189,7 +192,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/frame.ts',
     from: 'this.floorCount++',
     to: 'this.floorCount',
-    test: ['client/transport/attempt.test.ts', 'goes with every call as its floor: the highest number of that very uid'],
+    test: [
+      'client/transport/attempt.test.ts',
+      'goes with every call as its floor: the highest number of that very uid',
+    ],
   }),
   mutant('answered-twice', {
     rule: 'an operation is answered once',
@@ -210,7 +216,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/frame.ts',
     from: 'const refusal = detail === undefined',
     to: 'this.#waiters[index] = undefined; const refusal = detail === undefined',
-    test: ['client/transport/stream.test.ts', 'gives a stream up with an error in it that cannot be read, and tells whoever waits'],
+    test: [
+      'client/transport/stream.test.ts',
+      'gives a stream up with an error in it that cannot be read, and tells whoever waits',
+    ],
   }),
   mutant('answers-for-one-place-less', {
     rule: 'a reply without places answers all operations of its frame',
@@ -228,7 +237,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: 'frame.returnedBefore = handler.returnCount();',
     to: 'frame.returnedBefore = Infinity;',
-    test: ['client/metrics.test.ts', 'has nothing to say of calls on several frames that are answered in another order'],
+    test: [
+      'client/metrics.test.ts',
+      'has nothing to say of calls on several frames that are answered in another order',
+    ],
   }),
   mutant('late-reply-of-a-former-stream', {
     rule: 'a late reply never satisfies another call: a stream that was given up is not heard any more',
@@ -249,7 +261,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: 'frame.sentAtMs + limitOf(frame) <= nowMs',
     to: 'frame.sentAtMs + 10 * ATTEMPT_MAX_MS <= nowMs',
-    test: ['client/transport/stream.test.ts', 'gives a stream up on which a frame was not answered for the longest time of an attempt'],
+    test: [
+      'client/transport/stream.test.ts',
+      'gives a stream up on which a frame was not answered for the longest time of an attempt',
+    ],
   }),
   mutant('frames-without-end', {
     rule: 'style 29: only so many frames are on their way',
@@ -291,14 +306,20 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: 'this.#stream = undefined; this.#isFull = false;',
     to: 'this.#stream = undefined;',
-    test: ['client/transport/stream.test.ts', 'writes to the next stream at once when the one before broke while it was full'],
+    test: [
+      'client/transport/stream.test.ts',
+      'writes to the next stream at once when the one before broke while it was full',
+    ],
   }),
   mutant('sent-operations-leave-the-line-twice', {
     rule: 'the line counts what waits in it, also after a call that was sent in part ran out of time',
     file: 'client/transport/stream.ts',
     from: 'this.#opCount -= ops.size - from;',
     to: 'this.#opCount -= ops.size;',
-    test: ['client/transport/stream.test.ts', 'counts what is left in line after a large call whose time was over when a part of it was sent'],
+    test: [
+      'client/transport/stream.test.ts',
+      'counts what is left in line after a large call whose time was over when a part of it was sent',
+    ],
   }),
   mutant('client-counts-frames-of-a-former-stream', {
     rule: 'a new stream has room, whatever was unheard on the one before',

@@ -10,8 +10,16 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     file: 'alloc/lease/ownership-check.ts',
     from: 'this.#isScheduled = false; this.#startedAtMs = this.#clock.nowMs();',
     to: 'this.#startedAtMs = this.#clock.nowMs();',
-    also: [{ from: 'if (suspects.length === 0) return;', to: 'if (suspects.length === 0) return; this.#isScheduled = false;' }],
-    test: ['alloc/lease/self-fence.test.ts', 'confirms a later suspect after an earlier one closed while it waited for its turn'],
+    also: [
+      {
+        from: 'if (suspects.length === 0) return;',
+        to: 'if (suspects.length === 0) return; this.#isScheduled = false;',
+      },
+    ],
+    test: [
+      'alloc/lease/self-fence.test.ts',
+      'confirms a later suspect after an earlier one closed while it waited for its turn',
+    ],
   }),
   mutant('pages-of-different-versions', {
     rule: 'invariant 3: the windows that a lease covers are those of one routing version',

@@ -9,7 +9,8 @@ import { tableOf } from './table.js';
 import { troubleWith, type Verdict, verdictOf } from './verdict.js';
 import { Workbench } from './workbench.js';
 
-const USAGE = `npm run mutants                    seeds each bug into a copy of the build and runs the test that must notice it
+const USAGE = `npm run mutants                    seeds each bug into a copy of the build and runs the test that must \
+notice it
 npm run mutants -- --only NAME     those whose name has NAME in it
 npm run mutants -- --list          names and rules, and nothing is run
 npm run mutants -- --with-sim      asks the simulator too, for the bugs of the protocol (much longer)
@@ -93,7 +94,10 @@ async function isSound(bench: Workbench): Promise<boolean> {
   });
   for (const trouble of troubles) console.error(trouble);
   if (troubles.length > 0)
-    console.error(`without any mutant ${troubles.length} detectors do not pass${clean.tests.length > 0 ? '' : `: ${clean.output.slice(-500)}`}`);
+    console.error(
+      `without any mutant ${troubles.length} detectors do not ` +
+        `pass${clean.tests.length > 0 ? '' : `: ${clean.output.slice(-500)}`}`,
+    );
   if (troubles.length > 0 || !values['with-sim']) return troubles.length === 0;
   const { isFound, how } = await askSimulator(bench, simSeeds);
   if (isFound) console.error(`without any mutant the simulator says: ${how}`);

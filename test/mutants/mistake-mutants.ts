@@ -10,7 +10,11 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
   simulated('set-map-ids-are-not-enforced', 'takes no number from another cluster at the seeds of a set'),
   simulated('set-map-ids-are-not-enforced', 'recovers after two sets have swapped addresses', 'swapped'),
   simulated('any-founding-is-accepted', 'repeats no number when the stores start empty'),
-  simulated('any-founding-is-accepted', 'repeats no number for running clients when all servers start empty', 'clients'),
+  simulated(
+    'any-founding-is-accepted',
+    'repeats no number for running clients when all servers start empty',
+    'clients',
+  ),
   simulated('restored-member-keeps-its-keys', 'serves keys from one set after a restore from before set add'),
   simulated('rehearsal-with-a-set-map', 'keeps the clients of a rehearsal away from production'),
   mutant('simulated-rehearsal-is-a-successor', {
@@ -55,5 +59,10 @@ function simulated(name: string, scenario: string, variant?: string): Mutant {
   const original = [...IDENTITY_MUTANTS, ...STORE_MUTANTS].find((each) => each.name === name);
   if (original === undefined) throw new Error(`there is no mutant ${name}`);
   const parts = ['simulated', name, ...(variant === undefined ? [] : [variant])];
-  return { ...original, name: parts.join('-'), test: { file: `test/unit/${SCENARIOS}`, name: scenario }, isForSim: false };
+  return {
+    ...original,
+    name: parts.join('-'),
+    test: { file: `test/unit/${SCENARIOS}`, name: scenario },
+    isForSim: false,
+  };
 }

@@ -62,7 +62,9 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     test: ['model/lease.test.ts', 'are rejected if unsafe, with the calculation in the message'],
   }),
   mutant('step-back-remembered-for-ever', {
-    rule: 'rule 20: for the arbiter a wait is over only when all of its clocks say so, also after a step back that a renewal has ended',
+    rule:
+      'rule 20: for the arbiter a wait is over only when all of its clocks say so, ' +
+      'also after a step back that a renewal has ended',
     file: 'model/lease.ts',
     from: 'this.#since = now; this.#restarted = false;',
     to: 'this.#since = now;',

@@ -16,8 +16,8 @@ export interface Detector {
 export interface Mutant {
   readonly name: string;
   /**
-   * What is broken. `rule N` is in docs/{allocation,lease}-rules.md, `hazard N` in docs/raft-*hazards.md; H and F are numbers of
-   * our lists of hazards and failures.
+   * What is broken. `rule N` is in docs/{allocation,lease}-rules.md, `hazard N` in docs/raft-*hazards.md; H and F are
+   * numbers of our lists of hazards and failures.
    */
   readonly rule: string;
   /** Below src. */
@@ -38,15 +38,25 @@ interface Written extends Omit<Mutant, 'name' | 'edits' | 'test' | 'isForSim'>, 
 
 /** A mutant as the tables say it. */
 export function mutant(name: string, { from, to, also = [], test: [file, title], isForSim, ...rest }: Written): Mutant {
-  return { name, ...rest, edits: [{ from, to }, ...also], test: { file: `test/unit/${file}`, name: title }, isForSim: isForSim === true };
+  return {
+    name,
+    ...rest,
+    edits: [{ from, to }, ...also],
+    test: { file: `test/unit/${file}`, name: title },
+    isForSim: isForSim === true,
+  };
 }
 
-/** The built code with the bug in it. Throws unless each edit is found exactly once: a stale mutant must not pass for one that was found. */
+/**
+ * The built code with the bug in it. Throws unless each edit is found exactly once: a stale mutant must not pass for
+ * one that was found.
+ */
 export function mutate(built: string, { name, file, edits }: Pick<Mutant, 'name' | 'file' | 'edits'>): string {
   return edits.reduce((code, { from, to }) => {
     const places = [...code.matchAll(patternOf(from))];
     const [place] = places;
-    if (place === undefined || places.length > 1) throw new Error(`mutant ${name}: found ${places.length} times in src/${file}: ${from}`);
+    if (place === undefined || places.length > 1)
+      throw new Error(`mutant ${name}: found ${places.length} times in src/${file}: ${from}`);
     return code.slice(0, place.index) + to + code.slice(place.index + place[0].length);
   }, built);
 }

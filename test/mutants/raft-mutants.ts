@@ -80,7 +80,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/driver/driver.ts',
     from: "const isLeader = this.core.role === 'leader'; if (isLeader) {",
     to: "const isLeader = this.core.role === 'leader'; if (false) { const mostCaughtUp = () => undefined;",
-    test: ['raft/driver/disk.test.ts', 'makes the leader hand over after an election timeout, losing no acknowledged entry'],
+    test: [
+      'raft/driver/disk.test.ts',
+      'makes the leader hand over after an election timeout, losing no acknowledged entry',
+    ],
   }),
   mutant('log-compacted-past-the-state-on-disk', {
     rule: 'hazard 33: the log goes only as far as the applied state is on disk',
@@ -92,8 +95,8 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   mutant('unknown-outcome-said-to-be-none', {
     rule: 'hazard 47: a proposal whose leader fell is unknown, not refused',
     file: 'raft/driver/driver.ts',
-    from: "'this StoreSvr lost its leadership before the outcome was known', { definite: false }",
-    to: "'this StoreSvr lost its leadership before the outcome was known', { definite: true }",
+    from: "'this StoreSvr lost its leadership before the outcome was known', { definite: false",
+    to: "'this StoreSvr lost its leadership before the outcome was known', { definite: true",
     test: ['raft/driver/driver.test.ts', 'is unknown if leadership is lost first, since another leader may commit it'],
   }),
   mutant('leader-ready-before-its-no-op', {
@@ -143,7 +146,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/driver/writer.ts',
     from: 'if (this.isDue && !this.#isWriting && !this.#isStopping)',
     to: 'if (this.isDue && !this.#isStopping)',
-    test: ['raft/driver/writer.test.ts', 'keeps one write in flight, and batches the rest into the next (group commit)'],
+    test: [
+      'raft/driver/writer.test.ts',
+      'keeps one write in flight, and batches the rest into the next (group commit)',
+    ],
   }),
   mutant('write-goes-on-after-an-error', {
     rule: 'hazard 38, F10, F11: nothing is written or acknowledged after the first storage error',
@@ -260,7 +266,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/leader.ts',
     from: 'raft.transferee === undefined && !raft.isLeaseVoid',
     to: 'true',
-    test: ['raft/reads.test.ts', 'need a quorum round for the rest of the term after a leadership transfer starts (Raft hazard 44)'],
+    test: [
+      'raft/reads.test.ts',
+      'need a quorum round for the rest of the term after a leadership transfer starts (Raft hazard 44)',
+    ],
   }),
   mutant('log-compared-by-length', {
     rule: 'Raft 5.4.1: of two logs the one with the later last term is more complete, not the longer one',
@@ -352,8 +361,13 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   mutant('removed-node-deposes-the-leader', {
     rule: 'hazard 9: whoever hears a leader does not help to depose it',
     file: 'raft/step.ts',
-    from: 'raft.options.checkQuorum && raft.leaderId !== undefined && raft.electionElapsed < raft.options.electionTicks',
+    from:
+      'raft.options.checkQuorum && raft.leaderId !== undefined ' +
+      '&& raft.electionElapsed < raft.options.electionTicks',
     to: 'false',
-    test: ['raft/membership.test.ts', 'a node that is unaware of its removal does not disrupt the cluster (Raft hazard 9)'],
+    test: [
+      'raft/membership.test.ts',
+      'a node that is unaware of its removal does not disrupt the cluster (Raft hazard 9)',
+    ],
   }),
 ];

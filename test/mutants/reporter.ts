@@ -14,7 +14,10 @@ export interface TestEnd {
   readonly isTimeLimit: boolean;
 }
 
-/** A line of JSON for each test, as soon as it has ended: what was said stays when the process is killed. Mocha wants a default export. */
+/**
+ * A line of JSON for each test, as soon as it has ended: what was said stays when the process is killed. Mocha wants a
+ * default export.
+ */
 export default function jsonLines(runner: Mocha.Runner): void {
   const { EVENT_TEST_PASS, EVENT_TEST_FAIL, EVENT_TEST_PENDING } = Mocha.Runner.constants;
   runner.on(EVENT_TEST_PASS, (test) => tell(test, 'passed'));

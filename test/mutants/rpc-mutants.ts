@@ -70,7 +70,10 @@ export const RPC_MUTANTS: readonly Mutant[] = [
     file: 'rpc/codec/model.ts',
     from: 'if (value < 0n || value > SEQ_MAX)',
     to: 'if (value < 0n)',
-    test: ['rpc/codec/model.test.ts', 'takes 64-bit numbers up to where they stay exact, and says which value broke the rule'],
+    test: [
+      'rpc/codec/model.test.ts',
+      'takes 64-bit numbers up to where they stay exact, and says which value broke the rule',
+    ],
   }),
   mutant('number-above-2-53', {
     rule: 'H20: a number from the wire is a safe integer',
@@ -112,7 +115,10 @@ export const RPC_MUTANTS: readonly Mutant[] = [
     file: 'rpc/server/call-limiter.ts',
     from: 'this.#stopSweeping = this.#unfinished.size === 0 ? undefined : this.#clock.after(',
     to: 'if (this.#unfinished.size > 0) this.#stopSweeping = this.#clock.after(',
-    test: ['rpc/server/call-limiter.test.ts', 'ends a request that never comes, also after a time in which none was awaited'],
+    test: [
+      'rpc/server/call-limiter.test.ts',
+      'ends a request that never comes, also after a time in which none was awaited',
+    ],
   }),
   mutant('connection-outlives-certificate', {
     rule: 'a connection ends with its certificates',

@@ -10,7 +10,9 @@ export interface TestRun extends Ended {
   readonly tests: readonly TestEnd[];
 }
 
-/** Runs tests of the workbench's build. Without a name all tests of a file; with `bail` only until the first that fails. */
+/**
+ * Runs tests of the workbench's build. Without a name all tests of a file; with `bail` only until the first that fails.
+ */
 export async function runTests(
   bench: Workbench,
   detectors: readonly { readonly file: string; readonly name?: string }[],

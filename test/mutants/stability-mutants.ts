@@ -97,7 +97,9 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     rule: 'absent holds mean the full wait',
     file: 'alloc/handoff/handoff.ts',
     from: 'counters?.holds !== undefined) this.#options.installHolds?.(allocator, counters.holds);',
-    to: 'true) this.#options.installHolds?.(allocator, counters?.holds ?? { grantMs: 0, anyPlainMs: 0, tracked: [], plain: [] });',
+    to:
+      'true) this.#options.installHolds?.(allocator, counters?.holds ?? { grantMs: ' +
+      '0, anyPlainMs: 0, tracked: [], plain: [] });',
     test: [MOVE_TEST, 'sends no holds'],
   }),
   mutant('move-drops-grant-wait', {

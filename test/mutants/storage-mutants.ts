@@ -7,7 +7,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/classic-level.ts',
     from: 'batch.write({ sync: true })',
     to: 'batch.write({ sync: false })',
-    test: ['store/storage/raft-storage.test.ts', 'prepares thousands of records over several turns, and writes them in one synced batch'],
+    test: [
+      'store/storage/raft-storage.test.ts',
+      'prepares thousands of records over several turns, and writes them in one synced batch',
+    ],
   }),
   mutant('recovery-without-a-bump', {
     rule: 'rule 8, H18, F15: a recovery begins above everything that was handed out',
@@ -17,7 +20,9 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: ['store/snapshot/restart-state.test.ts', 'raises every section above its old ceiling'],
   }),
   mutant('recovery-bump-below-one-raise', {
-    rule: 'rule 8, H18: a forced recovery begins above raises that this store has missed, however busy their sections were',
+    rule:
+      'rule 8, H18: a forced recovery begins above raises that this store has missed, ' +
+      'however busy their sections were',
     file: 'store/snapshot/restart-state.ts',
     from: 'return RECOVERY_RAISES * largest(raiseBy, RAISE_AHEAD_MAX);',
     to: 'return RECOVERY_RAISES * raiseBy;',
@@ -40,8 +45,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   mutant('recovery-keeps-digests', {
     rule: 'rule 15: a recovery clears the digests',
     file: 'store/snapshot/restart-state.ts',
-    from: 'next: undefined, handoff: undefined, isPinned };',
-    to: 'next: undefined, handoff: section.handoff, isPinned };',
+    from: 'next: undefined, handoff: undefined, isPinned,',
+    to: 'next: undefined, handoff: section.handoff, isPinned,',
     test: ['store/state/handoff.test.ts', 'is cleared by a forced recovery'],
   }),
   mutant('recovery-in-the-same-generation', {
@@ -56,7 +61,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/consistency-check.ts',
     from: 'if (count >= majorityOf(voters.length)) return { type: ',
     to: 'if (false) return { type: ',
-    test: ['store/state/consistency-check.test.ts', 'is alone when a majority of the voters holds one other state at one place'],
+    test: [
+      'store/state/consistency-check.test.ts',
+      'is alone when a majority of the voters holds one other state at one place',
+    ],
   }),
   mutant('level-newer-data-is-damage', {
     rule: 'levels: data of a newer release is no damage',
@@ -92,7 +100,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'if (!state.isCurrent(section.owner))',
     to: 'if (false)',
-    test: ['store/state/state-machine.test.ts', 'supersedes the previous incarnation, rejects its raises, and leaves its sections unserved'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'supersedes the previous incarnation, rejects its raises, and leaves its sections unserved',
+    ],
   }),
   mutant('late-raise-lowers', {
     rule: 'rule 2, invariant 4, hazard 46: max() makes a raise that is repeated or late harmless',
@@ -107,14 +118,20 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'if (delta > RAISE_DELTA_MAX)',
     to: 'if (false)',
-    test: ['store/state/state-machine.test.ts', 'lifts by at most 2^40, so that one wrong request does not burn the number space'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'lifts by at most 2^40, so that one wrong request does not burn the number space',
+    ],
   }),
   mutant('grant-from-the-old-base', {
     rule: 'rule 3: a grant fixes base := maxSeq',
     file: 'store/state/state-machine.ts',
     from: 'grant(state, before, range, before.maxSeq)',
     to: 'grant(state, before, range, before.base)',
-    test: ['store/state/state-machine.test.ts', 'opens a new epoch: base is the old maxSeq, and the first window comes in the same entry'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'opens a new epoch: base is the old maxSeq, and the first window comes in the same entry',
+    ],
     isForSim: true,
   }),
   mutant('grant-in-the-same-epoch', {
@@ -122,7 +139,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'epoch: toEpoch(before.epoch + 1), base, maxSeq,',
     to: 'epoch: toEpoch(Math.max(before.epoch, 1)), base, maxSeq,',
-    test: ['store/state/state-machine.test.ts', 'opens a new epoch: base is the old maxSeq, and the first window comes in the same entry'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'opens a new epoch: base is the old maxSeq, and the first window comes in the same entry',
+    ],
     isForSim: true,
   }),
   mutant('grant-without-a-window', {
@@ -130,7 +150,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'const maxSeq = toSeq(base + (cluster.raiseBy < headroom ? cluster.raiseBy : headroom));',
     to: 'const maxSeq = base;',
-    test: ['store/state/state-machine.test.ts', 'opens a new epoch: base is the old maxSeq, and the first window comes in the same entry'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'opens a new epoch: base is the old maxSeq, and the first window comes in the same entry',
+    ],
   }),
   mutant('assign-of-a-deposed-arbiter', {
     rule: 'rule 5, H11: a decision counts only in the term of the leader that made it',
@@ -152,14 +175,20 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'epoch === range.epoch && base <= range.trueMax',
     to: 'base <= range.trueMax',
-    test: ['store/state/state-machine.test.ts', 'is rejected if repeated, or unless owner, incarnation and epoch match'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'is rejected if repeated, or unless owner, incarnation and epoch match',
+    ],
   }),
   mutant('release-of-anybody', {
     rule: 'rule 6: a release counts only of the owner and its run',
     file: 'store/state/state-machine.ts',
     from: 'isOwner && isDigestValid && epoch === range.epoch',
     to: 'isDigestValid && owner !== undefined && epoch === range.epoch',
-    test: ['store/state/state-machine.test.ts', 'is rejected if repeated, or unless owner, incarnation and epoch match'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'is rejected if repeated, or unless owner, incarnation and epoch match',
+    ],
   }),
   mutant('release-below-base', {
     rule: 'rule 6: base <= trueMax',
@@ -229,7 +258,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'waitMs: Math.max(cluster.waitMs, waitMsOf(lease))',
     to: 'waitMs: waitMsOf(lease)',
-    test: ['store/state/settings.test.ts', 'keeps the longer wait after the lease is lowered, until a leader has waited that long'],
+    test: [
+      'store/state/settings.test.ts',
+      'keeps the longer wait after the lease is lowered, until a leader has waited that long',
+    ],
   }),
   mutant('wait-settled-by-another-leader', {
     rule: 'rule 23: only the leader that waited settles the wait',
@@ -257,7 +289,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/classic-level.ts',
     from: 'const options = { createIfMissing, compression: false };',
     to: 'const options = { createIfMissing: true, compression: false };',
-    test: ['store/storage/raft-storage.test.ts', 'when the CURRENT file is missing, which must not look like an empty database'],
+    test: [
+      'store/storage/raft-storage.test.ts',
+      'when the CURRENT file is missing, which must not look like an empty database',
+    ],
   }),
   mutant('chunk-not-checked', {
     rule: 'hazard 36, F13: every flipped bit of a chunk shows, by its crc and by its hash',
@@ -287,13 +322,18 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/marker.ts',
     from: 'if (slot.readUInt32BE(CRC_AT) !== crc32(slot.subarray(0, CRC_AT))) return undefined;',
     to: '',
-    test: ['store/storage/marker.test.ts', 'notices every flipped bit of a slot: it never says something that was not written'],
+    test: [
+      'store/storage/marker.test.ts',
+      'notices every flipped bit of a slot: it never says something that was not written',
+    ],
   }),
   mutant('snapshot-in-two-writes', {
     rule: 'hazard 31, F19: a snapshot goes in as one batch',
     file: 'store/storage/raft-storage.ts',
     from: 'await this.#database.batch(operations, { sync: true });',
-    to: 'await this.#database.batch(operations.slice(0, 2), { sync: true }); await this.#database.batch(operations.slice(2), { sync: true });',
+    to:
+      'await this.#database.batch(operations.slice(0, 2), { sync: true }); ' +
+      'await this.#database.batch(operations.slice(2), { sync: true });',
     test: ['store/storage/open.test.ts', 'atomically, wherever a crash occurs'],
   }),
   mutant('unsynced-writes', {
@@ -308,19 +348,27 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/raft-storage.ts',
     from: 'if (isVote) await this.#markerWrite;',
     to: 'if (false) await this.#markerWrite;',
-    test: ['store/storage/raft-storage.test.ts', 'before a vote is sent: first the batch, then the marker, both synced'],
+    test: [
+      'store/storage/raft-storage.test.ts',
+      'before a vote is sent: first the batch, then the marker, both synced',
+    ],
   }),
   mutant('marker-leads-the-database', {
     rule: 'the marker is written after the database has it, never before',
     file: 'store/storage/raft-storage.ts',
     from: 'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);',
-    to: 'if (change !== undefined) await this.#marker.write({ ...this.#marker.mark, lastIndex: change.added.lastIndex, lastHash: change.added.hash }); await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);',
+    to:
+      'if (change !== undefined) await this.#marker.write({ ...this.#marker.mark, lastIndex: ' +
+      'change.added.lastIndex, lastHash: change.added.hash }); ' +
+      'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);',
     test: ['store/storage/raft-storage.test.ts', 'an append before its mark: the marker never leads'],
   }),
   mutant('marker-not-stepped-back', {
     rule: 'where the log will be shorter for a moment, the marker steps back before',
     file: 'store/storage/raft-storage.ts',
-    from: 'if (change !== undefined && change.keptTo < this.#marker.mark.lastIndex) await this.#stepBackTo(change.keptTo);',
+    from:
+      'if (change !== undefined && change.keptTo < ' +
+      'this.#marker.mark.lastIndex) await this.#stepBackTo(change.keptTo);',
     to: '',
     test: ['store/storage/raft-storage.test.ts', 'a marker that steps back before the cut that it steps back for'],
   }),
@@ -330,7 +378,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     from: 'if (mark.lastIndex > log.lastIndex)',
     to: 'if (false)',
     also: [{ from: 'if (hash === undefined || !', to: 'if (hash !== undefined && !' }],
-    test: ['store/storage/raft-storage.test.ts', 'when the end of the log is gone that was acknowledged and not yet applied'],
+    test: [
+      'store/storage/raft-storage.test.ts',
+      'when the end of the log is gone that was acknowledged and not yet applied',
+    ],
   }),
   mutant('lost-vote-not-told', {
     rule: 'hazard 36, F13: a vote that the marker knows and the database does not is damage',

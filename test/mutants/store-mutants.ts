@@ -15,14 +15,20 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/api/store-service.ts',
     from: 'requireCurrent(node, caller); requireRenewable(authority, caller);',
     to: 'requireRenewable(authority, caller);',
-    test: ['store/api/store-service.test.ts', 'is refused when the run is superseded, also when that happens while a quorum is being asked'],
+    test: [
+      'store/api/store-service.test.ts',
+      'is refused when the run is superseded, also when that happens while a quorum is being asked',
+    ],
   }),
   mutant('renewal-while-disowned', {
     rule: 'rule 22: a renewal is not answered while its sections are given away; asked again after the wait',
     file: 'store/api/store-service.ts',
     from: 'requireCurrent(node, caller); requireRenewable(authority, caller);',
     to: 'requireCurrent(node, caller);',
-    test: ['store/api/store-service.test.ts', 'is refused when the arbiter disowns the run, also when that happens while a quorum is being asked'],
+    test: [
+      'store/api/store-service.test.ts',
+      'is refused when the arbiter disowns the run, also when that happens while a quorum is being asked',
+    ],
   }),
   mutant('strict-without-a-quorum', {
     rule: 'rule 29: ownership for STRICT is confirmed by a quorum round',
@@ -142,7 +148,10 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/transport.ts',
     from: 'this.#peers.delete(id); this.#receiver.drop(id);',
     to: 'this.#peers.delete(id);',
-    test: ['store/peer/snapshot-sender.test.ts', 'whose sender is removed while they are under way are cut off and forgotten'],
+    test: [
+      'store/peer/snapshot-sender.test.ts',
+      'whose sender is removed while they are under way are cut off and forgotten',
+    ],
   }),
   mutant('slots-replaced', {
     rule: 'key slots and their secret never change',

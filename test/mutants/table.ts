@@ -12,7 +12,13 @@ export function tableOf(
   const rows = mutants.map((mutant) => {
     const { name, rule } = mutant;
     const verdict = verdicts.get(mutant);
-    return [name, rule, foundBy(mutant, verdict), verdict?.cpuSeconds.toFixed(1) ?? '', ...(bySim === undefined ? [] : [simCell(bySim.get(mutant))])];
+    return [
+      name,
+      rule,
+      foundBy(mutant, verdict),
+      verdict?.cpuSeconds.toFixed(1) ?? '',
+      ...(bySim === undefined ? [] : [simCell(bySim.get(mutant))]),
+    ];
   });
   const widths = head.map((_, column) => Math.max(...[head, ...rows].map((row) => row[column]?.length ?? 0)));
   return [head, ...rows]
@@ -31,5 +37,7 @@ function foundBy({ test }: Mutant, verdict: Verdict | undefined): string {
 }
 
 function simCell(verdict: SimVerdict | undefined): string {
-  return verdict === undefined ? '' : `${verdict.isFound ? 'found' : 'missed'}, ${verdict.cpuSeconds.toFixed(0)} CPU s: ${verdict.how}`;
+  return verdict === undefined
+    ? ''
+    : `${verdict.isFound ? 'found' : 'missed'}, ${verdict.cpuSeconds.toFixed(0)} CPU s: ${verdict.how}`;
 }

@@ -3,8 +3,8 @@ import type { Mutant } from './mutant.js';
 import { testsOf, type TestRun } from './run-tests.js';
 
 /**
- * How a mutant fared. `missed`: the test that is to notice it did not. `broken`: the run proves nothing, for the code did not even
- * load, or a test failed in a way that no rule has to do with.
+ * How a mutant fared. `missed`: the test that is to notice it did not. `broken`: the run proves nothing, for the code
+ * did not even load, or a test failed in a way that no rule has to do with.
  */
 export interface Verdict {
   readonly type: 'found' | 'missed' | 'broken';
@@ -18,7 +18,9 @@ export interface Verdict {
 /** What a program says that was cut up, not one that breaks a rule. */
 const CUT_UP = /^(SyntaxError|ReferenceError)\b/;
 
-/** A test that hangs counts only when it failed at its own time limit; being killed at the end of the budget is a miss. */
+/**
+ * A test that hangs counts only when it failed at its own time limit; being killed at the end of the budget is a miss.
+ */
 export function verdictOf({ test }: Pick<Mutant, 'test'>, run: TestRun): Verdict {
   const { cpuSeconds } = run;
   const named = testsOf(test, run);
@@ -26,8 +28,11 @@ export function verdictOf({ test }: Pick<Mutant, 'test'>, run: TestRun): Verdict
   const isByTimeLimit = failed?.isTimeLimit === true;
   const verdict = (type: Verdict['type'], how: string): Verdict => ({ type, how, isByTimeLimit, cpuSeconds });
   if (run.isOverBudget) return verdict('missed', `nothing failed within ${CPU_BUDGET_S} CPU seconds`);
-  if (failed !== undefined) return verdict(CUT_UP.test(failed.why) ? 'broken' : 'found', failed.why.split('\n')[0] ?? '');
-  return named.length === 0 ? verdict('broken', `no test ran: ${run.output.slice(-300)}`) : verdict('missed', `${named.length} tests passed`);
+  if (failed !== undefined)
+    return verdict(CUT_UP.test(failed.why) ? 'broken' : 'found', failed.why.split('\n')[0] ?? '');
+  return named.length === 0
+    ? verdict('broken', `no test ran: ${run.output.slice(-300)}`)
+    : verdict('missed', `${named.length} tests passed`);
 }
 
 /** Of the build without any mutant: why this detector is worth nothing; undefined when its tests are there and pass. */

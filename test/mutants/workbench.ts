@@ -7,13 +7,19 @@ import { type Mutant, mutate } from './mutant.js';
 /** What no run needs of a build: types, maps, and the notes of the compiler. */
 const LEFT_OUT = /\.d\.ts$|\.map$|[\\/]\.[^\\/]+$/;
 
-/** A copy of the built project in a temporary folder, in which one bug at a time may live. The build itself is never touched. */
+/**
+ * A copy of the built project in a temporary folder, in which one bug at a time may live. The build itself is never
+ * touched.
+ */
 export class Workbench {
   readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-mutants-'));
   #undo: () => void = () => undefined;
 
   constructor() {
-    cpSync(join(projectRoot, 'dist'), join(this.root, 'dist'), { recursive: true, filter: (path) => !LEFT_OUT.test(path) });
+    cpSync(join(projectRoot, 'dist'), join(this.root, 'dist'), {
+      recursive: true,
+      filter: (path) => !LEFT_OUT.test(path),
+    });
     cpSync(join(projectRoot, 'package.json'), join(this.root, 'package.json'));
     // Sources: some tests read the .proto files.
     for (const name of ['node_modules', 'src']) symlinkSync(join(projectRoot, name), join(this.root, name), 'junction');

@@ -91,7 +91,9 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     rule: 'once store has begun, only the application cancels',
     file: 'client/writer.ts',
     from: 'await store(seqsOf(claims), deadline.signal);',
-    to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); await store(seqsOf(claims), deadline.signal);",
+    to:
+      "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); " +
+      'await store(seqsOf(claims), deadline.signal);',
     test: ['client/writer.test.ts', 'keeps the number while store runs'],
     isForSim: true,
   }),

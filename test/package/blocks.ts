@@ -14,13 +14,20 @@ const NOT_RUN = /^<!-- not run: (.+) -->$/;
 /** Every fenced block of a page. Throws for a fence that does not end. */
 export function blocksOf(markdown: string): Block[] {
   const blocks: Block[] = [];
-  let fence: { readonly line: number; readonly language: string; readonly reason: string | undefined; readonly from: number } | undefined;
+  let fence:
+    | { readonly line: number; readonly language: string; readonly reason: string | undefined; readonly from: number }
+    | undefined;
   const lines = markdown.split('\n');
   for (const [at, line] of lines.entries()) {
     const mark = /^\s*```(.*)$/.exec(line);
     if (mark === null) continue;
     if (fence === undefined) {
-      fence = { line: at + 1, language: (mark[1] ?? '').trim(), reason: NOT_RUN.exec(lines[at - 1] ?? '')?.[1], from: at + 1 };
+      fence = {
+        line: at + 1,
+        language: (mark[1] ?? '').trim(),
+        reason: NOT_RUN.exec(lines[at - 1] ?? '')?.[1],
+        from: at + 1,
+      };
       continue;
     }
     const { line: first, language, reason } = fence;

@@ -13,7 +13,9 @@ const BUNDLE_COMMANDS = blocksOf(readFileSync(join(projectRoot, 'docs', 'client.
   .flatMap(({ text }) => text.replaceAll('\\\n', '').split('\n'))
   .filter((line) => line.startsWith('npx esbuild'));
 
-/** Makes each kind of call once, with a retry, and returns the numbers. The server loses the reply with the number 1. */
+/**
+ * Makes each kind of call once, with a retry, and returns the numbers. The server loses the reply with the number 1.
+ */
 const USE = `
 async function use(client) {
   const counter = client.uid(Number(process.env.UID));
@@ -39,7 +41,9 @@ describe('the package of the client alone', function () {
 
   before(async function () {
     const packed = strangerFolder('packed-client');
-    const { code, talk } = await run(process.execPath, [join(projectRoot, 'scripts', 'pack-client.mjs'), packed], { folder: projectRoot });
+    const { code, talk } = await run(process.execPath, [join(projectRoot, 'scripts', 'pack-client.mjs'), packed], {
+      folder: projectRoot,
+    });
     expect(code, talk).to.equal(0);
     folder = strangerProject('client', { type: 'module' });
     const file = join(packed, readdirSync(packed)[0]!);
@@ -61,7 +65,10 @@ describe('the package of the client alone', function () {
     await client.key(`inbox-${uid}`).write(() => undefined);
     server.inject({ method: 'nextMany', fault: { type: 'delay', delayMs: 5_000 }, times: Number.POSITIVE_INFINITY });
     if (losesReply) server.inject({ method: 'next', fault: { type: 'dropReply' } });
-    const { code, out, talk } = await run(process.execPath, args, { folder: at, env: { ADDRESS: server.address, UID: String(uid), NO_COLOR: '1' } });
+    const { code, out, talk } = await run(process.execPath, args, {
+      folder: at,
+      env: { ADDRESS: server.address, UID: String(uid), NO_COLOR: '1' },
+    });
     server.heal();
     expect(code, out + talk).to.equal(0);
     return out.trim();
@@ -75,15 +82,25 @@ describe('the package of the client alone', function () {
   it('has no server, no command and only the dependencies that the client imports', () => {
     const own = join(folder, 'node_modules', 'seqsvr-client');
     const { dependencies, bin } = JSON.parse(readFileSync(join(own, 'package.json'), 'utf8'));
-    expect([Object.keys(dependencies), bin]).to.deep.equal([['@bufbuild/protobuf', '@grpc/grpc-js', '@opentelemetry/api'], undefined]);
-    const code = readdirSync(join(own, 'dist', 'src'), { recursive: true, encoding: 'utf8' }).filter((path) => path.endsWith('.js'));
-    expect(code.filter((path) => !/^(base|model|rpc|client)\b/.test(path) || /testing|server.server/.test(path))).to.deep.equal([]);
+    expect([Object.keys(dependencies), bin]).to.deep.equal([
+      ['@bufbuild/protobuf', '@grpc/grpc-js', '@opentelemetry/api'],
+      undefined,
+    ]);
+    const code = readdirSync(join(own, 'dist', 'src'), { recursive: true, encoding: 'utf8' }).filter((path) =>
+      path.endsWith('.js'),
+    );
+    expect(
+      code.filter((path) => !/^(base|model|rpc|client)\b/.test(path) || /testing|server.server/.test(path)),
+    ).to.deep.equal([]);
     expect(installed.length).to.be.below(45);
   });
 
   it('works with import and with require', async () => {
     expect(await node([save('program.js', PROGRAM)])).to.equal(NUMBERS);
-    const required = PROGRAM.replace("import { SeqClient } from 'seqsvr-client'", "const { SeqClient } = require('seqsvr-client')");
+    const required = PROGRAM.replace(
+      "import { SeqClient } from 'seqsvr-client'",
+      "const { SeqClient } = require('seqsvr-client')",
+    );
     expect(await node([save('program.cjs', required)])).to.equal(NUMBERS);
   });
 
@@ -92,7 +109,18 @@ describe('the package of the client alone', function () {
       // @ts-expect-error: numbers are bigints.
       export const wrong: Promise<number> = SeqClient.lazy({ endpoints: [] }).next(1);`;
     const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
-    await node([tsc, '--noEmit', '--strict', '--target', 'es2023', '--types', 'node', '--module', 'nodenext', save('typed.ts', program)]);
+    await node([
+      tsc,
+      '--noEmit',
+      '--strict',
+      '--target',
+      'es2023',
+      '--types',
+      'node',
+      '--module',
+      'nodenext',
+      save('typed.ts', program),
+    ]);
   });
 
   for (const [format, outfile] of [
@@ -137,7 +165,8 @@ describe('the package of the client alone', function () {
         const [enable, disable] = [() => mock.timers.enable(), () => mock.timers.reset()];`,
       sinon: `import FakeTimers from '@sinonjs/fake-timers';
         let fake;
-        const [enable, disable] = [() => (fake = FakeTimers.install({ toNotFake: ['nextTick'] })), () => fake.uninstall()];`,
+        const [enable, disable] = [() => (fake = FakeTimers.install({ toNotFake: ['nextTick'] })),
+          () => fake.uninstall()];`,
     };
     /** Turns the fakes on before one of the steps, and later times out with real timers. */
     const stepsOf = (first: string): string => `
@@ -155,7 +184,9 @@ describe('the package of the client alone', function () {
     for (const first of ['import', 'connect', 'call']) {
       for (const [name, fakes] of Object.entries(FAKES)) {
         it(`works if those of ${name} are turned on before the ${first}`, async () => {
-          expect(await node([save('fake.js', `${fakes}${USE}${stepsOf(first)}console.log(result);`)])).to.equal(`${NUMBERS},TIMEOUT,10`);
+          expect(await node([save('fake.js', `${fakes}${USE}${stepsOf(first)}console.log(result);`)])).to.equal(
+            `${NUMBERS},TIMEOUT,10`,
+          );
         });
       }
     }
@@ -167,7 +198,9 @@ describe('the package of the client alone', function () {
           test('takes numbers', async () => {${stepsOf(first)}
             expect(result).toBe('${NUMBERS},TIMEOUT,10');
           }, 60_000);`;
-        expect(await node([join('node_modules', 'vitest', 'vitest.mjs'), 'run', save('fake.test.js', test)])).to.match(/Tests +1 passed \(1\)/);
+        expect(await node([join('node_modules', 'vitest', 'vitest.mjs'), 'run', save('fake.test.js', test)])).to.match(
+          /Tests +1 passed \(1\)/,
+        );
       });
     }
   });

@@ -6,7 +6,9 @@ import { blocksOf } from './blocks.js';
 import { packedPackage } from './installation.js';
 import { installInto, run, strangerProject } from './project.js';
 
-/** What people have, under names of its own each, for one project can have several. TypeScript 7 is the repository's. */
+/**
+ * What people have, under names of its own each, for one project can have several. TypeScript 7 is the repository's.
+ */
 const COMPILERS = { 'typescript-5': '5.9.3', typescript: '6.0.3' } as const;
 const JEST = ['jest@30.5.2', 'ts-jest@29.4.15', '@types/node@20', '@types/jest@30'];
 const PAGE = readFileSync(join(projectRoot, 'docs', 'install.md'), 'utf8');
@@ -23,8 +25,11 @@ async function take() {
   return taken;
 }
 `;
-const REQUIRES = `const { SeqClient } = require('seqsvr/client');\nconst { MemorySeqServer } = require('seqsvr/testing');\n${TAKE}`;
-const IMPORTS = `import { SeqClient } from 'seqsvr/client';\nimport { MemorySeqServer } from 'seqsvr/testing';\n${TAKE}`;
+const REQUIRES =
+  `const { SeqClient } = require('seqsvr/client');\n` +
+  `const { MemorySeqServer } = require('seqsvr/testing');\n${TAKE}`;
+const IMPORTS = `import { SeqClient } from 'seqsvr/client';
+import { MemorySeqServer } from 'seqsvr/testing';\n${TAKE}`;
 const JEST_TEST = `test('takes rising numbers', async () => expect(await take()).toEqual([1n, 2n]));\n`;
 const PROGRAM = `${IMPORTS}
 import * as whole from 'seqsvr';
@@ -40,7 +45,9 @@ describe('the package in a CommonJS project', function () {
   before(async function () {
     folder = strangerProject('commonjs', { type: 'commonjs' });
     const compilers = Object.entries(COMPILERS).map(([name, version]) => `${name}@npm:typescript@${version}`);
-    const isInstalled = await installInto(folder, [(await packedPackage()).file, ...compilers, ...JEST, PLUGIN], { scripts: false });
+    const isInstalled = await installInto(folder, [(await packedPackage()).file, ...compilers, ...JEST, PLUGIN], {
+      scripts: false,
+    });
     if (isInstalled) return;
     console.log('      no registry answers: other compilers and Jest cannot be had');
     this.skip();
@@ -54,7 +61,17 @@ describe('the package in a CommonJS project', function () {
     it(`has types for module commonjs of TypeScript ${version}, and runs`, async () => {
       const name = `program-${version}`;
       writeFileSync(join(folder, `${name}.ts`), PROGRAM);
-      const args = [join(compiler(), 'bin', 'tsc'), '--strict', '--target', 'es2022', '--types', 'node', '--module', 'commonjs', `${name}.ts`];
+      const args = [
+        join(compiler(), 'bin', 'tsc'),
+        '--strict',
+        '--target',
+        'es2022',
+        '--types',
+        'node',
+        '--module',
+        'commonjs',
+        `${name}.ts`,
+      ];
       const compiled = await run(process.execPath, args, { folder });
       expect(compiled.code, compiled.out).to.equal(0);
       expect(readFileSync(join(folder, `${name}.js`), 'utf8')).to.include('require("seqsvr/client")');
@@ -67,12 +84,19 @@ describe('the package in a CommonJS project', function () {
     const [javascript = '', typescript = ''] = blocksOf(PAGE)
       .filter(({ language, text }) => language === 'json' && text.includes('transformIgnorePatterns'))
       .map(({ text }) => text);
-    const tsconfig = JSON.stringify({ compilerOptions: { strict: true, target: 'es2022', module: 'commonjs', types: ['node', 'jest'] } });
+    const tsconfig = JSON.stringify({
+      compilerOptions: { strict: true, target: 'es2022', module: 'commonjs', types: ['node', 'jest'] },
+    });
 
-    it('in JavaScript', () => passes('take.test.js', { 'jest.config.json': javascript, 'take.test.js': REQUIRES + JEST_TEST }));
+    it('in JavaScript', () =>
+      passes('take.test.js', { 'jest.config.json': javascript, 'take.test.js': REQUIRES + JEST_TEST }));
 
     it('in TypeScript', () =>
-      passes('take.test.ts', { 'jest.config.json': typescript, 'tsconfig.json': tsconfig, 'take.test.ts': IMPORTS + JEST_TEST }));
+      passes('take.test.ts', {
+        'jest.config.json': typescript,
+        'tsconfig.json': tsconfig,
+        'take.test.ts': IMPORTS + JEST_TEST,
+      }));
 
     it('with fake timers', () => {
       const fake = "jest.useFakeTimers({ doNotFake: ['nextTick'] });\n";
@@ -80,14 +104,28 @@ describe('the package in a CommonJS project', function () {
     });
 
     it('in ES modules', () =>
-      passes('take.test.mjs', { 'jest.config.json': '{}', 'take.test.mjs': IMPORTS + JEST_TEST }, { NODE_OPTIONS: '--experimental-vm-modules' }));
+      passes(
+        'take.test.mjs',
+        { 'jest.config.json': '{}', 'take.test.mjs': IMPORTS + JEST_TEST },
+        { NODE_OPTIONS: '--experimental-vm-modules' },
+      ));
   });
 
-  async function passes(name: string, files: Readonly<Record<string, string>>, env: Readonly<Record<string, string>> = {}): Promise<void> {
+  async function passes(
+    name: string,
+    files: Readonly<Record<string, string>>,
+    env: Readonly<Record<string, string>> = {},
+  ): Promise<void> {
     const at = join(folder, name.replace(/^.*\./, 'jest-'));
     mkdirSync(at);
     for (const [file, text] of Object.entries(files)) writeFileSync(join(at, file), text);
-    const args = [join(folder, 'node_modules', 'jest', 'bin', 'jest.js'), '--ci', '--runInBand', '--cacheDirectory', join(at, 'cache')];
+    const args = [
+      join(folder, 'node_modules', 'jest', 'bin', 'jest.js'),
+      '--ci',
+      '--runInBand',
+      '--cacheDirectory',
+      join(at, 'cache'),
+    ];
     const { code, talk } = await run(process.execPath, args, { folder: at, env });
     expect(code, talk).to.equal(0);
     expect(talk).to.match(/^Tests: +1 passed, 1 total$/m);

@@ -20,22 +20,41 @@ export interface DevCluster {
   readonly text: string;
 }
 
-/** `npx seqsvr dev`, as README says it, in a process group of its own: npx does not pass a SIGTERM on. Ends with the run. */
+/**
+ * `npx seqsvr dev`, as README says it, in a process group of its own: npx does not pass a SIGTERM on. Ends with the
+ * run.
+ */
 export async function startCluster(
   project: string,
   { stores, allocs }: { readonly stores: number; readonly allocs: number },
   [program, ...words]: readonly [string, ...string[]] = ['npx', 'seqsvr', 'dev'],
 ): Promise<DevCluster> {
   const port = await anyFreePort();
-  const args = [...words, '--data', 'data', '--port', String(port), '--stores', String(stores), '--allocs', String(allocs)];
-  const child = spawn(program, args, { cwd: project, env: environment(project), detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
+  const args = [
+    ...words,
+    '--data',
+    'data',
+    '--port',
+    String(port),
+    '--stores',
+    String(stores),
+    '--allocs',
+    String(allocs),
+  ];
+  const child = spawn(program, args, {
+    cwd: project,
+    env: environment(project),
+    detached: true,
+    stdio: ['ignore', 'pipe', 'pipe'],
+  });
   atEnd(() => endGroup(child));
   let text = '';
   child.stdout.on('data', (chunk) => (text += String(chunk)));
   child.stderr.on('data', (chunk) => (text += String(chunk)));
   const giveUpAt = Date.now() + SERVING_LIMIT_MS;
   while (!text.includes('Ctrl-C stops')) {
-    if (child.exitCode !== null || Date.now() > giveUpAt) throw new Error(`${program} ${args.join(' ')} does not serve:\n${text}`);
+    if (child.exitCode !== null || Date.now() > giveUpAt)
+      throw new Error(`${program} ${args.join(' ')} does not serve:\n${text}`);
     await delay(20);
   }
   return {

@@ -33,7 +33,9 @@ const pages = [
 
 describe('the blocks of the documents', function () {
   this.timeout(240_000);
-  const found = pages.flatMap((page) => blocksOf(readFileSync(join(projectRoot, page), 'utf8')).map((block) => ({ ...block, page })));
+  const found = pages.flatMap((page) =>
+    blocksOf(readFileSync(join(projectRoot, page), 'utf8')).map((block) => ({ ...block, page })),
+  );
   let stranger: Installation;
   before(async () => {
     stranger = await installation();
@@ -62,14 +64,17 @@ describe('the blocks of the documents', function () {
   }
 
   function runBlock(block: Block & { readonly page: string }): Promise<Outcome> {
-    if (block.language === 'python') return stranger.run('python3', ['-c', block.text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress)]);
+    if (block.language === 'python')
+      return stranger.run('python3', ['-c', block.text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress)]);
     return block.language === 'sh' ? runShell(block) : runTypeScript(block);
   }
 
   function runShell({ text, page }: Block & { readonly page: string }): Promise<Outcome> {
     const folder = IN_REPOSITORY.includes(page) ? projectRoot : stranger.folder;
     // With -e, redis-cli exits with 1 after an error reply.
-    const command = text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress).replaceAll(USUAL_REDIS_CLI, `redis-cli -e -p ${stranger.redisPort}`);
+    const command = text
+      .replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress)
+      .replaceAll(USUAL_REDIS_CLI, `redis-cli -e -p ${stranger.redisPort}`);
     return stranger.run('sh', ['-c', `cd '${folder}'\n${PRELUDE}${command}`], { SEQSVR_ENDPOINTS: stranger.address });
   }
 
@@ -79,7 +84,17 @@ describe('the blocks of the documents', function () {
     const source = `${text.replaceAll(USUAL_ADDRESS, stranger.address)}\nexport {};\n`;
     writeFileSync(join(stranger.folder, `${name}.ts`), source);
     const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
-    const flags = ['--strict', '--target', 'es2023', '--lib', 'es2023,esnext.disposable', '--types', 'node', '--module', 'nodenext'];
+    const flags = [
+      '--strict',
+      '--target',
+      'es2023',
+      '--lib',
+      'es2023,esnext.disposable',
+      '--types',
+      'node',
+      '--module',
+      'nodenext',
+    ];
     const compiled = await stranger.run(process.execPath, [tsc, ...flags, `${name}.ts`]);
     return compiled.code === 0 ? stranger.run(process.execPath, [`${name}.js`]) : compiled;
   }

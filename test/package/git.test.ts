@@ -67,7 +67,9 @@ describe('a fresh clone', function () {
     writeFileSync(join(project, 'program.js'), PROGRAM);
     const first = await run(process.execPath, ['program.js', address], { folder: project });
     expect(first.out, first.talk).to.equal('1\n');
-    const second = await run('npx', ['seqctl', 'seq', 'next', '42', '-o', 'json', '--endpoints', address], { folder: project });
+    const second = await run('npx', ['seqctl', 'seq', 'next', '42', '-o', 'json', '--endpoints', address], {
+      folder: project,
+    });
     expect(JSON.parse(second.out).seq, second.talk).to.equal('2');
   });
 });

@@ -13,7 +13,10 @@ export interface Packed {
   readonly paths: readonly string[];
 }
 
-/** The package as a stranger has it: packed, installed into an empty project outside the repository, its dev cluster running. */
+/**
+ * The package as a stranger has it: packed, installed into an empty project outside the repository, its dev cluster
+ * running.
+ */
 export interface Installation extends DevCluster {
   readonly packed: Packed;
   /** The stranger's project. */
@@ -31,7 +34,10 @@ export function installation(): Promise<Installation> {
   return made;
 }
 
-/** What `npm pack` makes of the build. Made at the first call and shared. Without its scripts: what is tested is what was built. */
+/**
+ * What `npm pack` makes of the build. Made at the first call and shared. Without its scripts: what is tested is what
+ * was built.
+ */
 export function packedPackage(): Promise<Packed> {
   packed ??= pack(strangerFolder('packed'));
   return packed;
@@ -49,10 +55,14 @@ async function install(): Promise<Installation> {
 }
 
 async function pack(into: string): Promise<Packed> {
-  const { code, out, talk } = await run('npm', ['pack', '--ignore-scripts', '--json', '--pack-destination', into], { folder: projectRoot });
+  const { code, out, talk } = await run('npm', ['pack', '--ignore-scripts', '--json', '--pack-destination', into], {
+    folder: projectRoot,
+  });
   if (code !== 0) throw new Error(`npm pack: ${talk}`);
   // npm 11 prints a list, npm 12 an object with one entry a package.
-  const [said] = Object.values<{ filename: string; size: number; unpackedSize: number; files: { path: string }[] }>(JSON.parse(out));
+  const [said] = Object.values<{ filename: string; size: number; unpackedSize: number; files: { path: string }[] }>(
+    JSON.parse(out),
+  );
   return {
     file: join(into, said!.filename),
     sizeBytes: said!.size,
@@ -66,7 +76,9 @@ async function link({ file }: Packed, project: string): Promise<void> {
   rmSync(modules, { recursive: true, force: true });
   mkdirSync(join(modules, '.bin'), { recursive: true });
   mkdirSync(join(modules, 'seqsvr'));
-  const { code, talk } = await run('tar', ['-xzf', file, '--strip-components=1', '-C', join(modules, 'seqsvr')], { folder: project });
+  const { code, talk } = await run('tar', ['-xzf', file, '--strip-components=1', '-C', join(modules, 'seqsvr')], {
+    folder: project,
+  });
   if (code !== 0) throw new Error(`tar: ${talk}`);
   for (const name of readdirSync(join(projectRoot, 'node_modules'))) {
     if (!name.startsWith('.')) symlinkSync(join(projectRoot, 'node_modules', name), join(modules, name));

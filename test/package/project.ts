@@ -41,10 +41,14 @@ export function strangerProject(name: string, { type }: { readonly type: 'module
 }
 
 /**
- * `npm install` of these packages, from the registry that this machine's npm has. False: none answers. Throws for every other failure. Without install
- * scripts unless `scripts` says so.
+ * `npm install` of these packages, from the registry that this machine's npm has. False: none answers. Throws for every
+ * other failure. Without install scripts unless `scripts` says so.
  */
-export async function installInto(folder: string, packages: readonly string[], { scripts }: { readonly scripts: boolean }): Promise<boolean> {
+export async function installInto(
+  folder: string,
+  packages: readonly string[],
+  { scripts }: { readonly scripts: boolean },
+): Promise<boolean> {
   const flags = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error', '--fetch-retries=1'];
   // npm 12 takes no git address without --allow-git.
   const args = ['install', ...flags, '--allow-git=root', ...(scripts ? [] : ['--ignore-scripts']), ...packages];
@@ -60,10 +64,19 @@ export function run(
   args: readonly string[],
   at: { readonly folder: string; readonly env?: Readonly<Record<string, string>> },
 ): Promise<Outcome> {
-  const options = { cwd: at.folder, env: { ...environment(at.folder), ...at.env }, timeout: COMMAND_LIMIT_MS, maxBuffer: 16 * 2 ** 20 };
+  const options = {
+    cwd: at.folder,
+    env: { ...environment(at.folder), ...at.env },
+    timeout: COMMAND_LIMIT_MS,
+    maxBuffer: 16 * 2 ** 20,
+  };
   return new Promise((done) => {
     const child = execFile(command, args, options, (error, out, talk) =>
-      done({ code: child.exitCode ?? -1, out, talk: child.exitCode === null ? `${talk}${error?.message ?? ''}` : talk }),
+      done({
+        code: child.exitCode ?? -1,
+        out,
+        talk: child.exitCode === null ? `${talk}${error?.message ?? ''}` : talk,
+      }),
     );
     child.stdin?.end();
   });
@@ -71,7 +84,9 @@ export function run(
 
 /** Without what an `npm test` tells its children of this repository. */
 export function environment(project: string): Record<string, string> {
-  const own = Object.entries(process.env).filter(([name]) => !/^npm_(package|lifecycle)_|^npm_config_local_prefix$|^SEQSVR_/.test(name));
+  const own = Object.entries(process.env).filter(
+    ([name]) => !/^npm_(package|lifecycle)_|^npm_config_local_prefix$|^SEQSVR_/.test(name),
+  );
   const bin = join(project, 'node_modules', '.bin');
   const path = existsSync(bin) ? `${bin}${delimiter}${process.env['PATH']}` : `${process.env['PATH']}`;
   return { ...(Object.fromEntries(own) as Record<string, string>), PATH: path };

@@ -26,7 +26,10 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
   this.timeout(240_000);
 
   describe('against the test server', () => {
-    async function withServer(faults: readonly MemorySeqInjection[], use: (client: RawSeqClient, server: MemorySeqServer) => Promise<void>) {
+    async function withServer(
+      faults: readonly MemorySeqInjection[],
+      use: (client: RawSeqClient, server: MemorySeqServer) => Promise<void>,
+    ) {
       const server = await MemorySeqServer.start({ faults });
       const client = await clientOf([server.address]);
       try {
@@ -55,11 +58,16 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
       await withServer([], async (_client, server) => {
         // The second seed is down, and its error must not be the one reported.
         const client = await clientOf([server.address, '127.0.0.1:1'], { timeoutMs: 300 });
-        const outcomeOf = async (call: Promise<unknown>): Promise<string> => String(await call.catch((error: unknown) => error));
+        const outcomeOf = async (call: Promise<unknown>): Promise<string> =>
+          String(await call.catch((error: unknown) => error));
         // On a busy machine, connecting alone can take all of the 300 ms.
         while ((await outcomeOf(client.next(1n))).includes('TIMEOUT'));
         for (const method of ['next', 'nextMany'] as const)
-          server.inject({ method, fault: { type: 'error', code: 'RESOURCE_EXHAUSTED', retryAfterMs: 40 }, times: 1_000 });
+          server.inject({
+            method,
+            fault: { type: 'error', code: 'RESOURCE_EXHAUSTED', retryAfterMs: 40 },
+            times: 1_000,
+          });
         for (let round = 0; round < 5; round += 1) {
           expect(await outcomeOf(client.next(42n))).to.include('RESOURCE_EXHAUSTED was injected');
           expect(String((await client.nextMany([42n]))[0])).to.include('RESOURCE_EXHAUSTED was injected');
@@ -73,16 +81,22 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
 
     it('follows a NOT_OWNER redirect without a delay', async () => {
       await withServer([], async (client, server) => {
-        server.inject({ method: 'next', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: server.address } } });
+        server.inject({
+          method: 'next',
+          fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: server.address } },
+        });
         expect(await client.next(42n)).to.deep.equal({ first: 1n, last: 1n });
         expect([client.counts.redirectsFollowed, client.counts.retries]).to.deep.equal([1, 0]);
       });
     });
 
     it('returns a number for each uid in request order, and retries failed items', async () => {
-      await withServer([{ method: 'nextMany', fault: { type: 'error', code: 'RESOURCE_EXHAUSTED', retryAfterMs: 1 } }], async (client) => {
-        expect(await client.nextMany([5n, 6n, 5n, 2n ** 32n - 1n])).to.deep.equal([1n, 1n, 2n, 1n]);
-      });
+      await withServer(
+        [{ method: 'nextMany', fault: { type: 'error', code: 'RESOURCE_EXHAUSTED', retryAfterMs: 1 } }],
+        async (client) => {
+          expect(await client.nextMany([5n, 6n, 5n, 2n ** 32n - 1n])).to.deep.equal([1n, 1n, 2n, 1n]);
+        },
+      );
     });
   });
 
@@ -90,7 +104,11 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
     let installed: Installation;
     before(async () => {
       installed = await installation();
-      cpSync(join(installed.folder, 'node_modules', 'seqsvr', 'examples', 'raw-grpc'), join(installed.folder, 'raw-grpc'), { recursive: true });
+      cpSync(
+        join(installed.folder, 'node_modules', 'seqsvr', 'examples', 'raw-grpc'),
+        join(installed.folder, 'raw-grpc'),
+        { recursive: true },
+      );
     });
 
     it('runs from the package', async () => {
@@ -121,9 +139,12 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
       try {
         const key = 'raw/e\u0301\u{1f600}';
         const { last } = await client.next({ key }, { count: 5 });
-        const { out } = await installed.run('seqctl', ['seq', 'next', '--key', key], { SEQSVR_ENDPOINTS: installed.address });
+        const { out } = await installed.run('seqctl', ['seq', 'next', '--key', key], {
+          SEQSVR_ENDPOINTS: installed.address,
+        });
         expect(out).to.equal(`${last + 1n}\n`);
-        for (let call = 0; call < 40; call++) expect(await client.current({ key })).to.deep.equal({ seq: last + 1n, exact: false });
+        for (let call = 0; call < 40; call++)
+          expect(await client.current({ key })).to.deep.equal({ seq: last + 1n, exact: false });
         expect(client.counts.redirectsFollowed).to.be.greaterThan(0);
       } finally {
         client.close();
@@ -160,7 +181,11 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
       const moving = (async () => {
         const moves = [];
         for (const to of ['alloc-1', 'alloc-2', 'alloc-1']) {
-          moves.push(await installed.run('seqctl', ['section', 'move', '50', '--to', to, '--yes'], { SEQSVR_ENDPOINTS: installed.address }));
+          moves.push(
+            await installed.run('seqctl', ['section', 'move', '50', '--to', to, '--yes'], {
+              SEQSVR_ENDPOINTS: installed.address,
+            }),
+          );
         }
         return moves;
       })();
@@ -183,7 +208,10 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
   });
 });
 
-async function clientOf(seeds: readonly string[], options: { timeoutMs?: number; cluster?: string } = {}): Promise<RawSeqClient> {
+async function clientOf(
+  seeds: readonly string[],
+  options: { timeoutMs?: number; cluster?: string } = {},
+): Promise<RawSeqClient> {
   const module = (await import(pathToFileURL(join(EXAMPLE, 'seq-client.mjs')).href)) as {
     RawSeqClient: new (options: { protoDir: string; seeds: readonly string[] }) => RawSeqClient;
   };

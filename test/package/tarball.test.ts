@@ -34,7 +34,8 @@ try {
   refused = error.code;
 }
 console.log(JSON.stringify({
-  grew: second > first, inMemory: inMemory.toString(), same: whole.SeqClient === SeqClient, error: typeof SeqError.is, proto: proto.includes('service SeqService'), refused,
+  grew: second > first, inMemory: inMemory.toString(), same: whole.SeqClient === SeqClient,
+    error: typeof SeqError.is, proto: proto.includes('service SeqService'), refused,
 }));
 `;
 
@@ -69,16 +70,28 @@ describe('the package, as npm pack makes it', function () {
     const { paths, sizeBytes, unpackedBytes } = stranger.packed;
     const strange = paths.filter(
       (path) =>
-        !/^(bin\/(seqsvr|seqctl|program\.cjs|package\.json)|dist\/bundle\/(main\.js|LICENSES\.txt|chunks\/[\w-]+\.js)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
-          path,
-        ),
+        !new RegExp(
+          String.raw`^(bin\/(seqsvr|seqctl|program\.cjs|package\.json)` +
+            String.raw`|dist\/bundle\/(main\.js|LICENSES\.txt|chunks\/[\w-]+\.js)` +
+            String.raw`|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+` +
+            String.raw`|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$`,
+        ).test(path),
     );
     expect(strange).to.deep.equal([]);
     expect(paths.filter((path) => /\.map$|\.test\.(js|d\.ts)$|(^|\/)test\/|node_modules/.test(path))).to.deep.equal([]);
-    for (const path of ['dist/src/cli/main.js', 'dist/src/client/client.d.ts', 'src/rpc/proto/seqsvr/v1/seq.proto', 'LICENSE', 'OPERATIONS.md']) {
+    for (const path of [
+      'dist/src/cli/main.js',
+      'dist/src/client/client.d.ts',
+      'src/rpc/proto/seqsvr/v1/seq.proto',
+      'LICENSE',
+      'OPERATIONS.md',
+    ]) {
       expect(paths).to.include(path);
     }
-    console.log(`      ${Math.round(sizeBytes / 1000)} kB packed, ${Math.round(unpackedBytes / 1000)} kB unpacked, ${paths.length} files`);
+    console.log(
+      `      ${Math.round(sizeBytes / 1000)} kB packed, ` +
+        `${Math.round(unpackedBytes / 1000)} kB unpacked, ${paths.length} files`,
+    );
     expect(sizeBytes).to.be.lessThan(PACKED_BYTES_MAX);
   });
 
@@ -99,7 +112,15 @@ describe('the package, as npm pack makes it', function () {
   });
 
   it('serves: npx seqsvr dev, and seqctl on it', async () => {
-    const { code, out, talk } = await stranger.run('seqctl', ['seq', 'next', '9000', '-o', 'json', '--endpoints', stranger.address]);
+    const { code, out, talk } = await stranger.run('seqctl', [
+      'seq',
+      'next',
+      '9000',
+      '-o',
+      'json',
+      '--endpoints',
+      stranger.address,
+    ]);
     expect(code, talk).to.equal(0);
     expect(JSON.parse(out).seq).to.equal('1');
   });
@@ -138,7 +159,8 @@ describe('the package, as npm pack makes it', function () {
     for (const path of protos) {
       const text = readFileSync(join(stranger.folder, 'node_modules', 'seqsvr', path), 'utf8');
       for (const [, imported = ''] of text.matchAll(/^import (?:public )?"([^"]+)";/gm)) {
-        if (!imported.startsWith('google/')) expect(protos, `${path} imports ${imported}`).to.include(`src/rpc/proto/${imported}`);
+        if (!imported.startsWith('google/'))
+          expect(protos, `${path} imports ${imported}`).to.include(`src/rpc/proto/${imported}`);
       }
     }
   });
@@ -152,8 +174,25 @@ describe('the package, as npm pack makes it', function () {
       mkdirSync(dirname(file), { recursive: true });
       writeFileSync(file, TYPED);
       const tsc = join(projectRoot, 'node_modules', 'typescript', 'bin', 'tsc');
-      const flags = ['--noEmit', '--strict', '--target', 'es2023', '--lib', 'es2023,esnext.disposable', '--types', 'node'];
-      const { code, out } = await stranger.run(process.execPath, [tsc, ...flags, '--module', module, '--moduleResolution', resolution, file]);
+      const flags = [
+        '--noEmit',
+        '--strict',
+        '--target',
+        'es2023',
+        '--lib',
+        'es2023,esnext.disposable',
+        '--types',
+        'node',
+      ];
+      const { code, out } = await stranger.run(process.execPath, [
+        tsc,
+        ...flags,
+        '--module',
+        module,
+        '--moduleResolution',
+        resolution,
+        file,
+      ]);
       expect(code, out).to.equal(0);
     });
   }

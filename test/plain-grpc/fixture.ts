@@ -12,14 +12,17 @@ const GRPC = join('node_modules', '@grpc', 'grpc-js');
 const LEFT_OUT = /\.d\.ts$|\.map$|[\\/]\.[^\\/]+$/;
 
 /**
- * A copy of the built project in a temporary folder, whose grpc-js is one that nobody has seen yet: it does all that the installed one does, and keeps what
- * is its own under other names.
+ * A copy of the built project in a temporary folder, whose grpc-js is one that nobody has seen yet: it does all that
+ * the installed one does, and keeps what is its own under other names.
  */
 export class UnknownGrpcFixture {
   readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-plain-grpc-'));
 
   constructor() {
-    cpSync(join(projectRoot, 'dist'), join(this.root, 'dist'), { recursive: true, filter: (path) => !LEFT_OUT.test(path) });
+    cpSync(join(projectRoot, 'dist'), join(this.root, 'dist'), {
+      recursive: true,
+      filter: (path) => !LEFT_OUT.test(path),
+    });
     cpSync(join(projectRoot, 'package.json'), join(this.root, 'package.json'));
     // Sources: some tests read the .proto files.
     symlinkSync(join(projectRoot, 'src'), join(this.root, 'src'), 'junction');
@@ -27,7 +30,10 @@ export class UnknownGrpcFixture {
     this.#link(dirname(GRPC), 'grpc-js');
     cpSync(join(projectRoot, GRPC), join(this.root, GRPC), { recursive: true, filter: (path) => !LEFT_OUT.test(path) });
     const manifest = join(this.root, GRPC, 'package.json');
-    writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(/"version": ".*?"/, `"version": "${UNKNOWN_VERSION}"`));
+    writeFileSync(
+      manifest,
+      readFileSync(manifest, 'utf8').replace(/"version": ".*?"/, `"version": "${UNKNOWN_VERSION}"`),
+    );
     this.#rename(join(this.root, GRPC, 'build', 'src'));
   }
 

@@ -70,9 +70,13 @@ describe('with a grpc-js that has different internals', function () {
   it('a cluster serves, and each node says once what is missing', async () => {
     const main = join(fixture.root, 'dist', 'src', 'cli', 'main.js');
     const port = await anyFreePort();
-    cluster = spawn(process.execPath, [main, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '1'], {
-      stdio: ['ignore', 'pipe', 'pipe'],
-    });
+    cluster = spawn(
+      process.execPath,
+      [main, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '1'],
+      {
+        stdio: ['ignore', 'pipe', 'pipe'],
+      },
+    );
     let said = '';
     for (const output of [cluster.stdout, cluster.stderr]) output?.on('data', (chunk) => (said += String(chunk)));
     while (!said.includes('Ctrl-C stops')) {
@@ -80,7 +84,14 @@ describe('with a grpc-js that has different internals', function () {
       await new Promise((resolve) => setTimeout(resolve, 50));
     }
     const ask = async (...words: string[]): Promise<Record<string, unknown>> => {
-      const { stdout } = await promisify(execFile)(process.execPath, [main, ...words, '-o', 'json', '--endpoints', `127.0.0.1:${port}`]);
+      const { stdout } = await promisify(execFile)(process.execPath, [
+        main,
+        ...words,
+        '-o',
+        'json',
+        '--endpoints',
+        `127.0.0.1:${port}`,
+      ]);
       return JSON.parse(stdout) as Record<string, unknown>;
     };
     const [first, second] = [await ask('seq', 'next', '42'), await ask('seq', 'next', '42')];
@@ -90,7 +101,9 @@ describe('with a grpc-js that has different internals', function () {
     expect(logs).to.have.length(2);
     for (const log of logs) {
       const lines = readFileSync(join(data, 'logs', log), 'utf8').split('\n');
-      const told = lines.filter((line) => line.includes('"event":"grpcServedPlainly"')).map((line) => JSON.parse(line) as object);
+      const told = lines
+        .filter((line) => line.includes('"event":"grpcServedPlainly"'))
+        .map((line) => JSON.parse(line) as object);
       expect(told, log).to.have.length(1);
       expect(told[0]).to.include({ level: 'warn', found: UNKNOWN_VERSION, tested: GRPC_TESTED });
     }

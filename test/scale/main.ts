@@ -82,7 +82,10 @@ function failover(title: string, set: ScaledSet): void {
   const startMs = performance.now();
   const { entryBytes, recordBytes } = set.assign(moves);
   const applyMs = performance.now() - startMs;
-  line('its log entry, and the records that it changes', `${bytes(entryBytes)}, ${bytes(recordBytes)}; applied in ${ms(applyMs)}`);
+  line(
+    'its log entry, and the records that it changes',
+    `${bytes(entryBytes)}, ${bytes(recordBytes)}; applied in ${ms(applyMs)}`,
+  );
   const after = tableOf(set);
   const delta = diffTables(before, after);
   if (delta === undefined) throw new Error('no delta');
@@ -93,20 +96,32 @@ function failover(title: string, set: ScaledSet): void {
     if (patched === undefined) throw new Error('the delta does not fit');
     return new RoutingIndex(patched);
   });
-  line('delta for clients that have the table before', `${bytes(deltaBytes)}; made in ${ms(diffMs)}, taken in by a client in ${ms(patchMs)}`);
+  line(
+    'delta for clients that have the table before',
+    `${bytes(deltaBytes)}; made in ${ms(diffMs)}, taken in by a client in ${ms(patchMs)}`,
+  );
   const waitMs = waitMsOf(DEFAULT_LEASE_TERMS);
   const workMs = plannerMs + applyMs + diffMs;
   line(
     'time to reassign, without disk and network: the wait, and the work',
     `${waitMs} ms + ${ms(workMs)}; 0 ms + ${ms(workMs)} when its supervisor saw it die`,
   );
-  goal(`planner, ${title}`, plannerMs < 100 && rebalanceMs < 100, `${ms(plannerMs)} and ${ms(rebalanceMs)} (goal: under 100 ms)`);
+  goal(
+    `planner, ${title}`,
+    plannerMs < 100 && rebalanceMs < 100,
+    `${ms(plannerMs)} and ${ms(rebalanceMs)} (goal: under 100 ms)`,
+  );
   goal(`delta for one dead node, ${title}`, deltaBytes < 4_096, `${bytes(deltaBytes)} (goal: under 4 KB)`);
 }
 
 /** How often one section raises when its hottest uid takes `rate` numbers a second, by the real preallocator. */
 function raisesPerSecond(rate: number): number {
-  const prealloc = new Preallocator({ raiseBy: 10_000n, aheadMs: DEFAULT_RAISE_AHEAD_MS, trueMax: toSeq(0n), nowMs: 0 });
+  const prealloc = new Preallocator({
+    raiseBy: 10_000n,
+    aheadMs: DEFAULT_RAISE_AHEAD_MS,
+    trueMax: toSeq(0n),
+    nowMs: 0,
+  });
   let maxSeq = 10_000n;
   let raises = 0;
   const hours = 4;
@@ -124,7 +139,10 @@ function raisesPerSecond(rate: number): number {
 function steadyState(set: ScaledSet): void {
   const { length: sectionCount } = set.state.sections;
   console.log('\nat rest and under load');
-  line('lease renewals', `${(ALLOCS * 1_000) / DEFAULT_RENEW_EVERY_MS} a second, one quorum round for all that come together`);
+  line(
+    'lease renewals',
+    `${(ALLOCS * 1_000) / DEFAULT_RENEW_EVERY_MS} a second, one quorum round for all that come together`,
+  );
   for (const rate of HOT_RATES) {
     const perSection = raisesPerSecond(rate);
     line(
@@ -135,14 +153,19 @@ function steadyState(set: ScaledSet): void {
   // The first one is dead by now.
   const [, caller] = set.callers;
   if (caller === undefined) throw new Error('nobody is there');
-  const owned = set.state
-    .windowsOf(caller)
-    .flatMap(({ firstSection, sectionCount: count, epoch, maxSeq }) =>
-      Array.from({ length: count }, (_, at) => ({ section: toSectionId(firstSection + at), epoch: toEpoch(epoch), to: toSeq(maxSeq + 10_000n) })),
-    );
+  const owned = set.state.windowsOf(caller).flatMap(({ firstSection, sectionCount: count, epoch, maxSeq }) =>
+    Array.from({ length: count }, (_, at) => ({
+      section: toSectionId(firstSection + at),
+      epoch: toEpoch(epoch),
+      to: toSeq(maxSeq + 10_000n),
+    })),
+  );
   const startMs = performance.now();
   const { entryBytes } = set.apply({ type: 'raise', ...caller, raises: owned });
-  line(`one entry that raises all ${owned.length} sections of an AllocSvr`, `${bytes(entryBytes)}, applied in ${ms(performance.now() - startMs)}`);
+  line(
+    `one entry that raises all ${owned.length} sections of an AllocSvr`,
+    `${bytes(entryBytes)}, applied in ${ms(performance.now() - startMs)}`,
+  );
 }
 
 /** What it takes to begin to serve a section whose 100,000 uids were never asked for. */
@@ -172,7 +195,9 @@ function sectionLoad(): void {
 }
 
 function inProcess(): void {
-  console.log(`2^32 uids, ${ALLOCS} AllocSvrs, 3 StoreSvrs: the real planner, codec and state machine, no network, no disk`);
+  console.log(
+    `2^32 uids, ${ALLOCS} AllocSvrs, 3 StoreSvrs: the real planner, codec and state machine, no network, no disk`,
+  );
   const fresh = new ScaledSet(ALLOCS);
   console.log(`${fresh.state.sections.length} sections of 100,000 uids`);
   fresh.dealOut();
@@ -193,11 +218,21 @@ function inProcess(): void {
       `${sections} sections, ${usedSections} of its own in use`,
       `${entries} entries of ${bytes(entryBytes)} together; ${ms(workMs)} of work, the longest step ${ms(longestMs)}`,
     );
-    goal(`longest step of a planned stop, ${sections} sections and ${usedCount} in use`, longestMs < 50, `${ms(longestMs)} (goal: under 50 ms)`);
+    goal(
+      `longest step of a planned stop, ${sections} sections and ${usedCount} in use`,
+      longestMs < 50,
+      `${ms(longestMs)} (goal: under 50 ms)`,
+    );
   }
 }
 
-async function crowd({ clientCount, overMs }: { readonly clientCount: number; readonly overMs: number }): Promise<void> {
+async function crowd({
+  clientCount,
+  overMs,
+}: {
+  readonly clientCount: number;
+  readonly overMs: number;
+}): Promise<void> {
   const title = `${clientCount} clients ${overMs === 0 ? 'at once' : `over ${overMs / 1_000} s`}`;
   console.log(`${title}, from one address, with default timeouts: 3 real StoreSvrs and 3 AllocSvrs`);
   const cluster = await TestCluster.start({ storeConfig: { awaitAllocs: 3 } });
@@ -222,8 +257,12 @@ const megabytes = (count: number): string => `${Math.round(count / 2 ** 20)} MiB
 function showTurns(nodes: Phase): void {
   for (const { name, cpuMs, turnCount, longest, peakBytes } of nodes) {
     const times = longest.slice(0, TURNS_SHOWN).map((turn) => turn.cpuMs.toFixed(1));
-    line(`${name}: CPU; turns; memory; the longest in ms of CPU`, `${seconds(cpuMs)}; ${turnCount}; ${megabytes(peakBytes)}; ${times.join(' ')}`);
-    for (const turn of longest.slice(0, TURNS_SHOWN)) if (turn.calls) console.log([`    ${ms(turn.cpuMs)}`, ...turn.calls].join('\n      '));
+    line(
+      `${name}: CPU; turns; memory; the longest in ms of CPU`,
+      `${seconds(cpuMs)}; ${turnCount}; ${megabytes(peakBytes)}; ${times.join(' ')}`,
+    );
+    for (const turn of longest.slice(0, TURNS_SHOWN))
+      if (turn.calls) console.log([`    ${ms(turn.cpuMs)}`, ...turn.calls].join('\n      '));
   }
 }
 
@@ -236,14 +275,20 @@ async function turns(options: Parameters<typeof measureTurns>[0]): Promise<void>
   }
   goal('longest turn at rest', restMs <= 2, `${ms(restMs)} of CPU (goal: at most 2 ms)`);
   goal('longest turn while a section moves', moveMs <= 5, `${ms(moveMs)} of CPU (goal: at most 5 ms)`);
-  goal('longest turn while an AllocSvr is drained and refilled', drainMs <= 5, `${ms(drainMs)} of CPU (goal: at most 5 ms)`);
+  goal(
+    'longest turn while an AllocSvr is drained and refilled',
+    drainMs <= 5,
+    `${ms(drainMs)} of CPU (goal: at most 5 ms)`,
+  );
 }
 
 /** Stops one AllocSvr, or restarts the only one. The goals for time apply up to the default size. */
 async function stop(options: StopOptions): Promise<LiveStop> {
   const { sectionCount, usedCount, uidsPerUsed, allocCount } = options;
   const what = allocCount === 1 ? 'restart of the only AllocSvr' : `stop of one of ${allocCount} AllocSvrs`;
-  console.log(`clean ${what}, 3 real StoreSvrs: ${sectionCount} sections, ${usedCount} of them with ${uidsPerUsed} uids in use`);
+  console.log(
+    `clean ${what}, 3 real StoreSvrs: ${sectionCount} sections, ${usedCount} of them with ${uidsPerUsed} uids in use`,
+  );
   const result = await liveStop(options);
   const { stopMs, startMs, exitCode, callCount, slowestCallMs, errors, jumpedCount, nodes } = result;
   line('from SIGTERM to the exit', seconds(stopMs));
@@ -258,9 +303,16 @@ async function stop(options: StopOptions): Promise<LiveStop> {
     `exit code ${exitCode}, ${errors.length} failed calls, ${jumpedCount} uids jumped (goal: 0)`,
   );
   if (sectionCount > DEFAULT_SECTIONS) return result;
-  goal(startMs === undefined ? 'time to stop' : 'time to serve', (startMs ?? stopMs) <= 3_000, `${seconds(startMs ?? stopMs)} (goal: within 3 s)`);
-  const turnMs = Math.max(...nodes.filter(({ name }) => name.startsWith('alloc')).map(({ longestCpuMs }) => longestCpuMs));
-  if (startMs !== undefined) goal('longest turn of the AllocSvr', turnMs <= 50, `${ms(turnMs)} of CPU (goal: at most 50 ms)`);
+  goal(
+    startMs === undefined ? 'time to stop' : 'time to serve',
+    (startMs ?? stopMs) <= 3_000,
+    `${seconds(startMs ?? stopMs)} (goal: within 3 s)`,
+  );
+  const turnMs = Math.max(
+    ...nodes.filter(({ name }) => name.startsWith('alloc')).map(({ longestCpuMs }) => longestCpuMs),
+  );
+  if (startMs !== undefined)
+    goal('longest turn of the AllocSvr', turnMs <= 50, `${ms(turnMs)} of CPU (goal: at most 50 ms)`);
   return result;
 }
 
@@ -275,7 +327,8 @@ async function tenfold(options: StopOptions): Promise<void> {
   };
   for (const [what, of] of Object.entries(figures)) {
     const ratio = (of(large) ?? 0) / (of(small) ?? 1);
-    if (ratio > 0) goal(`${what} with ten times the sections`, ratio <= 12, `${ratio.toFixed(1)} times (goal: at most 12)`);
+    if (ratio > 0)
+      goal(`${what} with ten times the sections`, ratio <= 12, `${ratio.toFixed(1)} times (goal: at most 12)`);
   }
 }
 
@@ -283,19 +336,35 @@ const flags = yargs(process.argv.slice(2))
   .usage('npm run scale -- [options]\n\nWithout options, measures the planner, codec and state machine in one process.')
   .options({
     clients: { type: 'number', requiresArg: true, describe: 'Connect this many clients to a real cluster' },
-    over: { type: 'string', implies: 'clients', describe: 'Spread their arrival over this time, such as 10s (default: all at once)' },
+    over: {
+      type: 'string',
+      implies: 'clients',
+      describe: 'Spread their arrival over this time, such as 10s (default: all at once)',
+    },
     stop: { type: 'boolean', conflicts: 'clients', describe: 'Stop one of two real AllocSvrs under load' },
     restart: { type: 'boolean', conflicts: ['clients', 'stop'], describe: 'Restart the only real AllocSvr' },
-    turns: { type: 'boolean', conflicts: ['clients', 'stop', 'restart'], describe: 'Measure the longest turns of real AllocSvrs under load' },
-    seconds: { type: 'number', implies: 'turns', describe: 'With --turns: the time to warm up, and the time at rest (default: 10)' },
+    turns: {
+      type: 'boolean',
+      conflicts: ['clients', 'stop', 'restart'],
+      describe: 'Measure the longest turns of real AllocSvrs under load',
+    },
+    seconds: {
+      type: 'number',
+      implies: 'turns',
+      describe: 'With --turns: the time to warm up, and the time at rest (default: 10)',
+    },
     trace: { type: 'boolean', describe: 'With --turns, --stop or --restart: show what ran in the longest turns' },
-    sections: { type: 'number', describe: `With --stop or --restart: sections of the set (default: ${DEFAULT_SECTIONS})` },
+    sections: {
+      type: 'number',
+      describe: `With --stop or --restart: sections of the set (default: ${DEFAULT_SECTIONS})`,
+    },
     used: { type: 'number', describe: 'With --stop or --restart: sections in use (default: all)' },
     uids: { type: 'number', describe: 'With --stop or --restart: random uids in each section in use (default: 1)' },
     tenfold: { type: 'boolean', describe: 'With --stop or --restart: repeat with ten times the sections, and compare' },
   })
   .check(({ clients = 1, sections = DEFAULT_SECTIONS, used = sections, uids = 1, seconds: time = 1 }) => {
-    if (![clients, sections, used, uids, time].every((count) => Number.isInteger(count) && count > 0)) return 'counts must be whole numbers from 1';
+    if (![clients, sections, used, uids, time].every((count) => Number.isInteger(count) && count > 0))
+      return 'counts must be whole numbers from 1';
     return used <= sections || `--used must be at most --sections, got ${used} and ${sections}`;
   })
   .version(false)
@@ -303,10 +372,17 @@ const flags = yargs(process.argv.slice(2))
   .parseSync();
 const isTraced = flags.trace === true;
 if (flags.turns) await turns({ seconds: flags.seconds ?? 10, isTraced });
-else if (flags.clients !== undefined) await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
+else if (flags.clients !== undefined)
+  await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
 else if (flags.stop || flags.restart) {
   const { sections: sectionCount = DEFAULT_SECTIONS, used: usedCount = sectionCount, uids: uidsPerUsed = 1 } = flags;
-  await (flags.tenfold ? tenfold : stop)({ sectionCount, usedCount, uidsPerUsed, allocCount: flags.stop ? 2 : 1, isTraced });
+  await (flags.tenfold ? tenfold : stop)({
+    sectionCount,
+    usedCount,
+    uidsPerUsed,
+    allocCount: flags.stop ? 2 : 1,
+    isTraced,
+  });
 } else inProcess();
 console.log(`\n${goals.join('\n')}`);
 process.exitCode = goals.some((text) => text.startsWith('MISS')) ? 1 : 0;

@@ -20,9 +20,22 @@ export interface StopFigures {
   readonly longestMs: number;
 }
 
-/** One of three AllocSvrs stops while every `usedEvery`th section of the set is in use: the real planner, state machine and owner's books. */
-export function plannedStop({ sectionCount, usedCount }: { readonly sectionCount: number; readonly usedCount: number }): StopFigures {
-  const set = new ScaledSet(3, { firstUid: 0n, lastUid: BigInt(sectionCount) * 100_000n - 1n, uidsPerSection: 100_000 });
+/**
+ * One of three AllocSvrs stops while every `usedEvery`th section of the set is in use: the real planner, state machine
+ * and owner's books.
+ */
+export function plannedStop({
+  sectionCount,
+  usedCount,
+}: {
+  readonly sectionCount: number;
+  readonly usedCount: number;
+}): StopFigures {
+  const set = new ScaledSet(3, {
+    firstUid: 0n,
+    lastUid: BigInt(sectionCount) * 100_000n - 1n,
+    uidsPerSection: 100_000,
+  });
   set.dealOut();
   const [leaving, taker] = set.callers;
   if (leaving === undefined || taker === undefined) throw new Error('nobody is there');
@@ -51,10 +64,18 @@ export function plannedStop({ sectionCount, usedCount }: { readonly sectionCount
   apply(set.planMove(moves));
   const idle = turn(() => owned.giveUpIdle((run) => run.leaving));
   release(idle.map(({ base, ...run }) => ({ ...run, trueMax: base })));
-  for (let at = 0; at < used.length; at += BATCH_SECTIONS_MAX) release(used.slice(at, at + BATCH_SECTIONS_MAX).map(sealed));
+  for (let at = 0; at < used.length; at += BATCH_SECTIONS_MAX)
+    release(used.slice(at, at + BATCH_SECTIONS_MAX).map(sealed));
   if (set.state.windowsOf(leaving).length > 0) throw new Error('something was left behind');
   const workMs = turnsMs.reduce((sum, each) => sum + each, 0);
-  return { sections: sectionCount, usedSections: used.length, entries, entryBytes, workMs, longestMs: Math.max(...turnsMs) };
+  return {
+    sections: sectionCount,
+    usedSections: used.length,
+    entries,
+    entryBytes,
+    workMs,
+    longestMs: Math.max(...turnsMs),
+  };
 }
 
 function ownedBy(set: ScaledSet, caller: Caller): OwnedSections {
@@ -79,10 +100,18 @@ function ownedBy(set: ScaledSet, caller: Caller): OwnedSections {
 }
 
 /** Takes a number in every so many sections. */
-function use(owned: OwnedSections, set: ScaledSet, { leaving, every }: { readonly leaving: Caller; readonly every: number }): SectionAllocator[] {
+function use(
+  owned: OwnedSections,
+  set: ScaledSet,
+  { leaving, every }: { readonly leaving: Caller; readonly every: number },
+): SectionAllocator[] {
   const used: SectionAllocator[] = [];
   for (const { firstSection, sectionCount } of set.state.windowsOf(leaving)) {
-    for (let section = Math.ceil(firstSection / every) * every; section < firstSection + sectionCount; section += every) {
+    for (
+      let section = Math.ceil(firstSection / every) * every;
+      section < firstSection + sectionCount;
+      section += every
+    ) {
       const allocator = owned.get(toSectionId(section));
       allocator?.take(7 as Slot, 3);
       if (allocator !== undefined) used.push(allocator);

@@ -65,7 +65,10 @@ export class Population<Id extends bigint | string> {
   }
 
   /** Takes up to `perSecond` numbers a second, from one counter after another, until `signal` aborts. */
-  async load(tally: Tally, { perSecond, signal }: { readonly perSecond: number; readonly signal: AbortSignal }): Promise<void> {
+  async load(
+    tally: Tally,
+    { perSecond, signal }: { readonly perSecond: number; readonly signal: AbortSignal },
+  ): Promise<void> {
     while (!signal.aborted) {
       const [from, to] = [this.#cursor, Math.min(this.#options.size, this.#cursor + BATCH)];
       this.#cursor = to % this.#options.size;
@@ -87,14 +90,19 @@ export class Population<Id extends bigint | string> {
       }
       const last = this.#last[from + at]!;
       if (answer <= last) tally.count('repeats', () => `${ids[at]} got ${answer} after ${last}`);
-      else if (answer > last + 1n && isShared?.(from + at) !== true) tally.count('jumps', () => `${ids[at]} went from ${last} to ${answer}`);
+      else if (answer > last + 1n && isShared?.(from + at) !== true)
+        tally.count('jumps', () => `${ids[at]} went from ${last} to ${answer}`);
       if (answer > last) this.#last[from + at] = answer;
     }
   }
 }
 
-/** A permutation of the numbers below 2^`bits`, after the finaliser of MurmurHash3. Uids thus look random and never coincide. */
+/**
+ * A permutation of the numbers below 2^`bits`, after the finaliser of MurmurHash3. Uids thus look random and never
+ * coincide.
+ */
 export function scatter(index: number, bits: number): number {
-  const mix = (value: number, factor: number): number => (Math.imul(value ^ (value >>> (bits >> 1)), factor) >>> 0) % 2 ** bits;
+  const mix = (value: number, factor: number): number =>
+    (Math.imul(value ^ (value >>> (bits >> 1)), factor) >>> 0) % 2 ** bits;
   return mix(mix(mix(index, 0x85ebca6b), 0xc2b2ae35), 1);
 }

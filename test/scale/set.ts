@@ -17,7 +17,10 @@ import { SeededRandom } from '../unit/seeded-random.js';
 const TERM = 1;
 const MOTIVE = { reason: 'scale', atMs: 1_750_000_000_000 };
 
-/** The article's set, in memory: 2^32 users in 42,950 sections, served by as many AllocSvrs as asked for. No network, no disk; the real state machine. */
+/**
+ * The article's set, in memory: 2^32 users in 42,950 sections, served by as many AllocSvrs as asked for. No network, no
+ * disk; the real state machine.
+ */
 export class ScaledSet {
   readonly replica = new Replica(new Map(), () => undefined);
   readonly callers: readonly Caller[];
@@ -57,12 +60,20 @@ export class ScaledSet {
     const data = encodeCommand(command);
     const result = this.replica.apply({ index: ++this.#index, term: TERM, type: 'normal', data });
     if (result.type === 'refused') throw new Error(`${command.type} was refused: ${result.why}`);
-    const recordBytes = this.replica.takeWrites().reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
+    const recordBytes = this.replica
+      .takeWrites()
+      .reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
     return { entryBytes: data.length, recordBytes };
   }
 
   assign(moves: readonly Move[]): { readonly entryBytes: number; readonly recordBytes: number } {
-    return this.apply({ type: 'assign', arbiterTerm: TERM, basedOn: this.state.version, runs: moves.map(runOf), ...MOTIVE });
+    return this.apply({
+      type: 'assign',
+      arbiterTerm: TERM,
+      basedOn: this.state.version,
+      runs: moves.map(runOf),
+      ...MOTIVE,
+    });
   }
 
   /** The command of a plan that was made now. */
@@ -83,7 +94,9 @@ export class ScaledSet {
     const gone = new Set(silent.map(({ incarnation }) => incarnation));
     return {
       view,
-      live: new Set([...view.allocs, ...view.draining].map(({ incarnation }) => incarnation).filter((run) => !gone.has(run))),
+      live: new Set(
+        [...view.allocs, ...view.draining].map(({ incarnation }) => incarnation).filter((run) => !gone.has(run)),
+      ),
       expired: gone,
       silent: gone,
       recentlyLive: new Set(),
@@ -102,7 +115,11 @@ export class ScaledSet {
   scatter(seed: number): void {
     const random = new SeededRandom(seed);
     const candidates = this.view().allocs;
-    const moves = this.state.sections.map((_, section) => ({ firstSection: toSectionId(section), sectionCount: 1, to: random.pick(candidates) }));
+    const moves = this.state.sections.map((_, section) => ({
+      firstSection: toSectionId(section),
+      sectionCount: 1,
+      to: random.pick(candidates),
+    }));
     for (let at = 0; at < moves.length; at += 10_000) this.assign(moves.slice(at, at + 10_000));
   }
 }

@@ -25,7 +25,10 @@ const BUSY_UID_COUNT = Number(DEFAULT_GEOMETRY.lastUid) + 1 - BUSY_FIRST_UID;
 export type Phase = readonly ({ readonly name: string } & Turns)[];
 
 export interface TurnFigures {
-  /** The longest turn of any AllocSvr in CPU time: at rest, while the busy section moves, and while a node is drained and refilled. */
+  /**
+   * The longest turn of any AllocSvr in CPU time: at rest, while the busy section moves, and while a node is drained
+   * and refilled.
+   */
   readonly restMs: number;
   readonly moveMs: number;
   readonly drainMs: number;
@@ -34,10 +37,16 @@ export interface TurnFigures {
 }
 
 /**
- * Measures the turns of three AllocSvrs with default settings that serve keys in all key sections, are scraped and raise.
- * `seconds` is the length of the warm-up and of the phase at rest.
+ * Measures the turns of three AllocSvrs with default settings that serve keys in all key sections, are scraped and
+ * raise. `seconds` is the length of the warm-up and of the phase at rest.
  */
-export async function measureTurns({ seconds, isTraced = false }: { readonly seconds: number; readonly isTraced?: boolean }): Promise<TurnFigures> {
+export async function measureTurns({
+  seconds,
+  isTraced = false,
+}: {
+  readonly seconds: number;
+  readonly isTraced?: boolean;
+}): Promise<TurnFigures> {
   const cluster = await TestCluster.start({
     storeConfig: { awaitAllocs: 3 },
     extraPorts: ['adminListen'],
@@ -73,9 +82,12 @@ async function runPhases(cluster: TestCluster, restMs: number): Promise<TurnFigu
   };
   // Each AllocSvr sends and receives the busy section.
   const moveAround = async (): Promise<void> => {
-    const owned = await until('the owners are known', LIMIT_MS, () => Promise.all(allocNames.map((name) => cluster.sectionsOf(name, name))));
+    const owned = await until('the owners are known', LIMIT_MS, () =>
+      Promise.all(allocNames.map((name) => cluster.sectionsOf(name, name))),
+    );
     const owner = owned.findIndex((sections) => sections.some((section) => section === BUSY_SECTION));
-    for (const step of [1, 2, 3]) await seqctl(`section move ${BUSY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
+    for (const step of [1, 2, 3])
+      await seqctl(`section move ${BUSY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
   };
   await pause(restMs);
   const first = await measure(moveAround);
@@ -95,7 +107,8 @@ async function underLoad<Value>(
 ): Promise<Value> {
   const failed = new AbortController();
   const fail = (error: unknown): void => failed.abort(error);
-  const next = (index: number): Promise<bigint> => (Math.random() < BUSY_SHARE ? client.next(busyUidAt(index)) : client.key(keyAt(index)).next());
+  const next = (index: number): Promise<bigint> =>
+    Math.random() < BUSY_SHARE ? client.next(busyUidAt(index)) : client.key(keyAt(index)).next();
   let [calledUntilMs, inFlightCount, scrapeCount, raiseCount] = [performance.now(), 0, 0, 0];
   const call = (): void => {
     const count = Math.floor(((performance.now() - calledUntilMs) * CALLS_PER_SECOND) / 1_000);
@@ -106,8 +119,11 @@ async function underLoad<Value>(
     }
   };
   const scrape = async (): Promise<void> => {
-    const response = await fetch(`http://${cluster.addressOf(cluster.allocNames[scrapeCount++ % 3]!, 'adminListen')}/metrics`);
-    if (!(await response.text()).includes('seqsvr_alloc_raises_total')) throw new Error(`a scrape failed with status ${response.status}`);
+    const response = await fetch(
+      `http://${cluster.addressOf(cluster.allocNames[scrapeCount++ % 3]!, 'adminListen')}/metrics`,
+    );
+    if (!(await response.text()).includes('seqsvr_alloc_raises_total'))
+      throw new Error(`a scrape failed with status ${response.status}`);
   };
   const timers = [
     setInterval(call, 1),

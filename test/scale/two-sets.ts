@@ -22,9 +22,14 @@ const SETS = ['home', 'second'] as const;
 type SetName = (typeof SETS)[number];
 type BySet<Value> = Readonly<Record<SetName, Value>>;
 
-/** Counters that two clients call at once, for the history checker: so many uids of each set, and up to so many keys. */
+/**
+ * Counters that two clients call at once, for the history checker: so many uids of each set, and up to so many keys.
+ */
 const HOT_COUNT = 50;
-/** This share of the counters starts one ahead. If all were equal, a section that fell back to its maximum would show no jump. */
+/**
+ * This share of the counters starts one ahead. If all were equal, a section that fell back to its maximum would show no
+ * jump.
+ */
 const AHEAD_SHARE = 0.1;
 /** Long enough for every hot counter to be called after a step. */
 const SETTLE_MS = 1_000;
@@ -33,10 +38,17 @@ const TAKEOVER_LIMIT_MS = 60_000;
 
 const args = await yargs(process.argv.slice(2))
   .scriptName('npm run scale:sets --')
-  .usage('Loads two sets with default settings through a rolling restart, a kill -9 and the restore of one set. Exits with 1 if a promise broke.')
+  .usage(
+    'Loads two sets with default settings through a rolling restart, ' +
+      'a kill -9 and the restore of one set. Exits with 1 if a promise broke.',
+  )
   .option('uids', { type: 'number', default: 10_000_000, describe: 'Random uids, half of them in each set' })
   .option('keys', { type: 'number', default: 1_000_000, describe: 'Keys, which the home set serves' })
-  .option('bits', { type: 'number', default: 32, describe: 'Each set has 2^bits uids. 32 is the default geometry; 24 gives 168 sections' })
+  .option('bits', {
+    type: 'number',
+    default: 32,
+    describe: 'Each set has 2^bits uids. 32 is the default geometry; 24 gives 168 sections',
+  })
   .option('rate', { type: 'number', default: 30_000, describe: 'Numbers a second during the steps' })
   .option('restore', { choices: SETS, default: SETS[1], describe: 'The set that is lost and restored' })
   .check(
@@ -46,7 +58,8 @@ const args = await yargs(process.argv.slice(2))
   )
   .check(
     ({ bits, uids }) =>
-      (Number.isInteger(bits) && bits <= 32 && uids / 2 + HOT_COUNT <= 2 ** bits) || '--bits must be at most 32, and leave room for the uids',
+      (Number.isInteger(bits) && bits <= 32 && uids / 2 + HOT_COUNT <= 2 ** bits) ||
+      '--bits must be at most 32, and leave room for the uids',
   )
   .strict()
   .version(false)
@@ -71,7 +84,10 @@ process.exit(hasPassed ? 0 : 1);
 
 interface Job {
   readonly sets: BySet<Roll>;
-  readonly populations: readonly { readonly set: SetName; readonly population: Population<bigint> | Population<string> }[];
+  readonly populations: readonly {
+    readonly set: SetName;
+    readonly population: Population<bigint> | Population<string>;
+  }[];
   readonly hot: UpgradeLoad;
 }
 
@@ -92,23 +108,43 @@ async function run(): Promise<void> {
   const loaded = (act: () => Promise<unknown>) => (tallies: BySet<Tally>) => underLoad(job, tallies, act);
   const steps: readonly Step[] = [
     { name: 'first use', act: (tallies) => sweep(job, tallies, AHEAD_SHARE) },
-    { name: 'rolling restart', act: loaded(() => restartAll(sets).then(() => seqctl(lost, 'snapshot', 'save', snapshot))) },
+    {
+      name: 'rolling restart',
+      act: loaded(() => restartAll(sets).then(() => seqctl(lost, 'snapshot', 'save', snapshot))),
+    },
     { name: 'kill -9', hurts: 'home', act: loaded(() => crash(sets.home)) },
     { name: 'restore', hurts: args.restore, act: loaded(() => restore(sets, lost, snapshot)) },
   ];
   console.log(
-    `2 sets of 3 stores and 2 AllocSvrs; ${shown(args.uids)} uids and ${shown(args.keys)} keys. Each step ends with a call on every counter.\n`,
+    `2 sets of 3 stores and 2 AllocSvrs; ${shown(args.uids)} uids and ${shown(args.keys)} keys. ` +
+      'Each step ends with a call on every counter.\n',
   );
-  printRow('step', ['set', 'step s', 'sweep s', 'calls', 'failed', 'jumps', 'repeats', 'disorder', 'slowest ms', 'store MB', 'alloc MB']);
+  printRow('step', [
+    'set',
+    'step s',
+    'sweep s',
+    'calls',
+    'failed',
+    'jumps',
+    'repeats',
+    'disorder',
+    'slowest ms',
+    'store MB',
+    'alloc MB',
+  ]);
   try {
     for (const step of steps) await runStep(job, step);
   } finally {
     await job.hot.stop();
   }
   const retries = client.metrics().retries.map(({ reason, count }) => `${reason} ${shown(count)}`);
-  console.log(`\nRetries: ${retries.join(', ') || 'none'}. A retry after a lost or late reply can skip a number, which counts as a jump.`);
   console.log(
-    `The history checker saw ${shown(history.operations.length)} of the calls. Memory is the RSS of the set's largest node after the step.`,
+    `\nRetries: ${retries.join(', ') || 'none'}. ` +
+      'A retry after a lost or late reply can skip a number, which counts as a jump.',
+  );
+  console.log(
+    `The history checker saw ${shown(history.operations.length)} of the calls. ` +
+      `Memory is the RSS of the set's largest node after the step.`,
   );
 }
 
@@ -130,12 +166,25 @@ async function startJob(sets: BySet<Roll>, client: SeqClient): Promise<Job> {
   const keyAt = (index: number): string => `user/${index}`;
   const slotOf = await keyHashOf(sets.home.cluster);
   const hotKeys = keysAsUids(HOT_COUNT);
-  const slots = Uint32Array.from({ length: args.keys + HOT_COUNT }, (_, at) => slotOf(at < args.keys ? keyAt(at) : keyOf(hotKeys[at - args.keys]!)));
+  const slots = Uint32Array.from({ length: args.keys + HOT_COUNT }, (_, at) =>
+    slotOf(at < args.keys ? keyAt(at) : keyOf(hotKeys[at - args.keys]!)),
+  );
   const shared = new Set(slots.toSorted().filter((slot, at, sorted) => slot === sorted[at - 1]));
   const isShared = (index: number): boolean => shared.has(slots[index]!);
   const populations = [
-    ...SETS.map((set) => ({ set, population: new Population({ size, idAt: (at) => uidAt(set, at), nextMany: (uids) => client.nextMany(uids) }) })),
-    { set: 'home' as const, population: new Population({ size: args.keys, idAt: keyAt, nextMany: (keys) => client.nextManyKeys(keys), isShared }) },
+    ...SETS.map((set) => ({
+      set,
+      population: new Population({ size, idAt: (at) => uidAt(set, at), nextMany: (uids) => client.nextMany(uids) }),
+    })),
+    {
+      set: 'home' as const,
+      population: new Population({
+        size: args.keys,
+        idAt: keyAt,
+        nextMany: (keys) => client.nextManyKeys(keys),
+        isShared,
+      }),
+    },
   ];
   const hotUids = SETS.flatMap((set) => Array.from({ length: HOT_COUNT }, (_, at) => uidAt(set, size + at)));
   const uids = [...hotUids, ...hotKeys.filter((_, at) => !isShared(args.keys + at))];
@@ -173,7 +222,8 @@ async function runStep(job: Job, { name, hurts, act }: Step): Promise<void> {
   const sweepSeconds = secondsSince(sweepFromMs);
   // A counter that does not answer after the step was not checked.
   for (const [at, set] of SETS.entries())
-    if (set === hurts && tallies[set].failed > failedBefore[at]!) misses.push(`${name}, ${set}: calls still failed after the set was healthy`);
+    if (set === hurts && tallies[set].failed > failedBefore[at]!)
+      misses.push(`${name}, ${set}: calls still failed after the set was healthy`);
   await pause(SETTLE_MS);
   await job.hot.whileResting(async () => {
     tallyHistory(tallies, fromNs);
@@ -186,7 +236,8 @@ async function runStep(job: Job, { name, hurts, act }: Step): Promise<void> {
         ...[calls, failed, jumps, repeats, disorders, longestMs, ...memoryOf(job.sets[set].cluster)].map(shown),
       ]);
       for (const [kind, example] of examples)
-        if (set !== hurts || kind === 'repeats' || kind === 'disorders') misses.push(`${name}, ${set}, ${kind}: ${example}`);
+        if (set !== hurts || kind === 'repeats' || kind === 'disorders')
+          misses.push(`${name}, ${set}, ${kind}: ${example}`);
     }
   });
 }
@@ -198,10 +249,16 @@ async function sweep({ populations }: Job, tallies: BySet<Tally>, share = 1): Pr
 async function underLoad({ populations }: Job, tallies: BySet<Tally>, act: () => Promise<unknown>): Promise<void> {
   const stop = new AbortController();
   const pace = { perSecond: args.rate / populations.length, signal: stop.signal };
-  await Promise.all([act().finally(() => stop.abort()), ...populations.map(({ set, population }) => population.load(tallies[set], pace))]);
+  await Promise.all([
+    act().finally(() => stop.abort()),
+    ...populations.map(({ set, population }) => population.load(tallies[set], pace)),
+  ]);
 }
 
-/** Adds the calls on the hot counters since `fromNs`. The checker sees the whole history, because a repeat may span steps. */
+/**
+ * Adds the calls on the hot counters since `fromNs`. The checker sees the whole history, because a repeat may span
+ * steps.
+ */
 function tallyHistory(tallies: BySet<Tally>, fromNs: number): void {
   const tallyOf = (uid = 0n): Tally => tallies[uid / UIDS_PER_SET === 1n ? 'second' : 'home'];
   for (const { uid, outcome, invokedNs, returnedNs } of history.operations) {
@@ -215,7 +272,9 @@ function tallyHistory(tallies: BySet<Tally>, fromNs: number): void {
     if (atNs >= fromNs) tallyOf(uid).count('jumps', () => `${uid} went from ${from} to ${to}`);
   for (const violation of checkHistory(history.operations).violations) {
     if (violation.operation.returnedNs < fromNs) continue;
-    tallyOf(violation.uid).count(violation.kind === 'uniqueness' ? 'repeats' : 'disorders', () => showViolations([violation]));
+    tallyOf(violation.uid).count(violation.kind === 'uniqueness' ? 'repeats' : 'disorders', () =>
+      showViolations([violation]),
+    );
   }
 }
 
@@ -232,12 +291,19 @@ async function crash(roll: Roll): Promise<void> {
   const { cluster } = roll;
   const victims = [await cluster.leader(), 'alloc-1'];
   await Promise.all(victims.map((name) => cluster.kill(name)));
-  await until('alloc-2 has taken over', TAKEOVER_LIMIT_MS, async () => (await cluster.sectionsOf('alloc-1', 'alloc-2')).length === 0 || undefined);
+  await until(
+    'alloc-2 has taken over',
+    TAKEOVER_LIMIT_MS,
+    async () => (await cluster.sectionsOf('alloc-1', 'alloc-2')).length === 0 || undefined,
+  );
   await cluster.startAll();
   await untilHealthy(roll);
 }
 
-/** Loses every node and disk of one set, restores it at the same addresses as docs/backup.md says, and links the sets again. */
+/**
+ * Loses every node and disk of one set, restores it at the same addresses as docs/backup.md says, and links the sets
+ * again.
+ */
 async function restore(sets: BySet<Roll>, lost: Roll, snapshot: string): Promise<void> {
   const { cluster } = lost;
   await cluster.killAll();

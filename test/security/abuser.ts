@@ -2,8 +2,9 @@ import { setPriority } from 'node:os';
 import { ATTACKS } from './attacks/all.js';
 
 /**
- * The hostile client, a process of its own: `abuser.js NAME HOST PORT`. It attacks until its parent asks what came of it, or is gone.
- * At the lowest priority, for what is measured is what the server lets itself in for, and not who gets the processor of a small machine.
+ * The hostile client, a process of its own: `abuser.js NAME HOST PORT`. It attacks until its parent asks what came of
+ * it, or is gone. At the lowest priority, for what is measured is what the server lets itself in for, and not who gets
+ * the processor of a small machine.
  */
 setPriority(19);
 const [name, host = '', port = ''] = process.argv.slice(2);

@@ -33,10 +33,23 @@ export class GoodClient {
 
   async take(durationMs: number): Promise<GoodFigures> {
     const orderChecker = new OrderChecker({ firstUid: FIRST_UID, uidCount: UID_COUNT });
-    const shared = { firstUid: FIRST_UID, uidCount: UID_COUNT, orderChecker, random: systemRandom, concurrency: CONCURRENCY };
+    const shared = {
+      firstUid: FIRST_UID,
+      uidCount: UID_COUNT,
+      orderChecker,
+      random: systemRandom,
+      concurrency: CONCURRENCY,
+    };
     const calls = new NextCalls({ clientOf: () => this.#client, ...shared });
     const figures = new LoadStats();
-    const load = { clock: systemClock, calls, ratePerSecond: RATE_PER_SECOND, concurrency: CONCURRENCY, durationMs, stop: new Canceller() };
+    const load = {
+      clock: systemClock,
+      calls,
+      ratePerSecond: RATE_PER_SECOND,
+      concurrency: CONCURRENCY,
+      durationMs,
+      stop: new Canceller(),
+    };
     await runLoad(load, figures);
     return { figures, wrongCount: orderChecker.violationCount };
   }

@@ -8,9 +8,12 @@ const SECONDS = 10;
 const QUICK_SECONDS = 3;
 const USAGE = `usage: npm run test:security [-- --only NAME[,NAME...] --seconds S --quick --list]
 
-One attack after the other, each on a fresh AllocSvr with its store, while a good client takes numbers. The exit code is 1 unless in each
-the AllocSvr stays within ${RSS_MAX_MIB} MiB, the good client's p99 within ${P99_MAX_MS} ms and its numbers right, none of its calls fails,
-a new client has a number within ${NEWCOMER_MAX_MS} ms, and nothing ends. The columns server, abuser and others say how much of one
+One attack after the other, each on a fresh AllocSvr with its store, while a good client takes numbers. \
+The exit code is 1 unless in each
+the AllocSvr stays within ${RSS_MAX_MIB} MiB, the good client's p99 within ${P99_MAX_MS} ms and its numbers right, \
+none of its calls fails,
+a new client has a number within ${NEWCOMER_MAX_MS} ms, and nothing ends. The columns server, \
+abuser and others say how much of one
 processor each had; with much for others the times say little.
   --only       names of attacks, with commas between
   --seconds S  how long the good client is measured in each; ${SECONDS} unless given
@@ -45,12 +48,16 @@ async function main(args: readonly string[]): Promise<number> {
   for (const attack of attacks) if (!(await stands(attack, seconds * 1_000))) failed.push(attack.name);
   const tookS = Math.round((performance.now() - startMs) / 1_000);
   console.log(
-    `${attacks.length - failed.length} passed, ${failed.length} failed${failed.length === 0 ? '' : ` (${failed.join(', ')})`}, in ${tookS} s`,
+    `${attacks.length - failed.length} passed, ` +
+      `${failed.length} failed${failed.length === 0 ? '' : ` (${failed.join(', ')})`}, in ${tookS} s`,
   );
   return failed.length === 0 ? 0 : 1;
 }
 
-/** Whether everything stayed within its bounds. A siege that could not be held at all has failed, and the next one is another cluster. */
+/**
+ * Whether everything stayed within its bounds. A siege that could not be held at all has failed, and the next one is
+ * another cluster.
+ */
 async function stands(attack: Attack, durationMs: number): Promise<boolean> {
   try {
     const report = await siege(attack, { durationMs });
@@ -67,7 +74,8 @@ function chosen(only: string | undefined): readonly Attack[] {
   if (only === undefined) return ATTACKS;
   return only.split(',').map((name) => {
     const attack = ATTACKS.find((one) => one.name === name);
-    if (attack === undefined) throw new Error(`no attack is called '${name}'; there are ${ATTACKS.map((one) => one.name).join(', ')}`);
+    if (attack === undefined)
+      throw new Error(`no attack is called '${name}'; there are ${ATTACKS.map((one) => one.name).join(', ')}`);
     return attack;
   });
 }
@@ -75,13 +83,21 @@ function chosen(only: string | undefined): readonly Attack[] {
 const COLUMNS = [24, 9, 8, 8, 8, 7, 10, 8, 8, 8] as const;
 const columns = (cells: readonly string[]): string =>
   cells.map((cell, at) => (at === 0 ? cell.padEnd(COLUMNS[0]) : cell.padStart(COLUMNS[at] ?? 0))).join('');
-const HEAD = `${columns(['attack', 'RSS MiB', 'p50 ms', 'p99 ms', 'max ms', 'calls', 'newcomer', 'server', 'abuser', 'others'])}  verdict  what the abuser saw`;
+const TITLES = ['attack', 'RSS MiB', 'p50 ms', 'p99 ms', 'max ms', 'calls', 'newcomer', 'server', 'abuser', 'others'];
+const HEAD = `${columns(TITLES)}  verdict  what the abuser saw`;
 
 function lineOf({ attack, rssMib, good, newcomerMs, processors, tally, problems }: SiegeReport): string {
   const { latency } = good.figures;
   const times = [latency.percentileMs(0.5), latency.percentileMs(0.99), latency.maxMs].map((ms) => ms.toFixed(1));
   const shares = [processors.server, processors.abuser, processors.strangers].map((share) => share.toFixed(2));
-  const cells = columns([attack, rssMib.toFixed(0), ...times, String(latency.count), `${newcomerMs.toFixed(0)} ms`, ...shares]);
+  const cells = columns([
+    attack,
+    rssMib.toFixed(0),
+    ...times,
+    String(latency.count),
+    `${newcomerMs.toFixed(0)} ms`,
+    ...shares,
+  ]);
   const seen = Object.entries(tally).map(([what, count]) => `${count} ${what}`);
   return `${cells}  ${problems.length === 0 ? 'PASS   ' : 'FAIL   '}  ${seen.join(', ')}`;
 }

@@ -2,7 +2,15 @@ import { connect, type Socket } from 'node:net';
 import { ABUSER_ADDRESS, type Target } from './attack.js';
 
 /** Frames of RFC 9113 by hand: no HTTP/2 client would send what an attack is made of. */
-export const TYPES = { data: 0, headers: 1, rstStream: 3, settings: 4, ping: 6, windowUpdate: 8, continuation: 9 } as const;
+export const TYPES = {
+  data: 0,
+  headers: 1,
+  rstStream: 3,
+  settings: 4,
+  ping: 6,
+  windowUpdate: 8,
+  continuation: 9,
+} as const;
 export const FLAGS = { acknowledge: 1, endStream: 1, endHeaders: 4 } as const;
 export const PREFACE = Buffer.concat([Buffer.from('PRI * HTTP/2.0\r\n\r\n'), Buffer.from('SM\r\n\r\n')]);
 const FRAME_HEAD_BYTES = 9;
@@ -17,7 +25,13 @@ export interface Frame {
   readonly length?: number;
 }
 
-export function frame({ type, flags = 0, stream = 0, payload = Buffer.alloc(0), length = payload.length }: Frame): Buffer {
+export function frame({
+  type,
+  flags = 0,
+  stream = 0,
+  payload = Buffer.alloc(0),
+  length = payload.length,
+}: Frame): Buffer {
   const head = Buffer.alloc(FRAME_HEAD_BYTES);
   head.writeUIntBE(length, 0, 3);
   head.writeUInt8(type, 3);
@@ -106,7 +120,10 @@ export class RawConnection {
   }
 
   /** One that has begun as HTTP/2 begins. `settings`: its own, as pairs. */
-  static async greet(target: Target, { reads = true, settings = [] }: { reads?: boolean; settings?: readonly (readonly [number, number])[] } = {}) {
+  static async greet(
+    target: Target,
+    { reads = true, settings = [] }: { reads?: boolean; settings?: readonly (readonly [number, number])[] } = {},
+  ) {
     const connection = await RawConnection.dial(target, { reads });
     const payload = Buffer.alloc(settings.length * 6);
     for (const [at, [id, value]] of settings.entries()) {

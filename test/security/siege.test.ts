@@ -2,7 +2,10 @@ import { expect } from 'chai';
 import { ATTACKS } from './attacks/all.js';
 import { RSS_MAX_MIB, siege } from './siege.js';
 
-/** `npm run test:security` has all attacks, and judges times as well; on a machine that does other work they would say nothing. */
+/**
+ * `npm run test:security` has all attacks, and judges times as well; on a machine that does other work they would say
+ * nothing.
+ */
 describe('an AllocSvr under attack', function () {
   this.timeout(60_000);
 

@@ -39,7 +39,10 @@ export interface SiegeReport {
 export interface ProcessorShares {
   readonly server: number;
   readonly abuser: number;
-  /** Everything that has nothing to do with it: with much of that the times say little. NaN where the system does not tell. */
+  /**
+   * Everything that has nothing to do with it: with much of that the times say little. NaN where the system does not
+   * tell.
+   */
   readonly strangers: number;
 }
 
@@ -61,7 +64,11 @@ export async function siege(attack: Attack, { durationMs }: { readonly durationM
 
 async function besiege(
   attack: Attack,
-  { cluster, client, durationMs }: { readonly cluster: TestCluster; readonly client: GoodClient; readonly durationMs: number },
+  {
+    cluster,
+    client,
+    durationMs,
+  }: { readonly cluster: TestCluster; readonly client: GoodClient; readonly durationMs: number },
 ): Promise<SiegeReport> {
   const abuser = await Abuser.start(attack, cluster.addressOf(ALLOC));
   try {
@@ -94,14 +101,23 @@ async function besiege(
   }
 }
 
-function problemsOf({ rssMib, good: { figures, wrongCount } }: { readonly rssMib: number; readonly good: GoodFigures }): string[] {
+function problemsOf({
+  rssMib,
+  good: { figures, wrongCount },
+}: {
+  readonly rssMib: number;
+  readonly good: GoodFigures;
+}): string[] {
   const p99Ms = figures.latency.percentileMs(0.99);
   return [
     ...(rssMib > RSS_MAX_MIB ? [`the AllocSvr took ${rssMib.toFixed(0)} MiB of at most ${RSS_MAX_MIB}`] : []),
-    ...(figures.latency.count === 0 || p99Ms > P99_MAX_MS ? [`the good client's p99 was ${p99Ms.toFixed(1)} ms of at most ${P99_MAX_MS}`] : []),
+    ...(figures.latency.count === 0 || p99Ms > P99_MAX_MS
+      ? [`the good client's p99 was ${p99Ms.toFixed(1)} ms of at most ${P99_MAX_MS}`]
+      : []),
     ...(figures.failedCount + figures.unmadeCount > 0
       ? [
-          `${figures.failedCount} calls of the good client failed (${JSON.stringify(Object.fromEntries(figures.failures))}), ${figures.unmadeCount} were never made`,
+          `${figures.failedCount} calls of the good client failed ` +
+            `(${JSON.stringify(Object.fromEntries(figures.failures))}), ${figures.unmadeCount} were never made`,
         ]
       : []),
     ...(wrongCount > 0 ? [`${wrongCount} numbers of the good client were wrong`] : []),
@@ -109,8 +125,16 @@ function problemsOf({ rssMib, good: { figures, wrongCount } }: { readonly rssMib
 }
 
 /** Begins to look; what it returns says what came of it. */
-function startShares({ server, abuser, own }: Readonly<Record<'server' | 'abuser' | 'own', readonly number[]>>): () => ProcessorShares {
-  const look = (): readonly number[] => [performance.now() * 1_000, ...[server, abuser, own].map(cpuMicrosOf), machineMicros()];
+function startShares({
+  server,
+  abuser,
+  own,
+}: Readonly<Record<'server' | 'abuser' | 'own', readonly number[]>>): () => ProcessorShares {
+  const look = (): readonly number[] => [
+    performance.now() * 1_000,
+    ...[server, abuser, own].map(cpuMicrosOf),
+    machineMicros(),
+  ];
   const before = look();
   return () => {
     const [tookMicros = 0, ...used] = look().map((value, at) => value - (before[at] ?? 0));
@@ -119,7 +143,10 @@ function startShares({ server, abuser, own }: Readonly<Record<'server' | 'abuser
   };
 }
 
-/** What all processors did that was not nothing, in us: the first three, the sixth and the seventh number of the first line count ticks of 10 ms. */
+/**
+ * What all processors did that was not nothing, in us: the first three, the sixth and the seventh number of the first
+ * line count ticks of 10 ms.
+ */
 function machineMicros(): number {
   if (process.platform !== 'linux') return Number.NaN;
   const [, user, nice, system, , , irq, softirq] = readFileSync('/proc/stat', 'latin1').split(/\s+/, 8).map(Number);

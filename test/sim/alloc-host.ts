@@ -158,7 +158,11 @@ export class AllocHost implements SavedCounters {
     return Promise.resolve(counters.length);
   }
 
-  load({ clusterId }: { readonly clusterId: string }): Promise<readonly SealedCounters[] | { readonly refused: string }> {
+  load({
+    clusterId,
+  }: {
+    readonly clusterId: string;
+  }): Promise<readonly SealedCounters[] | { readonly refused: string }> {
     const saved = this.#saved;
     if (saved === undefined) return Promise.resolve([]);
     return Promise.resolve(saved.clusterId === clusterId ? saved.counters : { refused: 'of another cluster' });

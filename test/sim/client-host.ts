@@ -21,7 +21,10 @@ const RANGE_MAX = 40;
 /** How far counters are lifted: a little, past a window, past several. */
 const LIFTS = [3, 700, 30_000] as const;
 
-/** How far a large or busy key moves at once, as a multiple of raiseBy: just past the cap of its section, and far past it. */
+/**
+ * How far a large or busy key moves at once, as a multiple of raiseBy: just past the cap of its section, and far past
+ * it.
+ */
 const FAR_LIFTS = [15, 1_000] as const;
 /** The online check remembers every number of a range, so longer ones would take most of a run's time. */
 const FAR_RANGE_MAX = 3_000;
@@ -50,7 +53,8 @@ export class Recorder {
     else if (path.endsWith('SeqService/Advance')) {
       const { uid, to } = request as AdvanceRequest;
       this.mayHaveHappened(sentMs, uid, { call: 'advance', count: 0, to });
-    } else if (path.endsWith('SeqService/Exchange')) for (const { uid, count } of request as readonly UnheardOp[]) of(uid, count);
+    } else if (path.endsWith('SeqService/Exchange'))
+      for (const { uid, count } of request as readonly UnheardOp[]) of(uid, count);
     else if (path.endsWith('SeqService/NextMany')) for (const uid of (request as NextManyRequest).uids) of(uid, 1);
   }
 
@@ -59,7 +63,11 @@ export class Recorder {
     this.record(counter, { client: 'nobody', ...what, invokedNs: Math.floor(sentMs * 1e6), outcome }, this.stamp());
   }
 
-  record(counter: CounterId, operation: Omit<Operation, 'id' | 'uid' | 'key' | 'returnedNs'>, returnedNs: number): void {
+  record(
+    counter: CounterId,
+    operation: Omit<Operation, 'id' | 'uid' | 'key' | 'returnedNs'>,
+    returnedNs: number,
+  ): void {
     const whole: AnyOperation = { id: this.operations.length, ...counterField(counter), ...operation, returnedNs };
     this.operations.push(whole);
     this.#listener(whole);
@@ -90,7 +98,12 @@ export class ClientHost {
     this.#uids = cluster.uids;
     this.#wanted = cluster.wanted;
     this.#recorder = cluster.recorder;
-    this.process = new SimProcess({ name, host: name, world, machine: new MachineClock(world, { rate: 1, wallOffMs: 0 }) });
+    this.process = new SimProcess({
+      name,
+      host: name,
+      world,
+      machine: new MachineClock(world, { rate: 1, wallOffMs: 0 }),
+    });
     this.#client = cluster.newClient(this.process);
     this.#again();
   }
@@ -99,7 +112,8 @@ export class ClientHost {
   sendFalseFloor(uid: bigint): void {
     this.process.input(0, 'false floor', () => {
       this.#client.next(uid, { floor: FALSE_FLOOR, timeoutMs: FALSE_FLOOR_TIMEOUT_MS }).then(
-        (seq) => this.#cluster.onBug(this.name, new Error(`uid ${uid} got ${seq} in spite of the floor ${FALSE_FLOOR}`)),
+        (seq) =>
+          this.#cluster.onBug(this.name, new Error(`uid ${uid} got ${seq} in spite of the floor ${FALSE_FLOOR}`)),
         (error: unknown) => {
           if (!(error instanceof SeqError)) this.#cluster.onBug(this.name, error);
         },
@@ -132,7 +146,8 @@ export class ClientHost {
     const { strictShare, currentShare, rangeShare, manyShare, advanceShare = 0 } = this.#options;
     const strict = random.chance(strictShare);
     const isWanted = this.#wanted.size > 0 && random.chance(0.5);
-    const isKey = this.#options.keys !== undefined && random.chance(this.#cluster.hasKeySlots ? KEY_SHARE : KEY_SHARE / 10);
+    const isKey =
+      this.#options.keys !== undefined && random.chance(this.#cluster.hasKeySlots ? KEY_SHARE : KEY_SHARE / 10);
     const counters: readonly CounterId[] = isKey ? KEYS : this.#uids;
     const id = random.pick(isWanted ? [...this.#wanted] : counters);
     if (!isWanted && random.chance(currentShare)) return this.#current(id, strict);
@@ -141,7 +156,8 @@ export class ClientHost {
     const farShare = typeof id === 'string' && !isWanted ? (this.#options.keys?.farShare ?? 0) : 0;
     const farBy = farShare > 0 && random.chance(farShare) ? this.#options.raiseBy * random.pick(FAR_LIFTS) : 0;
     if (farBy > 0 && random.chance(0.5)) return this.#advance(id, farBy);
-    const count = farBy > 0 || random.chance(rangeShare) ? 1 + random.below(Math.min(farBy || RANGE_MAX, FAR_RANGE_MAX)) : 1;
+    const count =
+      farBy > 0 || random.chance(rangeShare) ? 1 + random.below(Math.min(farBy || RANGE_MAX, FAR_RANGE_MAX)) : 1;
     const invokedNs = this.#recorder.stamp();
     const outcome = await outcomeOf(async () => {
       const { first, last } = await counterAt(this.#client, id).nextRange(count, { strict });
@@ -152,7 +168,10 @@ export class ClientHost {
 
   async #current(id: CounterId, strict: boolean): Promise<void> {
     const invokedNs = this.#recorder.stamp();
-    const outcome = await outcomeOf(async () => ({ type: 'value', ...(await counterAt(this.#client, id).current({ strict })) }));
+    const outcome = await outcomeOf(async () => ({
+      type: 'value',
+      ...(await counterAt(this.#client, id).current({ strict })),
+    }));
     this.#record(id, { call: 'current', count: 0, invokedNs, outcome, strict });
   }
 
@@ -160,7 +179,11 @@ export class ClientHost {
     const { random } = this.process;
     const to = (this.#highest.get(id) ?? 0n) + BigInt(1 + random.below(byMax));
     const invokedNs = this.#recorder.stamp();
-    const outcome = await outcomeOf(async () => ({ type: 'value', seq: await counterAt(this.#client, id).advance(to), exact: true }));
+    const outcome = await outcomeOf(async () => ({
+      type: 'value',
+      seq: await counterAt(this.#client, id).advance(to),
+      exact: true,
+    }));
     this.#record(id, { call: 'advance', count: 0, to, invokedNs, outcome, strict: false });
   }
 
@@ -171,7 +194,9 @@ export class ClientHost {
     const invokedNs = this.#recorder.stamp();
     let items: readonly (bigint | SeqError)[];
     try {
-      items = await (ids.every((id) => typeof id === 'string') ? this.#client.nextManyKeys(ids, { strict }) : this.#client.nextMany(ids, { strict }));
+      items = await (ids.every((id) => typeof id === 'string')
+        ? this.#client.nextManyKeys(ids, { strict })
+        : this.#client.nextMany(ids, { strict }));
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       items = ids.map(() => error);
@@ -186,7 +211,10 @@ export class ClientHost {
 
   #record(
     id: CounterId,
-    { strict, ...operation }: Pick<Operation, 'call' | 'count' | 'to' | 'invokedNs' | 'outcome'> & { readonly strict: boolean },
+    {
+      strict,
+      ...operation
+    }: Pick<Operation, 'call' | 'count' | 'to' | 'invokedNs' | 'outcome'> & { readonly strict: boolean },
     returnedNs = this.#recorder.stamp(),
   ): void {
     if (operation.outcome.type === 'numbers') {

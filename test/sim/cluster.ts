@@ -59,7 +59,10 @@ export class SimCluster implements Witness {
   readonly allocObservers: ((host: AllocHost, event: AllocEvent) => void)[] = [];
   readonly recorder: Recorder;
   readonly uids: readonly bigint[];
-  /** A cluster of one store and one AllocSvr that has nothing to do with this one. Undefined: nothing of ours is ever taken for it. */
+  /**
+   * A cluster of one store and one AllocSvr that has nothing to do with this one. Undefined: nothing of ours is ever
+   * taken for it.
+   */
   readonly foreign: { readonly store: StoreHost; readonly alloc: AllocHost } | undefined;
   /** Where operators sit. */
   readonly desk: SimProcess;
@@ -88,7 +91,9 @@ export class SimCluster implements Witness {
     });
     this.stores = Array.from({ length: options.storeCount + SPARE_STORES }, (_, place) => this.#makeStore(place + 1));
     this.allocs = this.#makeAllocs();
-    this.foreign = options.faults.includes('foreignAddress') ? this.newSmallCluster('f', { clusterId: FOREIGN_CLUSTER_ID }) : undefined;
+    this.foreign = options.faults.includes('foreignAddress')
+      ? this.newSmallCluster('f', { clusterId: FOREIGN_CLUSTER_ID })
+      : undefined;
     this.secondSet = options.faults.includes('seedsChange') ? new SecondSet(this) : undefined;
     this.uids = [...uidsOf(options), ...(this.secondSet === undefined ? [] : [SECOND_SET_UID])];
     const machine = new MachineClock(this.world, { rate: 1, wallOffMs: 0 });
@@ -122,7 +127,14 @@ export class SimCluster implements Witness {
     const endpoints = [...this.allocs, ...this.#configuredStores].map(({ address }) => address);
     const wire = simWire(process, this.net, this.#listeners, { isUpgraded: false });
     // A client whose first address belongs to another cluster has no other way to notice.
-    const client = SeqClient.lazy({ endpoints, clock, random, wire, timeoutMs: CALL_TIMEOUT_MS, ...optional('cluster', this.foreign && CLUSTER_ID) });
+    const client = SeqClient.lazy({
+      endpoints,
+      clock,
+      random,
+      wire,
+      timeoutMs: CALL_TIMEOUT_MS,
+      ...optional('cluster', this.foreign && CLUSTER_ID),
+    });
     // Its order checker must be silent whatever happens: only clocks beyond their bounds may break the order.
     if (!this.options.isBeyondDrift)
       client.on('monotonicityViolation', ({ uid, seq, earlier }) =>
@@ -142,7 +154,9 @@ export class SimCluster implements Witness {
 
   /** Whether every AllocSvr is running and has been sent the store's address. */
   isInAllTables(store: StoreHost): boolean {
-    return this.allocs.every(({ node }) => node?.table?.stores.some(({ address }) => address === store.address) === true);
+    return this.allocs.every(
+      ({ node }) => node?.table?.stores.some(({ address }) => address === store.address) === true,
+    );
   }
 
   /** The counters of writers and readers. The other clients seldom call the last uid, and never the key `feed`. */
@@ -165,14 +179,23 @@ export class SimCluster implements Witness {
   /** No AllocSvr will hand out a number with a shorter write timeout. */
   get lowestWriteTimeoutMs(): number {
     if (this.options.sync?.faults.includes('writeTimeoutLower') === true) return this.firstWriteTimeoutMs;
-    return Math.min(...this.allocs.map(({ node }) => (node?.table === undefined ? this.firstWriteTimeoutMs : writeTimeoutMsOf(node.table))));
+    return Math.min(
+      ...this.allocs.map(({ node }) =>
+        node?.table === undefined ? this.firstWriteTimeoutMs : writeTimeoutMsOf(node.table),
+      ),
+    );
   }
 
   /** The StoreSvr that leads and may answer, if one does. */
   get leader(): StoreNode | undefined {
     let found: StoreNode | undefined;
     for (const { node, process } of this.stores) {
-      if (node?.isLeading === true && process?.isPaused === false && (found === undefined || node.raft.term > found.raft.term)) found = node;
+      if (
+        node?.isLeading === true &&
+        process?.isPaused === false &&
+        (found === undefined || node.raft.term > found.raft.term)
+      )
+        found = node;
     }
     return found;
   }
@@ -202,7 +225,10 @@ export class SimCluster implements Witness {
     );
   }
 
-  /** Puts what is quarantined aside and lets the node come back as a new member; what operators do with `seqctl member replace`. */
+  /**
+   * Puts what is quarantined aside and lets the node come back as a new member; what operators do with
+   * `seqctl member replace`.
+   */
   replaceDamaged(): void {
     for (const host of this.stores) {
       if (host.disk.quarantine !== undefined && !this.keptDown.has(host.name)) {
@@ -216,7 +242,15 @@ export class SimCluster implements Witness {
       const isMember = this.leader?.state.members.some(({ nodeUuid }) => nodeUuid === identity.nodeUuid) === true;
       if (isMember || (member === undefined && host.isRemoved)) continue;
       const { name, peerAddress, address } = host;
-      const joiner = { id: identity.nodeId, name, nodeUuid: identity.nodeUuid, peerAddress, address, isLearner: false, replacesId: member?.id };
+      const joiner = {
+        id: identity.nodeId,
+        name,
+        nodeUuid: identity.nodeUuid,
+        peerAddress,
+        address,
+        isLearner: false,
+        replacesId: member?.id,
+      };
       this.ask(`add ${name}`, (leader) => leader.members.add(joiner));
     }
   }
@@ -234,7 +268,9 @@ export class SimCluster implements Witness {
   setArbiterPaused(isPaused: boolean): void {
     const policy = this.leader?.state.cluster?.policy;
     if (policy === undefined || policy.isPaused === isPaused) return;
-    this.ask('policy', (leader) => leader.propose({ type: 'setPolicy', policy: { ...policy, isPaused }, reason: 'operator', atMs: 0 }));
+    this.ask('policy', (leader) =>
+      leader.propose({ type: 'setPolicy', policy: { ...policy, isPaused }, reason: 'operator', atMs: 0 }),
+    );
   }
 
   reached(situation: string): void {
@@ -244,7 +280,8 @@ export class SimCluster implements Witness {
   onServed(counter: CounterId): void {
     this.wanted.delete(counter);
     if (counter === SECOND_SET_UID && this.secondSet?.hasMoved === true) this.reached('sets.servedAtNewSeed');
-    if (typeof counter === 'string' && this.options.keys?.enableAtMs !== undefined) this.reached('keys.servedAfterEnabling');
+    if (typeof counter === 'string' && this.options.keys?.enableAtMs !== undefined)
+      this.reached('keys.servedAfterEnabling');
   }
 
   onStoreEvent(host: StoreHost, event: StoreEvent): void {
@@ -285,9 +322,11 @@ export class SimCluster implements Witness {
     this.world.after(OPERATOR_EVERY_MS, 'operator', () => {
       this.replaceDamaged();
       this.#enableKeys();
-      if (this.allocs.some(({ node }) => (node?.stabilityStats.droppedCount ?? 0) > 0)) this.reached('owner.droppedAtLimit');
+      if (this.allocs.some(({ node }) => (node?.stabilityStats.droppedCount ?? 0) > 0))
+        this.reached('owner.droppedAtLimit');
       if (!this.mayPauseArbiter) this.setArbiterPaused(false);
-      for (const host of this.stores) if (host.isSuspect && !host.disk.isLying && this.#isSound(host)) host.isSuspect = false;
+      for (const host of this.stores)
+        if (host.isSuspect && !host.disk.isLying && this.#isSound(host)) host.isSuspect = false;
       this.#operate();
     });
   }
@@ -295,9 +334,16 @@ export class SimCluster implements Witness {
   /** Keys have to wait until the cluster level has risen. */
   #enableKeys(): void {
     const keySlots = keySlotsOf(this.options);
-    if (keySlots === undefined || this.hasKeySlots || this.world.nowMs < (this.options.keys?.enableAtMs ?? 0) || this.leader?.state.level === 0)
+    if (
+      keySlots === undefined ||
+      this.hasKeySlots ||
+      this.world.nowMs < (this.options.keys?.enableAtMs ?? 0) ||
+      this.leader?.state.level === 0
+    )
       return;
-    this.ask('enable keys', (leader) => leader.propose({ type: 'enableKeys', keySlots, bump: 0n, reason: 'operator', atMs: 0 }));
+    this.ask('enable keys', (leader) =>
+      leader.propose({ type: 'enableKeys', keySlots, bump: 0n, reason: 'operator', atMs: 0 }),
+    );
   }
 
   /** The supervisor starts them. */
@@ -309,7 +355,8 @@ export class SimCluster implements Witness {
       const cursors = counters.map((counter) => this.reading.addCursor(`${name} (${style})`, counter));
       this.apps.push(new AppHost(name, this, (app) => runReader(app, style, cursors)));
     }
-    // With large sections no client calls uid 1, so only takeovers move it. Polling an older server would be too costly.
+    // With large sections no client calls uid 1, so only takeovers move it. Polling an older server would be too
+    // costly.
     if (sync.hasCrowd !== true || this.options.uidsPerSection < 100 || this.options.isFoundedByOlder === true) return;
     const crowd = Array.from({ length: UNSPREAD_WATCHES_MAX + 10 }, () => this.reading.addCursor('crowd', 1n));
     this.apps.push(new AppHost('crowd', this, (app) => runReader(app, 'follow', crowd)));
@@ -324,12 +371,24 @@ export class SimCluster implements Witness {
     const { leader } = this;
     if (node === undefined || leader === undefined || disk.quarantine !== undefined) return false;
     const isVoter = leader.raft.confState.voters.includes(node.identity.nodeId);
-    return isVoter && node.raft.term === leader.raft.term && node.raft.log.appliedIndex >= leader.raft.log.commitIndex - 1;
+    return (
+      isVoter && node.raft.term === leader.raft.term && node.raft.log.appliedIndex >= leader.raft.log.commitIndex - 1
+    );
   }
 
   #settings(): StoreSettings {
     const { options } = this;
-    const { sectionCount, uidsPerSection, leaseMs, driftPpm, marginMs, raiseBy, heartbeatMs, electionMinMs, keepLogEntries } = options;
+    const {
+      sectionCount,
+      uidsPerSection,
+      leaseMs,
+      driftPpm,
+      marginMs,
+      raiseBy,
+      heartbeatMs,
+      electionMinMs,
+      keepLogEntries,
+    } = options;
     return {
       geometry: { firstUid: 0n, lastUid: BigInt(sectionCount) * BigInt(uidsPerSection) - 1n, uidsPerSection },
       lease: { leaseMs, driftPpm, marginMs },
@@ -345,9 +404,17 @@ export class SimCluster implements Witness {
   }
 
   /** Makes another cluster of one store and one AllocSvr, whose events are not observed. */
-  newSmallCluster(prefix: string, settings: Partial<StoreSettings>): { readonly store: StoreHost; readonly alloc: AllocHost } {
+  newSmallCluster(
+    prefix: string,
+    settings: Partial<StoreSettings>,
+  ): { readonly store: StoreHost; readonly alloc: AllocHost } {
     const { world, net, options } = this;
-    const silent = { onStoreEvent: () => undefined, onAllocEvent: () => undefined, onEnded: () => undefined, reached: () => undefined };
+    const silent = {
+      onStoreEvent: () => undefined,
+      onAllocEvent: () => undefined,
+      onEnded: () => undefined,
+      reached: () => undefined,
+    };
     const witness = { ...silent, onBug: (name: string, error: unknown) => this.onBug(name, error) };
     const shared = { world, net, listeners: this.#listeners, witness };
     const name = `${prefix}1`;
@@ -361,7 +428,13 @@ export class SimCluster implements Witness {
       ...shared,
     });
     const { renewEveryMs, raiseAheadMs } = options;
-    const alloc = new AllocHost(`${prefix}a1`, this.newMachine(), { zone: 'north', stores: [store.address], renewEveryMs, raiseAheadMs, ...shared });
+    const alloc = new AllocHost(`${prefix}a1`, this.newMachine(), {
+      zone: 'north',
+      stores: [store.address],
+      renewEveryMs,
+      raiseAheadMs,
+      ...shared,
+    });
     return { store, alloc };
   }
 
@@ -376,7 +449,17 @@ export class SimCluster implements Witness {
       address: `s${place + 1}:1`,
     }));
     const machine = this.newMachine();
-    const host = new StoreHost({ name: `s${nodeId}`, nodeId, machine, world, net, listeners: this.#listeners, settings, members, witness: this });
+    const host = new StoreHost({
+      name: `s${nodeId}`,
+      nodeId,
+      machine,
+      world,
+      net,
+      listeners: this.#listeners,
+      settings,
+      members,
+      witness: this,
+    });
     host.disk.pace = { minMs: 0.05, meanMs: options.diskMs };
     return host;
   }
@@ -401,7 +484,8 @@ export class SimCluster implements Witness {
         witness: this,
       };
       const host = new AllocHost(`a${place + 1}`, this.newMachine(), parts);
-      host.lacksReservations = this.options.isFoundedByOlder === true && this.options.sync !== undefined && place % 2 === 1;
+      host.lacksReservations =
+        this.options.isFoundedByOlder === true && this.options.sync !== undefined && place % 2 === 1;
       return host;
     });
   }

@@ -64,14 +64,23 @@ export class DiskFaults {
   }
 
   /**
-   * An old copy of a data directory is told from the real one only by a leader that knows how far it had come, so there must be one, and
-   * it must go on: the guarantees promise no more.
+   * An old copy of a data directory is told from the real one only by a leader that knows how far it had come, so there
+   * must be one, and it must go on: the guarantees promise no more.
    */
   oldCopy(host: StoreHost, forMs: number, isWhole: boolean): boolean {
     const { leader, world, net, keptDown, stores, allocs } = this.#cluster;
     const isCalm =
-      keptDown.size === 0 && isWhole && net.rates.loss === 0 && [...stores, ...allocs].every(({ process }) => process?.isPaused !== true);
-    if (leader === undefined || !isCalm || !this.#mayHurt(host) || leader.identity.nodeId === host.disk.identity?.nodeId) return false;
+      keptDown.size === 0 &&
+      isWhole &&
+      net.rates.loss === 0 &&
+      [...stores, ...allocs].every(({ process }) => process?.isPaused !== true);
+    if (
+      leader === undefined ||
+      !isCalm ||
+      !this.#mayHurt(host) ||
+      leader.identity.nodeId === host.disk.identity?.nodeId
+    )
+      return false;
     if (!host.disk.hasDatabase) return false;
     const copy = host.disk.copy();
     this.quietUntilMs = world.nowMs + forMs + OLD_COPY_QUIET_MS;
@@ -103,7 +112,8 @@ export class DiskFaults {
   /** Whose data cannot be counted on now. */
   get hurt(): readonly StoreHost[] {
     return this.#cluster.stores.filter(
-      (host) => host.isSuspect || host.disk.quarantine !== undefined || (host.joins && host.node?.raft.isPromotable !== true),
+      (host) =>
+        host.isSuspect || host.disk.quarantine !== undefined || (host.joins && host.node?.raft.isPromotable !== true),
     );
   }
 

@@ -27,8 +27,9 @@ interface Content {
 }
 
 /**
- * The disk of one StoreSvr. It outlives processes; what it holds is what was synced. A power loss takes what was not, or tears it;
- * a lying disk takes back what it acknowledged. LevelDB's part is modelled by what it does: a batch is there whole or not at all.
+ * The disk of one StoreSvr. It outlives processes; what it holds is what was synced. A power loss takes what was not,
+ * or tears it; a lying disk takes back what it acknowledged. LevelDB's part is modelled by what it does: a batch is
+ * there whole or not at all.
  */
 export class SimDisk {
   pace: DiskPace = FAST_DISK;
@@ -88,7 +89,8 @@ export class SimDisk {
       },
       openFile: (_path, how) => {
         if (how === 'w+') this.#content.marker = Buffer.alloc(MARKER_BYTES);
-        if (this.#content.marker === undefined) return Promise.reject(Object.assign(new Error('ENOENT: no such file'), { code: 'ENOENT' }));
+        if (this.#content.marker === undefined)
+          return Promise.reject(Object.assign(new Error('ENOENT: no such file'), { code: 'ENOENT' }));
         return Promise.resolve(this.#markerFor(process));
       },
     };
@@ -100,7 +102,10 @@ export class SimDisk {
     this.#pending.clear();
   }
 
-  /** The power fails: what is under way is torn, and a disk that lied loses a tail of what it acknowledged. Returns how many batches that were. */
+  /**
+   * The power fails: what is under way is torn, and a disk that lied loses a tail of what it acknowledged. Returns how
+   * many batches that were.
+   */
   powerLost(): number {
     for (const { tear } of this.#pending) tear();
     this.#pending.clear();
@@ -116,12 +121,22 @@ export class SimDisk {
   /** A copy of everything, for `restore`. */
   copy(): unknown {
     const { database, marker, identity, isReady } = this.#content;
-    return { database: database && new Map(database), marker: marker && Buffer.from(marker), identity, isReady } satisfies Content;
+    return {
+      database: database && new Map(database),
+      marker: marker && Buffer.from(marker),
+      identity,
+      isReady,
+    } satisfies Content;
   }
 
   restore(copy: unknown): void {
     const { database, marker, identity, isReady } = copy as Content;
-    this.#content = { database: database && new Map(database), marker: marker && Buffer.from(marker), identity, isReady };
+    this.#content = {
+      database: database && new Map(database),
+      marker: marker && Buffer.from(marker),
+      identity,
+      isReady,
+    };
     this.#lied.length = 0;
     this.injuries.push('an old copy');
   }
@@ -197,13 +212,16 @@ export class SimDisk {
   #markerFor(process: SimProcess): DiskFile {
     let staged: { readonly bytes: Buffer; readonly at: number } | undefined;
     const put = (count: number): void => {
-      if (staged !== undefined && this.#content.marker !== undefined) staged.bytes.copy(this.#content.marker, staged.at, 0, count);
+      if (staged !== undefined && this.#content.marker !== undefined)
+        staged.bytes.copy(this.#content.marker, staged.at, 0, count);
     };
     return {
       read: (buffer, offset, length, position) => {
         const { marker } = this.#content;
         if (marker === undefined) return Promise.resolve({ bytesRead: 0 });
-        return Promise.resolve({ bytesRead: marker.copy(buffer, offset, position, Math.min(marker.length, position + length)) });
+        return Promise.resolve({
+          bytesRead: marker.copy(buffer, offset, position, Math.min(marker.length, position + length)),
+        });
       },
       write: (buffer, offset, length, position) => {
         staged = { bytes: Buffer.from(buffer.subarray(offset, offset + length)), at: position };
@@ -231,7 +249,9 @@ export class SimDisk {
         if (!this.#pending.delete(write)) return;
         if (refused !== undefined) {
           tear();
-          return reject(Object.assign(new Error(`IO error: db/000007.log: ${REFUSALS[refused]}`), { code: 'LEVEL_IO_ERROR' }));
+          return reject(
+            Object.assign(new Error(`IO error: db/000007.log: ${REFUSALS[refused]}`), { code: 'LEVEL_IO_ERROR' }),
+          );
         }
         finish();
         resolve();
@@ -256,7 +276,11 @@ export class SimDisk {
   }
 }
 
-async function* entriesOf(database: ReadonlyMap<string, Uint8Array>, gte: string, lt: string): AsyncGenerator<[string, Uint8Array]> {
+async function* entriesOf(
+  database: ReadonlyMap<string, Uint8Array>,
+  gte: string,
+  lt: string,
+): AsyncGenerator<[string, Uint8Array]> {
   for (const key of [...database.keys()].filter((one) => one >= gte && one < lt).sort()) {
     const value = database.get(key);
     if (value !== undefined) yield await Promise.resolve<[string, Uint8Array]>([key, value]);

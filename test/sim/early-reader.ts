@@ -28,7 +28,9 @@ export async function showEarly(
       for (const record of unshown) {
         if (record.uid !== counter.uid || record.seq <= after || record.seq > showUpTo) continue;
         unshown.delete(record);
-        shownAfterMs.push(world.nowMs - Math.max(record.committedAtMs, takenOver.uids.has(record.uid) ? takenOver.atMs : 0));
+        shownAfterMs.push(
+          world.nowMs - Math.max(record.committedAtMs, takenOver.uids.has(record.uid) ? takenOver.atMs : 0),
+        );
         if (record.seq > upTo) earlyCount += 1;
       }
     }

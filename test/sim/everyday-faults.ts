@@ -14,7 +14,10 @@ export class EverydayFaults {
     this.#cluster = cluster;
   }
 
-  /** Two of a kind are made anew and come back with each other's addresses; for a while names still lead to the wrong one. */
+  /**
+   * Two of a kind are made anew and come back with each other's addresses; for a while names still lead to the wrong
+   * one.
+   */
   swap(random: SeededRandom, forMs: number): boolean {
     const { allocs, founders } = this.#cluster;
     const kind: readonly (StoreHost | AllocHost)[] = random.chance(0.5) ? allocs : founders;
@@ -43,7 +46,8 @@ export class EverydayFaults {
   starve(random: SeededRandom, forMs: number): boolean {
     const { stores, allocs, clients, leader } = this.#cluster;
     const turnMs = random.pick(TURNS_MS);
-    for (const { process } of [...stores, ...allocs, ...clients]) if (process !== undefined && random.chance(0.6)) process.busy({ turnMs, forMs });
+    for (const { process } of [...stores, ...allocs, ...clients])
+      if (process !== undefined && random.chance(0.6)) process.busy({ turnMs, forMs });
     const leading = stores.find(({ node }) => node !== undefined && node === leader);
     if (leading !== undefined && random.chance(0.5)) this.#cluster.down(leading, forMs, () => leading.kill());
     return true;
@@ -54,7 +58,9 @@ export class EverydayFaults {
     const byMs = (random.chance(0.5) ? 1 : -1) * random.below(random.pick([1_000, 60_000, 86_400_000]));
     machine.jump(byMs);
     const rest = random.pick([1, 0.5, 2]);
-    this.#cluster.world.after(1 + random.below(random.pick([20, 2_000])), 'the date is set again', () => machine.jump(-byMs * rest));
+    this.#cluster.world.after(1 + random.below(random.pick([20, 2_000])), 'the date is set again', () =>
+      machine.jump(-byMs * rest),
+    );
     return true;
   }
 

@@ -116,10 +116,13 @@ export class FaultInjector {
         net.clog(this.#anyHost(random), this.#anyHost(random), forMs);
         return true;
       },
-      lateReplies: ({ alloc, random }) => network.lateReplies(alloc.name, { byMs: 50 + random.below(900), forMs: 1_000 + random.below(5_000) }),
+      lateReplies: ({ alloc, random }) =>
+        network.lateReplies(alloc.name, { byMs: 50 + random.below(900), forMs: 1_000 + random.below(5_000) }),
       wallJump: ({ random, alloc, store }) => {
         const { machine } = random.chance(0.5) ? alloc : store;
-        machine.jump((random.chance(0.5) ? 1 : -1) * random.below(random.pick([1_000, 60_000, 3_600_000, 7 * 86_400_000])));
+        machine.jump(
+          (random.chance(0.5) ? 1 : -1) * random.below(random.pick([1_000, 60_000, 3_600_000, 7 * 86_400_000])),
+        );
         return true;
       },
       slowDisk: ({ store, random, forMs }) => disks.slow(store, random.below(300), forMs),

@@ -15,9 +15,11 @@ import type { Failure } from './summary.js';
 const USAGE = `npm run sim -- --seed S [--log] [--no-shrink] [--save FILE] one seed, with the end of its trace
 npm run sim -- --file FILE                                 a seed that was saved, with its options and faults
 npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly]
-                                                           many seeds; --nightly fails when a situation was never reached
+                                                           many seeds; --nightly fails when a situation was never \
+reached
 npm run sim -- --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
-npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, 20 clients`;
+npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
+20 clients`;
 
 /** What was asked for cannot be done as it is. */
 class UsageError extends Error {}
@@ -74,7 +76,8 @@ process.exitCode = await main();
 
 async function main(): Promise<number> {
   try {
-    if (values.seed !== undefined) return await replay((values.mistakes ? drawMistakeOptions : drawOptions)(whole(values.seed, 'seed')), undefined);
+    if (values.seed !== undefined)
+      return await replay((values.mistakes ? drawMistakeOptions : drawOptions)(whole(values.seed, 'seed')), undefined);
     if (values.file !== undefined) return await replayFile(values.file);
     if (values.speed) return await speed();
     if (values.seeds !== undefined || values.minutes !== undefined) return await many();
@@ -102,14 +105,17 @@ async function many(): Promise<number> {
       const { seed, failure } = summary;
       if (failure === undefined) return false;
       failed.push({ seed, failure });
-      for (const { kind, why } of failure.violations.slice(0, 1)) console.log(`seed ${seed}: ${kind}: ${why.split('\n')[0]}`);
+      for (const { kind, why } of failure.violations.slice(0, 1))
+        console.log(`seed ${seed}: ${kind}: ${why.split('\n')[0]}`);
       return values['fail-fast'];
     },
   });
   const { user, system } = process.cpuUsage(before);
   console.log(tally.show((user + system) / 60e6));
   for (const [place, { failure }] of failed.slice(0, 3).entries()) await tell(failure, place === 0);
-  const missed = values.nightly ? neverReached(tally.situations, values.mistakes ? MISTAKE_SITUATIONS : SITUATIONS) : [];
+  const missed = values.nightly
+    ? neverReached(tally.situations, values.mistakes ? MISTAKE_SITUATIONS : SITUATIONS)
+    : [];
   for (const name of missed) console.log(`never reached: ${name}`);
   return failed.length === 0 && missed.length === 0 ? 0 : 1;
 }
@@ -123,44 +129,64 @@ async function replay(options: SimOptions, schedule: readonly Fault[] | undefine
 }
 
 function replayFile(file: string): Promise<number> {
-  const { options, schedule } = JSON.parse(readFileSync(file, 'utf8')) as { options: SimOptions; schedule: readonly Fault[] };
+  const { options, schedule } = JSON.parse(readFileSync(file, 'utf8')) as {
+    options: SimOptions;
+    schedule: readonly Fault[];
+  };
   return replay(options, schedule);
 }
 
 function show({ options, hash, simulatedMs, eventCount, operationCount, answeredCount, situations }: SimResult): void {
   console.log(`seed ${options.seed}: ${JSON.stringify(options)}`);
-  const words = [...situations].sort(([one], [other]) => (one < other ? -1 : 1)).map(([name, count]) => `${name} ${count}`);
+  const words = [...situations]
+    .sort(([one], [other]) => (one < other ? -1 : 1))
+    .map(([name, count]) => `${name} ${count}`);
   console.log(`reached: ${words.join(', ')}`);
   console.log(
-    `${(simulatedMs / 1000).toFixed(0)} s simulated, ${eventCount} events, ${operationCount} operations, ${answeredCount} answered, hash ${hash}`,
+    `${(simulatedMs / 1000).toFixed(0)} s simulated, ${eventCount} events, ` +
+      `${operationCount} operations, ${answeredCount} answered, hash ${hash}`,
   );
 }
 
-/** Everything that is needed to go after it: what broke, where, with which options and faults, and how to see it again. */
+/**
+ * Everything that is needed to go after it: what broke, where, with which options and faults, and how to see it again.
+ */
 async function tell({ violations, options, schedule, recent }: Failure, isFirst = true): Promise<void> {
   console.log(`\nFAILED seed ${options.seed} at commit ${commit()}`);
   console.log(recent.slice(-RECENT_SHOWN).join('\n'));
   for (const { kind, why, atMs } of violations) console.log(`${kind} at ${atMs.toFixed(3)} ms: ${why}`);
   console.log(`options: ${JSON.stringify(options)}`);
-  console.log(
-    `again: npm run sim -- ${values.file === undefined ? `${values.mistakes ? '--mistakes ' : ''}--seed ${options.seed}` : `--file ${values.file}`}`,
-  );
+  const bySeed = `${values.mistakes ? '--mistakes ' : ''}--seed ${options.seed}`;
+  console.log(`again: npm run sim -- ${values.file === undefined ? bySeed : `--file ${values.file}`}`);
   const [first] = violations;
   if (values['no-shrink'] || values['fail-fast'] || !isFirst || first === undefined) return;
   Error.stackTraceLimit = 0;
   const kept = await shrink(options, schedule, first.kind);
   console.log(`shrunk from ${schedule.length} to ${kept.length} faults: ${JSON.stringify(kept)}`);
   if (values.save === undefined) return;
-  writeFileSync(values.save, `${JSON.stringify({ why: first.why.split('\n')[0], options, schedule: kept }, undefined, 1)}\n`);
+  writeFileSync(
+    values.save,
+    `${JSON.stringify({ why: first.why.split('\n')[0], options, schedule: kept }, undefined, 1)}\n`,
+  );
   console.log(`saved: npm run sim -- --file ${values.save}`);
 }
 
-/** 5 StoreSvr, 4 AllocSvr, 20 clients; with the product's own timing, and with everything five times as slow: then less happens in an hour. */
+/**
+ * 5 StoreSvr, 4 AllocSvr, 20 clients; with the product's own timing, and with everything five times as slow: then less
+ * happens in an hour.
+ */
 async function speed(): Promise<number> {
   Error.stackTraceLimit = 0;
   const own = await timed(TIMED);
   console.log(`the product's own timing: ${own.words}`);
-  const slow = await timed({ ...TIMED, leaseMs: 15_000, renewEveryMs: 2_500, heartbeatMs: 500, electionMinMs: 2_500, callsPerSecond: 0.06 });
+  const slow = await timed({
+    ...TIMED,
+    leaseMs: 15_000,
+    renewEveryMs: 2_500,
+    heartbeatMs: 500,
+    electionMinMs: 2_500,
+    callsPerSecond: 0.06,
+  });
   console.log(`all of it five times as slow: ${slow.words}`);
   return own.failureCount + slow.failureCount === 0 ? 0 : 1;
 }
@@ -175,7 +201,12 @@ async function timed(options: Partial<SimOptions>): Promise<{ readonly words: st
     // The first two are for the compiler.
     if (seed <= 2) continue;
     cpuUs += user + system;
-    tally.add({ ...result, seed, situations: [...situations], failure: violations.length === 0 ? undefined : { ...result, violations } });
+    tally.add({
+      ...result,
+      seed,
+      situations: [...situations],
+      failure: violations.length === 0 ? undefined : { ...result, violations },
+    });
   }
   return { words: tally.rate(cpuUs / 60e6), failureCount: tally.failureCount };
 }

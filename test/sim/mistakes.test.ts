@@ -56,7 +56,8 @@ describe('simulated sets under mistakes', function () {
       workerCount: 2,
       isMistakes: true,
       onSummary: ({ seed, failure }) => {
-        if (failure !== undefined) failures.push(`${failure.violations[0]?.why}; replay with: npm run sim -- --mistakes --seed ${seed}`);
+        if (failure !== undefined)
+          failures.push(`${failure.violations[0]?.why}; replay with: npm run sim -- --mistakes --seed ${seed}`);
         return false;
       },
     });

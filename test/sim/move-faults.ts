@@ -21,7 +21,10 @@ export class MoveFaults {
     cluster.allocObservers.push(({ node }, { type }) => {
       if (type === 'sectionsSealed') this.#note(node?.sender.unfetched ?? [], 'move');
       if (type === 'countersSaved') this.#note(node?.sender.unclaimed ?? [], 'file');
-      if (type === 'tableAdopted' && cluster.leader?.state.sections.some(({ isQuiet, base }) => isQuiet === true && base > 0n))
+      if (
+        type === 'tableAdopted' &&
+        cluster.leader?.state.sections.some(({ isQuiet, base }) => isQuiet === true && base > 0n)
+      )
         cluster.reached('move.quiet');
     });
   }
@@ -39,7 +42,11 @@ export class MoveFaults {
     const section = this.#pickSection(random);
     const owner = this.#ownerOf(section);
     if (owner === undefined) return false;
-    cluster.world.after(50 + random.below(cluster.lowestWriteTimeoutMs), 'a move follows the crash', () => void this.move(random, section));
+    cluster.world.after(
+      50 + random.below(cluster.lowestWriteTimeoutMs),
+      'a move follows the crash',
+      () => void this.move(random, section),
+    );
     return cluster.down(owner, RESTART_MS, () => {
       owner.kill();
       cluster.reportDeath(owner);

@@ -24,7 +24,10 @@ const DELAY_MAX_MS = 10_000;
 export class SimNet {
   rates: NetRates = CALM;
   readonly world: World;
-  /** Hears of a call that was carried out and whose caller never heard of it: sent when, at which path, with which request. */
+  /**
+   * Hears of a call that was carried out and whose caller never heard of it: sent when, at which path, with which
+   * request.
+   */
   onUnheard: (sentMs: number, path: string, request: unknown) => void = () => undefined;
   /** Hears of a frame whose reservation columns a server of release 0.1.0 ignored. */
   onIgnoredColumns: () => void = () => undefined;

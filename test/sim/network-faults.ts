@@ -34,7 +34,10 @@ export class NetworkFaults {
     return all.length > 0;
   }
 
-  /** What StoreSvrs answer comes late, and then nothing comes any more: a lease that counted from the answer would be too long. */
+  /**
+   * What StoreSvrs answer comes late, and then nothing comes any more: a lease that counted from the answer would be
+   * too long.
+   */
   lateReplies(name: string, slow: { readonly byMs: number; readonly forMs: number }): boolean {
     const { net, world, stores, options } = this.#cluster;
     for (const store of stores) net.slow(store.name, name, slow);
@@ -70,6 +73,8 @@ export class NetworkFaults {
     const left = everybody.filter(() => random.chance(0.5));
     const right = everybody.filter((name) => !left.includes(name));
     // A bridge: one machine still reaches both sides.
-    return shape === 3 ? { left: left.filter((name) => name !== one), right: right.filter((name) => name !== one) } : { left, right };
+    return shape === 3
+      ? { left: left.filter((name) => name !== one), right: right.filter((name) => name !== one) }
+      : { left, right };
   }
 }

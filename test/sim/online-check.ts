@@ -3,8 +3,8 @@ import { type AnyOperation, counterOf } from '../../src/verify/history.js';
 import { type CounterId, showCounter } from './counter-id.js';
 
 /**
- * What can be told of each answer as it comes: a number is above all that had returned before its call began. The exact check of the
- * whole history comes at the end; this one stops a run near the event that broke it.
+ * What can be told of each answer as it comes: a number is above all that had returned before its call began. The exact
+ * check of the whole history comes at the end; this one stops a run near the event that broke it.
  */
 export class OnlineCheck {
   /** By counter, the largest number that returned, after each operation that raised it. */
@@ -41,12 +41,18 @@ export class OnlineCheck {
     this.#taken.set(counter, taken);
     for (let seq = outcome.first; seq <= outcome.last; seq++) {
       if (taken.has(seq))
-        this.#report('uniqueness', `${showCounter(counterOf(operation))}: ${seq} was handed out twice, the second time to ${client}`);
+        this.#report(
+          'uniqueness',
+          `${showCounter(counterOf(operation))}: ${seq} was handed out twice, the second time to ${client}`,
+        );
       taken.add(seq);
     }
     const before = this.#before(counter, operation.invokedNs);
     if (outcome.first <= before && this.#holdsOrder(operation))
-      this.#report('order', `${showCounter(counterOf(operation))}: ${client} got ${outcome.first} after ${before} had been returned`);
+      this.#report(
+        'order',
+        `${showCounter(counterOf(operation))}: ${client} got ${outcome.first} after ${before} had been returned`,
+      );
     this.#return(counter, operation, outcome.last);
   }
 

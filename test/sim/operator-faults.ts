@@ -45,7 +45,10 @@ export class OperatorFaults {
     return true;
   }
 
-  /** `isHurt`: who loses a disk and is made smaller at the same time has lost two members, and that is more than is promised. Returns how long to leave disks alone, in ms; 0: it was not done. */
+  /**
+   * `isHurt`: who loses a disk and is made smaller at the same time has lost two members, and that is more than is
+   * promised. Returns how long to leave disks alone, in ms; 0: it was not done.
+   */
   shrink(random: SeededRandom, isHurt: boolean): number {
     const { leader, stores } = this.#cluster;
     if (leader === undefined || leader.raft.confState.voters.length <= 2 || isHurt) return 0;
@@ -61,8 +64,13 @@ export class OperatorFaults {
   /** An operator does not remove the last store that some AllocSvr has heard of. */
   #staysReachableWithout(host: StoreHost): boolean {
     const cluster = this.#cluster;
-    const others = cluster.stores.filter((other) => other !== host && cluster.leader?.state.members.some(({ name }) => name === other.name));
-    return cluster.options.learnsStores !== true || others.some((other) => cluster.founders.includes(other) || cluster.isInAllTables(other));
+    const others = cluster.stores.filter(
+      (other) => other !== host && cluster.leader?.state.members.some(({ name }) => name === other.name),
+    );
+    return (
+      cluster.options.learnsStores !== true ||
+      others.some((other) => cluster.founders.includes(other) || cluster.isInAllTables(other))
+    );
   }
 
   /** The process comes back as a later version of the program. */
@@ -72,7 +80,10 @@ export class OperatorFaults {
     return this.#cluster.down(host, Math.min(forMs, 1_000), () => ('drain' in host ? host.drain() : host.kill()));
   }
 
-  /** Ends an upgrade: what still runs the older program comes back with the new one, a store at a time, and then the level rises. */
+  /**
+   * Ends an upgrade: what still runs the older program comes back with the new one, a store at a time, and then the
+   * level rises.
+   */
   raiseLevel(): boolean {
     const { stores, leader, world } = this.#cluster;
     if (leader === undefined || leader.state.level > 0) return false;
@@ -82,7 +93,11 @@ export class OperatorFaults {
     }
     const older = stores.filter(({ isUp, isFirstRun }) => isUp && isFirstRun);
     for (const [at, host] of older.entries())
-      world.after(at * RESTART_EVERY_MS, `${host.name} is upgraded`, () => void this.#cluster.down(host, 100, () => host.kill()));
+      world.after(
+        at * RESTART_EVERY_MS,
+        `${host.name} is upgraded`,
+        () => void this.#cluster.down(host, 100, () => host.kill()),
+      );
     world.after(older.length * RESTART_EVERY_MS + INFORMED_MS, 'an operator raises the level', () =>
       this.#cluster.ask('raise the level', (at) => at.level.raise({ reason: 'operator' })),
     );
@@ -103,7 +118,12 @@ export class OperatorFaults {
       const { state } = leader;
       const target = state.allocs.find(({ id }) => id === to);
       if (target === undefined || target.state !== 'joined') throw new SeqError('UNAVAILABLE', `${to} is not there`);
-      const run = { firstSection: toSectionId(first), sectionCount, allocId: target.id, incarnation: target.incarnation };
+      const run = {
+        firstSection: toSectionId(first),
+        sectionCount,
+        allocId: target.id,
+        incarnation: target.incarnation,
+      };
       const guard = { arbiterTerm: leader.raft.term, basedOn: state.version };
       await leader.propose({ type: 'planMove', ...guard, runs: [run], reason: 'operator', atMs: 0 });
     });
@@ -114,7 +134,9 @@ export class OperatorFaults {
     const { leader, lowestWriteTimeoutMs } = this.#cluster;
     const writeTimeoutMs = Math.min(RAISED_WRITE_TIMEOUT_MAX_MS, lowestWriteTimeoutMs * 3);
     if (leader === undefined || writeTimeoutMs <= lowestWriteTimeoutMs) return false;
-    this.#cluster.ask('write timeout', (at) => at.propose({ type: 'raiseWriteTimeout', writeTimeoutMs, reason: 'operator', atMs: 0 }));
+    this.#cluster.ask('write timeout', (at) =>
+      at.propose({ type: 'raiseWriteTimeout', writeTimeoutMs, reason: 'operator', atMs: 0 }),
+    );
     return true;
   }
 
@@ -125,13 +147,23 @@ export class OperatorFaults {
   lowerWriteTimeout(random: SeededRandom, network: NetworkFaults): boolean {
     const cluster = this.#cluster;
     const { leader, world, firstWriteTimeoutMs } = cluster;
-    if (leader === undefined || leader.state.level < LOWERING_LEVEL || firstWriteTimeoutMs >= RAISED_WRITE_TIMEOUT_MAX_MS) return false;
+    if (
+      leader === undefined ||
+      leader.state.level < LOWERING_LEVEL ||
+      firstWriteTimeoutMs >= RAISED_WRITE_TIMEOUT_MAX_MS
+    )
+      return false;
     const change = (type: 'raiseWriteTimeout' | 'lowerWriteTimeout', writeTimeoutMs: number): void =>
       cluster.ask(type, (at) => at.propose({ type, writeTimeoutMs, reason: 'operator', atMs: 0 }));
     const isLowering = leader.state.cluster?.grantMs !== undefined;
-    const [isSmallRaise, cutsOwner, changesLeader] = [random.chance(0.7) && isLowering, random.chance(0.4), random.chance(0.2)];
+    const [isSmallRaise, cutsOwner, changesLeader] = [
+      random.chance(0.7) && isLowering,
+      random.chance(0.4),
+      random.chance(0.2),
+    ];
     if (isLowering) cluster.reached('timeout.raisedWhileLowering');
-    else if (leader.state.audit.some(({ kind }) => kind === 'lowerWriteTimeout')) cluster.reached('timeout.raisedAfterLowering');
+    else if (leader.state.audit.some(({ kind }) => kind === 'lowerWriteTimeout'))
+      cluster.reached('timeout.raisedAfterLowering');
     change('raiseWriteTimeout', RAISED_WRITE_TIMEOUT_MAX_MS / (isSmallRaise ? 2 : 1));
     const uid = cluster.syncedCounters[0]!;
     for (let atMs = 0; atMs < MISTAKEN_TIMEOUT_FOR_MS + cluster.options.leaseMs; atMs += SLOW_WRITE_EVERY_MS)
@@ -139,9 +171,11 @@ export class OperatorFaults {
     world.after(MISTAKEN_TIMEOUT_FOR_MS, 'an operator lowers the write timeout', () => {
       // The last uid has writers and readers.
       const owner = cluster.leader?.state.sections[cluster.options.sectionCount - 1]?.owner?.allocId;
-      if (owner !== undefined && cutsOwner && network.lateReplies(owner, { byMs: 0, forMs: 0 })) cluster.reached('timeout.missedByOwner');
+      if (owner !== undefined && cutsOwner && network.lateReplies(owner, { byMs: 0, forMs: 0 }))
+        cluster.reached('timeout.missedByOwner');
       change('lowerWriteTimeout', firstWriteTimeoutMs);
-      if (changesLeader) world.after(random.below(MISTAKEN_TIMEOUT_FOR_MS), 'the leader changes', () => void this.transfer(undefined));
+      if (changesLeader)
+        world.after(random.below(MISTAKEN_TIMEOUT_FOR_MS), 'the leader changes', () => void this.transfer(undefined));
     });
     return true;
   }
@@ -154,7 +188,8 @@ export class OperatorFaults {
     counterAt(client, counter)
       .reserve()
       .then(
-        ({ seq, lastsMs }) => reading.hold({ counter, seq, writer: process.name, dueMs: world.nowMs + lastsMs / process.machine.rate }),
+        ({ seq, lastsMs }) =>
+          reading.hold({ counter, seq, writer: process.name, dueMs: world.nowMs + lastsMs / process.machine.rate }),
         (error: unknown) => error instanceof SeqError || this.#cluster.onBug(process.name, error),
       );
   }

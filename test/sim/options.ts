@@ -1,8 +1,20 @@
 import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.js';
 import { SeededRandom } from '../unit/seeded-random.js';
-import { APP_FAULTS, EVERYDAY_FAULTS, FAULTS, type FaultKind, LATER_FAULTS, MOVE_FAULTS, STAGED_FAULTS, UPGRADE_FAULT } from './fault-kinds.js';
+import {
+  APP_FAULTS,
+  EVERYDAY_FAULTS,
+  FAULTS,
+  type FaultKind,
+  LATER_FAULTS,
+  MOVE_FAULTS,
+  STAGED_FAULTS,
+  UPGRADE_FAULT,
+} from './fault-kinds.js';
 
-/** Everything that a seed decides before its world begins. Printed with each failure; a run follows from it and the seed alone. */
+/**
+ * Everything that a seed decides before its world begins. Printed with each failure; a run follows from it and the seed
+ * alone.
+ */
 export interface SimOptions {
   readonly seed: number;
   readonly storeCount: number;
@@ -31,7 +43,13 @@ export interface SimOptions {
   /** The share of calls that lift a counter. Absent: none, as in runs that were saved before there were any. */
   readonly advanceShare?: number;
   readonly isPrimaryStandby: boolean;
-  readonly net: { readonly minMs: number; readonly meanMs: number; readonly loss: number; readonly duplicate: number; readonly replay: number };
+  readonly net: {
+    readonly minMs: number;
+    readonly meanMs: number;
+    readonly loss: number;
+    readonly duplicate: number;
+    readonly replay: number;
+  };
   /** Mean time of a synced write, in ms. */
   readonly diskMs: number;
   /** How far clock rates are off, in ppm: within the drift bound, or (`isBeyondDrift`) far out of it. */
@@ -43,7 +61,10 @@ export interface SimOptions {
   readonly faultEveryMs: number;
   /** How long faults go on, in ms. */
   readonly safetyMs: number;
-  /** The first run of each founder knows no levels, so the cluster begins at level 0. Absent: no, as in runs that were saved before there were levels. */
+  /**
+   * The first run of each founder knows no levels, so the cluster begins at level 0. Absent: no, as in runs that were
+   * saved before there were levels.
+   */
   readonly isFoundedByOlder?: boolean;
   /** After it only a majority of the StoreSvrs and half of the AllocSvrs are healed; the others stay as they are. */
   readonly healsCoreOnly: boolean;
@@ -201,7 +222,11 @@ function drawKeys(random: SeededRandom, isFoundedByOlder: boolean): KeyOptions |
   if (random.chance(0.4)) return undefined;
   // A section has room for one own ceiling in eight slots, so all but the largest size fold.
   const slotCount = random.pick([1, 3, 5, 12, 20, 100_000]);
-  const slots = { slotCount, slotsPerSection: Math.ceil(slotCount / random.pick([1, 2, 3])), farShare: random.pick([0, 0.1, 0.3, 0.5]) };
+  const slots = {
+    slotCount,
+    slotsPerSection: Math.ceil(slotCount / random.pick([1, 2, 3])),
+    farShare: random.pick([0, 0.1, 0.3, 0.5]),
+  };
   return isFoundedByOlder || random.chance(0.4) ? { ...slots, enableAtMs: random.below(15_000) } : slots;
 }
 
@@ -215,11 +240,20 @@ function drawSync(random: SeededRandom): SyncOptions {
     readers: [random.pick(['follow', 'watch']), random.pick(['stable', 'stability'])],
     faults: APP_FAULTS.filter(() => random.chance(0.5)),
     ...(random.chance(0.3) && {
-      limits: { openPerCounterMax: limit(), openMax: limit(), endedMax: limit(), tracksMax: limit() - 1, plainHoldsMax: limit() },
+      limits: {
+        openPerCounterMax: limit(),
+        openMax: limit(),
+        endedMax: limit(),
+        tracksMax: limit() - 1,
+        plainHoldsMax: limit(),
+      },
     }),
     hasCrowd: random.chance(0.15),
   };
   if (random.chance(0.5)) return sync;
-  const moves = { faults: MOVE_FAULTS.filter((kind) => kind === 'inboxMove' || random.chance(0.4)), everyMs: random.pick([1_500, 5_000]) };
+  const moves = {
+    faults: MOVE_FAULTS.filter((kind) => kind === 'inboxMove' || random.chance(0.4)),
+    everyMs: random.pick([1_500, 5_000]),
+  };
   return { ...sync, moves, ...(sync.limits && { limits: { ...sync.limits, plainMax: limit() } }) };
 }

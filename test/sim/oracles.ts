@@ -11,7 +11,9 @@ import type { StoreHost } from './store-host.js';
 /** AllocSvrs are looked at after so many events; each answer of theirs is checked by itself. */
 const ALLOCS_EVERY_EVENTS = 25;
 
-/** The invariants of ARCHITECTURE.md that can be seen from outside, by number; 0 and 1 are checked where calls return. */
+/**
+ * The invariants of ARCHITECTURE.md that can be seen from outside, by number; 0 and 1 are checked where calls return.
+ */
 export type ViolationKind =
   | 'uniqueness'
   | 'order'
@@ -99,22 +101,42 @@ export class Oracles {
       for (const allocator of node.opened) {
         const { section, epoch, maxSeq, trueMax, sharedMax, highestCeiling } = allocator;
         if (sharedMax > maxSeq || trueMax > highestCeiling)
-          this.#report('ceiling', `${host.name}: section ${section} handed out ${sharedMax} and ${trueMax}, above ${maxSeq} or ${highestCeiling}`);
+          this.#report(
+            'ceiling',
+            `${host.name}: section ${section} handed out ${sharedMax} and ${trueMax}, ` +
+              `above ${maxSeq} or ${highestCeiling}`,
+          );
         const committed = this.#sections[section];
-        if (allocator.isOpen && epoch === committed?.epoch && highestCeiling > highestOf(committed.highest, committed.ceilings))
-          this.#report('ceiling', `${host.name}: section ${section} has an own ceiling ${highestCeiling} that is not committed`);
-        // What was raised last in an epoch that is over may have been committed in one go with its end: that is not seen from here.
-        const isAbove = committed === undefined || epoch > committed.epoch || (epoch === committed.epoch && maxSeq > committed.highest);
+        if (
+          allocator.isOpen &&
+          epoch === committed?.epoch &&
+          highestCeiling > highestOf(committed.highest, committed.ceilings)
+        )
+          this.#report(
+            'ceiling',
+            `${host.name}: section ${section} has an own ceiling ${highestCeiling} that is not committed`,
+          );
+        // What was raised last in an epoch that is over may have been committed in one go with its end: that is not
+        // seen from here.
+        const isAbove =
+          committed === undefined ||
+          epoch > committed.epoch ||
+          (epoch === committed.epoch && maxSeq > committed.highest);
         if (isAbove)
           this.#report(
             'ceiling',
-            `${host.name}: section ${section} has ceiling ${maxSeq} in epoch ${epoch}, committed is ${committed?.highest ?? 'nothing'} in ${committed?.epoch ?? 'none'}`,
+            `${host.name}: section ${section} has ceiling ${maxSeq} in epoch ${epoch}, ` +
+              `committed is ${committed?.highest ?? 'nothing'} in ${committed?.epoch ?? 'none'}`,
           );
         if (allocator.isOpen && epoch === committed?.epoch && trueMax < committed.base)
-          this.#report('wentBack', `${host.name}: section ${section} stands at ${trueMax} in epoch ${epoch}, below its base ${committed.base}`);
+          this.#report(
+            'wentBack',
+            `${host.name}: section ${section} stands at ${trueMax} in epoch ${epoch}, below its base ${committed.base}`,
+          );
         if (!isServing || !allocator.isOpen) continue;
         const other = holders.get(section);
-        if (other !== undefined && this.#holdsLeases) this.#report('twoOwners', `section ${section} is served by ${other} and ${host.name}`);
+        if (other !== undefined && this.#holdsLeases)
+          this.#report('twoOwners', `section ${section} is served by ${other} and ${host.name}`);
         holders.set(section, host.name);
       }
     }
@@ -147,7 +169,8 @@ export class Oracles {
 
   #checkLeader(host: StoreHost, term: number, id: number): void {
     const other = this.#leaders.get(term);
-    if (other !== undefined && other !== id) this.#report('raft', `${host.name} leads term ${term}, which node ${other} led`);
+    if (other !== undefined && other !== id)
+      this.#report('raft', `${host.name} leads term ${term}, which node ${other} led`);
     this.#leaders.set(term, id);
   }
 
@@ -159,7 +182,8 @@ export class Oracles {
       if (term === undefined) continue;
       const known = this.#terms.get(index);
       if (known === undefined) this.#terms.set(index, term);
-      else if (known !== term) this.#report('lost', `${host.name}: committed entry ${index} is of term ${term}, it was of term ${known}`);
+      else if (known !== term)
+        this.#report('lost', `${host.name}: committed entry ${index} is of term ${term}, it was of term ${known}`);
     }
   }
 
@@ -168,7 +192,11 @@ export class Oracles {
     const known = this.#hashes.get(appliedIndex);
     const { stateHash } = node;
     if (known === undefined) this.#hashes.set(appliedIndex, stateHash);
-    else if (known !== stateHash) this.#report('stateHash', `${host.name}: another state after entry ${appliedIndex}: ${stateHash}, it was ${known}`);
+    else if (known !== stateHash)
+      this.#report(
+        'stateHash',
+        `${host.name}: another state after entry ${appliedIndex}: ${stateHash}, it was ${known}`,
+      );
     if (appliedIndex <= this.#appliedIndex) return;
     this.#appliedIndex = appliedIndex;
     this.#checkProgress(host, node);
@@ -176,16 +204,27 @@ export class Oracles {
 
   #checkProgress(host: StoreHost, { state }: StoreNode): void {
     if (this.#version !== undefined && isNewer(this.#version, state.version))
-      this.#report('wentBack', `${host.name}: the routing version is ${state.version.value}, it was ${this.#version.value}`);
+      this.#report(
+        'wentBack',
+        `${host.name}: the routing version is ${state.version.value}, it was ${this.#version.value}`,
+      );
     this.#version = state.version;
     this.#sections = state.sections.map(({ epoch, base, maxSeq, ceilings }, section) => {
       const before = this.#sections[section];
-      if (before !== undefined && before.ceilings !== ceilings) this.#checkOwnCeilings(section, before, { maxSeq, ceilings });
-      if (before !== undefined && epoch < before.epoch) this.#report('wentBack', `section ${section}: epoch ${epoch} after ${before.epoch}`);
-      if (before !== undefined && epoch === before.epoch && maxSeq < before.maxSeq && state.sections[section]?.owner !== undefined)
+      if (before !== undefined && before.ceilings !== ceilings)
+        this.#checkOwnCeilings(section, before, { maxSeq, ceilings });
+      if (before !== undefined && epoch < before.epoch)
+        this.#report('wentBack', `section ${section}: epoch ${epoch} after ${before.epoch}`);
+      if (
+        before !== undefined &&
+        epoch === before.epoch &&
+        maxSeq < before.maxSeq &&
+        state.sections[section]?.owner !== undefined
+      )
         this.#report('wentBack', `section ${section}, epoch ${epoch}: max_seq ${maxSeq} after ${before.maxSeq}`);
       if (base > maxSeq) this.#report('wentBack', `section ${section}: base ${base} above max_seq ${maxSeq}`);
-      const highest = before !== undefined && before.epoch === epoch && before.highest > maxSeq ? before.highest : maxSeq;
+      const highest =
+        before !== undefined && before.epoch === epoch && before.highest > maxSeq ? before.highest : maxSeq;
       return { epoch, base, maxSeq, ceilings, highest };
     });
     if (hasEqualCeilings(state.sections)) this.#reached?.('sections.equalCeilings');
@@ -197,16 +236,24 @@ export class Oracles {
     this.#reached?.('ceilings.own');
     for (const { slot, ceiling } of before.ceilings ?? []) {
       if (!slotsOf(after).includes(slot)) this.#reached?.('ceilings.folded');
-      if (ceilingOf(after, slot) < ceiling) this.#report('wentBack', `section ${section}: the own ceiling ${ceiling} of slot ${slot} is lost`);
+      if (ceilingOf(after, slot) < ceiling)
+        this.#report('wentBack', `section ${section}: the own ceiling ${ceiling} of slot ${slot} is lost`);
     }
   }
 
-  /** Asks for windows as a returning AllocSvr of 0.2.0 would, which states no cluster level and starts every key at `base`. */
+  /**
+   * Asks for windows as a returning AllocSvr of 0.2.0 would, which states no cluster level and starts every key at
+   * `base`.
+   */
   #checkOlderAlloc(state: StoreNode['state']): void {
     for (const [section, { owner, ceilings }] of state.sections.entries()) {
       if (owner === undefined || ceilings === undefined) continue;
       const windows = assignmentOf({ state }, owner)?.windows ?? [];
-      if (windows.some(({ firstSection, sectionCount }) => firstSection <= section && section < firstSection + sectionCount))
+      if (
+        windows.some(
+          ({ firstSection, sectionCount }) => firstSection <= section && section < firstSection + sectionCount,
+        )
+      )
         this.#report('ceiling', `an AllocSvr of 0.2.0 would serve section ${section} without its own ceilings`);
     }
   }

@@ -17,20 +17,37 @@ export interface PoolOptions {
 type Answer = { readonly summary: RunSummary } | { readonly seed: number; readonly crash: string };
 
 /** Runs seeds [first, first + count) on so many threads. Rejects when a run throws what it should not. */
-export async function runSeeds({ first, count, minutes, workerCount, isMistakes = false, onSummary }: PoolOptions): Promise<void> {
+export async function runSeeds({
+  first,
+  count,
+  minutes,
+  workerCount,
+  isMistakes = false,
+  onSummary,
+}: PoolOptions): Promise<void> {
   const endAtMs = minutes === undefined ? Number.POSITIVE_INFINITY : performance.now() + minutes * 60_000;
   let next = first;
   let isEnough = false;
-  const take = (): number | undefined => (!isEnough && next < first + count && performance.now() < endAtMs ? next++ : undefined);
+  const take = (): number | undefined =>
+    !isEnough && next < first + count && performance.now() < endAtMs ? next++ : undefined;
   const heard = (summary: RunSummary): void => {
     if (onSummary(summary)) isEnough = true;
   };
-  await Promise.all(Array.from({ length: Math.min(workerCount, count) }, () => work(isMistakes ? 'mistakes' : 'seeds', take, heard)));
+  await Promise.all(
+    Array.from({ length: Math.min(workerCount, count) }, () => work(isMistakes ? 'mistakes' : 'seeds', take, heard)),
+  );
 }
 
-function work(workerData: 'seeds' | 'mistakes', take: () => number | undefined, onSummary: (summary: RunSummary) => void): Promise<void> {
+function work(
+  workerData: 'seeds' | 'mistakes',
+  take: () => number | undefined,
+  onSummary: (summary: RunSummary) => void,
+): Promise<void> {
   return new Promise((resolve, reject) => {
-    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData, resourceLimits: { maxYoungGenerationSizeMb: 64 } });
+    const worker = new Worker(new URL('./worker.js', import.meta.url), {
+      workerData,
+      resourceLimits: { maxYoungGenerationSizeMb: 64 },
+    });
     const step = (): void => {
       const seed = take();
       if (seed === undefined) void worker.terminate().then(() => resolve(), reject);

@@ -2,7 +2,10 @@ import type { Clock, Instant } from '../../src/base/clock.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { World, WorldEvent } from './world.js';
 
-/** No timer takes less, in ms, though it was set for a fraction of it: a real one takes a millisecond, and time must go on. */
+/**
+ * No timer takes less, in ms, though it was set for a fraction of it: a real one takes a millisecond, and time must go
+ * on.
+ */
 const TIMER_MIN_MS = 1e-3;
 /** A busy process is never further behind than this, in ms. */
 const LAG_MAX_MS = 2_000;
@@ -53,8 +56,8 @@ interface Due {
 }
 
 /**
- * One run of one process: its clock, its dice, and what is due in it. Killed, nothing of it happens any more. Paused, all that comes
- * due waits; when it goes on it reads its sockets BEFORE it gets to its timers, as libuv does.
+ * One run of one process: its clock, its dice, and what is due in it. Killed, nothing of it happens any more. Paused,
+ * all that comes due waits; when it goes on it reads its sockets BEFORE it gets to its timers, as libuv does.
  */
 export class SimProcess {
   readonly name: string;
@@ -76,7 +79,12 @@ export class SimProcess {
   /** What its events are called, by their kind. */
   readonly #labels = new Map<string, string>();
 
-  constructor(options: { readonly name: string; readonly host: string; readonly world: World; readonly machine: MachineClock }) {
+  constructor(options: {
+    readonly name: string;
+    readonly host: string;
+    readonly world: World;
+    readonly machine: MachineClock;
+  }) {
     this.name = options.name;
     this.host = options.host;
     this.world = options.world;
@@ -156,7 +164,8 @@ export class SimProcess {
     const waiting = this.#waiting;
     this.#waiting = [];
     for (const isInput of [true, false])
-      for (const one of waiting) if (one.isInput === isInput) this.due(0, `${one.kind} after a pause`, isInput, one.run);
+      for (const one of waiting)
+        if (one.isInput === isInput) this.due(0, `${one.kind} after a pause`, isInput, one.run);
   }
 
   /** A timer runs on the monotonic clock, which a suspend stops: then it is late by the world's time. */
@@ -170,7 +179,8 @@ export class SimProcess {
       if (leftMs > 1e-3) event = arm(leftMs);
       else fire();
     };
-    const arm = (leftMs: number): WorldEvent => this.due(leftMs > 0 ? Math.max(TIMER_MIN_MS, leftMs / machine.rate) : 0, 'timer', false, onDue);
+    const arm = (leftMs: number): WorldEvent =>
+      this.due(leftMs > 0 ? Math.max(TIMER_MIN_MS, leftMs / machine.rate) : 0, 'timer', false, onDue);
     let event = arm(Math.max(0, delayMs));
     return () => {
       isOff = true;

@@ -19,10 +19,14 @@ export function runReader(app: App, style: ReaderStyle, cursors: readonly Cursor
     if (after === WRONG_CURSOR) app.cluster.reached('reader.cursorAhead');
     else app.cluster.onBug(app.process.name, new Error(`the good cursor ${after} was reported as above ${latest}`));
   });
-  if (style !== 'watch') return Promise.all(cursors.map((cursor) => repeat(app, style, () => READS[style](app, cursor))));
+  if (style !== 'watch')
+    return Promise.all(cursors.map((cursor) => repeat(app, style, () => READS[style](app, cursor))));
   // A key ends the whole watch while the cluster has no key slots, so such keys get a watch of their own.
-  const mayFail = ({ counter }: Cursor): boolean => typeof counter === 'string' && app.cluster.options.keys?.enableAtMs !== undefined;
-  const groups = [cursors.filter(mayFail), cursors.filter((cursor) => !mayFail(cursor))].filter(({ length }) => length > 0);
+  const mayFail = ({ counter }: Cursor): boolean =>
+    typeof counter === 'string' && app.cluster.options.keys?.enableAtMs !== undefined;
+  const groups = [cursors.filter(mayFail), cursors.filter((cursor) => !mayFail(cursor))].filter(
+    ({ length }) => length > 0,
+  );
   return Promise.all(groups.map((group) => repeat(app, style, () => watch(app, group))));
 }
 
@@ -45,7 +49,9 @@ async function repeat({ process, cluster }: App, style: ReaderStyle, read: () =>
 
 async function follow(app: App, cursor: Cursor): Promise<never> {
   const { client, cluster, process } = app;
-  for await (const range of counterAt(client, cursor.counter).follow(cursor.after, { early: process.random.chance(0.5) })) {
+  for await (const range of counterAt(client, cursor.counter).follow(cursor.after, {
+    early: process.random.chance(0.5),
+  })) {
     readRange(app, cursor, range);
     cluster.reached('reader.follow');
     if (process.random.chance(0.1)) await sleep(process.clock, process.random.below(POLL_MS));
@@ -57,10 +63,16 @@ async function follow(app: App, cursor: Cursor): Promise<never> {
 async function watch(app: App, cursors: readonly Cursor[]): Promise<never> {
   const { client, cluster, process } = app;
   const { random } = process;
-  const liars = cursors.some(({ counter }) => counter === 0n) || random.chance(0.7) ? [] : [{ counter: client.uid(0), after: WRONG_CURSOR }];
+  const liars =
+    cursors.some(({ counter }) => counter === 0n) || random.chance(0.7)
+      ? []
+      : [{ counter: client.uid(0), after: WRONG_CURSOR }];
   const watched = cursors.map(({ counter, after }) => ({ counter: counterAt(client, counter), after }));
-  for await (const ranges of client.watch([...watched, ...liars], { early: random.chance(0.5) }).batches(random.pick([1, 1_000]))) {
-    for (const range of ranges) readRange(app, cursors.find(({ counter }) => counter === (range.counter.key ?? range.counter.uid))!, range);
+  for await (const ranges of client
+    .watch([...watched, ...liars], { early: random.chance(0.5) })
+    .batches(random.pick([1, 1_000]))) {
+    for (const range of ranges)
+      readRange(app, cursors.find(({ counter }) => counter === (range.counter.key ?? range.counter.uid))!, range);
     cluster.reached(ranges.length > 1 ? 'reader.batch' : 'reader.watch');
   }
   throw new Error('watch() ended without an abort');
@@ -69,7 +81,8 @@ async function watch(app: App, cursors: readonly Cursor[]): Promise<never> {
 /** An early reader saves `upTo` like any other, so guarantee R is checked for it in the same way. */
 function readRange({ cluster }: App, cursor: Cursor, range: StableRange & { readonly showUpTo?: bigint }): void {
   const { after, upTo, showUpTo = upTo } = range;
-  if (showUpTo < upTo || showUpTo === after) throw new Error(`${cursor.reader} got (${after}, ${upTo}] to show up to ${showUpTo}`);
+  if (showUpTo < upTo || showUpTo === after)
+    throw new Error(`${cursor.reader} got (${after}, ${upTo}] to show up to ${showUpTo}`);
   if (showUpTo > upTo) cluster.reached('reader.shownEarly');
   cluster.reading.read(cursor, range);
 }
@@ -86,7 +99,9 @@ async function stable(app: App, cursor: Cursor): Promise<void> {
   const { client, cluster, process } = app;
   const { after, counter } = cursor;
   if (process.random.chance(0.1)) return askWithWrongCursor(app, counterAt(client, counter));
-  const upTo = await counterAt(client, counter).stable(process.random.chance(0.7) ? { after, waitMs: LONG_POLL_MS } : { after });
+  const upTo = await counterAt(client, counter).stable(
+    process.random.chance(0.7) ? { after, waitMs: LONG_POLL_MS } : { after },
+  );
   cluster.reading.read(cursor, { after, upTo });
   if (upTo > after) cluster.reached('reader.stable');
 }
@@ -103,8 +118,10 @@ async function stability({ client, cluster, process }: App, cursor: Cursor): Pro
   const { token } = process.random.chance(0.3) ? await counter.stability() : {};
   const { after } = cursor;
   const answer = await counter.stability({ after, waitMs, token });
-  if (token !== undefined && answer.token !== token && (answer.stable ?? after) === after) cluster.reached('reader.wokenByToken');
+  if (token !== undefined && answer.token !== token && (answer.stable ?? after) === after)
+    cluster.reached('reader.wokenByToken');
   if (answer.stable === undefined) cluster.reached('reader.ownerDidNotKnow');
   else readUpTo(answer.stable, 'reader.movedByOwner');
-  if (answer.latest > cursor.after) process.clock.after(answer.latestStableInMs, () => readUpTo(answer.latest, 'reader.movedByTime'));
+  if (answer.latest > cursor.after)
+    process.clock.after(answer.latestStableInMs, () => readUpTo(answer.latest, 'reader.movedByTime'));
 }

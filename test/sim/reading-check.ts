@@ -63,7 +63,8 @@ export class ReadingCheck {
   hold(held: HeldNumber): HeldNumber {
     const feed = this.#feeds.get(held.counter);
     if (feed === undefined) return held;
-    for (const { after, unread } of feed.cursors) if (after < held.seq) unread.push({ seq: held.seq, atMs: this.#options.nowMs() });
+    for (const { after, unread } of feed.cursors)
+      if (after < held.seq) unread.push({ seq: held.seq, atMs: this.#options.nowMs() });
     const ahead = this.#cursorPast(held);
     if (ahead === undefined) feed.held.set(held, false);
     else this.#checkExpired(held, ahead);
@@ -88,14 +89,17 @@ export class ReadingCheck {
   /** The writer was told that its record was in time, so it will not store it again. */
   acknowledge(held: HeldNumber): void {
     const cursor = this.#missed.get(held);
-    if (cursor !== undefined) this.#miss(held, `${held.writer} was told that ${held.seq} was in time, but ${cursor.reader} had passed it`);
+    if (cursor !== undefined)
+      this.#miss(held, `${held.writer} was told that ${held.seq} was in time, but ${cursor.reader} had passed it`);
   }
 
   /** A reader reads (after, upTo] and saves `upTo`. */
   read(cursor: Cursor, { after, upTo }: { readonly after: bigint; readonly upTo: bigint }): void {
     const { report, reached } = this.#options;
     if (after !== cursor.after || upTo < after)
-      return report(`${showCounter(cursor.counter)}: ${cursor.reader} stands at ${cursor.after} and got (${after}, ${upTo}]`);
+      return report(
+        `${showCounter(cursor.counter)}: ${cursor.reader} stands at ${cursor.after} and got (${after}, ${upTo}]`,
+      );
     const nowMs = this.#options.nowMs();
     cursor.after = upTo;
     for (const { seq, atMs } of cursor.unread)
@@ -126,7 +130,9 @@ export class ReadingCheck {
   }
 
   get countersBehind(): CounterId[] {
-    return [...this.#feeds].filter(([, { cursors }]) => cursors.some(({ unread }) => unread.length > 0)).map(([counter]) => counter);
+    return [...this.#feeds]
+      .filter(([, { cursors }]) => cursors.some(({ unread }) => unread.length > 0))
+      .map(([counter]) => counter);
   }
 
   #cursorPast({ counter, seq }: HeldNumber): Cursor | undefined {
@@ -136,7 +142,12 @@ export class ReadingCheck {
   #checkExpired(held: HeldNumber, { reader, after }: Cursor): void {
     const leftMs = held.dueMs - this.#options.nowMs();
     if (leftMs <= 0) this.#options.reached('reader.passedExpired');
-    else this.#miss(held, `${reader} has read up to ${after}, but ${held.writer} may store ${held.seq} for another ${leftMs.toFixed(3)} ms`);
+    else
+      this.#miss(
+        held,
+        `${reader} has read up to ${after}, ` +
+          `but ${held.writer} may store ${held.seq} for another ${leftMs.toFixed(3)} ms`,
+      );
   }
 
   #miss({ counter }: HeldNumber, why: string): void {

@@ -41,13 +41,17 @@ export interface SimResult {
   readonly readerLagMs: number;
 }
 
-/** One run: a warm-up, faults, healing, and then everybody must be served again. Everything follows from the options. `onLine` hears each event of the product. */
+/**
+ * One run: a warm-up, faults, healing, and then everybody must be served again. Everything follows from the options.
+ * `onLine` hears each event of the product.
+ */
 export async function simulate(
   options: SimOptions,
   schedule: readonly Fault[] = drawSchedule(options),
   onLine?: (line: string) => void,
 ): Promise<SimResult> {
-  const run = options.mistakes === undefined ? new Run(options, schedule, onLine) : new MistakeRun(options, schedule, onLine);
+  const run =
+    options.mistakes === undefined ? new Run(options, schedule, onLine) : new MistakeRun(options, schedule, onLine);
   await run.play();
   return run.result();
 }
@@ -69,11 +73,13 @@ class Run {
     const report = (kind: ViolationKind, why: string): void => this.#report(kind, why);
     const reached = (name: string): void => this.#reached(name);
     this.#cluster = new SimCluster(options, {
-      onBug: (name, error) => this.#report('bug', `${name}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`),
+      onBug: (name, error) =>
+        this.#report('bug', `${name}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`),
       onOperation: (operation) => this.#online.check(operation),
       onMissed: (why) => report('reading', why),
       onSituation: reached,
-      onEvent: (name, event) => onLine?.(`${this.#cluster.world.nowMs.toFixed(1)} ${name} ${JSON.stringify(event, withBigints)}`),
+      onEvent: (name, event) =>
+        onLine?.(`${this.#cluster.world.nowMs.toFixed(1)} ${name} ${JSON.stringify(event, withBigints)}`),
     });
     this.#oracles = new Oracles({
       stores: () => this.#cluster.stores,
@@ -82,7 +88,12 @@ class Run {
       reached,
       holdsLeases: !options.isBeyondDrift,
     });
-    this.#online = new OnlineCheck({ report, reached, keySlots: keySlotsOf(options), holdsOrder: (operation) => this.#holdsOrder(operation) });
+    this.#online = new OnlineCheck({
+      report,
+      reached,
+      keySlots: keySlotsOf(options),
+      holdsOrder: (operation) => this.#holdsOrder(operation),
+    });
     this.#injector = new FaultInjector(this.#cluster, (kind) => this.#reached(`fault.${kind}`));
   }
 
@@ -91,7 +102,8 @@ class Run {
     this.#cluster.start();
     this.#cluster.startClients();
     if (!(await this.#untilServed(START_LIMIT_MS))) {
-      if (this.#violations.length === 0) this.#report('stuck', `not every uid was served within ${START_LIMIT_MS} ms of the start`);
+      if (this.#violations.length === 0)
+        this.#report('stuck', `not every uid was served within ${START_LIMIT_MS} ms of the start`);
       return;
     }
     const { minMs, meanMs, loss, duplicate, replay } = this.#options.net;
@@ -104,7 +116,8 @@ class Run {
     this.#injector.healAll(this.#core());
     const healedMs = world.nowMs;
     if (this.#injector.isReplacingStores) await this.#go(LIVENESS_LIMIT_MS, () => !this.#injector.isReplacingStores);
-    if (this.#injector.isReplacingStores) return this.#report('stuck', `the stores could not be replaced: ${this.#showNodes()}`);
+    if (this.#injector.isReplacingStores)
+      return this.#report('stuck', `the stores could not be replaced: ${this.#showNodes()}`);
     if (!(await this.#untilServed(LIVENESS_LIMIT_MS, this.#cluster.reading.countersBehind))) {
       if (this.#violations.length === 0) this.#report('stuck', this.#whatIsMissing());
       return;
@@ -150,10 +163,14 @@ class Run {
     }
   }
 
-  /** Runs until `next` has been answered for each uid, each key and `others`, from now on. False: that did not come within the limit, or something broke. */
+  /**
+   * Runs until `next` has been answered for each uid, each key and `others`, from now on. False: that did not come
+   * within the limit, or something broke.
+   */
   async #untilServed(limitMs: number, others: readonly CounterId[] = []): Promise<boolean> {
     const { uids, wanted, hasKeySlots } = this.#cluster;
-    for (const counter of [...uids, ...KEYS, ...others]) if (hasKeySlots || typeof counter === 'bigint') wanted.add(counter);
+    for (const counter of [...uids, ...KEYS, ...others])
+      if (hasKeySlots || typeof counter === 'bigint') wanted.add(counter);
     await this.#go(limitMs, () => wanted.size === 0);
     return this.#violations.length === 0 && wanted.size === 0;
   }
@@ -162,7 +179,9 @@ class Run {
   async #untilRead(atMs: number): Promise<void> {
     const { reading, apps, allocs } = this.#cluster;
     if (apps.length === 0) return;
-    const stableAfterMs = Math.max(...allocs.map(({ node }) => (node?.table === undefined ? 0 : stableAfterMsOf(node.table))));
+    const stableAfterMs = Math.max(
+      ...allocs.map(({ node }) => (node?.table === undefined ? 0 : stableAfterMsOf(node.table))),
+    );
     // A backward step of the date may restart a wait once.
     const limitMs = (2 * stableAfterMs + READER_SLACK_MS) / (1 - this.#options.skewPpm / 1e6);
     await this.#go(limitMs, () => reading.cursorBehind(atMs) === undefined);
@@ -171,7 +190,8 @@ class Run {
     const { reader, counter, after, unread } = cursor;
     this.#report(
       'stuck',
-      `${showCounter(counter)}: ${reader} stands at ${after}, below ${unread[0]?.seq}, after ${limitMs.toFixed(0)} ms of service`,
+      `${showCounter(counter)}: ${reader} stands at ${after}, ` +
+        `below ${unread[0]?.seq}, after ${limitMs.toFixed(0)} ms of service`,
     );
   }
 
@@ -219,7 +239,9 @@ class Run {
   #checkWhole(): void {
     const { isBeyondDrift } = this.#options;
     const { violations } = checkHistory(this.#cluster.recorder.operations);
-    const counted = isBeyondDrift ? violations.filter(({ kind }) => kind === 'uniqueness' || kind === 'shape') : violations;
+    const counted = isBeyondDrift
+      ? violations.filter(({ kind }) => kind === 'uniqueness' || kind === 'shape')
+      : violations;
     for (const violation of counted.slice(0, VIOLATIONS_MAX)) {
       const kind = violation.kind === 'shape' ? 'uniqueness' : violation.kind;
       this.#report(kind, showViolations([violation]));

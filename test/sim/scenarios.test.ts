@@ -35,7 +35,14 @@ const ORDINARY = {
   keys: undefined,
   sync: undefined,
 } satisfies Partial<SimOptions>;
-const SYNC: SyncOptions = { writeTimeoutMs: 2_000, writesPerSecond: 2, plainShare: 0, troubleShare: 0, readers: ['watch', 'watch'], faults: [] };
+const SYNC: SyncOptions = {
+  writeTimeoutMs: 2_000,
+  writesPerSecond: 2,
+  plainShare: 0,
+  troubleShare: 0,
+  readers: ['watch', 'watch'],
+  faults: [],
+};
 
 /** Two attempts that go to the wrong store take 250 ms each. The rest is for the queues of starved processes. */
 const FIRST_RENEWAL_MAX_MS = 600;
@@ -101,7 +108,13 @@ describe('fixed scenarios of a simulated cluster', function () {
   });
 
   it('neighbouring sections with equal ceilings keep their own bases', async () => {
-    const { situations } = await play('equalCeilings', 1_500, { allocCount: 2, raiseBy: 3, rangeShare: 0.3, sectionCount: 12, uidCount: 12 });
+    const { situations } = await play('equalCeilings', 1_500, {
+      allocCount: 2,
+      raiseBy: 3,
+      rangeShare: 0.3,
+      sectionCount: 12,
+      uidCount: 12,
+    });
     expect(situations.get('sections.equalCeilings')).to.be.at.least(1);
   });
 
@@ -123,7 +136,10 @@ describe('fixed scenarios of a simulated cluster', function () {
   ] as const) {
     it(`planned moves (${kind}) with open writes: readers do not wait for the write timeout`, async () => {
       const sync = { ...SYNC, writeTimeoutMs: 10_000, writesPerSecond: 20 };
-      const { readerLagMs, situations } = await play(kind, everyMs, { sync, keys: { slotCount: 100_000, slotsPerSection: 50_000 } });
+      const { readerLagMs, situations } = await play(kind, everyMs, {
+        sync,
+        keys: { slotCount: 100_000, slotsPerSection: 50_000 },
+      });
       expect(situations.get(situation)).to.be.at.least(1);
       // Nobody serves while all AllocSvrs restart, and readers then return from a backoff.
       expect(readerLagMs).to.be.within(1, kind === 'allRestart' ? 2_000 : 500);
@@ -131,9 +147,17 @@ describe('fixed scenarios of a simulated cluster', function () {
   }
 
   it('planned moves among crashes, slow writers and plain numbers: readers miss nothing', async () => {
-    const sync = { ...SYNC, writesPerSecond: 3, plainShare: 0.1, troubleShare: 0.3, readers: ['watch', 'stability'] } as const;
+    const sync = {
+      ...SYNC,
+      writesPerSecond: 3,
+      plainShare: 0.1,
+      troubleShare: 0.3,
+      readers: ['watch', 'stability'],
+    } as const;
     const moves = { faults: ['inboxMove', ...MOVE_FAULTS], everyMs: 1_000 } as const;
-    const { violations, situations } = await simulate(drawOptions(1, { ...ORDINARY, safetyMs: 40_000, sync: { ...sync, moves } }));
+    const { violations, situations } = await simulate(
+      drawOptions(1, { ...ORDINARY, safetyMs: 40_000, sync: { ...sync, moves } }),
+    );
     expect(violations).to.deep.equal([]);
     expect([...situations.keys()]).to.include.members([
       'move.withReservation',
@@ -144,7 +168,10 @@ describe('fixed scenarios of a simulated cluster', function () {
   });
 
   it('owners change faster than the write timeout: plain numbers trail by about one timeout', async () => {
-    const { readerLagMs, situations } = await play('rebalance', 300, { sync: { ...SYNC, plainShare: 1 }, sectionCount: 1 });
+    const { readerLagMs, situations } = await play('rebalance', 300, {
+      sync: { ...SYNC, plainShare: 1 },
+      sectionCount: 1,
+    });
     expect(situations.get('move.withPlainNumbers')).to.be.at.least(10);
     expect(readerLagMs).to.be.within(SYNC.writeTimeoutMs, stableAfterMsOf({ ...ORDINARY, ...SYNC }) + 500);
   });
@@ -158,25 +185,45 @@ describe('fixed scenarios of a simulated cluster', function () {
   }
 
   it('the write timeout rises and falls while owners are cut off: none is missed, and lowerings end', async () => {
-    const sync: SyncOptions = { ...SYNC, writeTimeoutMs: 200, writesPerSecond: 6, troubleShare: 0.5, faults: ['writeTimeoutLower'] };
+    const sync: SyncOptions = {
+      ...SYNC,
+      writeTimeoutMs: 200,
+      writesPerSecond: 6,
+      troubleShare: 0.5,
+      faults: ['writeTimeoutLower'],
+    };
     // Small raises come early and late in a lowering. The last dice cut the owner off.
     const dice = [4, 8, 9, 3];
-    const schedule = [500, 2_000, 10_000, 23_000].map((atMs, at): Fault => ({ kind: 'writeTimeoutLower', atMs, dice: dice[at]! }));
-    const { violations, situations } = await simulate(drawOptions(1, { ...ORDINARY, sync, safetyMs: 35_000 }), schedule);
+    const schedule = [500, 2_000, 10_000, 23_000].map(
+      (atMs, at): Fault => ({ kind: 'writeTimeoutLower', atMs, dice: dice[at]! }),
+    );
+    const { violations, situations } = await simulate(
+      drawOptions(1, { ...ORDINARY, sync, safetyMs: 35_000 }),
+      schedule,
+    );
     expect(violations).to.deep.equal([]);
-    expect([...situations.keys()]).to.include.members(['timeout.raisedWhileLowering', 'timeout.raisedAfterLowering', 'timeout.missedByOwner']);
+    expect([...situations.keys()]).to.include.members([
+      'timeout.raisedWhileLowering',
+      'timeout.raisedAfterLowering',
+      'timeout.missedByOwner',
+    ]);
   });
 
   it('detects a missed record when clock drift exceeds the bound', async () => {
     const sync = { ...SYNC, troubleShare: 0.5 };
-    const { violations } = await simulate(drawOptions(1, { ...ORDINARY, sync, skewPpm: 500_000, driftPpm: 0, marginMs: 0 }));
+    const { violations } = await simulate(
+      drawOptions(1, { ...ORDINARY, sync, skewPpm: 500_000, driftPpm: 0, marginMs: 0 }),
+    );
     expect(violations[0]?.kind).to.equal('reading');
   });
 });
 
 /** Injects one kind of fault at a fixed interval, and expects no violation. */
 async function play(kind: FaultKind, everyMs: number, overrides: Partial<SimOptions> = {}): Promise<SimResult> {
-  const schedule = Array.from({ length: ORDINARY.safetyMs / everyMs }, (_, at): Fault => ({ kind, atMs: (at + 0.5) * everyMs, dice: at }));
+  const schedule = Array.from(
+    { length: ORDINARY.safetyMs / everyMs },
+    (_, at): Fault => ({ kind, atMs: (at + 0.5) * everyMs, dice: at }),
+  );
   const result = await simulate(drawOptions(1, { ...ORDINARY, faults: [kind], ...overrides }), schedule);
   expect(result.violations).to.deep.equal([]);
   return result;

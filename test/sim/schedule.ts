@@ -7,16 +7,27 @@ const APP_FAULT_EVERY_MS = 6_000;
 
 /** The faults of a run, in order, each with dice of its own. */
 export function drawSchedule(options: SimOptions): readonly Fault[] {
-  const ofApps = { ...options, seed: options.seed ^ 0xa990000, faults: options.sync?.faults ?? [], faultEveryMs: APP_FAULT_EVERY_MS };
+  const ofApps = {
+    ...options,
+    seed: options.seed ^ 0xa990000,
+    faults: options.sync?.faults ?? [],
+    faultEveryMs: APP_FAULT_EVERY_MS,
+  };
   const { faults = [], everyMs = 0 } = options.sync?.moves ?? {};
   const moves = { ...options, seed: options.seed ^ 0x30fe000, faults, faultEveryMs: everyMs };
-  return [...drawFaults(options), ...drawFaults(ofApps), ...drawFaults(moves), ...drawMistakes(options)].sort((one, other) => one.atMs - other.atMs);
+  return [...drawFaults(options), ...drawFaults(ofApps), ...drawFaults(moves), ...drawMistakes(options)].sort(
+    (one, other) => one.atMs - other.atMs,
+  );
 }
 
 /** Each mistake waits until the one before it is repaired, so only their order matters. */
 function drawMistakes({ seed, mistakes }: SimOptions): readonly Fault[] {
   const random = new SeededRandom(seed ^ 0x3157a6e);
-  return Array.from({ length: mistakes?.count ?? 0 }, () => ({ atMs: 0, kind: random.pick(MISTAKES), dice: random.below(2 ** 31) }));
+  return Array.from({ length: mistakes?.count ?? 0 }, () => ({
+    atMs: 0,
+    kind: random.pick(MISTAKES),
+    dice: random.below(2 ** 31),
+  }));
 }
 
 function drawFaults(options: SimOptions): readonly Fault[] {

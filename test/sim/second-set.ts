@@ -20,7 +20,11 @@ export class SecondSet {
   constructor(cluster: SimCluster) {
     this.#cluster = cluster;
     const geometry = { firstUid: SECOND_SET_UID, lastUid: SECOND_SET_UID, uidsPerSection: 1 };
-    const { store, alloc } = cluster.newSmallCluster('o', { clusterId: SECOND_CLUSTER_ID, geometry, keySlots: undefined });
+    const { store, alloc } = cluster.newSmallCluster('o', {
+      clusterId: SECOND_CLUSTER_ID,
+      geometry,
+      keySlots: undefined,
+    });
     this.store = store;
     this.alloc = alloc;
     cluster.net.firewall = { host: store.name, admitted: alloc.name };
@@ -52,10 +56,18 @@ export class SecondSet {
     const { firstUid, lastUid } = home.geometry;
     const entries: SetEntry[] = [
       { name: 'home', firstUid, lastUid, seeds: cluster.allocs.map(({ address }) => address), clusterId: CLUSTER_ID },
-      { name: 'second', firstUid: SECOND_SET_UID, lastUid: SECOND_SET_UID, seeds: [this.alloc.address], clusterId: SECOND_CLUSTER_ID },
+      {
+        name: 'second',
+        firstUid: SECOND_SET_UID,
+        lastUid: SECOND_SET_UID,
+        seeds: [this.alloc.address],
+        clusterId: SECOND_CLUSTER_ID,
+      },
     ];
     const basedOn = home.sets.version;
     const sets = { version: basedOn + 1, home: 'home', sets: entries };
-    cluster.ask('set map', (leader) => leader.propose({ type: 'setSets', basedOn, sets, isCopy: false, reason: 'operator', atMs: 0 }));
+    cluster.ask('set map', (leader) =>
+      leader.propose({ type: 'setSets', basedOn, sets, isCopy: false, reason: 'operator', atMs: 0 }),
+    );
   }
 }

@@ -31,15 +31,16 @@ export class SectionFaults {
   }
 
   /**
-   * After a takeover, sections are raised to the ceiling of their right neighbour, so the two differ only in their base.
-   * The restart of the former owner then makes the store send the windows again.
+   * After a takeover, sections are raised to the ceiling of their right neighbour, so the two differ only in their
+   * base. The restart of the former owner then makes the store send the windows again.
    */
   levelCeilings(host: AllocHost): boolean {
     const cluster = this.#cluster;
     return cluster.down(host, 2 * LEVEL_EVERY_MS, () => {
       host.kill();
       cluster.reportDeath(host);
-      for (let round = 0; round < LEVEL_ROUNDS; round++) cluster.world.after(round * LEVEL_EVERY_MS, 'ceilings are levelled', () => this.#level());
+      for (let round = 0; round < LEVEL_ROUNDS; round++)
+        cluster.world.after(round * LEVEL_EVERY_MS, 'ceilings are levelled', () => this.#level());
     });
   }
 
@@ -62,7 +63,8 @@ export class SectionFaults {
   }
 
   #onEvent(host: AllocHost, event: AllocEvent): void {
-    if (event.type === 'floorAboveCurrent' && event.floor === FALSE_FLOOR) return this.#moveSuspect(host, event.section);
+    if (event.type === 'floorAboveCurrent' && event.floor === FALSE_FLOOR)
+      return this.#moveSuspect(host, event.section);
     const suspect = this.#suspects.get(host);
     if (suspect === undefined) return;
     const cluster = this.#cluster;
@@ -71,8 +73,15 @@ export class SectionFaults {
       suspect.isSealed = true;
       if (cluster.world.nowMs < suspect.sinceMs + CONFIRM_DELAY_MS) cluster.reached('sections.suspectSealed');
     }
-    if (event.type === 'fatal' && suspect.isSealed && event.error.message.includes(`we serve section ${section} at epoch ${epoch},`))
-      cluster.onBug(host.name, new Error(`a false floor ended an AllocSvr that had sealed the section: ${event.error.message}`));
+    if (
+      event.type === 'fatal' &&
+      suspect.isSealed &&
+      event.error.message.includes(`we serve section ${section} at epoch ${epoch},`)
+    )
+      cluster.onBug(
+        host.name,
+        new Error(`a false floor ended an AllocSvr that had sealed the section: ${event.error.message}`),
+      );
   }
 
   #moveSuspect(host: AllocHost, section: number): void {
@@ -83,6 +92,8 @@ export class SectionFaults {
     this.#suspects.set(host, { allocator, sinceMs: world.nowMs, isSealed: false });
     // The confirmation is sent in this very turn, so nothing else is delayed.
     for (const store of stores) net.slow(host.name, store.name, { byMs: CONFIRM_DELAY_MS, forMs: 0.001 });
-    world.after(0, 'a suspect moves', () => this.#operators.moveTo(successor.name, { first: section, sectionCount: 1 }));
+    world.after(0, 'a suspect moves', () =>
+      this.#operators.moveTo(successor.name, { first: section, sectionCount: 1 }),
+    );
   }
 }

@@ -31,5 +31,8 @@ export async function shrink(options: SimOptions, schedule: readonly Fault[], ki
 function withoutPieces(faults: readonly Fault[], pieceCount: number): readonly (readonly Fault[])[] {
   const size = Math.ceil(faults.length / pieceCount);
   const count = Math.ceil(faults.length / size);
-  return Array.from({ length: count }, (_, piece) => [...faults.slice(0, piece * size), ...faults.slice((piece + 1) * size)]);
+  return Array.from({ length: count }, (_, piece) => [
+    ...faults.slice(0, piece * size),
+    ...faults.slice((piece + 1) * size),
+  ]);
 }

@@ -47,7 +47,10 @@ describe('a simulated cluster under faults', function () {
         return false;
       },
     });
-    console.log(`      ${SEEDS} seeds: ${(simulatedMs / 3_600_000).toFixed(1)} simulated hours, ${operationCount} operations checked`);
+    console.log(
+      `      ${SEEDS} seeds: ` +
+        `${(simulatedMs / 3_600_000).toFixed(1)} simulated hours, ${operationCount} operations checked`,
+    );
     expect(failures).to.deep.equal([]);
   });
 
@@ -74,7 +77,10 @@ describe('a simulated cluster under faults', function () {
 
   for (const file of readdirSync(CORPUS).filter((name) => name.endsWith('.json'))) {
     it(`survives what once broke it: ${file}`, async () => {
-      const { options, schedule } = JSON.parse(readFileSync(join(CORPUS, file), 'utf8')) as { options: SimOptions; schedule: readonly Fault[] };
+      const { options, schedule } = JSON.parse(readFileSync(join(CORPUS, file), 'utf8')) as {
+        options: SimOptions;
+        schedule: readonly Fault[];
+      };
       const { violations } = await simulate(options, schedule);
       expect(violations).to.deep.equal([]);
     });

@@ -1,6 +1,9 @@
 import { ALL_FAULTS, MISTAKES } from './fault-kinds.js';
 
-/** What must come about now and then, or the simulator does not test what it is there for: events of the product, and faults that were carried out. */
+/**
+ * What must come about now and then, or the simulator does not test what it is there for: events of the product, and
+ * faults that were carried out.
+ */
 export const SITUATIONS: readonly string[] = [
   ...ALL_FAULTS.map((kind) => `fault.${kind}`),
   'alloc.clockJumped',

@@ -143,11 +143,23 @@ export class StoreHost {
     const nodeId = this.joins ? drawJoiningId(random) : this.nodeId;
     const dataDir = this.disk.dataDir({ clusterId: this.#settings.clusterId, nodeId, nodeUuid: random.id128() });
     const { identity } = dataDir;
-    const begin = this.joins ? ({ type: 'joining' } as const) : ({ type: 'founding', voters: this.members.map(({ id }) => id) } as const);
+    const begin = this.joins
+      ? ({ type: 'joining' } as const)
+      : ({ type: 'founding', voters: this.members.map(({ id }) => id) } as const);
     const onFatal = (error: unknown): void => this.#ended(process, error);
     const opened = await DiskStorage.open(dataDir, begin, onFatal, this.disk.mountedBy(process));
     if (!process.isAlive) return;
-    const { geometry, lease, raiseBy, keySlots, writeTimeoutMs, heartbeatMs, electionMinMs, keepLogEntries, isFoundedByOlder } = this.#settings;
+    const {
+      geometry,
+      lease,
+      raiseBy,
+      keySlots,
+      writeTimeoutMs,
+      heartbeatMs,
+      electionMinMs,
+      keepLogEntries,
+      isFoundedByOlder,
+    } = this.#settings;
     const server = await StoreServer.serve(
       {
         name: this.name,
@@ -156,7 +168,13 @@ export class StoreHost {
         advertise: this.address,
         peerAdvertise: this.peerAddress,
         members: this.members,
-        bootstrap: { geometry, lease, raiseBy, ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) },
+        bootstrap: {
+          geometry,
+          lease,
+          raiseBy,
+          ...optional('keySlots', keySlots),
+          ...optional('writeTimeoutMs', writeTimeoutMs),
+        },
         heartbeatMs,
         electionMinMs,
         keepLogEntries,
@@ -207,7 +225,9 @@ export class StoreHost {
     });
   }
 
-  /** The process ends, as main would let it: damage is noted first. A broken invariant is a bug whatever came before. */
+  /**
+   * The process ends, as main would let it: damage is noted first. A broken invariant is a bug whatever came before.
+   */
   #ended(process: SimProcess, error: unknown): void {
     if (!process.isAlive) return;
     if (error instanceof CorruptionError && this.disk.quarantine === undefined) {

@@ -64,7 +64,11 @@ export class StoreReplacement {
 
   /** Whether all remaining members have applied the removal. */
   #isForgotten(old: StoreHost, leader: StoreNode): boolean {
-    const lists = (node: StoreNode, host: StoreHost): boolean => node.state.members.some(({ name }) => name === host.name);
-    return !lists(leader, old) && this.#cluster.stores.every((host) => !lists(leader, host) || (host.node !== undefined && !lists(host.node, old)));
+    const lists = (node: StoreNode, host: StoreHost): boolean =>
+      node.state.members.some(({ name }) => name === host.name);
+    return (
+      !lists(leader, old) &&
+      this.#cluster.stores.every((host) => !lists(leader, host) || (host.node !== undefined && !lists(host.node, old)))
+    );
   }
 }

@@ -26,7 +26,11 @@ class Lane {
   readonly #isRaft: boolean;
   readonly #deliver: (bytes: Buffer) => void;
   readonly #onBroken: () => void;
-  readonly #queue: { readonly bytes: Buffer | undefined; readonly run: (() => void) | undefined; readonly onTaken: (() => void) | undefined }[] = [];
+  readonly #queue: {
+    readonly bytes: Buffer | undefined;
+    readonly run: (() => void) | undefined;
+    readonly onTaken: (() => void) | undefined;
+  }[] = [];
   readonly #recent: Buffer[] = [];
   /** What its arrivals are called in the trace. */
   readonly #label: string;
@@ -60,7 +64,8 @@ class Lane {
     const isTaken = this.#queue.length < SOCKET_FRAMES;
     this.#queue.push({ bytes, run: undefined, onTaken: isTaken ? undefined : onTaken });
     if (isTaken && onTaken !== undefined) void TAKEN.then(onTaken);
-    if (this.#isRaft && !isFirst && net.chance(duplicate)) this.#queue.push({ bytes, run: undefined, onTaken: undefined });
+    if (this.#isRaft && !isFirst && net.chance(duplicate))
+      this.#queue.push({ bytes, run: undefined, onTaken: undefined });
     if (this.#isRaft && this.#recent.length > 1 && net.chance(replay)) {
       const old = this.#recent[1 + net.random.below(this.#recent.length - 1)];
       this.#queue.push({ bytes: old, run: undefined, onTaken: undefined });
@@ -107,7 +112,8 @@ class Lane {
       for (const { bytes, run, onTaken } of frames) {
         if (onTaken !== undefined) process.due(0, 'taken', true, onTaken);
         to.take(true, 'frame', () => {
-          // What has arrived is read, also when its sender went away meanwhile: a process that was paused reads it much later.
+          // What has arrived is read, also when its sender went away meanwhile: a process that was paused reads it much
+          // later.
           if (bytes !== undefined) this.#deliver(bytes);
           else if (!this.#isOver) run?.();
         });
@@ -212,13 +218,21 @@ class ServerStream extends EventEmitter {
 }
 
 /** Opens a stream from the channel's process to whoever listens at its address. */
-export function openStream(channel: SimChannel, method: MethodDefinition<unknown, unknown>, request: unknown): ClientStream {
+export function openStream(
+  channel: SimChannel,
+  method: MethodDefinition<unknown, unknown>,
+  request: unknown,
+): ClientStream {
   const { ends, address } = channel;
   const client = new ClientStream();
   const metadata = channel.metadata();
-  const unheard = method.path.endsWith('/Exchange') ? new UnheardFrames((sentMs, ops) => ends.net.onUnheard(sentMs, method.path, ops)) : undefined;
+  const unheard = method.path.endsWith('/Exchange')
+    ? new UnheardFrames((sentMs, ops) => ends.net.onUnheard(sentMs, method.path, ops))
+    : undefined;
   let isOver = false;
-  let reach: { readonly up: Lane; readonly down: Lane; readonly stream: ServerStream; readonly close: () => void } | undefined;
+  let reach:
+    | { readonly up: Lane; readonly down: Lane; readonly stream: ServerStream; readonly close: () => void }
+    | undefined;
 
   const over = (error: ServiceError | undefined): void => {
     if (isOver) return;
@@ -301,11 +315,18 @@ function afterOpen(from: Ends, to: Ends, run: () => void, waitedMs = 0): void {
   const { net, process } = from;
   const isOpen = net.isOpen(process.host, to.process.host) || waitedMs >= KEEPALIVE_MS;
   if (isOpen) process.world.after(net.delayMs(process.host, to.process.host), `${process.name} reset`, run);
-  else process.world.after(RETRANSMIT_MS, `${process.name} reset waits`, () => afterOpen(from, to, run, waitedMs + RETRANSMIT_MS));
+  else
+    process.world.after(RETRANSMIT_MS, `${process.name} reset waits`, () =>
+      afterOpen(from, to, run, waitedMs + RETRANSMIT_MS),
+    );
 }
 
 /** A connection is made when both ways are open; on a cut link the attempt hangs until whoever made it gives up. */
-function connect(ends: Ends, address: string, way: { isOver(): boolean; refused(error: ServiceError): void; opened(server: SimServer): void }): void {
+function connect(
+  ends: Ends,
+  address: string,
+  way: { isOver(): boolean; refused(error: ServiceError): void; opened(server: SimServer): void },
+): void {
   const { net, process, listeners } = ends;
   const at = net.reachedAt(address);
   const to = hostOf(at);
@@ -317,7 +338,9 @@ function connect(ends: Ends, address: string, way: { isOver(): boolean; refused(
     }
     const server = listeners.get(at);
     if (server !== undefined) return way.opened(server);
-    process.input(net.delayMs(to, process.host), 'refused', () => way.refused(statusError(status.UNAVAILABLE, `connect ECONNREFUSED ${address}`)));
+    process.input(net.delayMs(to, process.host), 'refused', () =>
+      way.refused(statusError(status.UNAVAILABLE, `connect ECONNREFUSED ${address}`)),
+    );
   });
 }
 
@@ -337,7 +360,9 @@ function accept(parts: {
   const found = server.methodAt(method.path);
   const definition = found?.definition ?? method;
   const stream: ServerStream & { ends?: Ends } = new ServerStream(
-    request === undefined ? undefined : definition.requestDeserialize(encode(method.requestSerialize(request), ends.dialect, method.path)),
+    request === undefined
+      ? undefined
+      : definition.requestDeserialize(encode(method.requestSerialize(request), ends.dialect, method.path)),
     `${ends.process.name}:0`,
     server.read(parts.metadata),
   );
@@ -375,7 +400,9 @@ function accept(parts: {
     stream.destroyed = true;
     up.end();
     down.end();
-    afterOpen(server.ends, ends, () => ends.process.input(0, 'reset', () => over(statusError(status.UNAVAILABLE, 'read ECONNRESET'))));
+    afterOpen(server.ends, ends, () =>
+      ends.process.input(0, 'reset', () => over(statusError(status.UNAVAILABLE, 'read ECONNRESET'))),
+    );
   });
   const isWatch = method.path.endsWith('SeqService/Watch');
   stream.onWrite = (message, onTaken) => {

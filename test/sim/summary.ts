@@ -23,7 +23,8 @@ export interface Failure {
 }
 
 export function summaryOf(result: SimResult): RunSummary {
-  const { options, hash, simulatedMs, eventCount, operationCount, answeredCount, violations, schedule, recent } = result;
+  const { options, hash, simulatedMs, eventCount, operationCount, answeredCount, violations, schedule, recent } =
+    result;
   return {
     seed: options.seed,
     hash,

@@ -25,7 +25,8 @@ export class Tally {
     const hours = this.#simulatedMs / 3_600_000;
     const eventsPerSecond = this.#eventCount / (this.#simulatedMs / 1_000);
     return (
-      `${hours.toFixed(2)} simulated hours in ${cpuMinutes.toFixed(2)} CPU-minutes: ${(hours / cpuMinutes).toFixed(2)} simulated hours per CPU-minute, ` +
+      `${hours.toFixed(2)} simulated hours in ${cpuMinutes.toFixed(2)} CPU-minutes: ` +
+      `${(hours / cpuMinutes).toFixed(2)} simulated hours per CPU-minute, ` +
       `${eventsPerSecond.toFixed(0)} events in a simulated second`
     );
   }
@@ -36,7 +37,8 @@ export class Tally {
     const names = [...this.situations].sort(([one], [other]) => (one < other ? -1 : 1));
     return [
       ...names.map(([name, count]) => `  ${name} ${count}`),
-      `${this.runCount} seeds, ${this.failureCount} failed: ${hours.toFixed(1)} simulated hours, ${this.#eventCount} events, ` +
+      `${this.runCount} seeds, ${this.failureCount} failed: ` +
+        `${hours.toFixed(1)} simulated hours, ${this.#eventCount} events, ` +
         `${this.#operationCount} operations (${this.#answeredCount} answered) checked`,
       this.rate(cpuMinutes),
     ].join('\n');

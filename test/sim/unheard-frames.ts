@@ -13,8 +13,8 @@ interface Taken {
 }
 
 /**
- * What a stream of frames leaves unsaid: operations that reached the server and whose answers never came back. Numbers may be gone with
- * them, also when the call was made again and answered: whoever checks a history must know.
+ * What a stream of frames leaves unsaid: operations that reached the server and whose answers never came back. Numbers
+ * may be gone with them, also when the call was made again and answered: whoever checks a history must know.
  */
 export class UnheardFrames {
   readonly #tell: (sentMs: number, ops: readonly UnheardOp[]) => void;

@@ -10,7 +10,10 @@ import type { SimNet } from './net.js';
 import type { SimProcess } from './process.js';
 import { openStream } from './stream.js';
 
-/** What an upgraded program may send besides what this one knows: an unknown field of every message, ignored by whoever does not know it. */
+/**
+ * What an upgraded program may send besides what this one knows: an unknown field of every message, ignored by whoever
+ * does not know it.
+ */
 const FIELD_OF_LATER = Buffer.from([0xfa, 0x7d, 0x03, 0x6e, 0x65, 0x77]);
 
 /** How the wire of one process differs from the others'. */
@@ -33,7 +36,10 @@ export type Listeners = Map<string, SimServer>;
 type UnaryHandler = (call: object, callback: (error: ServiceError | null, value?: unknown) => void) => void;
 export type StreamHandler = (call: unknown) => void;
 
-/** The wire of one process: real messages, encoded and decoded by the real code, over a network that does what a seed says. */
+/**
+ * The wire of one process: real messages, encoded and decoded by the real code, over a network that does what a seed
+ * says.
+ */
 export function simWire(process: SimProcess, net: SimNet, listeners: Listeners, dialect: Dialect): Transport {
   return {
     channel: ({ address, target }) => new SimChannel({ address, target, process, net, listeners, dialect }),
@@ -51,7 +57,10 @@ export interface Ends {
 export class SimServer implements RpcServer {
   readonly address: string;
   readonly ends: Ends;
-  readonly #methods = new Map<string, { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown }>();
+  readonly #methods = new Map<
+    string,
+    { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown }
+  >();
   /** What is to be told when this server is cut: whoever waits for an answer. */
   readonly #open = new Set<() => void>();
   #isListening = true;
@@ -60,20 +69,26 @@ export class SimServer implements RpcServer {
     this.address = options.address;
     this.ends = ends;
     for (const { definition, implementation } of options.services)
-      for (const [name, method] of Object.entries(definition)) this.#methods.set(method.path, { definition: method, handle: implementation[name] });
+      for (const [name, method] of Object.entries(definition))
+        this.#methods.set(method.path, { definition: method, handle: implementation[name] });
   }
 
   static start(options: ServeOptions, ends: Ends): SimServer {
     const { listeners, process } = ends;
-    if (listeners.has(options.address)) throw new SeqError('INVALID_ARGUMENT', `cannot listen on ${options.address}: in use`);
+    if (listeners.has(options.address))
+      throw new SeqError('INVALID_ARGUMENT', `cannot listen on ${options.address}: in use`);
     const server = new SimServer(options, ends);
     listeners.set(options.address, server);
     process.onEnd(() => server.cut());
     return server;
   }
 
-  methodAt(path: string): { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown } | undefined {
-    return this.ends.dialect.lacksReservations === true && RESERVATION_METHODS.test(path) ? undefined : this.#methods.get(path);
+  methodAt(
+    path: string,
+  ): { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown } | undefined {
+    return this.ends.dialect.lacksReservations === true && RESERVATION_METHODS.test(path)
+      ? undefined
+      : this.#methods.get(path);
   }
 
   /** The headers of a call as this server reads them. */
@@ -124,11 +139,18 @@ export class SimChannel implements Channel {
     this.ends = options;
   }
 
-  call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request, options: CallOptions): Promise<Response> {
+  call<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+    options: CallOptions,
+  ): Promise<Response> {
     return new Promise((resolve, reject) => {
       const { signal } = options;
       if (this.#isClosed) return reject(new SeqError('CLOSED', `the channel to ${this.address} is closed`));
-      if (signal?.aborted) return reject(new SeqError('ABORTED', 'the call was aborted by its signal', { definite: true, cause: signal.reason }));
+      if (signal?.aborted)
+        return reject(
+          new SeqError('ABORTED', 'the call was aborted by its signal', { definite: true, cause: signal.reason }),
+        );
       const { process } = this.ends;
       let isOver = false;
       const end = (settle: () => void): void => {
@@ -140,8 +162,14 @@ export class SimChannel implements Channel {
       };
       const fail = (error: ServiceError): void => end(() => reject(errorFromWire(error, this.address)));
       const onAbort = (): void =>
-        end(() => reject(new SeqError('ABORTED', 'the call was aborted by its signal', { definite: false, cause: signal?.reason })));
-      const cancelTimer = process.clock.after(Math.max(1, options.timeoutMs), () => fail(statusError(status.DEADLINE_EXCEEDED, 'Deadline exceeded')));
+        end(() =>
+          reject(
+            new SeqError('ABORTED', 'the call was aborted by its signal', { definite: false, cause: signal?.reason }),
+          ),
+        );
+      const cancelTimer = process.clock.after(Math.max(1, options.timeoutMs), () =>
+        fail(statusError(status.DEADLINE_EXCEEDED, 'Deadline exceeded')),
+      );
       signal?.addEventListener('abort', onAbort, { once: true });
       const bytes = encode(method.requestSerialize(request), this.ends.dialect, method.path);
       this.#send(method as MethodDefinition<unknown, unknown>, bytes, process.clock.nowMs() + options.timeoutMs, {
@@ -199,9 +227,11 @@ export class SimChannel implements Channel {
       process.input(net.delayMs(from, process.host), 'answer', run);
       return true;
     };
-    if (server === undefined) return void back(() => caller.fail(statusError(status.UNAVAILABLE, `connect ECONNREFUSED ${this.address}`)));
+    if (server === undefined)
+      return void back(() => caller.fail(statusError(status.UNAVAILABLE, `connect ECONNREFUSED ${this.address}`)));
     const found = server.methodAt(method.path);
-    if (found === undefined) return void back(() => caller.fail(statusError(status.UNIMPLEMENTED, `no method ${method.path}`)));
+    if (found === undefined)
+      return void back(() => caller.fail(statusError(status.UNIMPLEMENTED, `no method ${method.path}`)));
     const { definition, handle } = found;
     const close = server.opened(() => void back(() => caller.fail(statusError(status.UNAVAILABLE, 'read ECONNRESET'))));
     const unheard = (): void => net.onUnheard(times.sentMs, method.path, definition.requestDeserialize(bytes));

@@ -13,7 +13,11 @@ function serve(): void {
   parentPort?.on('message', (seed: number) => {
     runSeed(seed).then(
       (summary) => parentPort?.postMessage({ summary }),
-      (error: unknown) => parentPort?.postMessage({ seed, crash: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
+      (error: unknown) =>
+        parentPort?.postMessage({
+          seed,
+          crash: error instanceof Error ? (error.stack ?? error.message) : String(error),
+        }),
     );
   });
 }
@@ -24,7 +28,8 @@ async function runSeed(seed: number) {
   if (seed % TWICE_EVERY_SEEDS !== 0 || summary.failure !== undefined) return summary;
   const again = await simulate(options);
   if (again.hash === summary.hash) return summary;
-  const why = `seed ${seed} is not deterministic: its events hash to ${summary.hash}, and the second time to ${again.hash}`;
+  const hashes = `${summary.hash}, and the second time to ${again.hash}`;
+  const why = `seed ${seed} is not deterministic: its events hash to ${hashes}`;
   const { schedule, recent } = again;
   return { ...summary, failure: { violations: [{ kind: 'bug' as const, why, atMs: 0 }], options, schedule, recent } };
 }

@@ -11,7 +11,10 @@ export interface WorldEvent {
 
 /** The last events of a run are kept for whoever reads about a failure. */
 const KEPT_EVENTS = 400;
-/** Events at one moment; a world with more stands still, and would for ever. Thousands of calls that fail at once stay far below. */
+/**
+ * Events at one moment; a world with more stands still, and would for ever. Thousands of calls that fail at once stay
+ * far below.
+ */
 const EVENTS_AT_A_MOMENT_MAX = 200_000;
 
 /** Somebody asks again and again for what takes no time, so no later moment ever comes. */
@@ -22,8 +25,8 @@ const FNV_START = 0x811c9dc5;
 const FNV_PRIME = 0x01000193;
 
 /**
- * One virtual time for a whole cluster: events in the order of their moments, those of one moment in the order they came. Between
- * two events every promise that can go on does. The same seed gives the same events and the same hash.
+ * One virtual time for a whole cluster: events in the order of their moments, those of one moment in the order they
+ * came. Between two events every promise that can go on does. The same seed gives the same events and the same hash.
  */
 export class World {
   readonly #random: SeededRandom;
@@ -60,7 +63,10 @@ export class World {
 
   /** The last events, oldest first. */
   get recent(): readonly { readonly atMs: number; readonly kind: string }[] {
-    return [...this.#recent.slice(this.#eventCount % KEPT_EVENTS), ...this.#recent.slice(0, this.#eventCount % KEPT_EVENTS)];
+    return [
+      ...this.#recent.slice(this.#eventCount % KEPT_EVENTS),
+      ...this.#recent.slice(0, this.#eventCount % KEPT_EVENTS),
+    ];
   }
 
   /** Dice of its own for one part of the world: what one part draws changes nothing for the others. */
@@ -75,7 +81,9 @@ export class World {
     return event;
   }
 
-  /** Runs after the event that is under way, when its promises have gone on: the next turn of that process's event loop. */
+  /**
+   * Runs after the event that is under way, when its promises have gone on: the next turn of that process's event loop.
+   */
   defer(run: () => void): void {
     this.#deferred.push(run);
   }
@@ -86,8 +94,8 @@ export class World {
   }
 
   /**
-   * Runs everything that is due within `forMs`; after each event, when all promises have gone on, calls `check`. Ends early when it returns true.
-   * Throws TimeStandsStill.
+   * Runs everything that is due within `forMs`; after each event, when all promises have gone on, calls `check`. Ends
+   * early when it returns true. Throws TimeStandsStill.
    */
   async run(forMs: number, check: () => boolean): Promise<void> {
     const untilMs = this.#nowMs + forMs;
@@ -97,7 +105,8 @@ export class World {
       const { run } = event;
       if (run === undefined) continue;
       atMoment = event.atMs === this.#nowMs ? atMoment + 1 : 0;
-      if (atMoment > EVENTS_AT_A_MOMENT_MAX) throw new TimeStandsStill(`time stands still at ${this.#nowMs} ms, the last event is ${event.kind}`);
+      if (atMoment > EVENTS_AT_A_MOMENT_MAX)
+        throw new TimeStandsStill(`time stands still at ${this.#nowMs} ms, the last event is ${event.kind}`);
       this.#nowMs = event.atMs;
       this.#mix(event.kind, event.atMs);
       this.#recent[this.#eventCount % KEPT_EVENTS] = event;

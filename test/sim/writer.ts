@@ -10,7 +10,10 @@ import type { HeldNumber } from './reading-check.js';
 const INSERT_MS = 30;
 /** An import lifts a counter by this much, which reservations do not reach meanwhile. */
 const IMPORT_COUNT = 5_003n;
-/** The share of writes that are rolled back, and of those whose request is aborted or whose client is closed. None may stall a reader. */
+/**
+ * The share of writes that are rolled back, and of those whose request is aborted or whose client is closed. None may
+ * stall a reader.
+ */
 const EVERYDAY_SHARE = 0.1;
 
 /** The application's database did not answer, and may still commit. */
@@ -27,7 +30,8 @@ export async function runWriter(app: App, counters: readonly CounterId[], sync: 
     const write = new Write(app, random.pick(counters), sync);
     if (random.chance(sync.plainShare)) watchOver(app, random.chance(0.8) ? write.withNext() : write.withAdvance());
     else if (random.chance(0.4)) watchOver(app, write.withWrite([]));
-    else if (random.chance(0.5)) watchOver(app, write.withWrite([random.pick(counters), random.pick(counters), random.pick(app.cluster.uids)]));
+    else if (random.chance(0.5))
+      watchOver(app, write.withWrite([random.pick(counters), random.pick(counters), random.pick(app.cluster.uids)]));
     else watchOver(app, sync.troubleShare > 0 && random.chance(0.4) ? write.withTwins() : write.withReserve());
   }
 }
@@ -63,7 +67,9 @@ class Write {
     this.#askedNs = app.cluster.recorder.stamp();
   }
 
-  /** Calls write(), or writeMany() if there are other counters. Sometimes its request is aborted or its client closed. */
+  /**
+   * Calls write(), or writeMany() if there are other counters. Sometimes its request is aborted or its client closed.
+   */
   async withWrite(others: readonly CounterId[]): Promise<void> {
     const { cluster, process } = this.#app;
     const { random, clock } = process;
@@ -71,7 +77,9 @@ class Write {
     const client = event === 'close' ? cluster.newClient(process) : this.#app.client;
     const request = new AbortController();
     if (event !== 'none')
-      clock.after(random.below(random.pick([3, INSERT_MS, 3 * INSERT_MS])), () => (event === 'abort' ? request.abort() : void client.close()));
+      clock.after(random.below(random.pick([3, INSERT_MS, 3 * INSERT_MS])), () =>
+        event === 'abort' ? request.abort() : void client.close(),
+      );
     await this.#transact(client, [this.#id, ...others], request.signal);
     if (event !== 'none') cluster.reached(`writer.storedDespite.${event}`);
   }
@@ -83,7 +91,8 @@ class Write {
     let commitCount = 0;
     const store = async (seqs: readonly bigint[]): Promise<void> => {
       const given = new Map(ids.map((id, at) => [id, seqs[at]!]));
-      if (ids.some((id, at) => given.get(id) !== seqs[at])) throw new Error(`a counter that is listed twice got two numbers: ${seqs.join()}`);
+      if (ids.some((id, at) => given.get(id) !== seqs[at]))
+        throw new Error(`a counter that is listed twice got two numbers: ${seqs.join()}`);
       const changed = [...given].filter(([id, seq]) => rows.get(id)?.seq !== seq);
       if (changed.length < given.size) cluster.reached('writer.storedSomeAgain');
       for (const [id, seq] of changed) this.#record(seq, id);
@@ -98,13 +107,16 @@ class Write {
     const counters = ids.map((id) => counterAt(client, id));
     try {
       const seqs =
-        ids.length > 1 ? await client.writeMany(counters, store, { signal }) : [await counters[0]!.write((seq) => store([seq]), { signal })];
+        ids.length > 1
+          ? await client.writeMany(counters, store, { signal })
+          : [await counters[0]!.write((seq) => store([seq]), { signal })];
       const stored = ids.map((id) => rows.get(id)?.seq);
       if (String(stored) !== String(seqs))
         throw new Error(`a write returned ${seqs.join()}, but its records were last stored under ${stored.join()}`);
     } catch (error) {
       const claimsNothingStored = error instanceof Refused || (error instanceof SeqError && error.definite);
-      if (commitCount > 0 && claimsNothingStored) throw new Error('a write that had committed failed as if nothing were stored', { cause: error });
+      if (commitCount > 0 && claimsNothingStored)
+        throw new Error('a write that had committed failed as if nothing were stored', { cause: error });
       if (error instanceof SeqError && error.cause instanceof Refused) cluster.reached('writer.rolledBackAfterCommit');
       throw error;
     }
@@ -113,7 +125,10 @@ class Write {
     if (rows.size > 1) cluster.reached('writer.storedMany');
   }
 
-  /** Acts like a job that a queue delivers twice under one id. The second attempt may be aborted, and the first may settle last. */
+  /**
+   * Acts like a job that a queue delivers twice under one id. The second attempt may be aborted, and the first may
+   * settle last.
+   */
   async withTwins(): Promise<void> {
     const { cluster, process } = this.#app;
     const { random, clock, world } = process;
@@ -159,7 +174,8 @@ class Write {
       await sleep(process.clock, process.random.below(this.#timeoutMs * 1.5));
       const repeat = await this.#counter.reserve({ id });
       cluster.reached(repeat.seq === seq ? 'writer.repeatGotSameNumber' : 'writer.repeatGotOtherNumber');
-      if (repeat.seq === seq) cluster.reading.prolong(held, cluster.world.nowMs + repeat.lastsMs / process.machine.rate);
+      if (repeat.seq === seq)
+        cluster.reading.prolong(held, cluster.world.nowMs + repeat.lastsMs / process.machine.rate);
     }
     await this.#insert(held);
     const outcome = await this.#counter.settle(id, { seq });
@@ -191,13 +207,16 @@ class Write {
   async #insert(...held: readonly HeldNumber[]): Promise<void> {
     const { cluster, process } = this.#app;
     const { random, clock, world } = process;
-    const trouble = random.chance(this.#sync.troubleShare) ? random.pick(['slow', 'slow', 'close', 'close', 'late', 'unknown', 'death']) : 'none';
+    const trouble = random.chance(this.#sync.troubleShare)
+      ? random.pick(['slow', 'slow', 'close', 'close', 'late', 'unknown', 'death'])
+      : 'none';
     if (trouble === 'unknown') throw new UnknownOutcome();
     if (trouble === 'death' && random.chance(0.3)) {
       cluster.reached('writer.died');
       world.after(0, `${process.name} dies`, () => process.kill());
     }
-    const share = { slow: random.below(900), close: 950 + random.below(250), late: 1_200 + random.below(1_300) }[trouble] ?? 0;
+    const share =
+      { slow: random.below(900), close: 950 + random.below(250), late: 1_200 + random.below(1_300) }[trouble] ?? 0;
     await sleep(clock, 1 + random.below(INSERT_MS) + (this.#timeoutMs * share) / 1_000);
     for (const record of held) cluster.reading.commit(record);
   }
@@ -212,7 +231,12 @@ class Write {
 
   #hold(seq: bigint, lastsMs = this.#timeoutMs, counter = this.#id): HeldNumber {
     const { cluster, process } = this.#app;
-    return cluster.reading.hold({ counter, seq, writer: process.name, dueMs: this.#askedMs + lastsMs / process.machine.rate });
+    return cluster.reading.hold({
+      counter,
+      seq,
+      writer: process.name,
+      dueMs: this.#askedMs + lastsMs / process.machine.rate,
+    });
   }
 
   /** A reserved number is unique and in order like any other. */

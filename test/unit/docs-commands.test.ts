@@ -2,11 +2,19 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { COMMANDS } from '../../src/cli/command-tree.js';
 
-const PAGES = [...readdirSync('.'), ...readdirSync('docs', { recursive: true, encoding: 'utf8' }).map((name) => `docs/${name}`)].filter(
-  (name) => name.endsWith('.md') && name !== 'CHANGELOG.md',
+const PAGES = [
+  ...readdirSync('.'),
+  ...readdirSync('docs', { recursive: true, encoding: 'utf8' }).map((name) => `docs/${name}`),
+].filter((name) => name.endsWith('.md') && name !== 'CHANGELOG.md');
+/**
+ * A command at the beginning of a line of code, or of a part of it: after variables, npx or bin/, sudo, with flags
+ * before it, `&&`, `|` or `$(`.
+ */
+const COMMAND = new RegExp(
+  String.raw`(?:^|&&|\||\$\()\s*(?:[A-Z_]+=\S+ )*(?:sudo )?(?:npx |bin\/)?` +
+    String.raw`(?:seqctl|seqsvr) (?:--[a-z-]+ \S+ )*([a-z][^\n|;&)]*)`,
+  'gm',
 );
-/** A command at the beginning of a line of code, or of a part of it: after variables, npx or bin/, sudo, with flags before it, `&&`, `|` or `$(`. */
-const COMMAND = /(?:^|&&|\||\$\()\s*(?:[A-Z_]+=\S+ )*(?:sudo )?(?:npx |bin\/)?(?:seqctl|seqsvr) (?:--[a-z-]+ \S+ )*([a-z][^\n|;&)]*)/gm;
 
 describe('commands in the documents', () => {
   const texts = PAGES.map((page) => ({ page, text: readFileSync(page, 'utf8') }));
@@ -21,7 +29,9 @@ describe('commands in the documents', () => {
   });
 
   it('name programs that are built', () => {
-    const named = texts.flatMap(({ page, text }) => [...text.matchAll(/node dist\/([\w/.-]+)\.js/g)].map(([, name]) => ({ page, name: name! })));
+    const named = texts.flatMap(({ page, text }) =>
+      [...text.matchAll(/node dist\/([\w/.-]+)\.js/g)].map(([, name]) => ({ page, name: name! })),
+    );
     for (const { page, name } of named) expect(existsSync(`${name}.ts`), `${page}: dist/${name}.js`).to.equal(true);
   });
 
@@ -60,7 +70,8 @@ function commandIn(line: string): string[] {
   if (below === undefined) throw new Error(`'${line.trim()}': there is no command ${group}`);
   if (below.length === 0 || !/^[a-z]/.test(word)) return [group];
   const words = word.replace(/[^a-z|-].*$/, '').split('|');
-  for (const one of words) if (!below.includes(one)) throw new Error(`'${line.trim()}': ${group} has no command ${one}`);
+  for (const one of words)
+    if (!below.includes(one)) throw new Error(`'${line.trim()}': ${group} has no command ${one}`);
   return [group, words[0]!];
 }
 

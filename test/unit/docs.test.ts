@@ -82,7 +82,9 @@ describe('documents', () => {
   }
 
   it('lists every Raft hazard once, each with a test', () => {
-    const text = ['docs/raft-hazards.md', 'docs/raft-storage-hazards.md'].map((page) => readFileSync(page, 'utf8')).join('\n');
+    const text = ['docs/raft-hazards.md', 'docs/raft-storage-hazards.md']
+      .map((page) => readFileSync(page, 'utf8'))
+      .join('\n');
     const rows = [...text.matchAll(/^\*\*(\d+)\. .*(?:\n.+)*/gm)];
     expect(rows.map(([, number]) => Number(number))).to.deep.equal(Array.from({ length: 49 }, (_, at) => at + 1));
     for (const [row] of rows) expect(proofsIn(row), row).to.have.length.greaterThan(0);
@@ -128,7 +130,9 @@ describe('documents', () => {
     const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
     // `npm start` is README's, and npm itself calls `prepack` and `prepare`.
     for (const script of Object.keys(scripts).filter((name) => !['start', 'test', 'prepack', 'prepare'].includes(name)))
-      expect(contributing, `CONTRIBUTING does not name npm run ${script}`).to.match(new RegExp(`npm run (--silent )?${script}(?![\\w:-])`));
+      expect(contributing, `CONTRIBUTING does not name npm run ${script}`).to.match(
+        new RegExp(`npm run (--silent )?${script}(?![\\w:-])`),
+      );
   });
 
   it('the pages that are printed from tables in the source are what these say', () => {

@@ -15,7 +15,10 @@ interface TestClock {
 
 type Part = Worker | TestClock | StandingTimers | (() => unknown);
 
-/** Turns of the event loop in which everything must end that needs no time: both ends of every socket are in this process. */
+/**
+ * Turns of the event loop in which everything must end that needs no time: both ends of every socket are in this
+ * process.
+ */
 const TURNS_MAX = 100_000;
 /** With a clock that a test moves: turns until it moves on, by how much, and how far. */
 const TURNS_PER_STEP = 200;
@@ -23,8 +26,9 @@ const STEP_MS = 250;
 const STEPS_MAX = 120;
 
 /**
- * The end of a test of errors. Makes the good calls that are among `parts`, in their order, waits until what was begun has ended, and fails with the name of
- * each count that is not back at 0. Time passes by the clocks among `parts` alone, whose timers must be gone, too; without any clock only turns pass.
+ * The end of a test of errors. Makes the good calls that are among `parts`, in their order, waits until what was begun
+ * has ended, and fails with the name of each count that is not back at 0. Time passes by the clocks among `parts`
+ * alone, whose timers must be gone, too; without any clock only turns pass.
  *
  *   await expectIdle(() => client.next(1), client, server, clock);
  */
@@ -36,7 +40,10 @@ export async function expectIdle(...parts: readonly Part[]): Promise<void> {
   expect(left(), 'under way for ever').to.deep.equal([]);
 }
 
-/** A clock for expectIdle() on which something lives that has timers for as long as it does: time passes by it, and its timers are not counted. */
+/**
+ * A clock for expectIdle() on which something lives that has timers for as long as it does: time passes by it, and its
+ * timers are not counted.
+ */
 export function standing(clock: TestClock): StandingTimers {
   return new StandingTimers(clock);
 }
@@ -79,7 +86,9 @@ async function passUntil(isSo: () => boolean, clocks: readonly TestClock[]): Pro
 function leftOf(part: Part): string[] {
   if (typeof part === 'function' || part instanceof StandingTimers) return [];
   const counts = isClock(part) ? { timers: part.timerCount } : part.underWay;
-  return Object.entries(counts).flatMap(([kind, count]) => (count === 0 ? [] : [`${part.constructor.name}: ${count} ${kind}`]));
+  return Object.entries(counts).flatMap(([kind, count]) =>
+    count === 0 ? [] : [`${part.constructor.name}: ${count} ${kind}`],
+  );
 }
 
 function isClock(part: Part): part is TestClock {

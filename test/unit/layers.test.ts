@@ -50,8 +50,10 @@ const PURE = [
   /^store\/snapshot\/restart-state/,
 ];
 const IMPURE = /\bawait\b|\basync\b|\bsystemClock\b|\bsystemRandom\b|['"]node:(?!crypto)/;
-const CLOCK_OR_DICE =
-  /\bDate\.|\bnew Date\b|\bperformance\.|\bhrtime\b|\bset(Timeout|Interval|Immediate)\b|\bAbortSignal\.timeout|Math\.random|random(Bytes|UUID|Int)|node:timers/;
+const CLOCK_OR_DICE = new RegExp(
+  String.raw`\bDate\.|\bnew Date\b|\bperformance\.|\bhrtime\b|\bset(Timeout|Interval|Immediate)\b` +
+    String.raw`|\bAbortSignal\.timeout|Math\.random|random(Bytes|UUID|Int)|node:timers`,
+);
 
 describe('the layers', () => {
   const sources = readdirSync(join(projectRoot, 'src'), { recursive: true, encoding: 'utf8' })
@@ -99,7 +101,9 @@ describe('the layers', () => {
   });
 
   it('lets only the composition roots pick the real clock and randomness: cli, and what users import', () => {
-    expect(offences(handMade, (path) => !/^(base|cli|daemon|client|testing)\//.test(path), /\bsystem(Clock|Random)\b/)).to.deep.equal([]);
+    expect(
+      offences(handMade, (path) => !/^(base|cli|daemon|client|testing)\//.test(path), /\bsystem(Clock|Random)\b/),
+    ).to.deep.equal([]);
   });
 
   it('keeps await, clocks, randomness and the outside world out of pure files', () => {
@@ -116,7 +120,10 @@ type Source = { readonly path: string; readonly text: string };
 
 type Edge = { readonly from: string; readonly to: string };
 
-/** Removes imports that start or end a chain until none is left to remove: what remains lies on a circle, or between two. */
+/**
+ * Removes imports that start or end a chain until none is left to remove: what remains lies on a circle, or between
+ * two.
+ */
 function inCircles(edges: readonly Edge[]): readonly Edge[] {
   const importers = new Set(edges.map(({ from }) => from));
   const imported = new Set(edges.map(({ to }) => to));
@@ -127,10 +134,14 @@ function inCircles(edges: readonly Edge[]): readonly Edge[] {
 function offences(sources: readonly Source[], isBound: (path: string) => boolean, rule: RegExp): string[] {
   return sources
     .filter(({ path }) => isBound(path))
-    .flatMap(({ path, text }) => text.split('\n').flatMap((line, index) => (rule.test(line) ? [`src/${path}:${index + 1}: ${line.trim()}`] : [])));
+    .flatMap(({ path, text }) =>
+      text.split('\n').flatMap((line, index) => (rule.test(line) ? [`src/${path}:${index + 1}: ${line.trim()}`] : [])),
+    );
 }
 
 /** Comments may speak of clocks. Lines stay where they are, so that an offence can be found. */
 function withoutComments(text: string): string {
-  return text.replace(/\/\*[\s\S]*?\*\//g, (comment) => comment.replace(/[^\n]/g, '')).replace(/(^|[\s;{}(,])\/\/.*$/gm, '$1');
+  return text
+    .replace(/\/\*[\s\S]*?\*\//g, (comment) => comment.replace(/[^\n]/g, ''))
+    .replace(/(^|[\s;{}(,])\/\/.*$/gm, '$1');
 }

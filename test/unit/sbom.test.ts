@@ -14,22 +14,37 @@ describe('npm run sbom', function () {
   this.timeout(60_000);
 
   it('names every package that the program runs with, with its version and its hash, and no other', () => {
-    const bom = JSON.parse(execFileSync('npm', ['run', '--silent', 'sbom'], { encoding: 'utf8', maxBuffer: 64 * 2 ** 20 }));
+    const bom = JSON.parse(
+      execFileSync('npm', ['run', '--silent', 'sbom'], { encoding: 'utf8', maxBuffer: 64 * 2 ** 20 }),
+    );
     const { version } = JSON.parse(readFileSync('package.json', 'utf8'));
     expect([bom.bomFormat, bom.metadata.component.purl]).to.deep.equal(['CycloneDX', `pkg:npm/seqsvr@${version}`]);
     expect(bom.metadata.component.name).to.equal('seqsvr');
-    const components = bom.components as { 'bom-ref': string; name: string; version: string; hashes?: unknown[]; licenses?: unknown[] }[];
+    const components = bom.components as {
+      'bom-ref': string;
+      name: string;
+      version: string;
+      hashes?: unknown[];
+      licenses?: unknown[];
+    }[];
     const named = components.map(({ name, version }) => `${name}@${version}`);
     expect(new Set(named)).to.deep.equal(reachable());
-    for (const { name, hashes, licenses } of components) expect([hashes?.length, (licenses?.length ?? 0) > 0], name).to.deep.equal([1, true]);
+    for (const { name, hashes, licenses } of components)
+      expect([hashes?.length, (licenses?.length ?? 0) > 0], name).to.deep.equal([1, true]);
     const refs = new Set(components.map((component) => component['bom-ref']));
-    for (const { dependsOn } of bom.dependencies as { dependsOn: string[] }[]) for (const ref of dependsOn) expect(refs.has(ref), ref).to.equal(true);
+    for (const { dependsOn } of bom.dependencies as { dependsOn: string[] }[])
+      for (const ref of dependsOn) expect(refs.has(ref), ref).to.equal(true);
   });
 });
 
-/** What is reached from package.json's dependencies, found in the lockfile as Node finds it: in the nearest folder above. */
+/**
+ * What is reached from package.json's dependencies, found in the lockfile as Node finds it: in the nearest folder
+ * above.
+ */
 function reachable(): Set<string> {
-  const { packages } = JSON.parse(readFileSync('package-lock.json', 'utf8')) as { readonly packages: Readonly<Record<string, Locked>> };
+  const { packages } = JSON.parse(readFileSync('package-lock.json', 'utf8')) as {
+    readonly packages: Readonly<Record<string, Locked>>;
+  };
   const seen = new Set<string>();
   const found = new Set<string>();
   const visit = (path: string): void => {

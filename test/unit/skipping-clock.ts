@@ -6,7 +6,10 @@ interface Timer {
   readonly cancel: () => void;
 }
 
-/** The clock of this machine, for tests with real sockets; a test can skip time that nobody wants to wait for, and count the timers. */
+/**
+ * The clock of this machine, for tests with real sockets; a test can skip time that nobody wants to wait for, and count
+ * the timers.
+ */
 export class SkippingClock implements Clock {
   #skippedMs = 0;
   readonly #timers = new Set<Timer>();
@@ -48,7 +51,9 @@ export class SkippingClock implements Clock {
   async elapse(byMs: number): Promise<void> {
     const untilMs = this.nowMs() + byMs;
     for (;;) {
-      const [next] = [...this.#timers].filter(({ atMs }) => atMs <= untilMs).sort((one, other) => one.atMs - other.atMs);
+      const [next] = [...this.#timers]
+        .filter(({ atMs }) => atMs <= untilMs)
+        .sort((one, other) => one.atMs - other.atMs);
       if (next === undefined) break;
       this.#skippedMs += Math.max(0, next.atMs - this.nowMs());
       this.#fire(next);

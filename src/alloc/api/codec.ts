@@ -66,12 +66,20 @@ export type ManyRequest = wire.ReserveManyRequest | wire.SettleManyRequest | wir
 
 const NO_BYTES = new Uint8Array();
 
-const DECODERS: { readonly [Type in OperationType]: <Counter>(request: Requests[Type], counter: Counter) => OperationOf<Type, Counter> } = {
+const DECODERS: {
+  readonly [Type in OperationType]: <Counter>(request: Requests[Type], counter: Counter) => OperationOf<Type, Counter>;
+} = {
   next: ({ count, floor }, counter) => ({ type: 'next', counter, count: count === 0 ? 1 : count, floor }),
   current: ({ floor }, counter) => ({ type: 'current', counter, floor }),
   advance: ({ to }, counter) => ({ type: 'advance', counter, to }),
   reserve: ({ id, floor }, counter) => ({ type: 'reserve', counter, id: bytesOf(id), floor }),
-  settle: ({ id, seq, cancel }, counter) => ({ type: 'settle', counter, id: bytesOf(id), seq: unlessZero(seq), cancel }),
+  settle: ({ id, seq, cancel }, counter) => ({
+    type: 'settle',
+    counter,
+    id: bytesOf(id),
+    seq: unlessZero(seq),
+    cancel,
+  }),
   stable: ({ after, waitMs, token }, counter) => ({
     type: 'stable',
     counter,
@@ -88,8 +96,16 @@ const SETTLE_OUTCOMES = {
 };
 
 /** Encodes every field as absent, whatever the response's type. */
-const EMPTY_ITEM = { ...wire.ReserveResponse.decode(NO_BYTES), ...wire.SettleResponse.decode(NO_BYTES), ...wire.StableResponse.decode(NO_BYTES) };
-const MANY_RESPONSES = { reserve: wire.ReserveManyResponse, settle: wire.SettleManyResponse, stable: wire.StableManyResponse };
+const EMPTY_ITEM = {
+  ...wire.ReserveResponse.decode(NO_BYTES),
+  ...wire.SettleResponse.decode(NO_BYTES),
+  ...wire.StableResponse.decode(NO_BYTES),
+};
+const MANY_RESPONSES = {
+  reserve: wire.ReserveManyResponse,
+  settle: wire.SettleManyResponse,
+  stable: wire.StableManyResponse,
+};
 
 /** Returns the handlers of all operations, by the names that their methods have in SEQ_SERVICE. */
 export function handlersOfOperations<Handler>(handlerOf: (type: OperationType) => Handler): Record<string, Handler> {
@@ -107,7 +123,9 @@ export function handlersOfMany<Handler>(handlerOf: (type: ManyType) => Handler):
 }
 
 /** Wraps a handler whose codec delivers a SeqError in place of an invalid request. */
-export function rejectInvalid<Request extends object, Response>(answer: (request: Request, context: CallContext) => Response) {
+export function rejectInvalid<Request extends object, Response>(
+  answer: (request: Request, context: CallContext) => Response,
+) {
   return (request: Request | SeqError, context: CallContext): Response => {
     if (request instanceof SeqError) throw request;
     return answer(request, context);
@@ -120,13 +138,23 @@ export function decodeOperation<Type extends OperationType, Counter>(
   request: Requests[Type],
   node: Locator<Counter>,
 ): OperationOf<Type, Counter> {
-  return checked<Type, Counter>(DECODERS[type](request, locateName(nameOf(request), callerVersionFromWire(request.routingVersion), node)));
+  return checked<Type, Counter>(
+    DECODERS[type](request, locateName(nameOf(request), callerVersionFromWire(request.routingVersion), node)),
+  );
 }
 
-/** Decodes the items of ReserveMany, SettleMany or StableMany. An invalid item yields its error. Throws INVALID_ARGUMENT. */
-export function decodeMany<Counter>(type: ManyType, request: ManyRequest, node: Locator<Counter>): (OperationOf<ManyType, Counter> | SeqError)[] {
+/**
+ * Decodes the items of ReserveMany, SettleMany or StableMany. An invalid item yields its error. Throws
+ * INVALID_ARGUMENT.
+ */
+export function decodeMany<Counter>(
+  type: ManyType,
+  request: ManyRequest,
+  node: Locator<Counter>,
+): (OperationOf<ManyType, Counter> | SeqError)[] {
   const { items, routingVersion } = request;
-  if (items.length > BATCH_ITEMS_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${BATCH_ITEMS_MAX} items, got ${items.length}`);
+  if (items.length > BATCH_ITEMS_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${BATCH_ITEMS_MAX} items, got ${items.length}`);
   const waitMs = 'waitMs' in request ? request.waitMs : 0;
   return items.map((item) => {
     try {
@@ -143,7 +171,12 @@ export function areValid<Item>(items: readonly (Item | SeqError)[]): items is It
 }
 
 /** Decodes one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
-export function operationAt<Counter>(node: Locator<Counter>, frame: OpsFrame, index: number, located?: Counter): Operation<Counter> | SeqError {
+export function operationAt<Counter>(
+  node: Locator<Counter>,
+  frame: OpsFrame,
+  index: number,
+  located?: Counter,
+): Operation<Counter> | SeqError {
   try {
     const counter = located ?? node.locate(frame.keys?.at(index) ?? frame.uids.big(index), frame.routingVersion);
     return checked<OperationType, Counter>(decodeColumns(frame, index, counter));
@@ -158,12 +191,22 @@ function decodeColumns<Counter>(frame: OpsFrame, index: number, counter: Counter
   const count = counts?.low(index) ?? 1;
   const floor = floors?.bigFor(index) ?? 0n;
   const id = reservationIds?.latin1At(index) ?? '';
-  if (kind === OP_KIND.plain) return count === 0 ? { type: 'current', counter, floor } : { type: 'next', counter, count, floor };
+  if (kind === OP_KIND.plain)
+    return count === 0 ? { type: 'current', counter, floor } : { type: 'next', counter, count, floor };
   if (kind === OP_KIND.reserve && count === 1) return { type: 'reserve', counter, id, floor };
   if (kind === OP_KIND.settle && count === 0)
-    return { type: 'settle', counter, id, seq: unlessZero(settleSeqs?.big(index)), cancel: (cancels?.low(index) ?? 0) !== 0 };
+    return {
+      type: 'settle',
+      counter,
+      id,
+      seq: unlessZero(settleSeqs?.big(index)),
+      cancel: (cancels?.low(index) ?? 0) !== 0,
+    };
   if (kind === OP_KIND.stable && count === 0) return { type: 'stable', counter, after: 0n, waitMs: 0 };
-  throw new SeqError('INVALID_ARGUMENT', `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`,
+  );
 }
 
 /** Returns the uid or the key of a request, or `undefined` if it has neither. */
@@ -173,7 +216,11 @@ export function nameOf(request: UnaryRequest): bigint | string | undefined {
 }
 
 /** Finds the counter that a request names. Throws like decodeOperation(). */
-export function locateName<Counter>(name: bigint | string | undefined, known: Version, node: Locator<Counter>): Counter {
+export function locateName<Counter>(
+  name: bigint | string | undefined,
+  known: Version,
+  node: Locator<Counter>,
+): Counter {
   if (name === undefined) throw new SeqError('INVALID_ARGUMENT', 'a request must have a uid or a key, got neither');
   return node.locate(typeof name === 'string' ? Buffer.from(name) : name, known);
 }
@@ -186,7 +233,14 @@ export function encodeResult(result: Result, { routing, routingDelta }: RoutingU
     case 'current':
       return { seq: result.seq, exact: result.exact, epoch, routing, routingDelta } satisfies wire.CurrentResponse;
     case 'reserved':
-      return { seq: result.seq, lastsMs: result.lastsMs, epoch, routing, routingDelta, error: undefined } satisfies wire.ReserveResponse;
+      return {
+        seq: result.seq,
+        lastsMs: result.lastsMs,
+        epoch,
+        routing,
+        routingDelta,
+        error: undefined,
+      } satisfies wire.ReserveResponse;
     case 'settled':
       return {
         outcome: SETTLE_OUTCOMES[result.outcome],
@@ -198,7 +252,16 @@ export function encodeResult(result: Result, { routing, routingDelta }: RoutingU
       } satisfies wire.SettleResponse;
     case 'stability': {
       const { stable, latest, latestStableInMs, token = 0n } = result;
-      return { stable, latest, latestStableInMs, token, epoch, routing, routingDelta, error: undefined } satisfies wire.StableResponse;
+      return {
+        stable,
+        latest,
+        latestStableInMs,
+        token,
+        epoch,
+        routing,
+        routingDelta,
+        error: undefined,
+      } satisfies wire.StableResponse;
     }
     default:
       return unreachable(result);
@@ -218,14 +281,23 @@ export function decodeBatch<Counter>(request: BatchRequest, node: Locator<Counte
   const names = namesOf(request);
   const { length } = names;
   const noun = 'keys' in request ? 'key' : 'uid';
-  if (length > UIDS_PER_REQUEST_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
+  if (length > UIDS_PER_REQUEST_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
   if (floors.length !== 0 && floors.length !== length)
-    throw new SeqError('INVALID_ARGUMENT', `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`,
+    );
   const known = callerVersionFromWire(request.routingVersion);
   return (from: number, to: number): (OperationOf<'next', Counter> | SeqError)[] =>
     names.slice(from, to).map((name, at) => {
       try {
-        return checked<'next', Counter>({ type: 'next', counter: locateName(name, known, node), count: 1, floor: floors[from + at] ?? 0n });
+        return checked<'next', Counter>({
+          type: 'next',
+          counter: locateName(name, known, node),
+          count: 1,
+          floor: floors[from + at] ?? 0n,
+        });
       } catch (error) {
         return refusalOf(error);
       }
@@ -241,11 +313,15 @@ export function encodeItems(items: readonly BatchItem[], version: Version | unde
   return encodeBatch({ items: items.map(toWire) });
 }
 
-/** Does encodeItems() for the response of ReserveMany, SettleMany or StableMany. encodeBatch() adds its routing fields. */
+/**
+ * Does encodeItems() for the response of ReserveMany, SettleMany or StableMany. encodeBatch() adds its routing fields.
+ */
 export function encodeMany(type: ManyType, outcomes: readonly Outcome[], version: Version | undefined): Uint8Array {
   const items = outcomes.map((outcome) => ({
     ...EMPTY_ITEM,
-    ...(outcome instanceof SeqError ? { error: errorToDetail(outcome, version) } : encodeResult(outcome, NO_ROUTING_UPDATE)),
+    ...(outcome instanceof SeqError
+      ? { error: errorToDetail(outcome, version) }
+      : encodeResult(outcome, NO_ROUTING_UPDATE)),
   }));
   return MANY_RESPONSES[type].encode({ items, ...NO_ROUTING_UPDATE }).finish();
 }

@@ -130,7 +130,12 @@ export class ExchangeStream {
 
   get underWay(): UnderWay {
     const pauseCount = Number(this.#isYielding) + Number(this.#cancelCooldown !== undefined);
-    return { frames: this.#pending.size, pausedStreams: pauseCount, fullStreams: Number(this.#isFull), spans: this.#spans.size };
+    return {
+      frames: this.#pending.size,
+      pausedStreams: pauseCount,
+      fullStreams: Number(this.#isFull),
+      spans: this.#spans.size,
+    };
   }
 
   /** Ends the stream with an error status. Any error but a SeqError is a bug, whose details are not sent. */
@@ -145,7 +150,9 @@ export class ExchangeStream {
   /** Serves a frame of a sampled trace inside a span that lasts until its last operation is answered. */
   #onTracedFrame(frame: OpsFrame | SeqError, tracing: Tracing): void {
     if (frame instanceof SeqError || frame.traceparent === '') return this.#onFrame(frame);
-    const span = tracing.startServerSpan('seqsvr.v1.SeqService/Exchange', frame.traceparent, { 'seqsvr.operation_count': frame.opCount });
+    const span = tracing.startServerSpan('seqsvr.v1.SeqService/Exchange', frame.traceparent, {
+      'seqsvr.operation_count': frame.opCount,
+    });
     if (span === undefined || this.#spans.has(frame.id)) return this.#onFrame(frame);
     this.#spans.set(frame.id, span);
     tracing.within(span, () => this.#onFrame(frame));
@@ -174,7 +181,8 @@ export class ExchangeStream {
   }
 
   #admit(frame: OpsFrame, now: Instant): void {
-    if (this.#pending.has(frame.id)) return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${frame.id} was sent again before it was answered`));
+    if (this.#pending.has(frame.id))
+      return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${frame.id} was sent again before it was answered`));
     const { node, stats, waitForTable, isStrict, quota } = this.#options;
     stats.frameCount += 1;
     stats.opCount += frame.opCount;
@@ -183,7 +191,15 @@ export class ExchangeStream {
     const context: WaitContext = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isClosed };
     const { id, opCount, routingVersion } = frame;
     if (frame.acknowledge === true) this.#acknowledges = true;
-    const state: FrameState = { id, opCount, routingVersion, context, startMs: now.monoMs, confirmed: undefined, partCount: 0 };
+    const state: FrameState = {
+      id,
+      opCount,
+      routingVersion,
+      context,
+      startMs: now.monoMs,
+      confirmed: undefined,
+      partCount: 0,
+    };
     const overQuota = quota?.refusal(frame.opCount, now.monoMs);
     if (overQuota !== undefined) {
       stats.overQuotaCount += frame.opCount;
@@ -319,7 +335,10 @@ export class ExchangeStream {
     stats.answeredCount += frames.reply.answerCount;
     if (frames.reply.answerCount > 0) stats.replies.add(clock.nowMs() - state.startMs);
     const { id, opCount, routingVersion } = state;
-    const route = routingUpdateFor(node.routing, isNewer(this.#sentVersion, routingVersion) ? this.#sentVersion : routingVersion);
+    const route = routingUpdateFor(
+      node.routing,
+      isNewer(this.#sentVersion, routingVersion) ? this.#sentVersion : routingVersion,
+    );
     if (route !== undefined && node.table !== undefined) this.#sentVersion = node.table.version;
     if (this.#stream.write(frames.reply.encode({ id, opCount, route }))) return;
     this.#isFull = true;
@@ -333,7 +352,13 @@ export class ExchangeStream {
 
   #resume(): void {
     if (this.#isClosed) return;
-    if (!this.#isFull && !this.#isYielding && this.#cancelCooldown === undefined && this.#heldCount < FRAMES_PENDING_MAX) this.#stream.resume();
+    if (
+      !this.#isFull &&
+      !this.#isYielding &&
+      this.#cancelCooldown === undefined &&
+      this.#heldCount < FRAMES_PENDING_MAX
+    )
+      this.#stream.resume();
   }
 
   #onEnd(): void {

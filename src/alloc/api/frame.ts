@@ -7,7 +7,14 @@ import type { SectionId, Slot } from '../../model/ids.js';
 import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
 import type { Result, Stability } from '../../model/operation.js';
 import type { Version } from '../../model/version.js';
-import { encodeOpsReply, MESSAGE_SCRATCH, OP_KIND, type OperationError, type OpsFrame, RESULT_KIND } from '../../rpc/codec/exchange.js';
+import {
+  encodeOpsReply,
+  MESSAGE_SCRATCH,
+  OP_KIND,
+  type OperationError,
+  type OpsFrame,
+  RESULT_KIND,
+} from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, type TextColumn } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { errorToDetail } from '../../rpc/status.js';
@@ -16,12 +23,21 @@ import type { AllocNode } from '../node.js';
 import type { Confirmed } from '../types.js';
 import { NO_ROUTING_UPDATE, operationAt, type RoutingUpdate } from './codec.js';
 import { FREE_COUNT_MAX } from './limits.js';
-import { PENDING_OPS_MAX, type Outcome, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
+import {
+  PENDING_OPS_MAX,
+  type Outcome,
+  roomOf,
+  SLOW_OPS_PER_TURN,
+  SlowPath,
+  type WaitingOp,
+} from './pending-operations.js';
 
 const TWO_32 = 2 ** 32;
 /** Stands for a missing floor. It is below every counter. */
 const NO_FLOOR = -1;
-/** A reserve, settle or stable that succeeds costs this fraction of another slow operation, which may build an error. */
+/**
+ * A reserve, settle or stable that succeeds costs this fraction of another slow operation, which may build an error.
+ */
 const STABILITY_OP_COST = 1 / 8;
 const NONE_WAITING: readonly WaitingOp[] = [];
 const NO_FAILURES = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 0])) as Record<ErrorCode, number>;
@@ -162,8 +178,10 @@ export class FrameServer {
     const hot = this.#hotCounters;
     let sink = 0;
     for (let index = from; index < end; index++) sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekHeader() ?? 0;
-    for (let index = from; index < end; index++) WORD_INDEXES[index] = countersAt(hot, SECTIONS[index] ?? -1)?.peekPage(SLOTS[index] ?? 0) ?? 0;
-    for (let index = from; index < end; index++) sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekWord(WORD_INDEXES[index] ?? 0) ?? 0;
+    for (let index = from; index < end; index++)
+      WORD_INDEXES[index] = countersAt(hot, SECTIONS[index] ?? -1)?.peekPage(SLOTS[index] ?? 0) ?? 0;
+    for (let index = from; index < end; index++)
+      sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekWord(WORD_INDEXES[index] ?? 0) ?? 0;
     this.prefetchSink ^= sink;
   }
 
@@ -181,7 +199,8 @@ export class FrameServer {
       const located = section < 0 ? undefined : { section, slot, key: frame.keys?.latin1At(index) };
       slowPath ??= new SlowPath({ node, now, confirmed, waitingMax: PENDING_OPS_MAX - this.#pendingCount });
       const outcome = slowPath.serve(index, operationAt(node, frame, index, located));
-      slowCount += outcome === undefined || outcome instanceof SeqError || isPlain(frame, index) ? 1 : STABILITY_OP_COST;
+      slowCount +=
+        outcome === undefined || outcome instanceof SeqError || isPlain(frame, index) ? 1 : STABILITY_OP_COST;
       if (outcome !== undefined) this.reply.add(index, outcome, node.table?.version);
       index += 1;
     }
@@ -204,7 +223,12 @@ export class FrameServer {
       const section = (SECTIONS[index] ?? -1) as SectionId;
       const slot = (SLOTS[index] ?? 0) as Slot;
       const counters = countersAt(hot, section);
-      if (counters === undefined || count > FREE_COUNT_MAX || (confirmed !== undefined && !this.#isConfirmed(confirmed, section))) break;
+      if (
+        counters === undefined ||
+        count > FREE_COUNT_MAX ||
+        (confirmed !== undefined && !this.#isConfirmed(confirmed, section))
+      )
+        break;
       const { defaultLow, defaultHigh } = counters;
       let floor = NO_FLOOR;
       if (floorIndex === index && floors !== undefined) {
@@ -286,7 +310,8 @@ export class ReplyBuilder {
   }
 
   begin(): void {
-    if (this.#hasDetails) for (const column of Object.values(this.#details)) column.words.fill(0, 0, 2 * this.#answerCount);
+    if (this.#hasDetails)
+      for (const column of Object.values(this.#details)) column.words.fill(0, 0, 2 * this.#answerCount);
     this.#hasDetails = false;
     this.#hasTokens = false;
     this.#answerCount = 0;
@@ -322,7 +347,11 @@ export class ReplyBuilder {
         this.#putDetails(RESULT_KIND[outcome.outcome], 0);
         return this.#addSeq(index, outcome.seq, outcome);
       case 'stability':
-        this.#putDetails(outcome.stable === undefined ? RESULT_KIND.stableUnknown : RESULT_KIND.stable, outcome.latestStableInMs, outcome);
+        this.#putDetails(
+          outcome.stable === undefined ? RESULT_KIND.stableUnknown : RESULT_KIND.stable,
+          outcome.latestStableInMs,
+          outcome,
+        );
         return this.#addSeq(index, outcome.latest, outcome);
       default:
         return unreachable(outcome);
@@ -363,7 +392,9 @@ export class ReplyBuilder {
         epoch: epoch ?? 0,
         epochs: epoch === undefined ? this.#epochColumn() : undefined,
         seqs: SEQS,
-        details: this.#hasDetails ? { ...this.#details, tokens: this.#hasTokens ? this.#details.tokens : undefined } : undefined,
+        details: this.#hasDetails
+          ? { ...this.#details, tokens: this.#hasTokens ? this.#details.tokens : undefined }
+          : undefined,
         inexact: this.#inexact,
         errors: this.#errors,
         routing: route.routing,

@@ -151,7 +151,8 @@ export class AdvanceLimiter {
     if (count > rangeMax) {
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `this AllocSvr hands out at most ${rangeMax} numbers at once (limits.rangeMax), got ${count}: split the request`,
+        `this AllocSvr hands out at most ${rangeMax} numbers at once (limits.rangeMax), got ${count}: ` +
+          'split the request',
       );
     }
     return this.#limited(allocator, slot, () => allocator.take(slot, count));
@@ -166,7 +167,8 @@ export class AdvanceLimiter {
     // Above SEQ_MAX the allocator throws a more precise error.
     if (to <= SEQ_MAX && to - seq > BigInt(advanceMax)) {
       const rule = `this AllocSvr advances a counter by at most ${advanceMax} at a time (limits.advanceMax)`;
-      const cure = advanceMax < ADVANCE_MAX ? 'advance in smaller steps, or raise the limit' : 'advance in smaller steps';
+      const cure =
+        advanceMax < ADVANCE_MAX ? 'advance in smaller steps, or raise the limit' : 'advance in smaller steps';
       throw new SeqError('INVALID_ARGUMENT', `${rule}: it stands at ${seq}, got ${to}; ${cure}`);
     }
     return this.#limited(allocator, slot, () => allocator.advance(slot, to));
@@ -190,7 +192,11 @@ export class AdvanceLimiter {
     const sectionWaitMs = section?.waitMs(nowMs) ?? 0;
     if (sectionWaitMs > 0) {
       const what = `section ${allocator.section} stands at ${topBefore}`;
-      throw this.#refusal(what, `${sectionLiftPerSecond} numbers a second (limits.sectionLiftPerSecond)`, sectionWaitMs);
+      throw this.#refusal(
+        what,
+        `${sectionLiftPerSecond} numbers a second (limits.sectionLiftPerSecond)`,
+        sectionWaitMs,
+      );
     }
     const answer = advance();
     uid?.take(Number(allocator.current(slot).seq - seqBefore));
@@ -200,7 +206,9 @@ export class AdvanceLimiter {
 
   #refusal(what: string, limit: string, waitMs: number): SeqError {
     this.refusedCount += 1;
-    const message = `${what} and has advanced by more than ${limit}: take up to ${FREE_COUNT_MAX} at a time, wait, or raise the limit`;
+    const message =
+      `${what} and has advanced by more than ${limit}: ` +
+      `take up to ${FREE_COUNT_MAX} at a time, wait, or raise the limit`;
     return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: Math.min(waitMs, RETRY_AFTER_MAX_MS) });
   }
 

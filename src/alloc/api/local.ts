@@ -43,12 +43,16 @@ export class LocalOwner {
   }
 
   /** Returns `undefined` and changes nothing if the operation must be forwarded. Its key and id are valid text. */
-  tryServe<Type extends OperationType>(operation: OperationOf<Type, Uid | string>, now?: Instant): Results[Type] | undefined {
+  tryServe<Type extends OperationType>(
+    operation: OperationOf<Type, Uid | string>,
+    now?: Instant,
+  ): Results[Type] | undefined {
     const { node, isStrict, stats } = this.#options;
     const { table } = node;
     const name: Uid | string = operation.counter;
     // The client checks a reader's cursor. An advance is rare, and its limits must count it only once.
-    if (isStrict || table === undefined || operation.type === 'stable' || operation.type === 'advance') return undefined;
+    if (isStrict || table === undefined || operation.type === 'stable' || operation.type === 'advance')
+      return undefined;
     const isKey = typeof name === 'string';
     if (isKey ? !this.#servesKeys(table) : !contains(table.geometry, name)) return undefined;
     const counter = node.locate(isKey ? Buffer.from(name) : name, table.version);
@@ -64,8 +68,8 @@ export class LocalOwner {
   }
 
   /**
-   * Does tryServe() for a `next` of the valid key in [from, to), and returns the last number. In the usual case it takes
-   * the fast path of FrameServer, and creates no string, object or bigint.
+   * Does tryServe() for a `next` of the valid key in [from, to), and returns the last number. In the usual case it
+   * takes the fast path of FrameServer, and creates no string, object or bigint.
    */
   takeKey({ bytes, from, to }: KeyBytes, count: number, now: Instant): number | bigint | undefined {
     const { node, isStrict, stats } = this.#options;
@@ -78,8 +82,10 @@ export class LocalOwner {
     const slot = (keySlot % slotsPerSection) as Slot;
     const counters = node.sections.hotCounters[section];
     if (counters === undefined || !node.isServingAt(now)) return undefined;
-    const distance = count <= FREE_COUNT_MAX && counters.defaultHigh < SAFE_HIGH_MAX ? counters.take(slot, count, NO_FLOOR) : -1;
-    if (distance < 0) return this.tryServe({ type: 'next', counter: bytes.toString('utf8', from, to), count, floor: 0n }, now)?.last;
+    const distance =
+      count <= FREE_COUNT_MAX && counters.defaultHigh < SAFE_HIGH_MAX ? counters.take(slot, count, NO_FLOOR) : -1;
+    if (distance < 0)
+      return this.tryServe({ type: 'next', counter: bytes.toString('utf8', from, to), count, floor: 0n }, now)?.last;
     node.stability.stamp(section, slot);
     node.executor.handedOutCount += count;
     stats.opCount += 1;
@@ -91,7 +97,9 @@ export class LocalOwner {
   /** Only the home set of the set map counts keys, even if a restore has brought back the slots of another set. */
   #servesKeys(table: RoutingTable): boolean {
     const keySet = keySetOf(this.#options.node.routing.sets);
-    return servedKeySlotsOf(table) !== undefined && (keySet === undefined || keySet.firstUid === table.geometry.firstUid);
+    return (
+      servedKeySlotsOf(table) !== undefined && (keySet === undefined || keySet.firstUid === table.geometry.firstUid)
+    );
   }
 
   #execute(operation: LocatedOperation, now = this.#options.clock.now()): Result | undefined {

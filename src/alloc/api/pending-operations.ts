@@ -73,7 +73,8 @@ export class SlowPath {
     } catch (error) {
       const refusal = refusalOf(error);
       // An open section may reject one uid and serve the next, so its errors are not shared.
-      if (node.sections.at(request.counter.section)?.isOpen !== true) (this.#refusals ??= new Map()).set(request.counter.section, refusal);
+      if (node.sections.at(request.counter.section)?.isOpen !== true)
+        (this.#refusals ??= new Map()).set(request.counter.section, refusal);
       return refusal;
     }
   }
@@ -179,7 +180,9 @@ interface BatchOptions<Type extends OperationType> {
 type OutcomeOf<Type extends OperationType> = Results[Type] | SeqError;
 
 /** Returns a result or an error for each request, in order. Returns a promise only if some must wait. */
-export function serveBatch<Type extends OperationType>(options: BatchOptions<Type>): OutcomeOf<Type>[] | Promise<OutcomeOf<Type>[]> {
+export function serveBatch<Type extends OperationType>(
+  options: BatchOptions<Type>,
+): OutcomeOf<Type>[] | Promise<OutcomeOf<Type>[]> {
   const { node, clock, requests, context, confirmed } = options;
   const now = clock.now();
   const refusal = node.guard.refusalAt(now);
@@ -216,7 +219,8 @@ export async function serveBatchInTurns<Type extends OperationType, Part>(
   const parts: Part[] = [];
   for (let from = 0; from < itemCount; from += BATCH_UIDS_PER_TURN) {
     if (from > 0) await workQueue.yield();
-    if (options.context.isCancelled()) throw new SeqError('ABORTED', `the caller cancelled after ${from} of ${itemCount} items`, { definite: false });
+    if (options.context.isCancelled())
+      throw new SeqError('ABORTED', `the caller cancelled after ${from} of ${itemCount} items`, { definite: false });
     const requests = requestsOf(from, Math.min(itemCount, from + BATCH_UIDS_PER_TURN));
     parts.push(partOf(await serveBatch<Type>({ ...options, requests })));
   }
@@ -229,5 +233,7 @@ export function roomOf(waiting: readonly WaitingOp[]): number {
 }
 
 export function tooManyPending(): SeqError {
-  return new SeqError('RESOURCE_EXHAUSTED', 'too many stream operations are already waiting', { retryAfterMs: FULL_RETRY_AFTER_MS });
+  return new SeqError('RESOURCE_EXHAUSTED', 'too many stream operations are already waiting', {
+    retryAfterMs: FULL_RETRY_AFTER_MS,
+  });
 }

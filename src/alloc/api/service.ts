@@ -9,7 +9,14 @@ import { type Cost, costOf, type ManyType, type OperationType, RANGE_COUNT_MAX }
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
 import { quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
-import { alarmsToWire, callerVersionFromWire, disarm, setMapToWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
+import {
+  alarmsToWire,
+  callerVersionFromWire,
+  disarm,
+  setMapToWire,
+  versionFromWire,
+  versionToWire,
+} from '../../rpc/codec/model.js';
 import { encodeBatch, type WatchServerStream, withRoutingTable } from '../../rpc/codec/seq-service.js';
 import {
   AdminServiceService,
@@ -115,7 +122,16 @@ export class AllocService {
     this.#adminStatus = options.adminStatus;
     this.#frames = new FrameServer(options.node);
     const { failedCounts } = this.#frames.reply;
-    const counts = { streamCount: 0, frameCount: 0, opCount: 0, keyOpCount: 0, watchCount: 0, lateOpCount: 0, overQuotaCount: 0, answeredCount: 0 };
+    const counts = {
+      streamCount: 0,
+      frameCount: 0,
+      opCount: 0,
+      keyOpCount: 0,
+      watchCount: 0,
+      lateOpCount: 0,
+      overQuotaCount: 0,
+      answeredCount: 0,
+    };
     this.#stats = { ...counts, failedCounts, replies: new DurationCounts() };
     this.local = new LocalOwner({ ...options, stats: this.#stats });
     this.#watchers = new Watchers({ node: options.node, clock: options.clock, stats: this.#stats });
@@ -132,13 +148,17 @@ export class AllocService {
       { definition: SEQ_SERVICE, implementation: this.#seqHandlers(handlers) },
       {
         definition: { getRoute: withRoutingTable(RouteServiceService.getRoute, 1) },
-        implementation: { getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>((request) => this.#getRoute(request)) },
+        implementation: {
+          getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>((request) => this.#getRoute(request)),
+        },
       },
       {
         definition: AdminServiceService,
         implementation: {
           getStatus: handlers.unary<GetStatusRequest, GetStatusResponse>(() => this.status()),
-          disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) => disarm(this.#alarms, request)),
+          disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) =>
+            disarm(this.#alarms, request),
+          ),
         },
       },
     ];
@@ -185,7 +205,11 @@ export class AllocService {
       pendingOps: this.#frames.pendingCount,
       watches: this.#stats.watchCount,
       versionWaiters: this.#tableWaiterCount,
-      workQueue: this.#workQueue.waitingCount + this.#frameQueue.waitingCount + this.#cooldownQueue.waitingCount + this.#unaryQueue.waitingCount,
+      workQueue:
+        this.#workQueue.waitingCount +
+        this.#frameQueue.waitingCount +
+        this.#cooldownQueue.waitingCount +
+        this.#unaryQueue.waitingCount,
       leakedStreams: this.#stats.streamCount - this.#streams.size,
     };
     return sumUnderWay([own, this.#node.underWay, ...[...this.#streams].map((exchange) => exchange.underWay)]);
@@ -198,7 +222,8 @@ export class AllocService {
   #seqHandlers(handlers: Handlers): Service['implementation'] {
     const single = (type: OperationType) =>
       rejectInvalid((request: UnaryRequest, context) => {
-        if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf({ type, count: 'count' in request ? Math.max(1, request.count) : 1 }));
+        if (this.#quotas !== undefined)
+          this.charge(context.quotaKey, costOf({ type, count: 'count' in request ? Math.max(1, request.count) : 1 }));
         if (typeof nameOf(request) === 'string') this.#stats.keyOpCount += 1;
         return this.#afterTable(request, context, () => this.#serve(type, request, context));
       });
@@ -263,16 +288,27 @@ export class AllocService {
 
   #serve(type: OperationType, request: UnaryRequest, context: CallContext): object | Promise<object> {
     const decoded = decodeOperation(type, request, this.#node);
-    const operation = type === 'advance' ? { ...decoded, counter: { ...decoded.counter, origin: originOf(request, context) } } : decoded;
+    const operation =
+      type === 'advance'
+        ? { ...decoded, counter: { ...decoded.counter, origin: originOf(request, context) } }
+        : decoded;
     const operations = () => [operation];
-    const serve = () => this.#confirmIfStrict(request, operations, context, (confirmed) => this.#node.serve(operation, context, confirmed));
+    const serve = () =>
+      this.#confirmIfStrict(request, operations, context, (confirmed) =>
+        this.#node.serve(operation, context, confirmed),
+      );
     const wait = this.#watchers.longPoll([operation], context);
-    return andThen(wait === undefined ? serve() : wait.then(serve), (result) => encodeResult(result, this.#routingUpdateFor(request.routingVersion)));
+    return andThen(wait === undefined ? serve() : wait.then(serve), (result) =>
+      encodeResult(result, this.#routingUpdateFor(request.routingVersion)),
+    );
   }
 
   #nextMany(request: BatchRequest, context: WaitContext): Buffer | Promise<Buffer> {
     const items = { itemCount: namesOf(request).length, requestsOf: decodeBatch(request, this.#node) };
-    return this.#serveBatch<'next'>(request, context, { ...items, partOf: (outcomes) => encodeItems(outcomes, this.#node.table?.version) });
+    return this.#serveBatch<'next'>(request, context, {
+      ...items,
+      partOf: (outcomes) => encodeItems(outcomes, this.#node.table?.version),
+    });
   }
 
   #many(type: ManyType, request: ManyRequest, context: WaitContext): Buffer | Promise<Buffer> {
@@ -294,10 +330,13 @@ export class AllocService {
     const decodeAll = () => items.requestsOf(0, items.itemCount);
     const parts = this.#confirmIfStrict<Uint8Array[]>(request, decodeAll, context, (confirmed) => {
       const options = { node: this.#node, clock: this.#clock, context, confirmed };
-      if (items.itemCount > BATCH_UIDS_PER_TURN) return serveBatchInTurns(items, { ...options, workQueue: this.#workQueue });
+      if (items.itemCount > BATCH_UIDS_PER_TURN)
+        return serveBatchInTurns(items, { ...options, workQueue: this.#workQueue });
       return andThen(serveBatch<Type>({ ...options, requests: decodeAll() }), (outcomes) => [items.partOf(outcomes)]);
     });
-    return andThen(parts, (encoded) => Buffer.concat([...encoded, encodeBatch(this.#routingUpdateFor(request.routingVersion))]));
+    return andThen(parts, (encoded) =>
+      Buffer.concat([...encoded, encodeBatch(this.#routingUpdateFor(request.routingVersion))]),
+    );
   }
 
   /** Answers a unary call. If its caller knows of a newer table, that is about to arrive, so the call waits briefly. */
@@ -306,7 +345,8 @@ export class AllocService {
     context: WaitContext,
     answer: () => Response | Promise<Response>,
   ): Response | Promise<Response> {
-    const tableWait = heardVersion === undefined ? undefined : this.#waitForTable(versionFromWire(heardVersion), context);
+    const tableWait =
+      heardVersion === undefined ? undefined : this.#waitForTable(versionFromWire(heardVersion), context);
     const answered = tableWait === undefined ? answer() : tableWait.then(answer);
     return answered instanceof Promise ? this.#unaryQueue.paced(answered) : answered;
   }
@@ -318,7 +358,8 @@ export class AllocService {
   /** Returns `undefined` if the table has already arrived or too many calls are waiting. */
   #waitForTable(version: Version, context: WaitContext): Promise<void> | undefined {
     const { routing } = this.#node;
-    if (isSame(version, NO_VERSION) || !routing.isBehind(version) || this.#tableWaiterCount >= TABLE_WAITERS_MAX) return undefined;
+    if (isSame(version, NO_VERSION) || !routing.isBehind(version) || this.#tableWaiterCount >= TABLE_WAITERS_MAX)
+      return undefined;
     const limitMs = Math.min(TABLE_WAIT_MAX_MS, context.deadlineMs - this.#clock.nowMs());
     this.#tableWaiterCount += 1;
     return routing.waitForVersion(version, limitMs).finally(() => (this.#tableWaiterCount -= 1));
@@ -327,7 +368,10 @@ export class AllocService {
   #getRoute(request: GetRouteRequest): GetRouteResponse {
     if (this.#node.table === undefined) throw starting('this AllocSvr has no routing table yet');
     const { sets } = this.#node.routing;
-    return { ...this.#routingUpdateFor(request.routingVersion), sets: BigInt(sets.version) > request.setsVersion ? setMapToWire(sets) : undefined };
+    return {
+      ...this.#routingUpdateFor(request.routingVersion),
+      sets: BigInt(sets.version) > request.setsVersion ? setMapToWire(sets) : undefined,
+    };
   }
 
   #allocStatus(): AllocStatus {
@@ -362,7 +406,9 @@ export class AllocService {
     answer: (confirmed: Confirmed | undefined) => Answer | Promise<Answer>,
   ): Answer | Promise<Answer> {
     if (!this.#isStrict && !('strict' in request && request.strict)) return answer(undefined);
-    const sections = operations().flatMap((operation) => (operation instanceof SeqError ? [] : [operation.counter.section]));
+    const sections = operations().flatMap((operation) =>
+      operation instanceof SeqError ? [] : [operation.counter.section],
+    );
     return this.#node.confirm(new Set(sections), context).then(answer);
   }
 
@@ -374,10 +420,17 @@ export class AllocService {
 function originOf(request: UnaryRequest, { caller = '' }: CallContext): AdvanceOrigin {
   const name = nameOf(request);
   const requestedBy = ('requestedBy' in request ? request.requestedBy : undefined) ?? '';
-  return { counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`, who: caller, requestedBy: requestedBy.slice(0, REQUESTED_BY_MAX) };
+  return {
+    counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`,
+    who: caller,
+    requestedBy: requestedBy.slice(0, REQUESTED_BY_MAX),
+  };
 }
 
 /** Maps a value that may be a promise. An immediate value stays synchronous. */
-function andThen<Value, Result>(value: Value | Promise<Value>, map: (value: Value) => Result): Result | Promise<Result> {
+function andThen<Value, Result>(
+  value: Value | Promise<Value>,
+  map: (value: Value) => Result,
+): Result | Promise<Result> {
   return value instanceof Promise ? value.then(map) : map(value);
 }

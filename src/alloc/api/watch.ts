@@ -76,7 +76,11 @@ export class Watchers {
   readonly #due = new Set<Set<Watcher>>();
   #spread = { count: 0, lastAtMs: Number.NEGATIVE_INFINITY };
 
-  constructor({ node, clock, stats }: { readonly node: WatchedNode; readonly clock: Clock; readonly stats: { watchCount: number } }) {
+  constructor({
+    node,
+    clock,
+    stats,
+  }: { readonly node: WatchedNode; readonly clock: Clock; readonly stats: { watchCount: number } }) {
     this.#node = node;
     this.#clock = clock;
     this.#stats = stats;
@@ -115,12 +119,15 @@ export class Watchers {
   }
 
   /**
-   * Waits until one of the `stable` operations has news or cannot be served, or their time is up. Returns `undefined` if
-   * they need no wait. The caller then serves them. Rejects like add().
+   * Waits until one of the `stable` operations has news or cannot be served, or their time is up. Returns `undefined`
+   * if they need no wait. The caller then serves them. Rejects like add().
    */
   longPoll(operations: readonly LocatedOperation[], context: WaitContext): Promise<void> | undefined {
     const polls = operations.filter((operation) => operation.type === 'stable');
-    const deadlineMs = Math.min(this.#clock.nowMs() + (polls[0]?.waitMs ?? 0), context.deadlineMs - LONG_POLL_MARGIN_MS);
+    const deadlineMs = Math.min(
+      this.#clock.nowMs() + (polls[0]?.waitMs ?? 0),
+      context.deadlineMs - LONG_POLL_MARGIN_MS,
+    );
     const isOver = (poll: StableOperation, now: Instant): boolean => {
       if (context.isCancelled() || now.monoMs >= deadlineMs) return true;
       const answer = this.read(poll.counter, now);
@@ -134,7 +141,9 @@ export class Watchers {
         for (const watcher of watchers) this.delete(watcher);
         resolve();
       };
-      const watchers = polls.map((poll): Watcher => ({ counter: poll.counter, check: (now) => (isOver(poll, now) ? finish() : undefined) }));
+      const watchers = polls.map(
+        (poll): Watcher => ({ counter: poll.counter, check: (now) => (isOver(poll, now) ? finish() : undefined) }),
+      );
       for (const watcher of watchers) this.add(watcher);
       const cancelTimer = this.#clock.after(deadlineMs - this.#clock.nowMs(), finish);
     });
@@ -364,7 +373,8 @@ export class WatchStream {
   #report(watch: Watch, { stable, latest, latestStableInMs, epoch, token = 0n }: Stability, nowMs: number): void {
     const { node, watchers } = this.#options;
     const { section, slot } = watch.counter;
-    const hasOnlyJumped = stable === undefined && latest > watch.after && node.sections.at(section)?.current(slot).exact === false;
+    const hasOnlyJumped =
+      stable === undefined && latest > watch.after && node.sections.at(section)?.current(slot).exact === false;
     const isFirstSinceJump = hasOnlyJumped && latest !== watch.latest;
     if (isFirstSinceJump) watch.spreadMs = watchers.nextSpreadMs(nowMs);
     const spreadMs = hasOnlyJumped ? watch.spreadMs : 0;
@@ -449,5 +459,7 @@ function hasNews(watch: Watch, { stable = 0n, latest, token }: Stability, nowMs:
 }
 
 function tooManyWatches(holder: string, max: number): SeqError {
-  return new SeqError('RESOURCE_EXHAUSTED', `${holder} has at most ${max} watches`, { retryAfterMs: FULL_RETRY_AFTER_MS });
+  return new SeqError('RESOURCE_EXHAUSTED', `${holder} has at most ${max} watches`, {
+    retryAfterMs: FULL_RETRY_AFTER_MS,
+  });
 }

@@ -72,8 +72,8 @@ export interface SealedCounters extends CounterPages {
  *
  * An untouched uid uses no memory, because its curSeq is the default. The default is `base`, which is at or above every
  * number of earlier epochs. After a handoff it is the default of the previous owner's counters.
- * Invariant: default <= curSeq of every uid <= sharedMax <= maxSeq, and maxSeq is committed. The exception is a key slot
- * at or below its own ceiling, which the caller passes as `ownCeiling` once it is committed.
+ * Invariant: default <= curSeq of every uid <= sharedMax <= maxSeq, and maxSeq is committed. The exception is a key
+ * slot at or below its own ceiling, which the caller passes as `ownCeiling` once it is committed.
  *
  * A page is the unit of a handoff here. It covers one or several memory pages of HotCounters.
  */
@@ -112,7 +112,10 @@ export class SectionCounters {
     readonly mayBeSparse?: (() => boolean) | undefined;
   }) {
     const { uidCount, epoch = 0, ceilings, installed, isKeySection = false } = options;
-    assert(installed === undefined || (installed.isKeySection ?? false) === isKeySection, 'installed pages have the format of their section');
+    assert(
+      installed === undefined || (installed.isKeySection ?? false) === isKeySection,
+      'installed pages have the format of their section',
+    );
     this.#chosenFormat = isKeySection ? KEY_PAGES : undefined;
     this.#mayBeSparse = options.mayBeSparse;
     assert(options.base <= options.maxSeq, 'base <= maxSeq');
@@ -136,7 +139,9 @@ export class SectionCounters {
     return this.#maxSeq;
   }
 
-  /** The highest number handed out for any uid in this or an earlier epoch. At least `base` and the first own ceilings. */
+  /**
+   * The highest number handed out for any uid in this or an earlier epoch. At least `base` and the first own ceilings.
+   */
   get trueMax(): Seq {
     const { sharedMax } = this;
     return this.#ownMax > sharedMax ? this.#ownMax : sharedMax;
@@ -170,7 +175,10 @@ export class SectionCounters {
   }
 
   get #format(): PageFormat {
-    this.#chosenFormat ??= this.hot.residentCount * UIDS_PER_SPARSE_COUNTER <= this.uidCount && this.#mayBeSparse?.() ? SPARSE_UID_PAGES : UID_PAGES;
+    this.#chosenFormat ??=
+      this.hot.residentCount * UIDS_PER_SPARSE_COUNTER <= this.uidCount && this.#mayBeSparse?.()
+        ? SPARSE_UID_PAGES
+        : UID_PAGES;
     return this.#chosenFormat;
   }
 
@@ -203,7 +211,10 @@ export class SectionCounters {
     const cur = this.#curSeqAt(slot);
     const needed = cur + BigInt(count);
     if (needed > SEQ_MAX) {
-      throw new SeqError('OUT_OF_RANGE', `a counter ends at ${SEQ_MAX} (2^63-1): it stands at ${cur} and ${count} more were asked for`);
+      throw new SeqError(
+        'OUT_OF_RANGE',
+        `a counter ends at ${SEQ_MAX} (2^63-1): it stands at ${cur} and ${count} more were asked for`,
+      );
     }
     return needed as Seq;
   }
@@ -231,7 +242,10 @@ export class SectionCounters {
     const cur = this.#curSeqAt(slot);
     if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `a counter ends at ${SEQ_MAX} (2^63-1), got ${to}`);
     if (to - cur > ADVANCE_MAX)
-      throw new SeqError('INVALID_ARGUMENT', `a counter advances by at most ${ADVANCE_MAX} at a time: it stands at ${cur}, got ${to}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `a counter advances by at most ${ADVANCE_MAX} at a time: it stands at ${cur}, got ${to}`,
+      );
     return (to > cur ? to : cur) as Seq;
   }
 
@@ -250,7 +264,8 @@ export class SectionCounters {
   copyPage(page: number): CounterPage {
     assert(this.#isTouched(page), 'only a touched page is copied');
     const bytes =
-      this.#encoded?.get(page) ?? encodePage(this.#denseWordsOf(page) ?? { forEach: (visit) => this.#visitPage(page, visit) }, this.#format);
+      this.#encoded?.get(page) ??
+      encodePage(this.#denseWordsOf(page) ?? { forEach: (visit) => this.#visitPage(page, visit) }, this.#format);
     // The hash is kept until the next write, so that sealing after a copy hashes only what changed meanwhile.
     const hash = this.#cachedHashOf(page) ?? hashPage(bytes);
     this.#cacheHash(page, hash);
@@ -274,7 +289,8 @@ export class SectionCounters {
   }
 
   #cachedHashOf(page: number): Uint8Array | undefined {
-    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) if (this.hot.isChanged(at)) return undefined;
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++)
+      if (this.hot.isChanged(at)) return undefined;
     return this.#hashes?.get(page);
   }
 
@@ -285,7 +301,8 @@ export class SectionCounters {
   }
 
   #isTouched(page: number): boolean {
-    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) if (this.hot.isTouched(at)) return true;
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++)
+      if (this.hot.isTouched(at)) return true;
     return this.#encoded?.has(page) ?? false;
   }
 
@@ -298,7 +315,8 @@ export class SectionCounters {
     const firstSlot = page * this.#format.slotsPerPage;
     const narrow = (slot: number, low: number): void => visit(low, slot - firstSlot);
     const wide = (slot: number): void => visit(this.#distanceAt(slot), slot - firstSlot);
-    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) this.hot.visitPage(at, this.hot.isWide(at) ? wide : narrow);
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++)
+      this.hot.visitPage(at, this.hot.isWide(at) ? wide : narrow);
   }
 
   /** Returns the first memory page of a page, or the number of memory pages if the section ends before it. */

@@ -89,7 +89,9 @@ export class SlotWords {
   /** Returns the words of a page if it is dense. The view is valid until another page is written. */
   densePage(page: number): Uint32Array | undefined {
     const entry = this.entryOf(page);
-    return (entry & DENSE) === 0 ? undefined : this.words.subarray(entry >>> FLAG_BITS, (entry >>> FLAG_BITS) + SLOTS_PER_PAGE);
+    return (entry & DENSE) === 0
+      ? undefined
+      : this.words.subarray(entry >>> FLAG_BITS, (entry >>> FLAG_BITS) + SLOTS_PER_PAGE);
   }
 
   /** Makes an untouched page dense at once, for a caller that is about to fill it. */
@@ -154,7 +156,8 @@ export class SlotWords {
     if ((entry & DENSE) !== 0) {
       words.set(source.subarray(from, from + SLOTS_PER_PAGE), to);
     } else if (kind === DENSE) {
-      for (let at = from + 1; at < from + 2 * count; at += 2) words[to + ((source[at] ?? 0) & SLOT_MASK)] = source[at + 1] ?? 0;
+      for (let at = from + 1; at < from + 2 * count; at += 2)
+        words[to + ((source[at] ?? 0) & SLOT_MASK)] = source[at + 1] ?? 0;
       this.#residentCount += SLOTS_PER_PAGE - count;
     } else {
       words[to] = count;
@@ -189,7 +192,12 @@ export class HotCounters extends SlotWords {
   readonly defaultLow: number;
   readonly defaultHigh: number;
 
-  constructor(options: { readonly uidCount: number; readonly epoch: Epoch | 0; readonly defaultSeq: Seq; readonly top: Distance }) {
+  constructor(options: {
+    readonly uidCount: number;
+    readonly epoch: Epoch | 0;
+    readonly defaultSeq: Seq;
+    readonly top: Distance;
+  }) {
     super(options.uidCount);
     this.top = options.top;
     this.epoch = options.epoch;

@@ -32,8 +32,8 @@ interface OwnCeilingsOptions {
  * Decides which counters of a key section get a ceiling of their own, and when to raise it.
  *
  * The owner raises the shared ceiling only up to `cap`, which is SHARED_LEAD_RAISES raises above the ordinary counters.
- * The fast path ends halfway there, at `line`, so the counters that run ahead show themselves on the slow path. When too
- * many have done so, they are the ordinary ones, and the cap moves up.
+ * The fast path ends halfway there, at `line`, so the counters that run ahead show themselves on the slow path. When
+ * too many have done so, they are the ordinary ones, and the cap moves up.
  *
  * Safety needs only that ceilingOf() returns committed values. Everything else here decides the size of gaps.
  */
@@ -76,7 +76,10 @@ export class OwnCeilings {
     return [...this.#far.values()].reduce((most, { ceiling }) => max(most, ceiling), 0n);
   }
 
-  /** Records that a counter now stands at `seq`, and returns whether its raise is due. `skipped` is the step of an advance. */
+  /**
+   * Records that a counter now stands at `seq`, and returns whether its raise is due. `skipped` is the step of an
+   * advance.
+   */
   moved(slot: Slot, seq: bigint, skipped: bigint): boolean {
     const known = this.#far.get(slot);
     if (known === undefined && seq < this.#line) return false;
@@ -106,7 +109,9 @@ export class OwnCeilings {
     for (const [slot, { prealloc }] of this.#far) prealloc.sample({ trueMax: this.#seqOf(slot), nowMs });
   }
 
-  /** Returns the own ceilings to request, or `undefined` if none is due. The shared ceiling serves needs up to the cap. */
+  /**
+   * Returns the own ceilings to request, or `undefined` if none is due. The shared ceiling serves needs up to the cap.
+   */
   targets(waiters: Iterable<Need>): OwnCeiling[] | undefined {
     const needs = new Map<Slot, Seq>();
     for (const [slot, far] of this.#far) if (this.#isDue(far, this.#seqOf(slot))) needs.set(slot, NO_SEQ);
@@ -151,14 +156,21 @@ export class OwnCeilings {
     return max(this.#cap, end) - seq <= prealloc.lowWater;
   }
 
-  /** Forgets the counters that the line has passed. If there are too many, the line first passes all but the highest. */
+  /**
+   * Forgets the counters that the line has passed. If there are too many, the line first passes all but the highest.
+   */
   #forgetOrdinary(): void {
-    const heights = [...this.#far].map(([slot, { ceiling }]) => ({ slot, ceiling, height: max(ceiling, this.#seqOf(slot)) }));
+    const heights = [...this.#far].map(([slot, { ceiling }]) => ({
+      slot,
+      ceiling,
+      height: max(ceiling, this.#seqOf(slot)),
+    }));
     if (heights.length > 2 * this.#countMax) {
       const ordinary = heights.sort((one, other) => Number(other.height - one.height))[this.#countMax];
       this.#liftCap((ordinary?.height ?? 0n) + this.#lead);
     }
-    for (const { slot, ceiling, height } of heights) if (height < this.#line && ceiling <= this.#counters.maxSeq) this.#far.delete(slot);
+    for (const { slot, ceiling, height } of heights)
+      if (height < this.#line && ceiling <= this.#counters.maxSeq) this.#far.delete(slot);
   }
 
   #liftCap(to: bigint): void {

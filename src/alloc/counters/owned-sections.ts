@@ -57,7 +57,9 @@ export class OwnedSections {
   #unusedCount = 0n;
 
   /** `open` creates the allocator for one section of a range, with the previous owner's counters if there are any. */
-  constructor(options: { readonly open: (range: WindowRange, section: SectionId, installed: CounterPages | undefined) => SectionAllocator }) {
+  constructor(options: {
+    readonly open: (range: WindowRange, section: SectionId, installed: CounterPages | undefined) => SectionAllocator;
+  }) {
     this.#open = options.open;
   }
 
@@ -87,7 +89,8 @@ export class OwnedSections {
     const sections: SectionId[] = [];
     for (const range of this.#newWindows) {
       const end = range.handoff === undefined ? 0 : range.firstSection + range.sectionCount;
-      for (let section = range.firstSection; section < end; section++) if (this.#isAwaited(section, range)) sections.push(section);
+      for (let section = range.firstSection; section < end; section++)
+        if (this.#isAwaited(section, range)) sections.push(section);
     }
     return sections;
   }
@@ -116,10 +119,16 @@ export class OwnedSections {
     return this.#giveUp(this.#newWindows, 1);
   }
 
-  /** Gives up the unused sections of the changed windows that are leaving. Short gaps move with the sections around them. */
+  /**
+   * Gives up the unused sections of the changed windows that are leaving. Short gaps move with the sections around
+   * them.
+   */
   giveUpLeaving(): readonly IdleRange[] {
     const leaving = this.#newWindows.filter((range) => range.leaving);
-    return this.#giveUp(leaving, Math.min(SECTIONS_PER_WINDOW_BLOCK, Math.ceil(this.#allocators.size / USED_PER_GAP_SECTION)));
+    return this.#giveUp(
+      leaving,
+      Math.min(SECTIONS_PER_WINDOW_BLOCK, Math.ceil(this.#allocators.size / USED_PER_GAP_SECTION)),
+    );
   }
 
   /** Whether the section was given up but the newest table still assigns it to us. */
@@ -130,7 +139,9 @@ export class OwnedSections {
   /** Whether the newest table still assigns us part of a range that was given up. */
   holdsGivenUp(range: IdleRange): boolean {
     const next = this.#givenUp[firstAfter(this.#givenUp, range.firstSection)];
-    return next !== undefined && next.epoch === range.epoch && next.firstSection < range.firstSection + range.sectionCount;
+    return (
+      next !== undefined && next.epoch === range.epoch && next.firstSection < range.firstSection + range.sectionCount
+    );
   }
 
   /**
@@ -175,7 +186,9 @@ export class OwnedSections {
 
   /** Returns the open allocators in section order. */
   openAllocators(): SectionAllocator[] {
-    return [...this.#allocators.values()].filter(({ isOpen }) => isOpen).sort((one, other) => one.section - other.section);
+    return [...this.#allocators.values()]
+      .filter(({ isOpen }) => isOpen)
+      .sort((one, other) => one.section - other.section);
   }
 
   /**
@@ -187,7 +200,10 @@ export class OwnedSections {
     for (const section of keysIn(this.#allocators, added)) {
       const [range, epoch = 0] = [rangeAt(added, section), this.at(section)?.epoch];
       if (range !== undefined && range.epoch < epoch)
-        throw new SeqError('PROTOCOL', `a window for section ${section} at epoch ${range.epoch}, and it is open at epoch ${epoch}`);
+        throw new SeqError(
+          'PROTOCOL',
+          `a window for section ${section} at epoch ${range.epoch}, and it is open at epoch ${epoch}`,
+        );
     }
     return added;
   }
@@ -210,7 +226,10 @@ export class OwnedSections {
         allocator.learnMaxSeq(range.maxSeq);
         continue;
       }
-      assert(range === undefined || range.epoch > allocator.epoch, 'Within a generation, `epoch` and `routingVersion` never go back');
+      assert(
+        range === undefined || range.epoch > allocator.epoch,
+        'Within a generation, `epoch` and `routingVersion` never go back',
+      );
       this.#set(section, undefined);
       allocator.lose();
       lostCount += 1;
@@ -220,13 +239,20 @@ export class OwnedSections {
 
   #openAt(section: SectionId): SectionAllocator | undefined {
     const range = rangeAt(this.#windows, section);
-    if (range === undefined || this.#isOpened(section, range.epoch) || this.isGivenUp(section) || this.awaited(section) !== undefined)
+    if (
+      range === undefined ||
+      this.#isOpened(section, range.epoch) ||
+      this.isGivenUp(section) ||
+      this.awaited(section) !== undefined
+    )
       return undefined;
     return this.#openWith(range, section, undefined);
   }
 
   #isAwaited(section: SectionId, range: WindowRange): boolean {
-    return range.handoff !== undefined && range.handoff.epoch === range.epoch - 1 && !this.#isOpened(section, range.epoch);
+    return (
+      range.handoff !== undefined && range.handoff.epoch === range.epoch - 1 && !this.#isOpened(section, range.epoch)
+    );
   }
 
   #giveUp(windows: readonly WindowRange[], sectionCountMin: number): readonly IdleRange[] {
@@ -234,8 +260,12 @@ export class OwnedSections {
     const wanted = windows.filter(({ epoch, handoff }) => handoff?.epoch !== epoch - 1);
     if (wanted.length === 0) return [];
     const used = keysIn(this.#allocators, wanted);
-    const taken = [...used.map((firstSection) => ({ firstSection, sectionCount: 1 })), ...this.#givenUp].sort(bySection);
-    const idle = wanted.flatMap((range) => gapsIn(range, taken)).filter(({ sectionCount }) => sectionCount >= sectionCountMin);
+    const taken = [...used.map((firstSection) => ({ firstSection, sectionCount: 1 })), ...this.#givenUp].sort(
+      bySection,
+    );
+    const idle = wanted
+      .flatMap((range) => gapsIn(range, taken))
+      .filter(({ sectionCount }) => sectionCount >= sectionCountMin);
     this.#givenUp = [...this.#givenUp, ...idle].sort(bySection);
     return idle;
   }
@@ -261,7 +291,8 @@ export class OwnedSections {
   #firstLostEpoch(): Adoption['refused'] {
     for (const section of keysIn(this.#openedEpochs, this.#newWindows)) {
       const [range, epoch] = [rangeAt(this.#newWindows, section), this.#openedEpochs.get(section)];
-      if (range !== undefined && epoch !== undefined && range.epoch <= epoch && !this.#allocators.has(section)) return { section, epoch };
+      if (range !== undefined && epoch !== undefined && range.epoch <= epoch && !this.#allocators.has(section))
+        return { section, epoch };
     }
     return undefined;
   }
@@ -269,10 +300,12 @@ export class OwnedSections {
 
 /** Returns the map's keys that lie in `ranges`, which are in section order. It iterates over whichever is smaller. */
 export function keysIn(map: ReadonlyMap<SectionId, unknown>, ranges: readonly SectionRange[]): SectionId[] {
-  if (map.size < sectionCountIn(ranges)) return [...map.keys()].filter((section) => rangeAt(ranges, section) !== undefined);
+  if (map.size < sectionCountIn(ranges))
+    return [...map.keys()].filter((section) => rangeAt(ranges, section) !== undefined);
   const keys: SectionId[] = [];
   for (const { firstSection, sectionCount } of ranges) {
-    for (let section = firstSection; section < firstSection + sectionCount; section++) if (map.has(section)) keys.push(section);
+    for (let section = firstSection; section < firstSection + sectionCount; section++)
+      if (map.has(section)) keys.push(section);
   }
   return keys;
 }
@@ -312,7 +345,8 @@ function overlapsOf(range: IdleRange, windows: readonly WindowRange[]): IdleRang
     if (window === undefined || window.firstSection >= end) break;
     const from = Math.max(range.firstSection, window.firstSection);
     const to = Math.min(end, window.firstSection + window.sectionCount);
-    if (window.epoch === range.epoch) overlaps.push({ ...range, firstSection: from as SectionId, sectionCount: to - from });
+    if (window.epoch === range.epoch)
+      overlaps.push({ ...range, firstSection: from as SectionId, sectionCount: to - from });
   }
   return overlaps;
 }

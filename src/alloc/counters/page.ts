@@ -33,9 +33,19 @@ export interface PageFormat {
 }
 
 /** The format of uid sections that every release understands. */
-export const UID_PAGES: PageFormat = { domain: 'seqsvr counters 1', slotsPerPage: SLOTS_PER_PAGE, skip: 'zeros', sparseVarintsMax: 32 };
+export const UID_PAGES: PageFormat = {
+  domain: 'seqsvr counters 1',
+  slotsPerPage: SLOTS_PER_PAGE,
+  skip: 'zeros',
+  sparseVarintsMax: 32,
+};
 /** The format of key sections. A hash scatters keys, so that UID_PAGES would hold little but zeros. */
-export const KEY_PAGES: PageFormat = { domain: 'seqsvr key counters 1', slotsPerPage: 16 * SLOTS_PER_PAGE, skip: 'count', sparseVarintsMax: 2048 };
+export const KEY_PAGES: PageFormat = {
+  domain: 'seqsvr key counters 1',
+  slotsPerPage: 16 * SLOTS_PER_PAGE,
+  skip: 'count',
+  sparseVarintsMax: 2048,
+};
 
 /**
  * The format of a uid section with few counters, from cluster level SPARSE_PAGES_LEVEL. Random uids touch most pages of
@@ -49,7 +59,13 @@ export const SPARSE_UID_PAGES: PageFormat = {
 };
 export const SPARSE_PAGES_LEVEL = 3;
 
-export function formatOf({ isKeySection, isSparse }: { readonly isKeySection?: boolean; readonly isSparse?: boolean }): PageFormat {
+export function formatOf({
+  isKeySection,
+  isSparse,
+}: {
+  readonly isKeySection?: boolean;
+  readonly isSparse?: boolean;
+}): PageFormat {
   if (isKeySection) return KEY_PAGES;
   return isSparse ? SPARSE_UID_PAGES : UID_PAGES;
 }
@@ -66,7 +82,10 @@ export interface CounterPage {
 }
 
 /** Returns how many of a section's slots are on the given page. */
-export function slotCountOf({ uidCount, page }: { readonly uidCount: number; readonly page: number }, { slotsPerPage } = UID_PAGES): number {
+export function slotCountOf(
+  { uidCount, page }: { readonly uidCount: number; readonly page: number },
+  { slotsPerPage } = UID_PAGES,
+): number {
   return Math.max(0, Math.min(slotsPerPage, uidCount - page * slotsPerPage));
 }
 
@@ -143,7 +162,8 @@ export function hasMoreVarints(bytes: Uint8Array, limit: number): boolean {
  */
 export function checkPage(bytes: Uint8Array, slotCount: number, format = UID_PAGES): bigint {
   const slotBytesMax = VARINT_BYTES_MAX + Number(format.skip === 'count');
-  if (bytes.length > slotCount * slotBytesMax) throw protocolError(`a page of ${slotCount} counters has ${bytes.length} bytes`);
+  if (bytes.length > slotCount * slotBytesMax)
+    throw protocolError(`a page of ${slotCount} counters has ${bytes.length} bytes`);
   if (bytes.length > 0 && bytes.at(-1) === 0) throw protocolError('a page that ends with a counter at its default');
   let count = 0;
   let largest = 0;
@@ -214,11 +234,13 @@ class VarintReader {
     let scale = 1;
     for (let byte = 0x80; byte >= 0x80; scale *= 128) {
       const read = this.#bytes[this.#at++];
-      if (read === undefined || this.#at - from > VARINT_BYTES_MAX) throw protocolError('a page with a counter that does not end');
+      if (read === undefined || this.#at - from > VARINT_BYTES_MAX)
+        throw protocolError('a page with a counter that does not end');
       byte = read;
       value += (byte & 0x7f) * scale;
     }
-    if (this.#at - from > 1 && this.#bytes[this.#at - 1] === 0) throw protocolError('a page with a counter that is longer than it need be');
+    if (this.#at - from > 1 && this.#bytes[this.#at - 1] === 0)
+      throw protocolError('a page with a counter that is longer than it need be');
     return Number.isSafeInteger(value) ? value : this.#wide(from);
   }
 

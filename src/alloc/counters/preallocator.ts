@@ -19,7 +19,8 @@ const RECENT_MS = 10_000;
 const PEAK_HALF_LIFE_MS = 30_000;
 
 /**
- * Decides when and how far to raise one ceiling: the maxSeq of a section, or the own ceiling of a key. Pure: the caller passes the monotonic time.
+ * Decides when and how far to raise one ceiling: the maxSeq of a section, or the own ceiling of a key. Pure: the caller
+ * passes the monotonic time.
  *
  * The uids of a section share maxSeq but count independently, so only the highest counter, trueMax, uses up the window.
  */
@@ -34,7 +35,12 @@ export class Preallocator {
   #lowWater: bigint;
 
   /** `aheadMs` is how long one raise should last at the recent rate. */
-  constructor(options: { readonly raiseBy: bigint; readonly aheadMs: number; readonly trueMax: Seq; readonly nowMs: number }) {
+  constructor(options: {
+    readonly raiseBy: bigint;
+    readonly aheadMs: number;
+    readonly trueMax: Seq;
+    readonly nowMs: number;
+  }) {
     this.#aheadMs = options.aheadMs;
     this.#raiseBy = options.raiseBy < RAISE_AHEAD_MAX ? options.raiseBy : RAISE_AHEAD_MAX;
     this.#sampledSeq = options.trueMax;
@@ -69,7 +75,15 @@ export class Preallocator {
    * Returns the maxSeq to request, or `undefined` if the window is large enough or has reached SEQ_MAX. `needed` is the
    * highest number that a waiting call needs, and may be far beyond the window.
    */
-  target({ trueMax, maxSeq, needed }: { readonly trueMax: Seq; readonly maxSeq: Seq; readonly needed: Seq }): Seq | undefined {
+  target({
+    trueMax,
+    maxSeq,
+    needed,
+  }: {
+    readonly trueMax: Seq;
+    readonly maxSeq: Seq;
+    readonly needed: Seq;
+  }): Seq | undefined {
     if (needed <= maxSeq && maxSeq - trueMax > this.lowWater) return undefined;
     const from = needed > trueMax ? needed : trueMax;
     // Stay within the store's limit for one raise. ADVANCE_MAX and RANGE_COUNT_MAX keep `needed` within it.
@@ -137,5 +151,7 @@ export function hottest(sections: Iterable<Pick<SectionLoad, 'section' | 'callsP
     if (rounded > 0) loads.push({ section, callsPerSecond: rounded });
   }
   if (loads.length <= LOADS_MAX) return loads;
-  return loads.sort((one, other) => other.callsPerSecond - one.callsPerSecond || one.section - other.section).slice(0, LOADS_MAX);
+  return loads
+    .sort((one, other) => other.callsPerSecond - one.callsPerSecond || one.section - other.section)
+    .slice(0, LOADS_MAX);
 }

@@ -127,7 +127,8 @@ export class Raiser implements RaiseScheduler {
     const batch: RaiseRequest[] = [];
     let ceilingCount = 0;
     for (const allocator of this.#due) {
-      if (batch.length === RAISES_PER_REQUEST_MAX || ceilingCount + CEILINGS_PER_SECTION_MAX >= RAISES_PER_REQUEST_MAX) break;
+      if (batch.length === RAISES_PER_REQUEST_MAX || ceilingCount + CEILINGS_PER_SECTION_MAX >= RAISES_PER_REQUEST_MAX)
+        break;
       this.#due.delete(allocator);
       const to = allocator.takeRaise();
       if (to === undefined) continue;
@@ -144,7 +145,9 @@ export class Raiser implements RaiseScheduler {
     this.#requestCount += 1;
     try {
       const raises = batch.map(({ item }) => item);
-      const outcomes = await this.#traced(batch, () => this.#options.raise(raises, { timeoutMs: REQUEST_TIMEOUT_MS, signal }));
+      const outcomes = await this.#traced(batch, () =>
+        this.#options.raise(raises, { timeoutMs: REQUEST_TIMEOUT_MS, signal }),
+      );
       this.#failureCount = 0;
       this.#failures.reset();
       this.#settle(batch, outcomes, this.#clock.nowMs() - sentAtMs);
@@ -172,7 +175,13 @@ export class Raiser implements RaiseScheduler {
       const outcome = outcomes[index];
       if (outcome?.type === 'raised') {
         allocator.raised(outcome.maxSeq);
-        this.#options.observe({ type: 'maxSeqRaised', section: allocator.section, epoch: allocator.epoch, maxSeq: outcome.maxSeq, tookMs });
+        this.#options.observe({
+          type: 'maxSeqRaised',
+          section: allocator.section,
+          epoch: allocator.epoch,
+          maxSeq: outcome.maxSeq,
+          tookMs,
+        });
       } else if (outcome !== undefined && allocator.isOpen) {
         refused.push(allocator);
         this.#refuse(allocator, outcome.error);
@@ -194,9 +203,15 @@ export class Raiser implements RaiseScheduler {
   #retryLater(batch: readonly RaiseRequest[], error: SeqError): void {
     const allocators = batch.map(({ allocator }) => allocator);
     for (const allocator of allocators) allocator.raiseFailed();
-    const delayMs = backoffMs(this.#options.random, { attempt: this.#failureCount++, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS });
+    const delayMs = backoffMs(this.#options.random, {
+      attempt: this.#failureCount++,
+      baseMs: RETRY_BASE_MS,
+      maxMs: RETRY_MAX_MS,
+    });
     this.#resumeAfter(delayMs, allocators);
-    this.#failures.emit((leftOutCount) => this.#options.observe({ type: 'raiseFailed', sectionCount: batch.length, error, leftOutCount }));
+    this.#failures.emit((leftOutCount) =>
+      this.#options.observe({ type: 'raiseFailed', sectionCount: batch.length, error, leftOutCount }),
+    );
     this.#options.onError(error);
   }
 

@@ -4,7 +4,14 @@ import { SeqError } from '../../base/errors.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { OwnCeiling } from '../../model/ceilings.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
-import { type CounterPages, type CountersView, type CurrentSeq, type SealedCounters, sealedFrom, SectionCounters } from './counters.js';
+import {
+  type CounterPages,
+  type CountersView,
+  type CurrentSeq,
+  type SealedCounters,
+  sealedFrom,
+  SectionCounters,
+} from './counters.js';
 import type { HotCounters } from './hot-counters.js';
 import { type Need, OwnCeilings } from './own-ceilings.js';
 import { CallRate, DEFAULT_RAISE_AHEAD_MS, max, min, Preallocator } from './preallocator.js';
@@ -87,10 +94,30 @@ export class SectionAllocator {
   #dueAt = 0n;
 
   constructor(options: AllocatorOptions) {
-    const { uidCount, base, maxSeq, ceilings, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection, mayBeSparse, clock } = options;
+    const {
+      uidCount,
+      base,
+      maxSeq,
+      ceilings,
+      raiseBy,
+      raiseAheadMs = DEFAULT_RAISE_AHEAD_MS,
+      installed,
+      isKeySection,
+      mayBeSparse,
+      clock,
+    } = options;
     this.section = options.section;
     this.epoch = options.epoch;
-    this.#counters = new SectionCounters({ uidCount, base, maxSeq, ceilings, epoch: this.epoch, installed, isKeySection, mayBeSparse });
+    this.#counters = new SectionCounters({
+      uidCount,
+      base,
+      maxSeq,
+      ceilings,
+      epoch: this.epoch,
+      installed,
+      isKeySection,
+      mayBeSparse,
+    });
     this.#prealloc = new Preallocator({ raiseBy, aheadMs: raiseAheadMs, trueMax: base, nowMs: clock.nowMs() });
     this.#callRate = new CallRate(clock.nowMs());
     this.#clock = clock;
@@ -184,12 +211,28 @@ export class SectionAllocator {
    * check everything again. Rejects definitely with TIMEOUT at `deadlineMs`, or with RESOURCE_EXHAUSTED if
    * WAITERS_PER_SECTION_MAX calls are already waiting. Throws OUT_OF_RANGE.
    */
-  waitForWindow({ slot, count, deadlineMs }: { readonly slot: Slot; readonly count: number; readonly deadlineMs: number }): Promise<void> {
+  waitForWindow({
+    slot,
+    count,
+    deadlineMs,
+  }: {
+    readonly slot: Slot;
+    readonly count: number;
+    readonly deadlineMs: number;
+  }): Promise<void> {
     return this.#waitFor({ slot, needed: this.#counters.neededFor(slot, count) }, deadlineMs);
   }
 
   /** Waits until the window allows advance(slot, to), with the same outcomes as waitForWindow(). */
-  waitForAdvance({ slot, to, deadlineMs }: { readonly slot: Slot; readonly to: bigint; readonly deadlineMs: number }): Promise<void> {
+  waitForAdvance({
+    slot,
+    to,
+    deadlineMs,
+  }: {
+    readonly slot: Slot;
+    readonly to: bigint;
+    readonly deadlineMs: number;
+  }): Promise<void> {
     return this.#waitFor({ slot, needed: this.#counters.neededForAdvance(slot, to) }, deadlineMs);
   }
 
@@ -203,7 +246,11 @@ export class SectionAllocator {
       const leftMs = deadlineMs - this.#clock.nowMs();
       const cancel = this.#clock.after(Math.max(0, leftMs), () => {
         this.#waiters.delete(waiter);
-        reject(new SeqError('TIMEOUT', `max_seq of section ${this.section} was not raised to ${needed} in time`, { definite: true }));
+        reject(
+          new SeqError('TIMEOUT', `max_seq of section ${this.section} was not raised to ${needed} in time`, {
+            definite: true,
+          }),
+        );
       });
       const waiter: Waiter = {
         slot,
@@ -370,7 +417,10 @@ export class SectionAllocator {
     this.#setLimits();
   }
 
-  /** Call after the state, maxSeq, the low water or the cap changes. The number that makes a raise due must take the slow path. */
+  /**
+   * Call after the state, maxSeq, the low water or the cap changes. The number that makes a raise due must take the
+   * slow path.
+   */
   #setLimits(): void {
     this.#dueAt = this.#isCapped ? SEQ_MAX + 1n : this.maxSeq - this.#prealloc.lowWater;
     const slowFrom = this.#own === undefined ? this.#dueAt : min(this.#dueAt, this.#own.line);
@@ -421,5 +471,8 @@ export class SectionAllocator {
 /** The returned function gives `undefined` while the cluster level allows no own ceilings. */
 function ownCeilingsOpener(options: AllocatorOptions, counters: SectionCounters): () => OwnCeilings | undefined {
   const { ceilings, raiseBy, raiseAheadMs: aheadMs = DEFAULT_RAISE_AHEAD_MS, mayHaveCeilings, clock } = options;
-  return () => (ceilings !== undefined || mayHaveCeilings?.() ? new OwnCeilings({ counters, ceilings, raiseBy, aheadMs, clock }) : undefined);
+  return () =>
+    ceilings !== undefined || mayHaveCeilings?.()
+      ? new OwnCeilings({ counters, ceilings, raiseBy, aheadMs, clock })
+      : undefined;
 }

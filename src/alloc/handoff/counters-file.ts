@@ -12,7 +12,9 @@ import { CounterAssembler } from './receiver.js';
 const FILE = 'counters';
 /** Starts the header line, which continues with the cluster id and the AllocSvr's id. */
 const MAGIC = 'seqsvr counters 1';
-/** The file is written and read in pieces of about this size, each of which takes a few milliseconds to encode or check. */
+/**
+ * The file is written and read in pieces of about this size, each of which takes a few milliseconds to encode or check.
+ */
 const PIECE_BYTES = 32 * 1024;
 /** Computing a checksum is much faster, so it reads larger pieces. */
 const CHECKSUM_PIECE_BYTES = 1024 * 1024;
@@ -66,7 +68,10 @@ export class CountersFile implements SavedCounters {
     return written + SHA_BYTES;
   }
 
-  async load({ clusterId, uidCountOf }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedSection[] | { readonly refused: string }> {
+  async load({
+    clusterId,
+    uidCountOf,
+  }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedSection[] | { readonly refused: string }> {
     const path = join(this.#folder, FILE);
     let file: FileHandle | undefined;
     try {
@@ -118,7 +123,12 @@ function recordOf(sealed: SealedSection): Uint8Array {
   const { section, epoch, defaultSeq, trueMax, digest, holds } = sealed;
   const pages = [...sealed.touchedPages()].map((page) => {
     const { bytes } = sealed.copyPage(page);
-    return { section, page, isSparse: sealed.isSparse || undefined, counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) };
+    return {
+      section,
+      page,
+      isSparse: sealed.isSparse || undefined,
+      counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length),
+    };
   });
   return PullResponse.encode({
     pages,
@@ -138,7 +148,10 @@ function recordOf(sealed: SealedSection): Uint8Array {
 }
 
 /** Returns fewer bytes if the file ends first. */
-async function read(file: FileHandle, { at, length }: { readonly at: number; readonly length: number }): Promise<Buffer> {
+async function read(
+  file: FileHandle,
+  { at, length }: { readonly at: number; readonly length: number },
+): Promise<Buffer> {
   const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(length), 0, length, at);
   return buffer.subarray(0, bytesRead);
 }
@@ -147,25 +160,36 @@ async function read(file: FileHandle, { at, length }: { readonly at: number; rea
 async function hasValidChecksum(file: FileHandle, end: number): Promise<boolean> {
   if (end < 0) return false;
   const hash = createHash('sha256');
-  for (let at = 0; at < end; at += CHECKSUM_PIECE_BYTES) hash.update(await read(file, { at, length: Math.min(CHECKSUM_PIECE_BYTES, end - at) }));
+  for (let at = 0; at < end; at += CHECKSUM_PIECE_BYTES)
+    hash.update(await read(file, { at, length: Math.min(CHECKSUM_PIECE_BYTES, end - at) }));
   return hash.digest().equals(await read(file, { at: end, length: SHA_BYTES }));
 }
 
 /** Decodes the records in [start, end) after the checksum has passed. */
 async function readRecords(
   file: FileHandle,
-  { start, end, uidCountOf }: { readonly start: number; readonly end: number; readonly uidCountOf: (section: SectionId) => number },
+  {
+    start,
+    end,
+    uidCountOf,
+  }: { readonly start: number; readonly end: number; readonly uidCountOf: (section: SectionId) => number },
 ): Promise<readonly SealedSection[] | { readonly refused: string }> {
   const found: SealedSection[] = [];
   // `neededBytes` is the size of the next record, once its length has been read.
   for (let at = start, neededBytes = LENGTH_BYTES; at < end; ) {
     const piece = await read(file, { at, length: Math.min(end - at, Math.max(PIECE_BYTES, neededBytes)) });
-    if (piece.length < neededBytes) return { refused: `the file has an invalid record: it ends within the record at byte ${at}` };
-    for (let offset = 0; offset + LENGTH_BYTES <= piece.length; offset += neededBytes, at += neededBytes, neededBytes = LENGTH_BYTES) {
+    if (piece.length < neededBytes)
+      return { refused: `the file has an invalid record: it ends within the record at byte ${at}` };
+    for (
+      let offset = 0;
+      offset + LENGTH_BYTES <= piece.length;
+      offset += neededBytes, at += neededBytes, neededBytes = LENGTH_BYTES
+    ) {
       neededBytes = LENGTH_BYTES + piece.readUInt32LE(offset);
       if (offset + neededBytes > piece.length) break;
       try {
-        for (const sealed of sectionsIn(piece.subarray(offset + LENGTH_BYTES, offset + neededBytes), uidCountOf)) found.push(sealed);
+        for (const sealed of sectionsIn(piece.subarray(offset + LENGTH_BYTES, offset + neededBytes), uidCountOf))
+          found.push(sealed);
       } catch (error) {
         return { refused: `the file has an invalid record: ${messageOf(error)}` };
       }

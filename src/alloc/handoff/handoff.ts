@@ -17,7 +17,9 @@ import { WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
-const ALL_SECTIONS: readonly SectionRange[] = [{ firstSection: toSectionId(0), sectionCount: Number.POSITIVE_INFINITY }];
+const ALL_SECTIONS: readonly SectionRange[] = [
+  { firstSection: toSectionId(0), sectionCount: Number.POSITIVE_INFINITY },
+];
 
 interface HandoffCoordinatorOptions {
   readonly id: AllocId;
@@ -122,7 +124,11 @@ export class HandoffCoordinator {
    * Starts the handoffs of a newly adopted table. `epochOf` returns a section's epoch in that table, and `changed` has
    * the sections in which it may differ from the previous one.
    */
-  adopted({ incoming }: Pick<Assignment, 'incoming'>, epochOf: (section: SectionId) => Epoch, changed = ALL_SECTIONS): void {
+  adopted(
+    { incoming }: Pick<Assignment, 'incoming'>,
+    epochOf: (section: SectionId) => Epoch,
+    changed = ALL_SECTIONS,
+  ): void {
     this.sender.adopted(epochOf, changed);
     void this.#tryAll(this.#options.sections.awaitedSections());
     this.#receiver.expect(incoming, (section) => this.isInstalling(section));
@@ -226,12 +232,21 @@ export class HandoffCoordinator {
     const counters = found !== undefined && found.trueMax <= highestOf(base, ceilings) ? found : undefined;
     sections.install(section, epoch, counters);
     const allocator = sections.at(section);
-    if (allocator !== undefined && counters?.holds !== undefined) this.#options.installHolds?.(allocator, counters.holds);
+    if (allocator !== undefined && counters?.holds !== undefined)
+      this.#options.installHolds?.(allocator, counters.holds);
     // This epoch has opened, so nobody can use the retained counters any more.
     if (own !== undefined) this.sender.forget(section);
     const tookMs = clock.nowMs() - sinceMs;
     if (counters === undefined) observe({ type: 'handoffFellBack', section, epoch, from: handoff.from, tookMs });
-    else observe({ type: 'handoffInstalled', section, epoch, from: handoff.from, pageCount: [...counters.touchedPages()].length, tookMs });
+    else
+      observe({
+        type: 'handoffInstalled',
+        section,
+        epoch,
+        from: handoff.from,
+        pageCount: [...counters.touchedPages()].length,
+        tookMs,
+      });
     return 'opened';
   }
 }

@@ -40,7 +40,12 @@ export function holdsToWire({ grantMs, anyPlainMs, tracked, plain }: SectionHold
   return {
     grantMs,
     anyPlainMs,
-    tracked: tracked.map(({ slot, stable, waitMs, id }) => ({ slot, stable, waitMs, id: id === undefined ? undefined : Buffer.from(id, 'latin1') })),
+    tracked: tracked.map(({ slot, stable, waitMs, id }) => ({
+      slot,
+      stable,
+      waitMs,
+      id: id === undefined ? undefined : Buffer.from(id, 'latin1'),
+    })),
     plain: plain.map(({ waitMs, slots }) => ({ waitMs, slots: [...slots] })),
   };
 }
@@ -50,7 +55,12 @@ export function holdsFromWire({ grantMs, anyPlainMs, tracked, plain }: wire.Sect
   return {
     grantMs,
     anyPlainMs,
-    tracked: tracked.map(({ slot, stable, waitMs, id }) => ({ slot: slot as Slot, stable, waitMs, id: id?.toString('latin1') })),
+    tracked: tracked.map(({ slot, stable, waitMs, id }) => ({
+      slot: slot as Slot,
+      stable,
+      waitMs,
+      id: id?.toString('latin1'),
+    })),
     plain: plain.map(({ waitMs, slots }) => ({ waitMs, slots: slots as Slot[] })),
   };
 }

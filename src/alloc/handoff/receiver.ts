@@ -62,7 +62,12 @@ interface PullHandlers {
 }
 
 /** Pulls over one stream from the owner at `address`. Resolves when it ends, or rejects with a SeqError. */
-export type PullCounters = (address: string, wanted: readonly PullSection[], handlers: PullHandlers, signal: AbortSignal) => Promise<void>;
+export type PullCounters = (
+  address: string,
+  wanted: readonly PullSection[],
+  handlers: PullHandlers,
+  signal: AbortSignal,
+) => Promise<void>;
 
 interface HandoffReceiverOptions {
   readonly clock: Clock;
@@ -189,15 +194,23 @@ export class HandoffReceiver {
       count = Math.min(BATCH_SECTIONS_MAX, Math.max(BATCH_SECTIONS_MIN, fitting));
       attempt = sectionCount > 0 ? 0 : attempt + 1;
       // Back off, so that an owner that sends nothing useful is not polled in a tight loop.
-      if (attempt > 0) await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), this.#stopped.signal);
+      if (attempt > 0)
+        await sleep(
+          clock,
+          backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }),
+          this.#stopped.signal,
+        );
     }
     this.#sources.delete(address);
   }
 
-  /** Up to `count` sections of one owner whose counters are missing. Released ones go first, because nobody serves them. */
+  /**
+   * Up to `count` sections of one owner whose counters are missing. Released ones go first, because nobody serves them.
+   */
   #nextPull(address: string, { released }: Source, count: number): readonly Omit<PullSection, 'has'>[] {
     const missing: Omit<PullSection, 'has'>[] = [];
-    for (const [section, { handoff }] of released) if (missing.push({ section, epoch: handoff.epoch }) === count) return missing;
+    for (const [section, { handoff }] of released)
+      if (missing.push({ section, epoch: handoff.epoch }) === count) return missing;
     for (const { firstSection, sectionCount, epoch, fromAddress } of this.#incoming) {
       if (fromAddress !== address) continue;
       for (let offset = 0; offset < sectionCount; offset += 1) {
@@ -214,7 +227,9 @@ export class HandoffReceiver {
     return assembler?.epoch === epoch && assembler.isComplete;
   }
 
-  /** Pulls over one stream, and counts the sections that it completed. If it fails, the pages received so far are kept. */
+  /**
+   * Pulls over one stream, and counts the sections that it completed. If it fails, the pages received so far are kept.
+   */
   async #pullOnce(
     address: string,
     source: Source,
@@ -275,7 +290,8 @@ export class HandoffReceiver {
 
   /** Throws PROTOCOL if the trailer does not match the pages before it. */
   #addTrailer(seal: PulledTrailer, epoch: Epoch | undefined): void {
-    if (epoch === undefined) throw new SeqError('PROTOCOL', `received an unrequested trailer of section ${seal.section}`);
+    if (epoch === undefined)
+      throw new SeqError('PROTOCOL', `received an unrequested trailer of section ${seal.section}`);
     this.#assemble(seal.section, epoch, (assembler) => assembler.end(seal));
   }
 
@@ -284,7 +300,14 @@ export class HandoffReceiver {
     const { uidCountOf, isKeySection } = this.#options;
     const known = this.#assemblers.get(section);
     const assembler =
-      known?.epoch === epoch ? known : new CounterAssembler({ section, epoch, uidCount: uidCountOf(section), isKeySection: isKeySection?.(section) });
+      known?.epoch === epoch
+        ? known
+        : new CounterAssembler({
+            section,
+            epoch,
+            uidCount: uidCountOf(section),
+            isKeySection: isKeySection?.(section),
+          });
     this.#assemblers.set(section, assembler);
     try {
       act(assembler);
@@ -296,7 +319,9 @@ export class HandoffReceiver {
 
   #hashesOf(section: SectionId, epoch: Epoch): ReadonlyMap<number, Uint8Array> {
     const assembler = this.#assemblers.get(section);
-    return new Map(assembler?.epoch === epoch ? [...assembler.touchedPages()].map((page) => [page, assembler.hashOf(page)]) : []);
+    return new Map(
+      assembler?.epoch === epoch ? [...assembler.touchedPages()].map((page) => [page, assembler.hashOf(page)]) : [],
+    );
   }
 }
 
@@ -356,7 +381,8 @@ export class CounterAssembler implements SealedSection {
   /** Adds or replaces a page. Throws PROTOCOL if it is invalid. */
   add({ page, bytes: given, isSparse = false }: Omit<PulledPage, 'section'>): void {
     if (this.#trailer !== undefined) throw this.#protocolError(`page ${page} after the trailer`);
-    if (isSparse !== this.isSparse && (this.#pages.size > 0 || this.isKeySection)) throw this.#protocolError(`page ${page} in the wrong format`);
+    if (isSparse !== this.isSparse && (this.#pages.size > 0 || this.isKeySection))
+      throw this.#protocolError(`page ${page} in the wrong format`);
     this.isSparse = isSparse;
     const format = formatOf(this);
     const slotCount = slotCountOf({ uidCount: this.uidCount, page }, format);
@@ -371,15 +397,24 @@ export class CounterAssembler implements SealedSection {
   end(trailer: Trailer): void {
     const { defaultSeq, trueMax, digest, holds } = trailer;
     if (trailer.epoch !== this.epoch) throw this.#protocolError(`the trailer of epoch ${trailer.epoch}`);
-    const distanceMax = [...this.#pages.values()].reduce((max, page) => (page.distanceMax > max ? page.distanceMax : max), 0n);
-    if (defaultSeq + distanceMax > trueMax) throw this.#protocolError(`a counter ${defaultSeq + distanceMax} above its true maximum ${trueMax}`);
+    const distanceMax = [...this.#pages.values()].reduce(
+      (max, page) => (page.distanceMax > max ? page.distanceMax : max),
+      0n,
+    );
+    if (defaultSeq + distanceMax > trueMax)
+      throw this.#protocolError(`a counter ${defaultSeq + distanceMax} above its true maximum ${trueMax}`);
     const pages = [...this.#pages].sort(([one], [other]) => one - other);
     const found =
       pages.length === 0
         ? undefined
-        : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) }, formatOf(this));
-    if (found !== digest) throw this.#protocolError(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
-    if (holds !== undefined && !fitsCounters(holds, { uidCount: this.uidCount, trueMax })) throw this.#protocolError('a hold outside its counters');
+        : digestOf(
+            { defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) },
+            formatOf(this),
+          );
+    if (found !== digest)
+      throw this.#protocolError(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
+    if (holds !== undefined && !fitsCounters(holds, { uidCount: this.uidCount, trueMax }))
+      throw this.#protocolError('a hold outside its counters');
     this.#trailer = trailer;
   }
 

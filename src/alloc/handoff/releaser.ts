@@ -37,7 +37,10 @@ export interface ReleaseBatch {
   readonly idle: readonly IdleRange[];
 }
 
-/** Releases sections in sequential requests of at most BATCH_SECTIONS_MAX ranges, and retries each until the store answers. */
+/**
+ * Releases sections in sequential requests of at most BATCH_SECTIONS_MAX ranges, and retries each until the store
+ * answers.
+ */
 export class Releaser {
   readonly #options: ReleaserOptions;
   readonly #failures: EventThrottle;
@@ -90,10 +93,15 @@ export class Releaser {
     while (this.#waiting.length + this.#idle.length > 0 && !this.#abort.signal.aborted) {
       const batch = this.#nextBatch();
       const { isPastGrant } = this.#options;
-      const idle = batch.idle.map(({ base, ...range }) => ({ ...range, trueMax: base, ...optional('isQuiet', isPastGrant?.(range) || undefined) }));
+      const idle = batch.idle.map(({ base, ...range }) => ({
+        ...range,
+        trueMax: base,
+        ...optional('isQuiet', isPastGrant?.(range) || undefined),
+      }));
       const releases = [...idle, ...toRanges(batch.sealed, isPastGrant)].sort(bySection);
       // Stop retrying once the table no longer assigns us any of these sections.
-      const isOver = (): boolean => batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
+      const isOver = (): boolean =>
+        batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
       const outcome = await this.#retry((call) => this.#options.release(releases, call), isOver);
       if (outcome === undefined) continue;
       this.#options.observe({ type: 'sectionsReleased', ...outcome });
@@ -108,7 +116,10 @@ export class Releaser {
     this.#running = undefined;
   }
 
-  /** Fills one request from both queues in section order, so that released neighbours stay one range of the routing table. */
+  /**
+   * Fills one request from both queues in section order, so that released neighbours stay one range of the routing
+   * table.
+   */
   #nextBatch(): ReleaseBatch {
     let [idleCount, sealedCount] = [0, 0];
     while (idleCount + sealedCount < BATCH_SECTIONS_MAX) {
@@ -120,7 +131,10 @@ export class Releaser {
   }
 
   /** Retries until the store answers. Returns `undefined` after stop(), or once `isOver` returns true. */
-  async #retry<Answer>(request: (call: StoreCall) => Promise<Answer>, isOver: () => boolean): Promise<Answer | undefined> {
+  async #retry<Answer>(
+    request: (call: StoreCall) => Promise<Answer>,
+    isOver: () => boolean,
+  ): Promise<Answer | undefined> {
     const { clock, random, observe, onError } = this.#options;
     const { signal } = this.#abort;
     for (let attempt = 0; !signal.aborted && !isOver(); attempt++) {
@@ -141,9 +155,14 @@ export class Releaser {
 }
 
 /** Merges neighbouring sections into one range if their releases are equal and they hand off no counters. */
-export function toRanges(sealed: readonly SectionAllocator[], isPastGrant?: ReleaserOptions['isPastGrant']): ReleasedRun[] {
+export function toRanges(
+  sealed: readonly SectionAllocator[],
+  isPastGrant?: ReleaserOptions['isPastGrant'],
+): ReleasedRun[] {
   const ranges: ReleasedRun[] = [];
-  for (const { section, epoch, sharedMax: trueMax, digest, residentUidCount } of [...sealed].sort((one, other) => one.section - other.section)) {
+  for (const { section, epoch, sharedMax: trueMax, digest, residentUidCount } of [...sealed].sort(
+    (one, other) => one.section - other.section,
+  )) {
     const bounds = { firstSection: section, sectionCount: 1 };
     // A missing digest proves nothing, because counters may be withheld.
     const isQuiet = residentUidCount === 0 && isPastGrant?.(bounds);

@@ -8,7 +8,9 @@ import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from './limits.js
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
-/** Approximate size of one message. The successor checks a message in one turn, which should take about a millisecond. */
+/**
+ * Approximate size of one message. The successor checks a message in one turn, which should take about a millisecond.
+ */
 const CHUNK_BYTES = 16 * 1024;
 /** What a page or trailer counts beside its bytes, because its hash costs the successor as much as this many. */
 const ITEM_BYTES = 128;
@@ -16,11 +18,20 @@ const ITEM_BYTES = 128;
 /** A successor's request for counters. */
 export interface Pull {
   readonly allocId: AllocId;
-  readonly sections: readonly { readonly section: SectionId; readonly epoch: Epoch; readonly has: ReadonlyMap<number, Uint8Array> }[];
+  readonly sections: readonly {
+    readonly section: SectionId;
+    readonly epoch: Epoch;
+    readonly has: ReadonlyMap<number, Uint8Array>;
+  }[];
 }
 
 export interface CounterChunk {
-  readonly pages: readonly { readonly section: SectionId; readonly page: number; readonly bytes: Uint8Array; readonly isSparse?: boolean }[];
+  readonly pages: readonly {
+    readonly section: SectionId;
+    readonly page: number;
+    readonly bytes: Uint8Array;
+    readonly isSparse?: boolean;
+  }[];
   readonly sealed: readonly SealedSection[];
   readonly refused: readonly SectionId[];
 }
@@ -67,8 +78,8 @@ interface HandoffSenderOptions {
 
 /**
  * The owner's side of a handoff. For each batch of a pull, it copies the counters while still serving them, seals the
- * sections, releases them together, and then sends the changed pages and the digest. It retains sealed counters for a while in case the
- * successor's stream fails, and also offers the counters that a previous incarnation saved.
+ * sections, releases them together, and then sends the changed pages and the digest. It retains sealed counters for a
+ * while in case the successor's stream fails, and also offers the counters that a previous incarnation saved.
  */
 export class HandoffSender {
   readonly #options: HandoffSenderOptions;
@@ -94,7 +105,9 @@ export class HandoffSender {
 
   /** Whether the next epoch of some `unfetched` counters has begun, so that its owner is waiting for them. */
   get hasWaitingSuccessor(): boolean {
-    return this.#kept.size > this.#unclaimed.size && this.unfetched.some(({ section }) => !this.#unclaimed.has(section));
+    return (
+      this.#kept.size > this.#unclaimed.size && this.unfetched.some(({ section }) => !this.#unclaimed.has(section))
+    );
   }
 
   /** Counters that must outlive this process. Until the next epoch begins, a successor that has them may stop too. */
@@ -174,7 +187,8 @@ export class HandoffSender {
   /** Skips counters without a digest, which cannot be handed off. */
   #keptWhere(isWanted: (kept: Kept) => boolean): SealedSection[] {
     const wanted: SealedSection[] = [];
-    for (const kept of this.#kept.values()) if (isWanted(kept) && kept.sealed.digest !== undefined) wanted.push(kept.sealed);
+    for (const kept of this.#kept.values())
+      if (isWanted(kept) && kept.sealed.digest !== undefined) wanted.push(kept.sealed);
     return wanted;
   }
 

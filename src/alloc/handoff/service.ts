@@ -45,14 +45,21 @@ async function untilWritable(stream: EventEmitter): Promise<void> {
   const waits = new AbortController();
   const { signal } = waits;
   try {
-    await Promise.race([once(stream, 'drain', { signal }), once(stream, 'close', { signal }), once(stream, 'cancelled', { signal })]);
+    await Promise.race([
+      once(stream, 'drain', { signal }),
+      once(stream, 'close', { signal }),
+      once(stream, 'cancelled', { signal }),
+    ]);
   } finally {
     waits.abort();
   }
 }
 
 /** The gRPC client through which the successor `caller` pulls counters. */
-export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; readonly incarnation: string }): PullCounters {
+export function pullOver(
+  pool: ChannelPool,
+  caller: { readonly allocId: string; readonly incarnation: string },
+): PullCounters {
   return (address, wanted, handlers, signal) =>
     new Promise((resolve, reject) => {
       const sections = wanted.map(({ section, epoch, has }) => ({
@@ -72,7 +79,12 @@ export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; 
       stream.on('data', (response: PullResponse) => {
         try {
           handlers.onPages(
-            response.pages.map(({ section, page, counters, isSparse }) => ({ section: toSectionId(section), page, bytes: counters, isSparse })),
+            response.pages.map(({ section, page, counters, isSparse }) => ({
+              section: toSectionId(section),
+              page,
+              bytes: counters,
+              isSparse,
+            })),
           );
           handlers.onSealed(
             response.sealed.map((seal) => ({
@@ -86,7 +98,11 @@ export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; 
           );
         } catch (error) {
           stream.cancel();
-          end(error instanceof SeqError ? error : new SeqError('PROTOCOL', `received undecodable counters: ${String(error)}`, { cause: error }));
+          end(
+            error instanceof SeqError
+              ? error
+              : new SeqError('PROTOCOL', `received undecodable counters: ${String(error)}`, { cause: error }),
+          );
         }
       });
       stream.on('error', (error) => end(channel.errorOf(error as Parameters<typeof channel.errorOf>[0])));

@@ -115,7 +115,15 @@ export class LeaseKeeper {
     );
   }
 
-  #renewed({ attempt, sentAt, renewal }: { readonly attempt: number; readonly sentAt: Instant; readonly renewal: Renewal }): void {
+  #renewed({
+    attempt,
+    sentAt,
+    renewal,
+  }: {
+    readonly attempt: number;
+    readonly sentAt: Instant;
+    readonly renewal: Renewal;
+  }): void {
     if (this.#isStopped) return;
     const error = caught(() => this.#options.adopt(renewal));
     if (error !== undefined) return this.#failed(attempt, error);
@@ -137,7 +145,15 @@ export class LeaseKeeper {
     this.#options.onRenewed(renewal.lease);
   }
 
-  #take({ attempt, sentAt, leaseMs }: { readonly attempt: number; readonly sentAt: Instant; readonly leaseMs: number }): void {
+  #take({
+    attempt,
+    sentAt,
+    leaseMs,
+  }: {
+    readonly attempt: number;
+    readonly sentAt: Instant;
+    readonly leaseMs: number;
+  }): void {
     this.#lease = Lease.renewed({ sentAt, leaseMs });
     this.#leaseAttempt = attempt;
     const { renewEveryMs } = this.#options;
@@ -150,7 +166,8 @@ export class LeaseKeeper {
   #reportIfRegained(now: Instant): void {
     if (this.#isHeld || !this.isValidAt(now)) return;
     this.#isHeld = true;
-    if (this.#lostAtMs !== undefined) this.#options.observe({ type: 'leaseRegained', afterMs: now.monoMs - this.#lostAtMs });
+    if (this.#lostAtMs !== undefined)
+      this.#options.observe({ type: 'leaseRegained', afterMs: now.monoMs - this.#lostAtMs });
   }
 
   #failed(attempt: number, error: unknown): void {
@@ -160,7 +177,9 @@ export class LeaseKeeper {
     // A late failure must not disturb the timing of a newer attempt.
     if (attempt === this.#attempt) this.#sendAfter(this.#pace.retryAfterMs);
     const leftMs = this.leftMsAt(this.#clock.now());
-    this.#failures.emit((leftOutCount) => this.#options.observe({ type: 'renewalFailed', error, leftMs, leftOutCount }));
+    this.#failures.emit((leftOutCount) =>
+      this.#options.observe({ type: 'renewalFailed', error, leftMs, leftOutCount }),
+    );
     this.#options.onError(error);
   }
 

@@ -138,13 +138,22 @@ export class OwnershipConfirmer {
     return { calls, claims };
   }
 
-  async #run({ calls, claims }: { readonly calls: readonly WaitingCall[]; readonly claims: ReadonlySet<SectionEpoch> }): Promise<void> {
+  async #run({
+    calls,
+    claims,
+  }: {
+    readonly calls: readonly WaitingCall[];
+    readonly claims: ReadonlySet<SectionEpoch>;
+  }): Promise<void> {
     const sentAtMs = this.#clock.nowMs();
     const longestMs = calls.reduce((largest, { context }) => Math.max(largest, context.deadlineMs - sentAtMs), 1);
     this.#isInFlight = true;
     try {
       const requested = [...claims];
-      const answers = await this.#options.confirm(requested, { timeoutMs: Math.min(longestMs, ROUND_TIMEOUT_MAX_MS), signal: this.#abort.signal });
+      const answers = await this.#options.confirm(requested, {
+        timeoutMs: Math.min(longestMs, ROUND_TIMEOUT_MAX_MS),
+        signal: this.#abort.signal,
+      });
       const owned = new Set(requested.filter((_, index) => answers[index] === true));
       this.#failures.reset();
       this.#options.observe({
@@ -175,7 +184,11 @@ export class OwnershipConfirmer {
 /** The error is definite because no number was taken. The next round may succeed. */
 function unconfirmed(why: string, cause?: SeqError): SeqError {
   const retryAfterMs = cause?.retryAfterMs ?? FAILED_RETRY_AFTER_MS;
-  return new SeqError('UNAVAILABLE', `ownership was not confirmed by the StoreSvrs: ${why}`, { definite: true, retryAfterMs, cause });
+  return new SeqError('UNAVAILABLE', `ownership was not confirmed by the StoreSvrs: ${why}`, {
+    definite: true,
+    retryAfterMs,
+    cause,
+  });
 }
 
 /** A served section whose ownership is in doubt. */
@@ -240,7 +253,10 @@ export class SelfFence<Served extends Suspect> {
     this.#suspects.clear();
     if (suspects.length === 0) return;
     try {
-      const owned = await this.#options.confirm(suspects, { timeoutMs: CONFIRM_TIMEOUT_MS, signal: this.#abort.signal });
+      const owned = await this.#options.confirm(suspects, {
+        timeoutMs: CONFIRM_TIMEOUT_MS,
+        signal: this.#abort.signal,
+      });
       // Ignore sections that were sealed or lost while the request was in flight.
       const disowned = suspects.find(({ isOpen }, index) => owned[index] === false && isOpen);
       if (disowned !== undefined && !this.#abort.signal.aborted) this.#options.onDisowned(disowned);

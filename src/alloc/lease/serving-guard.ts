@@ -53,7 +53,10 @@ export class ServingGuard {
   refusalAt(now: Instant): SeqError | undefined {
     const reason = this.#reasonAt(now);
     if (reason === undefined) return undefined;
-    return new SeqError('UNAVAILABLE', `AllocSvr '${this.#options.id}' ${reason}`, { definite: true, retryAfterMs: RETRY_AFTER_MS });
+    return new SeqError('UNAVAILABLE', `AllocSvr '${this.#options.id}' ${reason}`, {
+      definite: true,
+      retryAfterMs: RETRY_AFTER_MS,
+    });
   }
 
   isServingAt(now: Instant): boolean {
@@ -171,7 +174,10 @@ export class ClockMonitor {
     const { observe, onAnomaly } = this.#options;
     for (const anomaly of anomalies) {
       if (anomaly.type === 'jump') observe({ type: 'clockJumped', kind: anomaly.kind, ms: Math.round(anomaly.ms) });
-      else this.#lags.emit((leftOutCount) => observe({ type: 'eventLoopLagged', ms: Math.round(anomaly.ms), leftOutCount }));
+      else
+        this.#lags.emit((leftOutCount) =>
+          observe({ type: 'eventLoopLagged', ms: Math.round(anomaly.ms), leftOutCount }),
+        );
     }
     if (anomalies.length > 0) onAnomaly();
   }

@@ -10,8 +10,8 @@ const WORDS_PER_ENTRY = 3;
 const DISTANCE_MAX = 2 ** 32 - 1;
 
 /**
- * Remembers which counters have handed out plain numbers that are not stable yet. Adding an entry costs a few writes and
- * no search, because the fast path adds one for every call.
+ * Remembers which counters have handed out plain numbers that are not stable yet. Adding an entry costs a few writes
+ * and no search, because the fast path adds one for every call.
  *
  * Entries are numbered from 1 and overwrite each other in a ring, which doubles while they are needed. Nothing is ever
  * deleted: a chain ends at the first entry whose bucket has expired. An entry that was overwritten too early may have
@@ -43,7 +43,12 @@ export class PlainLog {
 
   add(section: SectionId, slot: Slot): void {
     const entry = ++this.#count;
-    if (entry >= this.#fitsBelow || this.#newestBucket !== this.#timeline.current || section >= this.#sectionHeads.length) this.#prepare(section);
+    if (
+      entry >= this.#fitsBelow ||
+      this.#newestBucket !== this.#timeline.current ||
+      section >= this.#sectionHeads.length
+    )
+      this.#prepare(section);
     const words = this.#words;
     const chainHeads = this.#chainHeads;
     const sectionHeads = this.#sectionHeads;
@@ -62,7 +67,8 @@ export class PlainLog {
     for (let entry = this.#chainHeads[chainOf(section, slot)] ?? 0, step = 0; entry >= first; step++) {
       const at = this.#indexOf(entry);
       // Sections share the chain of a slot only if they are a multiple of 2^17 apart.
-      if (this.#isOverwritten(entry) || step === this.#chainMax || this.#words[at] === slot) return this.#bucketAt(entry);
+      if (this.#isOverwritten(entry) || step === this.#chainMax || this.#words[at] === slot)
+        return this.#bucketAt(entry);
       entry -= this.#words[at + 1] ?? 0;
     }
     return LONG_AGO;

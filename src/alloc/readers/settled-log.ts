@@ -60,7 +60,9 @@ export class SettledLog {
     this.#lateFlags[at] = Number(outcome === 'late');
     this.#idLengths[at] = id.length;
     if (id.length > INLINE_ID_BYTES) this.#longIds.set(at, id);
-    else for (let index = 0; index < id.length; index++) this.#idBytes[at * INLINE_ID_BYTES + index] = id.charCodeAt(index);
+    else
+      for (let index = 0; index < id.length; index++)
+        this.#idBytes[at * INLINE_ID_BYTES + index] = id.charCodeAt(index);
   }
 
   find({ address, id, chain }: ReservationName): Verdict | undefined {
@@ -77,6 +79,8 @@ export class SettledLog {
 
   #idAt(at: number): string | undefined {
     const length = this.#idLengths[at] ?? 0;
-    return length > INLINE_ID_BYTES ? this.#longIds.get(at) : this.#idBytes.toString('latin1', at * INLINE_ID_BYTES, at * INLINE_ID_BYTES + length);
+    return length > INLINE_ID_BYTES
+      ? this.#longIds.get(at)
+      : this.#idBytes.toString('latin1', at * INLINE_ID_BYTES, at * INLINE_ID_BYTES + length);
   }
 }

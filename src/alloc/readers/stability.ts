@@ -70,7 +70,12 @@ export interface SectionHolds {
   /** The wait for plain numbers that `plain` omits, because there were too many. */
   readonly anyPlainMs: number;
   /** The holds of each tracked counter, in order. A hold with an id is the reservation of the number after `stable`. */
-  readonly tracked: readonly { readonly slot: Slot; readonly stable: bigint | undefined; readonly waitMs: number; readonly id: string | undefined }[];
+  readonly tracked: readonly {
+    readonly slot: Slot;
+    readonly stable: bigint | undefined;
+    readonly waitMs: number;
+    readonly id: string | undefined;
+  }[];
   /** The counters with recent plain numbers, grouped by their wait. */
   readonly plain: readonly { readonly waitMs: number; readonly slots: readonly Slot[] }[];
 }
@@ -96,8 +101,8 @@ export interface StabilityStats {
  * pure. Three things hold a stable number back:
  *
  * - A reservation, until it is settled or expires.
- * - A plain number, until it expires. The hot path only logs its counter. A tracked counter remembers its last value, so
- *   it can tell later which numbers were plain. For any other counter, a recent entry in the log means "not known".
+ * - A plain number, until it expires. The hot path only logs its counter. A tracked counter remembers its last value,
+ *   so it can tell later which numbers were plain. For any other counter, a recent entry in the log means "not known".
  * - A recent grant of the section, because the numbers of earlier owners are unknown. A handoff replaces this wait by
  *   the holds of the previous owner.
  */
@@ -117,7 +122,13 @@ export class StabilityTracker {
   #plainHoldCount = 0;
   #inheritedPlainCount = 0;
   #lastSignal = 0;
-  readonly #counts = { reservedCount: 0, expiredCount: 0, droppedCount: 0, cancelledCount: 0, settledCounts: { inTime: 0, late: 0, unknown: 0 } };
+  readonly #counts = {
+    reservedCount: 0,
+    expiredCount: 0,
+    droppedCount: 0,
+    cancelledCount: 0,
+    settledCounts: { inTime: 0, late: 0, unknown: 0 },
+  };
 
   constructor(limits: StabilityLimits = {}) {
     this.#limits = { ...STABILITY_LIMITS, ...limits };
@@ -150,7 +161,8 @@ export class StabilityTracker {
     const track = this.#observe(source, claim.slot);
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
-    if (seq !== undefined) this.#add(track, new Reservation(name, { seq, bucket: this.timeline.current, at: now, lastsMs }));
+    if (seq !== undefined)
+      this.#add(track, new Reservation(name, { seq, bucket: this.timeline.current, at: now, lastsMs }));
     this.#dropIfUnused(track);
     return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
   }
@@ -164,7 +176,8 @@ export class StabilityTracker {
     const known = reservation ?? this.#settled?.find(name);
     // The number of a slow first attempt must not free that of its retry.
     const isOther = known !== undefined && known.seq !== 0n && seq !== 0n && known.seq !== seq;
-    if (known?.outcome !== undefined && !isOther) return { type: 'settled', outcome: known.outcome, seq: known.seq || seq, epoch };
+    if (known?.outcome !== undefined && !isOther)
+      return { type: 'settled', outcome: known.outcome, seq: known.seq || seq, epoch };
     let outcome: SettleOutcome = 'unknown';
     if (!isOther && reservation !== undefined) outcome = this.#judge(reservation, { cancel, now });
     else if (!isOther && cancel) outcome = this.#remember(name, { seq, outcome: 'late' });
@@ -177,8 +190,9 @@ export class StabilityTracker {
   }
 
   /**
-   * Returns a number that changes with each settle of the counter, whatever its outcome, because a record may have become
-   * visible above the stable number. It is 0 if there was none, and may return to 0 once nothing holds the counter.
+   * Returns a number that changes with each settle of the counter, whatever its outcome, because a record may have
+   * become visible above the stable number. It is 0 if there was none, and may return to 0 once nothing holds the
+   * counter.
    */
   signalOf({ section, slot }: CounterLocation): number {
     return this.#sections.get(section)?.tracks.get(slot)?.signal ?? 0;
@@ -193,7 +207,10 @@ export class StabilityTracker {
     const held = first === undefined ? latest : first.stable;
     const grant = this.#grantOf(source.section);
     const stable = timeline.isExpired(grant) ? held : undefined;
-    const latestStableInMs = timeline.leftMsOf(Math.max(grant, last?.bucket ?? LONG_AGO, lastPlain?.bucket ?? LONG_AGO), now);
+    const latestStableInMs = timeline.leftMsOf(
+      Math.max(grant, last?.bucket ?? LONG_AGO, lastPlain?.bucket ?? LONG_AGO),
+      now,
+    );
     this.#dropIfUnused(track);
     return { type: 'stability', stable, latest, latestStableInMs, epoch: source.epoch };
   }
@@ -212,20 +229,26 @@ export class StabilityTracker {
         tracked.push({ slot, stable: hold.stable, waitMs: timeline.leftMsOf(hold.bucket, now), id });
       }
       // A hold without a wait shows that the counter has a reader, and none of the omitted plain numbers.
-      if (first === undefined && !timeline.isExpired(Math.max(anyPlain, grant))) tracked.push({ slot, stable: undefined, waitMs: 0, id: undefined });
+      if (first === undefined && !timeline.isExpired(Math.max(anyPlain, grant)))
+        tracked.push({ slot, stable: undefined, waitMs: 0, id: undefined });
     }
     const plain = [...slotsByBucket].map(([bucket, slots]) => ({ waitMs: timeline.leftMsOf(bucket, now), slots }));
     return { grantMs: timeline.leftMsOf(grant, now), anyPlainMs: timeline.leftMsOf(anyPlain, now), tracked, plain };
   }
 
   /**
-   * Takes over the holds of the previous epoch. Call it in the turn in which the section opens with the verified counters
-   * of that epoch, BEFORE its first answer.
+   * Takes over the holds of the previous epoch. Call it in the turn in which the section opens with the verified
+   * counters of that epoch, BEFORE its first answer.
    */
   install(source: Source, { grantMs, anyPlainMs, tracked, plain }: SectionHolds, now: Instant): void {
     const bucketAfter = (waitMs: number): Bucket => this.timeline.bucketAfter(waitMs, now);
     const home = this.#sectionOf(source);
-    const inherited: Inherited = { at: this.timeline.current, grant: bucketAfter(grantMs), anyPlain: bucketAfter(anyPlainMs), plain: new Map() };
+    const inherited: Inherited = {
+      at: this.timeline.current,
+      grant: bucketAfter(grantMs),
+      anyPlain: bucketAfter(anyPlainMs),
+      plain: new Map(),
+    };
     home.inherited = inherited;
     for (const { waitMs, slots } of plain) {
       const bucket = bucketAfter(waitMs);
@@ -257,9 +280,11 @@ export class StabilityTracker {
         return;
       }
       if (track === undefined) continue;
-      // Without its track, a counter with a steady flow of plain numbers would be unknown at each of a reader's rare polls.
+      // Without its track, a counter with a steady flow of plain numbers would be unknown at each of a reader's rare
+      // polls.
       const mayIdle = !track.hadPlain || this.#trackCount > CROWDED_SHARE * this.#limits.tracksMax;
-      if (mayIdle && track.readAtMs !== undefined && now.monoMs - track.readAtMs >= TRACK_IDLE_MS) track.readAtMs = undefined;
+      if (mayIdle && track.readAtMs !== undefined && now.monoMs - track.readAtMs >= TRACK_IDLE_MS)
+        track.readAtMs = undefined;
       this.#removeExpired(track);
       this.#dropIfUnused(track);
     }
@@ -278,10 +303,18 @@ export class StabilityTracker {
   statsAt(now: Instant): StabilityStats {
     const { oldest, openCount } = this.#reservations;
     const lagMs = oldest === undefined ? 0 : now.monoMs - oldest.at.monoMs;
-    return { ...this.#counts, openCount, lagMs, trackedCount: this.#trackCount, writeTimeoutMs: this.timeline.writeTimeoutMs };
+    return {
+      ...this.#counts,
+      openCount,
+      lagMs,
+      trackedCount: this.#trackCount,
+      writeTimeoutMs: this.timeline.writeTimeoutMs,
+    };
   }
 
-  /** Hands out the number of a reservation whose cancel arrived first. Nothing holds it, because its writer has no time. */
+  /**
+   * Hands out the number of a reservation whose cancel arrived first. Nothing holds it, because its writer has no time.
+   */
   #takeCancelled(source: Source, claim: Claim, take: () => bigint | undefined): bigint | undefined {
     const track = this.#observe(source, claim.slot);
     const seq = take();
@@ -294,7 +327,10 @@ export class StabilityTracker {
   }
 
   /** Gives a reservation its verdict and lets readers pass it. */
-  #judge(reservation: Reservation, { cancel, now }: { readonly cancel: boolean; readonly now: Instant }): SettleOutcome {
+  #judge(
+    reservation: Reservation,
+    { cancel, now }: { readonly cancel: boolean; readonly now: Instant },
+  ): SettleOutcome {
     // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
     const outcome = !cancel && reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
     const wasOpen = this.#end(reservation);
@@ -306,7 +342,11 @@ export class StabilityTracker {
   }
 
   #remember(name: ReservationName, verdict: Verdict): SettleOutcome {
-    this.#settled ??= new SettledLog({ capacity: this.#limits.endedMax, chainCount: CHAIN_COUNT, chainMax: this.#limits.chainMax });
+    this.#settled ??= new SettledLog({
+      capacity: this.#limits.endedMax,
+      chainCount: CHAIN_COUNT,
+      chainMax: this.#limits.chainMax,
+    });
     this.#settled.add(name, verdict);
     return verdict.outcome;
   }
@@ -339,8 +379,10 @@ export class StabilityTracker {
     if (track === undefined) {
       track = this.#newTrack(home, slot, seq);
       const inherited = Math.max(home.inherited?.anyPlain ?? LONG_AGO, home.inherited?.plain.get(slot) ?? LONG_AGO);
-      // Any number of a used counter may be a recent plain one. What the log suspects of an unused counter is another's.
-      if (exact && seq > 0n) this.#holdPlain(track, undefined, Math.max(inherited, this.#plain.bucketOf(source.section, slot)));
+      // Any number of a used counter may be a recent plain one. What the log suspects of an unused counter is
+      // another's.
+      if (exact && seq > 0n)
+        this.#holdPlain(track, undefined, Math.max(inherited, this.#plain.bucketOf(source.section, slot)));
     } else if (seq > track.latest) this.#holdPlain(track, track.latest, this.#plain.bucketOf(source.section, slot));
     track.latest = seq;
     this.#removeExpired(track);
@@ -381,7 +423,10 @@ export class StabilityTracker {
   }
 
   /** Groups a section's counters by the bucket of their last plain number. `anyPlain` covers those that are omitted. */
-  #recentPlainOf(section: SectionId): { readonly slotsByBucket: ReadonlyMap<Bucket, Slot[]>; readonly anyPlain: Bucket } {
+  #recentPlainOf(section: SectionId): {
+    readonly slotsByBucket: ReadonlyMap<Bucket, Slot[]>;
+    readonly anyPlain: Bucket;
+  } {
     const inherited = this.#sections.get(section)?.inherited;
     const slotsByBucket = new Map<Bucket, Slot[]>();
     const seen = new Set<Slot>();
@@ -393,7 +438,9 @@ export class StabilityTracker {
       else slots.push(slot);
     };
     // The log may have entries of an earlier epoch, which are older than the inherited ones.
-    const omitted = this.#plain.visit(section, (slot, bucket) => add(slot, Math.max(bucket, inherited?.plain.get(slot) ?? LONG_AGO)));
+    const omitted = this.#plain.visit(section, (slot, bucket) =>
+      add(slot, Math.max(bucket, inherited?.plain.get(slot) ?? LONG_AGO)),
+    );
     for (const [slot, bucket] of inherited?.plain ?? []) add(slot, bucket);
     return { slotsByBucket, anyPlain: Math.max(omitted, inherited?.anyPlain ?? LONG_AGO) };
   }
@@ -423,7 +470,11 @@ export class StabilityTracker {
   }
 
   #expireReservations(): void {
-    for (let next = this.#reservations.oldest; next?.track !== undefined && this.timeline.isExpired(next.bucket); next = this.#reservations.oldest) {
+    for (
+      let next = this.#reservations.oldest;
+      next?.track !== undefined && this.timeline.isExpired(next.bucket);
+      next = this.#reservations.oldest
+    ) {
       const { track } = next;
       this.#expire(track, next);
       this.#dropIfUnused(track);
@@ -453,7 +504,11 @@ export class StabilityTracker {
   #tryOpen(track: Track, reservation: Reservation): boolean {
     const { openPerCounterMax, openMax, chainMax } = this.#limits;
     const table = this.#reservations;
-    if (track.openCount >= openPerCounterMax || table.openCount >= openMax || table.lengthOf(reservation.chain) >= chainMax) {
+    if (
+      track.openCount >= openPerCounterMax ||
+      table.openCount >= openMax ||
+      table.lengthOf(reservation.chain) >= chainMax
+    ) {
       this.#counts.droppedCount += 1;
       return false;
     }
@@ -553,7 +608,10 @@ class Reservation extends Hold implements ReservationName {
   newer: Reservation | undefined;
   nextInChain: Reservation | undefined;
 
-  constructor(name: ReservationName, { seq, bucket, at, lastsMs }: Pick<Reservation, 'seq' | 'bucket' | 'at' | 'lastsMs'>) {
+  constructor(
+    name: ReservationName,
+    { seq, bucket, at, lastsMs }: Pick<Reservation, 'seq' | 'bucket' | 'at' | 'lastsMs'>,
+  ) {
     super(seq - 1n, bucket);
     this.address = name.address;
     this.id = name.id;
@@ -575,8 +633,8 @@ class Reservation extends Hold implements ReservationName {
 }
 
 /**
- * Finds open and recently expired reservations by name, and lists the open ones by age. The links are in the reservations
- * themselves, because Maps with string keys would be most of the cost of a write.
+ * Finds open and recently expired reservations by name, and lists the open ones by age. The links are in the
+ * reservations themselves, because Maps with string keys would be most of the cost of a write.
  */
 class ReservationTable {
   openCount = 0;

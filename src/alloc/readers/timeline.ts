@@ -50,7 +50,8 @@ export class Timeline {
       for (const ended of this.#waits) ended.waitMs = Math.min(ended.waitMs, this.#stableAfterMs);
     this.#waitedTimeoutMs = writeTimeoutMsOf(terms);
     const { removed, added } = diffWindows(this.#windows, windows);
-    // A base of 0 without own ceilings proves that no earlier owner handed out a number, and a quiet release that all of theirs are stable.
+    // A base of 0 without own ceilings proves that no earlier owner handed out a number, and a quiet release that all
+    // of theirs are stable.
     const ranges = newlyGranted(
       removed,
       added.filter(({ base, ceilings, isQuiet }) => (base > 0n || ceilings !== undefined) && isQuiet !== true),
@@ -64,7 +65,8 @@ export class Timeline {
   /** Call several times a second with a fresh reading. */
   tick(now: Instant): void {
     const last = this.#lastEndedAt;
-    if (last === undefined || now.monoMs - last.monoMs >= this.#stableAfterMs / BUCKETS_PER_TIMEOUT) this.#endBucket(now);
+    if (last === undefined || now.monoMs - last.monoMs >= this.#stableAfterMs / BUCKETS_PER_TIMEOUT)
+      this.#endBucket(now);
     this.expire(now);
     this.#grants = this.#grants.filter(({ bucket }) => !this.isExpired(bucket));
   }
@@ -122,12 +124,14 @@ export class Timeline {
 
   /** Adds the buckets that an older process would have, so that the short waits of a handoff stay short. */
   #addPast(now: Instant): void {
-    for (let count = 1; count <= BUCKETS_PER_TIMEOUT; count++) this.#endBucket(now, (this.#stableAfterMs * count) / BUCKETS_PER_TIMEOUT);
+    for (let count = 1; count <= BUCKETS_PER_TIMEOUT; count++)
+      this.#endBucket(now, (this.#stableAfterMs * count) / BUCKETS_PER_TIMEOUT);
   }
 
   #endBucket(now: Instant, waitMs = this.#stableAfterMs): void {
     // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
-    if (shortestMs(this.#lastEndedAt ?? now, now) < 0) for (const ended of this.#waits) ended.wait.leftMsAt(now, ended.waitMs);
+    if (shortestMs(this.#lastEndedAt ?? now, now) < 0)
+      for (const ended of this.#waits) ended.wait.leftMsAt(now, ended.waitMs);
     this.#waits.push({ wait: new LeaseWait(now), endedAtMs: now.monoMs, waitMs });
     this.#lastEndedAt = now;
     this.current += 1;
@@ -142,7 +146,8 @@ function overlaps(ranges: readonly Range[], { firstSection, sectionCount }: Rang
 /** Returns the parts of `windows` that `before` did not have at the same epoch. Both are in section order. */
 function newlyGranted(before: readonly WindowRange[], windows: readonly WindowRange[]): Range[] {
   const ranges: Range[] = [];
-  const endOf = (range: Range | undefined): number => (range === undefined ? Infinity : range.firstSection + range.sectionCount);
+  const endOf = (range: Range | undefined): number =>
+    range === undefined ? Infinity : range.firstSection + range.sectionCount;
   let at = 0;
   for (const window of windows) {
     for (let from: number = window.firstSection; from < endOf(window); ) {
@@ -150,7 +155,8 @@ function newlyGranted(before: readonly WindowRange[], windows: readonly WindowRa
       const old = before[at];
       const wasOwned = old !== undefined && old.firstSection <= from;
       const to = Math.min(endOf(window), wasOwned ? endOf(old) : (old?.firstSection ?? Infinity));
-      if (!wasOwned || old.epoch !== window.epoch) ranges.push({ firstSection: from as SectionId, sectionCount: to - from });
+      if (!wasOwned || old.epoch !== window.epoch)
+        ranges.push({ firstSection: from as SectionId, sectionCount: to - from });
       from = to;
     }
   }

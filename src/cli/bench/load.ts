@@ -290,7 +290,8 @@ export class NextManyCalls implements Calls<Items> {
     for (let item = 0; item < items.length; item++) {
       const seq = items[item];
       const at = callIndex * this.#batchSize + item;
-      if (typeof seq === 'bigint') this.#options.orderChecker.record(this.#uidIndexes[at] ?? 0, seq, this.#lowerBounds, at);
+      if (typeof seq === 'bigint')
+        this.#options.orderChecker.record(this.#uidIndexes[at] ?? 0, seq, this.#lowerBounds, at);
       else failure ??= seq;
     }
     if (failure !== undefined) throw failure;

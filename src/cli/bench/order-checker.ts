@@ -40,7 +40,8 @@ export class OrderChecker {
     const [highestLow, highestHigh] = [this.#highest[index * 2] ?? 0, this.#highest[index * 2 + 1] ?? 0];
     // Concurrent calls may return in any order, but must never return the same number.
     const isDuplicate = low === highestLow && high === highestHigh && (low !== 0 || high !== 0);
-    if (isDuplicate || !isAbove(low, high, boundLow, boundHigh)) return this.#violated(index, seq, isDuplicate ? seq : toBigInt(boundLow, boundHigh));
+    if (isDuplicate || !isAbove(low, high, boundLow, boundHigh))
+      return this.#violated(index, seq, isDuplicate ? seq : toBigInt(boundLow, boundHigh));
     if (!isAbove(low, high, highestLow, highestHigh)) return;
     this.#highest[index * 2] = low;
     this.#highest[index * 2 + 1] = high;

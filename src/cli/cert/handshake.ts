@@ -16,7 +16,9 @@ const CAUSES: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: 'the certificate or a CA has expired',
   CERT_NOT_YET_VALID: 'the certificate or a CA is not valid yet',
   // Node has no code for a violated name constraint.
-  UNSPECIFIED: 'a constraint of a CA is violated, usually its name constraints, which must permit every host and the seqsvr:// URI',
+  UNSPECIFIED:
+    'a constraint of a CA is violated, usually its name constraints, ' +
+    'which must permit every host and the seqsvr:// URI',
 };
 
 /**
@@ -24,11 +26,18 @@ const CAUSES: Readonly<Record<string, string>> = {
  * two machines. With `allowPartialTrustChain`, an intermediate in `ca` is trusted without its root. Host names are not
  * checked. Throws if OpenSSL cannot load the material.
  */
-export async function tryHandshake(material: TlsMaterial, { allowPartialTrustChain = false } = {}): Promise<HandshakeResult> {
+export async function tryHandshake(
+  material: TlsMaterial,
+  { allowPartialTrustChain = false } = {},
+): Promise<HandshakeResult> {
   const secureContext = createSecureContext({ ...material, allowPartialTrustChain });
   const [clientEnd, serverEnd] = duplexPair();
   // A server ignores allowPartialTrustChain, except in a context that SNI selects.
-  const server = createServer({ requestCert: true, rejectUnauthorized: false, SNICallback: (_name, select) => select(null, secureContext) });
+  const server = createServer({
+    requestCert: true,
+    rejectUnauthorized: false,
+    SNICallback: (_name, select) => select(null, secureContext),
+  });
   try {
     const asCaller = new Promise<string | undefined>((resolve) => {
       server.once('secureConnection', (socket) => resolve(verifyErrorOf(socket)));
@@ -54,7 +63,10 @@ export async function tryHandshake(material: TlsMaterial, { allowPartialTrustCha
 }
 
 /** Describes each use for which OpenSSL rejected the certificate, such as 'a client certificate: CODE (cause)'. */
-export function rejectedUses({ asCaller, asServer }: HandshakeResult, { isServer }: { readonly isServer: boolean }): string[] {
+export function rejectedUses(
+  { asCaller, asServer }: HandshakeResult,
+  { isServer }: { readonly isServer: boolean },
+): string[] {
   const errors = Object.entries({ client: asCaller, server: isServer ? asServer : undefined });
   return errors.flatMap(([use, code]) => {
     if (code === undefined) return [];

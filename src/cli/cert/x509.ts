@@ -43,7 +43,11 @@ const CURVES: Readonly<Record<string, typeof P256>> = {
 };
 
 /** Creates a self-signed P-256 root CA that can sign leaf certificates but no intermediate CAs. */
-export async function makeCa(options: { readonly name: string; readonly validity: Validity; readonly random: Random }): Promise<KeyedCertificate> {
+export async function makeCa(options: {
+  readonly name: string;
+  readonly validity: Validity;
+  readonly random: Random;
+}): Promise<KeyedCertificate> {
   const keys = await makeKeys();
   const name = new x509.Name([{ CN: [{ utf8String: options.name }] }]);
   const certificate = await x509.X509CertificateGenerator.create({
@@ -82,7 +86,14 @@ export async function issueLeaf(request: LeafRequest): Promise<KeyedCertificate>
  * Creates a leaf certificate, followed by any intermediates. Throws INVALID_ARGUMENT if `ca` is not a CA or does not
  * match its key, or if a host is invalid.
  */
-export async function makeLeaf({ ca, principal, hosts, isServer, validity, random }: LeafRequest): Promise<KeyedCertificate> {
+export async function makeLeaf({
+  ca,
+  principal,
+  hosts,
+  isServer,
+  validity,
+  random,
+}: LeafRequest): Promise<KeyedCertificate> {
   const signer = await readCa(ca);
   const keys = await makeKeys();
   const names = [...hosts.map(altNameOf), { type: 'url' as const, value: uriOf(principal) }];
@@ -96,7 +107,10 @@ export async function makeLeaf({ ca, principal, hosts, isServer, validity, rando
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
-      new x509.ExtendedKeyUsageExtension([...(isServer ? [x509.ExtendedKeyUsage.serverAuth] : []), x509.ExtendedKeyUsage.clientAuth]),
+      new x509.ExtendedKeyUsageExtension([
+        ...(isServer ? [x509.ExtendedKeyUsage.serverAuth] : []),
+        x509.ExtendedKeyUsage.clientAuth,
+      ]),
       new x509.SubjectAlternativeNameExtension(names),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
       // Copy the issuer's key identifier exactly, or verifiers cannot build the chain.
@@ -108,7 +122,11 @@ export async function makeLeaf({ ca, principal, hosts, isServer, validity, rando
 
 function serialAndValidity({ validity, random }: { readonly validity: Validity; readonly random: Random }) {
   // The serial number has 120 random bits. The leading 01 keeps it positive.
-  return { serialNumber: `01${random.id128().slice(2)}`, notBefore: dateOf(validity.fromMs), notAfter: dateOf(validity.toMs) };
+  return {
+    serialNumber: `01${random.id128().slice(2)}`,
+    notBefore: dateOf(validity.fromMs),
+    notAfter: dateOf(validity.toMs),
+  };
 }
 
 interface Signer {
@@ -124,14 +142,19 @@ interface Signer {
 async function readCa({ cert, key }: KeyedCertificate): Promise<Signer> {
   const { certificates, problems } = readCertificates(cert);
   const [issuer] = certificates;
-  if (issuer === undefined || problems.length > 0) throw invalid(`the root's certificate must be PEM: ${problems.join('; ')}`);
+  if (issuer === undefined || problems.length > 0)
+    throw invalid(`the root's certificate must be PEM: ${problems.join('; ')}`);
   const found = readPrivateKeys(key);
   if ('problem' in found) throw invalid(`the root's key must be PEM: ${found.problem}`);
   const [{ key: signer }] = found.keys;
   if (!issuer.certificate.ca)
-    throw invalid('the certificate to sign with must be a root or intermediate CA whose key usage allows signing certificates');
-  if (showName(issuer.certificate.subject) === '') throw invalid('the certificate to sign with must have a subject, which names the issuer');
-  if (!issuer.certificate.checkPrivateKey(signer)) throw invalid("the root's certificate and key do not belong together");
+    throw invalid(
+      'the certificate to sign with must be a root or intermediate CA whose key usage allows signing certificates',
+    );
+  if (showName(issuer.certificate.subject) === '')
+    throw invalid('the certificate to sign with must have a subject, which names the issuer');
+  if (!issuer.certificate.checkPrivateKey(signer))
+    throw invalid("the root's certificate and key do not belong together");
   const parsed = new x509.X509Certificate(issuer.certificate.raw);
   const intermediates = certificates.filter(({ certificate }) => !isRoot(certificate));
   return {
@@ -145,8 +168,13 @@ async function readCa({ cert, key }: KeyedCertificate): Promise<Signer> {
 async function signingKeyOf(key: KeyObject): Promise<Pick<Signer, 'key' | 'algorithm'>> {
   const { asymmetricKeyType: type, asymmetricKeyDetails: details } = key;
   const algorithm =
-    type === 'rsa' ? { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' } : type === 'ed25519' ? { name: 'Ed25519' } : CURVES[details?.namedCurve ?? ''];
-  if (algorithm === undefined) throw invalid(`the root's key must be RSA, P-256, P-384, P-521 or Ed25519, got ${details?.namedCurve ?? type}`);
+    type === 'rsa'
+      ? { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
+      : type === 'ed25519'
+        ? { name: 'Ed25519' }
+        : CURVES[details?.namedCurve ?? ''];
+  if (algorithm === undefined)
+    throw invalid(`the root's key must be RSA, P-256, P-384, P-521 or Ed25519, got ${details?.namedCurve ?? type}`);
   const der = key.export({ type: 'pkcs8', format: 'der' });
   return { algorithm, key: await webcrypto.subtle.importKey('pkcs8', der, algorithm, false, ['sign']) };
 }
@@ -175,7 +203,11 @@ function altNameOf(host: string): { readonly type: 'ip' | 'dns'; readonly value:
 
 /** Says why a certificate cannot hold this host name (RFC 5280, 4.2.1.6). */
 function faultOf(host: string): string {
-  if (host.includes('_')) return "a name in a certificate must not contain an underscore (RFC 5280); use the IP address, or a name with '-' instead";
+  if (host.includes('_'))
+    return (
+      'a name in a certificate must not contain an underscore (RFC 5280); ' +
+      "use the IP address, or a name with '-' instead"
+    );
   if (/[:/[]/.test(host)) return 'give the host alone, without a port, a scheme or brackets';
   if (/\P{ASCII}/u.test(host)) return 'write an international name in its ASCII form, which begins with xn--';
   return "a name has 1 to 253 letters, digits, '-' and '.', and begins and ends with a letter or a digit";

@@ -33,7 +33,11 @@ export function alarmCommand(streams: Streams, choose: Choose): Command {
         (leaf) =>
           asLeaf(leaf)
             .positional('node', { type: 'string', describe: 'Only disarm the alarms of this node' })
-            .option('alarm', { type: 'string', describe: 'Only disarm alarms of this kind, such as CLOCK_JUMP', requiresArg: true })
+            .option('alarm', {
+              type: 'string',
+              describe: 'Only disarm alarms of this kind, such as CLOCK_JUMP',
+              requiresArg: true,
+            })
             .options({ 'dry-run': DRY_RUN })
             .example('$0 alarm disarm', 'Disarm all alarms on all nodes')
             .example('$0 alarm disarm alloc-1 --alarm CLOCK_JUMP', 'Disarm one alarm on one node'),
@@ -71,7 +75,11 @@ function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withNodes(args, (answers) => {
     const rows = answers.flatMap(({ status }) => (status === undefined ? [] : alarmRows(status)));
     const silent = answers.filter(({ status }) => status === undefined).map(({ address }) => address);
-    print(streams.output, args.output, { kind: 'AlarmList', body: { alarms: rows, silent }, table: renderTable(COLUMNS, rows, args.output) });
+    print(streams.output, args.output, {
+      kind: 'AlarmList',
+      body: { alarms: rows, silent },
+      table: renderTable(COLUMNS, rows, args.output),
+    });
     if (silent.length > 0) streams.output.talk(`no response from ${silent.join(', ')}; their alarms are unknown`);
     if (rows.length > 0) return EXIT.unhealthy;
     return silent.length > 0 ? EXIT.unreachable : EXIT.ok;
@@ -80,7 +88,11 @@ function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
 
 /** `seqctl alarm disarm [NODE] [--alarm KIND]`. An alarm fires again when its cause recurs. */
 function alarmDisarm(
-  args: ConnectionArgs & { readonly node: string | undefined; readonly alarm: string | undefined; readonly isDryRun: boolean },
+  args: ConnectionArgs & {
+    readonly node: string | undefined;
+    readonly alarm: string | undefined;
+    readonly isDryRun: boolean;
+  },
   streams: Streams,
 ): Promise<number> {
   const kind = parseAlarmKind(args.alarm ?? '');
@@ -111,7 +123,11 @@ function alarmDisarm(
       const { alarms } = await pool.to(address).call(Admin.disarmAlarms, { kind: kind ?? '' }, { timeoutMs: leftMs() });
       disarmed.push(...rowsOf(status.name, alarms));
     }
-    print(streams.output, args.output, { kind: 'AlarmsDisarmed', body: { alarms: disarmed }, table: renderTable(COLUMNS, disarmed, args.output) });
+    print(streams.output, args.output, {
+      kind: 'AlarmsDisarmed',
+      body: { alarms: disarmed },
+      table: renderTable(COLUMNS, disarmed, args.output),
+    });
     if (selected.some(({ status }) => quarantineOf(status) !== undefined))
       streams.output.talk("a store stays quarantined until 'seqctl member replace NAME' moves its data aside");
     return EXIT.ok;
@@ -123,7 +139,9 @@ export function alarmRows(status: GetStatusResponse): AlarmRow[] {
   const quarantine = quarantineOf(status);
   const since = quarantine === undefined ? '' : isoTime(Number(quarantine.sinceUnixMs));
   const quarantined =
-    quarantine === undefined ? [] : [{ node: status.name, alarm: 'CORRUPT', since, last: since, what: `quarantined: ${quarantine.reason}` }];
+    quarantine === undefined
+      ? []
+      : [{ node: status.name, alarm: 'CORRUPT', since, last: since, what: `quarantined: ${quarantine.reason}` }];
   return [...quarantined, ...rowsOf(status.name, status.alarms)];
 }
 
@@ -151,7 +169,9 @@ async function withNodes(
 ): Promise<number> {
   return withPool(args, async (pool) => {
     const leftMs = budgetOf(args.timeoutMs, systemClock);
-    const { answers } = requireAccess(await inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
+    const { answers } = requireAccess(
+      await inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }),
+    );
     return work(answers, pool, leftMs);
   });
 }

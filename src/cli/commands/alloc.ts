@@ -73,7 +73,13 @@ function addResume(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
         .positional('name', NAME)
         .options({ reason: REASON, 'dry-run': DRY_RUN })
         .example('$0 alloc resume alloc-1', 'Return alloc-1 to service within a few seconds'),
-    (args) => choose(async () => allocResume({ ...parseConnection(args), name: args.name, reason: args.reason, isDryRun: args['dry-run'] }, streams)),
+    (args) =>
+      choose(async () =>
+        allocResume(
+          { ...parseConnection(args), name: args.name, reason: args.reason, isDryRun: args['dry-run'] },
+          streams,
+        ),
+      ),
   );
 }
 
@@ -89,7 +95,13 @@ function addRemove(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
         .example('$0 alloc remove alloc-9 --yes', 'Remove alloc-9 without confirmation'),
     (args) =>
       choose(async () => {
-        const options = { ...parseConnection(args), name: args.name, isConfirmed: args.yes, reason: args.reason, isDryRun: args['dry-run'] };
+        const options = {
+          ...parseConnection(args),
+          name: args.name,
+          isConfirmed: args.yes,
+          reason: args.reason,
+          isDryRun: args['dry-run'],
+        };
         return allocRemove(options, streams);
       }),
   );
@@ -101,7 +113,11 @@ type AllocArgs = ConnectionArgs & { readonly name: string; readonly reason: stri
 function allocList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withSession(args, streams, async ({ finder }) => {
     const rows = (await fetchArbiter(finder)).allocs.map(allocRow);
-    print(streams.output, args.output, { kind: 'AllocList', body: { allocs: rows }, table: renderTable(ALLOC_COLUMNS, rows, args.output) });
+    print(streams.output, args.output, {
+      kind: 'AllocList',
+      body: { allocs: rows },
+      table: renderTable(ALLOC_COLUMNS, rows, args.output),
+    });
     return EXIT.ok;
   });
 }
@@ -118,7 +134,10 @@ function allocDrain(args: AllocArgs & { readonly waits: boolean }, streams: Stre
       });
     }
     await setDraining(session, { name, isOver: false, reason: reasonFor(`drain ${name}`, args.reason) });
-    if (args.waits) await session.pollUntil(`the drain of ${name}`, async () => drainProgress(await fetchArbiter(session.finder), name));
+    if (args.waits)
+      await session.pollUntil(`the drain of ${name}`, async () =>
+        drainProgress(await fetchArbiter(session.finder), name),
+      );
     return printAlloc(session, streams, { args, kind: 'AllocDrained', name });
   });
 }
@@ -129,7 +148,8 @@ function allocResume(args: AllocArgs, streams: Streams): Promise<number> {
   return withSession(args, streams, async (session) => {
     if (args.isDryRun) {
       const { state } = requireAlloc(await fetchArbiter(session.finder), name);
-      const change = state === 'draining' ? `${name} gets its share of sections again` : `nothing changes: ${name} is ${state}`;
+      const change =
+        state === 'draining' ? `${name} gets its share of sections again` : `nothing changes: ${name} is ${state}`;
       return printDryRun(streams, args, { command: 'alloc resume', change });
     }
     await setDraining(session, { name, isOver: true, reason: reasonFor(`resume ${name}`, args.reason) });
@@ -145,19 +165,27 @@ function allocRemove(args: AllocArgs & { readonly isConfirmed: boolean }, stream
     const effect =
       sectionCount === 0
         ? 'it has no sections'
-        : `its ${sectionCount} sections are unavailable until its lease expires (in ${waitLeftMs}ms), and their counters jump; 'seqctl alloc drain ${name}' avoids both`;
+        : `its ${sectionCount} sections are unavailable until its lease expires (in ${waitLeftMs}ms), ` +
+          `and their counters jump; 'seqctl alloc drain ${name}' avoids both`;
     const consequence = `this removes ${name} from the set until it registers again: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'alloc remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     const request = { allocId: name, reason: reasonFor(`remove ${name}`, args.reason) };
     await session.finder.callLeader((channel, options) => channel.call(Placement.removeAlloc, request, options));
-    print(streams.output, args.output, { kind: 'AllocRemoved', body: { name, sections: sectionCount }, table: `${name} is removed\n` });
+    print(streams.output, args.output, {
+      kind: 'AllocRemoved',
+      body: { name, sections: sectionCount },
+      table: `${name} is removed\n`,
+    });
     return EXIT.ok;
   });
 }
 
 /** Describes why a drain is not complete. Returns `undefined` if the AllocSvr owns no sections. */
-export function drainProgress({ allocs, heldBackBy }: Pick<GetArbiterResponse, 'allocs' | 'heldBackBy'>, name: AllocId): string | undefined {
+export function drainProgress(
+  { allocs, heldBackBy }: Pick<GetArbiterResponse, 'allocs' | 'heldBackBy'>,
+  name: AllocId,
+): string | undefined {
   const alloc = requireAlloc({ allocs }, name);
   if (alloc.sectionCount === 0) return undefined;
   const word = `${name} still has ${alloc.sectionCount} sections`;
@@ -167,7 +195,10 @@ export function drainProgress({ allocs, heldBackBy }: Pick<GetArbiterResponse, '
   return hasSuccessor ? word : `${word}, and no other AllocSvr is there to take them`;
 }
 
-async function setDraining({ finder }: StoreSession, { name, isOver, reason }: { name: AllocId; isOver: boolean; reason: string }): Promise<void> {
+async function setDraining(
+  { finder }: StoreSession,
+  { name, isOver, reason }: { name: AllocId; isOver: boolean; reason: string },
+): Promise<void> {
   const request = { allocId: name, isOver, reason };
   await finder.callLeader((channel, options) => channel.call(Placement.drainAlloc, request, options));
 }
@@ -178,7 +209,11 @@ async function printAlloc(
   what: { readonly args: AllocArgs; readonly kind: string; readonly name: AllocId },
 ) {
   const row = allocRow(requireAlloc(await fetchArbiter(session.finder), what.name));
-  print(output, what.args.output, { kind: what.kind, body: { alloc: row }, table: renderTable(ALLOC_COLUMNS, [row], what.args.output) });
+  print(output, what.args.output, {
+    kind: what.kind,
+    body: { alloc: row },
+    table: renderTable(ALLOC_COLUMNS, [row], what.args.output),
+  });
   return EXIT.ok;
 }
 
@@ -187,7 +222,10 @@ function requireAlloc({ allocs }: Pick<GetArbiterResponse, 'allocs'>, name: Allo
   const alloc = allocs.find(({ id }) => id === name);
   if (alloc === undefined) {
     const names = allocs.map(({ id }) => id);
-    throw new SeqError('INVALID_ARGUMENT', `no AllocSvr is called ${name}; there are ${names.length === 0 ? 'none' : names.join(', ')}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `no AllocSvr is called ${name}; there are ${names.length === 0 ? 'none' : names.join(', ')}`,
+    );
   }
   return alloc;
 }

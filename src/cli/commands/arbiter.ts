@@ -9,7 +9,16 @@ import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
 import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, type ConnectionFlags, DRY_RUN, parseConnection, parseInteger, REASON, YES } from '../connection.js';
+import {
+  CONNECTION_OPTIONS,
+  type ConnectionArgs,
+  type ConnectionFlags,
+  DRY_RUN,
+  parseConnection,
+  parseInteger,
+  REASON,
+  YES,
+} from '../connection.js';
 import { type Column, print, renderTable } from '../output.js';
 import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../placement-rows.js';
 import { fetchArbiter, reasonFor, setPolicy, withSession } from '../session.js';
@@ -45,7 +54,12 @@ function addHistory(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
     (leaf) =>
       asLeaf(leaf)
         .options(WATCH_OPTIONS)
-        .option('limit', { type: 'string', default: HISTORY_LIMIT, describe: 'Number of decisions to show (at most 500)', requiresArg: true })
+        .option('limit', {
+          type: 'string',
+          default: HISTORY_LIMIT,
+          describe: 'Number of decisions to show (at most 500)',
+          requiresArg: true,
+        })
         .example('$0 arbiter history --limit 10', 'Show the last 10 decisions'),
     (args) =>
       choose(
@@ -64,10 +78,22 @@ function addPause(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose
     (leaf) =>
       asLeaf(leaf)
         .options({ yes: YES, reason: REASON, 'dry-run': DRY_RUN })
-        .example("$0 arbiter pause --reason 'network maintenance'", 'Pause the arbiter; sections of a failed AllocSvr stay unavailable'),
+        .example(
+          "$0 arbiter pause --reason 'network maintenance'",
+          'Pause the arbiter; sections of a failed AllocSvr stay unavailable',
+        ),
     (args) =>
       choose(async () =>
-        arbiterPause({ ...parseConnection(args), isPaused: true, reason: args.reason, isDryRun: args['dry-run'], isConfirmed: args.yes }, streams),
+        arbiterPause(
+          {
+            ...parseConnection(args),
+            isPaused: true,
+            reason: args.reason,
+            isDryRun: args['dry-run'],
+            isConfirmed: args.yes,
+          },
+          streams,
+        ),
       ),
   );
 }
@@ -82,7 +108,16 @@ function addResume(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
         .example('$0 arbiter resume', 'Resume the arbiter; pending moves start immediately'),
     (args) =>
       choose(async () =>
-        arbiterPause({ ...parseConnection(args), isPaused: false, reason: args.reason, isDryRun: args['dry-run'], isConfirmed: true }, streams),
+        arbiterPause(
+          {
+            ...parseConnection(args),
+            isPaused: false,
+            reason: args.reason,
+            isDryRun: args['dry-run'],
+            isConfirmed: true,
+          },
+          streams,
+        ),
       ),
   );
 }
@@ -133,8 +168,12 @@ function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> 
       body,
       table: `${facts.join('\n')}\n${renderTable(ALLOC_COLUMNS, allocs, args.output)}${next}`,
     });
-    if (policy.isPaused) streams.output.talk("'seqctl arbiter resume' ends the pause; 'seqctl cluster status' shows its reason");
-    else if (heldBackBy !== '') streams.output.talk("start the silent AllocSvrs, or run 'seqctl alloc remove NAME' for each that is gone for good");
+    if (policy.isPaused)
+      streams.output.talk("'seqctl arbiter resume' ends the pause; 'seqctl cluster status' shows its reason");
+    else if (heldBackBy !== '')
+      streams.output.talk(
+        "start the silent AllocSvrs, or run 'seqctl alloc remove NAME' for each that is gone for good",
+      );
     return EXIT.ok;
   });
 }
@@ -143,16 +182,27 @@ function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> 
 function arbiterHistory(args: ConnectionArgs & { readonly limit: number }, streams: Streams): Promise<number> {
   if (args.limit < 1) throw new SeqError('INVALID_ARGUMENT', `--limit must be at least 1, got ${args.limit}`);
   return withSession(args, streams, async ({ finder }) => {
-    const { records } = await finder.callLeader((channel, options) => channel.call(Placement.getHistory, { limit: args.limit }, options));
+    const { records } = await finder.callLeader((channel, options) =>
+      channel.call(Placement.getHistory, { limit: args.limit }, options),
+    );
     const rows = records.map(historyRow);
-    print(streams.output, args.output, { kind: 'ArbiterHistory', body: { records: rows }, table: renderTable(HISTORY_COLUMNS, rows, args.output) });
+    print(streams.output, args.output, {
+      kind: 'ArbiterHistory',
+      body: { records: rows },
+      table: renderTable(HISTORY_COLUMNS, rows, args.output),
+    });
     return EXIT.ok;
   });
 }
 
 /** `seqctl arbiter pause` and `resume`. */
 function arbiterPause(
-  args: ConnectionArgs & { readonly isPaused: boolean; readonly reason: string; readonly isDryRun: boolean; readonly isConfirmed: boolean },
+  args: ConnectionArgs & {
+    readonly isPaused: boolean;
+    readonly reason: string;
+    readonly isDryRun: boolean;
+    readonly isConfirmed: boolean;
+  },
   streams: Streams,
 ): Promise<number> {
   return withSession(args, streams, async ({ finder }) => {
@@ -178,14 +228,23 @@ function arbiterPause(
           args.isPaused ? signed(reasonFor('pause', args.reason)) : reasonFor('resume', args.reason),
         )
       : before;
-    if (policy.isPaused) streams.output.talk("no sections are reassigned, not even those of a failed AllocSvr, until 'seqctl arbiter resume'");
+    if (policy.isPaused)
+      streams.output.talk(
+        "no sections are reassigned, not even those of a failed AllocSvr, until 'seqctl arbiter resume'",
+      );
     const word = policy.isPaused ? 'paused' : 'not paused';
-    print(streams.output, args.output, { kind: 'Policy', body: { policy }, table: `the arbiter is ${word}${isChange ? '' : ', as before'}\n` });
+    print(streams.output, args.output, {
+      kind: 'Policy',
+      body: { policy },
+      table: `the arbiter is ${word}${isChange ? '' : ', as before'}\n`,
+    });
     return EXIT.ok;
   });
 }
 
-/** Appends the operator's login and machine, so that colleagues know whom to ask. It is a hint, not an authentication. */
+/**
+ * Appends the operator's login and machine, so that colleagues know whom to ask. It is a hint, not an authentication.
+ */
 function signed(reason: string): string {
   const { SUDO_USER, USER, USERNAME } = process.env;
   const text = `${reason}, by ${SUDO_USER ?? USER ?? USERNAME ?? 'unknown'}@${hostname()}`;

@@ -11,7 +11,14 @@ import { quietGrpc } from '../../rpc/transport.js';
 import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from '../bench/load.js';
 import { OrderChecker } from '../bench/order-checker.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { type ConnectionArgs, type ConnectionFlags, LONG_RUNNING_OPTIONS, parseConnection, parseInteger, YES } from '../connection.js';
+import {
+  type ConnectionArgs,
+  type ConnectionFlags,
+  LONG_RUNNING_OPTIONS,
+  parseConnection,
+  parseInteger,
+  YES,
+} from '../connection.js';
 import { transportOf } from '../dial.js';
 import { probe } from '../inspect.js';
 import { print } from '../output.js';
@@ -36,7 +43,12 @@ const LOAD_OPTIONS = {
     describe: 'Pick uids at random from the first N of the cluster (default 100000, or all if there are fewer)',
     requiresArg: true,
   },
-  'warm-up': { type: 'string', default: '1s', describe: 'Time to run the load before measuring (order is still checked)', requiresArg: true },
+  'warm-up': {
+    type: 'string',
+    default: '1s',
+    describe: 'Time to run the load before measuring (order is still checked)',
+    requiresArg: true,
+  },
   duration: { type: 'string', default: '10s', describe: 'Time to measure, such as 10s or 5m', requiresArg: true },
   strict: { type: 'boolean', default: false, describe: 'Confirm ownership with a quorum for each call' },
   yes: YES,
@@ -65,18 +77,41 @@ export function benchCommand(streams: Streams, choose: Choose): Command {
       asLeaf(command)
         .options(LONG_RUNNING_OPTIONS)
         .options(LOAD_OPTIONS)
-        .option('rate', { type: 'string', default: '0', describe: 'Calls per second (0 for unlimited)', requiresArg: true })
-        .option('clients', { type: 'string', default: '1', describe: 'Number of clients, each with its own connections', requiresArg: true })
+        .option('rate', {
+          type: 'string',
+          default: '0',
+          describe: 'Calls per second (0 for unlimited)',
+          requiresArg: true,
+        })
+        .option('clients', {
+          type: 'string',
+          default: '1',
+          describe: 'Number of clients, each with its own connections',
+          requiresArg: true,
+        })
         .option('callers', {
           type: 'string',
           default: '256',
           describe: 'Concurrent callers of each client with --rate 0, each with one call in flight',
           requiresArg: true,
         })
-        .option('keys', { type: 'string', describe: `Use N keys (${KEY_PREFIX}0 and so on) instead of uids`, requiresArg: true, conflicts: 'uids' })
-        .option('many', { type: 'string', default: '1', describe: 'Uids per call; more than 1 uses nextMany', requiresArg: true })
+        .option('keys', {
+          type: 'string',
+          describe: `Use N keys (${KEY_PREFIX}0 and so on) instead of uids`,
+          requiresArg: true,
+          conflicts: 'uids',
+        })
+        .option('many', {
+          type: 'string',
+          default: '1',
+          describe: 'Uids per call; more than 1 uses nextMany',
+          requiresArg: true,
+        })
         .example('$0 bench --yes', 'Run 256 callers for 10 seconds')
-        .example('$0 bench --clients 50 --callers 8 --keys 100000 --yes', 'Play a fleet of 50 clients that count by key')
+        .example(
+          '$0 bench --clients 50 --callers 8 --keys 100000 --yes',
+          'Play a fleet of 50 clients that count by key',
+        )
         .example('$0 bench --rate 20000 --duration 1m --yes -o json', 'Run at a fixed rate and print JSON'),
     (args) =>
       choose(async () => {
@@ -90,7 +125,10 @@ export function benchCommand(streams: Streams, choose: Choose): Command {
         const uidsInFlight = own.clients * own.callers * own.many;
         const product = `${own.clients > 1 ? '--clients times ' : ''}--callers times --many`;
         if (own.rate === 0 && uidsInFlight > CLOSED_LOOP_UIDS_MAX)
-          throw new SeqError('INVALID_ARGUMENT', `${product} must be at most ${CLOSED_LOOP_UIDS_MAX}, got ${uidsInFlight}`);
+          throw new SeqError(
+            'INVALID_ARGUMENT',
+            `${product} must be at most ${CLOSED_LOOP_UIDS_MAX}, got ${uidsInFlight}`,
+          );
         return bench({ ...loadArgs(args), ...own }, streams);
       }),
   );
@@ -111,7 +149,9 @@ export function checkCommand(streams: Streams, choose: Choose): Command {
             .option('load', {
               type: 'string',
               default: 's',
-              describe: 'Load size: s, m, l or xl (1,000, 20,000, 100,000 or 500,000 numbers per second); see Sizing in OPERATIONS.md',
+              describe:
+                'Load size: s, m, l or xl (1,000, 20,000, 100,000 or 500,000 numbers per second); ' +
+                'see Sizing in OPERATIONS.md',
               requiresArg: true,
             })
             .example('$0 check perf --yes', 'Run the small load (exit code 0 if all checks pass)')
@@ -119,7 +159,11 @@ export function checkCommand(streams: Streams, choose: Choose): Command {
         (args) =>
           choose(async () => {
             const target = parseLoad(args.load);
-            return checkPerf({ ...loadArgs(args), rate: target.rate, clients: 1, callers: 1, many: 1 }, target, streams);
+            return checkPerf(
+              { ...loadArgs(args), rate: target.rate, clients: 1, callers: 1, many: 1 },
+              target,
+              streams,
+            );
           }),
       )
       .example('$0 check perf --yes', 'Check that the cluster sustains 1,000 numbers per second');
@@ -144,13 +188,17 @@ function loadArgs(flags: LoadFlags): Omit<BenchArgs, 'rate' | 'clients' | 'calle
 function parseTime(flag: string, text: string, minMs: number): number {
   const ms = parseDurationMs(text);
   if (ms < minMs || ms > DURATION_MAX_MS)
-    throw new SeqError('INVALID_ARGUMENT', `${flag} must be ${minMs}ms to ${DURATION_MAX_MS / 3_600_000}h, got ${text}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${flag} must be ${minMs}ms to ${DURATION_MAX_MS / 3_600_000}h, got ${text}`,
+    );
   return ms;
 }
 
 function parseInRange(flag: string, text: string, min: number, max: number): number {
   const value = parseInteger(flag, text);
-  if (value < min || value > max) throw new SeqError('INVALID_ARGUMENT', `${flag} must be in [${min}, ${max}], got ${value}`);
+  if (value < min || value > max)
+    throw new SeqError('INVALID_ARGUMENT', `${flag} must be in [${min}, ${max}], got ${value}`);
   return value;
 }
 
@@ -188,18 +236,29 @@ export async function bench(args: BenchArgs, streams: Streams): Promise<number> 
 async function checkPerf(args: BenchArgs, target: StandardLoad, streams: Streams): Promise<number> {
   const report = await load(args, streams, 'check perf');
   const verdict = evaluatePerf(report, target);
-  print(streams.output, args.output, { kind: 'PerformanceCheck', body: { ...verdict, bench: report }, table: perfText(verdict) });
+  print(streams.output, args.output, {
+    kind: 'PerformanceCheck',
+    body: { ...verdict, bench: report },
+    table: perfText(verdict),
+  });
   if (report.isInterrupted) return EXIT.interrupted;
   return verdict.isPassed ? EXIT.ok : EXIT.failed;
 }
 
 async function load(args: BenchArgs, streams: Streams, word: string): Promise<BenchReport> {
   const { uids, keys, warmUpMs, durationMs } = args;
-  const consequence = `this permanently consumes numbers of up to ${count(keys ?? uids ?? UIDS_DEFAULT)} ${keys === undefined ? 'uids' : 'keys'}, for ${(warmUpMs + durationMs) / 1_000} s`;
+  const consequence =
+    `this permanently consumes numbers of up to ${count(keys ?? uids ?? UIDS_DEFAULT)} ` +
+    `${keys === undefined ? 'uids' : 'keys'}, for ${(warmUpMs + durationMs) / 1_000} s`;
   await confirm({ consequence, word, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
   quietGrpc();
   await probe(args, systemClock);
-  const options = { endpoints: args.endpoints, timeoutMs: args.timeoutMs, wire: transportOf(args), strict: args.strict };
+  const options = {
+    endpoints: args.endpoints,
+    timeoutMs: args.timeoutMs,
+    wire: transportOf(args),
+    strict: args.strict,
+  };
   const clients: SeqClient[] = [];
   try {
     while (clients.length < args.clients) clients.push(await SeqClient.connect(options));
@@ -209,19 +268,28 @@ async function load(args: BenchArgs, streams: Streams, word: string): Promise<Be
   }
 }
 
-async function loadUntilInterrupted(clients: readonly SeqClient[], args: BenchArgs, streams: Streams): Promise<BenchReport> {
+async function loadUntilInterrupted(
+  clients: readonly SeqClient[],
+  args: BenchArgs,
+  streams: Streams,
+): Promise<BenchReport> {
   const { uids, keys } = args;
   const { first, last } = clients[0]?.status().uids ?? { first: 0n, last: 0n };
   const uidCount = uids ?? Math.min(UIDS_DEFAULT, Number(last - first + 1n));
   if (BigInt(uidCount) > last - first + 1n)
-    throw new SeqError('INVALID_ARGUMENT', `--uids must be at most ${last - first + 1n}, the uids of this cluster, got ${uidCount}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--uids must be at most ${last - first + 1n}, the uids of this cluster, got ${uidCount}`,
+    );
   const stop = new Canceller();
   // The first Ctrl-C stops the load and prints the report. A second one ends the program.
   const onInterrupt = (): void => stop.abort(undefined);
   process.once('SIGINT', onInterrupt);
   try {
     const counters =
-      keys === undefined ? { clients, uids: { first, count: uidCount } } : { clients: clients.map(byKeys), uids: { first: 0n, count: keys } };
+      keys === undefined
+        ? { clients, uids: { first, count: uidCount } }
+        : { clients: clients.map(byKeys), uids: { first: 0n, count: keys } };
     return await runBench({ ...counters, args, streams, stop, clock: systemClock });
   } finally {
     process.removeListener('SIGINT', onInterrupt);
@@ -230,7 +298,10 @@ async function loadUntilInterrupted(clients: readonly SeqClient[], args: BenchAr
 
 /** Maps the numbers that the load draws to keys. */
 function byKeys(client: SeqClient): BenchClient {
-  return { next: (index) => client.key(keyAt(index)).next(), nextMany: (indexes) => client.nextManyKeys(indexes.map(keyAt)) };
+  return {
+    next: (index) => client.key(keyAt(index)).next(),
+    nextMany: (indexes) => client.nextManyKeys(indexes.map(keyAt)),
+  };
 }
 
 function keyAt(index: UidLike): string {
@@ -241,7 +312,8 @@ function keyAt(index: UidLike): string {
 export async function runBench({ clients, uids, args, streams, stop, clock }: BenchOptions): Promise<BenchReport> {
   const orderChecker = new OrderChecker({ firstUid: uids.first, uidCount: uids.count });
   const { rate, callers, many, warmUpMs, durationMs } = args;
-  const concurrency = rate === 0 ? clients.length * callers : Math.min(CALLS_IN_FLIGHT_MAX, Math.ceil(OPEN_LOOP_UIDS_MAX / many));
+  const concurrency =
+    rate === 0 ? clients.length * callers : Math.min(CALLS_IN_FLIGHT_MAX, Math.ceil(OPEN_LOOP_UIDS_MAX / many));
   // A caller keeps its client. At a fixed rate there are no callers, and the clients take turns.
   let turn = 0;
   const clientOf = (callIndex: number): BenchClient => {
@@ -249,7 +321,14 @@ export async function runBench({ clients, uids, args, streams, stop, clock }: Be
     assert(client !== undefined, 'a benchmark has at least one client');
     return client;
   };
-  const callsOptions = { clientOf, firstUid: uids.first, uidCount: uids.count, orderChecker, random: systemRandom, concurrency };
+  const callsOptions = {
+    clientOf,
+    firstUid: uids.first,
+    uidCount: uids.count,
+    orderChecker,
+    random: systemRandom,
+    concurrency,
+  };
   const calls: LoadOptions['calls'] = many === 1 ? new NextCalls(callsOptions) : new NextManyCalls(callsOptions, many);
   const load = { clock, calls, ratePerSecond: rate, concurrency, stop };
   if (warmUpMs > 0) await runLoad({ ...load, durationMs: warmUpMs }, new LoadStats());
@@ -310,32 +389,55 @@ function reportOf(
       max: rounded(latency.maxMs),
     },
     violationCount: orderChecker.violationCount,
-    violations: orderChecker.examples.map(({ uid, ...numbers }) => (keys === undefined ? { uid, ...numbers } : { key: keyAt(uid), ...numbers })),
+    violations: orderChecker.examples.map(({ uid, ...numbers }) =>
+      keys === undefined ? { uid, ...numbers } : { key: keyAt(uid), ...numbers },
+    ),
     isInterrupted,
   };
 }
 
 export function benchText(report: BenchReport): string {
-  const { offeredPerSecond, reachedPerSecond, callCount, failedCount, failures, lateCount, unmadeCount, latencyMs, violationCount, violations } =
-    report;
+  const {
+    offeredPerSecond,
+    reachedPerSecond,
+    callCount,
+    failedCount,
+    failures,
+    lateCount,
+    unmadeCount,
+    latencyMs,
+    violationCount,
+    violations,
+  } = report;
   const offered = offeredPerSecond === undefined ? '' : ` of ${count(offeredPerSecond)} offered`;
   const lines = [
     `numbers/s   ${count(reachedPerSecond)}${offered}`,
-    `latency     p50 ${latencyMs.p50} ms, p90 ${latencyMs.p90} ms, p99 ${latencyMs.p99} ms, p99.9 ${latencyMs.p999} ms, max ${latencyMs.max} ms`,
-    `calls       ${count(callCount)} in ${(report.tookMs / 1_000).toFixed(1)} s, ${count(failedCount)} failed${codesOf(failures)}`,
+    `latency     p50 ${latencyMs.p50} ms, p90 ${latencyMs.p90} ms, ` +
+      `p99 ${latencyMs.p99} ms, p99.9 ${latencyMs.p999} ms, max ${latencyMs.max} ms`,
+    `calls       ${count(callCount)} in ${(report.tookMs / 1_000).toFixed(1)} s, ` +
+      `${count(failedCount)} failed${codesOf(failures)}`,
   ];
-  if (lateCount > 0) lines.push(`late        ${count(lateCount)} calls had to wait for others to end before they could be made`);
-  if (unmadeCount > 0) lines.push(`not made    ${count(unmadeCount)} calls that were due: too far behind when the time was over`);
+  if (lateCount > 0)
+    lines.push(`late        ${count(lateCount)} calls had to wait for others to end before they could be made`);
+  if (unmadeCount > 0)
+    lines.push(`not made    ${count(unmadeCount)} calls that were due: too far behind when the time was over`);
   if (report.isInterrupted) lines.push('interrupted before the end');
   if (violationCount === 0) lines.push('order       every number was above all whose calls had returned before');
-  else lines.push(`VIOLATED    ${count(violationCount)} numbers came twice, or were not above one whose call had returned before`);
-  for (const each of violations) lines.push(`            ${'key' in each ? `key ${each.key}` : `uid ${each.uid}`}: ${each.seq} after ${each.after}`);
+  else
+    lines.push(
+      `VIOLATED    ${count(violationCount)} numbers came twice, or were not above one whose call had returned before`,
+    );
+  for (const each of violations)
+    lines.push(`            ${'key' in each ? `key ${each.key}` : `uid ${each.uid}`}: ${each.seq} after ${each.after}`);
   return `${lines.join('\n')}\n`;
 }
 
 function progressLine({ tookMs, latency, failedCount, callsPerSecond }: LoadStats, many: number): string {
   const failed = failedCount === 0 ? '' : `, ${count(failedCount)} failed`;
-  return `${(tookMs / 1_000).toFixed(0)} s: ${count(Math.round(callsPerSecond * many))} numbers/s, p99 ${rounded(latency.percentileMs(0.99))} ms${failed}`;
+  return (
+    `${(tookMs / 1_000).toFixed(0)} s: ${count(Math.round(callsPerSecond * many))} numbers/s, ` +
+    `p99 ${rounded(latency.percentileMs(0.99))} ms${failed}`
+  );
 }
 
 function codesOf(failures: Readonly<Record<string, number>>): string {
@@ -361,7 +463,8 @@ interface StandardLoad {
 /** Throws INVALID_ARGUMENT for an unknown load. */
 export function parseLoad(load: string): StandardLoad {
   const rate = Object.hasOwn(LOADS, load) ? LOADS[load] : undefined;
-  if (rate === undefined) throw new SeqError('INVALID_ARGUMENT', `--load must be one of ${Object.keys(LOADS).join(', ')}, got '${load}'`);
+  if (rate === undefined)
+    throw new SeqError('INVALID_ARGUMENT', `--load must be one of ${Object.keys(LOADS).join(', ')}, got '${load}'`);
   return { load, rate };
 }
 
@@ -413,6 +516,9 @@ export function evaluatePerf(
 }
 
 export function perfText({ load, isPassed, checks }: PerfVerdict): string {
-  const lines = checks.map((check) => `${check.isPassed ? 'PASS' : 'FAIL'}   ${check.name.padEnd(10)}   ${check.figure.padEnd(14)}   ${check.rule}`);
+  const lines = checks.map(
+    (check) =>
+      `${check.isPassed ? 'PASS' : 'FAIL'}   ${check.name.padEnd(10)}   ${check.figure.padEnd(14)}   ${check.rule}`,
+  );
   return `${[...lines, `${isPassed ? 'PASS' : 'FAIL'}   load ${load}`].join('\n')}\n`;
 }

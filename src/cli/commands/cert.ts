@@ -27,7 +27,8 @@ const SIGNER = {
   'ca-cert': { type: 'string', demandOption: true, describe: 'CA certificate file (PEM)', requiresArg: true },
   'ca-key': { type: 'string', demandOption: true, describe: 'CA private key file (PEM)', requiresArg: true },
 } as const;
-const days = (count: number) => ({ type: 'string', default: String(count), describe: 'Validity period in days', requiresArg: true }) as const;
+const days = (count: number) =>
+  ({ type: 'string', default: String(count), describe: 'Validity period in days', requiresArg: true }) as const;
 const name = (describe: string) => ({ type: 'string', demandOption: true, describe, requiresArg: true }) as const;
 
 /** The default validity for nodes, operators and monitors, so that all of them are renewed together. */
@@ -64,7 +65,12 @@ function addCreateCa(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: S
         .example('$0 cert create-ca --name peers --out peers', 'Create a separate CA for connections between stores'),
     (args) =>
       choose(async () => {
-        const options = { name: args.name, days: parseInteger('--days', args.days), out: args.out, output: parseFormat(args.output) };
+        const options = {
+          name: args.name,
+          days: parseInteger('--days', args.days),
+          out: args.out,
+          output: parseFormat(args.output),
+        };
         return createCa(options, output);
       }),
   );
@@ -94,7 +100,13 @@ function addCreateNode(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }:
     (args) =>
       choose(async () => {
         const hosts = args.host.split(',').map((host) => host.trim());
-        const options = { ...args, hosts, isServer: true, days: parseInteger('--days', args.days), output: parseFormat(args.output) };
+        const options = {
+          ...args,
+          hosts,
+          isServer: true,
+          days: parseInteger('--days', args.days),
+          output: parseFormat(args.output),
+        };
         return createLeaf(options, output);
       }),
   );
@@ -119,8 +131,14 @@ function addCreateClient(group: Argv<Pick<ConnectionFlags, 'output'>>, { output 
           requiresArg: true,
         })
         .option('out', OUT)
-        .example('$0 cert create-client --name orders --ca-cert ca.crt --ca-key ca.key', 'Create a certificate for an application')
-        .example('$0 cert create-client --role admin --name carol --ca-cert ca.crt --ca-key ca.key', 'Create a certificate for an operator'),
+        .example(
+          '$0 cert create-client --name orders --ca-cert ca.crt --ca-key ca.key',
+          'Create a certificate for an application',
+        )
+        .example(
+          '$0 cert create-client --role admin --name carol --ca-cert ca.crt --ca-key ca.key',
+          'Create a certificate for an operator',
+        ),
     (args) =>
       choose(async () => {
         const dayCount = args.days === undefined ? defaultDays(args, systemClock) : parseInteger('--days', args.days);
@@ -145,10 +163,17 @@ function addInspect(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: St
           describe: 'Warn about certificates that expire within this many days',
           requiresArg: true,
         })
-        .example('$0 cert inspect node.crt ca.crt', 'Inspect two files (exit code 4 if a certificate is not valid now or expires soon)'),
+        .example(
+          '$0 cert inspect node.crt ca.crt',
+          'Inspect two files (exit code 4 if a certificate is not valid now or expires soon)',
+        ),
     (args) =>
       choose(() => {
-        const options = { files: args.files, warnDays: parseInteger('--warn-days', args['warn-days']), output: parseFormat(args.output) };
+        const options = {
+          files: args.files,
+          warnDays: parseInteger('--warn-days', args['warn-days']),
+          output: parseFormat(args.output),
+        };
         return inspectCerts(options, output);
       }),
   );
@@ -187,7 +212,11 @@ const COLUMNS: readonly Column<CertificateRow>[] = [
 export async function createCa({ name, days, out, output: format }: CreateArgs, output: Output): Promise<number> {
   // Loaded on demand, because only creating certificates needs the X.509 library.
   const { makeCa } = await import('../cert/x509.js');
-  const created = await makeCa({ name: parseName(name, '--name'), validity: validityOf(days, systemClock), random: systemRandom });
+  const created = await makeCa({
+    name: parseName(name, '--name'),
+    validity: validityOf(days, systemClock),
+    random: systemRandom,
+  });
   return writeCertificate(created, { name: 'ca', out, format }, output);
 }
 
@@ -201,7 +230,8 @@ export async function createLeaf(args: LeafArgs, output: Output): Promise<number
   const ca = { cert: readPemFile(args.caCert), key: readPemFile(args.caKey) };
   const validity = validityOf(args.days, systemClock);
   const caEndMs = expiryMsOf(args.caCert);
-  if (caEndMs <= systemClock.wallMs()) throw new SeqError('INVALID_ARGUMENT', `the CA in ${args.caCert} expired at ${isoTime(caEndMs)}`);
+  if (caEndMs <= systemClock.wallMs())
+    throw new SeqError('INVALID_ARGUMENT', `the CA in ${args.caCert} expired at ${isoTime(caEndMs)}`);
   if (validity.toMs > caEndMs) {
     throw new SeqError('INVALID_ARGUMENT', `--days ${args.days} outlasts the CA, which expires at ${isoTime(caEndMs)}`);
   }
@@ -230,9 +260,15 @@ export function inspectCerts(
   output: Output,
 ): number {
   const rows = args.files.flatMap((file) =>
-    certificatesOf(file).map(({ certificate }) => certificateRow(certificate, { file, nowMs: systemClock.wallMs(), warnDays: args.warnDays })),
+    certificatesOf(file).map(({ certificate }) =>
+      certificateRow(certificate, { file, nowMs: systemClock.wallMs(), warnDays: args.warnDays }),
+    ),
   );
-  print(output, args.output, { kind: 'Certificates', body: { certificates: rows }, table: renderTable(COLUMNS, rows, args.output) });
+  print(output, args.output, {
+    kind: 'Certificates',
+    body: { certificates: rows },
+    table: renderTable(COLUMNS, rows, args.output),
+  });
   for (const { file, name, subject, state, validTo } of rows) {
     if (state !== 'good') output.talk(`warning: ${file}: ${name ?? subject}: ${state} (${validTo})`);
   }
@@ -247,7 +283,8 @@ function certificatesOf(file: string): readonly PemCertificate[] {
 }
 
 function validityOf(days: number, clock: Clock): Validity {
-  if (days < 1 || days > DAYS_MAX) throw new SeqError('INVALID_ARGUMENT', `--days must be in [1, ${DAYS_MAX}], got ${days}`);
+  if (days < 1 || days > DAYS_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `--days must be in [1, ${DAYS_MAX}], got ${days}`);
   return validityFrom(clock.wallMs(), days);
 }
 
@@ -270,7 +307,11 @@ function writeCertificate(
     throw new SeqError('INVALID_ARGUMENT', `cannot create ${cert} and ${key}: ${messageOf(cause)}`, { cause });
   }
   const { role, validTo } = certificateRow(new X509Certificate(created.cert), { file: cert, nowMs: 0, warnDays: 0 });
-  print(output, format, { kind: 'CertificateMade', body: { name, ...optional('role', role), cert, key, validTo }, table: `${cert}\n${key}\n` });
+  print(output, format, {
+    kind: 'CertificateMade',
+    body: { name, ...optional('role', role), cert, key, validTo },
+    table: `${cert}\n${key}\n`,
+  });
   return EXIT.ok;
 }
 

@@ -33,12 +33,16 @@ export async function clusterCanStop(
 }
 
 /**
- * Repeats `check` until it allows the stop, also through an outage. At the timeout it returns the last verdict or throws
- * the last error. `onWait` is called when the first obstacle changes.
+ * Repeats `check` until it allows the stop, also through an outage. At the timeout it returns the last verdict or
+ * throws the last error. `onWait` is called when the first obstacle changes.
  */
 export async function waitForStop(
   check: (timeoutMs: number) => Promise<StopVerdict>,
-  { clock, timeoutMs, onWait }: { readonly clock: Clock; readonly timeoutMs: number; readonly onWait: (why: string) => void },
+  {
+    clock,
+    timeoutMs,
+    onWait,
+  }: { readonly clock: Clock; readonly timeoutMs: number; readonly onWait: (why: string) => void },
 ): Promise<StopVerdict> {
   const leftMs = budgetOf(timeoutMs, clock);
   for (let told = ''; ; await sleep(clock, POLL_EVERY_MS)) {
@@ -51,7 +55,9 @@ export async function waitForStop(
     const isLast = leftMs() < 2 * POLL_EVERY_MS + (clock.nowMs() - startMs);
     if (SeqError.is(result) && isLast) throw result;
     if (!SeqError.is(result) && (result.canStop || isLast)) return result;
-    const obstacle = SeqError.is(result) ? { kind: result.code, node: '', message: result.message } : result.obstacles[0];
+    const obstacle = SeqError.is(result)
+      ? { kind: result.code, node: '', message: result.message }
+      : result.obstacles[0];
     const subject = `${obstacle?.kind} ${obstacle?.node}`;
     if (obstacle !== undefined && subject !== told) onWait(obstacle.message);
     told = subject;
@@ -67,10 +73,18 @@ async function fetchFacts(endpoints: readonly string[], options: QueryOptions): 
   const channel = options.pool.to(leader.address);
   try {
     const arbiter = await channel.call(Placement.getArbiter, {}, { timeoutMs: leftMs() });
-    const gone = leader.allocs.filter(({ id }) => arbiter.allocs.some((alloc) => alloc.id === id && alloc.state === 'gone'));
+    const gone = leader.allocs.filter(({ id }) =>
+      arbiter.allocs.some((alloc) => alloc.id === id && alloc.state === 'gone'),
+    );
     const needsHistory = gone.some(({ isRemoved }) => isRemoved === undefined);
-    const history = needsHistory ? await channel.call(Placement.getHistory, { limit: HISTORY_LIMIT }, { timeoutMs: leftMs() }) : undefined;
-    return { ...inspection, arbiter, removed: new Set(gone.filter((alloc) => wasRemoved(alloc, history?.records ?? [])).map(({ id }) => id)) };
+    const history = needsHistory
+      ? await channel.call(Placement.getHistory, { limit: HISTORY_LIMIT }, { timeoutMs: leftMs() })
+      : undefined;
+    return {
+      ...inspection,
+      arbiter,
+      removed: new Set(gone.filter((alloc) => wasRemoved(alloc, history?.records ?? [])).map(({ id }) => id)),
+    };
   } catch (error) {
     if (SeqError.is(error) && error.retryable) return leaderless;
     throw error;
@@ -82,11 +96,14 @@ export function wasRemoved(
   { id, isRemoved }: Pick<AllocMember, 'id' | 'isRemoved'>,
   history: readonly Pick<AuditRecord, 'kind' | 'reason'>[],
 ): boolean {
-  const last = history.findLast(({ kind, reason }) => (kind === 'reportDeath' || kind === 'removeAlloc') && reason.split(/[ :]/).includes(id));
+  const last = history.findLast(
+    ({ kind, reason }) => (kind === 'reportDeath' || kind === 'removeAlloc') && reason.split(/[ :]/).includes(id),
+  );
   return isRemoved ?? last?.kind !== 'reportDeath';
 }
 
 function verdictText({ names, canStop, isLeader, obstacles }: StopVerdict): string {
-  if (!canStop) return `${names.join(', ')} must not stop now:\n${obstacles.map(({ message }) => `  ${message}\n`).join('')}`;
+  if (!canStop)
+    return `${names.join(', ')} must not stop now:\n${obstacles.map(({ message }) => `  ${message}\n`).join('')}`;
   return `${names.join(', ')} can stop${isLeader ? "; run 'seqctl leader transfer' first to avoid an election" : ''}\n`;
 }

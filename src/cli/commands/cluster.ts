@@ -13,7 +13,16 @@ import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { type ClusterView, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
-import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, WAIT_DEFAULT, YES } from '../connection.js';
+import {
+  budgetOf,
+  CONNECTION_OPTIONS,
+  type ConnectionArgs,
+  DRY_RUN,
+  parseConnection,
+  REASON,
+  WAIT_DEFAULT,
+  YES,
+} from '../connection.js';
 import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type Column, type Format, numberText, type Output, print, renderTable } from '../output.js';
 import { reasonFor, withSession } from '../session.js';
@@ -39,7 +48,8 @@ export function clusterCommand(streams: Streams, choose: Choose): Command {
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
             .example('$0 cluster status', 'Check health (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)'),
-        (args) => choose(watching(args, streams, async (connection, buffered) => clusterStatus(connection, buffered.output))),
+        (args) =>
+          choose(watching(args, streams, async (connection, buffered) => clusterStatus(connection, buffered.output))),
       )
       .command(
         'can-stop <names..>',
@@ -48,8 +58,17 @@ export function clusterCommand(streams: Streams, choose: Choose): Command {
           asLeaf(leaf)
             .parserConfiguration({ 'duplicate-arguments-array': true })
             .middleware((args) => keepLastValues(args, new Set(['names'])))
-            .positional('names', { type: 'string', array: true, demandOption: true, describe: 'Stores or AllocSvrs that would stop together' })
-            .option('wait', { type: 'boolean', default: false, describe: `Wait until they may stop (default --timeout ${WAIT_DEFAULT})` })
+            .positional('names', {
+              type: 'string',
+              array: true,
+              demandOption: true,
+              describe: 'Stores or AllocSvrs that would stop together',
+            })
+            .option('wait', {
+              type: 'boolean',
+              default: false,
+              describe: `Wait until they may stop (default --timeout ${WAIT_DEFAULT})`,
+            })
             .example('$0 cluster can-stop store-2', 'Check now (exit code 0 yes, 5 no, 3 if no node answers)')
             .example('$0 cluster can-stop alloc-2 --wait', 'Wait until the node restarted before it is back'),
         (args) =>
@@ -75,13 +94,22 @@ export function clusterCommand(streams: Streams, choose: Choose): Command {
         'Show, raise or hold the cluster level, which enables data that older versions cannot read',
         (leaf) =>
           asLeaf(leaf)
-            .positional('action', { type: 'string', choices: LEVEL_ACTIONS, describe: 'Raise the cluster level now, hold it, or release a hold' })
+            .positional('action', {
+              type: 'string',
+              choices: LEVEL_ACTIONS,
+              describe: 'Raise the cluster level now, hold it, or release a hold',
+            })
             .options({ yes: YES, reason: REASON, 'dry-run': DRY_RUN })
             .example('$0 cluster level', 'Show what each node supports and when the cluster level rises automatically')
             .example('$0 cluster level raise --yes', 'Finalize an upgrade; downgrading is no longer possible'),
         (args) =>
           choose(async () => {
-            const flags = { action: args.action, reason: args.reason, isDryRun: args['dry-run'], isConfirmed: args.yes };
+            const flags = {
+              action: args.action,
+              reason: args.reason,
+              isDryRun: args['dry-run'],
+              isConfirmed: args.yes,
+            };
             return clusterLevel({ ...parseConnection(args), ...flags }, streams);
           }),
       )
@@ -95,7 +123,10 @@ const COLUMNS: readonly Column<NodeView>[] = [
   { title: 'ADDRESS', cell: ({ address }) => address },
   { title: 'STATE', cell: ({ state }) => state },
   { title: 'TERM', cell: ({ term }) => numberText(term) },
-  { title: 'COMMIT/APPLIED', cell: ({ commitIndex, appliedIndex }) => (commitIndex === undefined ? '' : `${commitIndex}/${appliedIndex}`) },
+  {
+    title: 'COMMIT/APPLIED',
+    cell: ({ commitIndex, appliedIndex }) => (commitIndex === undefined ? '' : `${commitIndex}/${appliedIndex}`),
+  },
   { title: 'LAG', cell: ({ lag }) => numberText(lag) },
   { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
   { title: 'PID', cell: ({ pid }) => numberText(pid) },
@@ -114,7 +145,11 @@ async function clusterInfo(args: ConnectionArgs, output: Output): Promise<number
 /** `seqctl cluster version` and `seqctl version --server`. Exits with 4 if nodes run different versions. */
 export async function clusterVersion(args: ConnectionArgs, output: Output): Promise<number> {
   const versions = versionsOf(await inspect(args), programVersion());
-  print(output, args.output, { kind: 'ClusterVersion', body: versions, table: renderTable(VERSION_COLUMNS, versions.nodes, args.output) });
+  print(output, args.output, {
+    kind: 'ClusterVersion',
+    body: versions,
+    table: renderTable(VERSION_COLUMNS, versions.nodes, args.output),
+  });
   for (const word of versionWarnings(versions)) output.talk(word);
   return versions.isSkewed ? EXIT.unhealthy : EXIT.ok;
 }
@@ -131,7 +166,11 @@ async function clusterStatus(args: ConnectionArgs, output: Output): Promise<numb
     const own = viewOf(inspection);
     const leader = own.nodes.find(({ state }) => state === 'leader')?.address;
     if (leader === undefined) return withSetProblems(own, []);
-    const finder = new StoreFinder({ ...options, endpoints: [leader], timeoutMs: Math.min(leftMs(), 2 * SET_LIMIT_MS) });
+    const finder = new StoreFinder({
+      ...options,
+      endpoints: [leader],
+      timeoutMs: Math.min(leftMs(), 2 * SET_LIMIT_MS),
+    });
     return withSetProblems(own, await checkSets(finder, leader));
   });
   print(output, args.output, { kind: 'ClusterStatus', body: view, table: tableOf(view, args.output) });
@@ -160,7 +199,10 @@ function withSetProblems(view: ClusterView, setProblems: readonly SetProblem[]):
   const unsafe = setProblems.filter(({ isUnsafe }) => isUnsafe);
   const set = (unsafe[0] ?? setProblems[0])?.set;
   const step = set
-    ? { command: `seqctl set add ${set} --seeds HOST:PORT`, why: `if set ${set} runs and is the right cluster, to link it again` }
+    ? {
+        command: `seqctl set add ${set} --seeds HOST:PORT`,
+        why: `if set ${set} runs and is the right cluster, to link it again`,
+      }
     : undefined;
   if (unsafe.length === 0) return { ...view, next: view.next ?? step, setProblems };
   const problems = [...view.problems, ...unsafe.map(({ problem }) => problem)];
@@ -202,7 +244,9 @@ export interface ClusterInfo {
 export function infoOf({ table, answers }: Inspection): ClusterInfo {
   const statuses = answers.flatMap(({ status }) => (status === undefined ? [] : [status]));
   const stores = statuses.flatMap(({ role }) => (role?.$case === 'store' ? [role.value] : []));
-  const known = stores.filter(({ lease }) => lease !== undefined).sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
+  const known = stores
+    .filter(({ lease }) => lease !== undefined)
+    .sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
   const versions = [...new Set(statuses.map(({ version }) => version))].sort();
   return {
     clusterId: statuses.map(({ clusterId }) => clusterId).find((id) => id !== '') ?? '',
@@ -212,11 +256,23 @@ export function infoOf({ table, answers }: Inspection): ClusterInfo {
     lease: known === undefined ? undefined : leaseTermsFromWire(known.lease),
     storeCount: table.stores.length,
     allocCount: table.allocs.length,
-    versions: versions.map((version) => ({ version, nodes: statuses.filter((one) => one.version === version).map(({ name }) => name) })),
+    versions: versions.map((version) => ({
+      version,
+      nodes: statuses.filter((one) => one.version === version).map(({ name }) => name),
+    })),
   };
 }
 
-export function infoText({ clusterId, routingVersion, geometry, sectionCount, lease, storeCount, allocCount, versions }: ClusterInfo): string {
+export function infoText({
+  clusterId,
+  routingVersion,
+  geometry,
+  sectionCount,
+  lease,
+  storeCount,
+  allocCount,
+  versions,
+}: ClusterInfo): string {
   const facts: readonly (readonly [string, string])[] = [
     ['cluster', clusterId === '' ? '-' : clusterId],
     ['geometry', `${showGeometry(geometry)}, ${sectionCount} sections`],
@@ -265,7 +321,10 @@ function versionsOf({ answers }: Pick<Inspection, 'answers'>, version: string): 
   return {
     version,
     isSkewed: new Set(nodes.map((node) => node.version)).size > 1,
-    nodes: nodes.sort((one, other) => other.role.localeCompare(one.role, 'en') || one.name.localeCompare(other.name, 'en', { numeric: true })),
+    nodes: nodes.sort(
+      (one, other) =>
+        other.role.localeCompare(one.role, 'en') || one.name.localeCompare(other.name, 'en', { numeric: true }),
+    ),
     silent: answers.flatMap(({ status, address }) => (status === undefined ? [address] : [])),
   };
 }
@@ -324,7 +383,10 @@ async function clusterLevel(
 ): Promise<number> {
   const before = levelOf(await inspect(args));
   if (args.action !== undefined && args.isDryRun) {
-    return printDryRun(streams, args, { command: `cluster level ${args.action}`, change: changeOf(before, args.action) });
+    return printDryRun(streams, args, {
+      command: `cluster level ${args.action}`,
+      change: changeOf(before, args.action),
+    });
   }
   if (args.action === 'raise') await raiseLevel(args, before, streams);
   if (args.action === 'hold' || args.action === 'release') await holdLevel(args, args.action, streams);
@@ -349,7 +411,9 @@ function levelOf({ answers }: Pick<Inspection, 'answers'>): ClusterLevelView {
     reachable: Math.min(NEWEST_LEVEL, ...statuses.map(({ knownLevel = 0 }) => knownLevel)),
     hold: held && { reason: held.reason, since: isoTime(Number(held.sinceUnixMs)) },
     risesInMs: leader?.levelRisesInMs === undefined ? undefined : Number(leader.levelRisesInMs),
-    nodes: statuses.map(nodeOf).sort((one, other) => other.role.localeCompare(one.role, 'en') || one.name.localeCompare(other.name, 'en')),
+    nodes: statuses
+      .map(nodeOf)
+      .sort((one, other) => other.role.localeCompare(one.role, 'en') || one.name.localeCompare(other.name, 'en')),
     silent: answers.flatMap(({ status, address }) => (status === undefined ? [address] : [])),
   };
 }
@@ -362,13 +426,22 @@ function nodeOf({ name, role, version, knownLevel = 0 }: GetStatusResponse): Lev
 function levelText(view: ClusterLevelView): string {
   const { level, hold, risesInMs, silent } = view;
   const behind = outdatedNodes(view);
-  const lines = [`the cluster is at level ${level}${level >= NEWEST_LEVEL ? ', the newest that this program knows' : ''}`];
-  if (hold !== undefined) lines.push(`it is held since ${hold.since}: ${hold.reason}; 'seqctl cluster level release' ends that`);
+  const lines = [
+    `the cluster is at level ${level}${level >= NEWEST_LEVEL ? ', the newest that this program knows' : ''}`,
+  ];
+  if (hold !== undefined)
+    lines.push(`it is held since ${hold.since}: ${hold.reason}; 'seqctl cluster level release' ends that`);
   if (level < NEWEST_LEVEL) {
     if (behind.length > 0)
-      lines.push(`it stays there while an older program runs on ${behind.join(', ')}; to roll back, restart the nodes with that program`);
+      lines.push(
+        `it stays there while an older program runs on ${behind.join(', ')}; ` +
+          'to roll back, restart the nodes with that program',
+      );
     else if (hold === undefined)
-      lines.push(`it rises by itself${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, or with 'seqctl cluster level raise'`);
+      lines.push(
+        `it rises by itself${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, ` +
+          `or with 'seqctl cluster level raise'`,
+      );
   }
   if (silent.length > 0) lines.push(`no response from ${silent.join(', ')}`);
   return lines.map((line) => `${line}\n`).join('');
@@ -380,10 +453,15 @@ function outdatedNodes({ nodes }: ClusterLevelView): string[] {
 
 function changeOf(view: ClusterLevelView, action: LevelAction): string {
   if (action === 'hold') return 'the level stays where it is until it is released';
-  if (action === 'release') return view.hold === undefined ? 'nothing changes: it is not held' : 'the level may rise again';
+  if (action === 'release')
+    return view.hold === undefined ? 'nothing changes: it is not held' : 'the level may rise again';
   const behind = outdatedNodes(view);
   if (view.level >= NEWEST_LEVEL) return `nothing changes: the cluster is at level ${view.level} already`;
-  if (behind.length > 0) throw new SeqError('INVALID_ARGUMENT', `the level stays at ${view.level}: an older program runs on ${behind.join(', ')}`);
+  if (behind.length > 0)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the level stays at ${view.level}: an older program runs on ${behind.join(', ')}`,
+    );
   return `the level rises from ${view.level} to ${NEWEST_LEVEL}, and you can no longer roll back to an older program`;
 }
 
@@ -404,11 +482,19 @@ async function raiseLevel(
 }
 
 /** Sends the request to every store that supports cluster levels, because the leader may be too old to do so. */
-async function holdLevel(args: ConnectionArgs & { readonly reason: string }, action: 'hold' | 'release', streams: Streams): Promise<void> {
+async function holdLevel(
+  args: ConnectionArgs & { readonly reason: string },
+  action: 'hold' | 'release',
+  streams: Streams,
+): Promise<void> {
   const request = { isOver: action === 'release', reason: reasonFor(`${action} the level`, args.reason) };
   await withSession(args, streams, async ({ finder }) => {
     const stores = (await finder.search()).filter(({ status }) => (status.knownLevel ?? 0) > 0);
-    if (stores.length === 0) throw new SeqError('UNAVAILABLE', 'no responding store supports cluster levels: upgrade one first', { definite: true });
-    for (const { address } of stores) await finder.callAt(address, (channel, options) => channel.call(Admin.holdLevel, request, options));
+    if (stores.length === 0)
+      throw new SeqError('UNAVAILABLE', 'no responding store supports cluster levels: upgrade one first', {
+        definite: true,
+      });
+    for (const { address } of stores)
+      await finder.callAt(address, (channel, options) => channel.call(Admin.holdLevel, request, options));
   });
 }

@@ -86,7 +86,11 @@ export async function completionsFor(words: readonly string[], sources: Completi
   return [...new Set(found)].filter((word) => word.startsWith(typed)).sort();
 }
 
-async function candidates(before: readonly string[], typed: string, sources: CompletionSources): Promise<readonly string[]> {
+async function candidates(
+  before: readonly string[],
+  typed: string,
+  sources: CompletionSources,
+): Promise<readonly string[]> {
   const names = (kind: NameKind): Promise<readonly string[]> => sources.names(kind, connectionIn(before));
   if (before.at(-1) === '--load') return Object.keys((await import('./bench.js')).LOADS);
   const value = VALUE_OF[before.at(-1) ?? ''];
@@ -128,7 +132,8 @@ export function completionScript(shell: 'bash' | 'zsh'): string {
 const BASH = `# seqctl completion bash: source it, or put it into ~/.local/share/bash-completion/completions/seqctl
 _seqctl_complete() {
   local IFS=$'\\n'
-  COMPREPLY=($(compgen -W "$("\${COMP_WORDS[0]}" __complete "\${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null)" -- "\${COMP_WORDS[COMP_CWORD]}"))
+  COMPREPLY=($(compgen -W "$("\${COMP_WORDS[0]}" __complete "\${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null)" \
+-- "\${COMP_WORDS[COMP_CWORD]}"))
 }
 complete -o default -F _seqctl_complete seqctl seqsvr
 `;
@@ -147,7 +152,10 @@ compdef _seqctl_complete seqctl seqsvr
 export async function liveNames(kind: NameKind, flags: ConnectionFlags, streams: Streams): Promise<readonly string[]> {
   if (kind === 'contexts') return contextNames();
   // Loaded on demand: completing a command name needs no gRPC.
-  const [{ fetchSetMap, withSession: withMembers }, { bestOf }] = await Promise.all([import('../session.js'), import('../store-finder.js')]);
+  const [{ fetchSetMap, withSession: withMembers }, { bestOf }] = await Promise.all([
+    import('../session.js'),
+    import('../store-finder.js'),
+  ]);
   const query = async (): Promise<readonly string[]> => {
     try {
       const connection = { ...parseConnection(flags), timeoutMs: LIVE_LIMIT_MS, isTimeoutGiven: true };

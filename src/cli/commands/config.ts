@@ -11,7 +11,14 @@ import { unusableAddresses } from '../../config/warnings.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { CONNECTION_DEFAULTS, CONNECTION_OPTIONS, type ConnectionFlags, dialFilesOf, parseConnection, parseFormat } from '../connection.js';
+import {
+  CONNECTION_DEFAULTS,
+  CONNECTION_OPTIONS,
+  type ConnectionFlags,
+  dialFilesOf,
+  parseConnection,
+  parseFormat,
+} from '../connection.js';
 import {
   type Context,
   CONTEXT_KEYS,
@@ -27,7 +34,11 @@ import { transportOf } from '../dial.js';
 import { type Column, type Format, isHumanReadable, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 
-const REDACT = { type: 'boolean', default: false, describe: 'Also hide file paths (secrets are always hidden)' } as const;
+const REDACT = {
+  type: 'boolean',
+  default: false,
+  describe: 'Also hide file paths (secrets are always hidden)',
+} as const;
 
 /** The context keys whose values are file paths. */
 const FILE_KEYS = ['ca', 'cert', 'key', 'tokenFile'] as const satisfies readonly ContextKey[];
@@ -36,7 +47,16 @@ const TITLES = { ca: 'CA', cert: 'CERT', key: 'KEY', tokenFile: 'TOKEN FILE' } a
 /** `seqsvr config ...` works offline on node config files and on the user's contexts. */
 export function configCommand(streams: Streams, choose: Choose): Command {
   return defineCommand((group) => {
-    for (const add of [addGetContexts, addUseContext, addSetContext, addDeleteContext, addView, addCheck, addShow, addSchema])
+    for (const add of [
+      addGetContexts,
+      addUseContext,
+      addSetContext,
+      addDeleteContext,
+      addView,
+      addCheck,
+      addShow,
+      addSchema,
+    ])
       add(group, streams, choose);
     return group.example('$0 config check store.yaml', 'Validate a config file before a restart');
   });
@@ -46,7 +66,10 @@ function addGetContexts(group: Argv, { output }: Streams, choose: Choose): void 
   group.command(
     'get-contexts',
     'List all contexts',
-    (leaf) => asLeaf(leaf).options({ output: CONNECTION_OPTIONS.output }).example('$0 config get-contexts', 'List contexts; * marks the current one'),
+    (leaf) =>
+      asLeaf(leaf)
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 config get-contexts', 'List contexts; * marks the current one'),
     (args) => choose(() => getContexts(parseFormat(args.output), output)),
   );
 }
@@ -73,7 +96,11 @@ function addSetContext(group: Argv, { output }: Streams, choose: Choose): void {
         .positional('name', { type: 'string', demandOption: true, describe: 'Context name' })
         .option('endpoints', { type: 'string', describe: 'Comma-separated list of host:port', requiresArg: true })
         .option('timeout', { type: 'string', describe: 'Command timeout, such as 10s', requiresArg: true })
-        .option('default-output', { type: 'string', describe: 'Default output format: table, wide, json or yaml', requiresArg: true })
+        .option('default-output', {
+          type: 'string',
+          describe: 'Default output format: table, wide, json or yaml',
+          requiresArg: true,
+        })
         .option('ca', { type: 'string', describe: 'CA certificate file (PEM)' })
         .option('cert', { type: 'string', describe: 'Client certificate file (PEM)' })
         .option('key', { type: 'string', describe: 'Client private key file (PEM)' })
@@ -83,10 +110,18 @@ function addSetContext(group: Argv, { output }: Streams, choose: Choose): void {
           '$0 config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071 --timeout 10s',
           'Create a context; the first one becomes current',
         )
-        .example('$0 config set-context prod --ca ca.crt --cert admin.crt --key admin.key', "Enable TLS; an empty value (--ca '') removes a setting"),
+        .example(
+          '$0 config set-context prod --ca ca.crt --cert admin.crt --key admin.key',
+          "Enable TLS; an empty value (--ca '') removes a setting",
+        ),
     (args) =>
       choose(() => {
-        const change = { endpoints: args.endpoints, timeout: args.timeout, output: args['default-output'], ...filesOf(args) };
+        const change = {
+          endpoints: args.endpoints,
+          timeout: args.timeout,
+          output: args['default-output'],
+          ...filesOf(args),
+        };
         return setContext(args.name, change, parseFormat(args.output), output);
       }),
   );
@@ -109,7 +144,10 @@ function addView(group: Argv, { output }: Streams, choose: Choose): void {
   group.command(
     'view',
     'Show the effective connection settings and the source of each',
-    (leaf) => asLeaf(leaf).options(CONNECTION_OPTIONS).example('$0 config view --context prod', 'Show the settings used with the prod context'),
+    (leaf) =>
+      asLeaf(leaf)
+        .options(CONNECTION_OPTIONS)
+        .example('$0 config view --context prod', 'Show the settings used with the prod context'),
     (args) =>
       choose(() => {
         const { endpoints, timeout, output: printed, context } = args;
@@ -130,7 +168,8 @@ function addCheck(group: Argv, { output }: Streams, choose: Choose): void {
         .options({ output: CONNECTION_OPTIONS.output })
         .example('$0 config check store.yaml', 'Validate one file (exit code 2 if it is invalid)')
         .example('$0 config check /etc/seqsvr', 'Validate all YAML files in a directory'),
-    (args) => choose(() => configCheck({ path: args.path, isStrict: args.strict, output: parseFormat(args.output) }, output)),
+    (args) =>
+      choose(() => configCheck({ path: args.path, isStrict: args.strict, output: parseFormat(args.output) }, output)),
   );
 }
 
@@ -146,7 +185,12 @@ function addShow(group: Argv, { output }: Streams, choose: Choose): void {
         .example('$0 config show store.yaml', 'Show all settings with their line numbers'),
     (args) =>
       choose(() => {
-        const options = { file: args.file, output: parseFormat(args.output), isRedacted: args.redact, environment: process.env };
+        const options = {
+          file: args.file,
+          output: parseFormat(args.output),
+          isRedacted: args.redact,
+          environment: process.env,
+        };
         return configShow(options, output);
       }),
   );
@@ -159,7 +203,10 @@ function addSchema(group: Argv, { output }: Streams, choose: Choose): void {
     (leaf) =>
       asLeaf(leaf)
         .option('role', { choices: NODE_ROLES, describe: 'Only print the schema for this role' })
-        .example('$0 config schema > seqsvr.schema.json', 'Save it for use with "# yaml-language-server: $schema=seqsvr.schema.json"'),
+        .example(
+          '$0 config schema > seqsvr.schema.json',
+          'Save it for use with "# yaml-language-server: $schema=seqsvr.schema.json"',
+        ),
     (args) => choose(() => configSchema(args.role, output)),
   );
 }
@@ -172,7 +219,10 @@ interface CheckedFile {
   readonly warnings: readonly ConfigProblem[];
 }
 
-/** `seqsvr config check` reports every problem with its file and line. Exits with 2 if there are any. With `isStrict`, a warning is a problem. */
+/**
+ * `seqsvr config check` reports every problem with its file and line. Exits with 2 if there are any. With `isStrict`, a
+ * warning is a problem.
+ */
 export function configCheck(
   { path, output, isStrict = false }: { readonly path: string; readonly output: Format; readonly isStrict?: boolean },
   to: Output,
@@ -181,9 +231,17 @@ export function configCheck(
   const problems = checked.flatMap((file) => file.problems);
   const body = {
     ok: problems.length === 0,
-    files: checked.map(({ file, config, ...found }) => ({ file, role: config?.role, name: config?.name, ok: config !== undefined, ...found })),
+    files: checked.map(({ file, config, ...found }) => ({
+      file,
+      role: config?.role,
+      name: config?.name,
+      ok: config !== undefined,
+      ...found,
+    })),
   };
-  const good = checked.flatMap(({ file, config }) => (config === undefined ? [] : [`${file}: good: ${config.role} ${config.name}\n`]));
+  const good = checked.flatMap(({ file, config }) =>
+    config === undefined ? [] : [`${file}: good: ${config.role} ${config.name}\n`],
+  );
   print(to, output, { kind: 'ConfigCheck', body, table: good.join('') });
   // Problems go to stderr, as they do for every other command that reads a config file.
   if (isHumanReadable(output)) for (const problem of problems) to.talk(formatProblem(problem));
@@ -198,7 +256,12 @@ export function configShow(
     output,
     isRedacted,
     environment,
-  }: { readonly file: string; readonly output: Format; readonly isRedacted: boolean; readonly environment: NodeJS.ProcessEnv },
+  }: {
+    readonly file: string;
+    readonly output: Format;
+    readonly isRedacted: boolean;
+    readonly environment: NodeJS.ProcessEnv;
+  },
   to: Output,
 ): number {
   const { config, document, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
@@ -207,10 +270,18 @@ export function configShow(
   const settings = [...settingsOf(config, document, { isRedacted }), logLevelIn(environment)];
   const columns = [
     { title: 'KEY', cell: ({ key }: Setting) => key },
-    { title: 'VALUE', cell: ({ value }: Setting) => (value === undefined ? '' : typeof value === 'string' ? value : JSON.stringify(value)) },
+    {
+      title: 'VALUE',
+      cell: ({ value }: Setting) =>
+        value === undefined ? '' : typeof value === 'string' ? value : JSON.stringify(value),
+    },
     { title: 'FROM', cell: ({ origin, line }: Setting) => (line === undefined ? origin : `${origin} line ${line}`) },
   ];
-  print(to, output, { kind: 'ConfigSettings', body: { file, role: config.role, settings }, table: renderTable(columns, settings, output) });
+  print(to, output, {
+    kind: 'ConfigSettings',
+    body: { file, role: config.role, settings },
+    table: renderTable(columns, settings, output),
+  });
   return EXIT.ok;
 }
 
@@ -224,7 +295,8 @@ export function configSchema(role: NodeRole | undefined, to: Output): number {
 function filesAt(path: string): string[] {
   if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) return [path];
   const names = readdirSync(path).filter((name) => /\.ya?ml$/.test(name));
-  if (names.length === 0) throw new SeqError('INVALID_ARGUMENT', `the folder '${path}' has no file that ends in .yaml or .yml`);
+  if (names.length === 0)
+    throw new SeqError('INVALID_ARGUMENT', `the folder '${path}' has no file that ends in .yaml or .yml`);
   return names.sort().map((name) => join(path, name));
 }
 
@@ -244,7 +316,12 @@ function checkFile(file: string, isStrict: boolean): CheckedFile {
   const { config, problems, warnings } = examineConfig(text, file);
   const rejected = isStrict ? warnings : unusableAddresses(warnings);
   const others = warnings.filter((warning) => !rejected.includes(warning));
-  return { file, config: rejected.length > 0 ? undefined : config, problems: [...problems, ...rejected], warnings: others };
+  return {
+    file,
+    config: rejected.length > 0 ? undefined : config,
+    problems: [...problems, ...rejected],
+    warnings: others,
+  };
 }
 
 /** The log level is a setting of the process, although the config file has no key for it. */
@@ -270,7 +347,9 @@ const CONTEXT_COLUMNS: readonly Column<ContextRow>[] = [
   { title: 'TIMEOUT', cell: ({ timeout }) => timeout ?? '' },
   { title: 'OUTPUT', cell: ({ output }) => output ?? '' },
   { title: 'TLS', cell: tlsText },
-  ...FILE_KEYS.map((key): Column<ContextRow> => ({ title: TITLES[key], isWide: true, cell: (line) => line[key] ?? '' })),
+  ...FILE_KEYS.map(
+    (key): Column<ContextRow> => ({ title: TITLES[key], isWide: true, cell: (line) => line[key] ?? '' }),
+  ),
 ];
 
 interface SettingRow {
@@ -289,8 +368,14 @@ const SETTING_COLUMNS: readonly Column<SettingRow>[] = [
 /** `seqctl config get-contexts`. */
 function getContexts(format: Format, output: Output): number {
   const { current, contexts } = readContexts(contextFile());
-  const rows = Object.entries(contexts).map(([name, context]): ContextRow => ({ name, isCurrent: name === current, ...context }));
-  print(output, format, { kind: 'ContextList', body: { file: contextFile(), contexts: rows }, table: renderTable(CONTEXT_COLUMNS, rows, format) });
+  const rows = Object.entries(contexts).map(
+    ([name, context]): ContextRow => ({ name, isCurrent: name === current, ...context }),
+  );
+  print(output, format, {
+    kind: 'ContextList',
+    body: { file: contextFile(), contexts: rows },
+    table: renderTable(CONTEXT_COLUMNS, rows, format),
+  });
   if (rows.length === 0) output.talk("no contexts; create one with 'seqctl config set-context NAME --endpoints ...'");
   return EXIT.ok;
 }
@@ -329,7 +414,8 @@ export function setContext(text: string, change: Context, format: Format, output
   const path = contextFile();
   const { current, contexts } = readContexts(path);
   const context = applyChange(contexts[name] ?? {}, change);
-  if (context.output === 'id') throw new SeqError('INVALID_ARGUMENT', 'id cannot be the default output, because only lists support it');
+  if (context.output === 'id')
+    throw new SeqError('INVALID_ARGUMENT', 'id cannot be the default output, because only lists support it');
   parseConnection({
     endpoints: context.endpoints ?? CONNECTION_DEFAULTS.endpoints,
     timeout: context.timeout,
@@ -342,14 +428,22 @@ export function setContext(text: string, change: Context, format: Format, output
 }
 
 /** `seqctl config view` prints the effective connection settings and their sources. */
-function viewSettings(flags: Context & { readonly context: string | undefined }, format: Format, output: Output): number {
+function viewSettings(
+  flags: Context & { readonly context: string | undefined },
+  format: Format,
+  output: Output,
+): number {
   const settings = new Settings(flags.context);
   const defaults: Context = CONNECTION_DEFAULTS;
   const rows = CONTEXT_KEYS.map((option): SettingRow => {
     const { value, source } = settings.valueOf(option, flags[option]);
     return { option, value: value ?? defaults[option] ?? '', source };
   });
-  print(output, format, { kind: 'Settings', body: { file: contextFile(), settings: rows }, table: renderTable(SETTING_COLUMNS, rows, format) });
+  print(output, format, {
+    kind: 'Settings',
+    body: { file: contextFile(), settings: rows },
+    table: renderTable(SETTING_COLUMNS, rows, format),
+  });
   return EXIT.ok;
 }
 
@@ -360,7 +454,11 @@ function requireContext(name: string, contexts: Readonly<Record<string, Context>
 }
 
 function printContext(line: ContextRow, format: Format, output: Output): number {
-  print(output, format, { kind: 'Context', body: { file: contextFile(), context: line }, table: renderTable(CONTEXT_COLUMNS, [line], format) });
+  print(output, format, {
+    kind: 'Context',
+    body: { file: contextFile(), context: line },
+    table: renderTable(CONTEXT_COLUMNS, [line], format),
+  });
   return EXIT.ok;
 }
 

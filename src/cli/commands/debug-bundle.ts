@@ -46,7 +46,10 @@ interface BundleArgs extends ConnectionArgs {
  * `seqctl debug bundle` collects troubleshooting data in one archive, with a list of what could not be collected.
  * Config files are included only as redacted settings. Throws INVALID_ARGUMENT if the archive exists.
  */
-export async function debugBundle(args: BundleArgs, { output, probes }: { readonly output: Output; readonly probes: Probes }): Promise<number> {
+export async function debugBundle(
+  args: BundleArgs,
+  { output, probes }: { readonly output: Output; readonly probes: Probes },
+): Promise<number> {
   const { clock } = probes;
   const bundle = new Bundle();
   const { entries, missing } = bundle;
@@ -61,16 +64,26 @@ export async function debugBundle(args: BundleArgs, { output, probes }: { readon
   );
   const nodes = await addCluster(bundle, args, clock);
   const admins = args.admins.length > 0 ? args.admins : findAdmins(bundle, nodes);
-  await Promise.all(admins.map((admin) => addAdminPages(bundle, { admin, tls: args.tls, timeoutMs: PAGE_LIMIT_MS, clock })));
+  await Promise.all(
+    admins.map((admin) => addAdminPages(bundle, { admin, tls: args.tls, timeoutMs: PAGE_LIMIT_MS, clock })),
+  );
   for (const [at, file] of args.configs.entries()) {
     await bundle.add(`configs/${at + 1}.json`, () => redactedConfig(file));
     await bundle.add(`configs/${at + 1}-tls.json`, async () =>
-      toJson('Doctor', { findings: await examine({ parts: ['tls'], config: file, folder: undefined, endpoints: [] }, probes) }),
+      toJson('Doctor', {
+        findings: await examine({ parts: ['tls'], config: file, folder: undefined, endpoints: [] }, probes),
+      }),
     );
   }
   await bundle.add('doctor.json', async () => {
     const findings = await examine(
-      { parts: DOCTOR_PARTS.filter((part) => part !== 'config'), config: undefined, folder: undefined, endpoints: args.endpoints, tls: args.tls },
+      {
+        parts: DOCTOR_PARTS.filter((part) => part !== 'config'),
+        config: undefined,
+        folder: undefined,
+        endpoints: args.endpoints,
+        tls: args.tls,
+      },
       probes,
     );
     return toJson('Doctor', { findings });
@@ -78,7 +91,11 @@ export async function debugBundle(args: BundleArgs, { output, probes }: { readon
   entries.push({ name: 'seqsvr-debug/missing.txt', content: missing.map((line) => `${line}\n`).join('') });
   write(args.out, gzipSync(await tarOf(entries)));
   const files = entries.map(({ name }) => name);
-  print(output, args.output, { kind: 'DebugBundle', body: { file: args.out, files, missing }, table: `${args.out}: ${files.length} files\n` });
+  print(output, args.output, {
+    kind: 'DebugBundle',
+    body: { file: args.out, files, missing },
+    table: `${args.out}: ${files.length} files\n`,
+  });
   for (const line of missing) output.talk(`not collected: ${line}`);
   return EXIT.ok;
 }
@@ -89,7 +106,8 @@ export async function debugBundle(args: BundleArgs, { output, probes }: { readon
  */
 export function redactedConfig(file: string): string {
   const { config, document, problems } = examineConfig(readTextFile(file), file);
-  if (config === undefined) return toJson('ConfigProblems', { problems: problems.map(({ line, key }) => ({ line, key })) });
+  if (config === undefined)
+    return toJson('ConfigProblems', { problems: problems.map(({ line, key }) => ({ line, key })) });
   return toJson('ConfigSettings', { role: config.role, settings: settingsOf(config, document, { isRedacted: true }) });
 }
 
@@ -130,19 +148,24 @@ async function addCluster(bundle: Bundle, args: BundleArgs, clock: Clock): Promi
 async function addArbiter(bundle: Bundle, finder: StoreFinder): Promise<void> {
   await bundle.add('arbiter.json', async () => toJson('DebugArbiter', await fetchArbiter(finder)));
   await bundle.add('decisions.json', async () => {
-    const { records } = await finder.callLeader((channel, options) => channel.call(Placement.getHistory, { limit: DECISIONS_MAX }, options));
+    const { records } = await finder.callLeader((channel, options) =>
+      channel.call(Placement.getHistory, { limit: DECISIONS_MAX }, options),
+    );
     return toJson('ArbiterHistory', { records: records.map(historyRow) });
   });
 }
 
-/** Returns at most BUNDLE_SOURCES_MAX admin addresses, those of stores first, and records the nodes that are left out. */
+/**
+ * Returns at most BUNDLE_SOURCES_MAX admin addresses, those of stores first, and records the nodes that are left out.
+ */
 function findAdmins({ missing }: Bundle, nodes: readonly NodeAnswer[]): string[] {
   const admins: string[] = [];
   for (const node of nodes) {
     const admin = adminAddressOf(node);
     const what = `logs and metrics of ${node.status?.name ?? node.address}`;
     if (node.status === undefined) missing.push(`${what}: it does not answer, so take its log from its machine`);
-    else if (admin === undefined) missing.push(`${what}: it reports no admin port that can be reached from here; --admin names one`);
+    else if (admin === undefined)
+      missing.push(`${what}: it reports no admin port that can be reached from here; --admin names one`);
     else if (admins.length === BUNDLE_SOURCES_MAX)
       missing.push(`${what}: a bundle holds ${BUNDLE_SOURCES_MAX} nodes; make another with --admin ${admin}`);
     else admins.push(admin);
@@ -180,5 +203,10 @@ interface TarEntry {
 
 /** Packs the entries into a tar archive. Each file is readable only by its owner. */
 export function tarOf(entries: readonly TarEntry[]): Promise<Uint8Array> {
-  return packTar(entries.map(({ name, content }) => ({ header: { name, size: Buffer.byteLength(content), mode: 0o600 }, body: content })));
+  return packTar(
+    entries.map(({ name, content }) => ({
+      header: { name, size: Buffer.byteLength(content), mode: 0o600 },
+      body: content,
+    })),
+  );
 }

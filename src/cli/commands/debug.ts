@@ -10,7 +10,13 @@ import { splitAddress } from '../../model/address.js';
 import { LOG_LEVELS } from '../../telemetry/log-level.js';
 import { type AdminRequest, requestDebugPage, textOf } from '../admin-client.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, type ConnectionFlags, parseConnection, parseInteger } from '../connection.js';
+import {
+  CONNECTION_OPTIONS,
+  type ConnectionArgs,
+  type ConnectionFlags,
+  parseConnection,
+  parseInteger,
+} from '../connection.js';
 import { type Column, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 
@@ -48,9 +54,16 @@ function addLoglevel(group: Argv, { output }: Streams, choose: Choose): void {
       asLeaf(leaf)
         .options(ADMIN_OPTIONS)
         .positional('level', { type: 'string', describe: `One of ${LOG_LEVELS.join(', ')}` })
-        .option('for', { type: 'string', describe: 'Restore the startup log level after this time, such as 10m', requiresArg: true })
+        .option('for', {
+          type: 'string',
+          describe: 'Restore the startup log level after this time, such as 10m',
+          requiresArg: true,
+        })
         .example('$0 debug loglevel --admin 10.0.0.4:7072', 'Show the log level')
-        .example('$0 debug loglevel debug --for 10m --admin 10.0.0.4:7072,10.0.0.5:7072', 'Enable debug logging on two nodes for 10 minutes'),
+        .example(
+          '$0 debug loglevel debug --for 10m --admin 10.0.0.4:7072,10.0.0.5:7072',
+          'Enable debug logging on two nodes for 10 minutes',
+        ),
     (args) =>
       choose(async () => {
         const forMs = args.for === undefined ? undefined : parseDurationMs(args.for);
@@ -66,9 +79,19 @@ function addShow(group: Argv, { output }: Streams, choose: Choose): void {
     (leaf) =>
       asLeaf(leaf)
         .options(ADMIN_OPTIONS)
-        .positional('page', { type: 'string', demandOption: true, describe: 'One of status, raft (stores only), routes, sections, config or logs' })
-        .example('$0 debug show raft --admin 10.0.0.1:7072', 'Show the Raft log and, on the leader, replication progress')
-        .example("$0 debug show 'sections?from=5000&limit=10' --admin 10.0.0.1:7072", 'Show 10 sections, starting at 5000'),
+        .positional('page', {
+          type: 'string',
+          demandOption: true,
+          describe: 'One of status, raft (stores only), routes, sections, config or logs',
+        })
+        .example(
+          '$0 debug show raft --admin 10.0.0.1:7072',
+          'Show the Raft log and, on the leader, replication progress',
+        )
+        .example(
+          "$0 debug show 'sections?from=5000&limit=10' --admin 10.0.0.1:7072",
+          'Show 10 sections, starting at 5000',
+        ),
     (args) => choose(async () => debugShow({ ...adminsOf(args), page: args.page }, output)),
   );
 }
@@ -81,12 +104,23 @@ function addProfile(group: Argv, { output }: Streams, choose: Choose): void {
       asLeaf(leaf)
         .options(ADMIN_OPTIONS)
         .option('for', { type: 'string', default: '10s', describe: 'Time to record (at most 1m)', requiresArg: true })
-        .option('out', { type: 'string', demandOption: true, describe: 'Output file (must not exist)', requiresArg: true })
-        .example('$0 debug profile --admin 10.0.0.4:7072 --out busy.cpuprofile', 'Record a profile to open in browser developer tools'),
+        .option('out', {
+          type: 'string',
+          demandOption: true,
+          describe: 'Output file (must not exist)',
+          requiresArg: true,
+        })
+        .example(
+          '$0 debug profile --admin 10.0.0.4:7072 --out busy.cpuprofile',
+          'Record a profile to open in browser developer tools',
+        ),
     (args) =>
       choose(async () => {
         const forMs = parseDurationMs(args.for);
-        return debugRecord({ ...adminsOf(args), path: `/debug/profile?forMs=${forMs}`, extraMs: forMs, out: args.out }, output);
+        return debugRecord(
+          { ...adminsOf(args), path: `/debug/profile?forMs=${forMs}`, extraMs: forMs, out: args.out },
+          output,
+        );
       }),
   );
 }
@@ -104,12 +138,23 @@ function addHeap(group: Argv, { output }: Streams, choose: Choose): void {
           describe: 'Refuse if the heap exceeds this size; the pause is about 1s per 100 MB',
           requiresArg: true,
         })
-        .option('out', { type: 'string', demandOption: true, describe: 'Output file (must not exist)', requiresArg: true })
-        .example('$0 debug heap --admin 10.0.0.4:7072 --out full.heapsnapshot', 'Take a heap snapshot; keep it private, as it contains secrets'),
+        .option('out', {
+          type: 'string',
+          demandOption: true,
+          describe: 'Output file (must not exist)',
+          requiresArg: true,
+        })
+        .example(
+          '$0 debug heap --admin 10.0.0.4:7072 --out full.heapsnapshot',
+          'Take a heap snapshot; keep it private, as it contains secrets',
+        ),
     (args) =>
       choose(async () => {
         const maxMb = parseInteger('--max-mb', args['max-mb']);
-        return debugRecord({ ...adminsOf(args), path: `/debug/heap?maxMb=${maxMb}`, extraMs: HEAP_MS, out: args.out }, output);
+        return debugRecord(
+          { ...adminsOf(args), path: `/debug/heap?maxMb=${maxMb}`, extraMs: HEAP_MS, out: args.out },
+          output,
+        );
       }),
   );
 }
@@ -121,7 +166,12 @@ function addBundle(group: Argv, { output }: Streams, choose: Choose): void {
     (leaf) =>
       asLeaf(leaf)
         .options(CONNECTION_OPTIONS)
-        .option('out', { type: 'string', demandOption: true, describe: 'Output .tar.gz file (must not exist)', requiresArg: true })
+        .option('out', {
+          type: 'string',
+          demandOption: true,
+          describe: 'Output .tar.gz file (must not exist)',
+          requiresArg: true,
+        })
         .option('admin', {
           type: 'string',
           describe: 'Comma-separated admin addresses (host:port) to collect from (default: those of all nodes)',
@@ -135,12 +185,16 @@ function addBundle(group: Argv, { output }: Streams, choose: Choose): void {
         .example('$0 debug bundle --out seqsvr.tar.gz', 'Create a bundle; review it before sharing'),
     (args) =>
       choose(async () => {
-        const [{ debugBundle, BUNDLE_SOURCES_MAX }, { realProbes }] = await Promise.all([import('./debug-bundle.js'), import('../doctor/probes.js')]);
+        const [{ debugBundle, BUNDLE_SOURCES_MAX }, { realProbes }] = await Promise.all([
+          import('./debug-bundle.js'),
+          import('../doctor/probes.js'),
+        ]);
         const [admins, configs] = [adminListOf(args.admin), listOf(args.config)];
         if (admins.length + configs.length > BUNDLE_SOURCES_MAX)
           throw new SeqError(
             'INVALID_ARGUMENT',
-            `--admin and --config accept at most ${BUNDLE_SOURCES_MAX} values in total, got ${admins.length + configs.length}`,
+            `--admin and --config accept at most ${BUNDLE_SOURCES_MAX} values in total, ` +
+              `got ${admins.length + configs.length}`,
           );
         const probes = realProbes({ clock: systemClock, random: systemRandom });
         return debugBundle({ ...parseConnection(args), out: args.out, admins, configs }, { output, probes });
@@ -151,7 +205,8 @@ function addBundle(group: Argv, { output }: Streams, choose: Choose): void {
 function adminsOf(args: ConnectionFlags & { readonly admin: string }): DebugArgs {
   const { timeoutMs, output, tls } = parseConnection(args);
   const admins = adminListOf(args.admin);
-  if (admins.length === 0) throw new SeqError('INVALID_ARGUMENT', `--admin must be a comma-separated list of host:port, got '${args.admin}'`);
+  if (admins.length === 0)
+    throw new SeqError('INVALID_ARGUMENT', `--admin must be a comma-separated list of host:port, got '${args.admin}'`);
   return { admins, timeoutMs, output, ...optional('tls', tls) };
 }
 
@@ -195,8 +250,12 @@ export async function debugLogLevel(
   output: Output,
 ): Promise<number> {
   const { level, forMs } = args;
-  if (level === undefined && forMs !== undefined) throw new SeqError('INVALID_ARGUMENT', `--for ${formatDuration(forMs)} needs a level to set`);
-  const query = new URLSearchParams({ ...(level === undefined ? {} : { level }), ...(forMs === undefined ? {} : { forMs: String(forMs) }) });
+  if (level === undefined && forMs !== undefined)
+    throw new SeqError('INVALID_ARGUMENT', `--for ${formatDuration(forMs)} needs a level to set`);
+  const query = new URLSearchParams({
+    ...(level === undefined ? {} : { level }),
+    ...(forMs === undefined ? {} : { forMs: String(forMs) }),
+  });
   const path = level === undefined ? '/debug/loglevel' : `/debug/loglevel?${query.toString()}`;
   const rows: LogLevelRow[] = [];
   // Go through the nodes in order, so that after an error it is clear which ones have changed.
@@ -212,7 +271,10 @@ export async function debugLogLevel(
 export async function debugShow(args: DebugArgs & { readonly page: string }, output: Output): Promise<number> {
   const nodes: { readonly admin: string; readonly shown: unknown }[] = [];
   for (const admin of args.admins)
-    nodes.push({ admin, shown: JSON.parse(await requestDebugPage(requestOf(args, admin, `/debug/${args.page}`), textOf)) });
+    nodes.push({
+      admin,
+      shown: JSON.parse(await requestDebugPage(requestOf(args, admin, `/debug/${args.page}`), textOf)),
+    });
   const table = nodes.map(({ admin, shown }) => `${admin}\n${JSON.stringify(shown, null, 2)}\n`).join('');
   print(output, args.output, { kind: 'DebugPages', body: { page: args.page, nodes }, table });
   return EXIT.ok;
@@ -224,7 +286,8 @@ export async function debugRecord(
   output: Output,
 ): Promise<number> {
   const [admin = '', ...others] = args.admins;
-  if (others.length > 0) throw new SeqError('INVALID_ARGUMENT', `--admin names one node here, got ${args.admins.length}`);
+  if (others.length > 0)
+    throw new SeqError('INVALID_ARGUMENT', `--admin names one node here, got ${args.admins.length}`);
   const request = requestOf({ ...args, timeoutMs: args.timeoutMs + args.extraMs }, admin, args.path, 'POST');
   // Open the file BEFORE the node does any work.
   const file = await openNew(args.out);
@@ -239,7 +302,9 @@ export async function debugRecord(
   return EXIT.ok;
 }
 
-/** Creates a private file, because a heap contains secrets. Throws INVALID_ARGUMENT if that fails or the file exists. */
+/**
+ * Creates a private file, because a heap contains secrets. Throws INVALID_ARGUMENT if that fails or the file exists.
+ */
 async function openNew(path: string): Promise<FileHandle> {
   try {
     return await open(path, 'wx', 0o600);
@@ -248,6 +313,11 @@ async function openNew(path: string): Promise<FileHandle> {
   }
 }
 
-function requestOf({ tls, timeoutMs }: DebugArgs, admin: string, path: string, method: AdminRequest['method'] = 'GET'): AdminRequest {
+function requestOf(
+  { tls, timeoutMs }: DebugArgs,
+  admin: string,
+  path: string,
+  method: AdminRequest['method'] = 'GET',
+): AdminRequest {
   return { admin, path, method, tls, timeoutMs, clock: systemClock };
 }

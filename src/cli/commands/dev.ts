@@ -10,7 +10,12 @@ export function devCommand({ output }: Streams, choose: Choose): Command {
       asLeaf(command)
         .option(
           'data',
-          fromEnv('data', { type: 'string', default: './seqsvr-data', describe: 'Directory for data, config files and logs', requiresArg: true }),
+          fromEnv('data', {
+            type: 'string',
+            default: './seqsvr-data',
+            describe: 'Directory for data, config files and logs',
+            requiresArg: true,
+          }),
         )
         .option(
           'port',
@@ -26,10 +31,22 @@ export function devCommand({ output }: Streams, choose: Choose): Command {
           describe: `Number of StoreSvrs: 1, 3 or 5 (default ${DEFAULT_STORES}, or as in the existing data)`,
           requiresArg: true,
         })
-        .option('allocs', { type: 'string', default: String(DEFAULT_ALLOCS), describe: 'Number of AllocSvrs', requiresArg: true })
-        .option('restart', { type: 'boolean', default: true, describe: 'Restart nodes that exit (disable with --no-restart)' })
+        .option('allocs', {
+          type: 'string',
+          default: String(DEFAULT_ALLOCS),
+          describe: 'Number of AllocSvrs',
+          requiresArg: true,
+        })
+        .option('restart', {
+          type: 'boolean',
+          default: true,
+          describe: 'Restart nodes that exit (disable with --no-restart)',
+        })
         .example('$0 dev', `Start three stores and three AllocSvrs behind 127.0.0.1:${DEFAULT_PORT}`)
-        .example('$0 dev --data /var/tmp/seq --port 7700 --no-restart', 'Use another directory and port, without restarts'),
+        .example(
+          '$0 dev --data /var/tmp/seq --port 7700 --no-restart',
+          'Use another directory and port, without restarts',
+        ),
     (args) => {
       choose(async () => {
         const options = {

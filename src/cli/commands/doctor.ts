@@ -31,7 +31,11 @@ const CONFIG = fromEnv('config', {
   describe: 'Config file of the node to check',
   requiresArg: true,
 } as const);
-const FOLDER = { type: 'string', describe: 'Directory whose disk is measured if there is no --config', requiresArg: true } as const;
+const FOLDER = {
+  type: 'string',
+  describe: 'Directory whose disk is measured if there is no --config',
+  requiresArg: true,
+} as const;
 
 /** The groups of checks, in the order in which they run. */
 export const DOCTOR_PARTS = ['config', 'tls', 'fsync', 'clock', 'network', 'machine'] as const;
@@ -48,7 +52,10 @@ export function doctorCommand({ output }: Streams, choose: Choose): Command {
     (command) =>
       asLeaf(command)
         .options({ ...CONNECTION_OPTIONS, config: CONFIG, folder: FOLDER })
-        .example('$0 doctor --config /etc/seqsvr/store.yaml', 'Check a node; run as its user (exit code 4 if a check fails)')
+        .example(
+          '$0 doctor --config /etc/seqsvr/store.yaml',
+          'Check a node; run as its user (exit code 4 if a check fails)',
+        )
         .example('$0 doctor --endpoints 10.0.0.4:7071', 'Check this machine and its connection to a node'),
     (args) => choose(() => run(args, DOCTOR_PARTS, output)),
   );
@@ -63,7 +70,10 @@ export function addMachineChecks(group: Argv, { output }: Streams, choose: Choos
       (leaf) =>
         asLeaf(leaf)
           .options({ ...CONNECTION_OPTIONS, config: CONFIG })
-          .example('$0 check tls --config /etc/seqsvr/store.yaml', 'Check a node (exit code 4 on failure; expiry within 14 days is a warning)'),
+          .example(
+            '$0 check tls --config /etc/seqsvr/store.yaml',
+            'Check a node (exit code 4 on failure; expiry within 14 days is a warning)',
+          ),
       (args) => choose(() => run({ ...args, folder: undefined }, ['tls'], output)),
     )
     .command(
@@ -78,7 +88,10 @@ export function addMachineChecks(group: Argv, { output }: Streams, choose: Choos
     .command(
       'clock',
       'Check clock stability and NTP synchronization',
-      (leaf) => asLeaf(leaf).options(CONNECTION_OPTIONS).example('$0 check clock', 'Check this machine (exit code 4 if a check fails)'),
+      (leaf) =>
+        asLeaf(leaf)
+          .options(CONNECTION_OPTIONS)
+          .example('$0 check clock', 'Check this machine (exit code 4 if a check fails)'),
       (args) => choose(() => run({ ...args, config: undefined, folder: undefined }, ['clock'], output)),
     )
     .command(
@@ -98,7 +111,14 @@ async function run(
   output: Output,
 ): Promise<number> {
   const connection = parseConnection(flags);
-  const args = { parts, config: flags.config, folder: flags.folder, endpoints: connection.endpoints, tls: connection.tls, output: connection.output };
+  const args = {
+    parts,
+    config: flags.config,
+    folder: flags.folder,
+    endpoints: connection.endpoints,
+    tls: connection.tls,
+    output: connection.output,
+  };
   return doctor(args, { output, probes: realProbes({ clock: systemClock, random: systemRandom }) });
 }
 
@@ -116,41 +136,67 @@ interface DoctorArgs {
 }
 
 /** `seqctl doctor` and the machine checks print findings with advice. Exits with 4 if a check fails. */
-export async function doctor(args: DoctorArgs, { output, probes }: { readonly output: Output; readonly probes: Probes }): Promise<number> {
+export async function doctor(
+  args: DoctorArgs,
+  { output, probes }: { readonly output: Output; readonly probes: Probes },
+): Promise<number> {
   const findings = await examine(args, probes);
   const verdict = checks.worstOf(findings);
   const columns = [
     { title: 'VERDICT', cell: (finding: Finding) => finding.verdict.toUpperCase() },
     { title: 'CHECK', cell: (finding: Finding) => finding.check },
-    { title: 'WHAT', cell: (finding: Finding) => (finding.todo === '' ? finding.what : `${finding.what}; ${finding.todo}`) },
+    {
+      title: 'WHAT',
+      cell: (finding: Finding) => (finding.todo === '' ? finding.what : `${finding.what}; ${finding.todo}`),
+    },
   ];
-  print(output, args.output, { kind: 'Doctor', body: { verdict, findings }, table: renderTable(columns, findings, args.output) });
+  print(output, args.output, {
+    kind: 'Doctor',
+    body: { verdict, findings },
+    table: renderTable(columns, findings, args.output),
+  });
   return verdict === 'fail' ? EXIT.unhealthy : EXIT.ok;
 }
 
 /** Runs the selected checks. A check that cannot run yields a finding instead of throwing. */
 export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes): Promise<Finding[]> {
-  const { config, findings } = args.config === undefined ? { config: undefined, findings: [] } : readConfig(args.config);
+  const { config, findings } =
+    args.config === undefined ? { config: undefined, findings: [] } : readConfig(args.config);
   const folder = (config?.role === 'gateway' ? undefined : config?.dataDir) ?? args.folder;
   const runners: Readonly<Record<DoctorPart, () => Promise<readonly Finding[]> | readonly Finding[]>> = {
     config: () => [
       ...findings,
-      ...(config === undefined ? [] : [checks.checkLeaseTiming(config), ...checkBootstrapLease(config), ...checks.describeGeometry(config)]),
+      ...(config === undefined
+        ? []
+        : [checks.checkLeaseTiming(config), ...checkBootstrapLease(config), ...checks.describeGeometry(config)]),
     ],
     tls: async () => {
       const commandTls = args.tls && { key: '', files: args.tls, owner: undefined, host: undefined };
-      const uses = [...(config === undefined ? [] : tlsSetupsOf(config)), ...(commandTls === undefined ? [] : [commandTls])];
-      if (uses.length === 0) return [{ check: 'tls', verdict: 'ok', what: 'no certificates to check: TLS is not configured', todo: '' }];
+      const uses = [
+        ...(config === undefined ? [] : tlsSetupsOf(config)),
+        ...(commandTls === undefined ? [] : [commandTls]),
+      ];
+      if (uses.length === 0)
+        return [{ check: 'tls', verdict: 'ok', what: 'no certificates to check: TLS is not configured', todo: '' }];
       return (await Promise.all(uses.map((use) => examineTls(use, probes.clock.wallMs())))).flat();
     },
     fsync: () => (folder === undefined ? [] : examineDisk(existingFolder(folder), probes)),
-    clock: async () => [checks.checkClocks(await readClocks(probes.clock)), checks.checkNtp(await probes.isClockSynced())],
+    clock: async () => [
+      checks.checkClocks(await readClocks(probes.clock)),
+      checks.checkNtp(await probes.isClockSynced()),
+    ],
     network: () => {
       const tls = args.tls ?? (config?.tls && { ...config.tls, tokenFile: undefined });
-      const targets = config === undefined ? { addresses: args.endpoints, isExpected: true } : { addresses: storesOf(config), isExpected: false };
+      const targets =
+        config === undefined
+          ? { addresses: args.endpoints, isExpected: true }
+          : { addresses: storesOf(config), isExpected: false };
       return examineNodes({ ...targets, tls }, probes);
     },
-    machine: () => [checks.checkOpenFiles(probes.openFilesMax()), ...checks.checkDependencyVersions(dependencyFindings())],
+    machine: () => [
+      checks.checkOpenFiles(probes.openFilesMax()),
+      ...checks.checkDependencyVersions(dependencyFindings()),
+    ],
   };
   const checkBootstrapLease = (store: NodeConfig): Finding[] =>
     store.role === 'store' ? [checks.checkDrift(store.lease, probes.timeDaemon(), false)] : [];
@@ -169,19 +215,32 @@ function readConfig(file: string): { readonly config: NodeConfig | undefined; re
         check,
         verdict: 'warn',
         what: formatProblem(warning),
-        todo: warning.isUnusable ? 'correct it: a new store refuses to start' : 'correct it, or the node uses the value as written',
+        todo: warning.isUnusable
+          ? 'correct it: a new store refuses to start'
+          : 'correct it, or the node uses the value as written',
       }),
     );
     if (config !== undefined && doubtful.length > 0) return { config, findings: doubtful };
     if (config !== undefined)
-      return { config, findings: [{ check, verdict: 'ok', what: `${file} is good: ${config.role} ${config.name}`, todo: '' }] };
+      return {
+        config,
+        findings: [{ check, verdict: 'ok', what: `${file} is good: ${config.role} ${config.name}`, todo: '' }],
+      };
     return {
       config,
-      findings: problems.map((problem) => ({ check, verdict: 'fail', what: formatProblem(problem), todo: 'fix it, or the node will not start' })),
+      findings: problems.map((problem) => ({
+        check,
+        verdict: 'fail',
+        what: formatProblem(problem),
+        todo: 'fix it, or the node will not start',
+      })),
     };
   } catch (error) {
     const what = messageOf(error);
-    return { config: undefined, findings: [{ check, verdict: 'fail', what, todo: 'is the path right, and may this user read it?' }] };
+    return {
+      config: undefined,
+      findings: [{ check, verdict: 'fail', what, todo: 'is the path right, and may this user read it?' }],
+    };
   }
 }
 
@@ -201,7 +260,11 @@ async function examineTls(use: TlsSetup, nowMs: number): Promise<Finding[]> {
   };
   const texts = { ca: read('ca') ?? '', cert: read('cert'), key: read('key') };
   if (unread.length > 0) return unread;
-  const found = checkTlsSetup(use, { ...texts, keyMode: use.files.key === undefined ? undefined : statSync(use.files.key).mode }, nowMs);
+  const found = checkTlsSetup(
+    use,
+    { ...texts, keyMode: use.files.key === undefined ? undefined : statSync(use.files.key).mode },
+    nowMs,
+  );
   const { ca, cert, key } = texts;
   if (found.some(({ verdict }) => verdict === 'fail') || cert === undefined || key === undefined) return found;
   try {
@@ -209,7 +272,14 @@ async function examineTls(use: TlsSetup, nowMs: number): Promise<Finding[]> {
     return refusals.length > 0 ? refusals : found;
   } catch (error) {
     if (!SeqError.is(error)) throw error;
-    return [{ check: 'tls', verdict: 'fail', what: error.message, todo: 'create new certificates, or the node will not start' }];
+    return [
+      {
+        check: 'tls',
+        verdict: 'fail',
+        what: error.message,
+        todo: 'create new certificates, or the node will not start',
+      },
+    ];
   }
 }
 
@@ -247,7 +317,12 @@ async function examineNodes(
   } catch (error) {
     // The TLS check reports the details.
     return [
-      { check: 'network', verdict: 'fail', what: `no node was contacted, because TLS cannot begin: ${messageOf(error)}`, todo: 'see the tls check' },
+      {
+        check: 'network',
+        verdict: 'fail',
+        what: `no node was contacted, because TLS cannot begin: ${messageOf(error)}`,
+        todo: 'see the tls check',
+      },
     ];
   }
   const pool = new ChannelPool({ clock, wire });
@@ -265,12 +340,15 @@ async function examineNodes(
         });
         continue;
       }
-      const reached = error === '' ? await timeRoundTrip(address, pool, clock) : { address, error, tookMs: 0, version: undefined };
+      const reached =
+        error === '' ? await timeRoundTrip(address, pool, clock) : { address, error, tookMs: 0, version: undefined };
       findings.push(checks.checkReachability(reached, programVersion(), targets.isExpected));
     }
     if (first.some(({ error, code }) => error === '' || code === 'PERMISSION_DENIED'))
       findings.push(...(await sharedAddresses(targets.addresses, pool, clock)));
-    const lease = first.some(({ error }) => error === '') ? await committedLease(targets.addresses, pool, clock) : undefined;
+    const lease = first.some(({ error }) => error === '')
+      ? await committedLease(targets.addresses, pool, clock)
+      : undefined;
     return lease === undefined ? findings : [...findings, checks.checkDrift(lease, probes.timeDaemon(), true)];
   } finally {
     pool.close();
@@ -283,7 +361,12 @@ async function sharedAddresses(endpoints: readonly string[], pool: ChannelPool, 
     const { allocs, runs } = await fetchTable(endpoints, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
     // A stopped AllocSvr stays in the table, and its address may belong to its replacement.
     const owners = allocs.filter((_, index) => runs.some(({ alloc }) => alloc === index));
-    return sharedAddressProblems(owners).map((what) => ({ check: 'network', verdict: 'fail', what, todo: 'until then, calls to all but one fail' }));
+    return sharedAddressProblems(owners).map((what) => ({
+      check: 'network',
+      verdict: 'fail',
+      what,
+      todo: 'until then, calls to all but one fail',
+    }));
   } catch (error) {
     if (SeqError.is(error)) return [];
     throw error;
@@ -291,7 +374,11 @@ async function sharedAddresses(endpoints: readonly string[], pool: ChannelPool, 
 }
 
 /** Reads the lease settings from the stores. Returns `undefined` if none responds or the caller lacks permission. */
-async function committedLease(endpoints: readonly string[], pool: ChannelPool, clock: Clock): Promise<LeaseTerms | undefined> {
+async function committedLease(
+  endpoints: readonly string[],
+  pool: ChannelPool,
+  clock: Clock,
+): Promise<LeaseTerms | undefined> {
   try {
     return infoOf(await inspectCluster(endpoints, { pool, clock, timeoutMs: LEASE_LIMIT_MS })).lease;
   } catch (error) {
@@ -302,12 +389,18 @@ async function committedLease(endpoints: readonly string[], pool: ChannelPool, c
 
 /** Returns the fastest of several round trips, because other load can only slow them down. */
 async function timeRoundTrip(address: string, pool: ChannelPool, clock: Clock): Promise<checks.Reachability> {
-  let best: checks.Reachability = { address, error: 'not contacted', tookMs: Number.POSITIVE_INFINITY, version: undefined };
+  let best: checks.Reachability = {
+    address,
+    error: 'not contacted',
+    tookMs: Number.POSITIVE_INFINITY,
+    version: undefined,
+  };
   for (let trip = 0; trip < ROUND_TRIPS; trip += 1) {
     const startMs = clock.nowMs();
     const [answer] = await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
     const tookMs = clock.nowMs() - startMs;
-    if (answer !== undefined && tookMs < best.tookMs) best = { address, error: answer.error, tookMs, version: answer.status?.version };
+    if (answer !== undefined && tookMs < best.tookMs)
+      best = { address, error: answer.error, tookMs, version: answer.status?.version };
     if (answer?.error !== '') break;
   }
   return best;

@@ -16,7 +16,11 @@ import type { SeenStore } from '../store-finder.js';
 import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
-const ALL_NODES = { type: 'boolean', default: false, describe: 'Query all nodes of the cluster, not only --endpoints' } as const;
+const ALL_NODES = {
+  type: 'boolean',
+  default: false,
+  describe: 'Query all nodes of the cluster, not only --endpoints',
+} as const;
 
 /** The interval between two polls of the state hashes. */
 const POLL_EVERY_MS = 100;
@@ -38,10 +42,17 @@ export function endpointCommand(streams: Streams, choose: Choose): Command {
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
             .option('cluster', ALL_NODES)
-            .example('$0 endpoint health --cluster', 'Check all nodes (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)')
+            .example(
+              '$0 endpoint health --cluster',
+              'Check all nodes (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)',
+            )
             .example('$0 endpoint health --endpoints 10.0.0.4:7071', 'Check one node, even if its cluster is down'),
         (args) =>
-          choose(watching(args, streams, async (connection, buffered) => endpointHealth({ ...connection, allNodes: args.cluster }, buffered))),
+          choose(
+            watching(args, streams, async (connection, buffered) =>
+              endpointHealth({ ...connection, allNodes: args.cluster }, buffered),
+            ),
+          ),
       )
       .command(
         'status',
@@ -52,7 +63,11 @@ export function endpointCommand(streams: Streams, choose: Choose): Command {
             .option('cluster', ALL_NODES)
             .example('$0 endpoint status --cluster -o wide', 'Include process IDs, log lengths and reasons'),
         (args) =>
-          choose(watching(args, streams, async (connection, buffered) => endpointStatus({ ...connection, allNodes: args.cluster }, buffered))),
+          choose(
+            watching(args, streams, async (connection, buffered) =>
+              endpointStatus({ ...connection, allNodes: args.cluster }, buffered),
+            ),
+          ),
       )
       .command(
         'hash',
@@ -89,13 +104,21 @@ export function endpointHash(args: ConnectionArgs, streams: Streams): Promise<nu
       await finder.pause(POLL_EVERY_MS);
     }
     const { rows } = comparison;
-    print(streams.output, args.output, { kind: 'EndpointHash', body: { endpoints: rows }, table: renderTable(HASH_COLUMNS, rows, args.output) });
+    print(streams.output, args.output, {
+      kind: 'EndpointHash',
+      body: { endpoints: rows },
+      table: renderTable(HASH_COLUMNS, rows, args.output),
+    });
     if (rows.some(({ verdict }) => verdict === 'differs')) {
-      streams.output.talk('two stores have different states at the same index: one of them is corrupt, see OPERATIONS.md');
+      streams.output.talk(
+        'two stores have different states at the same index: one of them is corrupt, see OPERATIONS.md',
+      );
       return EXIT.unhealthy;
     }
     if (rows.every(({ verdict }) => verdict === 'same')) return EXIT.ok;
-    streams.output.talk('some stores were never observed at the same index as another, which can happen under load; try again');
+    streams.output.talk(
+      'some stores were never observed at the same index as another, which can happen under load; try again',
+    );
     return EXIT.unreachable;
   });
 }
@@ -122,7 +145,11 @@ async function printEndpoints(
     );
     const rows = results.map(({ row }) => row);
     const health = combinedHealth(rows.map((row) => row.health));
-    print(output, args.output, { kind: how.kind, body: { health, endpoints: rows }, table: renderTable(how.columns, rows, args.output) });
+    print(output, args.output, {
+      kind: how.kind,
+      body: { health, endpoints: rows },
+      table: renderTable(how.columns, rows, args.output),
+    });
     // If the caller lacks permission, the result says nothing about health, so exit with "denied".
     const isDenied = results.some(({ code }) => code === 'UNAUTHENTICATED' || code === 'PERMISSION_DENIED');
     return isDenied ? EXIT.denied : exitOfHealth(health);
@@ -156,7 +183,11 @@ const HASH_COLUMNS: readonly Column<HashRow>[] = [
   { title: 'APPLIED', cell: ({ appliedIndex }) => String(appliedIndex) },
   { title: 'HASH', cell: ({ stateHash }) => stateHash },
   { title: 'VERDICT', cell: ({ verdict }) => verdict },
-  { title: 'COMPARED-AT', isWide: true, cell: ({ comparedAt }) => (comparedAt === undefined ? '' : String(comparedAt)) },
+  {
+    title: 'COMPARED-AT',
+    isWide: true,
+    cell: ({ comparedAt }) => (comparedAt === undefined ? '' : String(comparedAt)),
+  },
 ];
 
 /**
@@ -249,7 +280,10 @@ const STATUS_COLUMNS: readonly Column<EndpointRow>[] = [
   { title: 'STATE', cell: ({ state }) => state ?? '' },
   { title: 'TOOK', cell: ({ tookMs }) => `${tookMs}ms` },
   { title: 'TERM', cell: ({ term }) => numberText(term) },
-  { title: 'LAST/COMMIT/APPLIED', cell: ({ lastIndex, commitIndex, appliedIndex }) => joined(lastIndex, commitIndex, appliedIndex) },
+  {
+    title: 'LAST/COMMIT/APPLIED',
+    cell: ({ lastIndex, commitIndex, appliedIndex }) => joined(lastIndex, commitIndex, appliedIndex),
+  },
   { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
   { title: 'LEASE-LEFT', cell: ({ leaseLeftMs }) => (leaseLeftMs === undefined ? '' : `${leaseLeftMs}ms`) },
   { title: 'DATA', cell: ({ dataBytes }) => sizeText(dataBytes) },
@@ -277,7 +311,8 @@ export function endpointRow({ address, status, error, code }: NodeAnswer, tookMs
 }
 
 function storeFields(store: StoreStatus) {
-  const { term, lastIndex, commitIndex, appliedIndex, firstIndex, standing, raftRole, dataBytes, diskFreeBytes } = store;
+  const { term, lastIndex, commitIndex, appliedIndex, firstIndex, standing, raftRole, dataBytes, diskFreeBytes } =
+    store;
   const isVoting = standing === 'voter' || standing === 'leaving';
   return {
     role: 'store' as const,
@@ -301,17 +336,29 @@ function storeHealth({ quarantine, standing, leaderId, commitIndex, appliedIndex
   if (standing === 'joining') return { health: 'unavailable', reason: "it waits for 'seqctl member add'" };
   if (leaderId === 0) return { health: 'degraded', reason: 'it knows no leader' };
   const behind = commitIndex - appliedIndex;
-  if (behind > APPLY_LAG_MAX) return { health: 'degraded', reason: `it has still to apply ${behind} committed entries` };
+  if (behind > APPLY_LAG_MAX)
+    return { health: 'degraded', reason: `it has still to apply ${behind} committed entries` };
   return { health: 'healthy', reason: '' };
 }
 
 function allocFields({ sectionCount, isServing, leaseLeftMs }: AllocStatus) {
-  return { role: 'alloc' as const, state: isServing ? 'serving' : 'noLease', sections: sectionCount, leaseLeftMs: Number(leaseLeftMs) };
+  return {
+    role: 'alloc' as const,
+    state: isServing ? 'serving' : 'noLease',
+    sections: sectionCount,
+    leaseLeftMs: Number(leaseLeftMs),
+  };
 }
 
-function allocHealth({ isServing }: AllocStatus, { clusterId }: GetStatusResponse): { readonly health: Health; readonly reason: string } {
+function allocHealth(
+  { isServing }: AllocStatus,
+  { clusterId }: GetStatusResponse,
+): { readonly health: Health; readonly reason: string } {
   if (isServing) return { health: 'healthy', reason: '' };
-  return { health: 'unavailable', reason: clusterId === '' ? 'it has not registered with a store yet' : 'it holds no lease' };
+  return {
+    health: 'unavailable',
+    reason: clusterId === '' ? 'it has not registered with a store yet' : 'it holds no lease',
+  };
 }
 
 function sizeText(bytes: bigint | undefined): string {

@@ -21,9 +21,21 @@ export function importCommand(streams: Streams, choose: Choose): Command {
       asLeaf(leaf)
         .parserConfiguration({ 'duplicate-arguments-array': true })
         .middleware(withoutDuplicates)
-        .option(`from`, { choices: SOURCES, demandOption: true, describe: 'Type of source; csv is a text table of uid and seq' })
-        .option('keys', { type: 'boolean', default: false, describe: 'Import keys (any text) instead of uids; digits are text too' })
-        .option('verbatim-keys', { type: 'boolean', default: false, describe: 'Import keys that look damaged, such as 1.5E+18 or caf?, as they are' })
+        .option(`from`, {
+          choices: SOURCES,
+          demandOption: true,
+          describe: 'Type of source; csv is a text table of uid and seq',
+        })
+        .option('keys', {
+          type: 'boolean',
+          default: false,
+          describe: 'Import keys (any text) instead of uids; digits are text too',
+        })
+        .option('verbatim-keys', {
+          type: 'boolean',
+          default: false,
+          describe: 'Import keys that look damaged, such as 1.5E+18 or caf?, as they are',
+        })
         .option('file', {
           type: 'string',
           default: '-',
@@ -32,7 +44,8 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         })
         .option('command', {
           type: 'string',
-          describe: 'Shell command that prints the rows for csv, postgres or mysql; it runs again to verify (repeatable)',
+          describe:
+            'Shell command that prints the rows for csv, postgres or mysql; it runs again to verify (repeatable)',
           requiresArg: true,
         })
         .option('columns', {
@@ -53,7 +66,11 @@ export function importCommand(streams: Streams, choose: Choose): Command {
           requiresArg: true,
         })
         .option('redis-ca', { type: 'string', describe: 'CA certificate file for Redis (PEM)', requiresArg: true })
-        .option('redis-cert', { type: 'string', describe: 'Client certificate file for Redis (PEM)', requiresArg: true })
+        .option('redis-cert', {
+          type: 'string',
+          describe: 'Client certificate file for Redis (PEM)',
+          requiresArg: true,
+        })
         .option('redis-key', { type: 'string', describe: 'Client private key file for Redis (PEM)', requiresArg: true })
         .option('prefix', {
           type: 'string',
@@ -63,7 +80,8 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         })
         .option('except', {
           type: 'string',
-          describe: 'Redis keys, without the prefix, to skip because they are not counters; * matches any text (repeatable)',
+          describe:
+            'Redis keys, without the prefix, to skip because they are not counters; * matches any text (repeatable)',
           requiresArg: true,
         })
         .option('margin', {
@@ -72,15 +90,29 @@ export function importCommand(streams: Streams, choose: Choose): Command {
           describe: 'Extra headroom for numbers that the old system hands out while the import runs',
           requiresArg: true,
         })
-        .option('shadow', { type: 'boolean', default: false, describe: 'Only compare (exit code 1 if a counter is below the source)' })
+        .option('shadow', {
+          type: 'boolean',
+          default: false,
+          describe: 'Only compare (exit code 1 if a counter is below the source)',
+        })
         .options({ 'dry-run': DRY_RUN, yes: YES, ...LONG_RUNNING_OPTIONS })
-        .example('$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --margin 100000 --yes', 'Import while Redis is still in use')
-        .example('$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --shadow', 'Verify before switching clients over')
+        .example(
+          '$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --margin 100000 --yes',
+          'Import while Redis is still in use',
+        )
+        .example(
+          '$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --shadow',
+          'Verify before switching clients over',
+        )
         .example('$0 import --from csv --file counters.csv --dry-run', 'Validate a file without importing it')
-        .example('$0 import --from mysql --keys --command "$LEAF"', "Import Leaf's tags as keys; docs/migration.md has the command for LEAF"),
+        .example(
+          '$0 import --from mysql --keys --command "$LEAF"',
+          "Import Leaf's tags as keys; docs/migration.md has the command for LEAF",
+        ),
     (args) =>
       choose(async () => {
-        if (args.shadow && args['dry-run']) throw new SeqError('INVALID_ARGUMENT', '--shadow and --dry-run cannot be used together');
+        if (args.shadow && args['dry-run'])
+          throw new SeqError('INVALID_ARGUMENT', '--shadow and --dry-run cannot be used together');
         const source = args.from === 'redis' ? redisSourceOf(args) : tableSourceOf(args);
         const mode = args.shadow ? 'shadow' : args['dry-run'] ? 'dry-run' : 'apply';
         const origin = args.from === 'csv' ? 'unknown' : 'database';
@@ -92,7 +124,10 @@ export function importCommand(streams: Streams, choose: Choose): Command {
           margin: parseMargin(args.margin),
           isConfirmed: args.yes,
         } as const;
-        return (await import('../import/import.js')).importCounters({ ...parseConnection(args, CALL_TIMEOUT_DEFAULT), ...what }, streams);
+        return (await import('../import/import.js')).importCounters(
+          { ...parseConnection(args, CALL_TIMEOUT_DEFAULT), ...what },
+          streams,
+        );
       }),
   );
 }
@@ -105,7 +140,10 @@ function withoutDuplicates(args: Record<string, unknown>): void {
   for (const flag of SOURCE_FLAGS) {
     const value = args[flag];
     if (Array.isArray(value) && new Set(value).size > 1)
-      throw new SeqError('INVALID_ARGUMENT', `--${flag} is given more than once; run a separate import for each source`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `--${flag} is given more than once; run a separate import for each source`,
+      );
   }
   keepLastValues(args, REPEATABLE);
 }
@@ -125,20 +163,25 @@ function tableSourceOf({ command, file, columns: columnList }: TableFlags): Impo
   const [commands, files] = [allOf(command), allOf(file)];
   const columns = columnList?.split(',').map((name) => name.trim());
   if (commands.length === 0) return { type: 'files', files, columns };
-  if (files.some((each) => each !== '-')) throw new SeqError('INVALID_ARGUMENT', '--command and --file are two sources: give one of them');
+  if (files.some((each) => each !== '-'))
+    throw new SeqError('INVALID_ARGUMENT', '--command and --file are two sources: give one of them');
   return { type: 'commands', commands, columns };
 }
 
 function redisSourceOf(
-  args: TableFlags & Parameters<typeof parseRedis>[0] & { readonly prefix: string; readonly except?: string | undefined },
+  args: TableFlags &
+    Parameters<typeof parseRedis>[0] & { readonly prefix: string; readonly except?: string | undefined },
 ): ImportSource {
-  const other = args.command !== undefined ? 'command' : allOf(args.file).some((file) => file !== '-') ? 'file' : undefined;
-  if (other !== undefined) throw new SeqError('INVALID_ARGUMENT', `--${other} is not for redis: that is --redis HOST:PORT`);
+  const other =
+    args.command !== undefined ? 'command' : allOf(args.file).some((file) => file !== '-') ? 'file' : undefined;
+  if (other !== undefined)
+    throw new SeqError('INVALID_ARGUMENT', `--${other} is not for redis: that is --redis HOST:PORT`);
   return { type: 'redis', redis: { ...parseRedis(args), prefix: args.prefix, except: allOf(args.except) } };
 }
 
 function parseMargin(text: string): bigint {
   const margin = /^\d{1,19}$/.test(text) ? BigInt(text) : -1n;
-  if (margin < 0n || margin > SEQ_MAX) throw new SeqError('INVALID_ARGUMENT', `--margin must be a whole number in [0, 2^63), got ${show(text)}`);
+  if (margin < 0n || margin > SEQ_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `--margin must be a whole number in [0, 2^63), got ${show(text)}`);
   return margin;
 }

@@ -83,12 +83,15 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
         })
         .option('tls-dir', {
           type: 'string',
-          describe: 'Path of the tls directory on the nodes (default: where it is written; /etc/seqsvr/tls with --release)',
+          describe:
+            'Path of the tls directory on the nodes (default: where it is written; /etc/seqsvr/tls with --release)',
           requiresArg: true,
         })
         .option('release', {
           type: 'string',
-          describe: 'A seqsvr-server-VERSION.tgz; writes a bundle for each host, which installs it as services, to hosts/ in --out',
+          describe:
+            'A seqsvr-server-VERSION.tgz; writes a bundle for each host, ' +
+            'which installs it as services, to hosts/ in --out',
           requiresArg: true,
         })
         .option('save-context', {
@@ -97,13 +100,21 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           requiresArg: true,
         })
         .option('insecure', { type: 'boolean', default: false, describe: 'Allow non-loopback addresses without TLS' })
-        .option('admin-ports', { type: 'boolean', default: true, describe: 'Serve metrics, probes and the console at PORT+100 of each node' })
+        .option('admin-ports', {
+          type: 'boolean',
+          default: true,
+          describe: 'Serve metrics, probes and the console at PORT+100 of each node',
+        })
         .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
         .example(
-          '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 --out nodes --tls --release seqsvr-server-0.3.0.tgz',
+          '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 ' +
+            '--out nodes --tls --release seqsvr-server-0.3.0.tgz',
           'Write bundles for three machines, each with a store and an AllocSvr',
         )
-        .example('$0 init --peers a=127.0.0.1:7071 --out nodes --data ./data', 'Configure one store and one AllocSvr on this machine'),
+        .example(
+          '$0 init --peers a=127.0.0.1:7071 --out nodes --data ./data',
+          'Configure one store and one AllocSvr on this machine',
+        ),
     (args) =>
       choose(async () => {
         const options = {
@@ -120,7 +131,10 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           out: args.out,
           isDryRun: args['dry-run'],
         };
-        return init({ ...options, output: parseFormat(args.output) }, { output, random: systemRandom, clock: systemClock });
+        return init(
+          { ...options, output: parseFormat(args.output) },
+          { output, random: systemRandom, clock: systemClock },
+        );
       }),
   );
 }
@@ -140,8 +154,8 @@ interface InitArgs extends Omit<InitOptions, 'clusterId' | 'tlsRoot'> {
 }
 
 /**
- * `seqsvr init` writes the config files and certificates of a new cluster, and on request a bundle for each host and the
- * operator's context. Throws RefusedError, without writing anything, if one of them exists.
+ * `seqsvr init` writes the config files and certificates of a new cluster, and on request a bundle for each host and
+ * the operator's context. Throws RefusedError, without writing anything, if one of them exists.
  */
 export async function init(
   args: InitArgs,
@@ -154,13 +168,22 @@ export async function init(
   const bundles = await bundlesOf(args, nodes, pems);
   const saveContext = args.context === undefined ? undefined : prepareContext(args.context, args);
 
-  const configs = nodes.map(({ name, role, text }) => ({ name, role, path: join(args.out, `${name}.yaml`), content: text, mode: 0o640 }));
+  const configs = nodes.map(({ name, role, text }) => ({
+    name,
+    role,
+    path: join(args.out, `${name}.yaml`),
+    content: text,
+    mode: 0o640,
+  }));
   const certificates = below(join(args.out, 'tls'), pems);
   const folderOfBundle = ({ name }: HostBundle): string => join(args.out, 'hosts', name);
   const listed = [...[...configs, ...certificates].map(({ path }) => path), ...bundles.map(folderOfBundle)];
   const existing = listed.filter((path) => existsSync(path));
   if (existing.length > 0)
-    throw new RefusedError(`nothing was written: ${existing.join(', ')} ${existing.length === 1 ? 'is' : 'are'} there already, and may be in use`);
+    throw new RefusedError(
+      'nothing was written: ' +
+        `${existing.join(', ')} ${existing.length === 1 ? 'is' : 'are'} there already, and may be in use`,
+    );
   const bundled = bundles.flatMap((bundle) => below(folderOfBundle(bundle), bundle.files));
   for (const { path, content, mode } of args.isDryRun ? [] : [...configs, ...certificates, ...bundled]) {
     mkdirSync(dirname(path), { recursive: true });
@@ -168,7 +191,9 @@ export async function init(
     writeFileSync(path, content, { flag: 'wx', mode });
   }
 
-  const lines = args.isDryRun ? configs.map(({ path, content }) => `--- ${path}\n${content}`) : listed.map((path) => `${path}\n`);
+  const lines = args.isDryRun
+    ? configs.map(({ path, content }) => `--- ${path}\n${content}`)
+    : listed.map((path) => `${path}\n`);
   const body = {
     clusterId,
     isWritten: !args.isDryRun,
@@ -192,8 +217,12 @@ function tlsRootOf({ isTls, tlsDir, release, out }: InitArgs): string | undefine
 async function bundlesOf(args: InitArgs, nodes: readonly InitFile[], pems: readonly NewFile[]): Promise<HostBundle[]> {
   if (args.release === undefined) return [];
   if (args.dataRoot !== DATA_ROOT)
-    throw invalid(`with --release, --data must be ${DATA_ROOT}, where the units may write, got ${args.dataRoot}; mount your disk there`);
-  if ((tlsRootOf(args) ?? TLS_ROOT) !== TLS_ROOT) throw invalid(`with --release, --tls-dir must be ${TLS_ROOT}, got ${args.tlsDir}`);
+    throw invalid(
+      `with --release, --data must be ${DATA_ROOT}, ` +
+        `where the units may write, got ${args.dataRoot}; mount your disk there`,
+    );
+  if ((tlsRootOf(args) ?? TLS_ROOT) !== TLS_ROOT)
+    throw invalid(`with --release, --tls-dir must be ${TLS_ROOT}, got ${args.tlsDir}`);
   if (nodes.some(({ name }) => name === BACKUP))
     throw invalid(`with --release no node may be called ${BACKUP}: that is the directory of the snapshots`);
   // Loaded on demand, because only --release needs the tar library.
@@ -205,11 +234,20 @@ function prepareContext(text: string, { stores, isTls, out }: InitArgs): (output
   const [name, path] = [parseName(text, '--save-context'), contextFile()];
   const { current = name, contexts } = readContexts(path);
   if (Object.hasOwn(contexts, name))
-    throw new RefusedError(`nothing was written: the context ${name} exists; choose another name, or run 'seqctl config delete-context ${name}'`);
-  const context = { endpoints: stores.map(({ address }) => address).join(','), ...(isTls ? filesIn(resolve(out, 'tls', ADMIN), ADMIN) : {}) };
+    throw new RefusedError(
+      `nothing was written: the context ${name} exists; ` +
+        `choose another name, or run 'seqctl config delete-context ${name}'`,
+    );
+  const context = {
+    endpoints: stores.map(({ address }) => address).join(','),
+    ...(isTls ? filesIn(resolve(out, 'tls', ADMIN), ADMIN) : {}),
+  };
   return (output) => {
     writeContexts(path, { current, contexts: { ...contexts, [name]: context } });
-    output.talk(`saved the context ${name}${current === name ? '' : `; ${current} stays current until 'seqctl config use-context ${name}'`}`);
+    output.talk(
+      'saved the context ' +
+        `${name}${current === name ? '' : `; ${current} stays current until 'seqctl config use-context ${name}'`}`,
+    );
   };
 }
 
@@ -221,16 +259,21 @@ function nextSteps(args: InitArgs, nodes: readonly InitFile[]): string[] {
   const tlsOut = join(args.out, 'tls');
   const lines: string[] = [];
   if (args.isTls) {
-    const copy = args.release === undefined ? `copy each node's directory from ${tlsOut} to ${tlsRootOf(args)}/NAME; ` : '';
+    const copy =
+      args.release === undefined ? `copy each node's directory from ${tlsOut} to ${tlsRootOf(args)}/NAME; ` : '';
     lines.push(`${copy}keep ${join(tlsOut, ROOTS)} off the nodes, because its keys can issue any identity`);
-    const save = args.context === undefined ? "; save them with 'seqctl config set-context' to omit --ca, --cert and --key" : '';
+    const save =
+      args.context === undefined ? "; save them with 'seqctl config set-context' to omit --ca, --cert and --key" : '';
     lines.push(`your credentials are in ${join(tlsOut, ADMIN)}${save}`);
   }
-  const admins = nodes.flatMap(({ name, admin }) => (admin === undefined ? [] : [`${name} ${args.isTls ? 'https' : 'http'}://${admin}/`]));
+  const admins = nodes.flatMap(({ name, admin }) =>
+    admin === undefined ? [] : [`${name} ${args.isTls ? 'https' : 'http'}://${admin}/`],
+  );
   if (admins.length > 0) lines.push(`the console and /metrics will be at: ${admins.join(', ')}`);
   const start =
     args.release === undefined
-      ? "put each file on its machine, then start ALL stores there with 'seqsvr start --config FILE', and the AllocSvrs after them"
+      ? 'put each file on its machine, then start ALL stores there ' +
+        "with 'seqsvr start --config FILE', and the AllocSvrs after them"
       : `copy each directory in ${join(args.out, 'hosts')} to its machine, and run its install.sh there as root`;
   return [...lines, start];
 }
@@ -286,7 +329,8 @@ export function parseNamed(flag: string, text: string): NamedAddress[] {
 /** Parses `FIRST..LAST`. Throws INVALID_ARGUMENT. */
 function parseUidRange(text: string): InitOptions['newSet'] {
   const [, first, last] = /^(\d+)\.\.(\d+)$/.exec(text) ?? [];
-  if (first === undefined || last === undefined) throw invalid(`--new-set must be FIRST..LAST, such as 4294967296..8589934591, got ${show(text)}`);
+  if (first === undefined || last === undefined)
+    throw invalid(`--new-set must be FIRST..LAST, such as 4294967296..8589934591, got ${show(text)}`);
   return { firstUid: parseUid(first), lastUid: parseUid(last) };
 }
 
@@ -294,7 +338,12 @@ function parseUidRange(text: string): InitOptions['newSet'] {
 export function initFiles(options: InitOptions): InitFile[] {
   const { stores } = options;
   if (![1, 3, 5].includes(stores.length)) throw invalid(`--peers must name 1, 3 or 5 stores, got ${stores.length}`);
-  const members = stores.map(({ name, address }, at) => ({ id: at + 1, name, peerAddress: peerAddressFor(address), address }));
+  const members = stores.map(({ name, address }, at) => ({
+    id: at + 1,
+    name,
+    peerAddress: peerAddressFor(address),
+    address,
+  }));
   const colocated = stores.map(({ name, address }) => ({
     name: parseName(`alloc-${name}`, 'the name of an AllocSvr'),
     address: withPortOffset(address, ALLOC_PORT_OFFSET),
@@ -304,12 +353,18 @@ export function initFiles(options: InitOptions): InitFile[] {
     'name',
     [...stores, ...allocs].map(({ name }) => name),
   );
-  const addresses = [...members.flatMap(({ address, peerAddress }) => [address, peerAddress]), ...allocs.map(({ address }) => address)];
+  const addresses = [
+    ...members.flatMap(({ address, peerAddress }) => [address, peerAddress]),
+    ...allocs.map(({ address }) => address),
+  ];
   rejectDuplicates('address', addresses);
   requireProtection(addresses, options);
   const { tlsRoot, insecure, hasAdminPorts = true, newSet } = options;
   // Without slots, no restore of an old snapshot can make the set serve keys.
-  const joining = newSet && { geometry: { firstUid: String(newSet.firstUid), lastUid: String(newSet.lastUid) }, keySlots: 0 };
+  const joining = newSet && {
+    geometry: { firstUid: String(newSet.firstUid), lastUid: String(newSet.lastUid) },
+    keySlots: 0,
+  };
   const taken = new Set(addresses);
   const fileOf = (role: InitFile['role'], { name, address }: NamedAddress, settings: object): InitFile => {
     const admin = hasAdminPorts ? claimAdminAddress(address, taken) : undefined;
@@ -329,8 +384,12 @@ export function initFiles(options: InitOptions): InitFile[] {
     return { name, role, address, admin, tls, text };
   };
   return [
-    ...members.map((member) => fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members, ...joining })),
-    ...allocs.map((alloc) => fileOf('alloc', alloc, { advertise: alloc.address, stores: stores.map(({ address }) => address) })),
+    ...members.map((member) =>
+      fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members, ...joining }),
+    ),
+    ...allocs.map((alloc) =>
+      fileOf('alloc', alloc, { advertise: alloc.address, stores: stores.map(({ address }) => address) }),
+    ),
   ];
 }
 
@@ -359,7 +418,10 @@ function requireProtection(addresses: readonly string[], { tlsRoot, insecure }: 
   const open = addresses.find((address) => !isLoopback(address));
   if (tlsRoot !== undefined && insecure) throw invalid('--tls and --insecure cannot be used together');
   if (open !== undefined && !insecure && tlsRoot === undefined)
-    throw invalid(`others can reach ${open} without authentication: use --tls, or use --insecure and keep the ports on a private network`);
+    throw invalid(
+      `others can reach ${open} without authentication: ` +
+        'use --tls, or use --insecure and keep the ports on a private network',
+    );
 }
 
 /** Renders every key of the role with its description. Keys missing from `given` appear as commented-out defaults. */
@@ -367,14 +429,19 @@ function annotated(role: 'store' | 'alloc', given: Readonly<Record<string, unkno
   const parts = keysOf(CONFIG_SCHEMAS[role]).map((key) => {
     const value = given[key.name];
     const head = commented(wrap(`${key.description}${key.range === '' ? '' : ` Value: ${key.type}, ${key.range}.`}`));
-    return `${head}${value === undefined ? commented(exampleOf(key)) : stringify({ [key.name]: value }, { lineWidth: 0 })}`;
+    if (value === undefined) return head + commented(exampleOf(key));
+    return head + stringify({ [key.name]: value }, { lineWidth: 0 });
   });
-  return [`# Written by seqsvr; yours from now on. 'seqsvr config check FILE' says what a node would refuse.\n`, ...parts].join('\n');
+  return [
+    `# Written by seqsvr; yours from now on. 'seqsvr config check FILE' says what a node would refuse.\n`,
+    ...parts,
+  ].join('\n');
 }
 
 /** Renders the default of a key as YAML lines. */
 function exampleOf({ name, below, fallback }: ConfigKey): string[] {
-  const value = below.length === 0 ? fallback : Object.fromEntries(below.map((key) => [key.name, key.fallback ?? null]));
+  const value =
+    below.length === 0 ? fallback : Object.fromEntries(below.map((key) => [key.name, key.fallback ?? null]));
   if (value === undefined || value === null) return [`${name}:`];
   return stringify({ [name]: value }, { lineWidth: 0 })
     .trimEnd()
@@ -406,14 +473,16 @@ function withPortOffset(address: string, by: number): string {
   const { host, port } = splitAddress(address);
   if (port + by > PORT_MAX)
     throw invalid(
-      `the ports ${port}, ${port + PEER_PORT_OFFSET} and ${port + ALLOC_PORT_OFFSET} are taken for ${address}, and the last is past 65535`,
+      `the ports ${port}, ${port + PEER_PORT_OFFSET} and ${port + ALLOC_PORT_OFFSET} ` +
+        `are taken for ${address}, and the last is past 65535`,
     );
   return `${host}:${port + by}`;
 }
 
 function rejectDuplicates(what: string, values: readonly string[]): void {
   const duplicate = values.find((value, at) => values.indexOf(value) !== at);
-  if (duplicate !== undefined) throw invalid(`every node needs ${what === 'name' ? 'a name' : 'addresses'} of its own, got ${duplicate} twice`);
+  if (duplicate !== undefined)
+    throw invalid(`every node needs ${what === 'name' ? 'a name' : 'addresses'} of its own, got ${duplicate} twice`);
 }
 
 function invalid(message: string): SeqError {
@@ -421,7 +490,10 @@ function invalid(message: string): SeqError {
 }
 
 /** Returns the paths of a node's TLS files under `folder`. */
-function tlsFilesOf({ name, role }: Pick<InitFile, 'name' | 'role'>, folder: string): TlsFiles & { readonly peer?: TlsFiles } {
+function tlsFilesOf(
+  { name, role }: Pick<InitFile, 'name' | 'role'>,
+  folder: string,
+): TlsFiles & { readonly peer?: TlsFiles } {
   const own = join(folder, name);
   return role === 'alloc' ? filesIn(own, name) : { ...filesIn(own, name), peer: filesIn(join(own, 'peers'), name) };
 }
@@ -430,7 +502,10 @@ function tlsFilesOf({ name, role }: Pick<InitFile, 'name' | 'role'>, folder: str
  * Creates a client CA, a peer CA, and a directory for each node and for one operator. Each directory holds only what
  * its owner needs. Throws INVALID_ARGUMENT if a node has a reserved name.
  */
-async function initTls(nodes: readonly InitFile[], { random, nowMs }: { readonly random: Random; readonly nowMs: number }): Promise<NewFile[]> {
+async function initTls(
+  nodes: readonly InitFile[],
+  { random, nowMs }: { readonly random: Random; readonly nowMs: number },
+): Promise<NewFile[]> {
   const taken = nodes.find(({ name }) => name === ROOTS || name === ADMIN);
   if (taken !== undefined)
     throw new SeqError(
@@ -439,18 +514,33 @@ async function initTls(nodes: readonly InitFile[], { random, nowMs }: { readonly
     );
   // Loaded on demand, because only --tls needs the X.509 library.
   const { makeCa, issueLeaf } = await import('../cert/x509.js');
-  const rootOf = (name: string): Promise<KeyedCertificate> => makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, CA_DAYS), random });
+  const rootOf = (name: string): Promise<KeyedCertificate> =>
+    makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, CA_DAYS), random });
   const [callers, peers] = [await rootOf('callers'), await rootOf('peers')];
   const files = [...pair(join(ROOTS, 'callers', 'ca'), callers), ...pair(join(ROOTS, 'peers', 'ca'), peers)];
   for (const { name, role, address } of nodes) {
     const hosts = [...new Set([splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'), ...LOCAL_HOSTS])];
     const issue = (ca: KeyedCertificate): Promise<KeyedCertificate> =>
-      issueLeaf({ ca, principal: { role, name }, hosts, isServer: true, validity: validityFrom(nowMs, NODE_DAYS), random });
+      issueLeaf({
+        ca,
+        principal: { role, name },
+        hosts,
+        isServer: true,
+        validity: validityFrom(nowMs, NODE_DAYS),
+        random,
+      });
     files.push(...folderOf(name, name, callers, await issue(callers)));
     if (role === 'store') files.push(...folderOf(join(name, 'peers'), name, peers, await issue(peers)));
   }
   const principal = { role: 'admin', name: ADMIN } as const;
-  const admin = await issueLeaf({ ca: callers, principal, hosts: [], isServer: false, validity: validityFrom(nowMs, NODE_DAYS), random });
+  const admin = await issueLeaf({
+    ca: callers,
+    principal,
+    hosts: [],
+    isServer: false,
+    validity: validityFrom(nowMs, NODE_DAYS),
+    random,
+  });
   return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
 }
 
@@ -493,7 +583,10 @@ export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): stri
   const { clusterId, geometry } = cluster;
   const model = template && storeConfigOf(template);
   if (model !== undefined && model.cluster !== clusterId)
-    throw new SeqError('INVALID_ARGUMENT', `--from must be a config of cluster ${clusterId}, got one of ${model.cluster}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--from must be a config of cluster ${clusterId}, got one of ${model.cluster}`,
+    );
   const addresses = addressesOf(store, cluster, model?.name === name ? model : undefined);
   const isLocal = isLoopback(addresses.listen) && isLoopback(addresses.peerListen);
   const text = annotated('store', {
@@ -507,10 +600,19 @@ export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): stri
     ...(model === undefined ? defaultPaths(name, cluster) : renamedPaths(model, name)),
     ...optional('dataDir', store.dataDir),
     ...(cluster.hasTls || isLocal ? {} : { insecure: true }),
-    geometry: { firstUid: String(geometry.firstUid), lastUid: String(geometry.lastUid), uidsPerSection: geometry.uidsPerSection },
+    geometry: {
+      firstUid: String(geometry.firstUid),
+      lastUid: String(geometry.lastUid),
+      uidsPerSection: geometry.uidsPerSection,
+    },
     members: cluster.members
       .filter((member) => member.name !== name)
-      .map((member) => ({ id: member.id, name: member.name, peerAddress: member.peerAddress, address: member.address })),
+      .map((member) => ({
+        id: member.id,
+        name: member.name,
+        peerAddress: member.peerAddress,
+        address: member.address,
+      })),
   });
   requireValid({ name, text });
   return text;
@@ -518,21 +620,35 @@ export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): stri
 
 export function storeConfigOf({ file, text }: { readonly file: string; readonly text: string }): StoreConfig {
   const config = parseConfig(text, file);
-  if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} must be the config of a store, got that of an AllocSvr`);
+  if (config.role !== 'store')
+    throw new SeqError('INVALID_ARGUMENT', `${file} must be the config of a store, got that of an AllocSvr`);
   return config;
 }
 
 type Addresses = Pick<StoreConfig, 'listen' | 'peerListen' | 'advertise' | 'peerAdvertise' | 'adminListen'>;
 
-/** `own` is the store's previous config. A store that has not moved keeps its listen addresses, which may be forwarded. */
+/**
+ * `own` is the store's previous config. A store that has not moved keeps its listen addresses, which may be forwarded.
+ */
 function addressesOf(store: JoiningStore, { members }: JoinedCluster, own: StoreConfig | undefined): Addresses {
-  const before = members.find(({ name }) => name === store.name) ?? (own && { address: own.advertise, peerAddress: own.peerAdvertise });
+  const before =
+    members.find(({ name }) => name === store.name) ??
+    (own && { address: own.advertise, peerAddress: own.peerAdvertise });
   const advertise = store.address ?? before?.address;
-  if (advertise === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${store.name}, so give the new store's ADDR as host:port`);
-  const peerAdvertise = store.peerAddress ?? (before?.address === advertise ? before.peerAddress : peerAddressFor(advertise));
+  if (advertise === undefined)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `no member is called ${store.name}, so give the new store's ADDR as host:port`,
+    );
+  const peerAdvertise =
+    store.peerAddress ?? (before?.address === advertise ? before.peerAddress : peerAddressFor(advertise));
   if (own?.advertise === advertise && own.peerAdvertise === peerAdvertise)
     return { advertise, peerAdvertise, listen: own.listen, peerListen: own.peerListen, adminListen: own.adminListen };
-  const taken = new Set([advertise, peerAdvertise, ...members.flatMap(({ address, peerAddress }) => [address, peerAddress])]);
+  const taken = new Set([
+    advertise,
+    peerAdvertise,
+    ...members.flatMap(({ address, peerAddress }) => [address, peerAddress]),
+  ]);
   const adminListen = listenFor(claimAdminAddress(advertise, taken));
   return { advertise, peerAdvertise, listen: listenFor(advertise), peerListen: listenFor(peerAdvertise), adminListen };
 }
@@ -548,6 +664,13 @@ function renamedPaths({ name: oldName, dataDir, tls }: StoreConfig, name: string
       .split(sep)
       .map((part) => (part === oldName || part.startsWith(`${oldName}.`) ? name + part.slice(oldName.length) : part))
       .join(sep);
-  const renameFiles = ({ ca, cert, key }: TlsFiles): TlsFiles => ({ ca: rename(ca), cert: rename(cert), key: rename(key) });
-  return { dataDir: rename(dataDir), tls: tls && { ...tls, ...renameFiles(tls), peer: tls.peer && renameFiles(tls.peer) } };
+  const renameFiles = ({ ca, cert, key }: TlsFiles): TlsFiles => ({
+    ca: rename(ca),
+    cert: rename(cert),
+    key: rename(key),
+  });
+  return {
+    dataDir: rename(dataDir),
+    tls: tls && { ...tls, ...renameFiles(tls), peer: tls.peer && renameFiles(tls.peer) },
+  };
 }

@@ -87,7 +87,9 @@ interface EnableArgs extends ConnectionArgs {
 }
 
 function keysShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async (session) => printReport(streams, args, await fetchReport(session.finder, await session.clusterId())));
+  return withSession(args, streams, async (session) =>
+    printReport(streams, args, await fetchReport(session.finder, await session.clusterId())),
+  );
 }
 
 /** Repeating the command succeeds, unless its flags ask for a change. */
@@ -101,7 +103,9 @@ function keysEnable(args: EnableArgs, streams: Streams): Promise<number> {
       finder.callLeader((channel, options) => channel.call(Placement.enableKeys, { ...request, isDryRun }, options));
     await requireStoresKnow(finder, KEYS_LEVEL, 'enabling keys');
     const { isNew } = await send(true);
-    const change = isNew ? `the cluster gets ${slots}; their number can never change` : 'nothing changes: keys are already enabled';
+    const change = isNew
+      ? `the cluster gets ${slots}; their number can never change`
+      : 'nothing changes: keys are already enabled';
     if (args.isDryRun) return printDryRun(streams, args, { command: 'keys enable', change });
     if (isNew) {
       await confirm({ consequence: change, word: 'keys', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
@@ -116,13 +120,17 @@ export function parseEnableFlags(flags: {
   readonly slots?: string | undefined;
   readonly bump?: string | undefined;
 }): Pick<EnableArgs, 'slotCount' | 'bump'> {
-  return { slotCount: Number(parsePositive('--slots', flags.slots, BigInt(KEY_SLOTS_MAX))), bump: parsePositive('--bump', flags.bump, KEY_BUMP_MAX) };
+  return {
+    slotCount: Number(parsePositive('--slots', flags.slots, BigInt(KEY_SLOTS_MAX))),
+    bump: parsePositive('--bump', flags.bump, KEY_BUMP_MAX),
+  };
 }
 
 function parsePositive(flag: string, text: string | undefined, limit: bigint): bigint {
   if (text === undefined) return 0n;
   const value = /^\d{1,19}$/.test(text) ? BigInt(text) : 0n;
-  if (value < 1n || value > limit) throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number in [1, ${limit}], got ${show(text)}`);
+  if (value < 1n || value > limit)
+    throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number in [1, ${limit}], got ${show(text)}`);
   return value;
 }
 
@@ -132,7 +140,10 @@ async function fetchReport(finder: StoreFinder, clusterId: string): Promise<Keys
   return reportOf(keys, { set: keySet?.name ?? '', isHome: keySet === undefined || keySet.clusterId === clusterId });
 }
 
-export function reportOf(keys: KeySections | undefined, { set, isHome }: { readonly set: string; readonly isHome: boolean }): KeysReport {
+export function reportOf(
+  keys: KeySections | undefined,
+  { set, isHome }: { readonly set: string; readonly isHome: boolean },
+): KeysReport {
   const { sections = [], slotCount = 0, slotsPerSection = 0, isRetired = false } = keys ?? {};
   const counts = new Map<string, number>();
   for (const { allocId, sectionCount } of sections) counts.set(allocId, (counts.get(allocId) ?? 0) + sectionCount);
@@ -144,7 +155,9 @@ export function reportOf(keys: KeySections | undefined, { set, isHome }: { reado
     slotsPerSection,
     sectionCount: sections.reduce((sum, { sectionCount }) => sum + sectionCount, 0),
     maxSeq: sections.reduce((most, { maxSeq }) => (maxSeq > most ? maxSeq : most), 0n),
-    owners: [...counts].map(([alloc, count]) => ({ alloc, sections: count })).sort((one, other) => (one.alloc < other.alloc ? -1 : 1)),
+    owners: [...counts]
+      .map(([alloc, count]) => ({ alloc, sections: count }))
+      .sort((one, other) => (one.alloc < other.alloc ? -1 : 1)),
   };
 }
 
@@ -153,9 +166,23 @@ function printReport({ output }: Streams, args: ConnectionArgs, report: KeysRepo
   return EXIT.ok;
 }
 
-export function reportText({ state, set, slotCount, slotsPerSection, sectionCount, maxSeq, owners }: KeysReport): string {
+export function reportText({
+  state,
+  set,
+  slotCount,
+  slotsPerSection,
+  sectionCount,
+  maxSeq,
+  owners,
+}: KeysReport): string {
   if (state === 'disabled') return "this cluster has no key slots: 'seqctl keys enable' creates them\n";
   if (state === 'elsewhere')
-    return `this set serves no keys: ${set === '' ? "run 'seqctl set add' again to complete it" : `they belong to the home set ${set}`}\n`;
-  return `${slotCount} key slots in ${sectionCount} sections of ${slotsPerSection}; no key is above ${maxSeq}\n\n${renderTable(OWNER_COLUMNS, owners)}`;
+    return (
+      'this set serves no keys: ' +
+      `${set === '' ? "run 'seqctl set add' again to complete it" : `they belong to the home set ${set}`}\n`
+    );
+  return (
+    `${slotCount} key slots in ${sectionCount} sections of ${slotsPerSection}; ` +
+    `no key is above ${maxSeq}\n\n${renderTable(OWNER_COLUMNS, owners)}`
+  );
 }

@@ -20,7 +20,10 @@ export function leaderCommand(streams: Streams, choose: Choose): Command {
       .command(
         'show',
         'Show the current leader',
-        (leaf) => asLeaf(leaf).options(WATCH_OPTIONS).example('$0 leader show -o json', 'Print the leader as JSON (exit code 3 if there is none)'),
+        (leaf) =>
+          asLeaf(leaf)
+            .options(WATCH_OPTIONS)
+            .example('$0 leader show -o json', 'Print the leader as JSON (exit code 3 if there is none)'),
         (args) => choose(watching(args, streams, async (connection, buffered) => leaderShow(connection, buffered))),
       )
       .command(
@@ -31,13 +34,22 @@ export function leaderCommand(streams: Streams, choose: Choose): Command {
             .positional('name', { type: 'string', describe: 'New leader (default: the most up-to-date active voter)' })
             .option('dry-run', DRY_RUN)
             .example('$0 leader transfer store-2', 'Make store-2 the leader without failing any calls'),
-        (args) => choose(async () => leaderTransfer({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, streams)),
+        (args) =>
+          choose(async () =>
+            leaderTransfer({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, streams),
+          ),
       )
       .command(
         'step-down',
         'Transfer leadership to the most up-to-date active voter',
-        (leaf) => asLeaf(leaf).option('dry-run', DRY_RUN).example('$0 leader step-down', 'Move leadership away before maintenance'),
-        (args) => choose(async () => leaderTransfer({ ...parseConnection(args), name: undefined, isDryRun: args['dry-run'] }, streams)),
+        (leaf) =>
+          asLeaf(leaf)
+            .option('dry-run', DRY_RUN)
+            .example('$0 leader step-down', 'Move leadership away before maintenance'),
+        (args) =>
+          choose(async () =>
+            leaderTransfer({ ...parseConnection(args), name: undefined, isDryRun: args['dry-run'] }, streams),
+          ),
       )
       .example('$0 leader transfer', 'Transfer leadership to the most up-to-date voter'),
   );
@@ -63,16 +75,24 @@ function leaderShow(args: ConnectionArgs, streams: Streams): Promise<number> {
 }
 
 /** `seqctl leader transfer [NAME]` resolves once leadership has moved. */
-function leaderTransfer(args: ConnectionArgs & { readonly name: string | undefined; readonly isDryRun: boolean }, streams: Streams): Promise<number> {
+function leaderTransfer(
+  args: ConnectionArgs & { readonly name: string | undefined; readonly isDryRun: boolean },
+  streams: Streams,
+): Promise<number> {
   const name = args.name === undefined ? '' : parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
     const { finder } = session;
-    if (args.isDryRun) return printDryRun(streams, args, { command: 'leader transfer', change: transferText(await session.list(), name) });
+    if (args.isDryRun)
+      return printDryRun(streams, args, {
+        command: 'leader transfer',
+        change: transferText(await session.list(), name),
+      });
     try {
       await finder.callLeader((channel, options) => channel.call(Admin.transferLeader, { name }, options));
     } catch (error) {
       // The reply may be lost during the transfer, so check which store leads now.
-      const isTransferred = SeqError.is(error) && !error.definite && name !== '' && leaderOf(await finder.search())?.status.name === name;
+      const isTransferred =
+        SeqError.is(error) && !error.definite && name !== '' && leaderOf(await finder.search())?.status.name === name;
       if (!isTransferred) throw error;
     }
     return show(session, streams, { args, kind: 'LeaderTransferred' });
@@ -80,7 +100,10 @@ function leaderTransfer(args: ConnectionArgs & { readonly name: string | undefin
 }
 
 /** Describes a transfer for --dry-run. Throws INVALID_ARGUMENT, listing the eligible voters, if `name` cannot lead. */
-export function transferText({ members, leaderId }: Pick<ListMembersResponse, 'members' | 'leaderId'>, name: string): string {
+export function transferText(
+  { members, leaderId }: Pick<ListMembersResponse, 'members' | 'leaderId'>,
+  name: string,
+): string {
   const from = members.find(({ id }) => id === leaderId)?.name ?? 'nobody';
   const voters = members.filter(({ id, role, isActive }) => id !== leaderId && role === 'voter' && isActive);
   const mostUpToDate = [...voters].sort((one, other) => Number(other.matchIndex - one.matchIndex))[0];
@@ -90,13 +113,18 @@ export function transferText({ members, leaderId }: Pick<ListMembersResponse, 'm
     const names = voters.map((voter) => voter.name).join(', ');
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `${name === '' ? 'nobody else can lead now' : `${name} cannot lead now`}; active voters besides ${from}: ${names === '' ? 'none' : names}`,
+      `${name === '' ? 'nobody else can lead now' : `${name} cannot lead now`}; ` +
+        `active voters besides ${from}: ${names === '' ? 'none' : names}`,
     );
   }
   return `leadership moves from ${from} to ${to.name}`;
 }
 
-async function show({ finder }: StoreSession, { output }: Streams, what: { readonly args: ConnectionArgs; readonly kind: string }): Promise<number> {
+async function show(
+  { finder }: StoreSession,
+  { output }: Streams,
+  what: { readonly args: ConnectionArgs; readonly kind: string },
+): Promise<number> {
   let leader = leaderOf(await finder.search());
   // Keep searching, because an election takes only a second or two.
   while (leader === undefined && finder.leftMs > 0) {

@@ -6,11 +6,25 @@ import { readTextFile } from '../../base/text-file.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import { parseName } from '../../model/ids.js';
-import { AdminServiceService as Admin, type GetStatusResponse, type StoreMember, type StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import {
+  AdminServiceService as Admin,
+  type GetStatusResponse,
+  type StoreMember,
+  type StoreStatus,
+} from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { NodeAnswer } from '../../telemetry/cluster-health.js';
 import { adminAddressOf, requestDebugPage, textOf } from '../admin-client.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { type ConnectionArgs, type ConnectionFlags, DRY_RUN, parseConnection, WAIT, WAIT_DEFAULT, WAITING_OPTIONS, YES } from '../connection.js';
+import {
+  type ConnectionArgs,
+  type ConnectionFlags,
+  DRY_RUN,
+  parseConnection,
+  WAIT,
+  WAIT_DEFAULT,
+  WAITING_OPTIONS,
+  YES,
+} from '../connection.js';
 import { ATTEMPT_LIMIT_MS } from '../inspect.js';
 import { type Column, print, renderTable } from '../output.js';
 import { type StoreSession, withSession } from '../session.js';
@@ -34,7 +48,8 @@ const SEARCH_LIMIT_MS = 2_000;
 export function memberCommand(streams: Streams, choose: Choose): Command {
   return defineCommand((command) => {
     const group = command.options(WAITING_OPTIONS);
-    for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate, addConfig]) add(group, streams, choose);
+    for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate, addConfig])
+      add(group, streams, choose);
     return group.example('$0 member add store-4 10.0.0.4:7071', 'Add a running StoreSvr to the cluster');
   });
 }
@@ -43,7 +58,10 @@ function addList(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
   group.command(
     'list',
     'List all StoreSvrs with their roles and replication progress',
-    (leaf) => asLeaf(leaf).options(WATCH_OPTIONS).example('$0 member list -o json', 'List members as JSON (64-bit values are strings)'),
+    (leaf) =>
+      asLeaf(leaf)
+        .options(WATCH_OPTIONS)
+        .example('$0 member list -o json', 'List members as JSON (64-bit values are strings)'),
     (args) => choose(watching(args, streams, async (connection, buffered) => memberList(connection, buffered))),
   );
 }
@@ -55,8 +73,16 @@ function addAdd(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose):
     (leaf) =>
       asLeaf(leaf)
         .positional('name', { type: 'string', demandOption: true, describe: "The 'name' in the new member's config" })
-        .positional('addr', { type: 'string', demandOption: true, describe: "The host:port at which its 'listen' port is reachable" })
-        .option('learner', { type: 'boolean', default: false, describe: "Keep it a non-voting learner until 'member promote'" })
+        .positional('addr', {
+          type: 'string',
+          demandOption: true,
+          describe: "The host:port at which its 'listen' port is reachable",
+        })
+        .option('learner', {
+          type: 'boolean',
+          default: false,
+          describe: "Keep it a non-voting learner until 'member promote'",
+        })
         .options({ wait: WAIT, 'dry-run': DRY_RUN })
         .example('$0 member add store-4 10.0.0.4:7071', 'Add store-4 and wait until it is a voter')
         .example('$0 member add store-4 10.0.0.4:7071 --learner', 'Add store-4 as a non-voting member'),
@@ -84,7 +110,10 @@ function addPromote(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
         .positional('name', NAME)
         .option('dry-run', DRY_RUN)
         .example('$0 member promote store-4', 'Promote a member that was added with --learner'),
-    (args) => choose(async () => memberPromote({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, streams)),
+    (args) =>
+      choose(async () =>
+        memberPromote({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, streams),
+      ),
   );
 }
 
@@ -118,17 +147,35 @@ function addReplace(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
     (leaf) =>
       asLeaf(leaf)
         .positional('name', NAME)
-        .positional('newname', { type: 'string', describe: 'Name of the replacement (default: the same node with new data)' })
-        .positional('addr', { type: 'string', describe: "The host:port at which the replacement's 'listen' port is reachable" })
+        .positional('newname', {
+          type: 'string',
+          describe: 'Name of the replacement (default: the same node with new data)',
+        })
+        .positional('addr', {
+          type: 'string',
+          describe: "The host:port at which the replacement's 'listen' port is reachable",
+        })
         .options({ wait: WAIT, yes: YES, 'dry-run': DRY_RUN })
-        .example('$0 member replace store-2', 'Rejoin store-2, which is quarantined or waiting to join with an empty dataDir')
-        .example('$0 member replace store-2 store-4 10.0.0.4:7071', 'Replace store-2 with store-4, which is waiting to join'),
+        .example(
+          '$0 member replace store-2',
+          'Rejoin store-2, which is quarantined or waiting to join with an empty dataDir',
+        )
+        .example(
+          '$0 member replace store-2 store-4 10.0.0.4:7071',
+          'Replace store-2 with store-4, which is waiting to join',
+        ),
     (args) =>
       choose(async () => {
         if ((args.newname === undefined) !== (args.addr === undefined)) {
-          throw new SeqError('INVALID_ARGUMENT', 'a replacement needs both NEWNAME and ADDR, or neither: then NAME comes back with new data');
+          throw new SeqError(
+            'INVALID_ARGUMENT',
+            'a replacement needs both NEWNAME and ADDR, or neither: then NAME comes back with new data',
+          );
         }
-        const by = args.newname === undefined || args.addr === undefined ? undefined : { name: args.newname, address: args.addr };
+        const by =
+          args.newname === undefined || args.addr === undefined
+            ? undefined
+            : { name: args.newname, address: args.addr };
         const options = {
           ...parseConnection(args, args.wait ? WAIT_DEFAULT : undefined),
           name: args.name,
@@ -151,7 +198,10 @@ function addUpdate(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
         .option('peer-address', { type: 'string', describe: 'New host:port for other StoreSvrs', requiresArg: true })
         .option('address', { type: 'string', describe: 'New host:port of the store API', requiresArg: true })
         .option('dry-run', DRY_RUN)
-        .example('$0 member update store-2 --peer-address 10.0.0.9:7081 --address 10.0.0.9:7071', 'Record that store-2 has moved with its data'),
+        .example(
+          '$0 member update store-2 --peer-address 10.0.0.9:7081 --address 10.0.0.9:7071',
+          'Record that store-2 has moved with its data',
+        ),
     (args) =>
       choose(async () => {
         const options = {
@@ -174,22 +224,48 @@ function addConfig(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
       asLeaf(leaf)
         .positional('name', { type: 'string', demandOption: true, describe: 'Name of the store' })
         .positional('addr', { type: 'string', describe: 'Its host:port (default: the address that it had)' })
-        .option('out', { type: 'string', demandOption: true, describe: 'Output file (must not exist)', requiresArg: true })
-        .options({ from: { type: 'string', describe: 'Config file of any store, from which to copy TLS and timing settings', requiresArg: true } })
-        .option('peer-address', { type: 'string', describe: 'Its host:port for other StoreSvrs (default: as before, or PORT+10)', requiresArg: true })
-        .option('data-dir', { type: 'string', describe: 'Its data directory (default: as in --from, or /var/lib/seqsvr/NAME)', requiresArg: true })
+        .option('out', {
+          type: 'string',
+          demandOption: true,
+          describe: 'Output file (must not exist)',
+          requiresArg: true,
+        })
+        .options({
+          from: {
+            type: 'string',
+            describe: 'Config file of any store, from which to copy TLS and timing settings',
+            requiresArg: true,
+          },
+        })
+        .option('peer-address', {
+          type: 'string',
+          describe: 'Its host:port for other StoreSvrs (default: as before, or PORT+10)',
+          requiresArg: true,
+        })
+        .option('data-dir', {
+          type: 'string',
+          describe: 'Its data directory (default: as in --from, or /var/lib/seqsvr/NAME)',
+          requiresArg: true,
+        })
         .option('dry-run', DRY_RUN)
-        .example('$0 member config store-2 --from store-2.yaml --out new.yaml', 'Prepare store-2 to rejoin after its disk was replaced')
+        .example(
+          '$0 member config store-2 --from store-2.yaml --out new.yaml',
+          'Prepare store-2 to rejoin after its disk was replaced',
+        )
         .example('$0 member config store-4 10.0.0.4:7071 --out store-4.yaml', 'Prepare a store on a new machine'),
     (args) =>
       choose(async () => {
         const store = {
           name: parseName(args.name, 'NAME'),
           address: args.addr === undefined ? undefined : parseTarget(args.addr, 'ADDR'),
-          peerAddress: args['peer-address'] === undefined ? undefined : parseTarget(args['peer-address'], '--peer-address'),
+          peerAddress:
+            args['peer-address'] === undefined ? undefined : parseTarget(args['peer-address'], '--peer-address'),
           dataDir: args['data-dir'],
         };
-        return memberConfig({ ...parseConnection(args), ...store, from: args.from, out: args.out, isDryRun: args['dry-run'] }, streams);
+        return memberConfig(
+          { ...parseConnection(args), ...store, from: args.from, out: args.out, isDryRun: args['dry-run'] },
+          streams,
+        );
       }),
   );
 }
@@ -201,11 +277,13 @@ function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withSession(args, streams, async ({ finder }) => {
     const stores = await finder.search();
     const best = bestOf(stores);
-    if (best === undefined) throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
+    if (best === undefined)
+      throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
     const leader = leaderOf(stores);
     const rows = await Promise.all(
       best.store.members.map(async (member) => {
-        const status = stores.find(({ address }) => address === member.address)?.status ?? (await finder.statusAt(member.address));
+        const status =
+          stores.find(({ address }) => address === member.address)?.status ?? (await finder.statusAt(member.address));
         return memberRow(member, status, leader?.store.nodeId);
       }),
     );
@@ -216,8 +294,13 @@ function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
       appliedIndex: best.store.appliedIndex,
       members: rows,
     };
-    print(streams.output, args.output, { kind: 'MemberList', body, table: renderTable(MEMBER_COLUMNS, rows, args.output) });
-    if (leader === undefined) streams.output.talk(`no store leads: showing the members last known to ${best.status.name}`);
+    print(streams.output, args.output, {
+      kind: 'MemberList',
+      body,
+      table: renderTable(MEMBER_COLUMNS, rows, args.output),
+    });
+    if (leader === undefined)
+      streams.output.talk(`no store leads: showing the members last known to ${best.status.name}`);
     return EXIT.ok;
   });
 }
@@ -234,7 +317,8 @@ function memberAdd(
     const joining = await fetchJoiningMember(session, { name, address, clusterId });
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     const request = { ...joining, isLearner: args.isLearner, replacesId: 0 };
-    if (args.isDryRun) return printDryRun(streams, args, { command: 'member add', change: addText(joining, args.isLearner) });
+    if (args.isDryRun)
+      return printDryRun(streams, args, { command: 'member add', change: addText(joining, args.isLearner) });
     // A repeated command resumes where the previous one stopped.
     if (!(await session.list()).members.some(isNew)) {
       await session.change(
@@ -242,7 +326,8 @@ function memberAdd(
         (members) => members.some(isNew),
       );
     }
-    if (args.waits && !args.isLearner) await session.until(`the promotion of ${name}`, (members) => promotionProgress(members.find(isNew), name));
+    if (args.waits && !args.isLearner)
+      await session.until(`the promotion of ${name}`, (members) => promotionProgress(members.find(isNew), name));
     return printMember(session, streams, { args, kind: 'MemberAdded', is: isNew });
   });
 }
@@ -252,7 +337,8 @@ function memberPromote(args: MemberArgs, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
     const isTarget = (member: StoreMember): boolean => member.name === name;
-    if (args.isDryRun) return printDryRun(streams, args, { command: 'member promote', change: promoteText(await session.member(name)) });
+    if (args.isDryRun)
+      return printDryRun(streams, args, { command: 'member promote', change: promoteText(await session.member(name)) });
     await session.change(
       (channel, options) => channel.call(Admin.promoteMember, { name }, options),
       (members) => members.find(isTarget)?.role === 'voter',
@@ -262,18 +348,29 @@ function memberPromote(args: MemberArgs, streams: Streams): Promise<number> {
 }
 
 /** `seqctl member remove NAME` waits until the member has left. */
-function memberRemove(args: MemberArgs & { readonly waits: boolean; readonly isConfirmed: boolean }, streams: Streams): Promise<number> {
+function memberRemove(
+  args: MemberArgs & { readonly waits: boolean; readonly isConfirmed: boolean },
+  streams: Streams,
+): Promise<number> {
   const name = parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
     const { id, nodeUuid, address } = await session.member(name);
     const { members: before } = await session.list();
-    const consequence = `this removes ${name} (id ${id}) for good: its data directory never counts again, and its process ends`;
+    const effect = 'its data directory never counts again, and its process ends';
+    const consequence = `this removes ${name} (id ${id}) for good: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     const isRemoved = (members: readonly StoreMember[]): boolean => members.every((member) => member.id !== id);
     await session.change((channel, options) => channel.call(Admin.removeMember, { name }, options), isRemoved);
-    if (args.waits) await session.until(`the removal of ${name}`, (members) => (isRemoved(members) ? undefined : `${name} is still leaving`));
-    print(streams.output, args.output, { kind: 'MemberRemoved', body: { member: { name, id, nodeUuid } }, table: `${name} (id ${id}) is removed\n` });
+    if (args.waits)
+      await session.until(`the removal of ${name}`, (members) =>
+        isRemoved(members) ? undefined : `${name} is still leaving`,
+      );
+    print(streams.output, args.output, {
+      kind: 'MemberRemoved',
+      body: { member: { name, id, nodeUuid } },
+      table: `${name} (id ${id}) is removed\n`,
+    });
     await reportStaleConfigs(args, streams, { address, members: before });
     return EXIT.ok;
   });
@@ -295,7 +392,10 @@ function memberUpdate(
     const isUpdated = (member: StoreMember | undefined): boolean =>
       (peerAddress === '' || member?.peerAddress === peerAddress) && (address === '' || member?.address === address);
     if (args.isDryRun)
-      return printDryRun(streams, args, { command: 'member update', change: updateText(await session.member(name), { peerAddress, address }) });
+      return printDryRun(streams, args, {
+        command: 'member update',
+        change: updateText(await session.member(name), { peerAddress, address }),
+      });
     await session.change(
       (channel, options) => channel.call(Admin.updateMember, { name, peerAddress, address }, options),
       (members) => isUpdated(members.find(isTarget)),
@@ -314,7 +414,10 @@ function promoteText({ name, id, role, lag }: StoreMember): string {
   return `this makes ${name} (id ${id}) a voter; it is ${lag < 0n ? 'not known how far' : `${lag} entries`} behind`;
 }
 
-function updateText(before: StoreMember, { peerAddress, address }: { readonly peerAddress: string; readonly address: string }): string {
+function updateText(
+  before: StoreMember,
+  { peerAddress, address }: { readonly peerAddress: string; readonly address: string },
+): string {
   const parts = [
     ...(peerAddress === '' ? [] : [`its peer address from ${before.peerAddress} to ${peerAddress}`]),
     ...(address === '' ? [] : [`its address from ${before.address} to ${address}`]),
@@ -346,8 +449,14 @@ async function printMember(
 ): Promise<number> {
   const { members, leaderId } = await session.list();
   const found = members.filter(what.is);
-  const rows = await Promise.all(found.map(async (member) => memberRow(member, await session.finder.statusAt(member.address), leaderId)));
-  print(output, what.args.output, { kind: what.kind, body: { member: rows[0] }, table: renderTable(MEMBER_COLUMNS, rows, what.args.output) });
+  const rows = await Promise.all(
+    found.map(async (member) => memberRow(member, await session.finder.statusAt(member.address), leaderId)),
+  );
+  print(output, what.args.output, {
+    kind: what.kind,
+    body: { member: rows[0] },
+    table: renderTable(MEMBER_COLUMNS, rows, what.args.output),
+  });
   return EXIT.ok;
 }
 
@@ -393,7 +502,11 @@ const MEMBER_COLUMNS: readonly Column<MemberRow>[] = [
 ];
 
 /** Combines a member with the status from its address. `leaderId` is `undefined` if there is no leader. */
-function memberRow(member: StoreMember, status: GetStatusResponse | undefined, leaderId: number | undefined): MemberRow {
+function memberRow(
+  member: StoreMember,
+  status: GetStatusResponse | undefined,
+  leaderId: number | undefined,
+): MemberRow {
   const { id, name, peerAddress, address, nodeUuid, wantsVote, matchIndex, lag, replacesId } = member;
   const store = status?.role?.$case === 'store' ? status.role.value : undefined;
   return {
@@ -430,7 +543,8 @@ function stateOf(facts: {
   const { member, answers, store, isActive } = facts;
   if (!answers) return isActive === true ? 'unreachable' : 'down';
   // A store that cannot read its identity is assumed to be the member at that address.
-  if (store?.quarantine !== undefined && (store.nodeUuid === '' || store.nodeUuid === member.nodeUuid)) return 'quarantined';
+  if (store?.quarantine !== undefined && (store.nodeUuid === '' || store.nodeUuid === member.nodeUuid))
+    return 'quarantined';
   if (store === undefined || (member.nodeUuid !== '' && store.nodeUuid !== member.nodeUuid)) return 'replaced';
   return isActive === false ? 'unheard' : 'up';
 }
@@ -449,15 +563,24 @@ interface ReplaceArgs extends MemberArgs {
  */
 function memberReplace(args: ReplaceArgs, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
-  const by = args.by === undefined ? undefined : { name: parseName(args.by.name, 'NEWNAME'), address: parseTarget(args.by.address, 'ADDR') };
+  const by =
+    args.by === undefined
+      ? undefined
+      : { name: parseName(args.by.name, 'NEWNAME'), address: parseTarget(args.by.address, 'ADDR') };
   return withSession(args, streams, async (session) => {
     const clusterId = await session.clusterId();
     const { members } = await session.list();
-    const inProgress = members.find((member) => member.replacesId !== 0 && isReplacing(member, { name, by: by?.name }, members));
-    const old = inProgress === undefined ? await session.member(name) : members.find(({ id }) => id === inProgress.replacesId);
+    const inProgress = members.find(
+      (member) => member.replacesId !== 0 && isReplacing(member, { name, by: by?.name }, members),
+    );
+    const old =
+      inProgress === undefined ? await session.member(name) : members.find(({ id }) => id === inProgress.replacesId);
     if (old === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
     if (args.isDryRun)
-      return printDryRun(streams, args, { command: 'member replace', change: await replaceText(session, { old, by, clusterId, inProgress }) });
+      return printDryRun(streams, args, {
+        command: 'member replace',
+        change: await replaceText(session, { old, by, clusterId, inProgress }),
+      });
     const joining = inProgress ?? (await prepareReplacement(session, { old, by, clusterId, args, streams }));
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     if (inProgress === undefined) {
@@ -467,14 +590,18 @@ function memberReplace(args: ReplaceArgs, streams: Streams): Promise<number> {
         (now) => now.some(isNew),
       );
     }
-    if (args.waits) await session.until(`the replacement of ${name}`, (now) => replacementProgress(now, { old, isNew, joining }));
+    if (args.waits)
+      await session.until(`the replacement of ${name}`, (now) => replacementProgress(now, { old, isNew, joining }));
     await printMember(session, streams, { args, kind: 'MemberReplaced', is: isNew });
-    if (joining.address !== old.address) await reportStaleConfigs(args, streams, { address: old.address, members: [...members, joining] });
+    if (joining.address !== old.address)
+      await reportStaleConfigs(args, streams, { address: old.address, members: [...members, joining] });
     return EXIT.ok;
   });
 }
 
-/** Lists the files that still name `address`. It asks the other members, because the endpoint may be the one that left. */
+/**
+ * Lists the files that still name `address`. It asks the other members, because the endpoint may be the one that left.
+ */
 async function reportStaleConfigs(
   args: ConnectionArgs,
   { output }: Streams,
@@ -487,8 +614,10 @@ async function reportStaleConfigs(
 /** Explains how a member that lost its data comes back. */
 function rejoinAdvice({ name, address, peerAddress }: StoreMember): string {
   return (
-    `start it with an empty dataDir and four changes to its config: remove 'nodeId', and add 'join: true', 'advertise: ${address}' ` +
-    `and 'peerAdvertise: ${peerAddress}' ('seqctl member config ${name} --from OLD.yaml --out NEW.yaml' writes that file)`
+    'start it with an empty dataDir and four changes to its config: ' +
+    `remove 'nodeId', and add 'join: true', 'advertise: ${address}' ` +
+    `and 'peerAdvertise: ${peerAddress}' ` +
+    `('seqctl member config ${name} --from OLD.yaml --out NEW.yaml' writes that file)`
   );
 }
 
@@ -508,7 +637,11 @@ function replacementProgress(
     old,
     isNew,
     joining,
-  }: { readonly old: StoreMember; readonly isNew: (member: StoreMember) => boolean; readonly joining: Pick<JoiningMember, 'name'> },
+  }: {
+    readonly old: StoreMember;
+    readonly isNew: (member: StoreMember) => boolean;
+    readonly joining: Pick<JoiningMember, 'name'>;
+  },
 ): string | undefined {
   const word = promotionProgress(members.find(isNew), joining.name);
   if (word !== undefined) return word;
@@ -526,9 +659,15 @@ interface Replacement {
 /** Describes the replacement for --dry-run. Throws if a precondition fails. */
 async function replaceText(
   session: StoreSession,
-  { old, by, clusterId, inProgress }: Pick<Replacement, 'old' | 'by' | 'clusterId'> & { readonly inProgress: StoreMember | undefined },
+  {
+    old,
+    by,
+    clusterId,
+    inProgress,
+  }: Pick<Replacement, 'old' | 'by' | 'clusterId'> & { readonly inProgress: StoreMember | undefined },
 ): Promise<string> {
-  if (inProgress !== undefined) return `this waits for ${inProgress.name} (id ${inProgress.id}), which is already replacing ${old.name}`;
+  if (inProgress !== undefined)
+    return `this waits for ${inProgress.name} (id ${inProgress.id}), which is already replacing ${old.name}`;
   if (by === undefined) return consequenceOf(old, await requireReplaceable(session, { old, clusterId }));
   await fetchJoiningMember(session, { ...by, clusterId });
   return replaceByText(old, by.name);
@@ -540,12 +679,18 @@ function replaceByText({ name, id }: StoreMember, by: string): string {
 
 function consequenceOf({ name, id, address }: StoreMember, { quarantine }: StoreStatus): string {
   if (quarantine === undefined)
-    return `this replaces the old data of ${name} (id ${id}) with the new data directory at ${address}; the old data cannot be used again`;
+    return (
+      `this replaces the old data of ${name} (id ${id}) with the new data directory at ${address}; ` +
+      'the old data cannot be used again'
+    );
   return `${name} (id ${id}) is quarantined: ${quarantine.reason}. This moves its data aside and lets it rejoin empty`;
 }
 
 /** Asks for confirmation, and resolves once the replacement store is running and waiting to be added. */
-async function prepareReplacement(session: StoreSession, { old, by, clusterId, args, streams }: Replacement): Promise<JoiningMember> {
+async function prepareReplacement(
+  session: StoreSession,
+  { old, by, clusterId, args, streams }: Replacement,
+): Promise<JoiningMember> {
   const { isConfirmed } = args;
   if (by !== undefined) {
     const joining = await fetchJoiningMember(session, { ...by, clusterId });
@@ -556,7 +701,9 @@ async function prepareReplacement(session: StoreSession, { old, by, clusterId, a
   await confirm({ consequence: consequenceOf(old, store), word: old.name, isConfirmed, flag: '--yes' }, streams);
   if (store.quarantine !== undefined) {
     const request = { clusterId, nodeUuid: store.nodeUuid };
-    const { movedTo } = await session.finder.callAt(old.address, (channel, options) => channel.call(Admin.rejoin, request, options));
+    const { movedTo } = await session.finder.callAt(old.address, (channel, options) =>
+      channel.call(Admin.rejoin, request, options),
+    );
     session.progress(`the old data of ${old.name} is in ${movedTo} there`);
     await waitUntilJoining(session, old);
   }
@@ -564,7 +711,10 @@ async function prepareReplacement(session: StoreSession, { old, by, clusterId, a
 }
 
 /** Returns the status of the store at the old member's address. Throws unless it is quarantined or has new data. */
-async function requireReplaceable(session: StoreSession, { old, clusterId }: Pick<Replacement, 'old' | 'clusterId'>): Promise<StoreStatus> {
+async function requireReplaceable(
+  session: StoreSession,
+  { old, clusterId }: Pick<Replacement, 'old' | 'clusterId'>,
+): Promise<StoreStatus> {
   const { name, address } = old;
   const elsewhere = `to let another machine take its place: 'seqctl member replace ${name} NEWNAME ADDR'`;
   let why = '';
@@ -574,17 +724,24 @@ async function requireReplaceable(session: StoreSession, { old, clusterId }: Pic
   if (status === undefined) {
     throw new SeqError(
       'UNAVAILABLE',
-      `${name} does not answer at ${address} (${why}): start it; if its data is lost, ${rejoinAdvice(old)}; ${elsewhere}`,
+      `${name} does not answer at ${address} (${why}): start it; ` +
+        `if its data is lost, ${rejoinAdvice(old)}; ${elsewhere}`,
       { definite: true },
     );
   }
   const store = storeOf(status, address);
   requireSameCluster(status, { address, clusterId });
   if (store.quarantine === undefined && store.nodeUuid === old.nodeUuid) {
-    throw new SeqError('INVALID_ARGUMENT', `${name} at ${address} needs no new data: its data is sound, and it is a ${store.standing}; ${elsewhere}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${name} at ${address} needs no new data: its data is sound, and it is a ${store.standing}; ${elsewhere}`,
+    );
   }
   if (store.quarantine === undefined && store.nodeId === old.id) {
-    throw new SeqError('INVALID_ARGUMENT', `${name} lost its data, so it cannot return as node ${old.id}: stop it, then ${rejoinAdvice(old)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${name} lost its data, so it cannot return as node ${old.id}: stop it, then ${rejoinAdvice(old)}`,
+    );
   }
   return store;
 }
@@ -604,7 +761,9 @@ async function waitUntilJoining(session: StoreSession, { name, address }: StoreM
     session.progress(word);
     await session.finder.pause(POLL_EVERY_MS);
   }
-  throw new SeqError('TIMEOUT', `its data is put aside, but ${word}; run the command again once it is up`, { definite: true });
+  throw new SeqError('TIMEOUT', `its data is put aside, but ${word}; run the command again once it is up`, {
+    definite: true,
+  });
 }
 
 /** A running store that is waiting to be added. */
@@ -633,7 +792,8 @@ async function fetchJoiningMember(
   if (status === undefined) {
     throw new SeqError(
       'UNAVAILABLE',
-      `${name} does not answer at ${address} (${why}): start it there first, with 'join: true' in its config ('seqctl member config ${name} ${address} --out FILE' writes one)`,
+      `${name} does not answer at ${address} (${why}): start it there first, ` +
+        `with 'join: true' in its config ('seqctl member config ${name} ${address} --out FILE' writes one)`,
       {
         definite: true,
       },
@@ -644,7 +804,8 @@ async function fetchJoiningMember(
   if (status.name !== name) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `the store at ${address} is called ${status.name}, not ${name}: give its own name, or change 'name' in its config`,
+      `the store at ${address} is called ${status.name}, not ${name}: ` +
+        `give its own name, or change 'name' in its config`,
     );
   }
   requireJoinable(store, expected);
@@ -655,18 +816,28 @@ async function fetchJoiningMember(
 
 function storeOf(status: GetStatusResponse, address: string): StoreStatus {
   if (status.role?.$case === 'store') return status.role.value;
-  throw new SeqError('INVALID_ARGUMENT', `${status.name} at ${address} is an AllocSvr: members are StoreSvrs, so give the 'listen' address of one`);
-}
-
-function requireSameCluster(status: GetStatusResponse, { address, clusterId }: { readonly address: string; readonly clusterId: string }): void {
-  if (status.clusterId === clusterId) return;
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `${status.name} at ${address} is of cluster ${status.clusterId}, this one is ${clusterId}: set 'cluster' in its config and give it an empty dataDir`,
+    `${status.name} at ${address} is an AllocSvr: members are StoreSvrs, so give the 'listen' address of one`,
   );
 }
 
-function requireJoinable({ standing, quarantine }: StoreStatus, { name, address }: { readonly name: string; readonly address: string }): void {
+function requireSameCluster(
+  status: GetStatusResponse,
+  { address, clusterId }: { readonly address: string; readonly clusterId: string },
+): void {
+  if (status.clusterId === clusterId) return;
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `${status.name} at ${address} is of cluster ${status.clusterId}, this one is ${clusterId}: ` +
+      `set 'cluster' in its config and give it an empty dataDir`,
+  );
+}
+
+function requireJoinable(
+  { standing, quarantine }: StoreStatus,
+  { name, address }: { readonly name: string; readonly address: string },
+): void {
   if (quarantine !== undefined) {
     throw new SeqError(
       'INVALID_ARGUMENT',
@@ -676,14 +847,20 @@ function requireJoinable({ standing, quarantine }: StoreStatus, { name, address 
   if (standing === 'removed') {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `${name} at ${address} was removed with the data that it has: give it an empty dataDir and 'join: true' in its config, and start it again`,
+      `${name} at ${address} was removed with the data that it has: ` +
+        `give it an empty dataDir and 'join: true' in its config, and start it again`,
     );
   }
 }
 
 /** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
 async function memberConfig(
-  args: ConnectionArgs & Omit<JoiningStore, 'template'> & { readonly from: string | undefined; readonly out: string; readonly isDryRun: boolean },
+  args: ConnectionArgs &
+    Omit<JoiningStore, 'template'> & {
+      readonly from: string | undefined;
+      readonly out: string;
+      readonly isDryRun: boolean;
+    },
   streams: Streams,
 ): Promise<number> {
   // Loaded on demand, because only this subcommand needs the config schema.
@@ -693,19 +870,30 @@ async function memberConfig(
   const template = from === undefined ? undefined : { file: from, text: readTextFile(from, 'config file') };
   return withSession(args, streams, async ({ finder }) => {
     const best = bestOf(await finder.search());
-    if (best?.store.geometry === undefined) throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
+    if (best?.store.geometry === undefined)
+      throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
     const { members, geometry } = best.store;
     const { clusterId } = best.status;
     const text = joiningConfig({ ...args, template }, { clusterId, geometry, members, hasTls: args.tls !== undefined });
     const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
-    if (args.isDryRun) return printDryRun(streams, args, { command: 'member config', change: `this writes ${out} for ${name} at ${advertise}` });
+    if (args.isDryRun)
+      return printDryRun(streams, args, {
+        command: 'member config',
+        change: `this writes ${out} for ${name} at ${advertise}`,
+      });
     writeNew(out, text);
     print(output, args.output, { kind: 'MemberConfig', body: { clusterId, name, file: out }, table: `${out}\n` });
-    if (tls !== undefined) output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
+    if (tls !== undefined)
+      output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
     output.talk(`on the machine of ${name}, make sure that ${dataDir} is empty, and run: seqsvr start --config ${out}`);
     const old = members.find((member) => member.name === name);
-    if (old !== undefined) output.talk(`then: seqctl member replace ${name}${old.address === advertise ? '' : ` ${name} ${advertise}`}`);
-    else output.talk(`then: seqctl member add ${name} ${advertise}, or to take the place of OLD: seqctl member replace OLD ${name} ${advertise}`);
+    if (old !== undefined)
+      output.talk(`then: seqctl member replace ${name}${old.address === advertise ? '' : ` ${name} ${advertise}`}`);
+    else
+      output.talk(
+        `then: seqctl member add ${name} ${advertise}, or to take the place of OLD: ` +
+          `seqctl member replace OLD ${name} ${advertise}`,
+      );
     return EXIT.ok;
   });
 }
@@ -714,7 +902,9 @@ function writeNew(file: string, text: string): void {
   try {
     writeFileSync(file, text, { flag: 'wx', mode: 0o640 });
   } catch (cause) {
-    throw hasCode(cause, 'EEXIST') ? new RefusedError(`nothing was written: ${file} is there already, and may be in use`, { cause }) : cause;
+    throw hasCode(cause, 'EEXIST')
+      ? new RefusedError(`nothing was written: ${file} is there already, and may be in use`, { cause })
+      : cause;
   }
 }
 
@@ -723,20 +913,40 @@ function writeNew(file: string, text: string): void {
  * started with from the node's admin port, and lists the nodes where that fails.
  */
 async function staleConfigAdvice(args: ConnectionArgs, address: string): Promise<string[]> {
-  const elsewhere = `remove ${address} from client endpoints, SEQSVR_ENDPOINTS and seqctl contexts, and its node from the Prometheus targets`;
+  const elsewhere =
+    `remove ${address} from client endpoints, ` +
+    'SEQSVR_ENDPOINTS and seqctl contexts, and its node from the Prometheus targets';
   const inspection = await inspect({ ...args, timeoutMs: SEARCH_LIMIT_MS }).catch(unlessBug);
   if (inspection === undefined) return [`check 'stores' in the config of each AllocSvr for ${address}`, elsewhere];
-  const nodes = await Promise.all(inspection.answers.map(async (answer) => ({ ...answer, named: await storesNamedBy(answer, args) })));
+  const nodes = await Promise.all(
+    inspection.answers.map(async (answer) => ({ ...answer, named: await storesNamedBy(answer, args) })),
+  );
   const line = (role: string, isNamed: boolean | undefined, text: (names: string) => string): string[] => {
     const found = nodes.filter(
-      (node) => node.address !== address && (node.status?.role?.$case ?? 'alloc') === role && node.named?.includes(address) === isNamed,
+      (node) =>
+        node.address !== address &&
+        (node.status?.role?.$case ?? 'alloc') === role &&
+        node.named?.includes(address) === isNamed,
     );
     return found.length === 0 ? [] : [text(found.map((node) => node.status?.name ?? node.address).join(', '))];
   };
   return [
-    ...line('alloc', true, (names) => `'stores' in the config of ${names} still names ${address}: update it; no restart is needed`),
-    ...line('alloc', undefined, (names) => `the config of ${names} could not be read: check whether 'stores' names ${address}`),
-    ...line('store', true, (names) => `'members' in the config of ${names} still names ${address}: leave it, as members use the committed list`),
+    ...line(
+      'alloc',
+      true,
+      (names) => `'stores' in the config of ${names} still names ${address}: update it; no restart is needed`,
+    ),
+    ...line(
+      'alloc',
+      undefined,
+      (names) => `the config of ${names} could not be read: check whether 'stores' names ${address}`,
+    ),
+    ...line(
+      'store',
+      true,
+      (names) =>
+        `'members' in the config of ${names} still names ${address}: leave it, as members use the committed list`,
+    ),
     elsewhere,
   ];
 }
@@ -745,10 +955,15 @@ async function staleConfigAdvice(args: ConnectionArgs, address: string): Promise
 async function storesNamedBy(answer: NodeAnswer, { tls }: ConnectionArgs): Promise<readonly string[] | undefined> {
   const admin = adminAddressOf(answer);
   if (admin === undefined) return undefined;
-  return requestDebugPage({ admin, path: '/debug/config', tls, timeoutMs: ATTEMPT_LIMIT_MS, clock: systemClock }, async (response) => {
-    const { config } = JSON.parse(await textOf(response)) as { config: { stores?: string[]; members?: { address: string }[] } };
-    return config.stores ?? config.members?.map(({ address }) => address);
-  }).catch(unlessBug);
+  return requestDebugPage(
+    { admin, path: '/debug/config', tls, timeoutMs: ATTEMPT_LIMIT_MS, clock: systemClock },
+    async (response) => {
+      const { config } = JSON.parse(await textOf(response)) as {
+        config: { stores?: string[]; members?: { address: string }[] };
+      };
+      return config.stores ?? config.members?.map(({ address }) => address);
+    },
+  ).catch(unlessBug);
 }
 
 /** The membership has already changed, so an unreachable node must not make the command fail. */

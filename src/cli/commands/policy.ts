@@ -12,7 +12,15 @@ import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/pl
 import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.js';
 import type { Inspection } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, parseInteger, REASON, YES } from '../connection.js';
+import {
+  CONNECTION_OPTIONS,
+  type ConnectionArgs,
+  DRY_RUN,
+  parseConnection,
+  parseInteger,
+  REASON,
+  YES,
+} from '../connection.js';
 import { inspectCluster, withPool } from '../inspect.js';
 import { print } from '../output.js';
 import { type CommittedLease, leaseText, policyText } from '../placement-rows.js';
@@ -39,10 +47,16 @@ export function policyCommand(streams: Streams, choose: Choose): Command {
         'Change the placement policy; omitted settings are kept',
         (leaf) =>
           asLeaf(leaf)
-            .option('placement', { type: 'string', describe: 'Placement mode: balanced or primary-standby', requiresArg: true })
+            .option('placement', {
+              type: 'string',
+              describe: 'Placement mode: balanced or primary-standby',
+              requiresArg: true,
+            })
             .option('standby', {
               type: 'string',
-              describe: "Comma-separated AllocSvrs that stay idle until a primary fails; 'section rebalance' moves their current sections",
+              describe:
+                'Comma-separated AllocSvrs that stay idle until a primary fails; ' +
+                "'section rebalance' moves their current sections",
               requiresArg: true,
             })
             .option('moves', {
@@ -56,12 +70,29 @@ export function policyCommand(streams: Streams, choose: Choose): Command {
               requiresArg: true,
             })
             .options({ yes: YES, 'dry-run': DRY_RUN, reason: REASON })
-            .example('$0 policy set --placement primary-standby --standby alloc-3', 'Keep alloc-3 idle until it takes over from a failed primary')
+            .example(
+              '$0 policy set --placement primary-standby --standby alloc-3',
+              'Keep alloc-3 idle until it takes over from a failed primary',
+            )
             .example('$0 policy set --moves 64 --silent-share 30', 'Move sections more slowly and cautiously'),
         (args) =>
           choose(async () => {
-            const flags = { placement: args.placement, standby: args.standby, moves: args.moves, silentShare: args['silent-share'] };
-            return policySet({ ...parseConnection(args), ...flags, isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason }, streams);
+            const flags = {
+              placement: args.placement,
+              standby: args.standby,
+              moves: args.moves,
+              silentShare: args['silent-share'],
+            };
+            return policySet(
+              {
+                ...parseConnection(args),
+                ...flags,
+                isDryRun: args['dry-run'],
+                isConfirmed: args.yes,
+                reason: args.reason,
+              },
+              streams,
+            );
           }),
       )
       .example('$0 policy show', 'Show the current policy'),
@@ -76,7 +107,8 @@ export function leaseCommand(streams: Streams, choose: Choose): Command {
       .command(
         'show',
         'Show the lease settings and the wait before a failover',
-        (leaf) => asLeaf(leaf).example('$0 lease show', 'Show the committed settings; config files only apply at bootstrap'),
+        (leaf) =>
+          asLeaf(leaf).example('$0 lease show', 'Show the committed settings; config files only apply at bootstrap'),
         (args) => choose(async () => leaseShow(parseConnection(args), streams)),
       )
       .command(
@@ -84,9 +116,17 @@ export function leaseCommand(streams: Streams, choose: Choose): Command {
         'Change the lease settings without a restart; omitted settings are kept',
         (leaf) =>
           asLeaf(leaf)
-            .option('lease', { type: 'string', describe: 'Lease duration, such as 5s; must be longer than two election rounds', requiresArg: true })
+            .option('lease', {
+              type: 'string',
+              describe: 'Lease duration, such as 5s; must be longer than two election rounds',
+              requiresArg: true,
+            })
             .option('drift', { type: 'string', describe: 'Maximum clock rate error, such as 1%', requiresArg: true })
-            .option('margin', { type: 'string', describe: 'Extra wait before a failover, such as 100ms', requiresArg: true })
+            .option('margin', {
+              type: 'string',
+              describe: 'Extra wait before a failover, such as 100ms',
+              requiresArg: true,
+            })
             .option('write-timeout', {
               type: 'string',
               describe: 'Time that a writer has to store its record, such as 30s',
@@ -100,8 +140,14 @@ export function leaseCommand(streams: Streams, choose: Choose): Command {
             .options({ yes: YES, 'dry-run': DRY_RUN, reason: REASON })
             .example('$0 lease set --lease 5s', 'Lengthen the lease, effective immediately')
             .example('$0 lease set --write-timeout 30s', 'Allow slower writers; readers wait longer for one that died')
-            .example('$0 lease set --write-timeout 5s --allow-lower --dry-run', 'Preview a lower write timeout, and show the plain numbers in use')
-            .example('$0 lease set --lease 2s --dry-run', 'Preview a shorter lease; failover gets faster once the old wait has elapsed'),
+            .example(
+              '$0 lease set --write-timeout 5s --allow-lower --dry-run',
+              'Preview a lower write timeout, and show the plain numbers in use',
+            )
+            .example(
+              '$0 lease set --lease 2s --dry-run',
+              'Preview a shorter lease; failover gets faster once the old wait has elapsed',
+            ),
         (args) =>
           choose(async () => {
             const flags = {
@@ -111,7 +157,16 @@ export function leaseCommand(streams: Streams, choose: Choose): Command {
               writeTimeout: args['write-timeout'],
               isLowerAllowed: args['allow-lower'],
             };
-            return leaseSet({ ...parseConnection(args), ...flags, isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason }, streams);
+            return leaseSet(
+              {
+                ...parseConnection(args),
+                ...flags,
+                isDryRun: args['dry-run'],
+                isConfirmed: args.yes,
+                reason: args.reason,
+              },
+              streams,
+            );
           }),
       )
       .example('$0 lease show', 'Show the current lease settings'),
@@ -147,7 +202,9 @@ interface WriteTimeoutFlags {
 
 /** `seqctl policy show`. */
 function policyShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => printPolicy(streams, args, policyFromWire((await fetchArbiter(finder)).policy)));
+  return withSession(args, streams, async ({ finder }) =>
+    printPolicy(streams, args, policyFromWire((await fetchArbiter(finder)).policy)),
+  );
 }
 
 /** `seqctl policy set` changes only the given settings. */
@@ -162,7 +219,8 @@ function policySet(args: ChangeArgs & PolicyFlags, streams: Streams): Promise<nu
     const before = policyFromWire((await fetchArbiter(finder)).policy);
     const wanted = changedPolicy(before, args);
     if (args.isDryRun) return printPolicy(streams, args, wanted);
-    const consequence = `this changes where sections go, at once:\n  from  ${policyText(before)}\n  to    ${policyText(wanted)}`;
+    const change = `  from  ${policyText(before)}\n  to    ${policyText(wanted)}`;
+    const consequence = `this changes where sections go, at once:\n${change}`;
     await confirm({ consequence, word: 'policy', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     return printPolicy(streams, args, await setPolicy(finder, wanted, reasonFor(policyText(wanted), args.reason)));
   });
@@ -176,7 +234,12 @@ function leaseShow(args: ConnectionArgs, streams: Streams): Promise<number> {
 /** `seqctl lease set` changes only the given settings. */
 function leaseSet(args: ChangeArgs & LeaseFlags & WriteTimeoutFlags, streams: Streams): Promise<number> {
   const leaseFlags = [args.lease, args.drift, args.margin];
-  requireSome(args, 'lease set', ['--lease', '--drift', '--margin', '--write-timeout'], [...leaseFlags, args.writeTimeout]);
+  requireSome(
+    args,
+    'lease set',
+    ['--lease', '--drift', '--margin', '--write-timeout'],
+    [...leaseFlags, args.writeTimeout],
+  );
   const changesLease = leaseFlags.some((flag) => flag !== undefined);
   return withSession(args, streams, async ({ finder }) => {
     const before = await fetchTiming(finder);
@@ -189,8 +252,9 @@ function leaseSet(args: ChangeArgs & LeaseFlags & WriteTimeoutFlags, streams: St
     if (writeTimeoutMs < before.writeTimeoutMs) await checkLowering(finder, before, args, streams);
     if (!changesLease && !changesTimeout) return printLease(streams, args, before);
     if (args.isDryRun) return printLease(streams, args, plannedTiming(before, { lease, writeTimeoutMs }));
-    const leaseChange = `this changes how long every AllocSvr serves without renewing its lease, and so how long a failover takes:
-  from  ${leaseText(before.lease)}
+    const leaseChange =
+      'this changes how long every AllocSvr serves without renewing its lease, and so how long a failover takes:\n' +
+      `  from  ${leaseText(before.lease)}
   to    ${leaseText({ ...terms, waitMs: waitMsOf(terms) })}`;
     const timeoutChange = `this changes how long a writer may take, and so how long readers wait for one that died:
   from  ${writeTimeoutText(before)}
@@ -199,7 +263,9 @@ function leaseSet(args: ChangeArgs & LeaseFlags & WriteTimeoutFlags, streams: St
     await confirm({ consequence, word: 'lease', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     if (changesLease) {
       const request = { lease, reason: reasonFor(leaseText(lease), args.reason) };
-      lease = committed((await finder.callLeader((channel, options) => channel.call(Placement.setLease, request, options))).lease);
+      lease = committed(
+        (await finder.callLeader((channel, options) => channel.call(Placement.setLease, request, options))).lease,
+      );
       if (changesTimeout) streams.output.talk('the lease settings are changed; changing the write timeout');
     }
     // This change comes last, because undoing a raise takes long.
@@ -224,7 +290,9 @@ export interface Timing {
 async function fetchTiming(finder: StoreFinder): Promise<Timing> {
   const { lease, writeTimeoutMs, grantMs, loweringLeftMs } = await fetchArbiter(finder);
   const timing = { lease: committed(lease), writeTimeoutMs: writeTimeoutMsOf({ writeTimeoutMs }) };
-  return grantMs === 0 ? timing : { ...timing, writeTimeoutMs: grantMs, lowering: { fromMs: timing.writeTimeoutMs, leftMs: loweringLeftMs } };
+  return grantMs === 0
+    ? timing
+    : { ...timing, writeTimeoutMs: grantMs, lowering: { fromMs: timing.writeTimeoutMs, leftMs: loweringLeftMs } };
 }
 
 /** Adds the lowering that a change begins or continues, with the longest time that it may take under one leader. */
@@ -235,38 +303,57 @@ export function plannedTiming(before: Timing, wanted: Timing): Timing {
 }
 
 /** Shows the traffic that a lowering may break. Throws INVALID_ARGUMENT unless the operator vouches for it. */
-async function checkLowering(finder: StoreFinder, before: Timing, args: ConnectionArgs & WriteTimeoutFlags, { output }: Streams): Promise<void> {
-  const inspect = () => withPool(args, (pool) => inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
+async function checkLowering(
+  finder: StoreFinder,
+  before: Timing,
+  args: ConnectionArgs & WriteTimeoutFlags,
+  { output }: Streams,
+): Promise<void> {
+  const inspect = () =>
+    withPool(args, (pool) => inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
   const first = await inspect();
   await sleep(systemClock, PLAIN_SAMPLE_MS);
   for (const line of plainTrafficOf(first, await inspect())) output.talk(line);
   if (args.isLowerAllowed) return requireStoresKnow(finder, LOWERING_LEVEL, 'lowering the write timeout');
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `the write timeout can only be raised without --allow-lower: it is ${formatDuration(before.writeTimeoutMs)}, got ${args.writeTimeout}. ` +
-      "Writers that use plain numbers ('next' or 'advance') are not told of a shorter timeout, and readers miss their records if they take longer",
+    'the write timeout can only be raised without --allow-lower: ' +
+      `it is ${formatDuration(before.writeTimeoutMs)}, got ${args.writeTimeout}. ` +
+      "Writers that use plain numbers ('next' or 'advance') are not told of a shorter timeout, " +
+      'and readers miss their records if they take longer',
   );
 }
 
 /** Describes the plain numbers of each AllocSvr, from two inspections. */
 export function plainTrafficOf(first: Inspection, second: Inspection): string[] {
   return second.table.allocs.map(({ id, address }) => {
-    const [earlier, status] = [first, second].map(({ answers }) => answers.find((answer) => answer.address === address)?.status);
+    const [earlier, status] = [first, second].map(
+      ({ answers }) => answers.find((answer) => answer.address === address)?.status,
+    );
     if (earlier?.role?.$case !== 'alloc' || status?.role?.$case !== 'alloc' || status.uptimeMs < earlier.uptimeMs)
       return `${id}: its plain numbers are unknown, because it did not answer twice`;
-    if ((status.knownLevel ?? 0) < LOWERING_LEVEL) return `${id}: its plain numbers are unknown, because it runs ${status.version}`;
+    if ((status.knownLevel ?? 0) < LOWERING_LEVEL)
+      return `${id}: its plain numbers are unknown, because it runs ${status.version}`;
     const { plainCount } = status.role.value;
-    const recent = `${plainCount - earlier.role.value.plainCount} plain numbers in the last ${formatDuration(Number(status.uptimeMs - earlier.uptimeMs))}`;
+    const recent =
+      `${plainCount - earlier.role.value.plainCount} plain numbers in the ` +
+      `last ${formatDuration(Number(status.uptimeMs - earlier.uptimeMs))}`;
     return `${id}: ${recent}, and ${plainCount} since its start ${formatAge(Number(status.uptimeMs))} ago`;
   });
 }
 
 function writeTimeoutText({ lease, writeTimeoutMs }: Timing): string {
-  return `write timeout ${formatDuration(writeTimeoutMs)}: readers wait up to ${formatDuration(stableAfterMsOf({ ...lease, writeTimeoutMs }))} for a silent writer`;
+  return (
+    `write timeout ${formatDuration(writeTimeoutMs)}: ` +
+    `readers wait up to ${formatDuration(stableAfterMsOf({ ...lease, writeTimeoutMs }))} for a silent writer`
+  );
 }
 
 /** Applies the flags to a policy. Throws INVALID_ARGUMENT. */
-export function changedPolicy(before: Policy, { placement = before.placement, standby, moves, silentShare }: PolicyFlags): Policy {
+export function changedPolicy(
+  before: Policy,
+  { placement = before.placement, standby, moves, silentShare }: PolicyFlags,
+): Policy {
   // Only primary-standby placement has standbys.
   const kept = placement === 'primary-standby' ? before.standbys : [];
   const standbys = standby === undefined ? kept : standby.split(',').map((name) => name.trim());
@@ -291,9 +378,17 @@ export function changedLease(before: LeaseTerms, { lease, drift, margin }: Lease
   return terms;
 }
 
-function requireSome(args: ChangeArgs, command: string, names: readonly string[], values: readonly (string | undefined)[]): void {
+function requireSome(
+  args: ChangeArgs,
+  command: string,
+  names: readonly string[],
+  values: readonly (string | undefined)[],
+): void {
   if (values.some((value) => value !== undefined)) return;
-  throw new SeqError('INVALID_ARGUMENT', `${command} needs one of ${names.join(', ')}${args.isDryRun ? ' to try' : ''}, got none`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `${command} needs one of ${names.join(', ')}${args.isDryRun ? ' to try' : ''}, got none`,
+  );
 }
 
 function printPolicy({ output }: Streams, args: ConnectionArgs, policy: Policy): number {
@@ -306,13 +401,17 @@ function printLease({ output }: Streams, args: ConnectionArgs, timing: Timing): 
   const lines = [leaseText(lease), writeTimeoutText(timing)];
   if (lowering !== undefined) {
     const oldWait = formatDuration(stableAfterMsOf({ ...lease, writeTimeoutMs: lowering.fromMs }));
-    lines.push(`lowering from ${formatDuration(lowering.fromMs)}: readers still wait up to ${oldWait}, for another ${formatAge(lowering.leftMs)}`);
+    lines.push(
+      `lowering from ${formatDuration(lowering.fromMs)}: ` +
+        `readers still wait up to ${oldWait}, for another ${formatAge(lowering.leftMs)}`,
+    );
   }
   print(output, args.output, { kind: 'Lease', body: timing, table: `${lines.join('\n')}\n` });
   const laterMs = waitMsOf(lease);
   if (laterMs < lease.waitMs) {
     output.talk(
-      `leases of the old length may still be active: the failover wait stays ${formatDuration(lease.waitMs)} until they expire, and then becomes ${formatDuration(laterMs)}`,
+      'leases of the old length may still be active: the failover wait stays ' +
+        `${formatDuration(lease.waitMs)} until they expire, and then becomes ${formatDuration(laterMs)}`,
     );
   }
   return EXIT.ok;

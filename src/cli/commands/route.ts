@@ -5,7 +5,14 @@ import { EXIT } from '../../daemon/exit.js';
 import { contains, locate } from '../../model/geometry.js';
 import type { Uid } from '../../model/ids.js';
 import { encodeKey, locateKey, servedKeySlotsOf } from '../../model/keys.js';
-import { type KeyRouteRow, keyRouteRowsOf, type RouteRow, routeRowsOf, RoutingIndex, type RoutingTable } from '../../model/routing.js';
+import {
+  type KeyRouteRow,
+  keyRouteRowsOf,
+  type RouteRow,
+  routeRowsOf,
+  RoutingIndex,
+  type RoutingTable,
+} from '../../model/routing.js';
 import { keySetOf, setOf } from '../../model/sets.js';
 import { showVersion } from '../../model/version.js';
 import { versionToWire } from '../../rpc/codec/model.js';
@@ -30,7 +37,15 @@ import {
 } from '../connection.js';
 import { fetchTable, withPool } from '../inspect.js';
 import { type Column, type Output, print, rangeText, renderTable } from '../output.js';
-import { allocRow, type AllocRow, allSectionsOf, ceilingIn, sectionRow, type SectionRow, uidsText } from '../placement-rows.js';
+import {
+  allocRow,
+  type AllocRow,
+  allSectionsOf,
+  ceilingIn,
+  sectionRow,
+  type SectionRow,
+  uidsText,
+} from '../placement-rows.js';
 import { connect, counterOf } from '../seq-client.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../session.js';
 import { StoreFinder } from '../store-finder.js';
@@ -53,7 +68,10 @@ function addShow(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
   group.command(
     'show',
     'Show which AllocSvr serves which uids',
-    (leaf) => asLeaf(leaf).options(WATCH_OPTIONS).example('$0 route show --endpoints 10.0.0.7:7070', 'Show the routing table of one node'),
+    (leaf) =>
+      asLeaf(leaf)
+        .options(WATCH_OPTIONS)
+        .example('$0 route show --endpoints 10.0.0.7:7070', 'Show the routing table of one node'),
     (args) => choose(watching(args, streams, async (connection, buffered) => routeShow(connection, buffered.output))),
   );
 }
@@ -65,7 +83,12 @@ function addHistory(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
     (leaf) =>
       asLeaf(leaf)
         .options(WATCH_OPTIONS)
-        .option('limit', { type: 'string', default: '50', describe: 'Number of versions to show (at most 1000)', requiresArg: true })
+        .option('limit', {
+          type: 'string',
+          default: '50',
+          describe: 'Number of versions to show (at most 1000)',
+          requiresArg: true,
+        })
         .example('$0 route history --limit 10', 'Show the last 10 versions; the leader keeps them in memory only'),
     (args) =>
       choose(
@@ -83,7 +106,11 @@ function addDiff(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
     'Show the sections that changed owner between two versions',
     (leaf) =>
       asLeaf(leaf)
-        .positional('v1', { type: 'string', demandOption: true, describe: "Older version, as shown by 'route history'" })
+        .positional('v1', {
+          type: 'string',
+          demandOption: true,
+          describe: "Older version, as shown by 'route history'",
+        })
         .positional('v2', { type: 'string', demandOption: true, describe: 'Newer version' })
         .example('$0 route diff 12 15', 'Compare versions 12 and 15'),
     (args) => choose(async () => routeDiff({ ...parseConnection(args), from: args.v1, to: args.v2 }, streams)),
@@ -122,8 +149,16 @@ async function routeShow(args: ConnectionArgs, output: Output): Promise<number> 
     const { version, geometry, stores, allocs } = table;
     print(output, args.output, {
       kind: 'RoutingTable',
-      body: { version: versionToWire(version), geometry, stores, allocs, routes, ...(keyRoutes.length === 0 ? {} : { keyRoutes }) },
-      table: `routing version ${showVersion(version)}\n\n${renderTable(COLUMNS, [...routes, ...keyRoutes], args.output)}`,
+      body: {
+        version: versionToWire(version),
+        geometry,
+        stores,
+        allocs,
+        routes,
+        ...(keyRoutes.length === 0 ? {} : { keyRoutes }),
+      },
+      table:
+        `routing version ${showVersion(version)}\n\n` + renderTable(COLUMNS, [...routes, ...keyRoutes], args.output),
     });
     return EXIT.ok;
   });
@@ -186,12 +221,15 @@ async function routeExplain(args: CounterArgs, streams: Streams): Promise<number
     const { endpoints, timeoutMs } = args;
     const leftMs = budgetOf(timeoutMs, systemClock);
     const table = await fetchTable(endpoints, { pool, clock: systemClock, timeoutMs });
-    const newFinder = () => new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
-    const isHere = counter.key === undefined ? contains(table.geometry, counter.uid) : servedKeySlotsOf(table) !== undefined;
+    const newFinder = () =>
+      new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
+    const isHere =
+      counter.key === undefined ? contains(table.geometry, counter.uid) : servedKeySlotsOf(table) !== undefined;
     if (!isHere) await rejectOtherSet(newFinder(), counter, table);
     const route = counter.key === undefined ? explainFromTable(table, counter.uid) : explainKey(table, counter.key);
     // Read the counter BEFORE its ceiling, so that it cannot be above it.
-    const current = route.alloc === '' ? undefined : await fetchCurrent({ ...args, timeoutMs: Math.min(leftMs(), OWNER_LIMIT_MS) });
+    const current =
+      route.alloc === '' ? undefined : await fetchCurrent({ ...args, timeoutMs: Math.min(leftMs(), OWNER_LIMIT_MS) });
     const explanation = { ...route, ...(await fetchLeaderDetails(newFinder(), { ...route, current }, table)) };
     const kind = counter.key === undefined ? 'RouteExplanation' : 'KeyRouteExplanation';
     print(streams.output, args.output, { kind, body: explanation, table: explainText(explanation) });
@@ -213,7 +251,9 @@ async function fetchCurrent(args: CounterArgs): Promise<bigint | undefined> {
 /** Returns the part of the explanation that needs only the routing table. */
 export function explainFromTable(table: RoutingTable, uid: Uid): Omit<Explanation, 'leader' | 'leaderError'> {
   const { section, slot } = locate(table.geometry, uid);
-  const route = routeRowsOf(table).find(({ firstSection, lastSection }) => firstSection <= section && section <= lastSection);
+  const route = routeRowsOf(table).find(
+    ({ firstSection, lastSection }) => firstSection <= section && section <= lastSection,
+  );
   if (route === undefined) throw new SeqError('PROTOCOL', `a routing table without section ${section}`);
   const size = BigInt(table.geometry.uidsPerSection);
   const firstUid = table.geometry.firstUid + BigInt(section) * size;
@@ -242,7 +282,8 @@ export function explainText(explanation: Explanation | KeyExplanation): string {
   const lines = [
     'uid' in explanation
       ? `uid ${explanation.uid} is slot ${slot} of section ${section} (uids ${uidsText(explanation)})`
-      : `key ${JSON.stringify(explanation.key)} hashes to key slot ${explanation.keySlot}, which is slot ${slot} of section ${section}`,
+      : `key ${JSON.stringify(explanation.key)} hashes to key slot ${explanation.keySlot}, ` +
+        `which is slot ${slot} of section ${section}`,
     alloc === ''
       ? `nobody serves it, by routing version ${showVersion(routingVersion)}`
       : `${alloc} at ${address} serves it in epoch ${epoch}, by routing version ${showVersion(routingVersion)}`,
@@ -252,20 +293,33 @@ export function explainText(explanation: Explanation | KeyExplanation): string {
   return `${lines.join('\n')}\n`;
 }
 
-function leaderLines({ section, hasOwnCeiling, jump, owner, heldBackBy }: LeaderDetails, { alloc }: Pick<Explanation, 'alloc'>): string[] {
+function leaderLines(
+  { section, hasOwnCeiling, jump, owner, heldBackBy }: LeaderDetails,
+  { alloc }: Pick<Explanation, 'alloc'>,
+): string[] {
   const { base, maxSeq, headroom, next } = section;
   const lines = [
-    `its numbers of this epoch lie above ${base}; up to ${maxSeq} may be handed out before the next raise, ${headroom} are left after that`,
-    `a crash now would make it continue above ${maxSeq}, ${hasOwnCeiling ? 'its own ceiling' : 'the ceiling of its section'}: ${jump === undefined ? 'its owner did not tell how far that is' : `a jump of ${jump}`}`,
+    `its numbers of this epoch lie above ${base}; ` +
+      `up to ${maxSeq} may be handed out before the next raise, ${headroom} are left after that`,
+    `a crash now would make it continue above ${maxSeq}, ` +
+      `${hasOwnCeiling ? 'its own ceiling' : 'the ceiling of its section'}: ` +
+      (jump === undefined ? 'its owner did not tell how far that is' : `a jump of ${jump}`),
   ];
   if (section.alloc !== alloc) {
-    lines.push(`the leader has a newer table: ${section.alloc === '' ? 'nobody' : section.alloc} owns the section, in epoch ${section.epoch}`);
+    lines.push(
+      'the leader has a newer table: ' +
+        `${section.alloc === '' ? 'nobody' : section.alloc} owns the section, in epoch ${section.epoch}`,
+    );
   }
   if (owner === undefined) {
-    lines.push(heldBackBy === '' ? 'the arbiter is about to give it away' : `the arbiter does not give it away: ${heldBackBy}`);
+    lines.push(
+      heldBackBy === '' ? 'the arbiter is about to give it away' : `the arbiter does not give it away: ${heldBackBy}`,
+    );
   } else {
     const heard = owner.heardMsAgo === undefined ? 'not heard by this leader yet' : `heard ${owner.heardMsAgo}ms ago`;
-    lines.push(`${owner.name} is ${owner.state}, ${heard}; nobody else may serve the section for ${owner.waitLeftMs}ms from now`);
+    lines.push(
+      `${owner.name} is ${owner.state}, ${heard}; nobody else may serve the section for ${owner.waitLeftMs}ms from now`,
+    );
   }
   lines.push(next === '' ? 'no move is planned' : `a planned move takes it to ${next}`);
   return lines;
@@ -278,7 +332,10 @@ async function fetchLeaderDetails(
 ): Promise<Pick<Explanation, 'leader' | 'leaderError'>> {
   try {
     const sections = await fetchSections(finder);
-    return { leader: leaderDetails(counter, { sections, arbiter: await fetchArbiter(finder), geometry }), leaderError: '' };
+    return {
+      leader: leaderDetails(counter, { sections, arbiter: await fetchArbiter(finder), geometry }),
+      leaderError: '',
+    };
   } catch (error) {
     if (!SeqError.is(error)) throw error;
     return { leader: undefined, leaderError: messageOf(error) };
@@ -287,19 +344,37 @@ async function fetchLeaderDetails(
 
 export function leaderDetails(
   { section: id, slot, current }: ExplainedCounter,
-  { sections, arbiter, geometry }: { sections: ListSectionsResponse; arbiter: GetArbiterResponse; geometry: RoutingTable['geometry'] },
+  {
+    sections,
+    arbiter,
+    geometry,
+  }: { sections: ListSectionsResponse; arbiter: GetArbiterResponse; geometry: RoutingTable['geometry'] },
 ): LeaderDetails {
-  const range = allSectionsOf(sections).find(({ firstSection, sectionCount }) => firstSection <= id && id < firstSection + sectionCount);
+  const range = allSectionsOf(sections).find(
+    ({ firstSection, sectionCount }) => firstSection <= id && id < firstSection + sectionCount,
+  );
   if (range === undefined) throw new SeqError('PROTOCOL', `a list of sections without section ${id}`);
   const [base, maxSeq] = [range.ceilings?.sharedBase ?? range.base, ceilingIn(range, slot)];
   const section = sectionRow({ ...range, base, maxSeq, firstSection: id, sectionCount: 1 }, geometry);
-  const crash = { hasOwnCeiling: maxSeq > ceilingIn(range, undefined), jump: current === undefined ? undefined : maxSeq - current };
+  const crash = {
+    hasOwnCeiling: maxSeq > ceilingIn(range, undefined),
+    jump: current === undefined ? undefined : maxSeq - current,
+  };
   const owner = arbiter.allocs.find((alloc) => alloc.id === range.allocId);
-  return { section, ...crash, owner: owner === undefined ? undefined : allocRow(owner), heldBackBy: arbiter.heldBackBy };
+  return {
+    section,
+    ...crash,
+    owner: owner === undefined ? undefined : allocRow(owner),
+    heldBackBy: arbiter.heldBackBy,
+  };
 }
 
 /** Throws an error that names the counter's set. It returns if no other set has it, and the lookup then fails. */
-async function rejectOtherSet(finder: StoreFinder, counter: CounterArgs['counter'], { clusterId }: RoutingTable): Promise<void> {
+async function rejectOtherSet(
+  finder: StoreFinder,
+  counter: CounterArgs['counter'],
+  { clusterId }: RoutingTable,
+): Promise<void> {
   const set = await fetchSetMap(finder).then(
     (map) => (counter.key === undefined ? setOf(map, counter.uid) : keySetOf(map)),
     (error: unknown) => {
@@ -309,7 +384,10 @@ async function rejectOtherSet(finder: StoreFinder, counter: CounterArgs['counter
   );
   if (set !== undefined && set.clusterId !== clusterId) {
     const what = counter.key === undefined ? `uid ${counter.uid}` : 'every key';
-    throw new SeqError('INVALID_ARGUMENT', `${what} belongs to set ${set.name}: ask there, with --endpoints ${set.seeds.join(',')}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${what} belongs to set ${set.name}: ask there, with --endpoints ${set.seeds.join(',')}`,
+    );
   }
 }
 
@@ -352,21 +430,37 @@ const CHANGE_COLUMNS: readonly Column<ChangeRow>[] = [
 function routeHistory(args: ConnectionArgs & { readonly limit: number }, streams: Streams): Promise<number> {
   if (args.limit < 1) throw new SeqError('INVALID_ARGUMENT', `--limit must be at least 1, got ${args.limit}`);
   return withSession(args, streams, async ({ finder }) => {
-    const { steps } = await finder.callLeader((channel, options) => channel.call(Placement.getRouteHistory, { limit: args.limit }, options));
+    const { steps } = await finder.callLeader((channel, options) =>
+      channel.call(Placement.getRouteHistory, { limit: args.limit }, options),
+    );
     const lines = steps.map(stepRow);
-    print(streams.output, args.output, { kind: 'RouteHistory', body: { steps: lines }, table: renderTable(STEP_COLUMNS, lines, args.output) });
-    if (lines.length === 0) streams.output.talk('the table has not changed since the process of the leading store started');
+    print(streams.output, args.output, {
+      kind: 'RouteHistory',
+      body: { steps: lines },
+      table: renderTable(STEP_COLUMNS, lines, args.output),
+    });
+    if (lines.length === 0)
+      streams.output.talk('the table has not changed since the process of the leading store started');
     return EXIT.ok;
   });
 }
 
 /** `seqctl route diff V1 V2` prints the ownership changes between two versions. */
-function routeDiff(args: ConnectionArgs & { readonly from: string; readonly to: string }, streams: Streams): Promise<number> {
+function routeDiff(
+  args: ConnectionArgs & { readonly from: string; readonly to: string },
+  streams: Streams,
+): Promise<number> {
   const request = { from: versionFrom(args.from), to: versionFrom(args.to) };
   return withSession(args, streams, async ({ finder }) => {
-    const { changes } = await finder.callLeader((channel, options) => channel.call(Placement.diffRoutes, request, options));
+    const { changes } = await finder.callLeader((channel, options) =>
+      channel.call(Placement.diffRoutes, request, options),
+    );
     const lines = changes.map(changeRow);
-    print(streams.output, args.output, { kind: 'RouteDiff', body: { changes: lines }, table: renderTable(CHANGE_COLUMNS, lines, args.output) });
+    print(streams.output, args.output, {
+      kind: 'RouteDiff',
+      body: { changes: lines },
+      table: renderTable(CHANGE_COLUMNS, lines, args.output),
+    });
     if (lines.length === 0) streams.output.talk('no section changed owner between these versions');
     return EXIT.ok;
   });
@@ -376,7 +470,10 @@ function routeDiff(args: ConnectionArgs & { readonly from: string; readonly to: 
 function versionFrom(text: string): { readonly generation: bigint; readonly value: bigint } {
   const match = /^(?:(\d{1,15})\.)?(\d{1,15})$/.exec(text);
   if (match === null)
-    throw new SeqError('INVALID_ARGUMENT', `a version is GENERATION.NUMBER or NUMBER, as route history shows it, got ${show(text)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a version is GENERATION.NUMBER or NUMBER, as route history shows it, got ${show(text)}`,
+    );
   return { generation: BigInt(match[1] ?? 0), value: BigInt(match[2] ?? 0) };
 }
 
@@ -386,5 +483,12 @@ function stepRow({ version, atUnixMs, sectionCount, reason }: RouteStep): StepRo
 }
 
 function changeRow({ firstSection, sectionCount, fromAllocId, fromEpoch, toAllocId, toEpoch }: RouteChange): ChangeRow {
-  return { firstSection, lastSection: firstSection + sectionCount - 1, from: fromAllocId, fromEpoch, to: toAllocId, toEpoch };
+  return {
+    firstSection,
+    lastSection: firstSection + sectionCount - 1,
+    from: fromAllocId,
+    fromEpoch,
+    to: toAllocId,
+    toEpoch,
+  };
 }

@@ -4,7 +4,11 @@ import { EXIT } from '../../daemon/exit.js';
 import { parseAllocId } from '../../model/ids.js';
 import { showVersion } from '../../model/version.js';
 import { geometryFromWire } from '../../rpc/codec/model.js';
-import { type ListSectionsResponse, PlacementServiceService as Placement, type PlannedMove } from '../../rpc/gen/seqsvr/v1/placement.js';
+import {
+  type ListSectionsResponse,
+  PlacementServiceService as Placement,
+  type PlannedMove,
+} from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import {
   type ConnectionArgs,
@@ -18,12 +22,26 @@ import {
   YES,
 } from '../connection.js';
 import { print, rangeText, renderTable } from '../output.js';
-import { allSectionsOf, MOVE_COLUMNS, moveRow, type MoveRow, parseSectionRange, progressOf, SECTION_COLUMNS, sectionRow } from '../placement-rows.js';
+import {
+  allSectionsOf,
+  MOVE_COLUMNS,
+  moveRow,
+  type MoveRow,
+  parseSectionRange,
+  progressOf,
+  SECTION_COLUMNS,
+  sectionRow,
+} from '../placement-rows.js';
 import { fetchSections, type StoreSession, reasonFor, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
-const PLAN = { type: 'boolean', alias: 'dry-run', default: false, describe: 'Show the moves without making them' } as const;
+const PLAN = {
+  type: 'boolean',
+  alias: 'dry-run',
+  default: false,
+  describe: 'Show the moves without making them',
+} as const;
 
 /** Short, because a move takes only a few commits. */
 const POLL_EVERY_MS = 50;
@@ -48,7 +66,12 @@ function addList(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
         .options(WATCH_OPTIONS)
         .option('alloc', { type: 'string', describe: 'Only list the sections of this AllocSvr', requiresArg: true })
         .example('$0 section list --alloc alloc-1', 'List the sections of alloc-1'),
-    (args) => choose(watching(args, streams, async (connection, buffered) => sectionList({ ...connection, alloc: args.alloc }, buffered))),
+    (args) =>
+      choose(
+        watching(args, streams, async (connection, buffered) =>
+          sectionList({ ...connection, alloc: args.alloc }, buffered),
+        ),
+      ),
   );
 }
 
@@ -59,9 +82,18 @@ function addShow(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
     (leaf) =>
       asLeaf(leaf)
         .options(WATCH_OPTIONS)
-        .positional('id', { type: 'string', demandOption: true, describe: "Section ID, starting at 0 (see 'route show')" })
+        .positional('id', {
+          type: 'string',
+          demandOption: true,
+          describe: "Section ID, starting at 0 (see 'route show')",
+        })
         .example('$0 section show 42 -o json', 'Print section 42 as JSON (64-bit values are strings)'),
-    (args) => choose(watching(args, streams, async (connection, buffered) => sectionShow({ ...connection, section: args.id }, buffered))),
+    (args) =>
+      choose(
+        watching(args, streams, async (connection, buffered) =>
+          sectionShow({ ...connection, section: args.id }, buffered),
+        ),
+      ),
   );
 }
 
@@ -78,7 +110,11 @@ function addMove(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
         .example('$0 section move 0..99 --to alloc-2 --yes', 'Move 100 sections without confirmation, and wait'),
     (args) =>
       choose(async () => {
-        const options = { ...parseConnection(args, args.wait ? WAIT_DEFAULT : undefined), sections: args.sections, to: args.to };
+        const options = {
+          ...parseConnection(args, args.wait ? WAIT_DEFAULT : undefined),
+          sections: args.sections,
+          to: args.to,
+        };
         const how = { isPlan: args.plan, isConfirmed: args.yes, waits: args.wait, reason: args.reason };
         return sectionMove({ ...options, ...how }, streams);
       }),
@@ -104,7 +140,11 @@ function addRebalance(group: Argv<ConnectionFlags>, streams: Streams, choose: Ch
 
 function addPins(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   for (const [verb, summary, example] of [
-    ['pin', 'Exclude sections from rebalancing; failovers and drains still move them', 'Keep section 42 on its current AllocSvr'],
+    [
+      'pin',
+      'Exclude sections from rebalancing; failovers and drains still move them',
+      'Keep section 42 on its current AllocSvr',
+    ],
     ['unpin', 'Include sections in rebalancing again', 'Allow the arbiter to rebalance section 42'],
   ] as const) {
     group.command(
@@ -117,7 +157,12 @@ function addPins(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
           .example(`$0 section ${verb} 42`, example),
       (args) =>
         choose(async () => {
-          const how = { sections: args.sections, isPinned: verb === 'pin', isDryRun: args['dry-run'], reason: args.reason };
+          const how = {
+            sections: args.sections,
+            isPinned: verb === 'pin',
+            isDryRun: args['dry-run'],
+            reason: args.reason,
+          };
           return sectionPin({ ...parseConnection(args), ...how }, streams);
         }),
     );
@@ -158,22 +203,36 @@ function sectionShow(args: ConnectionArgs & { readonly section: string }, stream
     const { geometry, rows, sections } = decodeSections(await fetchSections(finder));
     const at = rows.findIndex(({ firstSection, lastSection }) => firstSection <= id && id <= lastSection);
     const range = sections[at];
-    if (range === undefined) throw new SeqError('INVALID_ARGUMENT', `section ${id} is not one of this set, which has 0..${rows.at(-1)?.lastSection}`);
+    if (range === undefined)
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `section ${id} is not one of this set, which has 0..${rows.at(-1)?.lastSection}`,
+      );
     const row = sectionRow({ ...range, firstSection: id, sectionCount: 1 }, geometry);
-    print(streams.output, args.output, { kind: 'Section', body: { section: row }, table: renderTable(SECTION_COLUMNS, [row], args.output) });
+    print(streams.output, args.output, {
+      kind: 'Section',
+      body: { section: row },
+      table: renderTable(SECTION_COLUMNS, [row], args.output),
+    });
     return EXIT.ok;
   });
 }
 
 /** `seqctl section move ID[..ID] --to ALLOC` */
-function sectionMove(args: MoveArgs & { readonly sections: string; readonly to: string }, streams: Streams): Promise<number> {
+function sectionMove(
+  args: MoveArgs & { readonly sections: string; readonly to: string },
+  streams: Streams,
+): Promise<number> {
   const request = { ...parseSectionRange(args.sections), toAllocId: parseAllocId(args.to), reason: args.reason };
   return withSession(args, streams, (session) =>
     runMoves(session, streams, {
       args,
       word: request.toAllocId,
       emptyMessage: `nothing to move: ${request.toAllocId} has all of them`,
-      send: (isDryRun) => session.finder.callLeader((channel, options) => channel.call(Placement.moveSections, { ...request, isDryRun }, options)),
+      send: (isDryRun) =>
+        session.finder.callLeader((channel, options) =>
+          channel.call(Placement.moveSections, { ...request, isDryRun }, options),
+        ),
     }),
   );
 }
@@ -203,7 +262,11 @@ interface MoveOptions {
 }
 
 /** Shows the plan, asks for confirmation, starts the moves and waits for them to complete. */
-async function runMoves(session: StoreSession, streams: Streams, { args, word, emptyMessage, send }: MoveOptions): Promise<number> {
+async function runMoves(
+  session: StoreSession,
+  streams: Streams,
+  { args, word, emptyMessage, send }: MoveOptions,
+): Promise<number> {
   const planned = (await send(true)).moves.map(moveRow);
   if (args.isPlan || planned.length === 0) {
     if (planned.length === 0) streams.output.talk(emptyMessage);
@@ -240,7 +303,8 @@ export async function untilMoved(session: StoreSession, moves: readonly MoveRow[
     if (done === total) return undefined;
     const word = `${done} of ${total} sections have moved`;
     const { leftMs } = session.finder;
-    if (done !== lastActive.done || sections.some(({ nextAllocId }) => nextAllocId !== '')) lastActive = { done, leftMs };
+    if (done !== lastActive.done || sections.some(({ nextAllocId }) => nextAllocId !== ''))
+      lastActive = { done, leftMs };
     if (lastActive.leftMs - leftMs < STALLED_AFTER_MS) return `${word}, ${inFlight} are moving`;
     failure = `${word}; ${total - done} were cancelled or assigned elsewhere; see 'seqctl arbiter history'`;
     return undefined;
@@ -259,7 +323,12 @@ function decodeSections(response: ListSectionsResponse) {
 
 /** `seqctl section pin ID[..ID]` and `section unpin`. Pins are replicated, so they survive elections and restarts. */
 function sectionPin(
-  args: ConnectionArgs & { readonly sections: string; readonly isPinned: boolean; readonly isDryRun: boolean; readonly reason: string },
+  args: ConnectionArgs & {
+    readonly sections: string;
+    readonly isPinned: boolean;
+    readonly isDryRun: boolean;
+    readonly reason: string;
+  },
   streams: Streams,
 ): Promise<number> {
   const { firstSection, sectionCount } = parseSectionRange(args.sections);
@@ -269,9 +338,17 @@ function sectionPin(
     : ['unpin', 'balancing may move them again'];
   const sections = rangeText(firstSection, lastSection);
   return withSession(args, streams, async ({ finder }) => {
-    if (args.isDryRun) return printDryRun(streams, args, { command: `section ${verb}`, change: `${verb}s ${sections}: ${effect}` });
-    const request = { firstSection, sectionCount, isOver: !args.isPinned, reason: reasonFor(`${verb} ${sections}`, args.reason) };
-    const { changedCount } = await finder.callLeader((channel, options) => channel.call(Placement.pinSections, request, options));
+    if (args.isDryRun)
+      return printDryRun(streams, args, { command: `section ${verb}`, change: `${verb}s ${sections}: ${effect}` });
+    const request = {
+      firstSection,
+      sectionCount,
+      isOver: !args.isPinned,
+      reason: reasonFor(`${verb} ${sections}`, args.reason),
+    };
+    const { changedCount } = await finder.callLeader((channel, options) =>
+      channel.call(Placement.pinSections, request, options),
+    );
     const word = changedCount === 0 ? 'as before' : `${changedCount} changed`;
     print(streams.output, args.output, {
       kind: 'SectionsPinned',

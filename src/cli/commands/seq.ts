@@ -45,7 +45,8 @@ const POLL_LIMIT_MS = 5_000;
 export function seqCommand(streams: Streams, choose: Choose): Command {
   return defineCommand((command) => {
     const group = command.options({ ...CONNECTION_OPTIONS, ...COUNTER_OPTIONS });
-    for (const add of [addNext, addCurrent, addAdvance, addReserve, addSettle, addStable, addNextMany, addTail]) add(group, streams, choose);
+    for (const add of [addNext, addCurrent, addAdvance, addReserve, addSettle, addStable, addNextMany, addTail])
+      add(group, streams, choose);
     return group.example('$0 seq next 42', 'Allocate a number for uid 42');
   });
 }
@@ -58,7 +59,12 @@ function addNext(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choo
       asLeaf(leaf)
         .positional('uid', UID)
         .option('floor', FLOOR)
-        .option('count', { alias: 'n', type: 'string', describe: 'How many consecutive numbers to allocate', requiresArg: true })
+        .option('count', {
+          alias: 'n',
+          type: 'string',
+          describe: 'How many consecutive numbers to allocate',
+          requiresArg: true,
+        })
         .example('$0 seq next 42', 'Allocate one number')
         .example('$0 seq next --key order-2026', 'Allocate one number for a key')
         .example('$0 seq next 42 -n 100 -o json', 'Allocate 100 numbers and print "first" and "last" as JSON'),
@@ -74,7 +80,12 @@ function addNextMany(group: Argv<ConnectionFlags>, { output }: Streams, choose: 
       asLeaf(leaf)
         .parserConfiguration({ 'duplicate-arguments-array': true })
         .middleware((args) => keepLastValues(args, new Set(['names'])))
-        .positional('names', { type: 'string', array: true, demandOption: true, describe: 'User IDs, or keys with --keys' })
+        .positional('names', {
+          type: 'string',
+          array: true,
+          demandOption: true,
+          describe: 'User IDs, or keys with --keys',
+        })
         .option('keys', { type: 'boolean', default: false, describe: 'The names are keys' })
         .example('$0 seq next-many 7 8 7', 'Print three numbers, one on each line')
         .example('$0 seq next-many --keys inbox/ada inbox/bob', 'Allocate a number for each of two keys'),
@@ -102,7 +113,12 @@ function addAdvance(group: Argv<ConnectionFlags>, { output }: Streams, choose: C
     (leaf) =>
       asLeaf(leaf)
         .positional('uid', UID)
-        .option('to', { type: 'string', demandOption: true, requiresArg: true, describe: 'New value, at most 2^40 above the current one' })
+        .option('to', {
+          type: 'string',
+          demandOption: true,
+          requiresArg: true,
+          describe: 'New value, at most 2^40 above the current one',
+        })
         .example('$0 seq advance --key order-2026 --to 5000', 'Make the next number of a key at least 5001'),
     (args) => choose(async () => seqAdvance({ ...parseCounterArgs(args), to: parseSeqText('--to', args.to) }, output)),
   );
@@ -131,7 +147,11 @@ function addSettle(group: Argv<ConnectionFlags>, { output }: Streams, choose: Ch
         .positional('uid', UID)
         .option('id', ID)
         .option('seq', { type: 'string', requiresArg: true, describe: 'Number that was reserved; no other is freed' })
-        .option('cancel', { type: 'boolean', default: false, describe: 'No record was or will be stored under this id' })
+        .option('cancel', {
+          type: 'boolean',
+          default: false,
+          describe: 'No record was or will be stored under this id',
+        })
         .example('$0 seq settle 42 --id order-1017 --seq 5', 'Print inTime, late or unknown')
         .example('$0 seq settle 42 --id order-1018 --seq 6 --cancel', 'Free the number after a rollback'),
     (args) =>
@@ -149,18 +169,38 @@ function addStable(group: Argv<ConnectionFlags>, { output }: Streams, choose: Ch
     (leaf) =>
       asLeaf(leaf)
         .positional('uid', UID)
-        .option('after', { type: 'string', default: '0', describe: 'Stable number that the reader got earlier', requiresArg: true })
-        .option('wait', { type: 'string', default: '0s', describe: 'Time to wait for a number above --after, at most 1m', requiresArg: true })
-        .option('after-token', { type: 'string', describe: 'The token of earlier JSON output; its change also ends the wait', requiresArg: true })
+        .option('after', {
+          type: 'string',
+          default: '0',
+          describe: 'Stable number that the reader got earlier',
+          requiresArg: true,
+        })
+        .option('wait', {
+          type: 'string',
+          default: '0s',
+          describe: 'Time to wait for a number above --after, at most 1m',
+          requiresArg: true,
+        })
+        .option('after-token', {
+          type: 'string',
+          describe: 'The token of earlier JSON output; its change also ends the wait',
+          requiresArg: true,
+        })
         .example('$0 seq stable 42', 'Print the stable number of uid 42')
         .example('$0 seq stable --key inbox/ada --after 100 --wait 30s', 'Wait until it is above 100'),
     (args) =>
       choose(async () => {
         const waitMs = parseDurationMs(args.wait);
         if (waitMs > STABLE_WAIT_MAX_MS)
-          throw new SeqError('INVALID_ARGUMENT', `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`);
+          throw new SeqError(
+            'INVALID_ARGUMENT',
+            `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`,
+          );
         const token = args.afterToken === undefined ? undefined : parseSeqText('--after-token', args.afterToken);
-        return seqStable({ ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token }, output);
+        return seqStable(
+          { ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token },
+          output,
+        );
       }),
   );
 }
@@ -184,9 +224,11 @@ function addTail(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choo
     (args) =>
       choose(async () => {
         const everyMs = parseDurationMs(args.every);
-        if (everyMs < POLL_EVERY_MIN_MS) throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${POLL_EVERY_MIN_MS}ms, got ${args.every}`);
+        if (everyMs < POLL_EVERY_MIN_MS)
+          throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${POLL_EVERY_MIN_MS}ms, got ${args.every}`);
         const count = args.count === undefined ? undefined : parseInteger('--count', args.count);
-        if (count !== undefined && count < 1) throw new SeqError('INVALID_ARGUMENT', `--count must be at least 1, got ${count}`);
+        if (count !== undefined && count < 1)
+          throw new SeqError('INVALID_ARGUMENT', `--count must be at least 1, got ${count}`);
         return seqTail({ ...parseCounterArgs(args), everyMs, count }, output);
       }),
   );
@@ -208,21 +250,32 @@ async function seqNext(args: FloorArgs & { readonly count: string | undefined },
     print(output, args.output, { kind: 'Sequence', body: { ...counter, seq }, table: `${seq}\n` });
   } else {
     const { first, last } = await counterOf(client, counter).nextRange(count, { floor });
-    print(output, args.output, { kind: 'Sequence', body: { ...counter, seq: last, first, last }, table: `${first}..${last}\n` });
+    print(output, args.output, {
+      kind: 'Sequence',
+      body: { ...counter, seq: last, first, last },
+      table: `${first}..${last}\n`,
+    });
   }
   return EXIT.ok;
 }
 
 /** `seqctl seq next-many UID...` prints a number or an error code on each line, and fails if any item failed. */
 async function seqNextMany(
-  flags: ConnectionFlags & { readonly names: readonly string[]; readonly keys: boolean; readonly 'tls-key'?: string | undefined },
+  flags: ConnectionFlags & {
+    readonly names: readonly string[];
+    readonly keys: boolean;
+    readonly 'tls-key'?: string | undefined;
+  },
   output: Output,
 ): Promise<number> {
   const args = parseConnection({ ...flags, key: flags['tls-key'] ?? flags.key });
   const counters = flags.names.map((name) => (flags.keys ? { key: parseDecodedKey(name) } : { uid: parseUid(name) }));
   await using client = await connect(args);
   const results = await (flags.keys ? client.nextManyKeys(flags.names) : client.nextMany(flags.names));
-  const items = results.map((result, at) => ({ ...counters[at], ...(typeof result === 'bigint' ? { seq: result } : { error: result.code }) }));
+  const items = results.map((result, at) => ({
+    ...counters[at],
+    ...(typeof result === 'bigint' ? { seq: result } : { error: result.code }),
+  }));
   const table = results.map((result) => `${typeof result === 'bigint' ? result : result.code}\n`).join('');
   print(output, args.output, { kind: 'SequenceBatch', body: { items }, table });
   const failure = results.find((result) => typeof result !== 'bigint');
@@ -237,7 +290,10 @@ async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
   const { seq, exact } = await counterOf(client, counter).current({ floor: args.floor });
   print(output, args.output, { kind: 'CurrentSequence', body: { ...counter, seq, exact }, table: `${seq}\n` });
   if (!exact && isHumanReadable(args.output)) {
-    const why = counter.key === undefined ? 'nothing was handed out for this uid since its section changed owner' : 'keys may share a counter';
+    const why =
+      counter.key === undefined
+        ? 'nothing was handed out for this uid since its section changed owner'
+        : 'keys may share a counter';
     output.talk(`an upper bound: ${why}`);
   }
   return EXIT.ok;
@@ -257,7 +313,9 @@ async function seqReserve(args: FloorArgs & { readonly id: string }, output: Out
   const { seq, id, lastsMs } = await counterOf(client, args.counter).reserve({ id: args.id, floor: args.floor });
   print(output, args.output, { kind: 'Reservation', body: { ...args.counter, id, seq, lastsMs }, table: `${seq}\n` });
   const advice =
-    lastsMs === 0 ? 'this reservation has ended; store nothing, and use a new id' : `commit the record within ${formatDuration(lastsMs)}`;
+    lastsMs === 0
+      ? 'this reservation has ended; store nothing, and use a new id'
+      : `commit the record within ${formatDuration(lastsMs)}`;
   if (isHumanReadable(args.output)) output.talk(advice);
   return EXIT.ok;
 }
@@ -269,7 +327,11 @@ async function seqSettle(
 ): Promise<number> {
   await using client = await connect(args);
   const outcome = await counterOf(client, args.counter).settle(args.id, { seq: args.seq, cancel: args.cancel });
-  print(output, args.output, { kind: 'Settlement', body: { ...args.counter, id: args.id, outcome }, table: `${outcome}\n` });
+  print(output, args.output, {
+    kind: 'Settlement',
+    body: { ...args.counter, id: args.id, outcome },
+    table: `${outcome}\n`,
+  });
   return EXIT.ok;
 }
 
@@ -286,7 +348,12 @@ async function seqStable(
     );
   const endMs = isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
   await using client = await connect(args);
-  const answer = await counterOf(client, counter).stability({ after, waitMs, token, timeoutMs: args.timeoutMs - (isTimeoutGiven ? waitMs : 0) });
+  const answer = await counterOf(client, counter).stability({
+    after,
+    waitMs,
+    token,
+    timeoutMs: args.timeoutMs - (isTimeoutGiven ? waitMs : 0),
+  });
   const { stable, latest, latestStableInMs } = await untilKnown(answer, { after, endMs, clock: systemClock, output });
   print(output, args.output, {
     kind: 'StableSequence',
@@ -304,12 +371,18 @@ async function seqStable(
  */
 export async function untilKnown(
   { stable, latest, latestStableInMs }: Awaited<ReturnType<Counter['stability']>>,
-  { after, endMs, clock, output }: { readonly after: bigint; readonly endMs: number; readonly clock: Clock; readonly output: Output },
+  {
+    after,
+    endMs,
+    clock,
+    output,
+  }: { readonly after: bigint; readonly endMs: number; readonly clock: Clock; readonly output: Output },
 ): Promise<{ readonly stable: bigint; readonly latest: bigint; readonly latestStableInMs: number }> {
   const leftMs = Math.ceil(latestStableInMs);
   if (stable !== undefined) return { stable, latest, latestStableInMs: leftMs };
   const status = `the stable number is not known yet; ${latest} will be stable in ${formatDuration(leftMs)}`;
-  if (clock.nowMs() + leftMs > endMs) throw new SeqError('TIMEOUT', `${status}, which is after --timeout`, { definite: true });
+  if (clock.nowMs() + leftMs > endMs)
+    throw new SeqError('TIMEOUT', `${status}, which is after --timeout`, { definite: true });
   output.talk(`${status}; waiting`);
   await sleep(clock, leftMs);
   return { stable: latest > after ? latest : after, latest, latestStableInMs: 0 };
@@ -334,7 +407,10 @@ interface TailOptions {
 }
 
 /** `seqctl seq tail UID` runs until --timeout or Ctrl-C. */
-async function seqTail(args: CounterArgs & { readonly everyMs: number; readonly count: number | undefined }, output: Output): Promise<number> {
+async function seqTail(
+  args: CounterArgs & { readonly everyMs: number; readonly count: number | undefined },
+  output: Output,
+): Promise<number> {
   const { counter } = args;
   await using client = await connect(args);
   const endMs = args.isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
@@ -348,7 +424,11 @@ async function seqTail(args: CounterArgs & { readonly everyMs: number; readonly 
 /** Prints the last number whenever it grows. Reports an outage once and keeps polling. */
 export async function tail(
   counter: CounterName,
-  dependencies: { readonly current: (timeoutMs: number) => Promise<CurrentSeq>; readonly clock: Clock; readonly output: Output },
+  dependencies: {
+    readonly current: (timeoutMs: number) => Promise<CurrentSeq>;
+    readonly clock: Clock;
+    readonly output: Output;
+  },
   { everyMs, count = Number.POSITIVE_INFINITY, endMs, format }: TailOptions,
 ): Promise<number> {
   const { clock, output } = dependencies;

@@ -32,7 +32,9 @@ export function setCommand(streams: Streams, choose: Choose): Command {
         'list',
         'List all sets and their uid ranges',
         (leaf) =>
-          asLeaf(leaf).options(WATCH_OPTIONS).example('$0 set list --endpoints 10.0.0.7:7071', 'Show the copy of the set map that one set has'),
+          asLeaf(leaf)
+            .options(WATCH_OPTIONS)
+            .example('$0 set list --endpoints 10.0.0.7:7071', 'Show the copy of the set map that one set has'),
         (args) => choose(watching(args, streams, async (connection, buffered) => setList(connection, buffered))),
       )
       .command(
@@ -60,17 +62,34 @@ export function setCommand(streams: Streams, choose: Choose): Command {
             })
             .option('replaces', {
               type: 'string',
-              describe: 'Cluster ID in the map to replace, if the new cluster cannot prove that it was restored from it',
+              describe:
+                'Cluster ID in the map to replace, if the new cluster cannot prove that it was restored from it',
               requiresArg: true,
             })
             .options({ 'dry-run': DRY_RUN, yes: YES, reason: REASON })
-            .example('$0 set add west --seeds 10.0.1.1:7071,10.0.1.2:7071', 'Add a set; its uids must not overlap those of other sets')
+            .example(
+              '$0 set add west --seeds 10.0.1.1:7071,10.0.1.2:7071',
+              'Add a set; its uids must not overlap those of other sets',
+            )
             .example('$0 set add west --seeds 10.0.1.1:7071 --dry-run', 'Preview the new set map')
-            .example('$0 set add main --seeds 10.0.2.1:7071 --endpoints 10.0.1.1:7071', 'Link the home set after a restore at new addresses'),
+            .example(
+              '$0 set add main --seeds 10.0.2.1:7071 --endpoints 10.0.1.1:7071',
+              'Link the home set after a restore at new addresses',
+            ),
         (args) =>
           choose(async () => {
-            const how = { isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason, abandonsKeys: args['abandon-keys'] };
-            const options = { ...parseConnection(args, ADD_TIMEOUT_DEFAULT), name: args.name, seeds: args.seeds, home: args.home };
+            const how = {
+              isDryRun: args['dry-run'],
+              isConfirmed: args.yes,
+              reason: args.reason,
+              abandonsKeys: args['abandon-keys'],
+            };
+            const options = {
+              ...parseConnection(args, ADD_TIMEOUT_DEFAULT),
+              name: args.name,
+              seeds: args.seeds,
+              home: args.home,
+            };
             return setAdd({ ...options, ...how, replaces: args.replaces }, streams);
           }),
       )
@@ -89,7 +108,11 @@ const SET_COLUMNS: readonly Column<SetEntry>[] = [
 function setList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withSession(args, streams, async ({ finder }) => {
     const map = await fetchSetMap(finder);
-    print(streams.output, args.output, { kind: 'SetMap', body: { ...map, version: BigInt(map.version) }, table: tableOf(map) });
+    print(streams.output, args.output, {
+      kind: 'SetMap',
+      body: { ...map, version: BigInt(map.version) },
+      table: tableOf(map),
+    });
     if (map.version === 0) streams.output.talk("there is no set map yet; 'seqctl set add' creates one");
     return EXIT.ok;
   });
@@ -175,7 +198,8 @@ function parseSetAdd({ name, home, seeds, replaces }: SetAddArgs): SetAddRequest
 function parseSeeds(text: string): readonly string[] {
   const seeds = text.split(',').map((seed) => seed.trim());
   for (const seed of seeds) {
-    if (splitAddress(seed).port === 0) throw new SeqError('INVALID_ARGUMENT', `a seed is host:port that clients can dial, got '${seed}'`);
+    if (splitAddress(seed).port === 0)
+      throw new SeqError('INVALID_ARGUMENT', `a seed is host:port that clients can dial, got '${seed}'`);
   }
   return [...new Set(seeds)];
 }
@@ -206,9 +230,11 @@ async function confirmChange(
 ): Promise<void> {
   const hasSameSeeds = known?.seeds.length === seeds.length && seeds.every((seed) => known.seeds.includes(seed));
   if (hasSameSeeds && replaces === undefined) return;
-  let consequence = `set ${name} gets uids ${added.firstUid}..${added.lastUid}: ranges never move, so this cannot be taken back`;
+  const uids = `${added.firstUid}..${added.lastUid}`;
+  let consequence = `set ${name} gets uids ${uids}: ranges never move, so this cannot be taken back`;
   if (known !== undefined) consequence = `clients will look for set ${name} at ${seeds.join(', ')}`;
-  if (replaces !== undefined) consequence = `cluster ${replaces} is replaced: numbers repeat unless every counter is above all that it handed out`;
+  const risk = 'numbers repeat unless every counter is above all that it handed out';
+  if (replaces !== undefined) consequence = `cluster ${replaces} is replaced: ${risk}`;
   if (!args.isConfirmed) streams.output.talk(tableOf(map).trimEnd());
   await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
 }
@@ -216,13 +242,19 @@ async function confirmChange(
 function noticesOf({ type, map, known }: SetChange, { name, added, answers }: SetAddInput): string[] {
   const members = [...(known === undefined ? [] : [{ entry: known, report: added }]), ...answers];
   const keyed = members.filter(({ entry, report }) => {
-    return entry.name !== map.home && report?.servesKeys && map.sets.some(({ clusterId }) => clusterId === report.clusterId);
+    return (
+      entry.name !== map.home && report?.servesKeys && map.sets.some(({ clusterId }) => clusterId === report.clusterId)
+    );
   });
   const notices = [...new Set(keyed.map(({ entry }) => entry.name))].map(
-    (set) => `set ${set} had key slots again: if it has served a key since its restore, advance that key in the home set above those numbers`,
+    (set) =>
+      `set ${set} had key slots again: if it has served a key since its restore, ` +
+      'advance that key in the home set above those numbers',
   );
   if (type === 'commit')
-    notices.push(`save a new snapshot of every set now ('seqctl snapshot save FILE'): older ones lack this change of set ${name}`);
+    notices.push(
+      `save a new snapshot of every set now ('seqctl snapshot save FILE'): older ones lack this change of set ${name}`,
+    );
   return notices;
 }
 
@@ -232,12 +264,15 @@ async function checkKeys(
   { name, abandonsKeys }: SetAddArgs,
 ): Promise<void> {
   if ((await fetchSections(homeFinder)).keys?.isRetired === true)
-    throw new RefusedError('nothing was done: the set at --endpoints has left its keys to another set, so it cannot be the home set');
+    throw new RefusedError(
+      'nothing was done: the set at --endpoints has left its keys to another set, so it cannot be the home set',
+    );
   if (abandonsKeys) return;
   const { keys } = await fetchSections(addedFinder);
   if (keys === undefined || !(await mayHaveCountedKeys(addedFinder, keys))) return;
   throw new RefusedError(
-    `nothing was done: set ${name} may have counted keys, and only the home set serves keys, so their numbers would repeat; ` +
+    `nothing was done: set ${name} may have counted keys, ` +
+      'and only the home set serves keys, so their numbers would repeat; ' +
       'stop its writers, advance each of its keys in the home set, then give --abandon-keys; ' +
       'if it never served a key, that flag alone is safe (a past crash or a silent AllocSvr also causes this refusal)',
   );
@@ -280,9 +315,16 @@ async function tryCommit(
 /** Copies the map to a set other than the home set. A failure is reported in the row. */
 async function copyTo(finder: StoreFinder, map: SetMap, { name, seeds }: SetEntry): Promise<CopyRow> {
   if (name === map.home) return { name, state: 'decided', error: '' };
-  const request = { basedOn: 0n, sets: setMapToWire(map), isCopy: true, reason: `copy of version ${map.version} of ${map.home}` };
+  const request = {
+    basedOn: 0n,
+    sets: setMapToWire(map),
+    isCopy: true,
+    reason: `copy of version ${map.version} of ${map.home}`,
+  };
   try {
-    const answer = await finder.elsewhere(seeds, SET_LIMIT_MS).callLeader((channel, options) => channel.call(Placement.setSets, request, options));
+    const answer = await finder
+      .elsewhere(seeds, SET_LIMIT_MS)
+      .callLeader((channel, options) => channel.call(Placement.setSets, request, options));
     // A set keeps a map that is not older, which after a restore of the home set can be another map.
     const kept = setMapFromWire(answer.sets);
     if (isSameMap(kept, map, 0)) return { name, state: 'copied', error: '' };
@@ -293,11 +335,21 @@ async function copyTo(finder: StoreFinder, map: SetMap, { name, seeds }: SetEntr
   }
 }
 
-function printResult({ output }: Streams, args: SetAddArgs, { map, copies }: { readonly map: SetMap; readonly copies: readonly CopyRow[] }): number {
+function printResult(
+  { output }: Streams,
+  args: SetAddArgs,
+  { map, copies }: { readonly map: SetMap; readonly copies: readonly CopyRow[] },
+): number {
   const table = copies.length === 0 ? tableOf(map) : `${tableOf(map)}\n${renderTable(COPY_COLUMNS, copies)}`;
-  print(output, args.output, { kind: args.isDryRun ? 'SetMapPlanned' : 'SetAdded', body: { ...map, version: BigInt(map.version), copies }, table });
+  print(output, args.output, {
+    kind: args.isDryRun ? 'SetMapPlanned' : 'SetAdded',
+    body: { ...map, version: BigInt(map.version), copies },
+    table,
+  });
   const missing = copies.filter(({ state }) => state !== 'decided' && state !== 'copied');
   if (missing.length === 0) return EXIT.ok;
-  output.talk(`${missing.map(({ name }) => name).join(', ')} has no copy of it yet: run the same command again to complete it`);
+  output.talk(
+    `${missing.map(({ name }) => name).join(', ')} has no copy of it yet: run the same command again to complete it`,
+  );
   return EXIT.unhealthy;
 }

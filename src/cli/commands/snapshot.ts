@@ -5,7 +5,14 @@ import { parseDurationMs } from '../../base/duration.js';
 import { EXIT } from '../../daemon/exit.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { CONNECTION_OPTIONS, fromEnv, LONG_RUNNING_OPTIONS, parseConnection, parseFormat, parseInteger } from '../connection.js';
+import {
+  CONNECTION_OPTIONS,
+  fromEnv,
+  LONG_RUNNING_OPTIONS,
+  parseConnection,
+  parseFormat,
+  parseInteger,
+} from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
 import { snapshotSummary, snapshotSave, snapshotTable } from '../snapshot/save.js';
 import type { Streams } from '../terminal.js';
@@ -31,8 +38,12 @@ function addSave(group: Argv, streams: Streams, choose: Choose): void {
         .positional('file', { ...FILE, describe: 'Output file (must not exist)' })
         .options(CONNECTION_OPTIONS)
         .example('$0 snapshot save /backup/seq.snap', 'Save everything committed so far')
-        .example('$0 snapshot save seq.snap --endpoints 10.0.0.7:7100 -o json', 'Save a snapshot and print its details as JSON'),
-    (args) => choose(async () => snapshotSave({ ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), file: args.file }, streams)),
+        .example(
+          '$0 snapshot save seq.snap --endpoints 10.0.0.7:7100 -o json',
+          'Save a snapshot and print its details as JSON',
+        ),
+    (args) =>
+      choose(async () => snapshotSave({ ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), file: args.file }, streams)),
   );
 }
 
@@ -86,10 +97,15 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
         })
         .option('bump', {
           type: 'string',
-          describe: 'Amount to raise every max_seq by, or auto (snapshot age x observed rate x 10, at least one window)',
+          describe:
+            'Amount to raise every max_seq by, or auto (snapshot age x observed rate x 10, at least one window)',
           requiresArg: true,
         })
-        .option('confirm', { type: 'string', describe: 'ID of the new cluster; skips the confirmation prompt', requiresArg: true })
+        .option('confirm', {
+          type: 'string',
+          describe: 'ID of the new cluster; skips the confirmation prompt',
+          requiresArg: true,
+        })
         .option('rehearsal', {
           type: 'boolean',
           default: false,
@@ -97,7 +113,9 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
         })
         .option('member-of', {
           type: 'string',
-          describe: 'Name of the home set, if this set belongs to its set map; retires the key slots that an old snapshot still has',
+          describe:
+            'Name of the home set, if this set belongs to its set map; ' +
+            'retires the key slots that an old snapshot still has',
           requiresArg: true,
         })
         .options({ output: CONNECTION_OPTIONS.output })
@@ -105,12 +123,23 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
           '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump auto',
           'Calculate the bump and restore after confirmation',
         )
-        .example('$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump 50000000', 'Restore with an explicit bump')
-        .epilogue('Permanently stop all processes of the old cluster first. The config must have a new cluster ID and the old geometry.'),
+        .example(
+          '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump 50000000',
+          'Restore with an explicit bump',
+        )
+        .epilogue(
+          'Permanently stop all processes of the old cluster first. ' +
+            'The config must have a new cluster ID and the old geometry.',
+        ),
     (args) =>
       choose(async () => {
         const what = { file: args.file, config: args.config, dataDir: args['data-dir'], bump: args.bump };
-        const how = { confirm: args.confirm, isRehearsal: args.rehearsal, memberOf: args['member-of'], output: parseFormat(args.output) };
+        const how = {
+          confirm: args.confirm,
+          isRehearsal: args.rehearsal,
+          memberOf: args['member-of'],
+          output: parseFormat(args.output),
+        };
         return (await import('../snapshot/restore.js')).snapshotRestore({ ...what, ...how }, streams);
       }),
   );
@@ -122,7 +151,12 @@ function addSchedule(group: Argv, streams: Streams, choose: Choose): void {
     'Save snapshots periodically until SIGTERM, and delete the oldest',
     (leaf) =>
       asLeaf(leaf)
-        .option('dir', { type: 'string', demandOption: true, describe: 'Snapshot directory (must exist)', requiresArg: true })
+        .option('dir', {
+          type: 'string',
+          demandOption: true,
+          describe: 'Snapshot directory (must exist)',
+          requiresArg: true,
+        })
         .option('every', { type: 'string', default: '1h', describe: 'Interval between snapshots', requiresArg: true })
         .option('keep', {
           type: 'string',
@@ -131,13 +165,24 @@ function addSchedule(group: Argv, streams: Streams, choose: Choose): void {
           requiresArg: true,
         })
         .option('once', { type: 'boolean', default: false, describe: 'Save one snapshot and exit (for cron)' })
-        .option('metrics-file', { type: 'string', describe: 'File to write metrics to, for the node_exporter textfile collector', requiresArg: true })
+        .option('metrics-file', {
+          type: 'string',
+          describe: 'File to write metrics to, for the node_exporter textfile collector',
+          requiresArg: true,
+        })
         .options(LONG_RUNNING_OPTIONS)
         .example('$0 snapshot schedule --dir /backup/seq --every 1h --keep 48', 'Keep hourly snapshots for two days')
-        .example('$0 snapshot schedule --dir /backup/seq --keep 48 --once', 'Run from cron (exit code 0 only if a snapshot was saved)'),
+        .example(
+          '$0 snapshot schedule --dir /backup/seq --keep 48 --once',
+          'Run from cron (exit code 0 only if a snapshot was saved)',
+        ),
     (args) =>
       choose(async () => {
-        const what = { folder: args.dir, everyMs: parseDurationMs(args.every), keep: parseInteger('--keep', args.keep) };
+        const what = {
+          folder: args.dir,
+          everyMs: parseDurationMs(args.every),
+          keep: parseInteger('--keep', args.keep),
+        };
         const how = { isOnce: args.once, metricsFile: args['metrics-file'] };
         const options = { ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), ...what, ...how };
         return (await import('../snapshot/schedule.js')).snapshotSchedule(options, streams);
@@ -181,7 +226,9 @@ async function snapshotStatus(args: SnapshotFileArgs, output: Output): Promise<n
 /** `seqctl snapshot verify FILE` prints OK only if the snapshot can be restored. See inspect() for the errors. */
 async function snapshotVerify(args: SnapshotFileArgs, output: Output): Promise<number> {
   const body = { verdict: 'OK', ...(await inspect(args.file)) };
-  const table = `OK: cluster ${body.clusterId} at index ${body.index}, ${body.sectionsUsed} of ${body.sections} sections in use, taken ${body.age} ago\n`;
+  const table =
+    `OK: cluster ${body.clusterId} at index ${body.index}, ` +
+    `${body.sectionsUsed} of ${body.sections} sections in use, taken ${body.age} ago\n`;
   print(output, args.output, { kind: 'SnapshotVerification', body, table });
   return EXIT.ok;
 }

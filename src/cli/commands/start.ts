@@ -9,15 +9,24 @@ export function startCommand(_streams: Streams, choose: Choose): Command {
   return defineCommand(
     (command) =>
       asLeaf(command)
-        .option('config', fromEnv('config', { type: 'string', demandOption: true, describe: 'Config file (YAML)', requiresArg: true }))
-        .option('log-level', fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'Minimum log level' }))
+        .option(
+          'config',
+          fromEnv('config', { type: 'string', demandOption: true, describe: 'Config file (YAML)', requiresArg: true }),
+        )
+        .option(
+          'log-level',
+          fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'Minimum log level' }),
+        )
         .option('worker', {
           type: 'string',
           describe: 'AllocSvr worker number, starting at 1 (set by the supervisor)',
           hidden: true,
           requiresArg: true,
         })
-        .example('$0 start --config /etc/seqsvr/store.yaml', 'Run a store until SIGTERM (see deploy/config for annotated files)'),
+        .example(
+          '$0 start --config /etc/seqsvr/store.yaml',
+          'Run a store until SIGTERM (see deploy/config for annotated files)',
+        ),
     (args) =>
       choose(async () => {
         const worker = args.worker === undefined ? undefined : parseInteger('--worker', args.worker);

@@ -18,7 +18,10 @@ export function storeCommand(streams: Streams, choose: Choose): Command {
       .command(
         'check',
         "Compare the state of all stores (same as 'endpoint hash')",
-        (leaf) => asLeaf(leaf).options(CONNECTION_OPTIONS).example('$0 store check', 'Check consistency (exit code 4 if stores differ)'),
+        (leaf) =>
+          asLeaf(leaf)
+            .options(CONNECTION_OPTIONS)
+            .example('$0 store check', 'Check consistency (exit code 4 if stores differ)'),
         (args) => choose(async () => (await import('./endpoint.js')).endpointHash(parseConnection(args), streams)),
       )
       .command(
@@ -26,20 +29,39 @@ export function storeCommand(streams: Streams, choose: Choose): Command {
         'Last resort after permanent quorum loss: create a one-member cluster from the data of a StoreSvr',
         (leaf) =>
           asLeaf(leaf)
-            .option('force-new-cluster', { type: 'boolean', demandOption: true, describe: 'Acknowledge that this creates a new cluster' })
+            .option('force-new-cluster', {
+              type: 'boolean',
+              demandOption: true,
+              describe: 'Acknowledge that this creates a new cluster',
+            })
             .option(
               'config',
-              fromEnv('config', { type: 'string', demandOption: true, describe: 'Config file of the surviving store', requiresArg: true }),
+              fromEnv('config', {
+                type: 'string',
+                demandOption: true,
+                describe: 'Config file of the surviving store',
+                requiresArg: true,
+              }),
             )
             .option('bump', {
               type: 'string',
               describe: 'Amount to raise every max_seq by; must exceed what the old cluster may have issued since',
               requiresArg: true,
             })
-            .option('confirm', { type: 'string', describe: 'Cluster ID; skips the confirmation prompt', requiresArg: true })
+            .option('confirm', {
+              type: 'string',
+              describe: 'Cluster ID; skips the confirmation prompt',
+              requiresArg: true,
+            })
             .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
-            .example('$0 store recover --force-new-cluster --config store.yaml', 'Show what will be lost, and recover after confirmation')
-            .epilogue('Permanently stop all processes of the old cluster first. The other stores then join with empty data directories.'),
+            .example(
+              '$0 store recover --force-new-cluster --config store.yaml',
+              'Show what will be lost, and recover after confirmation',
+            )
+            .epilogue(
+              'Permanently stop all processes of the old cluster first. ' +
+                'The other stores then join with empty data directories.',
+            ),
         (args) =>
           choose(async () => {
             const options = {
@@ -88,19 +110,35 @@ export async function storeRecover(args: StoreRecoverArgs, streams: Streams, rec
   const bump = args.bump === undefined ? undefined : parseBump(args.bump);
   const config = loadConfig(args.config);
   if (config.role !== 'store')
-    throw new SeqError('INVALID_ARGUMENT', `${args.config} is not the config of a store: only a store has data to recover`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${args.config} is not the config of a store: only a store has data to recover`,
+    );
   const { cluster, dataDir } = config;
   if (args.confirm !== undefined && args.confirm !== cluster) {
-    throw new RefusedError(`nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${cluster}'`);
+    throw new RefusedError(
+      `nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${cluster}'`,
+    );
   }
   const consequence = warningOf(config);
-  if (args.isDryRun) return printDryRun(streams, args, { command: 'store recover', change: `this is done:\n${consequence}` });
-  await confirm({ consequence, word: cluster, isConfirmed: args.confirm !== undefined, flag: `--confirm ${cluster}` }, streams);
+  if (args.isDryRun)
+    return printDryRun(streams, args, { command: 'store recover', change: `this is done:\n${consequence}` });
+  await confirm(
+    { consequence, word: cluster, isConfirmed: args.confirm !== undefined, flag: `--confirm ${cluster}` },
+    streams,
+  );
   await requireOthersStopped(config);
-  const report = await (recover ?? recoverFromDisk)({ dataDir, config, bump, clock: systemClock, random: systemRandom });
+  const report = await (recover ?? recoverFromDisk)({
+    dataDir,
+    config,
+    bump,
+    clock: systemClock,
+    random: systemRandom,
+  });
   print(streams.output, args.output, { kind: 'StoreRecovery', body: report, table: tableOf(report) });
   streams.output.talk(
-    `start this store now; for every other store, 'seqctl member config NAME --from OLD.yaml --out NEW.yaml' writes its file (join: true); start it with an empty dataDir and run 'seqctl member add'`,
+    `start this store now; for every other store, 'seqctl member config NAME --from OLD.yaml --out NEW.yaml' ` +
+      `writes its file (join: true); start it with an empty dataDir and run 'seqctl member add'`,
   );
   return EXIT.ok;
 }
@@ -109,8 +147,10 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
   return [
     `FORCED RECOVERY of cluster ${cluster} from the data of ${name} alone (${dataDir}).`,
     `  What ${name} does not have is LOST: every raise and every move that the other stores committed without it.`,
-    '  Numbers that were handed out under such a raise would be handed out AGAIN, unless the bump (--bump N) lifts every section above them.',
-    '  Every store and every AllocSvr of the old cluster must have ENDED FOR GOOD, and none may ever be started on its old data:',
+    '  Numbers that were handed out under such a raise would be handed out AGAIN, ' +
+      'unless the bump (--bump N) lifts every section above them.',
+    '  Every store and every AllocSvr of the old cluster must have ENDED FOR GOOD, ' +
+      'and none may ever be started on its old data:',
     '  two clusters would hand out the same numbers. Do it only when the majority is lost and cannot be brought back',
   ].join('\n');
 }
@@ -119,26 +159,30 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
 async function requireOthersStopped({ cluster, members, advertise, tls }: StoreConfig): Promise<void> {
   quietGrpc();
   const others = members.map(({ address }) => address).filter((address) => address !== advertise);
-  const alive = await liveNodes(others, { clusterId: cluster, tls: tls && { ...tls, tokenFile: undefined }, clock: systemClock });
+  const alive = await liveNodes(others, {
+    clusterId: cluster,
+    tls: tls && { ...tls, tokenFile: undefined },
+    clock: systemClock,
+  });
   if (alive.length === 0) return;
   throw new RefusedError(
-    `nothing was done: other stores of the cluster live (${alive.join(', ')}); when a majority is lost for good, stop them for good as well`,
+    `nothing was done: other stores of the cluster live (${alive.join(', ')}); ` +
+      'when a majority is lost for good, stop them for good as well',
   );
 }
 
 function parseBump(text: string): bigint {
   const bump = /^\d{1,19}$/.test(text) ? BigInt(text) : 0n;
-  if (bump < 1n || bump > BUMP_MAX) throw new SeqError('INVALID_ARGUMENT', `--bump must be a whole number in [1, ${BUMP_MAX}], got ${show(text)}`);
+  if (bump < 1n || bump > BUMP_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `--bump must be a whole number in [1, ${BUMP_MAX}], got ${show(text)}`);
   return bump;
 }
 
 /** Prints one line per field, such as `appliedIndex: 42`. */
 function tableOf(report: object): string {
+  const replacer = (_key: string, part: unknown): unknown => (typeof part === 'bigint' ? String(part) : part);
   return Object.entries(report)
-    .map(
-      ([key, value]) =>
-        `${key}: ${typeof value === 'object' ? JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? String(part) : part)) : String(value)}\n`,
-    )
+    .map(([key, value]) => `${key}: ${typeof value === 'object' ? JSON.stringify(value, replacer) : String(value)}\n`)
     .join('');
 }
 
@@ -146,7 +190,19 @@ const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, clock, ran
   // Loaded on demand, so that no other command loads LevelDB.
   const { recoverStore } = await import('../../store/snapshot/recover.js');
   const { name, peerAdvertise: peerAddress, advertise: address, cluster: clusterId } = config;
-  const report = await recoverStore({ dataDir, clusterId, member: { name, peerAddress, address }, bump, wallMs: clock.wallMs(), random });
+  const report = await recoverStore({
+    dataDir,
+    clusterId,
+    member: { name, peerAddress, address },
+    bump,
+    wallMs: clock.wallMs(),
+    random,
+  });
   const { oldGeneration, newGeneration, lastIndex } = report;
-  return { ...report, oldGeneration: BigInt(oldGeneration), newGeneration: BigInt(newGeneration), lastIndex: BigInt(lastIndex) };
+  return {
+    ...report,
+    oldGeneration: BigInt(oldGeneration),
+    newGeneration: BigInt(newGeneration),
+    lastIndex: BigInt(lastIndex),
+  };
 };

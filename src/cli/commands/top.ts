@@ -38,17 +38,26 @@ export function topCommand(streams: Streams, choose: Choose): Command {
       asLeaf(command)
         .options(CONNECTION_OPTIONS)
         .options(WATCH_OPTIONS)
-        .option('once', { type: 'boolean', default: false, describe: 'Print once and exit (the default without a terminal)', group: 'Output:' })
+        .option('once', {
+          type: 'boolean',
+          default: false,
+          describe: 'Print once and exit (the default without a terminal)',
+          group: 'Output:',
+        })
         .example('$0 top', 'Watch the cluster until Ctrl-C')
         .example('$0 top --once -o wide', 'Print every AllocSvr and certificate once'),
     (flags) =>
       choose(async () => {
         const args = parseConnection(flags);
         const clock = systemClock;
-        const watch = !flags.once && (flags.watch || (streams.terminal.isScreen === true && isHumanReadable(args.output)));
+        const watch =
+          !flags.once && (flags.watch || (streams.terminal.isScreen === true && isHumanReadable(args.output)));
         quietGrpc();
         const pool = new ChannelPool({ clock, wire: transportOf(args) });
-        const monitor = new Monitor(clock, remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }));
+        const monitor = new Monitor(
+          clock,
+          remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }),
+        );
         let hasSample = false;
         const run = watching({ ...flags, watch }, streams, async (connection, { output }) => {
           if (!hasSample) {
@@ -58,7 +67,11 @@ export function topCommand(streams: Streams, choose: Choose): Command {
             hasSample = true;
           }
           const overview = await monitor.overview();
-          print(output, args.output, { kind: 'Overview', body: overview, table: topText(overview, args.output === 'wide') });
+          print(output, args.output, {
+            kind: 'Overview',
+            body: overview,
+            table: topText(overview, args.output === 'wide'),
+          });
           return exitOfHealth(overview.health);
         });
         try {
@@ -94,7 +107,9 @@ export function remoteSampler(options: SamplerOptions): () => Promise<Sample> {
     const asked = addressesOf(known.table, known.answers);
     pool.keepOnly(asked);
     const first = await fetchStatuses([...asked], query);
-    const leader = first.find(({ status }) => status?.role?.$case === 'store' && status.role.value.raftRole === 'leader');
+    const leader = first.find(
+      ({ status }) => status?.role?.$case === 'store' && status.role.value.raftRole === 'leader',
+    );
     const source = leader ?? first.find(({ status }) => status !== undefined);
     const [table = known.table, decisions = known.decisions] = await Promise.all([
       source && fetchTable([source.address], query).catch(ignoreOutage),
@@ -113,8 +128,15 @@ function addressesOf(table: RoutingTable, answers: readonly NodeAnswer[]): Reado
 }
 
 async function fetchDecisions(leader: string, { pool, attemptMs }: SamplerOptions): Promise<Decision[]> {
-  const { records } = await pool.to(leader).call(Placement.getHistory, { limit: DECISIONS_MAX }, { timeoutMs: attemptMs });
-  return records.map(({ atUnixMs, kind, reason, sectionCount }) => ({ atUnixMs: Number(atUnixMs), kind, reason, sectionCount }));
+  const { records } = await pool
+    .to(leader)
+    .call(Placement.getHistory, { limit: DECISIONS_MAX }, { timeoutMs: attemptMs });
+  return records.map(({ atUnixMs, kind, reason, sectionCount }) => ({
+    atUnixMs: Number(atUnixMs),
+    kind,
+    reason,
+    sectionCount,
+  }));
 }
 
 function ignoreOutage(error: unknown): undefined {
@@ -150,11 +172,17 @@ const DECISION_COLUMNS: readonly Column<Decision>[] = [
 
 /** Renders an overview for a terminal. Unless `isWide` is set, long lists are shortened. */
 export function topText(overview: Overview, isWide: boolean): string {
-  const { clusterId, health, summary, problems, warnings, next, traffic, gateways, uidRanges, keyRanges, checks } = overview;
+  const { clusterId, health, summary, problems, warnings, next, traffic, gateways, uidRanges, keyRanges, checks } =
+    overview;
   const shorten = (items: readonly string[]): readonly string[] =>
-    isWide || items.length <= DETAILS_MAX ? items : [...items.slice(0, DETAILS_MAX), `and ${items.length - DETAILS_MAX} more`];
+    isWide || items.length <= DETAILS_MAX
+      ? items
+      : [...items.slice(0, DETAILS_MAX), `and ${items.length - DETAILS_MAX} more`];
   const rank = ({ state = '' }: NodeRow): number => ['serving', 'gone'].indexOf(state);
-  const allocs = overview.allocs.length > LETTERS.length ? overview.allocs.toSorted((one, other) => rank(one) - rank(other)) : overview.allocs;
+  const allocs =
+    overview.allocs.length > LETTERS.length
+      ? overview.allocs.toSorted((one, other) => rank(one) - rank(other))
+      : overview.allocs;
   const letters = new Map(allocs.map(({ name }, index) => [name, LETTERS[index] ?? '+']));
   const lines = [
     `cluster ${clusterId} is ${health}`,
@@ -162,15 +190,18 @@ export function topText(overview: Overview, isWide: boolean): string {
     ...[...problems, ...warnings].map((problem) => `  ${problem}`),
     ...(next === undefined ? [] : [`next: ${next.command}   # ${next.why}`]),
     '',
-    `numbers/s ${figureText(traffic.numbersPerSecond)}   p99 ${figureText(traffic.latencyP99Ms)} ms   raises/s ${figureText(traffic.raisesPerSecond)}`,
-    `error rate ${traffic.errorRate === undefined ? '-' : percentText(traffic.errorRate)}   refused/s ${figureText(traffic.refusedPerSecond)}   waiting ${figureText(traffic.waitingCount)}`,
+    `numbers/s ${figureText(traffic.numbersPerSecond)}   p99 ` +
+      `${figureText(traffic.latencyP99Ms)} ms   raises/s ${figureText(traffic.raisesPerSecond)}`,
+    `error rate ${traffic.errorRate === undefined ? '-' : percentText(traffic.errorRate)}   ` +
+      `refused/s ${figureText(traffic.refusedPerSecond)}   waiting ${figureText(traffic.waitingCount)}`,
     ...(traffic.isPartial ? ['these figures lack the calls for uids whose owner does not serve or report'] : []),
     `uids [${stripOf(uidRanges, letters)}]`,
     ...(keyRanges.length === 0 ? [] : [`keys [${stripOf(keyRanges, letters)}]`]),
     '',
     ...checks.flatMap(({ verdict, title, value, details, runbook }) => {
       const needsAction = verdict === 'warn' || verdict === 'bad';
-      const head = `${MARKS[verdict].padEnd(6)}${title.padEnd(14)}${value}${needsAction ? ` (runbook ${runbook})` : ''}`;
+      const pointer = needsAction ? ` (runbook ${runbook})` : '';
+      const head = `${MARKS[verdict].padEnd(6)}${title.padEnd(14)}${value}${pointer}`;
       return [head, ...(needsAction || isWide ? shorten(details) : []).map((detail) => `${' '.repeat(20)}${detail}`)];
     }),
   ];
@@ -187,17 +218,25 @@ export function topText(overview: Overview, isWide: boolean): string {
 function allocTable(allocs: readonly NodeRow[], letters: ReadonlyMap<string, string>, isWide: boolean): string {
   const columns: readonly Column<NodeRow>[] = [
     { title: 'ALLOCSVR', cell: ({ name }) => `${letters.get(name)} ${name}` },
-    { title: 'STATE', cell: ({ state = '', condition }) => (condition === undefined ? state : `${state} (${condition})`) },
+    {
+      title: 'STATE',
+      cell: ({ state = '', condition }) => (condition === undefined ? state : `${state} (${condition})`),
+    },
     { title: 'SHARE', cell: ({ share = 0 }) => percentText(share) },
     { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
     { title: 'NUMBERS/S', cell: ({ numbersPerSecond }) => figureText(numbersPerSecond) },
     { title: 'UPTIME', cell: ({ uptime }) => uptime ?? '' },
   ];
   const shown = isWide ? allocs : allocs.slice(0, LETTERS.length);
-  return `${renderTable(columns, shown)}${shown.length < allocs.length ? `+ ${allocs.length - shown.length} more; -o wide lists all\n` : ''}`;
+  return (
+    renderTable(columns, shown) +
+    (shown.length < allocs.length ? `+ ${allocs.length - shown.length} more; -o wide lists all\n` : '')
+  );
 }
 
-/** Draws ranges as their owners' letters. A cell with any unserved section is '!', and one of unknown service is '?'. */
+/**
+ * Draws ranges as their owners' letters. A cell with any unserved section is '!', and one of unknown service is '?'.
+ */
 function stripOf(ranges: readonly OwnedRange[], letters: ReadonlyMap<string, string>): string {
   const total = ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
   const cells: string[] = [];

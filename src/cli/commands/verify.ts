@@ -25,11 +25,18 @@ export function verifyCommand({ output }: Streams, choose: Choose): Command {
           describe: 'History file in JSON Lines (see docs/history-format.md)',
           requiresArg: true,
         })
-        .option('timeline', { type: 'string', describe: 'HTML file to write a timeline of violations to', requiresArg: true })
+        .option('timeline', {
+          type: 'string',
+          describe: 'HTML file to write a timeline of violations to',
+          requiresArg: true,
+        })
         .options({ output: CONNECTION_OPTIONS.output })
         .example('$0 verify --history run.jsonl', 'Print OK, or VIOLATED with the offending pairs (exit code 1)')
         .example('$0 verify --history run.jsonl --timeline run.html', 'Also draw the violations on a timeline'),
-    (args) => choose(async () => verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output)),
+    (args) =>
+      choose(async () =>
+        verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output),
+      ),
   );
 }
 
@@ -44,20 +51,28 @@ export async function verify(
   const history = await readHistory(args.history);
   const { operations, faults, cutOffLine } = history;
   if (cutOffLine !== undefined) {
-    output.talk(`${args.history}:${cutOffLine}: the last line is cut off and left out; an exact current that only it explains shows as violated`);
+    output.talk(
+      `${args.history}:${cutOffLine}: the last line is cut off and left out; ` +
+        'an exact current that only it explains shows as violated',
+    );
   }
-  if (operations.length === 0) throw new SeqError('INVALID_ARGUMENT', `${args.history} has no operation: nothing would be checked`);
+  if (operations.length === 0)
+    throw new SeqError('INVALID_ARGUMENT', `${args.history} has no operation: nothing would be checked`);
   const result = checkHistory(operations);
   const { violations, isValid } = result;
   const timeline = isValid ? undefined : args.timeline;
-  if (timeline !== undefined) write(timeline, timelineHtml({ title: `Violations in ${args.history}`, violations, operations, faults }));
+  if (timeline !== undefined)
+    write(timeline, timelineHtml({ title: `Violations in ${args.history}`, violations, operations, faults }));
   else if (args.timeline !== undefined) output.talk('no timeline was written: nothing is violated');
   const body = { ...bodyOf(history, result), history: args.history, timeline };
   print(output, args.output, { kind: 'Verification', body, table: tableOf(body, violations) });
   return isValid ? EXIT.ok : EXIT.failed;
 }
 
-function bodyOf({ operations, faults, cutOffLine }: RecordedHistory, { violations, isValid, answeredCount, unknownCount }: CheckResult) {
+function bodyOf(
+  { operations, faults, cutOffLine }: RecordedHistory,
+  { violations, isValid, answeredCount, unknownCount }: CheckResult,
+) {
   return {
     verdict: isValid ? 'OK' : 'VIOLATED',
     operationCount: operations.length,
@@ -77,7 +92,10 @@ type Body = ReturnType<typeof bodyOf> & { readonly timeline: string | undefined 
 function tableOf(body: Body, violations: readonly Violation[]): string {
   const { verdict, operationCount, uidCount, keyCount, answeredCount, unknownCount, violationCounts, timeline } = body;
   const counters = keyCount === 0 ? `uids ${uidCount}` : `uids ${uidCount}, keys ${keyCount}`;
-  const lines = [`${verdict}: operations ${operationCount}, ${counters}, answered ${answeredCount}, unknown outcomes ${unknownCount}`];
+  const lines = [
+    `${verdict}: operations ${operationCount}, ${counters}, ` +
+      `answered ${answeredCount}, unknown outcomes ${unknownCount}`,
+  ];
   if (violations.length > 0) lines.push(countsLine(violationCounts), showViolations(violations, TABLE_MAX));
   if (timeline !== undefined) lines.push(`timeline: ${timeline}`);
   return `${lines.join('\n')}\n`;
@@ -89,7 +107,11 @@ async function readHistory(path: string): Promise<RecordedHistory> {
     for await (const text of limitLines(decodeChunks(createReadStream(path)), path)) parser.write(text);
   } catch (error) {
     if (SeqError.is(error)) throw error;
-    throw new SeqError('INVALID_ARGUMENT', `--history must be a file that can be read, got '${path}': ${messageOf(error)}`, { cause: error });
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--history must be a file that can be read, got '${path}': ${messageOf(error)}`,
+      { cause: error },
+    );
   }
   return parser.finish();
 }
@@ -98,7 +120,11 @@ function write(path: string, text: string): void {
   try {
     writeFileSync(path, text);
   } catch (error) {
-    throw new SeqError('INVALID_ARGUMENT', `--timeline must be a file that can be written, got '${path}': ${messageOf(error)}`, { cause: error });
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--timeline must be a file that can be written, got '${path}': ${messageOf(error)}`,
+      { cause: error },
+    );
   }
 }
 

@@ -10,14 +10,19 @@ export function versionCommand({ output }: Streams, choose: Choose): Command {
   return defineCommand(
     (command) =>
       asLeaf(command)
-        .option('server', { type: 'boolean', default: false, describe: "Show the versions of the nodes (same as 'cluster version')" })
+        .option('server', {
+          type: 'boolean',
+          default: false,
+          describe: "Show the versions of the nodes (same as 'cluster version')",
+        })
         .options(CONNECTION_OPTIONS)
         .example('$0 version -o json', 'Print the version as JSON')
         .example('$0 version --server', 'Check that all nodes run the same version'),
     (args) =>
       choose(async () => {
         if (args.server) return (await import('./cluster.js')).clusterVersion(parseConnection(args), output);
-        if (args.endpoints !== undefined) output.talk('warning: this is the version of this program; --server shows those of the cluster');
+        if (args.endpoints !== undefined)
+          output.talk('warning: this is the version of this program; --server shows those of the cluster');
         const version = programVersion();
         print(output, parseFormat(args.output), {
           kind: 'Version',

@@ -44,9 +44,14 @@ export function checkDataDir(data: string): string {
     if (!stat.isDirectory()) throw invalidDataDir(data, 'it is not a folder (ENOTDIR)');
     accessSync(folder, constants.R_OK | constants.W_OK | constants.X_OK);
     const names = readdirSync(folder);
-    const unexpected = names.includes('cluster.json') ? [] : names.filter((name) => !LEFTOVER.test(name) && !isVolumeEntry(name));
+    const unexpected = names.includes('cluster.json')
+      ? []
+      : names.filter((name) => !LEFTOVER.test(name) && !isVolumeEntry(name));
     if (unexpected.length === 0) return folder;
-    throw invalidDataDir(data, `it is not empty and has no cluster.json (it holds ${unexpected.slice(0, NAMES_LISTED_MAX).join(', ')})`);
+    throw invalidDataDir(
+      data,
+      `it is not empty and has no cluster.json (it holds ${unexpected.slice(0, NAMES_LISTED_MAX).join(', ')})`,
+    );
   });
 }
 
@@ -114,7 +119,8 @@ function checkCreatable(data: string, folder: string): void {
 /** Returns the directories of the path that do not exist, outermost first. */
 function missingDirectories(folder: string): string[] {
   const missing: string[] = [];
-  for (let path = folder; statSync(path, { throwIfNoEntry: false }) === undefined; path = dirname(path)) missing.unshift(path);
+  for (let path = folder; statSync(path, { throwIfNoEntry: false }) === undefined; path = dirname(path))
+    missing.unshift(path);
   return missing;
 }
 

@@ -65,7 +65,9 @@ const ANY_PORT_RETRIES_MAX = 20;
  */
 const SERVING_LIMIT_MS = 30_000;
 const SERVING_CHECK_EVERY_MS = 50;
-/** How often a cluster without key slots is checked for the cluster level that allows them, and the limit of a check. */
+/**
+ * How often a cluster without key slots is checked for the cluster level that allows them, and the limit of a check.
+ */
 const KEYS_CHECK_EVERY_MS = 1_000;
 const KEYS_CHECK_LIMIT_MS = 3_000;
 
@@ -108,7 +110,12 @@ interface Backends {
 
 async function runCluster(
   options: DevOptions,
-  { backends, proxy, pidFile, output }: { readonly backends: Backends; readonly proxy: TcpProxy; readonly pidFile: PidFile; readonly output: Output },
+  {
+    backends,
+    proxy,
+    pidFile,
+    output,
+  }: { readonly backends: Backends; readonly proxy: TcpProxy; readonly pidFile: PidFile; readonly output: Output },
 ): Promise<number> {
   const clock = systemClock;
   // Read the record again, because another instance may have created the cluster before we acquired the pid file.
@@ -118,7 +125,11 @@ async function runCluster(
   const ports = await choosePorts(portCandidatesOf(nodes, { ports: record.ports, basePort }));
   const stores = nodes.filter(({ role }) => role === 'store').map(({ name }) => `127.0.0.1:${ports[name]}`);
   // A dev cluster needs no observer here; the node logs are enough.
-  const reports = new ExitReporter({ store: new StoreClient({ endpoints: stores, clock, random: systemRandom }), clock, observe: () => undefined });
+  const reports = new ExitReporter({
+    store: new StoreClient({ endpoints: stores, clock, random: systemRandom }),
+    clock,
+    observe: () => undefined,
+  });
   const specs = writeConfigs({ ...record, ports: { ...record.ports, ...ports } }, nodes, options.data);
   const supervisor = new Supervisor({
     specs,
@@ -135,8 +146,16 @@ async function runCluster(
   const portsOf = (listenerOf: (alloc: string) => string): number[] =>
     supervisor.serving('alloc').map(({ spec }) => ports[listenerOf(spec.name)] ?? 0);
   backends.ports = () => portsOf((alloc) => alloc);
-  const onBug = (error: unknown): void => output.talk(`error: the console or the Redis port failed, which is a bug: ${messageOf(error)}`);
-  const playground = await openPlayground({ port: ports[CONSOLE] ?? 0, endpoints: stores, geometry: record.geometry, supervisor, clock, onBug });
+  const onBug = (error: unknown): void =>
+    output.talk(`error: the console or the Redis port failed, which is a bug: ${messageOf(error)}`);
+  const playground = await openPlayground({
+    port: ports[CONSOLE] ?? 0,
+    endpoints: stores,
+    geometry: record.geometry,
+    supervisor,
+    clock,
+    onBug,
+  });
   const httpProxy = await TcpProxy.open({
     port: ports[HTTP_PROXY] ?? 0,
     clock,
@@ -162,7 +181,10 @@ async function runCluster(
       }),
     );
     if (pidFile.isOwned) return EXIT.ok;
-    output.talk(`error: ${options.data} was deleted while the cluster ran on it, and its data is lost; start again to create a new cluster`);
+    output.talk(
+      `error: ${options.data} was deleted while the cluster ran on it, ` +
+        'and its data is lost; start again to create a new cluster',
+    );
     return EXIT.failed;
   } finally {
     data.stop();
@@ -197,7 +219,9 @@ async function superviseUntilShutdown(
   const startUp = async (): Promise<string> => {
     await supervisor.start('store');
     await supervisor.start('alloc');
-    const allocs = supervisor.serving('alloc').map(({ spec }) => ({ name: spec.name, address: `127.0.0.1:${ports[spec.name]}` }));
+    const allocs = supervisor
+      .serving('alloc')
+      .map(({ spec }) => ({ name: spec.name, address: `127.0.0.1:${ports[spec.name]}` }));
     const { signal } = startupAbort;
     const keys = { endpoints: allocs.map(({ address }) => address), clock, signal, output };
     const { table } = await waitUntilServing(allocs, clock, signal);
@@ -224,7 +248,8 @@ async function superviseUntilShutdown(
 /** Reads cluster.json, or returns the record of a new cluster. Throws INVALID_ARGUMENT if the options conflict. */
 function recordOf(options: DevOptions): ClusterRecord {
   const file = join(options.data, 'cluster.json');
-  if (!existsSync(file)) return newRecord({ clusterId: systemRandom.id128(), stores: options.stores ?? DEFAULT_STORES });
+  if (!existsSync(file))
+    return newRecord({ clusterId: systemRandom.id128(), stores: options.stores ?? DEFAULT_STORES });
   const text = withPathErrors(options.data, () => readFileSync(file, 'utf8'));
   const record = parseRecord(text, file);
   checkStores(record, options.stores);
@@ -245,7 +270,8 @@ async function choosePorts(listeners: readonly PortCandidates[]): Promise<Record
       taken.add(port);
       break;
     }
-    if (chosen[listener] === undefined) throw new SeqError('UNAVAILABLE', `no free port for ${listener} in ${tries.length} attempts`);
+    if (chosen[listener] === undefined)
+      throw new SeqError('UNAVAILABLE', `no free port for ${listener} in ${tries.length} attempts`);
   }
   return chosen;
 }
@@ -261,7 +287,10 @@ function writeConfigs(record: ClusterRecord, nodes: readonly NodeSpec[], dataDir
   for (const folder of ['config', 'logs']) mkdirSync(join(dataDir, folder), { recursive: true });
   return nodes.map((node) => {
     const configFile = join(dataDir, 'config', `${node.name}.yaml`);
-    writeFileSync(configFile, configOf(node, { record, nodes, ports: record.ports, dataDir: join(dataDir, node.name) }));
+    writeFileSync(
+      configFile,
+      configOf(node, { record, nodes, ports: record.ports, dataDir: join(dataDir, node.name) }),
+    );
     return { ...node, configFile, logFile: join(dataDir, 'logs', `${node.name}.log`) };
   });
 }
@@ -287,16 +316,26 @@ interface NamedAddress {
 }
 
 /** Waits until these AllocSvrs together serve every section. Throws UNAVAILABLE on timeout, ABORTED on abort. */
-async function waitUntilServing(allocs: readonly NamedAddress[], clock: Clock, signal: AbortSignal): Promise<Inspection> {
+async function waitUntilServing(
+  allocs: readonly NamedAddress[],
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<Inspection> {
   const pool = new ChannelPool({ clock });
   const endMs = clock.nowMs() + SERVING_LIMIT_MS;
   try {
     const endpoints = allocs.map(({ address }) => address);
     for (;;) {
-      const inspection = await inspectCluster(endpoints, { pool, clock, signal, timeoutMs: Math.max(1, endMs - clock.nowMs()) });
+      const inspection = await inspectCluster(endpoints, {
+        pool,
+        clock,
+        signal,
+        timeoutMs: Math.max(1, endMs - clock.nowMs()),
+      });
       const missing = whyNotServing(inspection, allocs);
       if (missing === undefined) return inspection;
-      if (clock.nowMs() >= endMs) throw new SeqError('UNAVAILABLE', `the cluster is not serving after ${SERVING_LIMIT_MS / 1000}s: ${missing}`);
+      if (clock.nowMs() >= endMs)
+        throw new SeqError('UNAVAILABLE', `the cluster is not serving after ${SERVING_LIMIT_MS / 1000}s: ${missing}`);
       await sleep(clock, SERVING_CHECK_EVERY_MS, signal);
     }
   } finally {
@@ -313,7 +352,9 @@ export function whyNotServing({ table, answers }: Inspection, allocs: readonly N
     // The owner is left over from the previous start, and its lease must expire first.
     if (!names.has(owner.id)) return `some sections still belong to ${owner.id}, which is not running`;
   }
-  const owners = new Set(table.runs.map((range) => (range.alloc === undefined ? '' : table.allocs[range.alloc]?.address)));
+  const owners = new Set(
+    table.runs.map((range) => (range.alloc === undefined ? '' : table.allocs[range.alloc]?.address)),
+  );
   for (const { name, address } of allocs) {
     if (!owners.has(address)) continue;
     const role = answers.find((answer) => answer.address === address)?.status?.role;
@@ -324,10 +365,14 @@ export function whyNotServing({ table, answers }: Inspection, allocs: readonly N
 
 /**
  * Gives key slots to a cluster that an older release created, if its cluster level allows them. Returns false if it
- * should be tried again. It never passes a bump, so the stores refuse it after a restore, where an operator must decide.
+ * should be tried again. It never passes a bump, so the stores refuse it after a restore, where an operator must
+ * decide.
  */
 async function tryEnableKeys(
-  options: Pick<DevCluster, 'clock' | 'output'> & { readonly endpoints: readonly string[]; readonly signal: AbortSignal },
+  options: Pick<DevCluster, 'clock' | 'output'> & {
+    readonly endpoints: readonly string[];
+    readonly signal: AbortSignal;
+  },
 ): Promise<boolean> {
   const { endpoints, clock, signal, output } = options;
   const pool = new ChannelPool({ clock });
@@ -338,7 +383,9 @@ async function tryEnableKeys(
     const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
     const leader = stores.find(({ raftRole, level = 0 }) => raftRole === 'leader' && level >= KEYS_LEVEL);
     if (leader === undefined) return false;
-    await pool.to(leader.address).call(Placement.enableKeys, { slotCount: 0, bump: 0n, reason: 'seqsvr dev: keys enable' }, limits);
+    await pool
+      .to(leader.address)
+      .call(Placement.enableKeys, { slotCount: 0, bump: 0n, reason: 'seqsvr dev: keys enable' }, limits);
     output.out('keys are enabled, now that the cluster level allows them\n');
     return true;
   } catch (error) {
@@ -356,7 +403,10 @@ export function childEventText(event: ChildEvent): string {
   const child = `${event.child.spec.name} (pid ${event.child.pid})`;
   if (event.type === 'ready') return `${child} serves again`;
   const why = event.child.isRefused ? 'it must not run again, as its log says' : '--no-restart';
-  const next = event.restartInMs === undefined ? `it stays down (${why})` : `starting it again in ${formatDuration(event.restartInMs)}`;
+  const next =
+    event.restartInMs === undefined
+      ? `it stays down (${why})`
+      : `starting it again in ${formatDuration(event.restartInMs)}`;
   return `${child} ${event.how}; ${next}`;
 }
 
@@ -381,14 +431,18 @@ function readyText(state: {
     ],
     children,
   );
-  const seqctl = `${seqctlCommand()}${state.grpcPort === DEFAULT_PORT ? '' : ` --endpoints 127.0.0.1:${state.grpcPort}`}`;
+  const flags = state.grpcPort === DEFAULT_PORT ? '' : ` --endpoints 127.0.0.1:${state.grpcPort}`;
+  const seqctl = `${seqctlCommand()}${flags}`;
   const victim = state.supervisor.serving('alloc')[0];
-  const after = state.restart ? 'others serve its uids at once, and it is started again' : 'others serve its uids at once';
+  const after = state.restart
+    ? 'others serve its uids at once, and it is started again'
+    : 'others serve its uids at once';
   const lines = [
     '',
     table.trimEnd(),
     '',
-    `ready: clients use 127.0.0.1:${state.grpcPort}, HTTP is at 127.0.0.1:${state.httpPort}   (supervisor: pid ${process.pid}, data and logs: ${state.dataDir})`,
+    `ready: clients use 127.0.0.1:${state.grpcPort}, HTTP is at 127.0.0.1:${state.httpPort}   (supervisor: ` +
+      `pid ${process.pid}, data and logs: ${state.dataDir})`,
     `console: ${state.consoleUrl}`,
     `Redis clients: redis://127.0.0.1:${state.ports[REDIS]}`,
     '',
@@ -399,7 +453,9 @@ function readyText(state: {
     `  curl -X POST http://127.0.0.1:${state.httpPort}/v1/uids/42:next`,
     `  redis-cli -p ${state.ports[REDIS]} INCR orders`,
     ...(victim === undefined ? [] : [`  kill -9 ${victim.pid}   # ${victim.spec.name}: ${after}`, JUMP_NOTE]),
-    ...(state.grpcPort === DEFAULT_PORT ? [] : ['to leave out --endpoints:', `  export SEQSVR_ENDPOINTS=127.0.0.1:${state.grpcPort}`]),
+    ...(state.grpcPort === DEFAULT_PORT
+      ? []
+      : ['to leave out --endpoints:', `  export SEQSVR_ENDPOINTS=127.0.0.1:${state.grpcPort}`]),
     'Ctrl-C stops everything cleanly.',
   ];
   return `${lines.join('\n')}\n`;

@@ -61,10 +61,17 @@ export function parseRecord(text: string, file: string): ClusterRecord {
   try {
     record = JSON.parse(text) as Partial<ClusterRecord> | null;
   } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', `${file} is damaged: it is not JSON; move the data folder away, or restore the file`, { cause });
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${file} is damaged: it is not JSON; move the data folder away, or restore the file`,
+      { cause },
+    );
   }
   const isValid =
-    record?.version === 1 && /^[0-9a-f]{32}$/.test(record.clusterId ?? '') && record.stores !== undefined && record.geometry !== undefined;
+    record?.version === 1 &&
+    /^[0-9a-f]{32}$/.test(record.clusterId ?? '') &&
+    record.stores !== undefined &&
+    record.geometry !== undefined;
   if (!isValid) throw invalid(`${file} is not the cluster.json of a seqsvr dev cluster of this version`);
   return { ...(record as ClusterRecord), ports: record?.ports ?? {} };
 }
@@ -73,14 +80,16 @@ export function parseRecord(text: string, file: string): ClusterRecord {
 export function checkStores(record: ClusterRecord, requested: number | undefined): void {
   if (requested === undefined || requested === record.stores) return;
   throw invalid(
-    `this data was made with --stores ${record.stores} and a restart cannot change the Raft membership, got --stores ${requested}; ` +
+    `this data was made with --stores ${record.stores} and a restart ` +
+      `cannot change the Raft membership, got --stores ${requested}; ` +
       `start with --stores ${record.stores}, or use another folder (--data DIR)`,
   );
 }
 
 /** Throws INVALID_ARGUMENT unless `port` is in [0, 65535]. */
 export function checkPort(port: number): void {
-  if (!Number.isInteger(port) || port < 0 || port > 65_535) throw invalid(`--port must be a whole number in [0, 65535], got ${show(port)}`);
+  if (!Number.isInteger(port) || port < 0 || port > 65_535)
+    throw invalid(`--port must be a whole number in [0, 65535], got ${show(port)}`);
 }
 
 /** Lists the processes of the cluster, stores first. Throws INVALID_ARGUMENT if `allocs` is out of range. */
@@ -114,7 +123,12 @@ export function portCandidatesOf(
 /** Returns the config file of one node as YAML. `ports` must include every listener of `nodes`. */
 export function configOf(
   node: NodeSpec,
-  cluster: { readonly record: ClusterRecord; readonly nodes: readonly NodeSpec[]; readonly ports: ClusterRecord['ports']; readonly dataDir: string },
+  cluster: {
+    readonly record: ClusterRecord;
+    readonly nodes: readonly NodeSpec[];
+    readonly ports: ClusterRecord['ports'];
+    readonly dataDir: string;
+  },
 ): string {
   const addressOf = (listener: string): string => `${HOST}:${cluster.ports[listener]}`;
   const stores = cluster.nodes.filter(({ role }) => role === 'store');
@@ -157,7 +171,9 @@ function nodesOf(role: NodeSpec['role'], count: number): NodeSpec[] {
   return Array.from({ length: count }, (_, index) => ({ name: `${role}-${index + 1}`, role, id: index + 1 }));
 }
 
-/** Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41 for their HTTP ports. */
+/**
+ * Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41 for their HTTP ports.
+ */
 function listenersOf(node: NodeSpec): { readonly listener: string; readonly offset: number }[] {
   if (node.role === 'alloc') {
     return [

@@ -39,7 +39,10 @@ export class PidFile {
       orphans.push(...(holder?.children ?? []));
       file.#removeStale();
     }
-    throw new SeqError('INVALID_ARGUMENT', `'${path}' could not be locked after several attempts; is another seqsvr dev starting on this data?`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `'${path}' could not be locked after several attempts; is another seqsvr dev starting on this data?`,
+    );
   }
 
   /** Throws if a live process holds the file. It takes no lock, so a later acquire() can still fail. */
@@ -115,7 +118,9 @@ export function isAlive(identity: ProcessIdentity): boolean {
     if (!hasCode(error, 'EPERM')) return false;
   }
   const stat = readStat(identity.pid);
-  return identity.startedAt === '' || (stat !== undefined && stat.state !== 'Z' && stat.startedAt === identity.startedAt);
+  return (
+    identity.startedAt === '' || (stat !== undefined && stat.state !== 'Z' && stat.startedAt === identity.startedAt)
+  );
 }
 
 export function identityOf(pid: number): ProcessIdentity {
@@ -157,6 +162,7 @@ function readContent(path: string): PidFileContent | undefined {
 function alreadyRunning(path: string, holder: ProcessIdentity): SeqError {
   return new SeqError(
     'INVALID_ARGUMENT',
-    `another seqsvr dev (pid ${holder.pid}) runs on this data ('${path}'); stop it first (Ctrl-C there, or kill ${holder.pid}), or choose another folder with --data DIR`,
+    `another seqsvr dev (pid ${holder.pid}) runs on this data ('${path}'); ` +
+      `stop it first (Ctrl-C there, or kill ${holder.pid}), or choose another folder with --data DIR`,
   );
 }

@@ -47,14 +47,31 @@ export interface Playground {
  * Serves the console of a dev cluster, which can also take numbers, run a load, and kill or pause nodes. It runs in the
  * supervisor, so it outlives every node. Throws if the port cannot be bound.
  */
-export async function openPlayground({ port, endpoints, geometry, supervisor, clock, onBug }: PlaygroundOptions): Promise<Playground> {
+export async function openPlayground({
+  port,
+  endpoints,
+  geometry,
+  supervisor,
+  clock,
+  onBug,
+}: PlaygroundOptions): Promise<Playground> {
   const pool = new ChannelPool({ clock });
-  const monitor = new Monitor(clock, remoteSampler({ endpoints, pool, clock, timeoutMs: FIND_LIMIT_MS, attemptMs: STATUS_LIMIT_MS }));
+  const monitor = new Monitor(
+    clock,
+    remoteSampler({ endpoints, pool, clock, timeoutMs: FIND_LIMIT_MS, attemptMs: STATUS_LIMIT_MS }),
+  );
   // The client's own order check is off, because it would hide a wrong number from the load's checker.
-  const client = SeqClient.lazy({ endpoints, clock, timeoutMs: CALL_LIMIT_MS, auditedUids: 0, onWarning: () => undefined });
+  const client = SeqClient.lazy({
+    endpoints,
+    clock,
+    timeoutMs: CALL_LIMIT_MS,
+    auditedUids: 0,
+    onWarning: () => undefined,
+  });
   const uids = spreadUids(geometry);
   const writers = new Set(uids.filter((_, index) => index % WRITER_EVERY === 0));
-  const take = (uid: bigint): Promise<bigint> => (writers.has(uid) ? client.uid(uid).write(() => sleep(clock, WRITE_MS)) : client.next(uid));
+  const take = (uid: bigint): Promise<bigint> =>
+    writers.has(uid) ? client.uid(uid).write(() => sleep(clock, WRITE_MS)) : client.next(uid);
   const load = new CheckedLoad({ next: take, uids, clock, onBug });
   const overview = async (): Promise<object> => {
     load.keepAlive();
@@ -72,7 +89,12 @@ export async function openPlayground({ port, endpoints, geometry, supervisor, cl
     ['pause', (query) => childOf(supervisor, query).pause()],
     ['resume', (query) => childOf(supervisor, query).resume()],
   ]);
-  const server = await AdminServer.startConsole({ address: `127.0.0.1:${port}`, clock, console: new ConsoleHandler({ overview, acts }), onBug });
+  const server = await AdminServer.startConsole({
+    address: `127.0.0.1:${port}`,
+    clock,
+    console: new ConsoleHandler({ overview, acts }),
+    onBug,
+  });
   return {
     url: `http://${server.address}${CONSOLE_PATH}`,
     close: async () => {
@@ -87,7 +109,10 @@ export async function openPlayground({ port, endpoints, geometry, supervisor, cl
 /** Picks the middle of each of LOAD_UID_COUNT equal parts, which keeps clear of the small uids that people try. */
 function spreadUids({ firstUid, lastUid }: PlaygroundOptions['geometry']): bigint[] {
   const [first, span] = [BigInt(firstUid), BigInt(lastUid) - BigInt(firstUid)];
-  return Array.from({ length: LOAD_UID_COUNT }, (_, part) => first + (span * BigInt(2 * part + 1)) / BigInt(2 * LOAD_UID_COUNT));
+  return Array.from(
+    { length: LOAD_UID_COUNT },
+    (_, part) => first + (span * BigInt(2 * part + 1)) / BigInt(2 * LOAD_UID_COUNT),
+  );
 }
 
 async function takeNumber(client: SeqClient, query: URLSearchParams, clock: Clock): Promise<object> {
@@ -101,7 +126,10 @@ function childOf({ children }: PlaygroundOptions['supervisor'], query: URLSearch
   const name = query.get('node') ?? '';
   const child = children.find(({ spec }) => spec.name === name);
   if (child !== undefined) return child;
-  throw new SeqError('INVALID_ARGUMENT', `node must be one of ${children.map(({ spec }) => spec.name).join(', ')}, got ${show(name)}`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `node must be one of ${children.map(({ spec }) => spec.name).join(', ')}, got ${show(name)}`,
+  );
 }
 
 interface LoadOptions extends Pick<PlaygroundOptions, 'clock' | 'onBug'> {
@@ -132,7 +160,11 @@ export class CheckedLoad {
   }
 
   /** The counts cover all runs. In an outage, calls wait for a long time before they fail. */
-  get stats(): Readonly<Record<'checkedCount' | 'repeatCount' | 'violationCount' | 'failedCount' | 'waitingCount', number> & { isRunning: boolean }> {
+  get stats(): Readonly<
+    Record<'checkedCount' | 'repeatCount' | 'violationCount' | 'failedCount' | 'waitingCount', number> & {
+      isRunning: boolean;
+    }
+  > {
     const nowMs = this.#options.clock.nowMs();
     const waitingCount = [...this.#inFlight].filter(({ startedMs }) => nowMs - startedMs >= WAITING_AFTER_MS).length;
     return { isRunning: this.#run !== undefined, ...this.#counts, waitingCount };

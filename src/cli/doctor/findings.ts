@@ -4,7 +4,13 @@ import type { NodeConfig } from '../../config/config.js';
 import type { Finding, DoctorResult } from '../../daemon/alarms.js';
 import type { DependencyFinding } from '../../daemon/dependency-floors.js';
 import { sectionCountOf } from '../../model/geometry.js';
-import { DEFAULT_LEASE_TERMS, DRIFT_MAX_PPM, FORMER_DEFAULT_LEASE_MS, type LeaseTerms, waitMsOf } from '../../model/lease.js';
+import {
+  DEFAULT_LEASE_TERMS,
+  DRIFT_MAX_PPM,
+  FORMER_DEFAULT_LEASE_MS,
+  type LeaseTerms,
+  waitMsOf,
+} from '../../model/lease.js';
 import { CHRONY_SLEW_PPM, type TimeDaemon } from './time-daemon.js';
 
 /** A disk that honours fsync cannot write and sync a block faster than this, unless its cache is battery-backed. */
@@ -24,7 +30,13 @@ const ROUND_TRIP_SLOW_MS = 50;
 
 export function checkFsync(timesMs: readonly number[], folder: string, isMemory: boolean): Finding {
   const check = 'fsync';
-  if (isMemory) return { check, verdict: 'fail', what: `${folder} is in memory (tmpfs): its data is lost on reboot`, todo: 'put dataDir on a disk' };
+  if (isMemory)
+    return {
+      check,
+      verdict: 'fail',
+      what: `${folder} is in memory (tmpfs): its data is lost on reboot`,
+      todo: 'put dataDir on a disk',
+    };
   const sorted = [...timesMs].sort((one, other) => one - other);
   const median = sorted[Math.floor(sorted.length / 2)] ?? 0;
   const worst = sorted.at(-1) ?? 0;
@@ -41,7 +53,9 @@ export function checkFsync(timesMs: readonly number[], folder: string, isMemory:
       check,
       verdict: 'warn',
       what: `${what}: implausibly fast for a disk that honours fsync`,
-      todo: 'unless its cache survives a power loss, look for a write cache, a virtual disk or a mount option (nobarrier, eatmydata) that ignores fsync',
+      todo:
+        'unless its cache survives a power loss, look for a write cache, ' +
+        'a virtual disk or a mount option (nobarrier, eatmydata) that ignores fsync',
     };
   if (worst >= SYNC_FATAL_MS)
     return {
@@ -50,7 +64,8 @@ export function checkFsync(timesMs: readonly number[], folder: string, isMemory:
       what: `${what}: as long as an election timeout`,
       todo: 'use a faster disk with no other load, or lengthen election and lease',
     };
-  if (median > SYNC_SLOW_MS) return { check, verdict: 'warn', what: `${what}: slow`, todo: 'use a dedicated SSD or NVMe disk' };
+  if (median > SYNC_SLOW_MS)
+    return { check, verdict: 'warn', what: `${what}: slow`, todo: 'use a dedicated SSD or NVMe disk' };
   return { check, verdict: 'ok', what, todo: '' };
 }
 
@@ -75,17 +90,33 @@ export function checkClocks(readings: readonly Instant[]): Finding {
   const spanMs = first === undefined || last === undefined ? 0 : last.monoMs - first.monoMs;
   const over = `over ${formatMs(spanMs)}`;
   if (Math.abs(worst) <= JUMP_MS)
-    return { check, verdict: 'ok', what: `monotonic clock, wall clock and uptime agree within ${formatMs(Math.abs(worst))} ${over}`, todo: '' };
+    return {
+      check,
+      verdict: 'ok',
+      what: `monotonic clock, wall clock and uptime agree within ${formatMs(Math.abs(worst))} ${over}`,
+      todo: '',
+    };
   const what = `the ${which} jumped by ${formatMs(worst)} against the monotonic clock ${over}`;
-  return { check, verdict: 'warn', what, todo: 'let NTP slew the clock instead of stepping it; a step ends leases early, never late' };
+  return {
+    check,
+    verdict: 'warn',
+    what,
+    todo: 'let NTP slew the clock instead of stepping it; a step ends leases early, never late',
+  };
 }
 
 /** `isSynced` is `undefined` if the status cannot be determined. */
 export function checkNtp(isSynced: boolean | undefined): Finding {
   const check = 'ntp';
   if (isSynced === true) return { check, verdict: 'ok', what: 'the clock is synchronized', todo: '' };
-  const what = isSynced === false ? 'the clock is not synchronized' : 'whether the clock is synchronized cannot be seen from here';
-  return { check, verdict: 'warn', what, todo: 'run chrony or systemd-timesyncd: leases need clock rates within the drift bound' };
+  const what =
+    isSynced === false ? 'the clock is not synchronized' : 'whether the clock is synchronized cannot be seen from here';
+  return {
+    check,
+    verdict: 'warn',
+    what,
+    todo: 'run chrony or systemd-timesyncd: leases need clock rates within the drift bound',
+  };
 }
 
 /**
@@ -98,11 +129,18 @@ export function checkDrift(lease: LeaseTerms, daemon: TimeDaemon | undefined, is
   const slewPpm = daemon?.slewMaxPpm ?? CHRONY_SLEW_PPM;
   const program = daemon === undefined ? 'chrony, which may keep this clock,' : `${daemon.name} on this machine`;
   const subject = isCommitted ? 'the cluster' : 'the config';
-  const what = `${subject} expects clock rates that are off by at most ${percent(lease.driftPpm)}; ${program} corrects a clock by up to ${percent(slewPpm)}`;
+  const what =
+    `${subject} expects clock rates that are off by at most ${percent(lease.driftPpm)}; ` +
+    `${program} corrects a clock by up to ${percent(slewPpm)}`;
   if (lease.driftPpm >= slewPpm) return { check, verdict: 'ok', what, todo: '' };
   const neededPpm = Math.max(DEFAULT_LEASE_TERMS.driftPpm, Math.ceil(slewPpm / DRIFT_STEP_PPM) * DRIFT_STEP_PPM);
   if (neededPpm > DRIFT_MAX_PPM)
-    return { check, verdict: 'warn', what, todo: `let it correct more slowly: the drift of a lease is at most ${percent(DRIFT_MAX_PPM)}` };
+    return {
+      check,
+      verdict: 'warn',
+      what,
+      todo: `let it correct more slowly: the drift of a lease is at most ${percent(DRIFT_MAX_PPM)}`,
+    };
   // A higher drift lengthens failover, so also suggest replacing the old default lease with the shorter new one.
   const isFormerDefault = lease.leaseMs === FORMER_DEFAULT_LEASE_MS && neededPpm === DEFAULT_LEASE_TERMS.driftPpm;
   const shorter = isFormerDefault ? `--lease ${formatDuration(DEFAULT_LEASE_TERMS.leaseMs)} ` : '';
@@ -110,7 +148,12 @@ export function checkDrift(lease: LeaseTerms, daemon: TimeDaemon | undefined, is
   const todo = isCommitted
     ? `${command} covers it`
     : `set drift to ${percent(neededPpm)} before the cluster is founded; for an existing cluster, run ${command}`;
-  return { check, verdict: 'warn', what, todo: `${todo}. Until then, only STRICT calls guarantee order while a clock is being corrected` };
+  return {
+    check,
+    verdict: 'warn',
+    what,
+    todo: `${todo}. Until then, only STRICT calls guarantee order while a clock is being corrected`,
+  };
 }
 
 /** `soft` is the soft limit, or `undefined` if it cannot be determined. */
@@ -129,14 +172,22 @@ export function checkOpenFiles(soft: number | undefined): Finding {
     check,
     verdict: 'warn',
     what,
-    todo: `raise it to at least ${OPEN_FILES_MIN} (LimitNOFILE in systemd, ulimit -n): each connection uses a file descriptor`,
+    todo:
+      `raise it to at least ${OPEN_FILES_MIN} (LimitNOFILE in systemd, ulimit -n): ` +
+      'each connection uses a file descriptor',
   };
 }
 
 export function checkDependencyVersions(findings: readonly DependencyFinding[]): Finding[] {
   return findings.map(({ floor, version, isHighEnough }) => {
     const check = 'dependencies';
-    if (isHighEnough) return { check, verdict: 'ok', what: `${floor.name} ${version ?? 'is not installed'}, at least ${floor.least}`, todo: '' };
+    if (isHighEnough)
+      return {
+        check,
+        verdict: 'ok',
+        what: `${floor.name} ${version ?? 'is not installed'}, at least ${floor.least}`,
+        todo: '',
+      };
     return {
       check,
       verdict: 'fail',
@@ -152,13 +203,22 @@ export function checkLeaseTiming(config: NodeConfig): Finding {
   if (config.role === 'gateway') return { check, verdict: 'ok', what: 'a gateway holds no lease', todo: '' };
   if (config.role === 'alloc') {
     const { leaseMs } = DEFAULT_LEASE_TERMS;
-    const what = `renewEvery ${formatDuration(config.renewEveryMs)} x 4 = ${config.renewEveryMs * 4}ms; the lease is ${leaseMs}ms unless the cluster is configured otherwise`;
+    const what =
+      `renewEvery ${formatDuration(config.renewEveryMs)} x 4 = ${config.renewEveryMs * 4}ms; ` +
+      `the lease is ${leaseMs}ms unless the cluster is configured otherwise`;
     if (config.renewEveryMs * 4 <= leaseMs) return { check, verdict: 'ok', what, todo: '' };
-    return { check, verdict: 'warn', what, todo: "'seqctl lease show' prints the actual lease; shorten renewEvery if it exceeds a quarter of that" };
+    return {
+      check,
+      verdict: 'warn',
+      what,
+      todo: "'seqctl lease show' prints the actual lease; shorten renewEvery if it exceeds a quarter of that",
+    };
   }
   const { lease, electionMaxMs } = config;
   const waitMs = waitMsOf(lease);
-  const what = `lease ${formatDuration(lease.leaseMs)} > 2 x election ${electionMaxMs}ms; a dead AllocSvr's sections move after ${waitMs}ms`;
+  const what =
+    `lease ${formatDuration(lease.leaseMs)} > 2 x election ${electionMaxMs}ms; ` +
+    `a dead AllocSvr's sections move after ${waitMs}ms`;
   if (lease.driftPpm === 0)
     return {
       check,
@@ -186,7 +246,11 @@ export interface Reachability {
 }
 
 /** An unreachable node is a failure if `isExpected`. Otherwise it is a warning, as the node may not be started yet. */
-export function checkReachability({ address, error, tookMs, version }: Reachability, ownVersion: string, isExpected: boolean): Finding {
+export function checkReachability(
+  { address, error, tookMs, version }: Reachability,
+  ownVersion: string,
+  isExpected: boolean,
+): Finding {
   const check = 'network';
   if (error !== '')
     return {
@@ -197,7 +261,12 @@ export function checkReachability({ address, error, tookMs, version }: Reachabil
     };
   const what = `${address} answered in ${formatMs(tookMs)}, version ${version}`;
   if (tookMs > ROUND_TRIP_SLOW_MS)
-    return { check, verdict: 'warn', what, todo: 'keep the nodes of a set close together: every raise and renewal pays this latency' };
+    return {
+      check,
+      verdict: 'warn',
+      what,
+      todo: 'keep the nodes of a set close together: every raise and renewal pays this latency',
+    };
   if (version !== ownVersion)
     return {
       check,

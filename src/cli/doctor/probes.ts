@@ -38,7 +38,8 @@ export function realProbes({ clock, random }: { readonly clock: Clock; readonly 
       const { bavail, blocks, bsize, type } = statfsSync(folder);
       return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize, isMemory: TMPFS_TYPES.has(type) };
     },
-    openFilesMax: () => (existsSync('/proc/self/limits') ? softLimitIn(readFileSync('/proc/self/limits', 'utf8')) : undefined),
+    openFilesMax: () =>
+      existsSync('/proc/self/limits') ? softLimitIn(readFileSync('/proc/self/limits', 'utf8')) : undefined,
     isClockSynced: queryTimedatectl,
     timeDaemon: () => findTimeDaemon(),
   };
@@ -91,9 +92,14 @@ async function timeSyncs(path: string, clock: Clock): Promise<number[]> {
 /** Only systemd is queried. Without it the result is `undefined`. */
 function queryTimedatectl(): Promise<boolean | undefined> {
   return new Promise((done) => {
-    execFile('timedatectl', ['show', '--property=NTPSynchronized', '--value'], { timeout: TIMEDATECTL_LIMIT_MS }, (error, stdout) => {
-      const value = stdout.trim();
-      done(error !== null || !/^(yes|no)$/.test(value) ? undefined : value === 'yes');
-    });
+    execFile(
+      'timedatectl',
+      ['show', '--property=NTPSynchronized', '--value'],
+      { timeout: TIMEDATECTL_LIMIT_MS },
+      (error, stdout) => {
+        const value = stdout.trim();
+        done(error !== null || !/^(yes|no)$/.test(value) ? undefined : value === 'yes');
+      },
+    );
   });
 }

@@ -25,11 +25,18 @@ export function findTimeDaemon(root = '/'): TimeDaemon | undefined {
     const folder = join(root, 'proc', pid);
     const command = readOrEmpty(join(folder, 'comm')).trim();
     // The kernel truncates a command name to 15 characters.
-    if (command === 'systemd-timesyn') return { name: 'systemd-timesyncd', slewMaxPpm: timesyncdSlewPpm(readTimesyncdConfig(root)) };
+    if (command === 'systemd-timesyn')
+      return { name: 'systemd-timesyncd', slewMaxPpm: timesyncdSlewPpm(readTimesyncdConfig(root)) };
     if (command === 'ntpd')
-      return { name: 'ntpd', slewMaxPpm: ntpdSlewPpm(readDaemonConfig(root, ['/etc/ntpsec/ntp.conf', '/etc/ntp.conf'], folder)) };
+      return {
+        name: 'ntpd',
+        slewMaxPpm: ntpdSlewPpm(readDaemonConfig(root, ['/etc/ntpsec/ntp.conf', '/etc/ntp.conf'], folder)),
+      };
     if (command === 'chronyd')
-      return { name: 'chrony', slewMaxPpm: chronySlewPpm(readDaemonConfig(root, ['/etc/chrony/chrony.conf', '/etc/chrony.conf'], folder)) };
+      return {
+        name: 'chrony',
+        slewMaxPpm: chronySlewPpm(readDaemonConfig(root, ['/etc/chrony/chrony.conf', '/etc/chrony.conf'], folder)),
+      };
   }
   return undefined;
 }
@@ -48,7 +55,9 @@ function ntpdSlewPpm(lines: readonly string[]): number {
 
 /** timesyncd's time constant is log2(poll interval) - 4. The default of 32 s gives 5 % in the first second. */
 function timesyncdSlewPpm(lines: readonly string[]): number {
-  const settings = lines.map((line) => /^\s*PollIntervalMinSec\s*=\s*(\d+)\s*(m?)/.exec(line)).filter((match) => match !== null);
+  const settings = lines
+    .map((line) => /^\s*PollIntervalMinSec\s*=\s*(\d+)\s*(m?)/.exec(line))
+    .filter((match) => match !== null);
   const [, count = '32', minutes = ''] = settings.at(-1) ?? [];
   const pollSeconds = Number(count) * (minutes === '' ? 1 : 60);
   return TIMESYNCD_OFFSET_MAX_US / 2 ** (2 + Math.max(0, Math.floor(Math.log2(pollSeconds)) - 4)) + FREQUENCY_MAX_PPM;
@@ -69,8 +78,12 @@ function readWithIncludes(root: string, file: string, depthLeft: number): string
   return text.split('\n').flatMap((line) => {
     const [, directive, rest = ''] = /^\s*(include|includefile|confdir)\s+(.*\S)/i.exec(line) ?? [];
     if (directive === undefined) return [line];
-    const patterns = rest.split(/\s+/).map((path) => (directive.toLowerCase() === 'confdir' ? join(path, '*.conf') : path));
-    return patterns.flatMap((pattern) => expandGlob(root, pattern).flatMap((path) => readWithIncludes(root, path, depthLeft - 1)));
+    const patterns = rest
+      .split(/\s+/)
+      .map((path) => (directive.toLowerCase() === 'confdir' ? join(path, '*.conf') : path));
+    return patterns.flatMap((pattern) =>
+      expandGlob(root, pattern).flatMap((path) => readWithIncludes(root, path, depthLeft - 1)),
+    );
   });
 }
 

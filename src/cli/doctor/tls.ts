@@ -13,7 +13,9 @@ import { type CertificateRow, certificateRow } from '../commands/cert.js';
 /** The maximum length of a certificate chain. A longer one is a misconfiguration or a cycle. */
 const CHAIN_MAX = 8;
 const WARN_DAYS = EXPIRES_SOON_MS / 86_400_000;
-const RENEW_ADVICE = 'issue a new certificate (seqctl cert, or your own tools) and replace the file: a running node reloads it within 10 s';
+const RENEW_ADVICE =
+  'issue a new certificate (seqctl cert, or your own tools) and replace the file: ' +
+  'a running node reloads it within 10 s';
 
 /** One set of TLS files from a config or from command-line flags, and what its certificate must identify. */
 export interface TlsSetup {
@@ -46,7 +48,10 @@ export function tlsSetupsOf(config: NodeConfig): TlsSetup[] {
     host: address === undefined ? undefined : splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'),
   });
   if (config.role !== 'store') return [setup('tls', tls, config.advertise ?? config.listen)];
-  return [setup('tls', tls, config.advertise), ...(tls.peer === undefined ? [] : [setup('tls.peer', tls.peer, config.peerAdvertise)])];
+  return [
+    setup('tls', tls, config.advertise),
+    ...(tls.peer === undefined ? [] : [setup('tls.peer', tls.peer, config.peerAdvertise)]),
+  ];
 }
 
 type Report = (verdict: DoctorResult, what: string, todo: string) => void;
@@ -57,7 +62,8 @@ export function checkTlsSetup(setup: TlsSetup, texts: TlsTexts, nowMs: number): 
   const report: Report = (verdict, what, todo) => void findings.push({ check: 'tls', verdict, what, todo });
   const read = (file: 'ca' | 'cert'): X509Certificate[] => {
     const { certificates, problems } = readCertificates(texts[file] ?? '');
-    for (const problem of problems) report('fail', `${nameOf(setup, file)}: ${problem}`, 'provide complete PEM certificates, concatenated');
+    for (const problem of problems)
+      report('fail', `${nameOf(setup, file)}: ${problem}`, 'provide complete PEM certificates, concatenated');
     return certificates.map(({ certificate }) => certificate);
   };
   const roots = read('ca');
@@ -73,13 +79,20 @@ export function checkTlsSetup(setup: TlsSetup, texts: TlsTexts, nowMs: number): 
   const leaf = chain.find((one) => matchesKey(key, one)) ?? chain[0];
   const lineFor = (one: X509Certificate, file: string): CertificateRow =>
     certificateRow(one, { file: nameOf(setup, file), nowMs, warnDays: WARN_DAYS });
-  for (const line of [...roots.map((root) => lineFor(root, 'ca')), ...(leaf === undefined ? [] : [lineFor(leaf, 'cert')])]) {
+  for (const line of [
+    ...roots.map((root) => lineFor(root, 'ca')),
+    ...(leaf === undefined ? [] : [lineFor(leaf, 'cert')]),
+  ]) {
     const left =
       line.state === 'ends soon'
         ? `expires on ${line.validTo}, days left: ${line.daysLeft}`
         : `is valid from ${line.validFrom} to ${line.validTo}, not now`;
     if (line.state !== 'good')
-      report(line.state === 'ends soon' ? 'warn' : 'fail', `${line.file}: ${line.name ?? line.subject} ${left}`, RENEW_ADVICE);
+      report(
+        line.state === 'ends soon' ? 'warn' : 'fail',
+        `${line.file}: ${line.name ?? line.subject} ${left}`,
+        RENEW_ADVICE,
+      );
   }
   if (leaf !== undefined) {
     checkKeyPair({ leaf, chain, key }, setup, report);
@@ -96,8 +109,11 @@ export function checkTlsSetup(setup: TlsSetup, texts: TlsTexts, nowMs: number): 
   const ends =
     leaf === undefined
       ? 'no certificate of its own'
-      : `${uriOf(principalOfAltNames(leaf.subjectAltName) ?? { role: 'client', name: '' })}, days left: ${lineFor(leaf, 'cert').daysLeft}`;
-  const what = `${setup.key === '' ? 'the files of this command' : setup.key}: ${ends}; ${roots.length} root${roots.length === 1 ? '' : 's'}`;
+      : `${uriOf(principalOfAltNames(leaf.subjectAltName) ?? { role: 'client', name: '' })}, days left: ` +
+        lineFor(leaf, 'cert').daysLeft;
+  const what =
+    `${setup.key === '' ? 'the files of this command' : setup.key}: ` +
+    `${ends}; ${roots.length} root${roots.length === 1 ? '' : 's'}`;
   return [{ check: 'tls', verdict: 'ok', what, todo: '' }];
 }
 
@@ -134,7 +150,12 @@ interface KeyAndChain {
 }
 
 function checkKeyPair({ leaf, chain, key }: KeyAndChain, setup: TlsSetup, report: Report): void {
-  if ('problem' in key) return report('fail', `${nameOf(setup, 'key')}: ${key.problem}`, 'put the private key of the certificate there, as PEM');
+  if ('problem' in key)
+    return report(
+      'fail',
+      `${nameOf(setup, 'key')}: ${key.problem}`,
+      'put the private key of the certificate there, as PEM',
+    );
   if (!matchesKey(key, leaf))
     return report(
       'fail',
@@ -150,7 +171,15 @@ function checkKeyPair({ leaf, chain, key }: KeyAndChain, setup: TlsSetup, report
 }
 
 function checkTrust(
-  { leaf, chain, roots }: { readonly leaf: X509Certificate; readonly chain: readonly X509Certificate[]; readonly roots: readonly X509Certificate[] },
+  {
+    leaf,
+    chain,
+    roots,
+  }: {
+    readonly leaf: X509Certificate;
+    readonly chain: readonly X509Certificate[];
+    readonly roots: readonly X509Certificate[];
+  },
   setup: TlsSetup,
   report: Report,
 ): void {
@@ -166,14 +195,22 @@ function checkTrust(
 function checkNames(leaf: X509Certificate, setup: TlsSetup, report: Report): void {
   const owner = principalOfAltNames(leaf.subjectAltName);
   if (owner === undefined)
-    report('fail', `${nameOf(setup, 'cert')} has no URI seqsvr://ROLE/NAME, so it identifies no principal`, 'issue a certificate with such a URI');
+    report(
+      'fail',
+      `${nameOf(setup, 'cert')} has no URI seqsvr://ROLE/NAME, so it identifies no principal`,
+      'issue a certificate with such a URI',
+    );
   else if (setup.owner !== undefined && uriOf(owner) !== uriOf(setup.owner))
     report(
       'fail',
-      `${nameOf(setup, 'cert')} was issued to ${owner.role} ${owner.name}, but this node is ${setup.owner.role} ${setup.owner.name}: stores refuse it`,
+      `${nameOf(setup, 'cert')} was issued to ${owner.role} ${owner.name}, ` +
+        `but this node is ${setup.owner.role} ${setup.owner.name}: stores refuse it`,
       `issue a certificate with the URI ${uriOf(setup.owner)}`,
     );
-  if (setup.host !== undefined && (isIP(setup.host) === 0 ? leaf.checkHost(setup.host) : leaf.checkIP(setup.host)) === undefined)
+  if (
+    setup.host !== undefined &&
+    (isIP(setup.host) === 0 ? leaf.checkHost(setup.host) : leaf.checkIP(setup.host)) === undefined
+  )
     report(
       'fail',
       `${nameOf(setup, 'cert')} does not name ${setup.host}, the advertised host of this node, so peers reject it`,
@@ -182,8 +219,13 @@ function checkNames(leaf: X509Certificate, setup: TlsSetup, report: Report): voi
 }
 
 /** True if a chain of valid signatures leads from the certificate to one of the roots. */
-function chainsToRoot(leaf: X509Certificate, intermediates: readonly X509Certificate[], roots: readonly X509Certificate[]): boolean {
-  const isIssuedBy = (one: X509Certificate, issuer: X509Certificate): boolean => one.checkIssued(issuer) && one.verify(issuer.publicKey);
+function chainsToRoot(
+  leaf: X509Certificate,
+  intermediates: readonly X509Certificate[],
+  roots: readonly X509Certificate[],
+): boolean {
+  const isIssuedBy = (one: X509Certificate, issuer: X509Certificate): boolean =>
+    one.checkIssued(issuer) && one.verify(issuer.publicKey);
   let last = leaf;
   for (let length = 0; length < CHAIN_MAX; length += 1) {
     if (roots.some((root) => isIssuedBy(last, root))) return true;

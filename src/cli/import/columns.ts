@@ -22,19 +22,30 @@ export interface Columns {
 /** Patterns for the names of the uid and number columns, best first, because several columns may match. */
 const UID_NAMES = [
   /^uid$/,
-  /^(?:biz_?(?:tag|type)|(?:user|account|member|customer|owner|player|tenant|chat|conversation|room|group|channel)(?:_?(?:id|uid|no|key))?)$/,
+  new RegExp(
+    '^(?:biz_?(?:tag|type)' +
+      '|(?:user|account|member|customer|owner|player|tenant|chat|conversation|room|group|channel)' +
+      '(?:_?(?:id|uid|no|key))?)$',
+  ),
   /^(?:id|key|tag|(?:seq_|sequence_)?name)$/,
 ];
 /** `id` is left out, because beside other columns it usually numbers the rows. */
 const KEY_NAMES = [/^key$/, ...UID_NAMES.slice(0, 2), /^(?:tag|slug|uuid|e_?mail|(?:seq_?|sequence_?)?name)$/];
 const SEQ_NAMES = [
   /^seq$/,
-  /^(?:max|(?:max|last|latest|highest|cur|curr|current|next)_?(?:(?:msg|message|order|issued|used)_?)?(?:id|seq|sequence|seq_?(?:id|no|num)|val|value|no|num|number|counter)|(?:seq|sequence)_?(?:id|no|num|number|val|value))$/,
+  new RegExp(
+    '^(?:max|(?:max|last|latest|highest|cur|curr|current|next)_?(?:(?:msg|message|order|issued|used)_?)?' +
+      '(?:id|seq|sequence|seq_?(?:id|no|num)|val|value|no|num|number|counter)' +
+      '|(?:seq|sequence)_?(?:id|no|num|number|val|value))$',
+  ),
   /^(?:val|value|num|number|counter)$/,
 ];
 /** Names that are never inferred by elimination. A row count, for example, is too low if numbers were skipped. */
-const OTHER_NAMES =
-  /^(?:|id|row|index|count.*|cnt|(?:min|begin|start|first|sum|avg)(?:_.*)?|step|delta|remainder|increment.*|v|version|status|state|description|note|comment|remarks?|time|date|timestamp|created|updated|modified|ttl|expected_rows|.*_(?:time|date|at|by|count))$/;
+const OTHER_NAMES = new RegExp(
+  '^(?:|id|row|index|count.*|cnt|(?:min|begin|start|first|sum|avg)(?:_.*)?|step|delta|remainder|increment.*' +
+    '|v|version|status|state|description|note|comment|remarks?|time|date|timestamp|created|updated|modified' +
+    '|ttl|expected_rows|.*_(?:time|date|at|by|count))$',
+);
 /** Names that only a table of sequences has, so they are the name of the counter whatever stands beside them. */
 const SEQUENCE_NAMES = /^(?:biz_?(?:tag|type)|seq(?:uence)?_?name)$/;
 /** Names that often describe a row instead of identifying it. */
@@ -58,7 +69,9 @@ export function isHeader(cells: readonly string[]): boolean {
 /** True if the row has a known name for both columns. */
 export function isKnownHeader(cells: readonly string[]): boolean {
   const names = cells.map(normalizeName);
-  return isHeader(cells) && [[...KEY_NAMES, /^id$/], SEQ_NAMES].every((ranks) => names.some((name) => isKnown(ranks, name)));
+  return (
+    isHeader(cells) && [[...KEY_NAMES, /^id$/], SEQ_NAMES].every((ranks) => names.some((name) => isKnown(ranks, name)))
+  );
 }
 
 /** Returns the index of the column in which the source states its number of rows, or -1. */
@@ -75,20 +88,29 @@ export function columnsByName(header: readonly string[], where: string, kind: Co
   // A computed column is named after its expression, such as CASE or substr, so infer it by elimination. An id, a count
   // or a version is never inferred, but it may be the missing column, so it prevents the inference.
   const doubtful = uid === undefined ? /^id$/ : /^(?:id|version|cnt|count.*|.*_count)$/;
-  const others = names.flatMap((name, at) => (at === uid || at === seq || (OTHER_NAMES.test(name) && !doubtful.test(name)) ? [] : [at]));
+  const others = names.flatMap((name, at) =>
+    at === uid || at === seq || (OTHER_NAMES.test(name) && !doubtful.test(name)) ? [] : [at],
+  );
   const remaining = others.length === 1 ? others.find((at) => !OTHER_NAMES.test(names[at] ?? '')) : undefined;
   const found = { uid: uid ?? remaining, seq: seq ?? remaining };
   if (found.uid === undefined || found.seq === undefined || found.uid === found.seq) {
-    const rule = `name them ${kind} and seq, in the file or with AS in the query, or name each column with --columns, such as ${kind},-,seq; if this line is a title, remove it`;
+    const rule =
+      `name them ${kind} and seq, in the file or with AS in the query, ` +
+      `or name each column with --columns, such as ${kind},-,seq; if this line is a title, remove it`;
     const shown = header.slice(0, NAMES_SHOWN_MAX).map(show).join(', ');
     throw invalid(`${where}: which column is the ${kind}, and which the number? there are ${shown}: ${rule}`);
   }
-  const sqlNames = { uid: sqlNameOf(header[found.uid]) ?? DEFAULT_NAMES.uid, seq: sqlNameOf(header[found.seq]) ?? DEFAULT_NAMES.seq };
+  const sqlNames = {
+    uid: sqlNameOf(header[found.uid]) ?? DEFAULT_NAMES.uid,
+    seq: sqlNameOf(header[found.seq]) ?? DEFAULT_NAMES.seq,
+  };
   // In MyCat's table the number is the start of the last reserved range, not its end.
   const length = sqlNameOf(header[names.findIndex((name) => name.startsWith('increment'))]);
   if (length !== undefined) {
     const end = `${sqlNames.seq} + ${length}`;
-    throw invalid(`${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`);
+    throw invalid(
+      `${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`,
+    );
   }
   return { uid: found.uid, seq: found.seq, names: sqlNames, step: undefined, ...sizeOf(header) };
 }
@@ -98,7 +120,11 @@ export function columnsByName(header: readonly string[], where: string, kind: Co
  * The first row of data rules some columns out: text is no number, and an id that starts at 1 only numbers the rows.
  */
 export function requireNoRival(
-  { header, firstRow, columns }: { readonly header: readonly string[]; readonly firstRow: readonly string[]; readonly columns: Columns },
+  {
+    header,
+    firstRow,
+    columns,
+  }: { readonly header: readonly string[]; readonly firstRow: readonly string[]; readonly columns: Columns },
   where: string,
   kind: CounterKind,
 ): void {
@@ -107,14 +133,20 @@ export function requireNoRival(
   for (const at of names.keys()) {
     if (at === columns.uid || at === columns.seq) continue;
     const other = sampleAt(at);
-    const role = rivalsName(other, sampleAt(columns.uid), kind) ? 'uid' : rivalsNumber(other, sampleAt(columns.seq)) ? 'seq' : undefined;
+    const role = rivalsName(other, sampleAt(columns.uid), kind)
+      ? 'uid'
+      : rivalsNumber(other, sampleAt(columns.seq))
+        ? 'seq'
+        : undefined;
     if (role === undefined) continue;
     const listWith = (chosen: number): string => {
       const found = { ...columns, [role]: chosen };
       return names.map((_name, each) => (each === found.uid ? kind : each === found.seq ? 'seq' : '-')).join(',');
     };
     const choices = [columns[role], at].map((chosen) => `--columns=${listWith(chosen)} for ${show(header[chosen])}`);
-    throw invalid(`${where}: two columns may be the ${role === 'uid' ? kind : 'number'}: give ${choices.join(', or ')}`);
+    throw invalid(
+      `${where}: two columns may be the ${role === 'uid' ? kind : 'number'}: give ${choices.join(', or ')}`,
+    );
   }
 }
 
@@ -126,7 +158,8 @@ interface Sample {
 }
 
 function rivalsName({ at, name, value }: Sample, chosen: Sample, kind: CounterKind): boolean {
-  if (chosen.name === kind || SEQUENCE_NAMES.test(chosen.name) || (kind === 'uid' && !/^\d+$/.test(value))) return false;
+  if (chosen.name === kind || SEQUENCE_NAMES.test(chosen.name) || (kind === 'uid' && !/^\d+$/.test(value)))
+    return false;
   // As text, a `customer` may be a name, whereas a `customer_id` identifies.
   const isWeak = WEAK_NAMES.test(chosen.name) || (kind === 'key' && !/(?:id|no|key)$/.test(chosen.name));
   if (name === 'id') return !(isWeak ? /^[01]$/ : /^\d+$/).test(value);
@@ -165,7 +198,8 @@ export class SegmentRows {
   add({ end, step }: { readonly end: bigint; readonly step: string }, where: string): void {
     const length = /^\d{1,10}$/.test(step) ? BigInt(step) : 0n;
     const first = (this.#first ??= { end, step: length, where });
-    if (length < 2n || length !== first.step || end < length || (end - first.end) % length !== 0n) this.#firstMismatch ??= where;
+    if (length < 2n || length !== first.step || end < length || (end - first.end) % length !== 0n)
+      this.#firstMismatch ??= where;
     this.#count += 1;
   }
 

@@ -99,7 +99,10 @@ export class SourceCounters {
 }
 
 /** Throws INVALID_ARGUMENT, prefixed with `where`, if a value is invalid. */
-export function parsePair({ uid, seq, line }: { readonly uid: string; readonly seq: string; readonly line: number }, where: string): Pair {
+export function parsePair(
+  { uid, seq, line }: { readonly uid: string; readonly seq: string; readonly line: number },
+  where: string,
+): Pair {
   return {
     uid: parseInteger(uid, UID_MAX, `${where}: a uid must be a whole number in [0, 2^64)`),
     seq: parseNumber(seq, where),
@@ -108,7 +111,10 @@ export function parsePair({ uid, seq, line }: { readonly uid: string; readonly s
 }
 
 /** Throws INVALID_ARGUMENT, prefixed with `where`, if a value is invalid. The key is taken exactly as it is. */
-export function parseKeyPair({ key, seq, line }: { readonly key: string; readonly seq: string; readonly line: number }, where: string): Pair {
+export function parseKeyPair(
+  { key, seq, line }: { readonly key: string; readonly seq: string; readonly line: number },
+  where: string,
+): Pair {
   return { key: parseSourceKey(key, where), seq: parseNumber(seq, where), line };
 }
 
@@ -137,7 +143,8 @@ export function quotedOrPlaceholder(text: string): string {
 
 /** A 32-bit hash (the MurmurHash3 finalizer). It spreads both consecutive and evenly spaced uids. */
 function hashOf(name: bigint | string): number {
-  let hash = typeof name === 'string' ? fnv1a(name) : Number(name & 0xffff_ffffn) ^ Math.imul(Number(name >> 32n), 0x9e37_79b1);
+  let hash =
+    typeof name === 'string' ? fnv1a(name) : Number(name & 0xffff_ffffn) ^ Math.imul(Number(name >> 32n), 0x9e37_79b1);
   hash = Math.imul(hash ^ (hash >>> 16), 0x85eb_ca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2_ae35);
   return (hash ^ (hash >>> 16)) >>> 0;
@@ -167,7 +174,8 @@ function parseInteger(text: string, max: bigint, rule: string): bigint {
  * `undefined` for other text and for ambiguous values: 1,234 may be a fraction, and 1.2E+03 may be rounded.
  */
 function digitsOf(text: string): string | undefined {
-  if (/^\d{1,3}(?:([ \u00a0\u202f'’_])\d{3}(?:\1\d{3})*|([,.])\d{3}(?:\2\d{3})+)$/.test(text)) return text.replaceAll(/\D/g, '');
+  if (/^\d{1,3}(?:([ \u00a0\u202f'’_])\d{3}(?:\1\d{3})*|([,.])\d{3}(?:\2\d{3})+)$/.test(text))
+    return text.replaceAll(/\D/g, '');
   const [, first, decimals = '', exponent] = EXPONENT.exec(text) ?? [];
   if (first === undefined) return /^\d{1,3}[,.]000$/.test(text) ? undefined : /^(\d+)[,.]0+$/.exec(text)?.[1];
   const units = Number(exponent);
@@ -176,7 +184,8 @@ function digitsOf(text: string): string | undefined {
 
 function causeOf(text: string): string | undefined {
   if (/^\d{1,3}[,.]\d{3}$/.test(text)) return 'are these thousands, or a fraction? write it without the separator';
-  if (EXPONENT.test(text)) return 'a spreadsheet has rounded it; format the column as whole numbers and save the file again';
+  if (EXPONENT.test(text))
+    return 'a spreadsheet has rounded it; format the column as whole numbers and save the file again';
   if (NULL.test(text)) return 'the query returned NULL, for example for a name that it maps to no uid';
   if (/^[-+]{3,}$/.test(text)) return 'this is a table border; use psql --csv or mysql -B for machine-readable output';
   return undefined;

@@ -10,7 +10,9 @@ const DAMAGES: readonly (readonly [pattern: RegExp, why: string])[] = [
   [/^-?\d+[.,]0+$|^\d{1,3}(?:[,' \u00a0\u202f]\d{3})+$/, 'looks like a number that was reformatted'],
   [
     new RegExp(
-      `^(?:\\d\\d?-${MONTH}(?:-\\d+)?|${MONTH}-\\d\\d|\\d\\d?([/.])\\d\\d?\\1\\d{4}|\\d\\d?/\\d\\d?/\\d\\d|\\d{4}/[1-9]/\\d\\d?|\\d\\d?月\\d\\d?日)$`,
+      `^(?:\\d\\d?-${MONTH}(?:-\\d+)?|` +
+        `${MONTH}-\\d\\d|\\d\\d?([/.])\\d\\d?\\1\\d{4}|\\d\\d?/\\d\\d?/\\d\\d|` +
+        `\\d{4}/[1-9]/\\d\\d?|\\d\\d?月\\d\\d?日)$`,
     ),
     'looks like text that a spreadsheet has made a date',
   ],
@@ -25,12 +27,19 @@ const DAMAGES: readonly (readonly [pattern: RegExp, why: string])[] = [
     new RegExp(`[ÂÃÄÅÎÏÐÑØÙ]${CONTINUATION}|[à-ï]${CONTINUATION}{2}|ð${CONTINUATION}{3}|√[©®§°∂º±ü]`),
     'looks like UTF-8 that was read in another encoding',
   ],
-  [/^[\u200b\u200e\u200f\u202a-\u202e]|[\u200b\u200e\u200f\u202a-\u202e]$/, 'begins or ends with an invisible character'],
+  [
+    /^[\u200b\u200e\u200f\u202a-\u202e]|[\u200b\u200e\u200f\u202a-\u202e]$/,
+    'begins or ends with an invisible character',
+  ],
   [/(?:\.\.\.|…)$/, 'looks shortened'],
 ];
 
 /** Damage that one key can show by chance. It stops an import only if all keys that it could affect show it. */
-const COLUMN_DAMAGES: readonly { readonly affects: RegExp; readonly shows: (key: string) => boolean; readonly why: string }[] = [
+const COLUMN_DAMAGES: readonly {
+  readonly affects: RegExp;
+  readonly shows: (key: string) => boolean;
+  readonly why: string;
+}[] = [
   {
     affects: /^[1-9]\d{15,}$/,
     // A spreadsheet keeps 15 digits, and JavaScript prints up to 17.
@@ -59,7 +68,8 @@ export class DamagedKeys {
   check(key: string, where: string): void {
     for (const [pattern, why] of DAMAGES) if (pattern.test(key)) this.report({ key, where }, why);
     for (const [at, { affects, shows }] of COLUMN_DAMAGES.entries())
-      if (this.#suspects[at] !== false && affects.test(key)) this.#suspects[at] = shows(key) && (this.#suspects[at] ?? { key, where });
+      if (this.#suspects[at] !== false && affects.test(key))
+        this.#suspects[at] = shows(key) && (this.#suspects[at] ?? { key, where });
   }
 
   /** Call after the last row. Throws INVALID_ARGUMENT if the whole column looks damaged. */
@@ -75,7 +85,10 @@ export class DamagedKeys {
     if (this.#reported.has(why)) return;
     const finding = `${where}: the key ${show(key)} ${why}`;
     if (this.#onAccepted === undefined)
-      throw new SeqError('INVALID_ARGUMENT', `${finding}: export it again as plain UTF-8 text, or add --verbatim-keys if the key is right`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `${finding}: export it again as plain UTF-8 text, or add --verbatim-keys if the key is right`,
+      );
     this.#reported.add(why);
     this.#onAccepted(finding);
   }

@@ -39,7 +39,11 @@ export type ImportSource =
   /** Reads these files. '-' is standard input. */
   | { readonly type: 'files'; readonly files: readonly string[]; readonly columns: readonly string[] | undefined }
   /** Reads the output of shell commands. They are run a second time for the comparison. */
-  | { readonly type: 'commands'; readonly commands: readonly string[]; readonly columns: readonly string[] | undefined };
+  | {
+      readonly type: 'commands';
+      readonly commands: readonly string[];
+      readonly columns: readonly string[] | undefined;
+    };
 
 export interface ImportArgs extends ConnectionArgs {
   readonly source: ImportSource;
@@ -63,7 +67,8 @@ export interface ImportArgs extends ConnectionArgs {
 export async function importCounters(args: ImportArgs, voices: Streams): Promise<number> {
   const { source, mode, margin } = args;
   const kind = args.keys === undefined ? 'uid' : 'key';
-  const consequence = `this advances the counters of all ${kind}s in ${nameOf(args)}, forward only: it cannot be undone`;
+  const subject = `all ${kind}s in ${nameOf(args)}`;
+  const consequence = `this advances the counters of ${subject}, forward only: it cannot be undone`;
   const ask = () => confirm({ consequence, word: `import`, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
   // The question follows the forecast, unless nobody could answer it then.
   const asksFirst = !voices.terminal.isInteractive || (source.type === 'files' && source.files.includes('-'));
@@ -71,7 +76,9 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
   await using client = await connect(args);
   const state = new ImportState(kind, (warning) => voices.output.talk(`warning: ${warning}`));
   const showProgress = () =>
-    voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress)) : undefined;
+    voices.terminal.isWatched
+      ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress))
+      : undefined;
   let stop = showProgress();
   try {
     const tables = await tablesOf(args, state);
@@ -84,21 +91,29 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
       stop = showProgress();
       state.begin('advanced');
       await recordImport({ client, surveys }, args, voices);
-      await inBatches(state, 'advanced', async (counter) => state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)));
+      await inBatches(state, 'advanced', async (counter) =>
+        state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)),
+      );
       // The source may have issued more numbers in the meantime.
       if (source.type !== 'files') await readAll(tables, state);
     }
-    if (mode !== 'dry-run') await inBatches(state, 'compared', async (counter) => state.compared(counter, await currentOf(client, counter, tables)));
+    if (mode !== 'dry-run')
+      await inBatches(state, 'compared', async (counter) =>
+        state.compared(counter, await currentOf(client, counter, tables)),
+      );
   } catch (error) {
     throw SeqError.is(error) && state.hasAdvanced
-      ? error.with({ message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)` })
+      ? error.with({
+          message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)`,
+        })
       : error;
   } finally {
     stop?.();
     // A restore estimates its bump from allocation rates, which do not include imports.
     if (state.hasAdvanced)
       voices.output.talk(
-        "no snapshot covers this import, so a restore with --bump auto could repeat its numbers: run 'seqctl snapshot save FILE' now",
+        'no snapshot covers this import, so a restore with --bump auto could repeat its numbers: ' +
+          "run 'seqctl snapshot save FILE' now",
       );
   }
   const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
@@ -107,7 +122,11 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
 }
 
 /** Says how far a crash could lift other counters after the import, and returns the surveys that show it. */
-async function forecast(counters: SourceCounters, args: ImportArgs, { output }: Streams): Promise<(SetSurvey | SeqError)[]> {
+async function forecast(
+  counters: SourceCounters,
+  args: ImportArgs,
+  { output }: Streams,
+): Promise<(SetSurvey | SeqError)[]> {
   const surveys = await surveyImport({ counters, margin: args.margin }, args);
   for (const line of forecastOf(surveys, counters.highest + args.margin)) output.talk(line);
   return surveys;
@@ -184,11 +203,15 @@ class ImportState {
     if (this.#leastAhead === undefined || ahead < this.#leastAhead) this.#leastAhead = ahead;
     if (ahead >= 0n) return;
     this.#behindCount += 1;
-    if (this.#behind.length < EXAMPLES_MAX) this.#behind.push({ ...(key === undefined ? { uid } : { key }), source, current });
+    if (this.#behind.length < EXAMPLES_MAX)
+      this.#behind.push({ ...(key === undefined ? { uid } : { key }), source, current });
   }
 
   get progress(): string {
-    return `${(this.#step === 'read' ? this.counters.size : this.#doneCount).toLocaleString('en-US')} ${this.#kind}s ${this.#step}`;
+    return (
+      `${(this.#step === 'read' ? this.counters.size : this.#doneCount).toLocaleString('en-US')} ` +
+      `${this.#kind}s ${this.#step}`
+    );
   }
 
   get ignoredKeys() {
@@ -221,7 +244,9 @@ async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> 
     const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.js'));
     const { redis } = source;
     const read = () => redisPairs({ ...redis, hasKeys: keys !== undefined, onIgnored: (key) => state.ignored(key) });
-    return [{ name: nameOf(args), read, whereOf: ({ uid, key }) => `redis key ${show(`${redis.prefix}${key ?? uid}`)}` }];
+    return [
+      { name: nameOf(args), read, whereOf: ({ uid, key }) => `redis key ${show(`${redis.prefix}${key ?? uid}`)}` },
+    ];
   }
   const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.js'));
   const texts =
@@ -231,7 +256,9 @@ async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> 
           chunks: () => readCommandOutput(command),
         }))
       : source.files.map((file) =>
-          file === '-' ? { name: 'standard input', chunks: () => process.stdin } : { name: file, chunks: () => readFileChunks(file) },
+          file === '-'
+            ? { name: 'standard input', chunks: () => process.stdin }
+            : { name: file, chunks: () => readFileChunks(file) },
         );
   return texts.map(({ name, chunks }) => ({
     name,
@@ -255,7 +282,11 @@ async function optionalPackage<Loaded>(name: string, load: () => Promise<Loaded>
     return await load();
   } catch (cause) {
     if (!hasCode(cause, 'ERR_MODULE_NOT_FOUND') || !messageOf(cause).includes(name)) throw cause;
-    throw new SeqError('INVALID_ARGUMENT', `this import needs the package ${name}, which is not installed: npm install ${name}`, { cause });
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `this import needs the package ${name}, which is not installed: npm install ${name}`,
+      { cause },
+    );
   }
 }
 
@@ -306,7 +337,11 @@ async function check(
   const { seq } = counter;
   const to = seq + margin;
   const where = whereOf(counter, tables);
-  if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `${where}: ${showCounter(counter)}: ${seq} and a margin of ${margin} exceed ${SEQ_MAX}`);
+  if (to > SEQ_MAX)
+    throw new SeqError(
+      'OUT_OF_RANGE',
+      `${where}: ${showCounter(counter)}: ${seq} and a margin of ${margin} exceed ${SEQ_MAX}`,
+    );
   const current = await currentOf(client, counter, tables);
   if (to - current <= TOTAL_ADVANCE_MAX) return;
   const rule = `an import advances by at most ${TOTAL_ADVANCE_MAX}, got ${to}: is it a counter?`;
@@ -317,7 +352,9 @@ async function currentOf(client: SeqClient, counter: SourceCounter, tables: read
   try {
     return (await counterOf(client, counter).current()).seq;
   } catch (error) {
-    throw SeqError.is(error, 'INVALID_ARGUMENT') ? error.with({ message: `${whereOf(counter, tables)}: ${error.message}` }) : error;
+    throw SeqError.is(error, 'INVALID_ARGUMENT')
+      ? error.with({ message: `${whereOf(counter, tables)}: ${error.message}` })
+      : error;
   }
 }
 
@@ -332,8 +369,10 @@ function showCounter({ uid, key }: CounterName): string {
 
 /** Describes the source for messages. */
 function nameOf({ source, keys }: ImportArgs): string {
-  if (source.type === 'redis') return `${redisName(source.redis)}, keys ${source.redis.prefix}${keys === undefined ? 'UID' : 'KEY'}`;
-  if (source.type === 'commands') return source.commands.length === 1 ? 'the command' : `${source.commands.length} commands`;
+  if (source.type === 'redis')
+    return `${redisName(source.redis)}, keys ${source.redis.prefix}${keys === undefined ? 'UID' : 'KEY'}`;
+  if (source.type === 'commands')
+    return source.commands.length === 1 ? 'the command' : `${source.commands.length} commands`;
   return source.files.map((file) => (file === '-' ? 'standard input' : file)).join(', ');
 }
 
@@ -341,7 +380,10 @@ function nameOf({ source, keys }: ImportArgs): string {
 async function advanceTo(counter: Counter, to: bigint): Promise<bigint> {
   let { seq: current } = await counter.current();
   while (current < to)
-    current = to - current > SKIP_MAX ? await counter.advance(min(to, current + ADVANCE_MAX)) : await skipNumbers(counter, to - current);
+    current =
+      to - current > SKIP_MAX
+        ? await counter.advance(min(to, current + ADVANCE_MAX))
+        : await skipNumbers(counter, to - current);
   return current;
 }
 
@@ -355,8 +397,22 @@ function min(one: bigint, other: bigint): bigint {
   return one < other ? one : other;
 }
 
-function summaryText(body: ReturnType<ImportState['result']> & { readonly source: string; readonly mode: ImportArgs['mode'] }): string {
-  const { source, mode, uidCount, keyCount, keyExample, ignoredCount, ignoredExample, behindCount, behind, leastAhead, highest } = body;
+function summaryText(
+  body: ReturnType<ImportState['result']> & { readonly source: string; readonly mode: ImportArgs['mode'] },
+): string {
+  const {
+    source,
+    mode,
+    uidCount,
+    keyCount,
+    keyExample,
+    ignoredCount,
+    ignoredExample,
+    behindCount,
+    behind,
+    leastAhead,
+    highest,
+  } = body;
   const read =
     keyCount === 0
       ? `${uidCount.toLocaleString('en-US')} uids of ${source}`
@@ -368,10 +424,19 @@ function summaryText(body: ReturnType<ImportState['result']> & { readonly source
   const [rows, merged] = [body.rowCount, body.mergedCount].map((count) => count.toLocaleString('en-US'));
   lines.push(`${rows} rows were read, and ${merged} merged into an earlier row of the same ${kind}`);
   if (ignoredCount > 0)
-    lines.push(`${ignoredCount} keys are not ${keyCount === 0 ? 'uid ' : ''}counters and were skipped, such as ${show(ignoredExample)}`);
+    lines.push(
+      `${ignoredCount} keys are not ${keyCount === 0 ? 'uid ' : ''}counters and were skipped, ` +
+        `such as ${show(ignoredExample)}`,
+    );
   if (mode === 'dry-run') lines.push('nothing was changed');
-  else if (behindCount === 0) lines.push(`NO OVERLAP: every counter is at or above its number in the source, by ${leastAhead ?? 0n} at least`);
-  else lines.push(`OVERLAP: ${behindCount.toLocaleString('en-US')} counters are below the source; stop its writers, and run the import again`);
-  for (const each of behind) lines.push(`  ${showCounter(each)}: ${each.source} in the source, ${each.current} in seqsvr`);
+  else if (behindCount === 0)
+    lines.push(`NO OVERLAP: every counter is at or above its number in the source, by ${leastAhead ?? 0n} at least`);
+  else
+    lines.push(
+      `OVERLAP: ${behindCount.toLocaleString('en-US')} counters are below the source; ` +
+        'stop its writers, and run the import again',
+    );
+  for (const each of behind)
+    lines.push(`  ${showCounter(each)}: ${each.source} in the source, ${each.current} in seqsvr`);
   return `${lines.join('\n')}\n`;
 }

@@ -23,7 +23,10 @@ const OTHER_FORMATS: readonly { readonly prefix: string; readonly marker?: strin
     description: 'compressed: unpack it, or let --command do so',
   })),
   { prefix: '<', description: 'HTML or XML, whatever its name: save the table as CSV' },
-  ...['{', '['].map((prefix) => ({ prefix, description: "JSON: let jq print it as CSV, such as jq -r '.[] | [.uid, .seq] | @csv'" })),
+  ...['{', '['].map((prefix) => ({
+    prefix,
+    description: "JSON: let jq print it as CSV, such as jq -r '.[] | [.uid, .seq] | @csv'",
+  })),
 ];
 
 /** Shells that may know `pipefail`, best first. Debian's sh does not, and these options make bash behave like it. */
@@ -40,9 +43,13 @@ export async function* readFileChunks(file: string): AsyncGenerator<Uint8Array> 
   try {
     yield* createReadStream(file) as AsyncIterable<Uint8Array>;
   } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', hasCode(cause, 'ENOENT') ? `there is no file ${file}` : `${file} cannot be read: ${messageOf(cause)}`, {
-      cause,
-    });
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      hasCode(cause, 'ENOENT') ? `there is no file ${file}` : `${file} cannot be read: ${messageOf(cause)}`,
+      {
+        cause,
+      },
+    );
   }
 }
 
@@ -60,7 +67,8 @@ export async function* readCommandOutput(command: string): AsyncGenerator<Uint8A
     stderr = stderr.slice(-STDERR_KEPT_CHARS) + text;
     databaseError ??= DATABASE_ERROR.exec(stderr)?.[0];
   });
-  const failure = (how: string): SeqError => new SeqError('INVALID_ARGUMENT', `the command ${how}, so counters may be missing: ${show(command)}`);
+  const failure = (how: string): SeqError =>
+    new SeqError('INVALID_ARGUMENT', `the command ${how}, so counters may be missing: ${show(command)}`);
   try {
     yield* child.stdout as AsyncIterable<Uint8Array>;
     const [code, signal] = await exited;
@@ -80,10 +88,14 @@ function spawnShell(command: string): ChildProcessByStdio<null, Readable, Readab
   const stdio: ['ignore', 'pipe', 'pipe'] = ['ignore', 'pipe', 'pipe'];
   for (const [shell, ...options] of SHELLS) {
     const args = [...options, '-e', '-o', 'pipefail', '-c'];
-    if (spawnSync(shell, [...args, ':'], { stdio: 'ignore' }).status === 0) return spawn(shell, [...args, command], { stdio });
+    if (spawnSync(shell, [...args, ':'], { stdio: 'ignore' }).status === 0)
+      return spawn(shell, [...args, command], { stdio });
   }
   if (!command.includes('|')) return spawn(command, { shell: true, stdio });
-  throw new SeqError('INVALID_ARGUMENT', 'no shell here reports a failure inside a pipeline: install bash, or save the rows and use --file');
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    'no shell here reports a failure inside a pipeline: install bash, or save the rows and use --file',
+  );
 }
 
 /** Decodes a file or pipe into text chunks with '\n' line endings. Throws INVALID_ARGUMENT for OTHER_FORMATS. */
@@ -91,7 +103,10 @@ export function decodeInput(chunks: AsyncIterable<Uint8Array | string>, name: st
   return limitLines(decodeChunks(rejectOtherFormats(chunks, name)), name);
 }
 
-async function* rejectOtherFormats(chunks: AsyncIterable<Uint8Array | string>, name: string): AsyncGenerator<Uint8Array> {
+async function* rejectOtherFormats(
+  chunks: AsyncIterable<Uint8Array | string>,
+  name: string,
+): AsyncGenerator<Uint8Array> {
   let first: Buffer | undefined = Buffer.alloc(0);
   for await (const chunk of chunks) {
     const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;

@@ -39,9 +39,17 @@ export function parseRedis(flags: RedisFlags): RedisOptions {
   const url = /^rediss?:\/\//i.test(flags.redis) ? parseUrl(flags.redis) : undefined;
   const { host, port } = splitAddress(url === undefined ? flags.redis : `${url.hostname}:${url.port || PORT_DEFAULT}`);
   const inFlag = parseInteger('--redis-db', flags['redis-db']);
-  const inUrl = url === undefined || url.pathname.length < 2 ? inFlag : parseInteger('the database in the URL of --redis', url.pathname.slice(1));
-  if (inFlag !== 0 && inFlag !== inUrl) throw invalid(`--redis-db is ${inFlag}, but the URL of --redis selects ${inUrl}`);
-  const files = { ca: readTlsFile(flags['redis-ca']), cert: readTlsFile(flags['redis-cert']), key: readTlsFile(flags['redis-key']) };
+  const inUrl =
+    url === undefined || url.pathname.length < 2
+      ? inFlag
+      : parseInteger('the database in the URL of --redis', url.pathname.slice(1));
+  if (inFlag !== 0 && inFlag !== inUrl)
+    throw invalid(`--redis-db is ${inFlag}, but the URL of --redis selects ${inUrl}`);
+  const files = {
+    ca: readTlsFile(flags['redis-ca']),
+    cert: readTlsFile(flags['redis-cert']),
+    key: readTlsFile(flags['redis-key']),
+  };
   const hasFiles = Object.values(files).some((file) => file !== undefined);
   if (hasFiles && url?.protocol === 'redis:')
     throw invalid('--redis-ca, --redis-cert and --redis-key are for TLS: use rediss:// instead of redis://');
@@ -66,13 +74,15 @@ export function redisName({ host, port }: RedisAddress): string {
 
 function parseUrl(text: string): URL {
   // The error from `new URL()` would contain the password.
-  if (!URL.canParse(text)) throw invalid('--redis is host:port, or a URL such as rediss://USER@HOST:PORT, and this is neither');
+  if (!URL.canParse(text))
+    throw invalid('--redis is host:port, or a URL such as rediss://USER@HOST:PORT, and this is neither');
   return new URL(text);
 }
 
 function readTlsFile(file: string | undefined): string | undefined {
   const text = file === undefined ? undefined : readTextFile(file, 'TLS file');
-  if (text?.includes('-----BEGIN ') === false) throw invalid(`the TLS file '${file}' has no certificate or key in PEM format`);
+  if (text?.includes('-----BEGIN ') === false)
+    throw invalid(`the TLS file '${file}' has no certificate or key in PEM format`);
   return text;
 }
 

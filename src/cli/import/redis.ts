@@ -19,8 +19,14 @@ const GET_COUNT = 32;
 /** Names of locks, which hold a token or a time and never a counter. */
 const LOCK_NAME = /(?:^|[^\p{L}\p{N}])(?:lock|locked|mutex|lease)$/iu;
 /** A number that INCR does not write: padded, quoted or decimal, in JSON, serialised by PHP or Java, or binary. */
-const ENCODED_NUMBER =
-  /^[\s"'[]*[+-]?\d[\d.,]*(?:e\+?\d+|L)?[\s"'\]]*$|"(?:seq|val|value|count|counter|(?:max|last|cur)\w*)" *: *"?\d|^(?:[id]:|s:\d+:")\d+"?;|java\.(?:lang\.(?:Long|Integer)|util\.concurrent\.atomic)|^(?=.*[^\P{Cc}\s]).{1,9}$/isu;
+const ENCODED_NUMBER = new RegExp(
+  String.raw`^[\s"'[]*[+-]?\d[\d.,]*(?:e\+?\d+|L)?[\s"'\]]*$` +
+    String.raw`|"(?:seq|val|value|count|counter|(?:max|last|cur)\w*)" *: *"?\d` +
+    String.raw`|^(?:[id]:|s:\d+:")\d+"?;` +
+    String.raw`|java\.(?:lang\.(?:Long|Integer)|util\.concurrent\.atomic)` +
+    String.raw`|^(?=.*[^\P{Cc}\s]).{1,9}$`,
+  'isu',
+);
 
 /** Stands for a value that GET cannot read, such as a list or a hash. */
 const NOT_A_STRING = Symbol('no string');
@@ -78,8 +84,10 @@ class Connection {
   }
 
   failure(error: unknown): SeqError {
-    const isRefusal = error instanceof ReplyError && !/^(?:LOADING|CLUSTERDOWN|MOVED|ASK|TRYAGAIN|MASTERDOWN)\b/.test(messageOf(error));
-    if (isRefusal) return new SeqError('INVALID_ARGUMENT', `${this.name} answered ${show(messageOf(error))}`, { cause: error });
+    const isRefusal =
+      error instanceof ReplyError && !/^(?:LOADING|CLUSTERDOWN|MOVED|ASK|TRYAGAIN|MASTERDOWN)\b/.test(messageOf(error));
+    if (isRefusal)
+      return new SeqError('INVALID_ARGUMENT', `${this.name} answered ${show(messageOf(error))}`, { cause: error });
     return unavailable(`${this.name}: ${messageOf(error)}`, error);
   }
 
@@ -141,15 +149,18 @@ async function modeOf(connection: Connection): Promise<'standalone' | 'cluster'>
       if (error instanceof ReplyError) return undefined;
       throw error;
     });
-    if (Array.isArray(hello)) return { mode: String(hello[hello.indexOf('mode') + 1]), role: String(hello[hello.indexOf('role') + 1]) };
+    if (Array.isArray(hello))
+      return { mode: String(hello[hello.indexOf('mode') + 1]), role: String(hello[hello.indexOf('role') + 1]) };
     const info = await redis.info();
     return { mode: /^redis_mode:(\w+)/m.exec(info)?.[1], role: /^role:(\w+)/m.exec(info)?.[1] };
   });
-  if (server.mode === 'sentinel') throw invalid(`${connection.name} is a Sentinel: give the address of the master that it watches`);
+  if (server.mode === 'sentinel')
+    throw invalid(`${connection.name} is a Sentinel: give the address of the master that it watches`);
   if (server.mode === 'cluster') return 'cluster';
   if (server.role === 'replica' || server.role === 'slave') {
     const info = await connection.send((redis) => redis.info('replication'));
-    if (!/^master_link_status:up/m.test(info)) throw unavailable(`${connection.name} is a replica that has lost its master: its data may be stale`);
+    if (!/^master_link_status:up/m.test(info))
+      throw unavailable(`${connection.name} is a replica that has lost its master: its data may be stale`);
   }
   return 'standalone';
 }
@@ -184,11 +195,16 @@ async function mastersOf(source: RedisSource): Promise<RedisAddress[]> {
   cluster.on('error', () => undefined);
   try {
     await cluster.connect();
-    const masters = cluster.nodes('master').map(({ options }) => ({ host: options.host ?? source.host, port: options.port ?? source.port }));
+    const masters = cluster
+      .nodes('master')
+      .map(({ options }) => ({ host: options.host ?? source.host, port: options.port ?? source.port }));
     // A node that has never contacted another node does not know its own address.
     return masters.length === 0 ? [source] : masters;
   } catch (error) {
-    throw unavailable(`${redisName(source)}, a Redis Cluster, did not list its nodes: ${messageOf(cause ?? error)}`, error);
+    throw unavailable(
+      `${redisName(source)}, a Redis Cluster, did not list its nodes: ${messageOf(cause ?? error)}`,
+      error,
+    );
   } finally {
     cluster.disconnect();
   }
@@ -207,13 +223,16 @@ async function slotsOf(masters: readonly Connection[]): Promise<string> {
     const [first = 0, last = first] = range.split('-').map(Number);
     return sum + last - first + 1;
   }, 0);
-  if (count !== CLUSTER_SLOTS) throw unavailable(`only ${count} of the ${CLUSTER_SLOTS} slots of the Redis Cluster have a master that answers`);
+  if (count !== CLUSTER_SLOTS)
+    throw unavailable(`only ${count} of the ${CLUSTER_SLOTS} slots of the Redis Cluster have a master that answers`);
   return ranges.join(' ');
 }
 
 async function* scanServer(connection: Connection, source: RedisSource): AsyncGenerator<Pair> {
   const pattern = `${escaped(source.prefix)}*`;
-  const except = source.except.map((glob) => new RegExp(`^${glob.replaceAll(/[$()+.?[\\\]^{|}]/g, '\\$&').replaceAll('*', '.*')}$`, 's'));
+  const except = source.except.map(
+    (glob) => new RegExp(`^${glob.replaceAll(/[$()+.?[\\\]^{|}]/g, '\\$&').replaceAll('*', '.*')}$`, 's'),
+  );
   let cursor = '0';
   do {
     const [next, keys] = await connection.send((redis) => redis.scan(cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT));
@@ -246,13 +265,17 @@ async function valuesOf(connection: Connection, keys: readonly string[]): Promis
     const commands = mayGetRange
       ? keys.map((key) => ['getrangeBuffer', key, 0, VALUE_BYTES_MAX - 1])
       : keys.slice(values.length, values.length + GET_COUNT).map((key) => ['getBuffer', key]);
-    const replies = (await connection.send((redis) => redis.pipeline(commands).exec())) ?? [[new Error('no answer'), null]];
+    const replies = (await connection.send((redis) => redis.pipeline(commands).exec())) ?? [
+      [new Error('no answer'), null],
+    ];
     const failure = replies.find(([error]) => error !== null && !messageOf(error).startsWith('WRONGTYPE'))?.[0];
     if (failure instanceof ReplyError && mayGetRange) connection.mayGetRange = false;
     else if (failure !== undefined) throw connection.failure(failure);
     else
       for (const [error, value] of replies)
-        values.push(error !== null ? NOT_A_STRING : Buffer.isBuffer(value) ? value.toString('utf8', 0, VALUE_BYTES_MAX) : '');
+        values.push(
+          error !== null ? NOT_A_STRING : Buffer.isBuffer(value) ? value.toString('utf8', 0, VALUE_BYTES_MAX) : '',
+        );
   }
   return values;
 }
@@ -270,7 +293,10 @@ function pairOf(key: string, value: Value, { prefix, hasKeys = false }: RedisSou
   const where = `redis key ${show(key)}`;
   // Redis does not find a name that is not UTF-8, because it was decoded. That must not pass for a deletion.
   if (value === '' && hasKeys && name.includes('\ufffd')) parseSourceKey(name, where);
-  if (hasKeys) return value !== NOT_A_STRING && /^-?\d+$/.test(value) ? parseKeyPair({ key: name, seq: value, line: 0 }, where) : undefined;
+  if (hasKeys)
+    return value !== NOT_A_STRING && /^-?\d+$/.test(value)
+      ? parseKeyPair({ key: name, seq: value, line: 0 }, where)
+      : undefined;
   const uid = uidIn(name);
   if (uid === undefined || value === '') return undefined;
   if (value === NOT_A_STRING) throw invalid(`${where} holds a list, a hash or another type instead of a number`);
@@ -286,22 +312,29 @@ async function requireNoCounter(
   const name = key.slice(prefix.length);
   const refusal = (what: string, otherwise: string): SeqError =>
     invalid(
-      `redis key ${show(key)} ${what}: if it is not a counter, skip it with --except ${quotedOrPlaceholder(name)}, where * matches any text; ${otherwise}`,
+      `redis key ${show(key)} ${what}: if it is not a counter, ` +
+        `skip it with --except ${quotedOrPlaceholder(name)}, where * matches any text; ${otherwise}`,
     );
   if (LOCK_NAME.test(name)) return;
   const exportIt = 'otherwise export it as CSV, and import that too';
   if (value !== NOT_A_STRING) {
     if (!ENCODED_NUMBER.test(value)) return;
     if (hasKeys) throw refusal(`holds ${show(value)}, which may be a number in another format`, exportIt);
-    throw refusal(`holds the number ${show(value)}, and ${show(name)} is not a uid`, 'otherwise correct --prefix, or add --keys to import text');
+    throw refusal(
+      `holds the number ${show(value)}, and ${show(name)} is not a uid`,
+      'otherwise correct --prefix, or add --keys to import text',
+    );
   }
   const type = await connection
     .send((redis) => redis.type(key))
     .catch((error: unknown) => {
-      throw SeqError.is(error, 'INVALID_ARGUMENT') ? refusal('may be a hash of counters', 'with +type, the import can tell') : error;
+      throw SeqError.is(error, 'INVALID_ARGUMENT')
+        ? refusal('may be a hash of counters', 'with +type, the import can tell')
+        : error;
     });
   // HINCRBY and ZINCRBY count too, and so may the types of modules.
-  if (!['none', 'list', 'set', 'stream'].includes(type)) throw refusal(`is of type ${show(type)}, which can hold counters`, exportIt);
+  if (!['none', 'list', 'set', 'stream'].includes(type))
+    throw refusal(`is of type ${show(type)}, which can hold counters`, exportIt);
 }
 
 /** Also accepts a uid in braces, which is a Redis Cluster hash tag. */
@@ -315,7 +348,9 @@ function escaped(prefix: string): string {
 }
 
 function migrationError(): SeqError {
-  return unavailable('slots of the Redis Cluster are moving between its nodes, and a key may be missed: try again when they have moved');
+  return unavailable(
+    'slots of the Redis Cluster are moving between its nodes, and a key may be missed: try again when they have moved',
+  );
 }
 
 function unavailable(message: string, cause?: unknown): SeqError {

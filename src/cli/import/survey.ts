@@ -58,11 +58,19 @@ export function surveyImport(job: ImportJob, args: ConnectionArgs): Promise<(Set
     const surveySet = async (endpoints: readonly string[]): Promise<SetSurvey> => {
       const { table, level } = await fetchSetReport(finderAt(endpoints));
       const tops = topsOf(job, { table, level });
-      return { endpoints, table, level, tops, lifts: sharedLiftsOf({ table, level, tops }, await fetchSections(finderAt(endpoints))) };
+      return {
+        endpoints,
+        table,
+        level,
+        tops,
+        lifts: sharedLiftsOf({ table, level, tops }, await fetchSections(finderAt(endpoints))),
+      };
     };
     const { map, firstUid } = await fetchSetReport(finderAt(args.endpoints));
     const surveys = [await surveySet(args.endpoints).catch(asValue)];
-    for (const set of map.sets) if (set.firstUid !== firstUid && isAffected(job, set, map)) surveys.push(await surveySet(set.seeds).catch(asValue));
+    for (const set of map.sets)
+      if (set.firstUid !== firstUid && isAffected(job, set, map))
+        surveys.push(await surveySet(set.seeds).catch(asValue));
     return surveys;
   }).catch((error: unknown) => [asValue(error)]);
 }
@@ -75,13 +83,18 @@ export function forecastOf(surveys: readonly (Pick<SetSurvey, 'lifts'> | SeqErro
   const error = surveys.find((survey) => survey instanceof SeqError);
   const lifts = surveys.flatMap((survey) => (survey instanceof SeqError ? [{ from: 0n, to: highest }] : survey.lifts));
   const most = lifts.reduce((found, { to }) => (to > found ? to : found), 0n);
-  const where = error === undefined ? `in ${lifts.length} of the sections` : `at worst (the stores could not be asked: ${error.message})`;
+  const where =
+    error === undefined
+      ? `in ${lifts.length} of the sections`
+      : `at worst (the stores could not be asked: ${error.message})`;
   const crossed = LIMITS.filter(({ value }) => lifts.some(({ from, to }) => from < value && to >= value));
   return [
     lifts.length === 0
       ? 'after this import, a crash lifts no other counter further than it would now'
       : `after this import, a crash could lift other counters to about ${most}, ${where}`,
-    ...crossed.map(({ name }) => `warning: a crash could then lift other counters past ${name}, and counters never go back`),
+    ...crossed.map(
+      ({ name }) => `warning: a crash could then lift other counters past ${name}, and counters never go back`,
+    ),
   ];
 }
 
@@ -91,7 +104,11 @@ export function topsOf({ counters, margin }: ImportJob, set: Pick<SetSurvey, 'ta
   for (const counter of counters) {
     const location = locationOf(counter, set.table);
     if (location === undefined) continue;
-    const section = found.get(location.section) ?? { tops: [], least: 0n, count: ownCountOf(set, location.section) + 1 };
+    const section = found.get(location.section) ?? {
+      tops: [],
+      least: 0n,
+      count: ownCountOf(set, location.section) + 1,
+    };
     const to = counter.seq + margin;
     if (to <= section.least) continue;
     found.set(location.section, section);
@@ -103,12 +120,17 @@ export function topsOf({ counters, margin }: ImportJob, set: Pick<SetSurvey, 'ta
 }
 
 /** Returns the shared ceilings that the import lifts. */
-export function sharedLiftsOf(survey: Pick<SetSurvey, 'table' | 'level' | 'tops'>, list: ListSectionsResponse): SharedLift[] {
+export function sharedLiftsOf(
+  survey: Pick<SetSurvey, 'table' | 'level' | 'tops'>,
+  list: ListSectionsResponse,
+): SharedLift[] {
   const { raiseBy = 0n } = list;
   return withViews(survey, list).flatMap(({ section, view, tops }) => {
     const from = ceilingIn(view, undefined);
     const own = (view.ceilings?.own ?? []).map(({ slot, ceiling }) => ({ slot, to: ceiling }));
-    const lifted = tops.filter(({ slot, to }) => to > ceilingIn(view, slot)).map(({ slot, to }) => ({ slot, to: to + raiseBy }));
+    const lifted = tops
+      .filter(({ slot, to }) => to > ceilingIn(view, slot))
+      .map(({ slot, to }) => ({ slot, to: to + raiseBy }));
     // The highest counters get own ceilings, unless they are close to the shared one.
     const count = ownCountOf(survey, section);
     const shared = highestSlots([...own, ...lifted], count + 1)[count]?.to ?? 0n;
@@ -144,12 +166,16 @@ function highestSlots<Entry extends Pick<Top, 'slot' | 'to'>>(entries: readonly 
 }
 
 function isAffected({ counters }: ImportJob, { name, firstUid, lastUid }: SetEntry, { home }: SetMap): boolean {
-  for (const { uid } of counters) if (uid === undefined ? name === home : firstUid <= uid && uid <= lastUid) return true;
+  for (const { uid } of counters)
+    if (uid === undefined ? name === home : firstUid <= uid && uid <= lastUid) return true;
   return false;
 }
 
 /** Returns `undefined` for a counter of another set. */
-function locationOf({ uid, key }: CounterName, table: RoutingTable): { readonly section: number; readonly slot: number } | undefined {
+function locationOf(
+  { uid, key }: CounterName,
+  table: RoutingTable,
+): { readonly section: number; readonly slot: number } | undefined {
   if (key !== undefined) return servedKeySlotsOf(table) && locateKey(table, encodeKey(key));
   return contains(table.geometry, toUid(uid)) ? locate(table.geometry, toUid(uid)) : undefined;
 }

@@ -30,7 +30,16 @@ const CLIENT_LIMITS: ReadonlySet<number> = new Set([200, 500, 1_000, 2_000, 10_0
 /** Separators in order of preference. A tab is never part of a number or name, whereas a comma often is. */
 const SEPARATORS = ['\t', ';', '|', ','];
 /** The backslash escapes of PostgreSQL's COPY and of mysql -B. */
-const ESCAPES: Readonly<Record<string, string>> = { '\\': '\\', 0: '\0', b: '\b', f: '\f', n: '\n', r: '\r', t: '\t', v: '\v' };
+const ESCAPES: Readonly<Record<string, string>> = {
+  '\\': '\\',
+  0: '\0',
+  b: '\b',
+  f: '\f',
+  n: '\n',
+  r: '\r',
+  t: '\t',
+  v: '\v',
+};
 
 /** The origin of a table with keys. A database escapes tab-separated text, and never quotes it. */
 export type KeyOrigin = 'database' | 'unknown';
@@ -86,7 +95,9 @@ export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
     if (columns === undefined) {
       const names = declared ?? (isHeader(cells) ? cells : undefined);
       columns =
-        names === undefined ? columnsByPosition(cells, where, kind) : columnsByName(names, declared === undefined ? where : '--columns', kind);
+        names === undefined
+          ? columnsByPosition(cells, where, kind)
+          : columnsByName(names, declared === undefined ? where : '--columns', kind);
       if (isHeader(cells) && !NO_HEADER.test(cells[columns.seq] ?? '')) header = row;
       count.column = expectedRowsColumn(header?.cells ?? declared ?? []);
       const titleOf = (at: number): string => header?.cells[at] ?? String(at + 1);
@@ -142,11 +153,20 @@ class RowCount {
     const where = `${this.#name}:${pair.line}`;
     const expected = cells[this.column] ?? '';
     if (this.column !== -1 && expected.replaceAll(/\D/g, '') !== String(count))
-      throw invalid(`${where}: the result ends after ${count} rows, but expected_rows is ${show(expected)}: did a limit or an error cut it short?`);
+      throw invalid(
+        `${where}: the result ends after ${count} rows, but expected_rows is ${show(expected)}: ` +
+          'did a limit or an error cut it short?',
+      );
     if (this.column === -1 && CLIENT_LIMITS.has(count))
-      this.#onWarning(`${where}: the result has exactly ${count} rows, so a client may have cut it: add a column expected_rows to the query`);
+      this.#onWarning(
+        `${where}: the result has exactly ${count} rows, so a client may have cut it: ` +
+          'add a column expected_rows to the query',
+      );
     if (pair.key !== undefined && (TOTAL.test(pair.key) || (count > 3 && sum > 0n && sum === 2n * pair.seq)))
-      this.#onWarning(`${where}: ${show(pair.key)} looks like a row of totals, but is read as a key: remove the row if it is no counter`);
+      this.#onWarning(
+        `${where}: ${show(pair.key)} looks like a row of totals, ` +
+          'but is read as a key: remove the row if it is no counter',
+      );
   }
 }
 
@@ -156,21 +176,33 @@ class RowCount {
  */
 async function* rowsOf(
   text: AsyncGenerator<string>,
-  { name, kind, onWarning }: { readonly name: string; readonly kind: CounterKind; readonly onWarning: (warning: string) => void },
+  {
+    name,
+    kind,
+    onWarning,
+  }: { readonly name: string; readonly kind: CounterKind; readonly onWarning: (warning: string) => void },
 ): AsyncGenerator<Row> {
   const buffered = await lookAhead(text);
   const lines = buffered.slice(0, LOOK_AHEAD_CHARS).split('\n');
   // Excel declares the separator in a `sep=` line.
   const declared = /^"?sep=([^"])"?[,;\t]*$/i.exec(lines[0] ?? '')?.[1];
   const skippedCount = Math.max(declared === undefined ? 0 : 1, titleLength(lines));
-  const title = lines.slice(0, skippedCount).findIndex((line, at) => /\p{L}/u.test(line) && (at > 0 || declared === undefined));
-  if (title !== -1) onWarning(`${name}:${title + 1}: skipped the title ${show(lines[title])} above the header in line ${skippedCount + 1}`);
+  const title = lines
+    .slice(0, skippedCount)
+    .findIndex((line, at) => /\p{L}/u.test(line) && (at > 0 || declared === undefined));
+  if (title !== -1)
+    onWarning(
+      `${name}:${title + 1}: skipped the title ${show(lines[title])} above the header in line ${skippedCount + 1}`,
+    );
   // Keep leading tabs, because they are separators too.
   const first = lines.slice(skippedCount).find((line) => /\S/.test(line)) ?? '';
   const separator = declared ?? separatorOf(first);
   if (kind === 'key' && declared === undefined) requireOneSeparator(first, { separator, name });
   // Skipped lines become empty lines, so that the line numbers stay right.
-  const all = prepend('\n'.repeat(Math.max(0, skippedCount - 1)) + buffered.slice(lines.slice(0, skippedCount).join('\n').length), text);
+  const all = prepend(
+    '\n'.repeat(Math.max(0, skippedCount - 1)) + buffered.slice(lines.slice(0, skippedCount).join('\n').length),
+    text,
+  );
   const parser = parse({
     delimiter: separator,
     record_delimiter: '\n',
@@ -185,9 +217,17 @@ async function* rowsOf(
   pipeline(all, parser, () => undefined);
   let line = 1;
   try {
-    for await (const parsed of parser as AsyncIterable<string[] | { readonly record: string[]; readonly raw: string }>) {
+    for await (const parsed of parser as AsyncIterable<
+      string[] | { readonly record: string[]; readonly raw: string }
+    >) {
       const { record: cells, raw } = Array.isArray(parsed) ? { record: parsed, raw: '' } : parsed;
-      yield { line, fields: cells, raw, separator, cells: separator === '\t' ? cells.map(withoutQuotes) : cells.map((cell) => cell.trim()) };
+      yield {
+        line,
+        fields: cells,
+        raw,
+        separator,
+        cells: separator === '\t' ? cells.map(withoutQuotes) : cells.map((cell) => cell.trim()),
+      };
       // Letting the parser report line numbers would take three times as long.
       line += 1 + cells.reduce((count, cell) => count + (cell.includes('\n') ? cell.split('\n').length - 1 : 0), 0);
     }
@@ -209,7 +249,9 @@ async function lookAhead(text: AsyncGenerator<string>): Promise<string> {
   return buffered;
 }
 
-/** Returns the number of lines above a header with known names, or 0 if there is none or one of them may be a counter. */
+/**
+ * Returns the number of lines above a header with known names, or 0 if there is none or one of them may be a counter.
+ */
 function titleLength(lines: readonly string[]): number {
   for (const [at, line] of lines.slice(0, TITLE_LINES_MAX + 1).entries()) {
     const cells = line.split(separatorOf(line)).map(withoutQuotes);
@@ -219,7 +261,8 @@ function titleLength(lines: readonly string[]): number {
       .map(withoutQuotes)
       .filter((cell) => cell !== '');
     // A client's error message is no title either: it may stand in the place of rows.
-    if ((filled.length > 1 && filled.some((cell) => NUMBER_OR_NULL.test(cell))) || /\b(?:error|fatal)\b/i.test(line)) return 0;
+    if ((filled.length > 1 && filled.some((cell) => NUMBER_OR_NULL.test(cell))) || /\b(?:error|fatal)\b/i.test(line))
+      return 0;
   }
   return 0;
 }
@@ -239,11 +282,17 @@ function separatorOf(line: string): string {
 }
 
 /** A key such as `auth0|42` in the first row would make its own character the separator. */
-function requireOneSeparator(line: string, { separator, name }: { readonly separator: string; readonly name: string }): void {
+function requireOneSeparator(
+  line: string,
+  { separator, name }: { readonly separator: string; readonly name: string },
+): void {
   const unquoted = line.replaceAll(/"[^"]*"/g, '');
   const found = SEPARATORS.filter((each) => unquoted.includes(each));
   if (separator !== '\t' && found.length > 1)
-    throw invalid(`${name}: the first row has ${found.map(show).join(' and ')}, so which is the separator? begin with a header row such as key,seq`);
+    throw invalid(
+      `${name}: the first row has ${found.map(show).join(' and ')}, ` +
+        'so which is the separator? begin with a header row such as key,seq',
+    );
 }
 
 /**
@@ -252,12 +301,18 @@ function requireOneSeparator(line: string, { separator, name }: { readonly separ
  */
 function keyIn(
   { fields, raw, separator }: Row,
-  { column, keys, damaged, where }: { readonly column: number; readonly keys: KeyOrigin; readonly damaged: DamagedKeys; readonly where: string },
+  {
+    column,
+    keys,
+    damaged,
+    where,
+  }: { readonly column: number; readonly keys: KeyOrigin; readonly damaged: DamagedKeys; readonly where: string },
 ): string {
   const text = fields[column] ?? '';
   const ambiguous = (why: string): SeqError => invalid(`${where}: the key ${show(text)} ${why}`);
   const report = (why: string): void => damaged.report({ key: text, where }, why);
-  if (text.includes('\n')) throw ambiguous('has a line break, which may be CR, LF or both: advance this key with a client');
+  if (text.includes('\n'))
+    throw ambiguous('has a line break, which may be CR, LF or both: advance this key with a client');
   if (separator !== '\t' && raw.includes(`"${text.replaceAll('"', '""')}"`)) return text;
   if (text === 'NULL' || text === '\\N') report('is how databases print NULL');
   if (text !== text.trim()) report('begins or ends with white space');
@@ -268,7 +323,10 @@ function keyIn(
   if (keys === 'unknown') return text;
   return text.replaceAll(/\\(.?)/gs, (_escape, letter: string) => {
     const character = ESCAPES[letter];
-    if (character === undefined) throw ambiguous('has a backslash that is not escaped: if it is meant as it is, use --from csv with --verbatim-keys');
+    if (character === undefined)
+      throw ambiguous(
+        'has a backslash that is not escaped: if it is meant as it is, use --from csv with --verbatim-keys',
+      );
     return character;
   });
 }
@@ -282,8 +340,14 @@ function withoutQuotes(cell: string): string {
 
 function causeOf({ code }: CsvError): string {
   if (code === 'CSV_MAX_RECORD_SIZE')
-    return `a row has more than ${LINE_CHARS_MAX} characters: is a quote missing, or is this not a table of uids and numbers?`;
-  return 'the quotes of this row do not match: a field that contains a quote must be quoted, with the inner quote doubled';
+    return (
+      `a row has more than ${LINE_CHARS_MAX} characters: ` +
+      'is a quote missing, or is this not a table of uids and numbers?'
+    );
+  return (
+    'the quotes of this row do not match: ' +
+    'a field that contains a quote must be quoted, with the inner quote doubled'
+  );
 }
 
 /** Concatenated files repeat the header row. */
@@ -295,7 +359,9 @@ function repeatsHeader(cells: readonly string[], header: readonly string[] | und
 function requireWidth(cells: readonly string[], { width, fieldCount }: Columns, where: string): void {
   const isShifted = width > 2 && cells.length > fieldCount;
   if (!isShifted && cells.slice(width).every((cell) => cell === '')) return;
-  throw invalid(`${where}: ${cells.length} fields, and the first row has ${fieldCount}: does a number have commas in it?`);
+  throw invalid(
+    `${where}: ${cells.length} fields, and the first row has ${fieldCount}: does a number have commas in it?`,
+  );
 }
 
 /** Text such as Leaf's `biz_tag` needs --keys. It is never assumed, because key '42' and uid 42 are two counters. */
@@ -303,7 +369,8 @@ function textKeyError(name: string, { names }: Columns, where: string): SeqError
   if (TOTAL.test(name)) return invalid(`${where}: ${show(name)} is not a uid: remove the row of totals`);
   const query = `SELECT CASE ${names.uid} WHEN ${quotedOrPlaceholder(name)} THEN 1 END AS uid, ${names.seq} AS seq`;
   return invalid(
-    `${where}: a uid must be a whole number in [0, 2^64), got ${show(name)}: add --keys to import text as keys, or let the query give each name its uid, such as ${query}`,
+    `${where}: a uid must be a whole number in [0, 2^64), got ${show(name)}: ` +
+      `add --keys to import text as keys, or let the query give each name its uid, such as ${query}`,
   );
 }
 

@@ -71,7 +71,8 @@ export interface SetChange {
 export function planSetAdd(input: SetAddInput): SetChange {
   const { name, seeds, added, contacted, home, answers } = input;
   const rehearsal = [home, added].find(({ isRehearsal }) => isRehearsal);
-  if (rehearsal !== undefined) throw invalid(`cluster ${rehearsal.clusterId} is a rehearsal, which cannot be part of a set map`);
+  if (rehearsal !== undefined)
+    throw invalid(`cluster ${rehearsal.clusterId} is a rehearsal, which cannot be part of a set map`);
   const canLink = home.level >= LINK_LEVEL;
   const members = canLink ? [home, added, contacted, ...membersOf(input)] : [home];
   // The sort is stable, so the home set wins among copies of one version.
@@ -85,27 +86,43 @@ export function planSetAdd(input: SetAddInput): SetChange {
     const { firstUid, lastUid, clusterId, foundingId = NO_FOUNDING_ID } = report;
     const former = idsOf(report, entries, input.replaces).slice(1, LINEAGE_MAX + 1);
     const proof = { isConfirmed: true, foundingId, ...(former.length === 0 ? {} : { formerClusterIds: former }) };
-    sets.set(entry.name, { name: entry.name, firstUid, lastUid, seeds: entry.seeds, clusterId, ...(canLink ? proof : {}) });
+    sets.set(entry.name, {
+      name: entry.name,
+      firstUid,
+      lastUid,
+      seeds: entry.seeds,
+      clusterId,
+      ...(canLink ? proof : {}),
+    });
   };
 
   if (added.clusterId === home.clusterId && entries.length === 0)
-    throw invalid(`the set at ${seeds.join(', ')} is the home set itself: --endpoints names the home set, --seeds another one`);
+    throw invalid(
+      `the set at ${seeds.join(', ')} is the home set itself: --endpoints names the home set, --seeds another one`,
+    );
   for (const { map } of [added, contacted, home]) requireSuccessor(home, keySetOf(map), { input, entries });
   for (const entry of entries) if (entry.name === name) requireSuccessor(added, entry, { input, entries });
   for (const { entry, report } of canLink ? answers : []) {
-    if (report === undefined || !entries.every((other) => other.name !== entry.name || isProven(report, other, entries))) continue;
+    if (
+      report === undefined ||
+      !entries.every((other) => other.name !== entry.name || isProven(report, other, entries))
+    )
+      continue;
     link(report, sets.get(entry.name) ?? entry);
   }
   // The seeds that other sets know of a restored home set are those of its predecessor.
   const homeEntry = [sets.get(homeName), keySetOf(home.map)].find((entry) => entry?.clusterId === home.clusterId);
   link(home, homeEntry ?? { name: homeName, seeds: home.stores.slice(0, SEEDS_MAX) });
-  if (name === homeName && added.clusterId !== home.clusterId) throw invalid(`${name} is the name of the home set: choose another name`);
+  if (name === homeName && added.clusterId !== home.clusterId)
+    throw invalid(`${name} is the name of the home set: choose another name`);
   link(added, { name, seeds });
 
   const map = parseSetMap({ version: (copies[0]?.version ?? 0) + 1, home: homeName, sets: [...sets.values()] });
   checkSetChange(home.map, map);
   const isCurrent = isSameMap(home.map, { ...map, version: home.map.version }, home.level);
-  const isAgreed = members.every((member) => member.map.version < home.map.version || isSameMap(member.map, home.map, member.level));
+  const isAgreed = members.every(
+    (member) => member.map.version < home.map.version || isSameMap(member.map, home.map, member.level),
+  );
   return isCurrent && isAgreed ? { type: 'copyOnly', map: home.map, known } : { type: 'commit', map, known };
 }
 
@@ -130,13 +147,21 @@ function requireSuccessor(
     throw invalid(`${fact}, which was founded anew on empty data directories: restore a snapshot, or, ${advice}`);
   if (entry.clusterId === report.clusterId) return;
   if (!isSameRange(entry, report))
-    throw invalid(`${fact}, but cluster ${report.clusterId} has other uids: the name is taken, or a set belongs to another map already`);
+    throw invalid(
+      `${fact}, but cluster ${report.clusterId} has other uids: ` +
+        'the name is taken, or a set belongs to another map already',
+    );
   if (!idsOf(report, [entry, ...entries], input.replaces).includes(entry.clusterId))
     throw invalid(`${fact}, and cluster ${report.clusterId} cannot prove that it was restored from it; ${advice}`);
   if (input.home.level < LINK_LEVEL)
-    throw invalid(`${fact}, and linking its successor needs cluster level ${LINK_LEVEL} in the home set: see 'seqctl cluster level'`);
+    throw invalid(
+      `${fact}, and linking its successor needs cluster level ${LINK_LEVEL} in the home set: ` +
+        `see 'seqctl cluster level'`,
+    );
   if (input.answers.some((answer) => answer.report?.clusterId === entry.clusterId))
-    throw invalid(`${fact}, which still runs: stop it permanently, because two clusters would hand out the same numbers`);
+    throw invalid(
+      `${fact}, which still runs: stop it permanently, because two clusters would hand out the same numbers`,
+    );
 }
 
 /** The cluster's id, followed by the ids of the clusters that it succeeds by its lineage or by an operator's word. */
@@ -144,17 +169,26 @@ function idsOf(report: SetReport, entries: readonly SetEntry[], replaces?: strin
   const own = entries.filter((entry) => isSameRange(entry, report));
   const replaced = own.map(({ clusterId }) => clusterId).filter((id) => id === replaces);
   const ids = [report.clusterId, ...replaced, ...report.lineage];
-  return [...new Set([...ids, ...own.flatMap(({ clusterId, formerClusterIds = [] }) => (ids.includes(clusterId) ? formerClusterIds : []))])];
+  return [
+    ...new Set([
+      ...ids,
+      ...own.flatMap(({ clusterId, formerClusterIds = [] }) => (ids.includes(clusterId) ? formerClusterIds : [])),
+    ]),
+  ];
 }
 
 /** Whether the set is the entry's cluster or its successor. `entries` may record an operator's earlier --replaces. */
 function isProven(report: SetReport, entry: SetEntry, entries: readonly SetEntry[]): boolean {
-  return isSameRange(entry, report) && !isFoundedAnew(report, entry) && idsOf(report, entries).includes(entry.clusterId);
+  return (
+    isSameRange(entry, report) && !isFoundedAnew(report, entry) && idsOf(report, entries).includes(entry.clusterId)
+  );
 }
 
 function isFoundedAnew({ clusterId, foundingId, lineage }: SetReport, entry: SetEntry): boolean {
   const known = foundingOf(entry);
-  return known !== undefined && foundingMismatch(known, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined;
+  return (
+    known !== undefined && foundingMismatch(known, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined
+  );
 }
 
 function isSameRange(one: UidRange, other: UidRange): boolean {
@@ -163,8 +197,17 @@ function isSameRange(one: UidRange, other: UidRange): boolean {
 
 /** Compares what a set at the given cluster level can store. The order of seeds does not matter. */
 export function isSameMap(one: SetMap, other: SetMap, level: number): boolean {
-  const entryText = ({ name, firstUid, lastUid, clusterId, seeds, isConfirmed = false, foundingId }: SetEntry): string =>
-    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ${level < LINK_LEVEL ? '' : `${isConfirmed} ${foundingId}`}`;
+  const entryText = ({
+    name,
+    firstUid,
+    lastUid,
+    clusterId,
+    seeds,
+    isConfirmed = false,
+    foundingId,
+  }: SetEntry): string =>
+    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ` +
+    (level < LINK_LEVEL ? '' : `${isConfirmed} ${foundingId}`);
   const text = ({ version, home, sets }: SetMap): string => `${version} ${home} ${sets.map(entryText).join(' ')}`;
   return text(one) === text(other);
 }
@@ -194,17 +237,29 @@ export function findSetProblems(own: SetReport, answers: readonly SetAnswer[]): 
 
 function problemOf(own: SetReport, { entry, report, error }: SetAnswer, isMember: boolean): string | undefined {
   if (report === undefined) return `cannot be checked at its seeds ${entry.seeds.join(',')}: ${error}`;
-  if (isFoundedAnew(report, entry)) return 'was founded anew on empty data directories, so its numbers repeat: stop it and restore a snapshot';
+  if (isFoundedAnew(report, entry))
+    return 'was founded anew on empty data directories, so its numbers repeat: stop it and restore a snapshot';
   if (!isMember) {
-    const effect = entry.isConfirmed ? 'clients refuse it' : 'clients still accept it, because the entry is not confirmed';
-    return `is cluster ${entry.clusterId} in the map, but its seeds lead to cluster ${report.clusterId}, which is no proven successor: ${effect}`;
+    const effect = entry.isConfirmed
+      ? 'clients refuse it'
+      : 'clients still accept it, because the entry is not confirmed';
+    return (
+      `is cluster ${entry.clusterId} in the map, ` +
+      `but its seeds lead to cluster ${report.clusterId}, which is no proven successor: ${effect}`
+    );
   }
-  if (report.clusterId !== entry.clusterId) return `was restored as cluster ${report.clusterId} and is not linked again yet`;
+  if (report.clusterId !== entry.clusterId)
+    return `was restored as cluster ${report.clusterId} and is not linked again yet`;
   if (report.map.version === 0) return 'has no copy of the set map: it missed the copy or has lost data';
   const level = Math.min(own.level, report.level);
   if (!isSameMap(report.map, own.map, level))
-    return `has another copy of the set map than this set (version ${report.map.version} there, ${own.map.version} here)`;
-  return level >= LINK_LEVEL && !entry.isConfirmed ? 'is not confirmed, so clients do not check its cluster id' : undefined;
+    return (
+      'has another copy of the set map than this set (version ' +
+      `${report.map.version} there, ${own.map.version} here)`
+    );
+  return level >= LINK_LEVEL && !entry.isConfirmed
+    ? 'is not confirmed, so clients do not check its cluster id'
+    : undefined;
 }
 
 function invalid(message: string): SeqError {

@@ -21,7 +21,8 @@ export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & {
   const stores = await finder.search();
   const addresses = stores.map(({ address }) => address).join(', ');
   const best = bestOf(stores);
-  if (best === undefined) throw new SeqError('UNAVAILABLE', `no store is a member of a cluster yet (${addresses})`, { definite: true });
+  if (best === undefined)
+    throw new SeqError('UNAVAILABLE', `no store is a member of a cluster yet (${addresses})`, { definite: true });
   const { clusterId } = best.status;
   const stranger = stores.find(({ status }) => status.clusterId !== clusterId);
   if (stranger !== undefined)
@@ -32,7 +33,8 @@ export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & {
   return finder.callLeader(async (channel, options) => {
     const { sets, isRehearsal = false } = await channel.call(Placement.getSets, {}, options);
     const { routing } = await channel.call(Route.getRoute, { setsVersion: 0n }, options);
-    if (routing === undefined) throw new SeqError('PROTOCOL', `the leader of cluster ${clusterId} sent no routing table`);
+    if (routing === undefined)
+      throw new SeqError('PROTOCOL', `the leader of cluster ${clusterId} sent no routing table`);
     const table = tableFromWire(routing);
     return {
       clusterId,
@@ -63,7 +65,10 @@ export function surveySets(finder: StoreFinder, entries: readonly SetEntry[]): P
 }
 
 /** Calls `act` for every entry, a few at a time, and returns the results in order. */
-export async function forEachSet<Result>(entries: readonly SetEntry[], act: (entry: SetEntry) => Promise<Result>): Promise<Result[]> {
+export async function forEachSet<Result>(
+  entries: readonly SetEntry[],
+  act: (entry: SetEntry) => Promise<Result>,
+): Promise<Result[]> {
   const results: Result[] = [];
   for (let from = 0; from < entries.length; from += SETS_AT_ONCE)
     results.push(...(await Promise.all(entries.slice(from, from + SETS_AT_ONCE).map(act))));

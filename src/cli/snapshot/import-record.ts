@@ -17,9 +17,9 @@ import { StoreFinder } from '../store-finder.js';
 import type { Streams } from '../terminal.js';
 
 /**
- * Advances the highest counters of each section and tells the stores how far that lifted its ceilings, so that a restore
- * does not take the import for traffic. Call it BEFORE the other counters are advanced: they then stay within the
- * window. A failure is only reported, because it makes a later bump larger and never smaller.
+ * Advances the highest counters of each section and tells the stores how far that lifted its ceilings, so that a
+ * restore does not take the import for traffic. Call it BEFORE the other counters are advanced: they then stay within
+ * the window. A failure is only reported, because it makes a later bump larger and never smaller.
  */
 export async function recordImport(
   { client, surveys }: { readonly client: SeqClient; readonly surveys: readonly (SetSurvey | SeqError)[] },
@@ -28,7 +28,10 @@ export async function recordImport(
 ): Promise<void> {
   const report = (error: unknown): void => {
     if (!SeqError.is(error)) throw error;
-    output.talk(`the stores have no record of this import, so 'snapshot restore --bump auto' will take it for traffic: ${error.message}`);
+    output.talk(
+      'the stores have no record of this import, ' +
+        `so 'snapshot restore --bump auto' will take it for traffic: ${error.message}`,
+    );
   };
   for (const survey of surveys) {
     if (survey instanceof SeqError) report(survey);
@@ -39,15 +42,21 @@ export async function recordImport(
 function recordInSet(client: SeqClient, survey: SetSurvey, args: ConnectionArgs): Promise<void> {
   return withPool(args, async (pool) => {
     const { endpoints, level } = survey;
-    if (level < IMPORTS_LEVEL) throw new SeqError('INVALID_ARGUMENT', `that needs cluster level ${IMPORTS_LEVEL}, and it is ${level}`);
+    if (level < IMPORTS_LEVEL)
+      throw new SeqError('INVALID_ARGUMENT', `that needs cluster level ${IMPORTS_LEVEL}, and it is ${level}`);
     // Each finder starts a new timeout.
-    const newFinder = (): StoreFinder => new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
+    const newFinder = (): StoreFinder =>
+      new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
     const list = await fetchSections(newFinder());
     const lifts = withViews(survey, list).flatMap(({ section, view, tops }) => {
       // One counter near the shared ceiling lifts it for all lower ones.
-      const nearAt = tops.findIndex(({ to }) => to < ceilingIn(view, undefined) + (SHARED_LEAD_RAISES - 1n) * (list.raiseBy ?? 0n));
+      const nearAt = tops.findIndex(
+        ({ to }) => to < ceilingIn(view, undefined) + (SHARED_LEAD_RAISES - 1n) * (list.raiseBy ?? 0n),
+      );
       const needed = nearAt < 0 ? tops : tops.slice(0, nearAt + 1);
-      return needed.map((top) => ({ ...top, section, ceiling: ceilingIn(view, top.slot) })).filter(({ to, ceiling }) => to > ceiling);
+      return needed
+        .map((top) => ({ ...top, section, ceiling: ceilingIn(view, top.slot) }))
+        .filter(({ to, ceiling }) => to > ceiling);
     });
     for (let from = 0; from < lifts.length; from += SPANS_MAX) {
       const spans = await Promise.all(lifts.slice(from, from + SPANS_MAX).map((top) => lift(client, top)));
@@ -57,10 +66,13 @@ function recordInSet(client: SeqClient, survey: SetSurvey, args: ConnectionArgs)
 }
 
 /**
- * Ranges share frames, but an AllocSvr takes them for traffic and opens a wide window. Only the first range of a key that
- * gets an own ceiling is exempt, so everything else uses advance().
+ * Ranges share frames, but an AllocSvr takes them for traffic and opens a wide window. Only the first range of a key
+ * that gets an own ceiling is exempt, so everything else uses advance().
  */
-async function lift(client: SeqClient, top: Top & { readonly section: number; readonly ceiling: bigint }): Promise<ImportedSpan> {
+async function lift(
+  client: SeqClient,
+  top: Top & { readonly section: number; readonly ceiling: bigint },
+): Promise<ImportedSpan> {
   const { section, slot, ceiling, to } = top;
   const counter = counterOf(client, top.counter);
   const { seq: before } = await counter.current();

@@ -43,7 +43,8 @@ export interface RestoreArgs {
 export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promise<number> {
   if (args.bump === undefined) {
     throw new RefusedError(
-      'nothing was done: numbers that were handed out since the snapshot would be handed out again; use --bump auto to raise every section above them, or --bump N to choose the amount',
+      'nothing was done: numbers that were handed out since the snapshot would be handed out again; ' +
+        'use --bump auto to raise every section above them, or --bump N to choose the amount',
     );
   }
   const given = args.bump === 'auto' ? undefined : parseBump(args.bump);
@@ -56,16 +57,24 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   if (args.memberOf !== undefined) checkMember(replica.state, parseName(args.memberOf, '--member-of'));
   const estimate = estimateBump(header, replica.state);
   const bump = given ?? requireEstimate(estimate).bump;
-  if (bump > BUMP_MAX) throw new RefusedError(`nothing was done: the bump would be ${bump}, but the maximum is ${BUMP_MAX}; give --bump N`);
+  if (bump > BUMP_MAX)
+    throw new RefusedError(
+      `nothing was done: the bump would be ${bump}, but the maximum is ${BUMP_MAX}; give --bump N`,
+    );
   if (!args.isRehearsal) await requireOldClusterStopped(replica.state, header.clusterId, config);
   voices.output.talk(explainBump(estimate, bump));
   const importedPercent = given === undefined ? estimate?.importedPercent : undefined;
   const { size } = replica.state.imports;
   if (importedPercent !== undefined && size > 0)
-    voices.output.talk(`imports do not count as traffic; the sections that they lifted (${size}) also rise by ${importedPercent}% of that lift`);
+    voices.output.talk(
+      'imports do not count as traffic; ' +
+        `the sections that they lifted (${size}) also rise by ${importedPercent}% of that lift`,
+    );
   const isConfirmed = args.confirm === config.cluster;
   if (args.confirm !== undefined && !isConfirmed)
-    throw new RefusedError(`nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${config.cluster}'`);
+    throw new RefusedError(
+      `nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${config.cluster}'`,
+    );
   const consequence = warningOf({ header, config, bump, isRehearsal: args.isRehearsal });
   await confirm({ consequence, word: config.cluster, isConfirmed, flag: `--confirm ${config.cluster}` }, voices);
   const report = await restoreStores({
@@ -85,9 +94,14 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     .map(([name, value]) => `${name}: ${String(value)}`)
     .join('\n')}\n`;
   const [oldGeneration, newGeneration] = [BigInt(report.oldGeneration), BigInt(report.newGeneration)];
-  print(voices.output, args.output, { kind: 'SnapshotRestored', body: { ...report, oldGeneration, newGeneration, arithmetic: estimate }, table });
+  print(voices.output, args.output, {
+    kind: 'SnapshotRestored',
+    body: { ...report, oldGeneration, newGeneration, arithmetic: estimate },
+    table,
+  });
   voices.output.talk(
-    'move each folder to the dataDir of its store, then start all stores; then start the AllocSvrs, which get their sections from the stores',
+    'move each folder to the dataDir of its store, then start all stores; ' +
+      'then start the AllocSvrs, which get their sections from the stores',
   );
   for (const notice of noticesOf(replica.state, args)) voices.output.talk(notice);
   return EXIT.ok;
@@ -99,15 +113,29 @@ function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf }: RestoreAr
   const own = setOf(cluster.sets, toUid(cluster.geometry.firstUid));
   const notices: string[] = [];
   if (cluster.keySlots === undefined && memberOf === undefined && (own === undefined || own.name === cluster.sets.home))
-    notices.push("the snapshot has no key slots; to use keys, run 'seqctl keys enable --bump N' with N above every number that a key may have had");
-  if (isRehearsal) return [...notices, 'a rehearsal has no set map: it serves only its own counters and never calls another set'];
-  notices.push('no snapshot covers a later import: if you imported counters after this one, import them again before the writers start');
+    notices.push(
+      'the snapshot has no key slots; ' +
+        "to use keys, run 'seqctl keys enable --bump N' with N above every number that a key may have had",
+    );
+  if (isRehearsal)
+    return [...notices, 'a rehearsal has no set map: it serves only its own counters and never calls another set'];
+  notices.push(
+    'no snapshot covers a later import: ' +
+      'if you imported counters after this one, import them again before the writers start',
+  );
   if (own !== undefined || memberOf !== undefined)
-    return [...notices, `once the set runs, link it again: 'seqctl set add ${own?.name ?? 'NAME'} --seeds NEW-SEEDS --endpoints ANOTHER-SET'`];
+    return [
+      ...notices,
+      'once the set runs, link it again: ' +
+        `'seqctl set add ${own?.name ?? 'NAME'} --seeds NEW-SEEDS --endpoints ANOTHER-SET'`,
+    ];
   const risk = servedKeySlotsOf(cluster)
     ? '; unless it is the home set, restore it with --member-of instead, or it will repeat the numbers of keys'
     : '';
-  return [...notices, `the snapshot has no set map: if this set is one of several, run 'seqctl set add' again once it runs${risk}`];
+  return [
+    ...notices,
+    `the snapshot has no set map: if this set is one of several, run 'seqctl set add' again once it runs${risk}`,
+  ];
 }
 
 /** Retiring key slots is permanent, so this throws INVALID_ARGUMENT if the snapshot's map contradicts --member-of. */
@@ -115,32 +143,45 @@ function checkMember({ cluster }: StoreState, memberOf: string): void {
   const home = cluster && keySetOf(cluster.sets);
   if (home === undefined) return;
   if (home.firstUid === cluster?.geometry.firstUid)
-    throw new SeqError('INVALID_ARGUMENT', `the snapshot is of the home set ${home.name}, which keeps the keys: leave out --member-of`);
-  if (home.name !== memberOf) throw new SeqError('INVALID_ARGUMENT', `--member-of must name the home set ${home.name}, got ${show(memberOf)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the snapshot is of the home set ${home.name}, which keeps the keys: leave out --member-of`,
+    );
+  if (home.name !== memberOf)
+    throw new SeqError('INVALID_ARGUMENT', `--member-of must name the home set ${home.name}, got ${show(memberOf)}`);
 }
 
 function parseBump(text: string): bigint {
   const bump = /^\d{1,19}$/.test(text) ? BigInt(text) : 0n;
   if (bump < 1n || bump > BUMP_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `--bump must be auto, or a whole number in [1, ${BUMP_MAX}], got ${show(text)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--bump must be auto, or a whole number in [1, ${BUMP_MAX}], got ${show(text)}`,
+    );
   return bump;
 }
 
 function loadBootstrapConfig(file: string, { output }: Streams): StoreConfig {
   const config = loadNewConfig(file, (line) => output.talk(line));
-  if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} is not the config of a store: only stores have data to restore`);
+  if (config.role !== 'store')
+    throw new SeqError('INVALID_ARGUMENT', `${file} is not the config of a store: only stores have data to restore`);
   if (config.join)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `${file} is the config of a store that joins: use the config of an initial member, which lists all initial members`,
+      `${file} is the config of a store that joins: ` +
+        'use the config of an initial member, which lists all initial members',
     );
   return config;
 }
 
-function checkCluster(config: StoreConfig, { header, state }: { readonly header: SnapshotHeader; readonly state: StoreState }): void {
+function checkCluster(
+  config: StoreConfig,
+  { header, state }: { readonly header: SnapshotHeader; readonly state: StoreState },
+): void {
   if (config.cluster === header.clusterId) {
     throw new RefusedError(
-      `nothing was done: the config has the cluster id of the snapshot, ${header.clusterId}; a restored cluster has an id of its own, so that no node of the old cluster can join it`,
+      `nothing was done: the config has the cluster id of the snapshot, ${header.clusterId}; ` +
+        'a restored cluster has an id of its own, so that no node of the old cluster can join it',
     );
   }
   const geometry = state.cluster?.geometry;
@@ -153,22 +194,32 @@ function checkCluster(config: StoreConfig, { header, state }: { readonly header:
 
 function estimateBump({ takenAtMs, version, growth }: SnapshotHeader, state: StoreState): BumpEstimate | undefined {
   const { raiseBy } = countsOf(state);
-  return safeBump({ raiseBy, maxSeq: highestTraffic(state), generation: version.generation, takenAtMs, growth, nowMs: systemClock.wallMs() });
+  return safeBump({
+    raiseBy,
+    maxSeq: highestTraffic(state),
+    generation: version.generation,
+    takenAtMs,
+    growth,
+    nowMs: systemClock.wallMs(),
+  });
 }
 
 function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {
   if (estimate !== undefined) return estimate;
   throw new RefusedError(
-    'nothing was done: by the clock of this machine the snapshot is dated in the future, so its age is not known; set the clock, or give --bump N',
+    'nothing was done: by the clock of this machine the snapshot is dated in the future, ' +
+      'so its age is not known; set the clock, or give --bump N',
   );
 }
 
 function explainBump(estimate: BumpEstimate | undefined, bump: bigint): string {
-  if (estimate === undefined) return `bump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
+  if (estimate === undefined)
+    return `bump: ${bump}, as given; by the clock of this machine the snapshot is dated in the future`;
   const { ageMs, observedPerSecond, meanPerSecond, safetyFactor, byRate, least } = estimate;
   const seen = observedPerSecond === undefined ? 'no rate was observed' : `${observedPerSecond} observed at most`;
   const lines = [
-    `age of the snapshot: ${formatAge(ageMs)}; numbers per second in the busiest section: ${seen}, ${meanPerSecond} on average`,
+    `age of the snapshot: ${formatAge(ageMs)}; ` +
+      `numbers per second in the busiest section: ${seen}, ${meanPerSecond} on average`,
     `age x rate x ${safetyFactor} = ${byRate}; one window of a section = ${least}`,
     `bump: ${bump}${bump === estimate.bump ? '' : `, as given; auto would be ${estimate.bump}`}`,
   ];
@@ -183,22 +234,36 @@ function warningOf(restore: {
 }): string {
   const { header, config, bump, isRehearsal } = restore;
   if (isRehearsal)
-    return `A REHEARSAL: cluster ${config.cluster} will hand out numbers that cluster ${header.clusterId} hands out too; do not use them`;
+    return (
+      `A REHEARSAL: cluster ${config.cluster} will hand out numbers ` +
+      `that cluster ${header.clusterId} hands out too; do not use them`
+    );
   return [
     `RESTORE of cluster ${header.clusterId}, as it was at index ${header.index}, as the new cluster ${config.cluster}.`,
-    `  Every section is raised by ${bump}: no section of the old cluster may have grown by that much since the snapshot.`,
+    `  Every section is raised by ${bump}: ` +
+      'no section of the old cluster may have grown by that much since the snapshot.',
     '  The estimate excludes imports and advances since the snapshot: add them to the bump (--bump N)',
-    '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY: two clusters would hand out the same numbers',
+    '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY: ' +
+      'two clusters would hand out the same numbers',
   ].join('\n');
 }
 
 /** Throws RefusedError if a node listed in the snapshot responds, unless it now belongs to another cluster. */
-async function requireOldClusterStopped({ members, allocs }: StoreState, oldClusterId: string, { tls }: StoreConfig): Promise<void> {
+async function requireOldClusterStopped(
+  { members, allocs }: StoreState,
+  oldClusterId: string,
+  { tls }: StoreConfig,
+): Promise<void> {
   quietGrpc();
   const addresses = [...new Set([...members, ...allocs].map(({ address }) => address))];
-  const alive = await liveNodes(addresses, { clusterId: oldClusterId, tls: tls && { ...tls, tokenFile: undefined }, clock: systemClock });
+  const alive = await liveNodes(addresses, {
+    clusterId: oldClusterId,
+    tls: tls && { ...tls, tokenFile: undefined },
+    clock: systemClock,
+  });
   if (alive.length === 0) return;
   throw new RefusedError(
-    `nothing was done: the old cluster lives (${alive.join(', ')}); stop it permanently, or pass --rehearsal for a practice restore`,
+    `nothing was done: the old cluster lives (${alive.join(', ')}); ` +
+      'stop it permanently, or pass --rehearsal for a practice restore',
   );
 }

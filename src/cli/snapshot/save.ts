@@ -30,7 +30,9 @@ export function snapshotSave(args: ConnectionArgs & { readonly file: string }, v
   const file = targetPath(args.file);
   return withSession(args, voices, async (session) => {
     const body = savedSummary(await save(session, file));
-    const table = `${body.file}: ${body.fileBytes} bytes, cluster ${body.clusterId} at index ${body.index}, sha256 ${body.sha256}\n`;
+    const table =
+      `${body.file}: ${body.fileBytes} bytes, ` +
+      `cluster ${body.clusterId} at index ${body.index}, sha256 ${body.sha256}\n`;
     print(voices.output, args.output, { kind: 'SnapshotSaved', body, table });
     return EXIT.ok;
   });
@@ -74,14 +76,18 @@ export function snapshotSummary(
 /** Formats a snapshot summary with one field per line. */
 export function snapshotTable({ growth, members, ...fields }: ReturnType<typeof snapshotSummary>): string {
   const lines = Object.entries(fields).map(([name, value]) => `${name}: ${String(value)}`);
-  const rate = growth === undefined ? 'not known' : `${growth.maxSeqPerSecond} a second at most, observed for ${formatAge(growth.observedMs)}`;
+  const rate =
+    growth === undefined
+      ? 'not known'
+      : `${growth.maxSeqPerSecond} a second at most, observed for ${formatAge(growth.observedMs)}`;
   return `${[...lines, `members: ${members.join(', ')}`, `growth of the busiest section: ${rate}`].join('\n')}\n`;
 }
 
 /** Resolves the target path. Throws RefusedError if it exists, and INVALID_ARGUMENT if its directory does not. */
 function targetPath(given: string): string {
   const file = resolve(given);
-  if (existsSync(file)) throw new RefusedError(`nothing was done: ${file} is there already; choose another name, or remove it`);
+  if (existsSync(file))
+    throw new RefusedError(`nothing was done: ${file} is there already; choose another name, or remove it`);
   if (!statSync(dirname(file), { throwIfNoEntry: false })?.isDirectory())
     throw new SeqError('INVALID_ARGUMENT', `there is no folder ${dirname(file)}`);
   return file;
@@ -91,7 +97,9 @@ function targetPath(given: string): string {
 async function receive(channel: Channel, file: string, session: StoreSession): Promise<SavedSnapshot> {
   const stream = channel.serverStream(Admin.saveSnapshot, { clusterId: '', knownLevel: NEWEST_LEVEL });
   const timeoutMs = (): number => Math.min(STALL_MS, session.finder.leftMs);
-  const stallTimer = new StallTimer(timeoutMs, () => stream.destroy(new SeqError('UNAVAILABLE', `${channel.address} stopped sending the snapshot`)));
+  const stallTimer = new StallTimer(timeoutMs, () =>
+    stream.destroy(new SeqError('UNAVAILABLE', `${channel.address} stopped sending the snapshot`)),
+  );
   let writer: SnapshotWriter | undefined;
   let metadata: SnapshotMetadata | undefined;
   try {
@@ -107,7 +115,11 @@ async function receive(channel: Channel, file: string, session: StoreSession): P
         await writer.add(part.value);
         receivedBytes += part.value.length;
         session.progress(`${file}: ${Math.floor((receivedBytes * 10) / metadata.totalBytes) * 10}%`);
-      } else throw new SeqError('PROTOCOL', `${channel.address} sent snapshot messages out of order: expected the title, then data`);
+      } else
+        throw new SeqError(
+          'PROTOCOL',
+          `${channel.address} sent snapshot messages out of order: expected the title, then data`,
+        );
     }
     if (metadata === undefined || writer === undefined)
       throw new SeqError('PROTOCOL', `${channel.address} closed the stream without sending a snapshot`);

@@ -68,7 +68,8 @@ export async function snapshotSchedule(
       }
       if (args.isOnce) return EXIT.ok;
       dueMs = nextDelayMs(args.everyMs, failure !== undefined);
-      if (failure !== undefined) voices.output.talk(`backup failed, next try in ${formatDuration(dueMs)}: ${failure.message}`);
+      if (failure !== undefined)
+        voices.output.talk(`backup failed, next try in ${formatDuration(dueMs)}: ${failure.message}`);
     }
   } finally {
     signals.dispose();
@@ -101,24 +102,33 @@ const COLUMNS: readonly Column<SnapshotRow>[] = [
 ];
 
 /** `seqctl snapshot list DIR [--max-age 2h]` verifies each snapshot. Exits with 4 if none is good and recent. */
-export async function snapshotList({ folder: given, maxAgeMs, output: format }: ListArgs, output: Output): Promise<number> {
+export async function snapshotList(
+  { folder: given, maxAgeMs, output: format }: ListArgs,
+  output: Output,
+): Promise<number> {
   const folder = requireFolder(given);
   const nowMs = systemClock.wallMs();
   const rows: SnapshotRow[] = [];
   let youngestMs = Number.POSITIVE_INFINITY;
   for (const path of await backupsIn(folder)) {
     const backup = await verifyBackup(path);
-    if (backup.state === 'bad') rows.push({ file: path, state: 'bad', age: '', index: '', clusterId: '', note: backup.why });
+    if (backup.state === 'bad')
+      rows.push({ file: path, state: 'bad', age: '', index: '', clusterId: '', note: backup.why });
     else {
       const { takenAtMs, index, clusterId } = backup.header;
       const ageMs = ageOf(takenAtMs, nowMs);
       youngestMs = Math.min(youngestMs, ageMs ?? youngestMs);
-      const when = ageMs === undefined ? { age: '', note: aheadText(takenAtMs - nowMs) } : { age: formatAge(ageMs), note: '' };
+      const when =
+        ageMs === undefined ? { age: '', note: aheadText(takenAtMs - nowMs) } : { age: formatAge(ageMs), note: '' };
       rows.push({ file: path, state: 'good', index: String(index), clusterId, ...when });
     }
   }
   const isFresh = youngestMs <= (maxAgeMs ?? Number.MAX_VALUE);
-  print(output, format, { kind: 'SnapshotList', body: { folder, isFresh, snapshots: rows }, table: renderTable(COLUMNS, rows) });
+  print(output, format, {
+    kind: 'SnapshotList',
+    body: { folder, isFresh, snapshots: rows },
+    table: renderTable(COLUMNS, rows),
+  });
   if (!isFresh) output.talk(staleText(folder, youngestMs, maxAgeMs));
   return isFresh ? EXIT.ok : EXIT.unhealthy;
 }
@@ -139,14 +149,20 @@ async function failureOf(work: () => Promise<void>): Promise<Error | undefined> 
 }
 
 function checkArgs({ everyMs, keep }: ScheduleArgs): void {
-  if (everyMs < EVERY_MIN_MS) throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${EVERY_MIN_MS}ms, got ${formatDuration(everyMs)}`);
-  if (keep < 1 || keep > KEEP_MAX) throw new SeqError('INVALID_ARGUMENT', `--keep must be a whole number in [1, ${KEEP_MAX}], got ${show(keep)}`);
+  if (everyMs < EVERY_MIN_MS)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `--every must be at least ${EVERY_MIN_MS}ms, got ${formatDuration(everyMs)}`,
+    );
+  if (keep < 1 || keep > KEEP_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `--keep must be a whole number in [1, ${KEEP_MAX}], got ${show(keep)}`);
 }
 
 /** Throws INVALID_ARGUMENT if the directory is missing. It is not created, because its disk may be unmounted. */
 function requireFolder(given: string): string {
   const folder = resolve(given);
-  if (!existsSync(folder) || !statSync(folder).isDirectory()) throw new SeqError('INVALID_ARGUMENT', `there is no folder ${folder}`);
+  if (!existsSync(folder) || !statSync(folder).isDirectory())
+    throw new SeqError('INVALID_ARGUMENT', `there is no folder ${folder}`);
   return folder;
 }
 
@@ -206,7 +222,8 @@ async function writeMetrics(path: string | undefined, folder: string, failureCou
   const last = await newestGood(folder);
   const takenAt = Math.floor((last?.header.takenAtMs ?? 0) / 1000);
   const text = [
-    '# HELP seqsvr_backup_taken_timestamp_seconds When the newest good snapshot was taken, in Unix seconds, or 0 if there is none.',
+    '# HELP seqsvr_backup_taken_timestamp_seconds When the newest good snapshot was taken, ' +
+      'in Unix seconds, or 0 if there is none.',
     '# TYPE seqsvr_backup_taken_timestamp_seconds gauge',
     `seqsvr_backup_taken_timestamp_seconds ${takenAt}`,
     '# HELP seqsvr_backup_failures_total Backups that failed since the schedule started.',

@@ -1,7 +1,9 @@
 import type { SeqError } from '../../base/errors.js';
 import type { ClientConfig } from '../options.js';
 
-/** How long an address must fail before the client warns. A dead AllocSvr gets no calls after a takeover of about 3 s. */
+/**
+ * How long an address must fail before the client warns. A dead AllocSvr gets no calls after a takeover of about 3 s.
+ */
 export const WARN_AFTER_MS = 4_000;
 /** An address that has not failed for this long starts over, because its failures are not one outage. */
 const FORGET_AFTER_MS = 3_500;
@@ -22,10 +24,13 @@ export class AddressAdvice {
   explain(address: string, error: SeqError): SeqError {
     if (this.#config.endpoints.includes(address)) return error;
     const message =
-      `${error.message}; the cluster advertises ${address}, which this client has never reached. Unless that node is down, it is closed ` +
-      "to this client, as behind a forwarded port or a load balancer: connect to a gateway (role: gateway), or correct that node's 'advertise'";
+      `${error.message}; the cluster advertises ${address}, which this client has never reached. ` +
+      'Unless that node is down, it is closed ' +
+      'to this client, as behind a forwarded port or a load balancer: ' +
+      "connect to a gateway (role: gateway), or correct that node's 'advertise'";
     const nowMs = this.#config.clock.nowMs();
-    if (this.#failing === undefined || nowMs - this.#failing.lastAtMs > FORGET_AFTER_MS) this.#failing = { address, sinceMs: nowMs, lastAtMs: nowMs };
+    if (this.#failing === undefined || nowMs - this.#failing.lastAtMs > FORGET_AFTER_MS)
+      this.#failing = { address, sinceMs: nowMs, lastAtMs: nowMs };
     if (this.#failing.address === address) this.#failing.lastAtMs = nowMs;
     if (this.#failing.lastAtMs - this.#failing.sinceMs >= WARN_AFTER_MS) {
       this.#warn?.(`calls keep trying: ${message}`);

@@ -89,7 +89,8 @@ export class ReplyValidator {
       validate: (answer) => {
         const error = this.validate(answer);
         // `current` allocates nothing, and an answer that violates the protocol holds no valid number.
-        if (answer.count > 0 && error?.code !== 'PROTOCOL' && answer.mayBeOld !== true) orderChecker?.check(answer, address, error === undefined);
+        if (answer.count > 0 && error?.code !== 'PROTOCOL' && answer.mayBeOld !== true)
+          orderChecker?.check(answer, address, error === undefined);
         return error === undefined ? undefined : atAddress(error, address);
       },
       acceptAll: (answers) => {
@@ -146,7 +147,9 @@ export class ReplyValidator {
     for (let at = 0; at < 2 * opCount; at += 2) {
       const high = seqs[at + 1] ?? 0;
       if (high >= SEQ_HIGH_LIMIT || !isAbove(seqs[at] ?? 0, high, floors[at] ?? 0, floors[at + 1] ?? 0)) return false;
-      const section = hasKeys ? cache.sectionOfSlot(uids[at] ?? 0, uids[at + 1] ?? 0) : cache.sectionAt(uids[at] ?? 0, uids[at + 1] ?? 0);
+      const section = hasKeys
+        ? cache.sectionOfSlot(uids[at] ?? 0, uids[at + 1] ?? 0)
+        : cache.sectionAt(uids[at] ?? 0, uids[at + 1] ?? 0);
       if (section >= 0 && !watermarks.recordEpoch(section as SectionId, epochAt(reply, at >> 1))) return false;
     }
     return true;
@@ -162,9 +165,11 @@ export class ReplyValidator {
 
   #recordError(address: string, thrown: SeqError): SeqError {
     // The version of another cluster says nothing about this one.
-    if (thrown.seenVersion !== undefined && thrown.misdirected !== 'cluster') this.#watermarks.recordVersion(thrown.seenVersion);
+    if (thrown.seenVersion !== undefined && thrown.misdirected !== 'cluster')
+      this.#watermarks.recordVersion(thrown.seenVersion);
     // A stream sends each delta once. If that did not fit the cached table, every later call would be redirected.
-    if (thrown.code === 'NOT_OWNER' && isNewer(thrown.seenVersion ?? NO_VERSION, this.#cache.version)) this.#events.onBehind?.();
+    if (thrown.code === 'NOT_OWNER' && isNewer(thrown.seenVersion ?? NO_VERSION, this.#cache.version))
+      this.#events.onBehind?.();
     return atAddress(asRemote(thrown), address);
   }
 
@@ -184,13 +189,16 @@ export class ReplyValidator {
     this.#events.onOutcome(address, undefined);
     // The node was not told that this client has a newer table, so it would reject keys as not enabled.
     const lacksKeys = reply.routing !== undefined && reply.routing.keys === undefined && this.#cache.hasKeys;
-    return lacksKeys ? new SeqError('UNAVAILABLE', 'the node has no routing table with key slots yet', { definite: false }) : undefined;
+    return lacksKeys
+      ? new SeqError('UNAVAILABLE', 'the node has no routing table with key slots yet', { definite: false })
+      : undefined;
   }
 
   /** Applies the routing update of the node at `address`. Throws PROTOCOL if it is invalid. */
   applyRouting(address: string, { routing, routingDelta }: RoutingUpdate): void {
     const previous = this.#cache.version;
-    const applied = routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing, address));
+    const applied =
+      routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing, address));
     if (routing !== undefined) this.#needsFullTable = false;
     const { table } = this.#cache;
     if (!applied || table === undefined) return;
@@ -212,7 +220,9 @@ export class ReplyValidator {
 // The errors of validate() are built apart from it, so that it stays small enough for V8 to inline.
 
 function outOfRangeError({ low, high, count }: Answer): SeqError {
-  return protocolError(`an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`);
+  return protocolError(
+    `an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`,
+  );
 }
 
 function stableTooHighError({ low, high, detail }: Answer): SeqError {
@@ -222,7 +232,11 @@ function stableTooHighError({ low, high, detail }: Answer): SeqError {
 function formerOwnerError({ idLow, idHigh, key, epoch }: Answer, isAboveFloor: boolean): SeqError {
   const counter = key === undefined ? `uid ${toBigInt(idLow, idHigh)}` : `key ${show(key)}`;
   const why = isAboveFloor ? '' : ' and not above what was seen';
-  return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for ${counter} it is in epoch ${epoch}${why}`, { definite: false });
+  return new SeqError(
+    'UNAVAILABLE',
+    `rejected an answer of a former owner: for ${counter} it is in epoch ${epoch}${why}`,
+    { definite: false },
+  );
 }
 
 /** Throws PROTOCOL unless the table is complete and all its addresses are valid. */
@@ -282,7 +296,8 @@ export class HighWatermarks implements Floors {
   }
 
   recordAll({ opCount, uids, seqs }: PlainAnswers): void {
-    for (let at = 0; at < 2 * opCount; at += 2) this.recordSeq(uids[at] ?? 0, uids[at + 1] ?? 0, seqs[at] ?? 0, seqs[at + 1] ?? 0);
+    for (let at = 0; at < 2 * opCount; at += 2)
+      this.recordSeq(uids[at] ?? 0, uids[at + 1] ?? 0, seqs[at] ?? 0, seqs[at + 1] ?? 0);
   }
 
   recordSeq(idLow: number, idHigh: number, low: number, high: number): void {
@@ -333,7 +348,9 @@ export class HighWatermarks implements Floors {
     else this.startGeneration(version);
   }
 
-  /** Forgets all epochs, which start over with a restore. The generation of a cluster that replaces another may be any. */
+  /**
+   * Forgets all epochs, which start over with a restore. The generation of a cluster that replaces another may be any.
+   */
   startGeneration(version: Version): void {
     this.#newestVersion = version;
     this.#epochs.fill(0);

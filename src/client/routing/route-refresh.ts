@@ -12,7 +12,9 @@ const WAITS = {
   /** The delay before another node is queried in parallel, so that the timeouts of dead seeds do not add up. */
   hedgeMs: 100,
 };
-/** In a busy process the replies lie unread, and hedging or retrying would multiply the connections that keep it busy. */
+/**
+ * In a busy process the replies lie unread, and hedging or retrying would multiply the connections that keep it busy.
+ */
 const BUSY_START_WAITS = { timeoutMs: 4_000, hedgeMs: 3_000 };
 /** The minimum interval between fetches, however many calls are waiting for a newer table. */
 const FETCH_INTERVAL_MIN_MS = 50;

@@ -82,7 +82,8 @@ export class SetConnections {
     if (found !== undefined) return found;
     if (typeof target === 'string') return this.#fetchKeySlots(scope);
     // Concurrent calls share each fetch, and RouteRefresh limits their rate.
-    for (let count = 0; count < MAP_FETCHES_MAX && this.find(target) === undefined; count++) await scope.wait(this.home.deps.route.refresh());
+    for (let count = 0; count < MAP_FETCHES_MAX && this.find(target) === undefined; count++)
+      await scope.wait(this.home.deps.route.refresh());
     return this.find(target) ?? this.#rejectUid(target);
   }
 
@@ -129,7 +130,8 @@ export class SetConnections {
     if (sets.length === 0 && table !== undefined) throw outsideRangeError(table.geometry, uid);
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `uid must be in one of the sets, ${sets.slice(0, 10).join(', ')}, got ${uid}; any other id can be a key: use key() in the client, or --key`,
+      `uid must be in one of the sets, ${sets.slice(0, 10).join(', ')}, got ${uid}; ` +
+        'any other id can be a key: use key() in the client, or --key',
     );
   }
 
@@ -137,7 +139,9 @@ export class SetConnections {
   async #askOthers(unreachable: SetConnection): Promise<void> {
     if (this.#isAskingOthers || unreachable.isClosed) return;
     this.#isAskingOthers = true;
-    const candidates = this.#map.sets.slice(0, SETS_ASKED_MAX).flatMap(({ firstUid }) => this.find(toUid(firstUid)) ?? []);
+    const candidates = this.#map.sets
+      .slice(0, SETS_ASKED_MAX)
+      .flatMap(({ firstUid }) => this.find(toUid(firstUid)) ?? []);
     const others = [...new Set([this.home, ...candidates])].filter((connection) => connection !== unreachable);
     await Promise.all(others.map(({ deps }) => deps.route.refresh()));
     this.#isAskingOthers = false;
@@ -158,7 +162,8 @@ export class SetConnections {
       seeds,
       cluster,
       onUnreachable: () => void this.#askOthers(connection),
-      onNeverReached: (address, error) => (this.#isClosedOff(connection, address) ? this.#advice.explain(address, error) : error),
+      onNeverReached: (address, error) =>
+        this.#isClosedOff(connection, address) ? this.#advice.explain(address, error) : error,
       config: this.#config,
       setsVersion: () => this.#map.version,
       events: this.#events,
@@ -170,7 +175,9 @@ export class SetConnections {
   /** Whether a failure of an address is more than an outage: an endpoint still answers. A client needs no store. */
   #isClosedOff({ cache }: SetConnection, address: string): boolean {
     const { health } = this.home;
-    const isEndpointUp = this.#config.endpoints.some((endpoint) => health.hasEverAnswered(endpoint) && !health.isFailing(endpoint));
+    const isEndpointUp = this.#config.endpoints.some(
+      (endpoint) => health.hasEverAnswered(endpoint) && !health.isFailing(endpoint),
+    );
     return isEndpointUp && cache.table?.stores.some((store) => store.address === address) !== true;
   }
 
@@ -179,13 +186,16 @@ export class SetConnections {
     if (received.version <= this.#map.version) return;
     // Gateways serve all sets.
     const isBehindGateways = gatewayAddressOf(this.home.cache.table) !== undefined;
-    const sets = isBehindGateways ? { ...received, sets: received.sets.map((entry) => ({ ...entry, seeds: this.#config.endpoints })) } : received;
+    const sets = isBehindGateways
+      ? { ...received, sets: received.sets.map((entry) => ({ ...entry, seeds: this.#config.endpoints })) }
+      : received;
     this.#keySet = keySetOf(sets);
     this.#map = sets;
     for (const entry of sets.sets) {
       const { name, firstUid, seeds, isConfirmed = false } = entry;
       // The configured endpoints stay, and so does their cluster: only a proven successor replaces it.
-      if (isConfirmed && firstUid === this.home.cache.table?.geometry.firstUid) this.home.seeds = [...this.#config.endpoints, ...seeds];
+      if (isConfirmed && firstUid === this.home.cache.table?.geometry.firstUid)
+        this.home.seeds = [...this.#config.endpoints, ...seeds];
       this.#others.get(name)?.follow(entry);
     }
   }
@@ -230,16 +240,28 @@ export class SetConnection {
       clock,
       wire,
       isUnref: true,
-      targetAt: (address) => ({ cluster: this.cache.clusterId, founding: this.cache.founding, node: this.cache.nameAt(address) }),
+      targetAt: (address) => ({
+        cluster: this.cache.clusterId,
+        founding: this.cache.founding,
+        node: this.cache.nameAt(address),
+      }),
     });
     const events = {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
       onSets: (sets: SetMap) => options.events.onSets(sets),
       onBehind: () => void this.#route.refresh(),
       onOutcome: this.health.record,
-      explain: (address: string, error: SeqError) => (this.health.hasEverAnswered(address) ? error : options.onNeverReached(address, error)),
+      explain: (address: string, error: SeqError) =>
+        this.health.hasEverAnswered(address) ? error : options.onNeverReached(address, error),
     };
-    this.attempts = new Attempts({ pool: this.#pool, cache: this.cache, clock, events, setsVersion: options.setsVersion, ...options.observers });
+    this.attempts = new Attempts({
+      pool: this.#pool,
+      cache: this.cache,
+      clock,
+      events,
+      setsVersion: options.setsVersion,
+      ...options.observers,
+    });
     this.#route = new RouteRefresh({
       clock,
       random,
@@ -258,8 +280,8 @@ export class SetConnection {
   }
 
   /**
-   * Takes the seeds of the set's entry. A confirmed entry also pins its cluster, and drops the connections to any other.
-   * An older entry does not, because its cluster may have been restored without a lineage.
+   * Takes the seeds of the set's entry. A confirmed entry also pins its cluster, and drops the connections to any
+   * other. An older entry does not, because its cluster may have been restored without a lineage.
    */
   follow(entry: SetEntry): void {
     this.#seeds = entry.seeds;

@@ -13,7 +13,15 @@ import {
 } from '../../model/geometry.js';
 import { type Founding, foundingMismatch, identityOf, isSameCluster } from '../../model/identity.js';
 import { type SectionId, toUid, type Uid } from '../../model/ids.js';
-import { isSameKeySlots, KEY_BYTES_MAX, keySlotOf, type KeySlots, keysNotServedError, servedKeySlotsOf, writeText } from '../../model/keys.js';
+import {
+  isSameKeySlots,
+  KEY_BYTES_MAX,
+  keySlotOf,
+  type KeySlots,
+  keysNotServedError,
+  servedKeySlotsOf,
+  writeText,
+} from '../../model/keys.js';
 import { patchTable, type RoutingDelta } from '../../model/routing-delta.js';
 import { gatewayAddressOf, type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
 import { isNewer, isSame, NO_VERSION, type Version } from '../../model/version.js';
@@ -65,12 +73,17 @@ export class RoutingCache {
   }
 
   /**
-   * Accepts only this cluster and its successors from now on. Returns false if nothing changes, because the cached table
-   * is from one of them.
+   * Accepts only this cluster and its successors from now on. Returns false if nothing changes, because the cached
+   * table is from one of them.
    */
   expect(clusterId: string, founding?: Founding): boolean {
     const held = this.#index === undefined || this.#isReplaced ? undefined : identityOf(this.#index.table);
-    if (held !== undefined && isSameCluster(clusterId, held) && (founding && foundingMismatch(founding, held)) === undefined) return false;
+    if (
+      held !== undefined &&
+      isSameCluster(clusterId, held) &&
+      (founding && foundingMismatch(founding, held)) === undefined
+    )
+      return false;
     this.#clusterId = clusterId;
     this.#founding = founding ?? this.#founding;
     this.#isReplaced = true;
@@ -163,13 +176,15 @@ export class RoutingCache {
     if (this.#index !== undefined) {
       // Gateways serve the same versions, so this is how a client moves to another one.
       const [from, to] = [gatewayAddressOf(this.table), gatewayAddressOf(table)];
-      const isOtherGateway = from !== undefined && to !== undefined && from !== to && isSame(table.version, this.version);
+      const isOtherGateway =
+        from !== undefined && to !== undefined && from !== to && isSame(table.version, this.version);
       if (!isNewer(table.version, this.version) && !isOtherGateway) return false;
       const { geometry } = this.#index.table;
       if (!isSameGeometry(geometry, table.geometry)) {
         throw new SeqError(
           'PROTOCOL',
-          `a table of another cluster: its set is ${showGeometry(table.geometry)}, the one in use is ${showGeometry(geometry)}`,
+          'a table of another cluster: ' +
+            `its set is ${showGeometry(table.geometry)}, the one in use is ${showGeometry(geometry)}`,
         );
       }
     }
@@ -207,10 +222,16 @@ export class RoutingCache {
       const held = this.#isReplaced ? undefined : this.table;
       const ahead = table.version.generation - this.version.generation;
       if (founding?.foundingId === undefined && (held?.clusterId === undefined ? ahead >= 0 : ahead === 0)) return;
-      throw misdirected('cluster', `the node belongs to another cluster of release 0.1.0, but this client expects ${expected}`);
+      throw misdirected(
+        'cluster',
+        `the node belongs to another cluster of release 0.1.0, but this client expects ${expected}`,
+      );
     }
     if (!isSameCluster(expected, found))
-      throw misdirected('cluster', `the node belongs to cluster ${found.clusterId}, but this client expects ${expected}`);
+      throw misdirected(
+        'cluster',
+        `the node belongs to cluster ${found.clusterId}, but this client expects ${expected}`,
+      );
     const mismatch = founding && foundingMismatch(founding, found);
     if (mismatch !== undefined) throw misdirected('cluster', mismatch);
   }
@@ -229,7 +250,10 @@ export class RoutingCache {
   /** Returns the name of the node at an address, or `undefined` if the table has none there (a proxy, for example). */
   nameAt(address: string): string | undefined {
     const table = this.#isReplaced ? undefined : this.table;
-    return table?.allocs.find((alloc) => alloc.address === address)?.id ?? table?.stores.find((store) => store.address === address)?.name;
+    return (
+      table?.allocs.find((alloc) => alloc.address === address)?.id ??
+      table?.stores.find((store) => store.address === address)?.name
+    );
   }
 
   /** Every address that the table names. */
@@ -274,7 +298,8 @@ export class NodeHealth {
 
   /** Forgets the nodes that have left the table, which bounds the memory used. */
   keepOnly(inUse: ReadonlySet<string>): void {
-    for (const addresses of [this.#failing, this.#answered]) for (const address of addresses) if (!inUse.has(address)) addresses.delete(address);
+    for (const addresses of [this.#failing, this.#answered])
+      for (const address of addresses) if (!inUse.has(address)) addresses.delete(address);
   }
 
   /** Ignores all further outcomes, because closing the client fails its requests. */

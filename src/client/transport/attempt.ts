@@ -111,13 +111,17 @@ export class Attempts {
 
   /** Makes an attempt at `address` that ends with its scope. */
   run<Value>(address: string, attempt: Attempt, op: FrameOp<Value>, scope: AttemptScope): Promise<Value> {
-    return this.#attempt(address, attempt, scope, (stream, terms) => new SingleRequest(this.#cache, attempt.target, op, terms).sendOn(stream));
+    return this.#attempt(address, attempt, scope, (stream, terms) =>
+      new SingleRequest(this.#cache, attempt.target, op, terms).sendOn(stream),
+    );
   }
 
   /** Does for a batch what run() does. The counters are all uids or all keys, and there is at least one. */
   nextMany(address: string, targets: readonly Target[], scope: AttemptScope, strict = false): Promise<Items> {
     const send = (stream: OperationStream, terms: CallTerms): Promise<Items> =>
-      new Promise((resolve) => new BatchRequest(new Batch(this.#cache, targets, resolve), [...targets.keys()], terms).sendOn(stream));
+      new Promise((resolve) =>
+        new BatchRequest(new Batch(this.#cache, targets, resolve), [...targets.keys()], terms).sendOn(stream),
+      );
     return this.#attempt(address, { target: targets[0] as Target, strict }, scope, send);
   }
 
@@ -133,8 +137,12 @@ export class Attempts {
     return this.#callUnary(address, async () => {
       const reply = await this.#callPatiently(scope.attempt(), (options) =>
         typeof target === 'string'
-          ? this.#pool.to(address).call(SeqService.advanceKey, { key: target, ...args, ...this.#versions(false) }, options)
-          : this.#pool.to(address).call(SeqService.advance, { uid: target, ...args, ...this.#versions(false) }, options),
+          ? this.#pool
+              .to(address)
+              .call(SeqService.advanceKey, { key: target, ...args, ...this.#versions(false) }, options)
+          : this.#pool
+              .to(address)
+              .call(SeqService.advance, { uid: target, ...args, ...this.#versions(false) }, options),
       );
       const refusal = this.#validator.checkReply(address, reply);
       if (refusal !== undefined) throw refusal;
@@ -142,7 +150,14 @@ export class Attempts {
       if (seq < args.to) throw protocolError(`the counter is at ${seq} after advancing to ${args.to}`);
       const [low, high] = [lowOf(seq), highOf(seq)];
       const request = { idLow, idHigh, key, floorLow: 0, floorHigh: 0, count: 0, isExact: true, returnedBefore: 0 };
-      const error = this.#validator.validate({ ...request, low, high, lastLow: low, lastHigh: high, epoch: Number(reply.epoch) });
+      const error = this.#validator.validate({
+        ...request,
+        low,
+        high,
+        lastLow: low,
+        lastHigh: high,
+        epoch: Number(reply.epoch),
+      });
       if (error !== undefined) throw error;
       return seq;
     });
@@ -151,15 +166,22 @@ export class Attempts {
   /** Resolves once the cache is at least as new as that node's table. */
   getRoute(address: string, options: CallOptions): Promise<void> {
     const fetch = (isChecked: boolean) => {
-      const request = { routingVersion: this.#versions(isChecked).routingVersion, setsVersion: BigInt(this.#setsVersion()) };
-      return this.#callPatiently(options, (given) => this.#pool.to(address).call(RouteService.getRoute, request, given));
+      const request = {
+        routingVersion: this.#versions(isChecked).routingVersion,
+        setsVersion: BigInt(this.#setsVersion()),
+      };
+      return this.#callPatiently(options, (given) =>
+        this.#pool.to(address).call(RouteService.getRoute, request, given),
+      );
     };
     return this.#callUnary(address, async () => {
       let reply = await fetch(true);
       // Only a whole table shows whose set map this is.
-      if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined) reply = await fetch(false);
+      if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined)
+        reply = await fetch(false);
       if (reply.routing !== undefined || reply.routingDelta !== undefined) this.#validator.applyRouting(address, reply);
-      else if (this.#cache.table === undefined) throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
+      else if (this.#cache.table === undefined)
+        throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
       // AFTER the table, which may show that the node belongs to another cluster.
       if (reply.sets !== undefined) this.#events.onSets(setMapFromWire(reply.sets));
     });
@@ -276,7 +298,9 @@ export class Attempts {
   /** Redirects queued operations whose section has a different owner in the new table. */
   #redirectQueued(): void {
     for (const [address, lanes] of this.#streams) {
-      for (const stream of lanes) if (stream?.isWaiting) stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
+      for (const stream of lanes)
+        if (stream?.isWaiting)
+          stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
     }
   }
 
@@ -284,10 +308,15 @@ export class Attempts {
   #movedFrom(address: string, { low, high }: Uint64Parts, isKey: boolean): SeqError | undefined {
     const owner = (isKey ? this.#cache.ownerOfSlot(low, high) : this.#cache.ownerAt(low, high))?.alloc;
     if (owner?.address === address) return undefined;
-    return new SeqError('NOT_OWNER', `${address} lost the section while the call was queued`, { ...optional('redirect', owner) });
+    return new SeqError('NOT_OWNER', `${address} lost the section while the call was queued`, {
+      ...optional('redirect', owner),
+    });
   }
 
-  #versions(isChecked: boolean): { readonly routingVersion: common.Version | undefined; readonly heardVersion: common.Version | undefined } {
+  #versions(isChecked: boolean): {
+    readonly routingVersion: common.Version | undefined;
+    readonly heardVersion: common.Version | undefined;
+  } {
     const { routingVersion, heardVersion } = this.#validator.versions(isChecked);
     return { routingVersion: toWire(routingVersion), heardVersion: toWire(heardVersion) };
   }

@@ -14,7 +14,10 @@ const TWO_32 = 2 ** 32;
 const INITIAL_CAPACITY = 16;
 /** A frame with more bytes of keys and reservation ids is full, because the next operation might not fit. */
 const TEXT_BYTES_FULL = TEXT_BYTES_PER_FRAME_MAX - KEY_BYTES_MAX - RESERVATION_ID_BYTES_MAX;
-/** The size of an operation's `settleSeqs` and `cancels`. It counts as text, so that servers of release 0.2.0 accept the frame. */
+/**
+ * The size of an operation's `settleSeqs` and `cancels`. It counts as text, so that servers of release 0.2.0 accept the
+ * frame.
+ */
 const SETTLE_BYTES = 12;
 
 /** What distinguishes a reserve, settle or stable from a plain operation. */
@@ -71,7 +74,11 @@ export interface Ops {
 /** The recipient of an operation's answer. */
 type Waiter = Pick<Ops, 'deadlineMs' | 'intent' | 'key' | 'answered' | 'failed'>;
 /** Replaces a waiter that timed out, so that the late answer is still validated and recorded. */
-const EXPIRED_WAITER: Waiter = { deadlineMs: Number.POSITIVE_INFINITY, answered: () => undefined, failed: () => undefined };
+const EXPIRED_WAITER: Waiter = {
+  deadlineMs: Number.POSITIVE_INFINITY,
+  answered: () => undefined,
+  failed: () => undefined,
+};
 
 /** Interprets the answers and errors in a reply. */
 export interface AnswerValidator {
@@ -195,9 +202,15 @@ export class SentFrame {
     this.hasKeys = hasKeys;
   }
 
-  begin({ id, sentAtMs, deadlineMs, opCountMax }: Readonly<Record<'id' | 'sentAtMs' | 'deadlineMs' | 'opCountMax', number>>): void {
+  begin({
+    id,
+    sentAtMs,
+    deadlineMs,
+    opCountMax,
+  }: Readonly<Record<'id' | 'sentAtMs' | 'deadlineMs' | 'opCountMax', number>>): void {
     // Thousands of small frames may each have one operation that waits at the server, so a frame grows only as needed.
-    if (opCountMax > this.#requests.counts.length) this.#requests = newRequests(Math.min(2 * opCountMax, OPS_PER_FRAME_MAX));
+    if (opCountMax > this.#requests.counts.length)
+      this.#requests = newRequests(Math.min(2 * opCountMax, OPS_PER_FRAME_MAX));
     // V8 would have to record each young waiter that is stored in an old array.
     // oxlint-disable-next-line unicorn/no-new-array -- Array.from() would cost more than the operations.
     this.#waiters = new Array<Waiter | undefined>(opCountMax);
@@ -222,7 +235,8 @@ export class SentFrame {
 
   /** Appends the operations [from, to) of `ops`, and writes their texts. Returns the end of those that fitted. */
   add(ops: Ops, from: number, to: number, columns: Columns): number {
-    const end = this.hasKeys || this.hasIntents || ops.intent !== undefined ? this.#addTexts(ops, from, to, columns) : to;
+    const end =
+      this.hasKeys || this.hasIntents || ops.intent !== undefined ? this.#addTexts(ops, from, to, columns) : to;
     if (end === from) return end;
     const waiters = this.#waiters;
     const { waiterIndexes, counts, uids, floors } = this.#requests;
@@ -254,7 +268,10 @@ export class SentFrame {
     const { counts, uids, floors } = this.#requests;
     for (let at = 0; at < 2 * opCount; at += 2) {
       const known = watermarks.find(uids[at] ?? 0, uids[at + 1] ?? 0);
-      if (known >= 0 && isAbove(watermarks.floorLow(known), watermarks.floorHigh(known), floors[at] ?? 0, floors[at + 1] ?? 0)) {
+      if (
+        known >= 0 &&
+        isAbove(watermarks.floorLow(known), watermarks.floorHigh(known), floors[at] ?? 0, floors[at + 1] ?? 0)
+      ) {
         floors[at] = watermarks.floorLow(known);
         floors[at + 1] = watermarks.floorHigh(known);
       } else if (floors[at] === 0 && floors[at + 1] === 0) continue;
@@ -274,7 +291,11 @@ export class SentFrame {
       for (let index = 0; index < this.opCount; index++) this.#putIntent(index, undefined, columns);
     }
     let end = from;
-    for (let index = this.opCount; end < to && this.#textBytes + (this.hasIntents ? index * SETTLE_BYTES : 0) <= TEXT_BYTES_FULL; index++, end++) {
+    for (
+      let index = this.opCount;
+      end < to && this.#textBytes + (this.hasIntents ? index * SETTLE_BYTES : 0) <= TEXT_BYTES_FULL;
+      index++, end++
+    ) {
       if (this.hasKeys) keys.put(index, ops.key?.(end) ?? '');
       if (this.hasIntents) this.#putIntent(index, intent, columns);
       this.#textBytes = (this.hasKeys ? keys.sizeBytes : 0) + (this.hasIntents ? reservationIds.sizeBytes : 0);
@@ -306,7 +327,8 @@ export class SentFrame {
     this.awaitsFirstReply = false;
     if (isAcknowledgement) return;
     if (opCount === 0) throw protocolError('an empty reply to a frame that already had a reply');
-    if (places === undefined && opCount !== this.opCount) throw protocolError(`${opCount} answers for a frame of ${this.opCount}`);
+    if (places === undefined && opCount !== this.opCount)
+      throw protocolError(`${opCount} answers for a frame of ${this.opCount}`);
     if (2 * opCount > this.#seqs.length) this.#seqs = new Uint32Array(4 * opCount);
     reply.seqs.copyTo(this.#seqs);
     ANSWER.returnedBefore = this.returnedBefore;
@@ -314,7 +336,8 @@ export class SentFrame {
     ANSWER.detail = undefined;
     ANSWER.mayBeOld = false;
     const isWhole = places === undefined && this.#pendingCount === opCount;
-    const isPlain = isWhole && !this.hasCounts && !this.hasIntents && reply.errors.length === 0 && reply.inexact.length === 0;
+    const isPlain =
+      isWhole && !this.hasCounts && !this.hasIntents && reply.errors.length === 0 && reply.inexact.length === 0;
     if (isPlain && validator.acceptAll(this.#plainAnswersOf(reply))) this.#answerAll();
     else this.#settleEach(reply, validator);
   }

@@ -57,10 +57,20 @@ export interface FrameOp<Value> {
 
 export const NEXT: FrameOp<bigint> = { method: 'next', count: 1, intent: undefined, read: (seq) => seq };
 
-export const CURRENT: FrameOp<CurrentSeq> = { method: 'current', count: 0, intent: undefined, read: (seq, exact) => ({ seq, exact }) };
+export const CURRENT: FrameOp<CurrentSeq> = {
+  method: 'current',
+  count: 0,
+  intent: undefined,
+  read: (seq, exact) => ({ seq, exact }),
+};
 
 export function rangeOp(count: number): FrameOp<SeqRange> {
-  return { method: 'nextRange', count, intent: undefined, read: (first) => ({ first, last: first + BigInt(count - 1) }) };
+  return {
+    method: 'nextRange',
+    count,
+    intent: undefined,
+    read: (first) => ({ first, last: first + BigInt(count - 1) }),
+  };
 }
 
 export function reserveOp(id: string, mayBeKnown: boolean): FrameOp<Grant> {
@@ -71,11 +81,25 @@ function readGrant(seq: bigint, _isExact: boolean, detail: AnswerDetail | undefi
   return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : undefined };
 }
 
-export function settleOp({ id, seq: storedSeq, cancel }: Pick<Intent, 'id' | 'seq' | 'cancel'>): FrameOp<SettleOutcome> {
-  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true, seq: storedSeq, cancel }, read: readOutcome };
+export function settleOp({
+  id,
+  seq: storedSeq,
+  cancel,
+}: Pick<Intent, 'id' | 'seq' | 'cancel'>): FrameOp<SettleOutcome> {
+  return {
+    method: 'current',
+    count: 0,
+    intent: { kind: OP_KIND.settle, id, mayBeKnown: true, seq: storedSeq, cancel },
+    read: readOutcome,
+  };
 }
 
-function readOutcome(this: FrameOp<SettleOutcome>, seq: bigint, _isExact: boolean, detail: AnswerDetail | undefined): SettleOutcome {
+function readOutcome(
+  this: FrameOp<SettleOutcome>,
+  seq: bigint,
+  _isExact: boolean,
+  detail: AnswerDetail | undefined,
+): SettleOutcome {
   const storedSeq = this.intent?.seq;
   // An owner of release 0.2.0 ignores the number. Its verdict may be on another one, which a retry has reserved.
   if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
@@ -87,7 +111,8 @@ function readOutcome(this: FrameOp<SettleOutcome>, seq: bigint, _isExact: boolea
 export function stabilityOp(terms: () => WriteTerms): FrameOp<Stability> {
   const read: FrameOp<Stability>['read'] = (latest, _isExact, detail) => {
     const token = optional('token', detail?.token === 0n ? undefined : detail?.token);
-    if (detail?.kind === RESULT_KIND.stable) return { stable: detail.stable, latest, latestStableInMs: detail.durationMs, ...token };
+    if (detail?.kind === RESULT_KIND.stable)
+      return { stable: detail.stable, latest, latestStableInMs: detail.durationMs, ...token };
     if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs, ...token };
     // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
     return { latest, latestStableInMs: stableAfterMsOf(terms()) };

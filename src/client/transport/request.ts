@@ -118,7 +118,11 @@ export class Batch {
   #hasErrors = false;
 
   /** Throws like the constructor of SingleRequest. `onDone` is called once every counter has a number or an error. */
-  constructor(cache: RoutingCache, targets: readonly LooseTarget[], onDone: (items: Items, hasErrors: boolean) => void) {
+  constructor(
+    cache: RoutingCache,
+    targets: readonly LooseTarget[],
+    onDone: (items: Items, hasErrors: boolean) => void,
+  ) {
     this.targets = targets;
     // Plain arrays are much cheaper to create than typed ones.
     this.ids = arrayOf(2 * targets.length);
@@ -195,7 +199,8 @@ export class BatchRequest implements Ops {
 
   abort(): void {
     const error = abortedAttempt(this);
-    for (let index = 0; index < this.size; index++) if (this.#batch.items[this.#at(index)] === undefined) this.#settle(index, error);
+    for (let index = 0; index < this.size; index++)
+      if (this.#batch.items[this.#at(index)] === undefined) this.#settle(index, error);
   }
 
   #settle(index: number, item: Seq | SeqError): void {

@@ -5,7 +5,13 @@ import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { afterReading, BUSY_RECHECK_MS, timeoutFactorAt, wasTooBusy } from '../../rpc/client/keepalive.js';
-import { encodeOpsFrame, exchangeMethod, MESSAGE_SCRATCH, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
+import {
+  encodeOpsFrame,
+  exchangeMethod,
+  MESSAGE_SCRATCH,
+  type OpsClientStream,
+  type OpsReply,
+} from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { ClientMessages, type MessageWriter } from '../../rpc/message-stream.js';
@@ -191,7 +197,8 @@ export class OperationStream {
   };
 
   #flush(): void {
-    while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed && !this.#isHeld()) this.#sendFrame(OPS_PER_FRAME_MAX);
+    while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed && !this.#isHeld())
+      this.#sendFrame(OPS_PER_FRAME_MAX);
     if (this.#isRetired && this.isIdle) this.#release();
     if (!this.isWaiting) return;
     this.#queue.advance(this.#options.clock.nowMs());
@@ -268,7 +275,8 @@ export class OperationStream {
       decode: exchangeMethod.responseDeserialize,
       onMessage: (reply) => isInUse() && this.#onMessage(reply),
       onDrain: () => isInUse() && this.#onDrain(),
-      onEnd: () => isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })),
+      onEnd: () =>
+        isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })),
     });
     call.on('error', (error: StreamError) => {
       // errorOf() also replaces a stuck connection, so call it even for an abandoned stream.
@@ -359,16 +367,23 @@ export class OperationStream {
     const isConnecting = this.#lastReplyAtMs === Number.NEGATIVE_INFINITY;
     let limitMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : ATTEMPT_MAX_MS;
     this.#queue.advance(nowMs);
-    const limitOf = ({ sentAtMs }: SentFrame): number => limitMs + (sentAtMs < this.#lastReplyAtMs ? SLOW_SERVER_GRACE_MS : 0);
+    const limitOf = ({ sentAtMs }: SentFrame): number =>
+      limitMs + (sentAtMs < this.#lastReplyAtMs ? SLOW_SERVER_GRACE_MS : 0);
     const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + limitOf(frame) <= nowMs);
-    if (stalled !== undefined && wasTooBusy({ sinceMs: stalled.sentAtMs, dueMs, nowMs })) limitMs = nowMs - stalled.sentAtMs + BUSY_RECHECK_MS;
+    if (stalled !== undefined && wasTooBusy({ sinceMs: stalled.sentAtMs, dueMs, nowMs }))
+      limitMs = nowMs - stalled.sentAtMs + BUSY_RECHECK_MS;
     else if (stalled !== undefined) {
-      if (stalled.sentAtMs > this.#lastReplyAtMs) this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
+      if (stalled.sentAtMs > this.#lastReplyAtMs)
+        this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
       return this.#fail(new SeqError('TIMEOUT', `no answer within ${limitOf(stalled)} ms`, { definite: false }));
     }
     for (const frame of this.#frames.values()) {
       if (frame.deadlineMs <= nowMs)
-        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the timeout of the call', { definite: false, attempts: 1 }), limitOf(frame));
+        frame.expire(
+          nowMs,
+          new SeqError('TIMEOUT', 'no answer within the timeout of the call', { definite: false, attempts: 1 }),
+          limitOf(frame),
+        );
       this.#armTimer(frame.deadlineMs);
     }
     this.#flush();
@@ -469,5 +484,6 @@ class SendQueue {
 }
 
 function failFrom(ops: Ops, from: number, errors: SeqError | readonly SeqError[]): void {
-  for (let index = from; index < ops.size; index++) ops.failed(index, errors instanceof SeqError ? errors : (errors[index] as SeqError));
+  for (let index = from; index < ops.size; index++)
+    ops.failed(index, errors instanceof SeqError ? errors : (errors[index] as SeqError));
 }

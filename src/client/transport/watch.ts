@@ -13,7 +13,12 @@ import {
   type WatchedCounter,
   type WatchEvent,
 } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { OPS_PER_FRAME_MAX, WATCH_SILENCE_MAX_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
+import {
+  OPS_PER_FRAME_MAX,
+  WATCH_SILENCE_MAX_MS,
+  WATCHES_PER_MESSAGE_MAX,
+  WATCHES_PER_STREAM_MAX,
+} from '../../rpc/limits.js';
 import { errorFromDetail } from '../../rpc/status.js';
 import { asRemote, busyError, closedError, protocolError } from '../errors.js';
 import { pushTo } from '../next-many.js';
@@ -174,7 +179,9 @@ export class Subscriptions {
     for (const subscriber of subscribers) {
       if (scope.stopError !== undefined) return;
       if (this.#unrouted.has(subscriber))
-        await this.#sets.connectionFor(subscriber.target, scope).catch((error: unknown) => this.#onFailure(subscriber, error));
+        await this.#sets
+          .connectionFor(subscriber.target, scope)
+          .catch((error: unknown) => this.#onFailure(subscriber, error));
     }
   }
 
@@ -235,7 +242,10 @@ class OwnerFeed {
       const converted = asRemote(this.#channel.errorOf(error));
       if (isInUse()) this.#onStreamError(converted);
     });
-    stream.on('end', () => isInUse() && this.#onStreamError(new SeqError('UNAVAILABLE', 'the server ended the stream')));
+    stream.on(
+      'end',
+      () => isInUse() && this.#onStreamError(new SeqError('UNAVAILABLE', 'the server ended the stream')),
+    );
   }
 
   add(subscriber: Subscriber): void {
@@ -285,8 +295,14 @@ class OwnerFeed {
   #flush(): void {
     while (this.#stream !== undefined && !this.#isFull && this.#added.size + this.#removed.length > 0) {
       const add = takeFirst(this.#added, WATCHES_PER_MESSAGE_MAX).map(([, counter]) => counter);
-      const routingVersion = versionToWire(this.#options.connection.attempts.validator.versions(this.#isChecked).routingVersion);
-      this.#isFull = !this.#stream.write({ add, remove: this.#removed.splice(0, WATCHES_PER_MESSAGE_MAX), routingVersion });
+      const routingVersion = versionToWire(
+        this.#options.connection.attempts.validator.versions(this.#isChecked).routingVersion,
+      );
+      this.#isFull = !this.#stream.write({
+        add,
+        remove: this.#removed.splice(0, WATCHES_PER_MESSAGE_MAX),
+        routingVersion,
+      });
     }
   }
 
@@ -296,7 +312,8 @@ class OwnerFeed {
     const sinceMs = clock.nowMs();
     this.#cancelTimer?.();
     this.#cancelTimer = afterReading(clock, WATCH_SILENCE_MAX_MS, () => {
-      if (wasTooBusy({ sinceMs, dueMs: sinceMs + WATCH_SILENCE_MAX_MS, nowMs: clock.nowMs() })) return this.#expectResponse();
+      if (wasTooBusy({ sinceMs, dueMs: sinceMs + WATCH_SILENCE_MAX_MS, nowMs: clock.nowMs() }))
+        return this.#expectResponse();
       this.#channel.unanswered(sinceMs, sinceMs + WATCH_SILENCE_MAX_MS);
       this.#onStreamError(new SeqError('TIMEOUT', `no heartbeat within ${WATCH_SILENCE_MAX_MS} ms`));
     });
@@ -337,7 +354,11 @@ class OwnerFeed {
 
   async #pollAll(): Promise<void> {
     for (let count = 0; count < POLLS_MAX && this.#ids.size > 0 && !this.#isClosed; count++) {
-      const scope = new CallScope({ clock: this.#options.clock, timeoutMs: ATTEMPT_MAX_MS + POLL_EVERY_MS, signal: undefined });
+      const scope = new CallScope({
+        clock: this.#options.clock,
+        timeoutMs: ATTEMPT_MAX_MS + POLL_EVERY_MS,
+        signal: undefined,
+      });
       this.#poll = scope;
       // The polled subscribers move to the back, so that all get their turn.
       const batch = takeFirst(this.#subscribers, OPS_PER_FRAME_MAX);
@@ -365,8 +386,14 @@ class OwnerFeed {
 /** Throws the event's error, or PROTOCOL if its numbers are impossible. */
 function stabilityOf({ stable, latest, latestStableInMs, token, error }: WatchEvent): Stability {
   if (error !== undefined) throw asRemote(errorFromDetail(error));
-  if (latest > SEQ_MAX || (stable ?? 0n) > latest) throw protocolError(`a watch needs stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
-  return { ...optional('stable', stable), latest, latestStableInMs, ...optional('token', token === 0n ? undefined : token) };
+  if (latest > SEQ_MAX || (stable ?? 0n) > latest)
+    throw protocolError(`a watch needs stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
+  return {
+    ...optional('stable', stable),
+    latest,
+    latestStableInMs,
+    ...optional('token', token === 0n ? undefined : token),
+  };
 }
 
 /** Removes and returns the oldest entries of a map. */

@@ -5,7 +5,13 @@ const CHART_SPAN_MS = 120_000;
 const CHART_HEIGHT = 72;
 /** A grey that is legible on light and dark cards. */
 const GREY = '#858d9c';
-const AXIS = { stroke: GREY, font: '10px system-ui, sans-serif', gap: 3, ticks: { show: false }, grid: { stroke: `${GREY}33`, width: 1 } };
+const AXIS = {
+  stroke: GREY,
+  font: '10px system-ui, sans-serif',
+  gap: 3,
+  ticks: { show: false },
+  grid: { stroke: `${GREY}33`, width: 1 },
+};
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 /** The time that one pixel row of the ownership history stands for. */
 const ROW_MS = 500;
@@ -20,7 +26,8 @@ const colours = new Map();
 
 /** An AllocSvr keeps its colour for as long as the page is open. */
 function colourOf(name) {
-  if (!colours.has(name)) colours.set(name, PALETTE[colours.size] ?? `hsl(${40 + ((colours.size * 97) % 251)} 55% 60%)`);
+  if (!colours.has(name))
+    colours.set(name, PALETTE[colours.size] ?? `hsl(${40 + ((colours.size * 97) % 251)} 55% 60%)`);
   return colours.get(name);
 }
 
@@ -51,10 +58,18 @@ export class Tile {
       cursor: { y: false, drag: { x: false } },
       axes: [
         { ...AXIS, size: 18, incrs: [60_000], space: 20, values: (_plot, times) => times.map(clockTime) },
-        { ...AXIS, size: 32, splits: (_plot, _axis, min, max) => [min, max], values: (_plot, ends) => ends.map((end) => COMPACT.format(end)) },
+        {
+          ...AXIS,
+          size: 32,
+          splits: (_plot, _axis, min, max) => [min, max],
+          values: (_plot, ends) => ends.map((end) => COMPACT.format(end)),
+        },
       ],
       scales: {
-        x: { time: false, range: (plot) => [-CHART_SPAN_MS, 0].map((offsetMs) => (plot.data[0].at(-1) ?? Date.now()) + offsetMs) },
+        x: {
+          time: false,
+          range: (plot) => [-CHART_SPAN_MS, 0].map((offsetMs) => (plot.data[0].at(-1) ?? Date.now()) + offsetMs),
+        },
         y: { range: (_plot, _min, max) => [0, roundUp(max || 1)] },
       },
       series: [{}, { stroke: colour, fill: `${colour}22`, width: 1.5, points: { show: false } }],
@@ -67,9 +82,13 @@ export class Tile {
   /** An unknown figure leaves a gap in the chart. */
   show({ atUnixMs, traffic }) {
     const points = this.#points.filter(({ atMs }) => atMs > atUnixMs - CHART_SPAN_MS && atMs < atUnixMs);
-    if (points.length > 0 && atUnixMs - points.at(-1).atMs > GAP_MS) points.push({ atMs: atUnixMs - 1, value: null, traffic: {} });
+    if (points.length > 0 && atUnixMs - points.at(-1).atMs > GAP_MS)
+      points.push({ atMs: atUnixMs - 1, value: null, traffic: {} });
     const figure = traffic[this.#field];
-    this.#points = [...points, { atMs: atUnixMs, value: figure === undefined ? null : figure * this.#options.scale, traffic }];
+    this.#points = [
+      ...points,
+      { atMs: atUnixMs, value: figure === undefined ? null : figure * this.#options.scale, traffic },
+    ];
     this.#plot.setData([this.#points.map(({ atMs }) => atMs), this.#points.map(({ value }) => value)]);
     this.#showValue();
   }
@@ -90,7 +109,12 @@ export class Tile {
     const figure =
       value === null
         ? element('i', {}, isIdle ? 'no calls' : 'unknown')
-        : element('b', { class: isTrouble && value > 0 ? 'bad' : undefined }, isCount && traffic.isPartial && '≥ ', numberText(value));
+        : element(
+            'b',
+            { class: isTrouble && value > 0 ? 'bad' : undefined },
+            isCount && traffic.isPartial && '≥ ',
+            numberText(value),
+          );
     render(`#${this.#field} .big`, figure, element('span', {}, value !== null && unit, age));
   }
 }
@@ -107,7 +131,9 @@ export class OwnershipMap {
   #row;
 
   constructor() {
-    find('#uids').addEventListener('pointermove', ({ offsetX, target }) => render('#pointed', this.#describe(offsetX / target.clientWidth)));
+    find('#uids').addEventListener('pointermove', ({ offsetX, target }) =>
+      render('#pointed', this.#describe(offsetX / target.clientWidth)),
+    );
     find('#uids').addEventListener('pointerleave', () => render('#pointed'));
   }
 
@@ -148,7 +174,8 @@ export class OwnershipMap {
     const section = position * sectionCountOf(uidRanges);
     let first = 0;
     for (const { sectionCount, alloc } of uidRanges) {
-      if (first + sectionCount > section) return `sections ${numberText(first)} to ${numberText(first + sectionCount - 1)}: ${alloc || 'no owner'}`;
+      if (first + sectionCount > section)
+        return `sections ${numberText(first)} to ${numberText(first + sectionCount - 1)}: ${alloc || 'no owner'}`;
       first += sectionCount;
     }
     return '';
@@ -157,12 +184,20 @@ export class OwnershipMap {
 
 function legendOf({ allocs, unservedShare, unknownShare }) {
   const owners = allocs.filter(({ share }) => share > 0);
-  const entry = ({ name, share }) => element('li', {}, swatchOf(name), name, element('span', { class: 'soft' }, ` ${percentText(share)}`));
+  const entry = ({ name, share }) =>
+    element('li', {}, swatchOf(name), name, element('span', { class: 'soft' }, ` ${percentText(share)}`));
   return [
     ...owners.slice(0, LEGEND_MAX).map(entry),
     owners.length > LEGEND_MAX && element('li', { class: 'soft' }, `and ${owners.length - LEGEND_MAX} more`),
-    unservedShare > 0 && element('li', { class: 'bad' }, element('i', { class: 'swatch bad' }), `not served ${percentText(unservedShare)}`),
-    unknownShare > 0 && element('li', { class: 'soft' }, element('i', { class: 'swatch soft' }), `unknown ${percentText(unknownShare)}`),
+    unservedShare > 0 &&
+      element(
+        'li',
+        { class: 'bad' },
+        element('i', { class: 'swatch bad' }),
+        `not served ${percentText(unservedShare)}`,
+      ),
+    unknownShare > 0 &&
+      element('li', { class: 'soft' }, element('i', { class: 'swatch soft' }), `unknown ${percentText(unknownShare)}`),
   ];
 }
 

@@ -30,7 +30,8 @@ onSubmit('#sign-in', ({ token }) => {
 onSubmit('#take', (fields) => void takeNumber(fields).catch(showRefusal));
 find('#filter').addEventListener('input', () => showAllocs(overview));
 find('main').addEventListener('click', ({ target }) => {
-  if (target.dataset.act !== undefined && target.ariaDisabled !== 'true') call('POST', target.dataset.act).catch(showRefusal);
+  if (target.dataset.act !== undefined && target.ariaDisabled !== 'true')
+    call('POST', target.dataset.act).catch(showRefusal);
 });
 find('#runbook').addEventListener('close', () => history.replaceState(null, '', location.pathname));
 addEventListener('hashchange', openRunbook);
@@ -97,7 +98,9 @@ function showStale(word, why) {
   render('#summary');
   find('main').classList.add('stale');
   for (const tile of tiles) tile.showUnknown();
-  const age = overview !== undefined && ` The page shows the state at ${new Date(overview.atUnixMs).toLocaleTimeString('en-GB')}.`;
+  const age =
+    overview !== undefined &&
+    ` The page shows the state at ${new Date(overview.atUnixMs).toLocaleTimeString('en-GB')}.`;
   const others = (overview?.stores ?? []).filter(({ adminAddress = location.host }) => adminAddress !== location.host);
   const links = others.flatMap((store) => [' ', linkTo(store)]);
   showNotice(why, age, others.length > 0 && ' The cluster may still be serving. Other consoles:', links);
@@ -110,7 +113,10 @@ function showNotice(text, ...more) {
 
 async function takeNumber({ kind, name }) {
   const { seq, tookMs } = await call('POST', `next?${kind}=${encodeURIComponent(name)}`);
-  showResult(element('b', {}, numberText(seq)), element('span', { class: 'soft small' }, `${kind} ${name} · ${numberText(tookMs)} ms`));
+  showResult(
+    element('b', {}, numberText(seq)),
+    element('span', { class: 'soft small' }, `${kind} ${name} · ${numberText(tookMs)} ms`),
+  );
 }
 
 function showRefusal({ message }) {

@@ -32,7 +32,8 @@ function patch(target, source) {
     return;
   }
   // The user decides whether a <details> is open.
-  for (const name of target.getAttributeNames()) if (name !== 'open' && !source.hasAttribute(name)) target.removeAttribute(name);
+  for (const name of target.getAttributeNames())
+    if (name !== 'open' && !source.hasAttribute(name)) target.removeAttribute(name);
   for (const { name, value } of source.attributes) setAttribute(target, name, value);
   patchChildren(target, source);
 }

@@ -28,7 +28,8 @@ const TONES = {
 const toneOf = (word) => TONES[word] ?? 'warn';
 const REFUSED = {
   title: 'Refused/s',
-  cell: ({ refusedPerSecond }) => element('span', { class: refusedPerSecond > 0 ? 'bad' : undefined }, numberText(refusedPerSecond)),
+  cell: ({ refusedPerSecond }) =>
+    element('span', { class: refusedPerSecond > 0 ? 'bad' : undefined }, numberText(refusedPerSecond)),
 };
 const WAITING = { title: 'Waiting', cell: ({ waitingCount }) => numberText(waitingCount) };
 
@@ -42,7 +43,10 @@ export function showPanels(overview) {
   const { health, summary, clusterId, routingVersion, scope, decisions, checks, playground } = overview;
   showHealth(health);
   render('#summary', overview.unservedShare > 0 ? element('b', { class: 'bad' }, summary) : summary);
-  render('#identity', `${playground ? 'dev cluster' : 'cluster'} ${clusterId.slice(0, 8)} · routing version ${routingVersion}`);
+  render(
+    '#identity',
+    `${playground ? 'dev cluster' : 'cluster'} ${clusterId.slice(0, 8)} · routing version ${routingVersion}`,
+  );
   showStores(overview);
   showAllocs(overview);
   showGateways(overview);
@@ -98,7 +102,11 @@ function showGateways({ gateways }) {
   ];
   find('#gateway-card').hidden = gateways.length === 0;
   const rank = ({ state }) => Number(state === 'up');
-  showTable('#gateways', columns, gateways.length > SHORT_TABLE_MAX ? gateways.toSorted((one, other) => rank(one) - rank(other)) : gateways);
+  showTable(
+    '#gateways',
+    columns,
+    gateways.length > SHORT_TABLE_MAX ? gateways.toSorted((one, other) => rank(one) - rank(other)) : gateways,
+  );
 }
 
 function nodeColumns(name, figures, playground) {
@@ -146,7 +154,10 @@ function buttonsOf(name, processState = 'down') {
 
 function decisionOf({ atUnixMs, kind, reason, sectionCount }) {
   const at = new Date(atUnixMs);
-  const day = at.toDateString() === new Date().toDateString() ? '' : `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} `;
+  const day =
+    at.toDateString() === new Date().toDateString()
+      ? ''
+      : `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} `;
   const sections = sectionCount > 0 && `, ${numberText(sectionCount)} section${sectionCount === 1 ? '' : 's'}`;
   return element(
     'li',
@@ -157,9 +168,13 @@ function decisionOf({ atUnixMs, kind, reason, sectionCount }) {
 }
 
 function showProblems({ problems, warnings, next }) {
-  const counted = (items, noun) => (items.length === 0 ? [] : [`${items.length} ${noun}${items.length === 1 ? '' : 's'}`]);
+  const counted = (items, noun) =>
+    items.length === 0 ? [] : [`${items.length} ${noun}${items.length === 1 ? '' : 's'}`];
   find('#trouble').hidden = problems.length + warnings.length === 0 && next === undefined;
-  render('#trouble h2', [...counted(problems, 'problem'), ...counted(warnings, 'warning')].join(', ') || 'Needs attention');
+  render(
+    '#trouble h2',
+    [...counted(problems, 'problem'), ...counted(warnings, 'warning')].join(', ') || 'Needs attention',
+  );
   render(
     '#problems',
     problems.map((problem) => element('li', { class: 'problem' }, problem)),
@@ -175,13 +190,22 @@ function checkOf({ title, value, verdict, details, runbook }) {
     {},
     details.map((detail) => element('li', {}, detail)),
   );
-  const shown = details.length > OPEN_DETAILS_MAX ? element('details', {}, element('summary', {}, `Show all ${details.length}`), list) : list;
-  const link = needsAction && element('a', { href: `#${runbook.toLowerCase()}`, 'aria-label': `Runbook: ${title}` }, 'Runbook');
+  const shown =
+    details.length > OPEN_DETAILS_MAX
+      ? element('details', {}, element('summary', {}, `Show all ${details.length}`), list)
+      : list;
+  const link =
+    needsAction && element('a', { href: `#${runbook.toLowerCase()}`, 'aria-label': `Runbook: ${title}` }, 'Runbook');
   return element(
     'li',
     {},
     element('i', { class: verdict, role: 'img', 'aria-label': verdict }, MARKS[verdict]),
-    element('div', { class: 'spread' }, element('span', {}, title), element('b', { class: needsAction ? verdict : 'soft' }, value)),
+    element(
+      'div',
+      { class: 'spread' },
+      element('span', {}, title),
+      element('b', { class: needsAction ? verdict : 'soft' }, value),
+    ),
     element('div', { class: 'soft small' }, shown, link),
   );
 }
@@ -192,7 +216,12 @@ function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failed
   // A zero is good news only while calls get answers.
   const clean = isRunning && checkedCount > 0 && waitingCount === 0 ? 'ok' : 'none';
   const figure = (title, count, tone) =>
-    element('div', {}, element('dt', { class: 'soft small' }, title), element('dd', { class: `big ${count > 0 ? tone : clean}` }, numberText(count)));
+    element(
+      'div',
+      {},
+      element('dt', { class: 'soft small' }, title),
+      element('dd', { class: `big ${count > 0 ? tone : clean}` }, numberText(count)),
+    );
   render(
     '#checker',
     figure('Repeats', repeatCount, 'bad'),
@@ -200,7 +229,12 @@ function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failed
     figure('Failed calls', failedCount, 'bad'),
     figure('Waiting calls', waitingCount, 'bad'),
   );
-  render('#checked', checkedCount > 0 ? `${numberText(checkedCount)} numbers checked. Kill anything.` : 'Start the load, then kill any process.');
+  render(
+    '#checked',
+    checkedCount > 0
+      ? `${numberText(checkedCount)} numbers checked. Kill anything.`
+      : 'Start the load, then kill any process.',
+  );
 }
 
 /** Opens the section of the runbooks that `anchor` names, if there is one. */

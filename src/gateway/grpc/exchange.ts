@@ -70,7 +70,8 @@ export class ExchangeRelay {
     if (this.#isClosed) return;
     if (frame instanceof SeqError) return this.refuse(frame);
     const { id, opCount } = frame;
-    if (this.#frames.has(id)) return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${id} was sent again before it was answered`));
+    if (this.#frames.has(id))
+      return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${id} was sent again before it was answered`));
     this.#acknowledges ||= frame.acknowledge === true;
     const open: OpenFrame = { id, opCount, gathered: [], leftCount: opCount, cancelTimer: undefined };
     this.#frames.set(id, open);
@@ -97,7 +98,8 @@ export class ExchangeRelay {
     open.cancelTimer?.();
     open.cancelTimer = undefined;
     reply.begin();
-    for (const [index, outcome] of open.gathered.splice(0).sort(([one], [other]) => one - other)) reply.add(index, outcome, undefined);
+    for (const [index, outcome] of open.gathered.splice(0).sort(([one], [other]) => one - other))
+      reply.add(index, outcome, undefined);
     if (!this.#stream.write(reply.encode(open))) this.#isFull = true;
     this.#continue();
   }

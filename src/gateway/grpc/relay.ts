@@ -33,7 +33,9 @@ const RESULT_TYPES = {
   stable: 'stability',
 } as const;
 
-/** Passes an operation to its owner, without a long poll, and returns what an AllocSvr would. Rejects only for a bug. */
+/**
+ * Passes an operation to its owner, without a long poll, and returns what an AllocSvr would. Rejects only for a bug.
+ */
 export async function relay(client: SeqClient, operation: Decoded, options: CallOptions): Promise<Outcome> {
   if (operation instanceof SeqError) return operation;
   try {
@@ -60,13 +62,17 @@ function answerOf(client: SeqClient, operation: Operation<Target>, options: Call
   if (operation.type !== 'settle') return forward(client, operation, options);
   // A writer that sends no number compares the owner's with its own, so the answer must keep it.
   const settle = settleOp({ ...operation, id: textOf(operation.id) });
-  const read: FrameOp<Pick<Settled, 'outcome' | 'seq'>>['read'] = (seq, ...others) => ({ outcome: settle.read(seq, ...others), seq });
+  const read: FrameOp<Pick<Settled, 'outcome' | 'seq'>>['read'] = (seq, ...others) => ({
+    outcome: settle.read(seq, ...others),
+    seq,
+  });
   return partsOf(client).calls.one(operation.counter, { ...settle, read }, options);
 }
 
 /** Throws INVALID_ARGUMENT for ill-formed UTF-8, because lenient decoding would make two ids one. */
 function textOf(id: string): string {
   const bytes = Buffer.from(id, 'latin1');
-  if (!isUtf8(bytes)) throw new SeqError('INVALID_ARGUMENT', 'a gateway takes only reservation ids that are well-formed UTF-8');
+  if (!isUtf8(bytes))
+    throw new SeqError('INVALID_ARGUMENT', 'a gateway takes only reservation ids that are well-formed UTF-8');
   return bytes.toString();
 }

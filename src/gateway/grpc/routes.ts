@@ -35,7 +35,11 @@ export class GatewayRoutes {
     const { cache, deps } = this.#connectionFor(cluster);
     const error = await deps.route.refresh();
     if (cache.table === undefined)
-      throw new SeqError('UNAVAILABLE', `the gateway has no routing table yet: ${error?.message ?? 'no node has one'}`, { definite: true });
+      throw new SeqError(
+        'UNAVAILABLE',
+        `the gateway has no routing table yet: ${error?.message ?? 'no node has one'}`,
+        { definite: true },
+      );
     const { map } = this.#sets;
     // A client names the cluster of a confirmed entry from its first call on.
     const sets = map.sets.map((entry) => ({ ...entry, seeds: [this.#address], isConfirmed: true }));

@@ -89,7 +89,11 @@ export class GrpcGateway implements Gateway {
     this.#handlers = new Handlers({
       clock,
       onBug,
-      ownName: (cluster) => ({ cluster: this.#serving?.routes.identityFor(cluster), isFounded: true, node: GATEWAY_ID }),
+      ownName: (cluster) => ({
+        cluster: this.#serving?.routes.identityFor(cluster),
+        isFounded: true,
+        node: GATEWAY_ID,
+      }),
     });
     const isServing = (): boolean => this.#serving !== undefined && isReady();
     this.#health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing });
@@ -98,7 +102,11 @@ export class GrpcGateway implements Gateway {
   /** Starts listening, and rejects calls with UNAVAILABLE until serve() is called. Throws like Listener.listen(). */
   static async start(options: GrpcGatewayOptions): Promise<GrpcGateway> {
     const gateway = new GrpcGateway(options);
-    gateway.#server = await options.wire.serve({ address: options.address, clock: options.clock, services: gateway.#services() });
+    gateway.#server = await options.wire.serve({
+      address: options.address,
+      clock: options.clock,
+      services: gateway.#services(),
+    });
     return gateway;
   }
 
@@ -111,7 +119,10 @@ export class GrpcGateway implements Gateway {
   }
 
   serve(backend: Backend): void {
-    this.#serving = { backend, routes: new GatewayRoutes(partsOf(backend.client).sets, this.#options.advertise ?? this.address) };
+    this.#serving = {
+      backend,
+      routes: new GatewayRoutes(partsOf(backend.client).sets, this.#options.advertise ?? this.address),
+    };
   }
 
   drain(): void {
@@ -127,7 +138,8 @@ export class GrpcGateway implements Gateway {
   async stop(): Promise<void> {
     this.drain();
     this.#isStopping = true;
-    for (const stream of this.#streams) stream.refuse(new SeqError('UNAVAILABLE', 'this gateway is closing', { definite: false }));
+    for (const stream of this.#streams)
+      stream.refuse(new SeqError('UNAVAILABLE', 'this gateway is closing', { definite: false }));
     await this.#server?.close();
   }
 
@@ -135,14 +147,20 @@ export class GrpcGateway implements Gateway {
     const handlers = this.#handlers;
     const batch = handlers.unary(rejectInvalid((request: BatchRequest, context) => this.#nextMany(request, context)));
     const implementation = {
-      ...handlersOfOperations((type) => handlers.unary(rejectInvalid((request: UnaryRequest, context) => this.#single(type, request, context)))),
-      ...handlersOfMany((type) => handlers.unary(rejectInvalid((request: ManyRequest, context) => this.#many(type, request, context)))),
+      ...handlersOfOperations((type) =>
+        handlers.unary(rejectInvalid((request: UnaryRequest, context) => this.#single(type, request, context))),
+      ),
+      ...handlersOfMany((type) =>
+        handlers.unary(rejectInvalid((request: ManyRequest, context) => this.#many(type, request, context))),
+      ),
       nextMany: batch,
       nextManyKeys: batch,
       exchange: handlers.duplex((stream: OpsServerStream) => this.#exchange(stream)),
       watch: handlers.duplex((stream: WatchServerStream) => this.#watch(stream)),
     };
-    const getRoute = handlers.unary((request: GetRouteRequest, { cluster }) => this.#requireServing().routes.getRoute(cluster, request));
+    const getRoute = handlers.unary((request: GetRouteRequest, { cluster }) =>
+      this.#requireServing().routes.getRoute(cluster, request),
+    );
     return [
       { definition: SEQ_SERVICE, implementation },
       { definition: RouteServiceService, implementation: { getRoute } },
@@ -162,7 +180,9 @@ export class GrpcGateway implements Gateway {
   }
 
   async #many(type: ManyType, request: ManyRequest, context: CallContext): Promise<Buffer> {
-    return Buffer.from(encodeMany(type, await this.#serveCall(decodeMany(type, request, NAMES), request, context), undefined));
+    return Buffer.from(
+      encodeMany(type, await this.#serveCall(decodeMany(type, request, NAMES), request, context), undefined),
+    );
   }
 
   async #serveCall(operations: readonly Decoded[], request: object, context: CallContext): Promise<Outcome[]> {
@@ -180,14 +200,20 @@ export class GrpcGateway implements Gateway {
 
   /** Waits until one `stable` operation has news or fails, the time is up, the caller leaves or the gateway stops. */
   async #longPoll(operations: readonly Decoded[], context: CallContext): Promise<void> {
-    const polls = operations.flatMap((operation) => (operation instanceof SeqError || operation.type !== 'stable' ? [] : [operation]));
+    const polls = operations.flatMap((operation) =>
+      operation instanceof SeqError || operation.type !== 'stable' ? [] : [operation],
+    );
     const { clock } = this.#options;
-    const waitMs = Math.floor(Math.min(polls[0]?.waitMs ?? 0, context.deadlineMs - LONG_POLL_MARGIN_MS - clock.nowMs()));
+    const waitMs = Math.floor(
+      Math.min(polls[0]?.waitMs ?? 0, context.deadlineMs - LONG_POLL_MARGIN_MS - clock.nowMs()),
+    );
     if (waitMs <= 0 || polls.length < operations.length) return;
     const { client } = this.#requireServing().backend;
     const ending = new AbortController();
     const cancelTimer = clock.after(waitMs, () => ending.abort());
-    const stopChecks = every(clock, CANCEL_CHECK_EVERY_MS, () => (this.#isStopping || context.isCancelled() ? ending.abort() : undefined));
+    const stopChecks = every(clock, CANCEL_CHECK_EVERY_MS, () =>
+      this.#isStopping || context.isCancelled() ? ending.abort() : undefined,
+    );
     const queries = polls.map(({ counter, after, token }) => ({ counter: counterOf(client, counter), after, token }));
     try {
       await client.stabilityMany(queries, { waitMs, signal: ending.signal });
@@ -206,10 +232,18 @@ export class GrpcGateway implements Gateway {
     const serve = (frame: OpsFrame) => {
       const timeoutMs = Math.min(frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : frame.timeoutMs, OPS_TIMEOUT_MAX_MS);
       const options = { timeoutMs, strict: frame.strict };
-      return Array.from({ length: frame.opCount }, (_, index) => relay(client, this.#admit(operationAt(NAMES, frame, index), quotaKey), options));
+      return Array.from({ length: frame.opCount }, (_, index) =>
+        relay(client, this.#admit(operationAt(NAMES, frame, index), quotaKey), options),
+      );
     };
     const onClosed = (): void => void this.#streams.delete(exchange);
-    const exchange: ExchangeRelay = new ExchangeRelay(stream, { clock, handlers: this.#handlers, reply: this.#reply, serve, onClosed });
+    const exchange: ExchangeRelay = new ExchangeRelay(stream, {
+      clock,
+      handlers: this.#handlers,
+      reply: this.#reply,
+      serve,
+      onClosed,
+    });
     this.#streams.add(exchange);
   }
 
@@ -230,10 +264,13 @@ export class GrpcGateway implements Gateway {
     this.#streams.add(watch);
   }
 
-  /** Charges an operation to its caller, unless another gateway has done so. Returns it, or the error that rejects it. */
+  /**
+   * Charges an operation to its caller, unless another gateway has done so. Returns it, or the error that rejects it.
+   */
   #admit(operation: Decoded, quotaKey: string | undefined): Decoded {
     try {
-      if (!(operation instanceof SeqError) && quotaKey !== undefined) this.#requireServing().backend.charge(quotaKey, costOf(operation));
+      if (!(operation instanceof SeqError) && quotaKey !== undefined)
+        this.#requireServing().backend.charge(quotaKey, costOf(operation));
       return operation;
     } catch (error) {
       return refusalOf(error);
@@ -242,6 +279,9 @@ export class GrpcGateway implements Gateway {
 
   #requireServing(): Serving {
     if (this.#serving !== undefined) return this.#serving;
-    throw new SeqError('UNAVAILABLE', 'this gateway has not reached its cluster yet', { definite: true, retryAfterMs: STARTING_RETRY_AFTER_MS });
+    throw new SeqError('UNAVAILABLE', 'this gateway has not reached its cluster yet', {
+      definite: true,
+      retryAfterMs: STARTING_RETRY_AFTER_MS,
+    });
   }
 }

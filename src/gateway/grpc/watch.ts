@@ -78,14 +78,38 @@ export class WatchRelay {
     const { admit, subscriptions, epochOf } = this.#options;
     const onError = (error: SeqError): void => {
       this.#remove(watchId);
-      this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, token: 0n, epoch: 0n, error: errorToDetail(error) });
+      this.#emit({
+        watchId,
+        stable: undefined,
+        latest: 0n,
+        latestStableInMs: 0,
+        token: 0n,
+        epoch: 0n,
+        error: errorToDetail(error),
+      });
     };
     this.#remove(watchId);
     try {
       const target = admit(counter);
-      const onStability = ({ stable = this.#unsent.get(watchId)?.stable, latest, latestStableInMs, token = 0n }: Stability): void =>
-        this.#emit({ watchId, stable, latest, latestStableInMs, token, epoch: BigInt(epochOf(target)), error: undefined });
-      this.#watches.set(watchId, subscriptions.subscribe({ target, after: parseAfter(after), early, onStability, onError }));
+      const onStability = ({
+        stable = this.#unsent.get(watchId)?.stable,
+        latest,
+        latestStableInMs,
+        token = 0n,
+      }: Stability): void =>
+        this.#emit({
+          watchId,
+          stable,
+          latest,
+          latestStableInMs,
+          token,
+          epoch: BigInt(epochOf(target)),
+          error: undefined,
+        });
+      this.#watches.set(
+        watchId,
+        subscriptions.subscribe({ target, after: parseAfter(after), early, onStability, onError }),
+      );
     } catch (error) {
       onError(refusalOf(error));
     }

@@ -13,7 +13,9 @@ export function checkKeyAt(words: Words, index: number): void {
     checkKeyBytes(words.bytes, words.from(index), words.to(index));
   } catch (error) {
     if (!words.text(index).startsWith(JAVA_MAGIC)) throw error;
-    throw invalid('a key must be UTF-8, got a serialized Java object: use StringRedisTemplate, or a StringRedisSerializer for keys');
+    throw invalid(
+      'a key must be UTF-8, got a serialized Java object: use StringRedisTemplate, or a StringRedisSerializer for keys',
+    );
   }
 }
 
@@ -31,9 +33,14 @@ export function targetAt(words: Words, kindIndex: number, index = kindIndex + 1)
 }
 
 /** Parses a decimal number in [min, max]. `what` names it in the error. */
-export function parseWhole(text: string, what: string, { min = 0n, max = SEQ_MAX }: { readonly min?: bigint; readonly max?: bigint } = {}): bigint {
+export function parseWhole(
+  text: string,
+  what: string,
+  { min = 0n, max = SEQ_MAX }: { readonly min?: bigint; readonly max?: bigint } = {},
+): bigint {
   const value = /^\d{1,20}$/.test(text) ? BigInt(text) : -1n;
-  if (value < min || value > max) throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(text)}`);
+  if (value < min || value > max)
+    throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(text)}`);
   return value;
 }
 

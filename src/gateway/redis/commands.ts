@@ -14,38 +14,66 @@ const WRONG_TOKEN = errorLine('WRONGPASS UNAUTHENTICATED: the password must be a
 
 /** What clients send when they connect or check their connection. None of it needs credentials. */
 const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
-  PING: { usage: '[message]', arity: [0, 1], run: (words) => (words.count === 1 ? '+PONG\r\n' : bulkBytes(words.text(1))) },
+  PING: {
+    usage: '[message]',
+    arity: [0, 1],
+    run: (words) => (words.count === 1 ? '+PONG\r\n' : bulkBytes(words.text(1))),
+  },
   ECHO: { usage: 'message', arity: [1, 1], run: (words) => bulkBytes(words.text(1)) },
   HELLO: { usage: '[2|3 [AUTH user token] [SETNAME name]]', arity: [0, 6], run: hello },
-  AUTH: { usage: '[user] token', arity: [1, 2], run: (words, session) => (session.authenticate(words.text(words.count - 1)) ? OK : WRONG_TOKEN) },
+  AUTH: {
+    usage: '[user] token',
+    arity: [1, 2],
+    run: (words, session) => (session.authenticate(words.text(words.count - 1)) ? OK : WRONG_TOKEN),
+  },
   SELECT: {
     usage: '0',
     arity: [1, 1],
-    run: (words) => (words.text(1) === '0' ? OK : errorLine('ERR there is only database 0: keep counters apart with a prefix in their keys')),
+    run: (words) =>
+      words.text(1) === '0'
+        ? OK
+        : errorLine('ERR there is only database 0: keep counters apart with a prefix in their keys'),
   },
   CLIENT: { usage: 'ID|GETNAME|SETNAME|SETINFO ...', arity: [1, Infinity], run: client },
   INFO: { usage: '[section ...]', arity: [0, Infinity], run: (_words, { host }) => info(host.backend === undefined) },
-  COMMAND: { usage: '...', arity: [0, Infinity], run: (words, session) => (words.keyword(1) === 'DOCS' ? map(session, {}) : array([])) },
-  CONFIG: { usage: 'GET parameter', arity: [1, Infinity], run: (words, session) => (words.keyword(1) === 'GET' ? map(session, {}) : unknown(words)) },
+  COMMAND: {
+    usage: '...',
+    arity: [0, Infinity],
+    run: (words, session) => (words.keyword(1) === 'DOCS' ? map(session, {}) : array([])),
+  },
+  CONFIG: {
+    usage: 'GET parameter',
+    arity: [1, Infinity],
+    run: (words, session) => (words.keyword(1) === 'GET' ? map(session, {}) : unknown(words)),
+  },
 };
 
 /** All commands, by their name in upper case. The connection itself handles MULTI, EXEC, DISCARD, RESET and QUIT. */
-export const COMMANDS: ReadonlyMap<string, Command> = new Map(Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS }));
+export const COMMANDS: ReadonlyMap<string, Command> = new Map(
+  Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS }),
+);
 
 /** The commands of Redis that callers may expect of a counter, with the reason why it cannot work and the cure. */
 const REFUSALS: ReadonlyMap<string, string> = new Map(
   Object.entries({
-    'GET MGET': 'a sequence has gaps, so its value is neither a count nor a safe cursor; use SEQ.CURRENT for an upper bound, or SEQ.STABLE to read',
+    'GET MGET':
+      'a sequence has gaps, so its value is neither a count nor a safe cursor; ' +
+      'use SEQ.CURRENT for an upper bound, or SEQ.STABLE to read',
     'SET MSET SETEX PSETEX GETSET': 'a sequence never goes back; use SEQ.ADVANCE KEY name number to move it forward',
-    'DEL UNLINK GETDEL RENAME FLUSHDB FLUSHALL': 'a sequence never starts again, because its numbers would repeat; use INCR on a new key',
-    'DECR DECRBY INCRBYFLOAT': 'a sequence only moves forward, by whole numbers; use INCR or INCRBY, and keep counts in Redis',
+    'DEL UNLINK GETDEL RENAME FLUSHDB FLUSHALL':
+      'a sequence never starts again, because its numbers would repeat; use INCR on a new key',
+    'DECR DECRBY INCRBYFLOAT':
+      'a sequence only moves forward, by whole numbers; use INCR or INCRBY, and keep counts in Redis',
     'EXPIRE PEXPIRE EXPIREAT PEXPIREAT PERSIST TTL PTTL GETEX':
       'a key never expires, and an unused one costs nothing; use INCR alone, and keep rate limiters in Redis',
-    'EXISTS TYPE KEYS SCAN DBSIZE': 'keys are not stored, so every key has a counter; use SEQ.ADVANCE to seed one, which is safe to repeat',
+    'EXISTS TYPE KEYS SCAN DBSIZE':
+      'keys are not stored, so every key has a counter; use SEQ.ADVANCE to seed one, which is safe to repeat',
     'HINCRBY HGET HSET': 'there are no hashes; use INCR on a key that joins the name and the field',
-    'EVAL EVALSHA SCRIPT FCALL FUNCTION': 'there are no scripts; use INCRBY for a range, SEQ.ADVANCE to seed a key, and SEQ.RESERVE to write',
+    'EVAL EVALSHA SCRIPT FCALL FUNCTION':
+      'there are no scripts; use INCRBY for a range, SEQ.ADVANCE to seed a key, and SEQ.RESERVE to write',
     WATCH: 'counters have different owners and share no transaction; use INCR, which is atomic, or SEQ.ADVANCE',
-    'CLUSTER SENTINEL': 'any gateway serves every key; use a standalone client, with a sidecar or a balancer as its address',
+    'CLUSTER SENTINEL':
+      'any gateway serves every key; use a standalone client, with a sidecar or a balancer as its address',
     'SUBSCRIBE PSUBSCRIBE': 'there are no channels; use SEQ.STABLE BLOCK to wait for new records',
   }).flatMap(([names, reason]) => names.split(' ').map((name) => [name, reason] as const)),
 );
@@ -77,12 +105,21 @@ function hello(words: Words, session: Session): Reply {
     const option = words.keyword(at);
     if (option === 'AUTH' && at + 2 < words.count) token = words.text((at += 2));
     else if (option === 'SETNAME' && at + 1 < words.count) name = nameAt(words, ++at);
-    else throw new SeqError('INVALID_ARGUMENT', `HELLO takes AUTH user token and SETNAME name, but not its argument ${at}`);
+    else
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `HELLO takes AUTH user token and SETNAME name, but not its argument ${at}`,
+      );
   }
   if (token !== undefined && !session.authenticate(token)) return WRONG_TOKEN;
   session.name = name;
   session.version = version;
-  const server = { server: bulk('redis'), version: bulk(REDIS_VERSION), proto: integer(version), id: integer(session.id) };
+  const server = {
+    server: bulk('redis'),
+    version: bulk(REDIS_VERSION),
+    proto: integer(version),
+    id: integer(session.id),
+  };
   return map(session, { ...server, mode: bulk('standalone'), role: bulk('master'), modules: array([]) });
 }
 
@@ -105,12 +142,17 @@ function client(words: Words, session: Session): Reply {
 
 function info(isLoading: boolean): Reply {
   const server = ['# Server', `redis_version:${REDIS_VERSION}`, 'redis_mode:standalone', 'server_name:seqsvr'];
-  return bulk([...server, '', '# Persistence', `loading:${Number(isLoading)}`, '', '# Replication', 'role:master', ''].join('\r\n'));
+  return bulk(
+    [...server, '', '# Persistence', `loading:${Number(isLoading)}`, '', '# Replication', 'role:master', ''].join(
+      '\r\n',
+    ),
+  );
 }
 
 function nameAt(words: Words, index: number): string {
   const name = words.text(index);
-  if (name.length > NAME_BYTES_MAX) throw new SeqError('INVALID_ARGUMENT', `a client's name has at most ${NAME_BYTES_MAX} bytes, got ${name.length}`);
+  if (name.length > NAME_BYTES_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `a client's name has at most ${NAME_BYTES_MAX} bytes, got ${name.length}`);
   return name;
 }
 

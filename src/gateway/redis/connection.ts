@@ -79,11 +79,20 @@ export class RedisConnection implements Served, PipelineHost {
   #chargedBytes = 0;
   #lateCheckCount = 0;
 
-  constructor(socket: Socket, host: ConnectionHost, { id, onRequest }: { readonly id: number; readonly onRequest: () => void }) {
+  constructor(
+    socket: Socket,
+    host: ConnectionHost,
+    { id, onRequest }: { readonly id: number; readonly onRequest: () => void },
+  ) {
     this.#socket = socket;
     this.#host = host;
     this.#onRequest = onRequest;
-    this.#session = new Session(host, { id, pipeline: this.#pipeline, certificate: certificateOf(socket), address: socket.remoteAddress ?? '' });
+    this.#session = new Session(host, {
+      id,
+      pipeline: this.#pipeline,
+      certificate: certificateOf(socket),
+      address: socket.remoteAddress ?? '',
+    });
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     // A script may close its side after its last command, and still read the replies.
     socket.allowHalfOpen = true;
@@ -137,7 +146,10 @@ export class RedisConnection implements Served, PipelineHost {
     this.#host.usage.inFlightCount += count;
   }
 
-  /** Waits for the end of the turn, so that the calls of all connections share frames, and one write carries many replies. */
+  /**
+   * Waits for the end of the turn, so that the calls of all connections share frames, and one write carries many
+   * replies.
+   */
   onReady(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -190,7 +202,8 @@ export class RedisConnection implements Served, PipelineHost {
       const form = this.#parser.next();
       if (form === undefined) {
         this.#needsInput = true;
-        if (this.#parser.unreadBytes > 0 && !this.#hasRoomFor(this.#heldBytes - this.#unsentBytes)) throw this.#noRoom('a command');
+        if (this.#parser.unreadBytes > 0 && !this.#hasRoomFor(this.#heldBytes - this.#unsentBytes))
+          throw this.#noRoom('a command');
         return;
       }
       if (count === 0) this.#noteProgress();
@@ -205,7 +218,8 @@ export class RedisConnection implements Served, PipelineHost {
     const { depth, heldBytes, isBlocked } = this.#pipeline;
     if (this.#state === 'closing') return false;
     if (depth === 0 && this.#unsentBytes === 0) return true;
-    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || usage.inFlightCount >= limits.inFlightMax)) return false;
+    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || usage.inFlightCount >= limits.inFlightMax))
+      return false;
     return this.#hasRoomFor(this.#unsentBytes + heldBytes);
   }
 
@@ -267,7 +281,8 @@ export class RedisConnection implements Served, PipelineHost {
   #enqueue(batch: Batch): void {
     if (batch.source !== undefined) {
       const { source } = this.#parser;
-      if (!this.#hasRoomFor(batch.sizeBytes + source.length)) return this.#reject(this.replyTo(this.#noRoom('a MULTI')));
+      if (!this.#hasRoomFor(batch.sizeBytes + source.length))
+        return this.#reject(this.replyTo(this.#noRoom('a MULTI')));
       batch.source += source;
       batch.count += 1;
       batch.sizeBytes += source.length + OVERHEAD_BYTES / 2;
@@ -316,7 +331,11 @@ export class RedisConnection implements Served, PipelineHost {
   #hasRoomFor(sizeBytes: number): boolean {
     const { limits, usage } = this.#host;
     if (sizeBytes <= limits.freeBytesPerConnection) return true;
-    return !this.#session.isAnonymous && sizeBytes <= limits.bytesPerConnectionMax && usage.bytes - this.#chargedBytes + sizeBytes <= limits.bytesMax;
+    return (
+      !this.#session.isAnonymous &&
+      sizeBytes <= limits.bytesPerConnectionMax &&
+      usage.bytes - this.#chargedBytes + sizeBytes <= limits.bytesMax
+    );
   }
 
   #charge(sizeBytes: number): void {
@@ -327,7 +346,11 @@ export class RedisConnection implements Served, PipelineHost {
 
   #noRoom(what: string): SeqError {
     const { freeBytesPerConnection, bytesPerConnectionMax } = this.#host.limits;
-    if (this.#session.isAnonymous) return new SeqError('UNAUTHENTICATED', `${what} above ${freeBytesPerConnection} bytes needs AUTH first`);
-    return new SeqError('RESOURCE_EXHAUSTED', `${what} may take ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`);
+    if (this.#session.isAnonymous)
+      return new SeqError('UNAUTHENTICATED', `${what} above ${freeBytesPerConnection} bytes needs AUTH first`);
+    return new SeqError(
+      'RESOURCE_EXHAUSTED',
+      `${what} may take ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`,
+    );
   }
 }

@@ -14,7 +14,11 @@ const COUNT_RANGE = { min: 1n, max: BigInt(RANGE_COUNT_MAX) };
 /** The commands on one counter. SEQ.* replies hold numbers as strings, which no client rounds. */
 export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
   INCR: { usage: 'key', arity: [1, 1], run: (words, session, now) => increment(words, session, { count: 1, now }) },
-  INCRBY: { usage: 'key count', arity: [2, 2], run: (words, session, now) => increment(words, session, { count: countAt(words, 2), now }) },
+  INCRBY: {
+    usage: 'key count',
+    arity: [2, 2],
+    run: (words, session, now) => increment(words, session, { count: countAt(words, 2), now }),
+  },
   SETNX: { usage: 'key number', arity: [2, 2], run: (words, session) => seed(words, session, integer(0)) },
   'SEQ.NEXT': { usage: 'KEY|UID name [COUNT count] [FLOOR number] [STRICT]', arity: [2, 7], run: next },
   'SEQ.CURRENT': {
@@ -22,7 +26,8 @@ export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
     arity: [2, 5],
     run: (words, session) => {
       const { floor, strict } = optionsOf(words, ['FLOOR', 'STRICT']);
-      const encode = ({ seq, exact }: Answer<'current'>): Reply => array([bulk(seq), bulk(exact ? 'exact' : 'upperBound')]);
+      const encode = ({ seq, exact }: Answer<'current'>): Reply =>
+        array([bulk(seq), bulk(exact ? 'exact' : 'upperBound')]);
       return callOf({ type: 'current', counter: targetAt(words, 1), floor }, session, { encode, strict });
     },
   },
@@ -42,18 +47,28 @@ export function exceptionOf(name: string, words: Words): Command | undefined {
   return name === 'GET' && words.text(1) === '__Booksleeve_TieBreak' ? GET_TIE_BREAKER : undefined;
 }
 
-const SET_IF_ABSENT: Command = { usage: 'key number NX', arity: [3, 3], run: (words, session) => seed(words, session, session.nil) };
+const SET_IF_ABSENT: Command = {
+  usage: 'key number NX',
+  arity: [3, 3],
+  run: (words, session) => seed(words, session, session.nil),
+};
 /** StackExchange.Redis reads this key when it connects. */
 const GET_TIE_BREAKER: Command = { usage: 'key', arity: [1, 1], run: (_words, session) => session.nil };
 
 /** On the key's owner, this creates no string for the key, no bigint and no promise. */
-function increment(words: Words, session: Session, { count, now }: { readonly count: number; readonly now: Instant }): Reply | Call {
+function increment(
+  words: Words,
+  session: Session,
+  { count, now }: { readonly count: number; readonly now: Instant },
+): Reply | Call {
   checkKeyAt(words, 1);
   const { local } = session.admit('next', costOf({ type: 'next', count }));
   const { pipeline, encodeInteger } = session;
   const key = pipeline.depth === 0 ? undefined : keyAt(words, 1);
   const isBusy = key !== undefined && pipeline.isBusy(key);
-  const last = isBusy ? undefined : local?.takeKey({ bytes: words.bytes, from: words.from(1), to: words.to(1) }, count, now);
+  const last = isBusy
+    ? undefined
+    : local?.takeKey({ bytes: words.bytes, from: words.from(1), to: words.to(1) }, count, now);
   return last === undefined ? { target: key ?? keyAt(words, 1), count, encode: encodeInteger } : encodeInteger(last);
 }
 
@@ -96,7 +111,8 @@ function optionsOf(words: Words, allowed: readonly string[]): { count: number; f
   const options = { count: 1, floor: 0n, strict: false };
   for (let at = 3; at < words.count; at++) {
     const option = words.keyword(at);
-    if (!allowed.includes(option)) throw invalid(`an option must be one of ${allowed.join(', ')}, got ${show(words.text(at))}`);
+    if (!allowed.includes(option))
+      throw invalid(`an option must be one of ${allowed.join(', ')}, got ${show(words.text(at))}`);
     if (option === 'COUNT') options.count = countAt(words, ++at);
     else if (option === 'FLOOR') options.floor = parseWhole(words.text(++at), 'a floor');
     else options.strict = true;
@@ -106,5 +122,7 @@ function optionsOf(words: Words, allowed: readonly string[]): { count: number; f
 
 function countAt(words: Words, index: number): number {
   // Several clients send every INCR as INCRBY 1.
-  return words.is(index, '1') ? 1 : Number(parseWhole(words.text(index), 'a sequence only moves forward, so a count', COUNT_RANGE));
+  return words.is(index, '1')
+    ? 1
+    : Number(parseWhole(words.text(index), 'a sequence only moves forward, so a count', COUNT_RANGE));
 }

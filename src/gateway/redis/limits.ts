@@ -5,7 +5,9 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 /** The limits of the Redis port. At a limit of the pipeline, the gateway stops reading; it rejects no command. */
-export interface RedisLimits extends ListenerLimits, Pick<GatewayLimits, 'lateCheckEveryMs' | 'quietMs' | 'quietWaitMaxMs'> {
+export interface RedisLimits
+  extends ListenerLimits,
+    Pick<GatewayLimits, 'lateCheckEveryMs' | 'quietMs' | 'quietWaitMaxMs'> {
   /** How long a command waits for an owner. It outlasts a takeover, and is below the 5 s that most clients allow. */
   readonly holdMs: number;
   /** Commands of one connection that wait for their reply. */

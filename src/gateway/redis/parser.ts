@@ -126,16 +126,19 @@ export class CommandParser implements Words {
   #readWord(): boolean {
     const headerAt = this.#at;
     if (headerAt === this.#end) return false;
-    if (this.bytes[headerAt] !== DOLLAR) throw malformed("each word of a command must be a bulk string, which begins with '$'");
+    if (this.bytes[headerAt] !== DOLLAR)
+      throw malformed("each word of a command must be a bulk string, which begins with '$'");
     const length = this.#readLength();
     if (length === INCOMPLETE) return false;
     const to = this.#at + length;
-    if (to - this.#start > COMMAND_BYTES_MAX) throw malformed(`a command has at most ${COMMAND_BYTES_MAX} bytes, got ${to - this.#start} or more`);
+    if (to - this.#start > COMMAND_BYTES_MAX)
+      throw malformed(`a command has at most ${COMMAND_BYTES_MAX} bytes, got ${to - this.#start} or more`);
     if (to + 2 > this.#end) {
       this.#at = headerAt;
       return false;
     }
-    if (this.bytes[to] !== CR || this.bytes[to + 1] !== LF) throw malformed('a bulk string must end with CR LF after its announced length');
+    if (this.bytes[to] !== CR || this.bytes[to + 1] !== LF)
+      throw malformed('a bulk string must end with CR LF after its announced length');
     this.#bounds[2 * this.count] = this.#at - this.#start;
     this.#bounds[2 * this.count + 1] = to - this.#start;
     this.count += 1;
@@ -155,7 +158,8 @@ export class CommandParser implements Words {
         continue;
       }
       if (at > first && bytes[at] === CR && at + 1 === this.#end) break;
-      if (at === first || bytes[at] !== CR || bytes[at + 1] !== LF) throw malformed(`a length must be 1 to ${LENGTH_DIGITS_MAX} digits and CR LF`);
+      if (at === first || bytes[at] !== CR || bytes[at + 1] !== LF)
+        throw malformed(`a length must be 1 to ${LENGTH_DIGITS_MAX} digits and CR LF`);
       this.#at = at + 2;
       return length;
     }
@@ -164,11 +168,16 @@ export class CommandParser implements Words {
 
   /** Any other line ends the connection. A web page can send an HTTP request here, and its body must never run. */
   #readInline(): string | undefined {
-    const text = this.bytes.toString('latin1', this.#at, Math.min(this.#end, this.#at + 'PING\r\n'.length)).toUpperCase();
+    const text = this.bytes
+      .toString('latin1', this.#at, Math.min(this.#end, this.#at + 'PING\r\n'.length))
+      .toUpperCase();
     const line = INLINE_LINES.find((known) => text.startsWith(known));
     if (line !== undefined) this.#at += line.length;
     else if (!INLINE_LINES.some((known) => known.startsWith(text)))
-      throw malformed("this port speaks Redis' protocol, without inline commands other than PING; for HTTP, use the node's httpListen address");
+      throw malformed(
+        "this port speaks Redis' protocol, without inline commands other than PING; " +
+          "for HTTP, use the node's httpListen address",
+      );
     return line;
   }
 

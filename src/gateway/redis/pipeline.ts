@@ -99,7 +99,13 @@ export class Pipeline {
 
   /** Starts a call as soon as all earlier calls on its counters have ended. */
   addCall(call: Call): void {
-    const slot: Slot = { call, isJoined: this.#hasNewCall && 'target' in call, reply: undefined, following: '', next: undefined };
+    const slot: Slot = {
+      call,
+      isJoined: this.#hasNewCall && 'target' in call,
+      reply: undefined,
+      following: '',
+      next: undefined,
+    };
     this.#hasNewCall = true;
     if (this.#last === undefined) this.#first = slot;
     else this.#last.next = slot;
@@ -124,7 +130,8 @@ export class Pipeline {
   /** Only a task that has not started may grow: its range must be taken AFTER each of its commands arrived. */
   #tryMerge(slot: Slot, { target, count }: Increment): boolean {
     const task = this.#lastTasks?.get(target);
-    if (task === undefined || task.waitCount === 0 || task.count === 0 || task.count + count > MERGED_COUNT_MAX) return false;
+    if (task === undefined || task.waitCount === 0 || task.count === 0 || task.count + count > MERGED_COUNT_MAX)
+      return false;
     task.slots.push(slot);
     task.count += count;
     return true;

@@ -16,7 +16,11 @@ export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
   'SEQ.RESERVE': { usage: 'KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
   'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
   'SEQ.CANCEL': { usage: 'ticket', arity: [1, 1], run: cancel },
-  'SEQ.STABLE': { usage: '[BLOCK ms] [EARLY] KEY|UID name cursor [name cursor ...]', arity: [3, Infinity], run: stable },
+  'SEQ.STABLE': {
+    usage: '[BLOCK ms] [EARLY] KEY|UID name cursor [name cursor ...]',
+    arity: [3, Infinity],
+    run: stable,
+  },
 };
 
 function reserve(words: Words, session: Session): Call {
@@ -30,7 +34,9 @@ function reserve(words: Words, session: Session): Call {
     if (!session.isClosed) return array([bulk(formatTicket(ticket)), ...seqs.map((seq) => bulk(seq))]);
     // The writer has left, so readers need not wait. A cancelled ticket must NEVER be sent.
     await endAll(backend, ticket, { cancel: true, options: callOptions });
-    throw new SeqError('ABORTED', 'the client closed its connection, so the reservation was cancelled', { definite: true });
+    throw new SeqError('ABORTED', 'the client closed its connection, so the reservation was cancelled', {
+      definite: true,
+    });
   };
   return { targets, run };
 }
@@ -43,7 +49,11 @@ function settle(words: Words, session: Session): Call {
   const backend = session.admit('settle', costOf({ type: 'settle' }, targets.length));
   const run = async (): Promise<Reply> => {
     const outcomes = await endAll(backend, ticket, { cancel: false, options: session.host.callOptions });
-    return array(targets.filter((_target, at) => outcomes[at] === 'late' || (outcomes[at] !== 'inTime' && !isInTime)).map((target) => bulk(target)));
+    return array(
+      targets
+        .filter((_target, at) => outcomes[at] === 'late' || (outcomes[at] !== 'inTime' && !isInTime))
+        .map((target) => bulk(target)),
+    );
   };
   return { targets, run };
 }
@@ -56,7 +66,11 @@ function cancel(words: Words, session: Session): Call {
 }
 
 /** A failure counts as `unknown`: the reservation expires by itself, and the writer's transaction is already over. */
-async function endAll(backend: Backend, { id, seqs }: Ticket, { cancel, options }: { readonly cancel: boolean; readonly options: CallOptions }) {
+async function endAll(
+  backend: Backend,
+  { id, seqs }: Ticket,
+  { cancel, options }: { readonly cancel: boolean; readonly options: CallOptions },
+) {
   const operations = [...seqs].map(([counter, seq]) => ({ type: 'settle', counter, id, seq, cancel }) as const);
   const answers = await serveMany(backend, operations, { ...options, waitMs: 0 });
   return answers.map((answer) => (answer instanceof SeqError ? 'unknown' : answer.outcome));
@@ -73,18 +87,27 @@ function stable(words: Words, session: Session): Call {
   let [kindAt, waitMs, isEarly] = [1, 0, false];
   for (; ; kindAt++) {
     if (words.keyword(kindAt) === 'EARLY') isEarly = true;
-    else if (words.keyword(kindAt) === 'BLOCK') waitMs = Number(parseWhole(words.text(++kindAt), 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
+    else if (words.keyword(kindAt) === 'BLOCK')
+      waitMs = Number(parseWhole(words.text(++kindAt), 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
     else break;
   }
-  const queries: Query[] = rowsOf(words, { kindAt, columns: isEarly ? ['name', 'cursor', 'token'] : ['name', 'cursor'] }).map((at) => ({
+  const queries: Query[] = rowsOf(words, {
+    kindAt,
+    columns: isEarly ? ['name', 'cursor', 'token'] : ['name', 'cursor'],
+  }).map((at) => ({
     target: targetAt(words, kindAt, at),
     after: parseWhole(words.text(at + 1), 'a cursor'),
     ...optional('token', isEarly ? parseWhole(words.text(at + 2), 'a token', { max: UID_MAX }) : undefined),
   }));
   const { client } = session.admit('stable', costOf({ type: 'stable' }, queries.length));
   const run = async (): Promise<Reply> => {
-    // A new reader sends the token 0. The client takes no 0, and any other token that the owner does not hold also wakes it.
-    const counters = queries.map(({ target, after, token }) => ({ counter: counterOf(client, target), after, token: token === 0n ? 1n : token }));
+    // A new reader sends the token 0. The client takes no 0, and any other token that the owner does not hold also
+    // wakes it.
+    const counters = queries.map(({ target, after, token }) => ({
+      counter: counterOf(client, target),
+      after,
+      token: token === 0n ? 1n : token,
+    }));
     const options = { ...session.host.callOptions, ...(waitMs === 0 ? {} : { waitMs, signal: session.ending }) };
     try {
       return newsOf(queries, await client.stabilityMany(counters, options));
@@ -110,7 +133,8 @@ function newsOf(queries: readonly Query[], answers: readonly (Stability | SeqErr
       // `latest` may be above open reservations, so it is only ever shown and NEVER the next cursor.
       const { stable: upTo = after, latest, token: newToken = token } = answer;
       const hint = token === undefined ? [] : [bulk(latest), bulk(newToken ?? token)];
-      if (upTo > after || (token !== undefined && newToken !== token && latest > after)) rows.push(array([bulk(target), bulk(upTo), ...hint]));
+      if (upTo > after || (token !== undefined && newToken !== token && latest > after))
+        rows.push(array([bulk(target), bulk(upTo), ...hint]));
     }
   }
   if (outage !== undefined && rows.length === 0) throw outage;
@@ -118,7 +142,10 @@ function newsOf(queries: readonly Query[], answers: readonly (Stability | SeqErr
 }
 
 /** Returns the index of each counter's name. After the word KEY or UID, each counter has one word for each column. */
-function rowsOf(words: Words, { kindAt, columns }: { readonly kindAt: number; readonly columns: readonly string[] }): number[] {
+function rowsOf(
+  words: Words,
+  { kindAt, columns }: { readonly kindAt: number; readonly columns: readonly string[] },
+): number[] {
   const wordCount = Math.max(0, words.count - kindAt - 1);
   const count = wordCount / columns.length;
   if (!Number.isInteger(count) || count < 1 || count > BATCH_ITEMS_MAX) {

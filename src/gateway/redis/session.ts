@@ -13,7 +13,9 @@ import { bulk, integer, type Reply } from './reply.js';
 const ROUNDED_FROM = 9e15;
 
 /** The gRPC method whose access rule applies to each operation. */
-const METHODS = new Map(Object.entries(OPERATIONS).map(([type, { methods }]) => [type, `/seqsvr.v1.SeqService/${methods.key}`]));
+const METHODS = new Map(
+  Object.entries(OPERATIONS).map(([type, { methods }]) => [type, `/seqsvr.v1.SeqService/${methods.key}`]),
+);
 
 export interface Command {
   /** The syntax after the name, for the error about a wrong number of arguments. */
@@ -58,7 +60,8 @@ export class Session {
 
   constructor(
     host: SessionHost,
-    connection: Pick<Session, 'id' | 'pipeline'> & Pick<CallerCredentials, 'certificate'> & { readonly address: string },
+    connection: Pick<Session, 'id' | 'pipeline'> &
+      Pick<CallerCredentials, 'certificate'> & { readonly address: string },
   ) {
     this.host = host;
     this.id = connection.id;
@@ -85,7 +88,8 @@ export class Session {
   }
 
   /** Encodes a number for a command whose reply is an integer. */
-  readonly encodeInteger = (seq: number | bigint): Reply => (this.roundsIntegers && seq >= ROUNDED_FROM ? bulk(BigInt(seq)) : integer(seq));
+  readonly encodeInteger = (seq: number | bigint): Reply =>
+    this.roundsIntegers && seq >= ROUNDED_FROM ? bulk(BigInt(seq)) : integer(seq);
 
   /** Uses `token` from now on, or none. Returns false and changes nothing if it is unknown. */
   authenticate(token: string | undefined): boolean {

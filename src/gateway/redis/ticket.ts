@@ -18,7 +18,8 @@ export interface Ticket {
 
 /** Returns `ID.LASTS:SEQ.uUID:SEQ.kKEY`, with keys in base64url, so that it passes through any client and any shell. */
 export function formatTicket({ id, lastsMs, seqs }: Ticket): string {
-  const nameOf = (target: Target): string => (typeof target === 'string' ? `k${Buffer.from(target).toString('base64url')}` : `u${target}`);
+  const nameOf = (target: Target): string =>
+    typeof target === 'string' ? `k${Buffer.from(target).toString('base64url')}` : `u${target}`;
   return [`${id}.${Math.floor(lastsMs)}`, ...[...seqs].map(([target, seq]) => `${seq}.${nameOf(target)}`)].join(':');
 }
 

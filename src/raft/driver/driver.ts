@@ -78,7 +78,10 @@ export class RaftDriver<Result> {
     this.stats = new DriverStats({ heartbeatMs: options.raft.heartbeatTicks * options.tickMs });
     this.#proposals = new PendingProposals({ clock, stats: this.stats });
     this.#reads = new PendingReads({ random: options.raft.random, clock, stats: this.stats });
-    this.core = new RaftCore({ ...options.raft, snapshot: () => this.snapshot() }, { hardState, log: storage, appliedIndex, confState });
+    this.core = new RaftCore(
+      { ...options.raft, snapshot: () => this.snapshot() },
+      { hardState, log: storage, appliedIndex, confState },
+    );
     this.#applied = { index: appliedIndex, term: this.core.log.termAt(appliedIndex) ?? 0 };
     this.#writer = new Writer({
       storage,
@@ -248,7 +251,10 @@ export class RaftDriver<Result> {
   #compact(): void {
     const saved = this.#writer.savedAppliedIndex;
     const kept = this.#options.keptEntries ?? KEPT_ENTRIES;
-    const followers = this.core.role === 'leader' ? [...this.core.progress.values()].filter(({ wasActiveLately }) => wasActiveLately) : [];
+    const followers =
+      this.core.role === 'leader'
+        ? [...this.core.progress.values()].filter(({ wasActiveLately }) => wasActiveLately)
+        : [];
     const slowest = Math.min(saved, ...followers.map(({ match }) => match));
     const compactTo = Math.max(Math.min(saved - kept, slowest), saved - Math.max(kept, KEPT_FOR_SLOW_ENTRIES));
     const { firstIndex } = this.core.log;
@@ -313,7 +319,9 @@ export class RaftDriver<Result> {
     this.#reads.rejectAll();
     if (role !== 'leader')
       this.#proposals.rejectWaiting(
-        new SeqError('UNAVAILABLE', 'this StoreSvr lost its leadership before the outcome was known', { definite: false }),
+        new SeqError('UNAVAILABLE', 'this StoreSvr lost its leadership before the outcome was known', {
+          definite: false,
+        }),
       );
     this.#options.observe({ type: 'roleChanged', role, term: this.core.term, leaderId });
   }
@@ -348,7 +356,9 @@ export class RaftDriver<Result> {
     // Raft applies a rejected change as a no-op. Leaving a joint configuration cannot be rejected, because it only
     // completes a change that was already accepted.
     const accepted =
-      isAccepted || leavesJoint(change) ? change : { ...change, transition: 'auto' as const, steps: [{ type: 'update' as const, nodeId: 0 }] };
+      isAccepted || leavesJoint(change)
+        ? change
+        : { ...change, transition: 'auto' as const, steps: [{ type: 'update' as const, nodeId: 0 }] };
     const confState = this.core.applyConfChange(accepted);
     observe({ type: 'confChanged', index: entry.index, confState });
     return { value: result };

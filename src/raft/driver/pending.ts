@@ -71,11 +71,16 @@ export class PendingProposals<Result> {
         refuse(error);
       };
       // An empty entry is a new leader's no-op. It never reaches the state machine, so it would have no result.
-      if (type === 'normal' && data.length === 0) return reject(new SeqError('INVALID_ARGUMENT', 'a command must have at least 1 byte, got 0'));
+      if (type === 'normal' && data.length === 0)
+        return reject(new SeqError('INVALID_ARGUMENT', 'a command must have at least 1 byte, got 0'));
       if (data.length > COMMAND_BYTES_MAX)
-        return reject(new SeqError('INVALID_ARGUMENT', `a command has at most ${COMMAND_BYTES_MAX} bytes, got ${data.length}`));
+        return reject(
+          new SeqError('INVALID_ARGUMENT', `a command has at most ${COMMAND_BYTES_MAX} bytes, got ${data.length}`),
+        );
       if (this.count >= PENDING_MAX)
-        return reject(new SeqError('RESOURCE_EXHAUSTED', `${PENDING_MAX} proposals are waiting`, { retryAfterMs: RETRY_AFTER_MS }));
+        return reject(
+          new SeqError('RESOURCE_EXHAUSTED', `${PENDING_MAX} proposals are waiting`, { retryAfterMs: RETRY_AFTER_MS }),
+        );
       this.#queue.push({ type, data, resolve, reject, startMs: this.#clock.nowMs() });
     });
   }
@@ -87,7 +92,9 @@ export class PendingProposals<Result> {
     this.#queue = [];
     const proposed = core.propose(queue);
     if (proposed.type === 'accepted') {
-      queue.forEach((proposal, offset) => this.#waiters.set(proposed.firstIndex + offset, { ...proposal, term: proposed.term }));
+      queue.forEach((proposal, offset) =>
+        this.#waiters.set(proposed.firstIndex + offset, { ...proposal, term: proposed.term }),
+      );
       return;
     }
     const error = refusalOf(proposed);
@@ -99,7 +106,8 @@ export class PendingProposals<Result> {
     const waiter = this.#waiters.get(index);
     if (waiter === undefined) return;
     this.#waiters.delete(index);
-    if (waiter.term !== term) return waiter.reject(new SeqError('UNAVAILABLE', 'another leader replaced this entry', { definite: true }));
+    if (waiter.term !== term)
+      return waiter.reject(new SeqError('UNAVAILABLE', 'another leader replaced this entry', { definite: true }));
     if (waiter.type === type && result !== undefined) {
       this.#stats.committedCount += 1;
       this.#stats.commits.add(this.#clock.nowMs() - waiter.startMs);
@@ -107,7 +115,9 @@ export class PendingProposals<Result> {
     }
     // The core replaced this membership change with an empty entry.
     const options = { definite: true, retryAfterMs: RETRY_AFTER_MS };
-    waiter.reject(new SeqError('UNAVAILABLE', 'another membership change is under way, or this one cannot be made now', options));
+    waiter.reject(
+      new SeqError('UNAVAILABLE', 'another membership change is under way, or this one cannot be made now', options),
+    );
   }
 
   /** Rejects the proposals that are already in the log. They may still commit. */
@@ -134,7 +144,11 @@ export class PendingReads {
   readonly #clock: Clock;
   readonly #stats: DriverStats;
 
-  constructor({ random, clock, stats }: { readonly random: Random; readonly clock: Clock; readonly stats: DriverStats }) {
+  constructor({
+    random,
+    clock,
+    stats,
+  }: { readonly random: Random; readonly clock: Clock; readonly stats: DriverStats }) {
     this.#clock = clock;
     this.#stats = stats;
     // Start at a random context, so that a late reply to a request from before a restart matches no new read.
@@ -144,7 +158,9 @@ export class PendingReads {
   add({ mustLead }: { readonly mustLead: boolean }): Promise<Index> {
     return new Promise((resolve, reject) => {
       if (this.#count >= PENDING_MAX)
-        return reject(new SeqError('RESOURCE_EXHAUSTED', `${PENDING_MAX} reads are waiting`, { retryAfterMs: RETRY_AFTER_MS }));
+        return reject(
+          new SeqError('RESOURCE_EXHAUSTED', `${PENDING_MAX} reads are waiting`, { retryAfterMs: RETRY_AFTER_MS }),
+        );
       this.#count += 1;
       this.#queued.push({ mustLead, resolve, reject });
     });
@@ -162,7 +178,8 @@ export class PendingReads {
     this.#queued = [];
     if (reads.length === 0) return;
     const context = this.#nextContext++;
-    if (core.readIndex(context)) this.#unconfirmed.set(context, { reads, startTick: tick, startMs: this.#clock.nowMs() });
+    if (core.readIndex(context))
+      this.#unconfirmed.set(context, { reads, startTick: tick, startMs: this.#clock.nowMs() });
     else this.#reject(reads, notLeaderError());
   }
 
@@ -223,12 +240,18 @@ export class PendingReads {
 }
 
 function refusalOf(proposed: Exclude<Proposed, { type: 'accepted' }>): SeqError {
-  if (proposed.type === 'forwarded') return new SeqError('UNAVAILABLE', 'forwarded to the leader; the outcome is unknown', { definite: false });
+  if (proposed.type === 'forwarded')
+    return new SeqError('UNAVAILABLE', 'forwarded to the leader; the outcome is unknown', { definite: false });
   switch (proposed.why) {
     case 'tooMuchUncommitted':
-      return new SeqError('RESOURCE_EXHAUSTED', 'too many bytes are waiting to be committed', { retryAfterMs: RETRY_AFTER_MS });
+      return new SeqError('RESOURCE_EXHAUSTED', 'too many bytes are waiting to be committed', {
+        retryAfterMs: RETRY_AFTER_MS,
+      });
     case 'transferring':
-      return new SeqError('UNAVAILABLE', 'leadership is being transferred', { definite: true, retryAfterMs: RETRY_AFTER_MS });
+      return new SeqError('UNAVAILABLE', 'leadership is being transferred', {
+        definite: true,
+        retryAfterMs: RETRY_AFTER_MS,
+      });
     case 'notLeader':
     case 'notMember':
       return new SeqError('NOT_LEADER', 'this StoreSvr does not lead');

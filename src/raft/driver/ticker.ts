@@ -53,7 +53,10 @@ export class Ticker {
     if (this.#dueMs === undefined) return;
     const nowMs = clock.nowMs();
     // Leave the last tick to the timer.
-    const sleptTicks = Math.min(Math.floor((nowMs - this.#countedMs) / tickMs), Math.round((this.#dueMs - this.#countedMs) / tickMs) - 1);
+    const sleptTicks = Math.min(
+      Math.floor((nowMs - this.#countedMs) / tickMs),
+      Math.round((this.#dueMs - this.#countedMs) / tickMs) - 1,
+    );
     if (sleptTicks <= 0) return;
     const isLate = nowMs - this.#dueMs > tickMs;
     // A paused follower could not receive heartbeats, so it waits one more heartbeat interval (Raft hazard 10).

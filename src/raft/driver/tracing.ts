@@ -54,7 +54,10 @@ export class ProposalSpans {
     const parent = this.#waiting;
     this.#waiting = undefined;
     if (parent === undefined) return write();
-    return this.#tracing.during(this.#tracing.start('store.fsync', parent, { attributes: { 'seqsvr.entries': entryCount } }), write);
+    return this.#tracing.during(
+      this.#tracing.start('store.fsync', parent, { attributes: { 'seqsvr.entries': entryCount } }),
+      write,
+    );
   }
 
   /** Traces an append as a child of the first traced proposal in it. */

@@ -107,7 +107,8 @@ export class Writer {
     this.#isStopping = true;
     if (this.#isWriting) await new Promise<void>((resolve) => (this.#onIdle = resolve));
     if (this.#isHalted) return;
-    if (this.#unsavedApplies > 0 || this.#lazyHardState !== undefined) await this.#options.storage.write(this.#batchOf([]));
+    if (this.#unsavedApplies > 0 || this.#lazyHardState !== undefined)
+      await this.#options.storage.write(this.#batchOf([]));
   }
 
   /** There is something to write. */
@@ -156,7 +157,10 @@ export class Writer {
     await this.#timed(batch.entries.length, () => this.#options.storage.write(batch));
   }
 
-  async #install(work: AppendWork, { index, term, confState, data }: NonNullable<AppendWork['snapshot']>): Promise<void> {
+  async #install(
+    work: AppendWork,
+    { index, term, confState, data }: NonNullable<AppendWork['snapshot']>,
+  ): Promise<void> {
     const state = this.#options.machine.parseSnapshot(data);
     const { hardState } = work;
     assert(state !== undefined, 'a snapshot is validated before it is accepted');

@@ -28,7 +28,9 @@ export interface Rule {
 
 /** A frame may hold any operation, so a stream needs the right to all of them. */
 const ALL_OPERATIONS: Rule = {
-  roles: ROLES.filter((role) => Object.values(OPERATIONS).every(({ roles }) => roles.some((allowed) => allowed === role))),
+  roles: ROLES.filter((role) =>
+    Object.values(OPERATIONS).every(({ roles }) => roles.some((allowed) => allowed === role)),
+  ),
   isAudited: false,
 };
 const ROUTES: Rule = { roles: ROLES, isAudited: false };
@@ -40,13 +42,17 @@ const STATUS: Rule = { roles: ['admin', 'monitor', 'store'], isAudited: false };
 const CHANGE: Rule = { roles: ['admin'], isAudited: true };
 /** A store transfers leadership before it stops. This grants it no new power, since it could simply stop sending. */
 const TRANSFER: Rule = { roles: ['admin', 'store'], isAudited: true };
-/** A snapshot exports the entire state. A store already has that state, so its machine needs no admin key for backups. */
+/**
+ * A snapshot exports the entire state. A store already has that state, so its machine needs no admin key for backups.
+ */
 const EXPORT: Rule = { roles: ['admin', 'store'], isAudited: true };
 const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 
 /** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
 export const ACCESS: ReadonlyMap<string, Rule> = new Map([
-  ...Object.values(OPERATIONS).flatMap(({ roles, methods }) => rows('seqsvr.v1.SeqService', { roles, isAudited: false }, Object.values(methods))),
+  ...Object.values(OPERATIONS).flatMap(({ roles, methods }) =>
+    rows('seqsvr.v1.SeqService', { roles, isAudited: false }, Object.values(methods)),
+  ),
   ...rows('seqsvr.v1.SeqService', { roles: OPERATIONS.next.roles, isAudited: false }, ['NextMany', 'NextManyKeys']),
   ...rows('seqsvr.v1.SeqService', { roles: OPERATIONS.stable.roles, isAudited: false }, ['Watch']),
   ...rows('seqsvr.v1.SeqService', ALL_OPERATIONS, ['Exchange']),
@@ -78,7 +84,14 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'DisarmAlarms',
   ]),
   ...rows('seqsvr.v1.AdminService', EXPORT, ['SaveSnapshot']),
-  ...rows('seqsvr.v1.PlacementService', READ, ['GetArbiter', 'GetHistory', 'GetRouteHistory', 'DiffRoutes', 'ListSections', 'GetSets']),
+  ...rows('seqsvr.v1.PlacementService', READ, [
+    'GetArbiter',
+    'GetHistory',
+    'GetRouteHistory',
+    'DiffRoutes',
+    'ListSections',
+    'GetSets',
+  ]),
   ...rows('seqsvr.v1.AdminService', TRANSFER, ['TransferLeader']),
   ...rows('seqsvr.v1.PlacementService', CHANGE, [
     'MoveSections',
@@ -117,7 +130,8 @@ export function authorizeRequest(method: string, principal: Principal | undefine
   if (isCertifiedFor(principal.name, allocId)) return;
   throw new SeqError(
     'PERMISSION_DENIED',
-    `the certificate of ${principal.role} '${principal.name}' may not call ${method} for '${allocId.slice(0, 64)}': it speaks for '${principal.name}' and its workers alone`,
+    `the certificate of ${principal.role} '${principal.name}' may not call ${method} for ` +
+      `'${allocId.slice(0, 64)}': it speaks for '${principal.name}' and its workers alone`,
   );
 }
 
@@ -146,7 +160,10 @@ function enforce(rule: Rule | undefined, method: string, principal: Principal | 
   }
   if (rule === undefined) throw new SeqError('PERMISSION_DENIED', `${method} is denied because it has no access rule`);
   if (rule.roles.includes(principal.role)) return;
-  throw new SeqError('PERMISSION_DENIED', `${nameOf(principal)} may not call ${method}: it takes the role ${rule.roles.join(' or ')}`);
+  throw new SeqError(
+    'PERMISSION_DENIED',
+    `${nameOf(principal)} may not call ${method}: it takes the role ${rule.roles.join(' or ')}`,
+  );
 }
 
 /** Formats a principal as "client 'alice'". The result never collides with a network address. */

@@ -51,7 +51,10 @@ export class Authenticator {
     const token = BEARER.exec(authorization)?.[1];
     const holder = token === undefined ? undefined : this.#tokens(token);
     if (holder === undefined)
-      throw new SeqError('UNAUTHENTICATED', "the header 'authorization' must be 'Bearer TOKEN' with a token that is known here");
+      throw new SeqError(
+        'UNAUTHENTICATED',
+        "the header 'authorization' must be 'Bearer TOKEN' with a token that is known here",
+      );
     return holder;
   }
 
@@ -64,7 +67,8 @@ export class Authenticator {
 
   /** Returns the seconds from `wallMs` until each caller's certificate expires, keyed by `caller:ROLE/NAME`. */
   certificatesLeft(wallMs: number): Readonly<Record<string, number>> {
-    for (const [caller, expiryMs] of this.#expiries) if (wallMs - expiryMs > EXPIRED_KEPT_MS) this.#expiries.delete(caller);
+    for (const [caller, expiryMs] of this.#expiries)
+      if (wallMs - expiryMs > EXPIRED_KEPT_MS) this.#expiries.delete(caller);
     return Object.fromEntries([...this.#expiries].map(([caller, expiryMs]) => [caller, (expiryMs - wallMs) / 1_000]));
   }
 
@@ -103,7 +107,9 @@ export function peerInfoOf(stream: {
 }
 
 /** The auth context of grpc-js, plus the principal once the call limiter has identified it. */
-export type CallerContext = ReturnType<ServerInterceptingCallInterface['getAuthContext']> & { readonly principal?: Principal | undefined };
+export type CallerContext = ReturnType<ServerInterceptingCallInterface['getAuthContext']> & {
+  readonly principal?: Principal | undefined;
+};
 
 /** The parts of a call that identify its caller. */
 interface IdentifiedCall {

@@ -25,7 +25,8 @@ export interface UsableMaterial {
  * the two is given.
  */
 export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
-  if ((cert === undefined) !== (key === undefined)) throw invalidMaterial('a certificate and its key must both be given, but one of them is missing');
+  if ((cert === undefined) !== (key === undefined))
+    throw invalidMaterial('a certificate and its key must both be given, but one of them is missing');
   const { certificates: roots, problems } = readCertificates(ca);
   const isEmpty = !ca.includes('-----BEGIN ');
   const hasRoot = roots.some(({ certificate }) => isRoot(certificate));
@@ -40,7 +41,9 @@ export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
   return {
     material: { ca: trusted, ...own?.material },
     problems: [
-      ...(isEmpty ? ['the CA file contains no certificate'] : [...problems, ...rootless].map((problem) => `CA file: ${problem}`)),
+      ...(isEmpty
+        ? ['the CA file contains no certificate']
+        : [...problems, ...rootless].map((problem) => `CA file: ${problem}`)),
       ...(own?.problems ?? []),
     ],
     hasRoot,
@@ -48,7 +51,10 @@ export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
 }
 
 /** Puts the certificate that matches the key first, followed by its chain. */
-function ownMaterial(cert: string, key: string): { readonly material: Pick<TlsMaterial, 'cert' | 'key'>; readonly problems: readonly string[] } {
+function ownMaterial(
+  cert: string,
+  key: string,
+): { readonly material: Pick<TlsMaterial, 'cert' | 'key'>; readonly problems: readonly string[] } {
   const asGiven = (...problems: readonly string[]) => ({ material: { cert, key }, problems });
   // Empty strings mean that there is no certificate.
   if (cert === '' && key === '') return asGiven();
@@ -56,7 +62,9 @@ function ownMaterial(cert: string, key: string): { readonly material: Pick<TlsMa
   const problems = found.map((problem) => `certificate file: ${problem}`);
   const read = readPrivateKeys(key);
   if ('problem' in read) return asGiven(`key file: ${read.problem}`);
-  const pairs = certificates.flatMap((leaf) => read.keys.filter((own) => leaf.certificate.checkPrivateKey(own.key)).map((own) => ({ leaf, own })));
+  const pairs = certificates.flatMap((leaf) =>
+    read.keys.filter((own) => leaf.certificate.checkPrivateKey(own.key)).map((own) => ({ leaf, own })),
+  );
   const [pair] = pairs;
   if (pair === undefined) return asGiven(...problems, 'the private key does not match the certificate');
   const { leaf, own } = pair;
@@ -70,14 +78,21 @@ export interface PemKey {
 }
 
 /** Returns the private keys in a PEM text, or the reason why there is none. The reason never quotes the text. */
-export function readPrivateKeys(pem: string): { readonly keys: readonly [PemKey, ...PemKey[]] } | { readonly problem: string } {
+export function readPrivateKeys(
+  pem: string,
+): { readonly keys: readonly [PemKey, ...PemKey[]] } | { readonly problem: string } {
   const { blocks, problems } = readPem(pem);
   const found = blocks.filter(({ label }) => label.endsWith('PRIVATE KEY'));
   const read = found.map(readPrivateKey);
   const [first, ...others] = read.flatMap((each) => ('problem' in each ? [] : [each]));
   if (first !== undefined) return { keys: [first, ...others] };
   return {
-    problem: [...read.flatMap((each) => ('problem' in each ? [each.problem] : [])), ...problems, 'no PEM private key found'][0] ?? '',
+    problem:
+      [
+        ...read.flatMap((each) => ('problem' in each ? [each.problem] : [])),
+        ...problems,
+        'no PEM private key found',
+      ][0] ?? '',
   };
 }
 
@@ -85,7 +100,8 @@ function readPrivateKey({ label, text }: PemBlock): PemKey | { readonly problem:
   if (label.startsWith('ENCRYPTED') || /^Proc-Type: .*ENCRYPTED/m.test(text))
     return {
       problem:
-        "it has a passphrase, which is not supported: remove it with 'openssl pkey -in KEY -out NEW', and make the file readable only by its owner",
+        'it has a passphrase, which is not supported: ' +
+        "remove it with 'openssl pkey -in KEY -out NEW', and make the file readable only by its owner",
     };
   try {
     return { key: createPrivateKey(text), text };
@@ -112,7 +128,9 @@ export function chainFrom(first: PemCertificate, certificates: readonly PemCerti
   return chain;
 }
 
-/** Formats a subject or an issuer on one line. Node gives `undefined` for an empty name, although its types say string. */
+/**
+ * Formats a subject or an issuer on one line. Node gives `undefined` for an empty name, although its types say string.
+ */
 export function showName(name: string | undefined): string {
   return name?.replaceAll('\n', ', ') ?? '';
 }
@@ -131,7 +149,9 @@ export interface PemBlock {
   readonly line: number;
 }
 
-/** The readable blocks of a PEM text and the problems with the rest. Problems never quote the text, which may be a key. */
+/**
+ * The readable blocks of a PEM text and the problems with the rest. Problems never quote the text, which may be a key.
+ */
 export interface Pem {
   readonly blocks: readonly PemBlock[];
   readonly problems: readonly string[];
@@ -151,8 +171,11 @@ const LINE_LENGTH = 64;
 export function readPem(text: string): Pem {
   const blocks: PemBlock[] = [];
   const problems: string[] = [];
-  let open: { readonly label: string; readonly line: number; readonly headers: string[]; data: string; isValid: boolean } | undefined;
-  const reportUnterminated = (line: number): void => void problems.push(`the block at line ${line} has no END line; the file may be truncated`);
+  let open:
+    | { readonly label: string; readonly line: number; readonly headers: string[]; data: string; isValid: boolean }
+    | undefined;
+  const reportUnterminated = (line: number): void =>
+    void problems.push(`the block at line ${line} has no END line; the file may be truncated`);
   for (const [at, whole] of text
     .replaceAll('\uFEFF', '')
     .split(/\r\n?|\n/)
@@ -171,7 +194,9 @@ export function readPem(text: string): Pem {
       } else if (boundary !== undefined || /-----(BEGIN|END) /.test(line)) {
         // Do not report the END line of a block whose BEGIN line was already reported.
         if (open !== undefined || line.includes('-----BEGIN ') || problems.length === 0)
-          problems.push(`line ${at + 1}: '-----BEGIN ...-----' and '-----END ...-----' must come in pairs, each on its own line`);
+          problems.push(
+            `line ${at + 1}: '-----BEGIN ...-----' and '-----END ...-----' must come in pairs, each on its own line`,
+          );
         open = undefined;
       } else if (open !== undefined && /^[A-Za-z-]+: /.test(line)) {
         open.headers.push(line);
@@ -186,7 +211,10 @@ export function readPem(text: string): Pem {
 }
 
 /** Returns the certificates of a PEM text in order, and the problems with the rest. */
-export function readCertificates(text: string): { readonly certificates: readonly PemCertificate[]; readonly problems: readonly string[] } {
+export function readCertificates(text: string): {
+  readonly certificates: readonly PemCertificate[];
+  readonly problems: readonly string[];
+} {
   const { blocks, problems } = readPem(text);
   const found = blocks.filter(({ label }) => label.endsWith('CERTIFICATE'));
   const certificates: PemCertificate[] = [];
@@ -199,7 +227,10 @@ export function readCertificates(text: string): { readonly certificates: readonl
     }
   }
   const others = blocks.map(({ label }) => label).join(', ');
-  const none = found.length > 0 || problems.length > 0 ? [] : [`no PEM certificate found${others === '' ? '' : `, only ${others}`}`];
+  const none =
+    found.length > 0 || problems.length > 0
+      ? []
+      : [`no PEM certificate found${others === '' ? '' : `, only ${others}`}`];
   return { certificates, problems: [...problems, ...unreadable, ...none] };
 }
 
@@ -208,7 +239,15 @@ export function isRoot({ subject, issuer }: X509Certificate): boolean {
   return subject === issuer;
 }
 
-function blockOf({ label, headers, data }: { readonly label: string; readonly headers: readonly string[]; readonly data: string }): string {
+function blockOf({
+  label,
+  headers,
+  data,
+}: {
+  readonly label: string;
+  readonly headers: readonly string[];
+  readonly data: string;
+}): string {
   const lines = data.match(new RegExp(`.{1,${LINE_LENGTH}}`, 'g')) ?? [];
   // A blank line ends the headers of a key with a passphrase (RFC 1421).
   const head = headers.length === 0 ? [] : [...headers, ''];

@@ -1,7 +1,14 @@
 import { constants } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { createSecureContext, createServer, type PeerCertificate, type SecureContext, type Server, TLSSocket } from 'node:tls';
+import {
+  createSecureContext,
+  createServer,
+  type PeerCertificate,
+  type SecureContext,
+  type Server,
+  TLSSocket,
+} from 'node:tls';
 import { messageOf } from '../../base/errors.js';
 import { invalidMaterial, type TlsMaterial, usableMaterial, type UsableMaterial } from './tls-material.js';
 
@@ -75,7 +82,9 @@ function contextOf({ material: { ca, cert, key }, problems }: UsableMaterial): S
 
 export interface TlsAcceptorOptions {
   readonly identity: TlsIdentity;
-  /** If false, a caller without a certificate may connect and use a token. An invalid certificate is always rejected. */
+  /**
+   * If false, a caller without a certificate may connect and use a token. An invalid certificate is always rejected.
+   */
   readonly isCertificateRequired: boolean;
   /** The ALPN protocols, in order of preference. */
   readonly protocols: readonly string[];

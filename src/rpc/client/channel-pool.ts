@@ -72,7 +72,10 @@ export class ChannelPool {
 
   /** The work in flight, summed over all channels. */
   get underWay(): UnderWay {
-    return sumUnderWay([...[...this.#channels.values()].map((channel) => channel.underWay), ...this.#branches.map((branch) => branch.underWay)]);
+    return sumUnderWay([
+      ...[...this.#channels.values()].map((channel) => channel.underWay),
+      ...this.#branches.map((branch) => branch.underWay),
+    ]);
   }
 
   close(): void {

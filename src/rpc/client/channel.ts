@@ -82,9 +82,16 @@ export interface DialSecurity {
 export interface Channel {
   readonly address: string;
   /** Makes one attempt. Rejects with a SeqError. */
-  call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request, options: CallOptions): Promise<Response>;
+  call<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+    options: CallOptions,
+  ): Promise<Response>;
   /** Opens a server stream. It has no deadline, so the reader must detect stalls. */
-  serverStream<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): ClientReadableStream<Response>;
+  serverStream<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+  ): ClientReadableStream<Response>;
   /** Opens a bidirectional stream without a deadline. */
   duplexStream<Request, Response>(method: MethodDefinition<Request, Response>): ClientDuplexStream<Request, Response>;
   /** Converts a stream's 'error' event to a SeqError. */
@@ -129,7 +136,9 @@ export class GrpcChannel implements Channel {
   #isClosed = false;
 
   /** `security` is `undefined` for plaintext. `request` is the request id for the audit trail. */
-  constructor(options: DialOptions & { readonly security?: DialSecurity | undefined; readonly request?: string | undefined }) {
+  constructor(
+    options: DialOptions & { readonly security?: DialSecurity | undefined; readonly request?: string | undefined },
+  ) {
     this.address = options.address;
     this.#clock = options.clock;
     this.#security = options.security;
@@ -140,7 +149,11 @@ export class GrpcChannel implements Channel {
     this.#connection = this.#dial();
   }
 
-  call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request, options: CallOptions): Promise<Response> {
+  call<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+    options: CallOptions,
+  ): Promise<Response> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) return reject(new SeqError('CLOSED', `the channel to ${this.address} is closed`));
       if (options.signal?.aborted) return reject(abortedBy(options.signal, true));
@@ -161,7 +174,8 @@ export class GrpcChannel implements Channel {
           if (error === null || isFromServer(error)) this.#silence.onReply(this.#clock.nowMs());
           else if (error.code === status.DEADLINE_EXCEEDED) this.unanswered(beganMs, beganMs + options.timeoutMs);
           if (error !== null) return reject(this.#toSeqError(error, options.signal, beganMs + options.timeoutMs));
-          if (response === undefined) return reject(new SeqError('PROTOCOL', `${this.address} answered without a message`));
+          if (response === undefined)
+            return reject(new SeqError('PROTOCOL', `${this.address} answered without a message`));
           resolve(response);
         },
       );
@@ -170,16 +184,27 @@ export class GrpcChannel implements Channel {
     });
   }
 
-  serverStream<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): ClientReadableStream<Response> {
+  serverStream<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+  ): ClientReadableStream<Response> {
     const { client } = this.#current();
     return this.#open(() =>
-      client.makeServerStreamRequest(method.path, method.requestSerialize, method.responseDeserialize, request, this.#metadata()),
+      client.makeServerStreamRequest(
+        method.path,
+        method.requestSerialize,
+        method.responseDeserialize,
+        request,
+        this.#metadata(),
+      ),
     );
   }
 
   duplexStream<Request, Response>(method: MethodDefinition<Request, Response>): ClientDuplexStream<Request, Response> {
     const { client } = this.#current();
-    return this.#open(() => client.makeBidiStreamRequest(method.path, method.requestSerialize, method.responseDeserialize, this.#metadata()));
+    return this.#open(() =>
+      client.makeBidiStreamRequest(method.path, method.requestSerialize, method.responseDeserialize, this.#metadata()),
+    );
   }
 
   errorOf(error: ServiceError): SeqError {
@@ -303,7 +328,8 @@ export class Connection {
     this.#connectTimeoutMs = options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
     this.context = context;
     const host = splitAddress(address).host.replace(/^\[(.*)\]$/, '$1');
-    const named = context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
+    const named =
+      context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
     const dialing = controlSockets(credentialsOf(host, context), { isUnref: options.isUnref ?? false });
     this.client = new Client(targetOf(address, host), dialing, { ...CHANNEL_OPTIONS, ...named });
     this.#watch();
@@ -311,7 +337,10 @@ export class Connection {
 
   /** Whether the client has been connecting continuously for `timeoutFactor` times the connect timeout. */
   isStuck(timeoutFactor = 1): boolean {
-    return this.#connectingSinceMs !== undefined && this.#clock.nowMs() - this.#connectingSinceMs >= this.#connectTimeoutMs * timeoutFactor;
+    return (
+      this.#connectingSinceMs !== undefined &&
+      this.#clock.nowMs() - this.#connectingSinceMs >= this.#connectTimeoutMs * timeoutFactor
+    );
   }
 
   /** The number of open calls and streams. */
@@ -356,7 +385,10 @@ export class Connection {
 }
 
 function abortedBy(signal: CancelSignal, definite: boolean): SeqError {
-  return new SeqError('ABORTED', 'the call was aborted by its signal', { definite, ...optional('cause', signal.reason) });
+  return new SeqError('ABORTED', 'the call was aborted by its signal', {
+    definite,
+    ...optional('cause', signal.reason),
+  });
 }
 
 /** Marks IP addresses as such to bypass the DNS resolver, which costs much more than the connection itself. */
@@ -368,5 +400,7 @@ function targetOf(address: string, host: string): string {
 function credentialsOf(host: string, context: SecureContext | undefined): ChannelCredentials {
   if (context === undefined) return credentials.createInsecure();
   // Verify the certificate against the dialed host, not the server name in the handshake.
-  return credentials.createFromSecureContext(context, { checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate) });
+  return credentials.createFromSecureContext(context, {
+    checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate),
+  });
 }

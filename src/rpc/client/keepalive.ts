@@ -31,7 +31,11 @@ export const BUSY_RECHECK_MS = 100;
  * Whether this process, and not its peer, may be why no reply has been read since `sinceMs`. The lateness of a timer
  * that was due at `dueMs` shows how long a turn of the event loop takes.
  */
-export function wasTooBusy({ sinceMs, dueMs, nowMs }: Readonly<Record<'sinceMs' | 'dueMs' | 'nowMs', number>>): boolean {
+export function wasTooBusy({
+  sinceMs,
+  dueMs,
+  nowMs,
+}: Readonly<Record<'sinceMs' | 'dueMs' | 'nowMs', number>>): boolean {
   return (nowMs - dueMs) * EXCHANGE_TURNS > nowMs - sinceMs;
 }
 

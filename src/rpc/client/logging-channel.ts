@@ -34,7 +34,11 @@ class LoggingChannel implements Channel {
     this.#log = log;
   }
 
-  async call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request, options: CallOptions): Promise<Response> {
+  async call<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+    options: CallOptions,
+  ): Promise<Response> {
     const startedMs = this.#clock.nowMs();
     let outcome = 'OK';
     try {
@@ -47,7 +51,10 @@ class LoggingChannel implements Channel {
     }
   }
 
-  serverStream<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): ClientReadableStream<Response> {
+  serverStream<Request, Response>(
+    method: MethodDefinition<Request, Response>,
+    request: Request,
+  ): ClientReadableStream<Response> {
     this.#opened(method.path);
     return this.#channel.serverStream(method, request);
   }

@@ -32,7 +32,15 @@ import { tableField } from './seq-service.js';
 /** The values of OpsFrame.kinds. `reserve` has a count of 1; `settle` and `stable` have a count of 0. */
 export const OP_KIND = { plain: 0, reserve: 1, settle: 2, stable: 3 } as const;
 /** The values of OpsReply.kinds. */
-export const RESULT_KIND = { plain: 0, reserved: 1, inTime: 2, late: 3, unknown: 4, stable: 5, stableUnknown: 6 } as const;
+export const RESULT_KIND = {
+  plain: 0,
+  reserved: 1,
+  inTime: 2,
+  late: 3,
+  unknown: 4,
+  stable: 5,
+  stableUnknown: 6,
+} as const;
 
 /** A frame of operations as an AllocSvr receives it. Every column except `floors` has `opCount` values. */
 export interface OpsFrame extends FrameHeader {
@@ -198,7 +206,15 @@ const FRAME = {
   settleSeqs: nested(17),
   cancels: nested(18),
 };
-const REPLY = { id: varint(1), places: nested(2), epoch: varint(3), epochs: nested(4), seqs: nested(5), inexact: nested(6), errors: nested(7) };
+const REPLY = {
+  id: varint(1),
+  places: nested(2),
+  epoch: varint(3),
+  epochs: nested(4),
+  seqs: nested(5),
+  inexact: nested(6),
+  errors: nested(7),
+};
 const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12), tokens: nested(13) };
 const REPLY_ROUTING = 8;
 const OP_ERROR = { places: nested(1), error: nested(2) };
@@ -219,10 +235,14 @@ export function encodeOpsFrame(frame: OutgoingFrame, scratch?: Buffer): Buffer {
   const { opCount, floors, keys, kinds, reservationIds, settleSeqs, cancels, traceparent = '' } = frame;
   const floorCount = floors?.length ?? 0;
   const headBytes = traceparent === '' ? HEAD_BYTES_MAX : HEAD_BYTES_MAX + TRACEPARENT_BYTES;
-  const valueBytes = 8 + (frame.counts === undefined ? 0 : 4) + (kinds === undefined ? 0 : 4) + (reservationIds === undefined ? 0 : 4);
+  const valueBytes =
+    8 + (frame.counts === undefined ? 0 : 4) + (kinds === undefined ? 0 : 4) + (reservationIds === undefined ? 0 : 4);
   const settleBytes = (settleSeqs === undefined ? 0 : 8) + (cancels === undefined ? 0 : 4);
   const textBytes = (keys?.sizeBytes ?? 0) + (reservationIds?.sizeBytes ?? 0);
-  const writer = new WireWriter(headBytes + opCount * (valueBytes + settleBytes) + floorCount * 12 + textBytes, scratch);
+  const writer = new WireWriter(
+    headBytes + opCount * (valueBytes + settleBytes) + floorCount * 12 + textBytes,
+    scratch,
+  );
   writeColumn(writer, FRAME.cancels, cancels, opCount);
   writeColumn(writer, FRAME.settleSeqs, settleSeqs, opCount);
   if (frame.acknowledge === true) writer.append(ACKNOWLEDGE_FIELD);
@@ -244,16 +264,22 @@ export function encodeOpsFrame(frame: OutgoingFrame, scratch?: Buffer): Buffer {
 
 /** Throws PROTOCOL for malformed bytes, and INVALID_ARGUMENT for a frame that breaks a rule of seq.proto. */
 export function decodeOpsFrame(bytes: Buffer): OpsFrame {
-  if (bytes.length > FRAME_BYTES_MAX) throw invalid(`a frame has at most ${FRAME_BYTES_MAX} bytes, got ${bytes.length}`);
+  if (bytes.length > FRAME_BYTES_MAX)
+    throw invalid(`a frame has at most ${FRAME_BYTES_MAX} bytes, got ${bytes.length}`);
   const frame = decodeFrameFast(bytes) ?? decodeFrameSlow(bytes);
   const { opCount, counts, floors } = frame;
-  if (opCount < 1 || opCount > OPS_PER_FRAME_MAX) throw invalid(`a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got ${opCount}`);
+  if (opCount < 1 || opCount > OPS_PER_FRAME_MAX)
+    throw invalid(`a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got ${opCount}`);
   if (counts !== undefined && counts.length !== opCount)
     throw invalid(`a frame has a count for each uid or none at all: ${opCount} uids, got ${counts.length} counts`);
   if (floors !== undefined) checkFloors(floors, opCount);
   if ((frame.settleSeqs?.length ?? opCount) !== opCount || (frame.cancels?.length ?? opCount) !== opCount)
-    throw invalid(`settle_seqs and cancels have ${opCount} values or none, got ${frame.settleSeqs?.length ?? 0} and ${frame.cancels?.length ?? 0}`);
-  if (frame.keys !== undefined || frame.kinds !== undefined || frame.reservationIds !== undefined) checkKeysAndKinds(frame);
+    throw invalid(
+      `settle_seqs and cancels have ${opCount} values or none, ` +
+        `got ${frame.settleSeqs?.length ?? 0} and ${frame.cancels?.length ?? 0}`,
+    );
+  if (frame.keys !== undefined || frame.kinds !== undefined || frame.reservationIds !== undefined)
+    checkKeysAndKinds(frame);
   return frame;
 }
 
@@ -261,7 +287,8 @@ export function decodeOpsFrame(bytes: Buffer): OpsFrame {
 export function encodeOpsReply(reply: OutgoingReply, scratch?: Buffer): Buffer {
   const { opCount, inexact, details } = reply;
   const tail = encodeTail(reply);
-  const valueBytes = 8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 24);
+  const valueBytes =
+    8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 24);
   const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + inexact.length * 4 + tail.length, scratch);
   if (details !== undefined) {
     writeColumn(writer, DETAILS.tokens, details.tokens, opCount);
@@ -283,9 +310,12 @@ export function encodeOpsReply(reply: OutgoingReply, scratch?: Buffer): Buffer {
 export function decodeOpsReply(bytes: Buffer): OpsReply {
   const reply = decodeReplyFast(bytes) ?? decodeReplySlow(bytes);
   const { opCount, places, epochs, details } = reply;
-  if (opCount > OPS_PER_FRAME_MAX) throw protocolError(`a reply has at most ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
+  if (opCount > OPS_PER_FRAME_MAX)
+    throw protocolError(`a reply has at most ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
   if ((places ?? reply.seqs).length !== opCount || (epochs ?? reply.seqs).length !== opCount)
-    throw protocolError(`a reply with ${opCount} answers, ${places?.length ?? 0} places and ${epochs?.length ?? 0} epochs`);
+    throw protocolError(
+      `a reply with ${opCount} answers, ${places?.length ?? 0} places and ${epochs?.length ?? 0} epochs`,
+    );
   if (details !== undefined) checkDetails(details, opCount);
   return reply;
 }
@@ -308,7 +338,15 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
   const settleSeqs = readColumn(cursor, FRAME.settleSeqs, view, 8);
   const cancels = readColumn(cursor, FRAME.cancels, view, 4);
   const opCount = (keys?.ends ?? uids)?.length;
-  if (!cursor.isValid || cursor.at !== bytes.length || opCount === undefined || !isUint32(id) || !isUint32(timeoutMs) || strict > 1) return undefined;
+  if (
+    !cursor.isValid ||
+    cursor.at !== bytes.length ||
+    opCount === undefined ||
+    !isUint32(id) ||
+    !isUint32(timeoutMs) ||
+    strict > 1
+  )
+    return undefined;
   return {
     id,
     routingVersion,
@@ -357,31 +395,40 @@ function decodeFrameSlow(bytes: Buffer): OpsFrame {
 function checkFloors({ values, places }: SparseColumn, opCount: number): void {
   const { length } = values;
   if (places === undefined) {
-    if (length !== opCount) throw invalid(`a frame has a floor for each uid, or says for which: ${opCount} uids, got ${length} floors`);
+    if (length !== opCount)
+      throw invalid(`a frame has a floor for each uid, or says for which: ${opCount} uids, got ${length} floors`);
     return;
   }
-  if (places.length !== length) throw invalid(`a frame has a place for each floor: ${length} floors, got ${places.length} places`);
+  if (places.length !== length)
+    throw invalid(`a frame has a place for each floor: ${length} floors, got ${places.length} places`);
   for (let index = 0, last = -1; index < length; index++) {
     const opIndex = places.low(index);
-    if (opIndex <= last || opIndex >= opCount) throw invalid(`places of floors ascend, below ${opCount}: got ${opIndex} after ${last}`);
+    if (opIndex <= last || opIndex >= opCount)
+      throw invalid(`places of floors ascend, below ${opCount}: got ${opIndex} after ${last}`);
     last = opIndex;
   }
 }
 
 /** Checks the shape of the columns. A bad key, id or kind fails only its own operation, when it is served. */
 function checkKeysAndKinds({ opCount, uids, keys, kinds, reservationIds }: OpsFrame): void {
-  if (keys !== undefined && uids.length > 0) throw invalid(`a frame has uids or keys, never both: got ${uids.length} uids and ${opCount} keys`);
+  if (keys !== undefined && uids.length > 0)
+    throw invalid(`a frame has uids or keys, never both: got ${uids.length} uids and ${opCount} keys`);
   if (kinds !== undefined && kinds.length !== opCount)
-    throw invalid(`a frame has a kind for each operation or none at all: ${opCount} operations, got ${kinds.length} kinds`);
+    throw invalid(
+      `a frame has a kind for each operation or none at all: ${opCount} operations, got ${kinds.length} kinds`,
+    );
   const textBytes = (keys?.bytes.length ?? 0) + (reservationIds?.bytes.length ?? 0);
   if (textBytes > TEXT_BYTES_PER_FRAME_MAX)
-    throw invalid(`a frame has at most ${TEXT_BYTES_PER_FRAME_MAX} bytes of keys and reservation ids, got ${textBytes}`);
+    throw invalid(
+      `a frame has at most ${TEXT_BYTES_PER_FRAME_MAX} bytes of keys and reservation ids, got ${textBytes}`,
+    );
   if (keys !== undefined) checkEnds('key_ends', keys, opCount);
   if (reservationIds !== undefined) checkEnds('reservation_id_ends', reservationIds, opCount);
 }
 
 function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number): void {
-  if (ends.length !== opCount) throw invalid(`${field} has a value for each operation: ${opCount} operations, got ${ends.length}`);
+  if (ends.length !== opCount)
+    throw invalid(`${field} has a value for each operation: ${opCount} operations, got ${ends.length}`);
   let last = 0;
   for (let index = 0; index < opCount; index++) {
     const end = ends.low(index);
@@ -392,9 +439,13 @@ function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number):
 }
 
 function checkDetails({ kinds, durationsMs, stables, tokens }: ResultDetails<Column>, opCount: number): void {
-  if (tokens !== undefined && tokens.length !== opCount) throw protocolError(`a reply with ${opCount} answers and ${tokens.length} tokens`);
+  if (tokens !== undefined && tokens.length !== opCount)
+    throw protocolError(`a reply with ${opCount} answers and ${tokens.length} tokens`);
   if (kinds.length === opCount && durationsMs.length === opCount && stables.length === opCount) return;
-  throw protocolError(`a reply with ${opCount} answers, ${kinds.length} kinds, ${durationsMs.length} durations and ${stables.length} stable numbers`);
+  throw protocolError(
+    `a reply with ${opCount} answers, ${kinds.length} kinds, ` +
+      `${durationsMs.length} durations and ${stables.length} stable numbers`,
+  );
 }
 
 function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
@@ -413,7 +464,19 @@ function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
     tokens: readColumn(cursor, DETAILS.tokens, view, 8),
   };
   if (!cursor.isValid || cursor.at !== bytes.length || seqs === undefined || !isUint32(id)) return undefined;
-  return { id, opCount: seqs.length, places, epoch, epochs, seqs, details, inexact: [], errors: [], routing: undefined, routingDelta: undefined };
+  return {
+    id,
+    opCount: seqs.length,
+    places,
+    epoch,
+    epochs,
+    seqs,
+    details,
+    inexact: [],
+    errors: [],
+    routing: undefined,
+    routingDelta: undefined,
+  };
 }
 
 /** Decodes any valid layout, including the rare replies that carry more than numbers. */
@@ -450,7 +513,10 @@ function encodeTail({ opCount, errors, routing, routingDelta }: OutgoingReply): 
 
 /** Encodes each distinct error once. Operations usually fail together, and rejecting them must stay cheap. */
 function withErrors(errors: readonly OperationError[], opCount: number, routingBytes: Uint8Array): Uint8Array {
-  const failures = [...groupByError(errors)].map(([error, places]) => ({ places, detail: ErrorDetail.encode(error).finish() }));
+  const failures = [...groupByError(errors)].map(([error, places]) => ({
+    places,
+    detail: ErrorDetail.encode(error).finish(),
+  }));
   const detailBytes = failures.reduce((sum, { detail }) => sum + detail.length + ERROR_HEAD_BYTES_MAX, 0);
   const writer = new WireWriter(routingBytes.length + detailBytes + errors.length * 4);
   writer.append(routingBytes);
@@ -477,7 +543,11 @@ function groupByError(errors: readonly OperationError[]): ReadonlyMap<common.Err
  * Returns one error per failed operation. Throws PROTOCOL if there are more errors than results, so that a small reply
  * cannot expand without bound.
  */
-function expandErrors(errors: readonly wire.OpError[], opCount: number, operationAt: (at: number) => number): OperationError[] {
+function expandErrors(
+  errors: readonly wire.OpError[],
+  opCount: number,
+  operationAt: (at: number) => number,
+): OperationError[] {
   const expanded: OperationError[] = [];
   for (const { places, error } of errors) {
     if (error === undefined) throw protocolError('a reply with an error that has no detail');
@@ -517,7 +587,12 @@ function writeTexts(writer: WireWriter, tags: typeof FRAME.keys, texts: TextColu
   if (texts.sizeBytes > 0) texts.writeTo(writer, tags.bytes);
 }
 
-function readTexts(cursor: WireCursor, tags: typeof FRAME.keys, message: Buffer, view: DataView): TextColumn | undefined {
+function readTexts(
+  cursor: WireCursor,
+  tags: typeof FRAME.keys,
+  message: Buffer,
+  view: DataView,
+): TextColumn | undefined {
   const end = cursor.enter(tags.bytes);
   const { at } = cursor;
   if (Number.isNaN(end) || end === at) return undefined;
@@ -557,7 +632,9 @@ function smallColumn(values: readonly number[]): Column | undefined {
 }
 
 function textColumn(bytes: Uint8Array, ends: readonly number[]): TextColumn | undefined {
-  return bytes.length === 0 && ends.length === 0 ? undefined : new TextColumn(Buffer.from(bytes), smallColumn(ends) ?? NO_VALUES);
+  return bytes.length === 0 && ends.length === 0
+    ? undefined
+    : new TextColumn(Buffer.from(bytes), smallColumn(ends) ?? NO_VALUES);
 }
 
 function toBuffer(values: readonly number[]): ColumnBuffer {

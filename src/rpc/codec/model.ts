@@ -2,7 +2,17 @@ import { optional } from '../../base/errors.js';
 import { type Alarm, type ActiveAlarms, parseAlarmKind } from '../../model/alarms.js';
 import type { OwnCeiling } from '../../model/ceilings.js';
 import { checkGeometry, type Geometry, sectionCountOf, SECTIONS_MAX } from '../../model/geometry.js';
-import { type Epoch, parseAllocId, parseIncarnation, type SectionId, type Seq, SEQ_MAX, type Slot, toEpoch, toSectionId } from '../../model/ids.js';
+import {
+  type Epoch,
+  parseAllocId,
+  parseIncarnation,
+  type SectionId,
+  type Seq,
+  SEQ_MAX,
+  type Slot,
+  toEpoch,
+  toSectionId,
+} from '../../model/ids.js';
 import {
   checkKeySlots,
   KEY_SECTIONS_MAX,
@@ -65,7 +75,10 @@ export function versionToWire({ generation, value }: Version): common.Version {
 }
 
 export function versionFromWire(version: common.Version): Version {
-  return { generation: numberFromWire(version.generation, 'generation'), value: numberFromWire(version.value, 'routing version') };
+  return {
+    generation: numberFromWire(version.generation, 'generation'),
+    value: numberFromWire(version.value, 'routing version'),
+  };
 }
 
 /** Parses the caller's routing version. Returns NO_VERSION if it has no table. */
@@ -85,7 +98,11 @@ export function keySlotsToWire({ slotCount, slotsPerSection, secret, isRetired }
 
 export function keySlotsFromWire(wire: common.KeySlots | undefined): KeySlots {
   if (wire === undefined) throw protocolError('the key slots are missing');
-  const slots = { slotCount: wire.slotCount, slotsPerSection: wire.slotsPerSection, secret: new Uint8Array(wire.secret) };
+  const slots = {
+    slotCount: wire.slotCount,
+    slotsPerSection: wire.slotsPerSection,
+    secret: new Uint8Array(wire.secret),
+  };
   checkKeySlots(slots);
   return wire.isRetired ? { ...slots, isRetired: true } : slots;
 }
@@ -132,7 +149,13 @@ export function digestFromWire(bytes: Uint8Array): string | undefined {
   return Buffer.from(bytes).toString('hex');
 }
 
-export function policyToWire({ placement, standbys, isPaused, movesInFlightMax, silentShareMaxPercent }: Policy): log.Policy {
+export function policyToWire({
+  placement,
+  standbys,
+  isPaused,
+  movesInFlightMax,
+  silentShareMaxPercent,
+}: Policy): log.Policy {
   return { placement, standbys: [...standbys], isPaused, movesInFlightMax, silentShareMaxPercent };
 }
 
@@ -204,7 +227,8 @@ function rangeToWire({ sectionCount, alloc, epoch }: SectionRange): common.Secti
 /** Throws PROTOCOL unless the table has a version, covers each section exactly once, and lists all its owners. */
 export function tableFromWire(wire: common.RoutingTable): RoutingTable {
   if (wire.version === undefined) throw protocolError('a routing table without a version');
-  if (wire.allocs.length + wire.stores.length > TABLE_NODES_MAX) throw protocolError(`a routing table with more than ${TABLE_NODES_MAX} nodes`);
+  if (wire.allocs.length + wire.stores.length > TABLE_NODES_MAX)
+    throw protocolError(`a routing table with more than ${TABLE_NODES_MAX} nodes`);
   const geometry = geometryFromWire(wire.geometry);
   const keySlots = wire.keys && keySlotsFromWire(wire.keys.slots);
   const allocCount = wire.allocs.length;
@@ -233,10 +257,15 @@ function rangesFromWire(
   const ranges = wire.map((range) => {
     if (range.sectionCount === 0) throw protocolError('a routing table with an empty range');
     if (range.alloc > allocCount) throw protocolError(`a routing table with owner ${range.alloc} of ${allocCount}`);
-    return { sectionCount: range.sectionCount, alloc: range.alloc === 0 ? undefined : range.alloc - 1, epoch: epochFromWire(range.epoch) };
+    return {
+      sectionCount: range.sectionCount,
+      alloc: range.alloc === 0 ? undefined : range.alloc - 1,
+      epoch: epochFromWire(range.epoch),
+    };
   });
   const covered = ranges.reduce((sum, range) => sum + range.sectionCount, 0);
-  if (covered !== sectionCount) throw protocolError(`a routing table that covers ${covered} of ${sectionCount} sections`);
+  if (covered !== sectionCount)
+    throw protocolError(`a routing table that covers ${covered} of ${sectionCount} sections`);
   return ranges;
 }
 
@@ -273,11 +302,22 @@ export function deltaToWire(delta: RoutingDelta): common.RoutingDelta {
   return wire;
 }
 
-function convertDelta({ basedOn, version, allocs, goneAllocs, runs, stores, firstKeySection }: RoutingDelta): common.RoutingDelta {
+function convertDelta({
+  basedOn,
+  version,
+  allocs,
+  goneAllocs,
+  runs,
+  stores,
+  firstKeySection,
+}: RoutingDelta): common.RoutingDelta {
   const keys =
     firstKeySection === undefined
       ? undefined
-      : { firstSection: firstKeySection, runs: changesToWire(runs, { from: firstKeySection, to: Number.POSITIVE_INFINITY }) };
+      : {
+          firstSection: firstKeySection,
+          runs: changesToWire(runs, { from: firstKeySection, to: Number.POSITIVE_INFINITY }),
+        };
   return {
     basedOn: versionToWire(basedOn),
     version: versionToWire(version),
@@ -311,7 +351,8 @@ function changesToWire(ranges: readonly ChangedRange[], { from, to }: SectionSpa
 
 /** Throws PROTOCOL for a malformed delta. The receiver must still check that it applies to its table. */
 export function deltaFromWire(wire: common.RoutingDelta): RoutingDelta {
-  if (wire.basedOn === undefined || wire.version === undefined) throw protocolError('a routing delta without its versions');
+  if (wire.basedOn === undefined || wire.version === undefined)
+    throw protocolError('a routing delta without its versions');
   if (wire.allocs.length + wire.stores.length + wire.goneAllocIds.length > TABLE_NODES_MAX)
     throw protocolError(`a routing delta with more than ${TABLE_NODES_MAX} nodes`);
   const boundary = wire.keys?.firstSection ?? SECTIONS_MAX;
@@ -369,8 +410,13 @@ export function windowFromWire(wire: store.WindowRun, layout: SectionLayout): Wi
   const maxSeq = seqFromWire(wire.maxSeq);
   if (base > maxSeq) throw protocolError(`a window with base ${base} above max_seq ${maxSeq}`);
   const ceilings = ceilingsFromWire(wire.ceilings);
-  if (ceilings !== undefined && (sectionCount > 1 || ceilings.some(({ slot }) => slot >= keySlotCountOf(layout, firstSection))))
-    throw protocolError(`own ceilings that are not within one key section, in the window of sections ${firstSection}+${sectionCount}`);
+  if (
+    ceilings !== undefined &&
+    (sectionCount > 1 || ceilings.some(({ slot }) => slot >= keySlotCountOf(layout, firstSection)))
+  )
+    throw protocolError(
+      `own ceilings that are not within one key section, in the window of sections ${firstSection}+${sectionCount}`,
+    );
   return {
     firstSection,
     sectionCount,
@@ -391,7 +437,9 @@ export function ceilingsToWire(ceilings: readonly OwnCeiling[] = []): common.Own
 
 /** Returns `undefined` for an empty list. The caller checks that the slots lie within their section. */
 export function ceilingsFromWire(wire: readonly common.OwnCeiling[]): readonly OwnCeiling[] | undefined {
-  return wire.length === 0 ? undefined : wire.map(({ slot, ceiling }) => ({ slot: slot as Slot, ceiling: seqFromWire(ceiling) }));
+  return wire.length === 0
+    ? undefined
+    : wire.map(({ slot, ceiling }) => ({ slot: slot as Slot, ceiling: seqFromWire(ceiling) }));
 }
 
 function handoffFromWire(wire: store.Handoff): NonNullable<WindowRange['handoff']> {
@@ -418,7 +466,13 @@ export function incomingToWire(range: IncomingRange): store.IncomingRun {
 /** Throws PROTOCOL unless the range lies within the set. */
 export function incomingFromWire(wire: store.IncomingRun, layout: SectionLayout): IncomingRange {
   const { firstSection, sectionCount } = sectionRangeFromWire(wire, layout);
-  return { firstSection, sectionCount, epoch: epochFromWire(wire.epoch), from: parseAllocId(wire.fromAllocId), fromAddress: wire.fromAddress };
+  return {
+    firstSection,
+    sectionCount,
+    epoch: epochFromWire(wire.epoch),
+    from: parseAllocId(wire.fromAllocId),
+    fromAddress: wire.fromAddress,
+  };
 }
 
 /** Throws PROTOCOL unless [firstSection, firstSection + sectionCount) is non-empty and lies within the set. */

@@ -3,7 +3,13 @@ import type { MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
 import { SeqError } from '../../base/errors.js';
 import type { ConfState, EntryId, NodeId, Term } from '../../raft/types.js';
 import type * as wire from '../gen/seqsvr/v1/raft.js';
-import { DeliverRequest, DeliverResponse, PeerServiceService, SnapshotRequest, SnapshotResponse } from '../gen/seqsvr/v1/raft.js';
+import {
+  DeliverRequest,
+  DeliverResponse,
+  PeerServiceService,
+  SnapshotRequest,
+  SnapshotResponse,
+} from '../gen/seqsvr/v1/raft.js';
 import type { Service } from '../server/service.js';
 import { numberFromWire, logPositionFromWire } from './model.js';
 import { asIs, protocolError } from './protobuf.js';
@@ -34,7 +40,10 @@ export const snapshotResponse = frameCodec<SnapshotResponse>(SnapshotResponse);
  * The methods of PeerService with frames as raw bytes. The sender then knows a frame's size before queueing it, and the
  * receiver can count and report malformed frames, for which grpc-js would silently end the call.
  */
-export const peerMethods = { deliver: rawMethod(PeerServiceService.deliver), installSnapshot: rawMethod(PeerServiceService.installSnapshot) };
+export const peerMethods = {
+  deliver: rawMethod(PeerServiceService.deliver),
+  installSnapshot: rawMethod(PeerServiceService.installSnapshot),
+};
 
 /** A stream of frames that another node opened. */
 export type FrameStream = ServerDuplexStream<Buffer, Buffer>;
@@ -82,7 +91,8 @@ function verifyChecksum(bytes: Buffer): void {
   if (!hasChecksum) throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes without a checksum`);
   const stated = bytes.readUInt32LE(bytes.length - CRC_BYTES);
   const actual = checksumOf(bytes);
-  if (stated !== actual) throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes with checksum ${stated}, it must be ${actual}`);
+  if (stated !== actual)
+    throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes with checksum ${stated}, it must be ${actual}`);
 }
 
 function checksumOf(frame: Buffer): number {
@@ -135,14 +145,24 @@ export function offerToWire({ term, at, confState, totalBytes, sha256, transferI
 
 /** Throws PROTOCOL for an invalid offer. */
 export function offerFromWire(offer: wire.SnapshotOffer): Offer {
-  const at = { index: logPositionFromWire(offer.snapshotIndex, 'snapshot index'), term: logPositionFromWire(offer.snapshotTerm, 'snapshot term') };
+  const at = {
+    index: logPositionFromWire(offer.snapshotIndex, 'snapshot index'),
+    term: logPositionFromWire(offer.snapshotTerm, 'snapshot term'),
+  };
   const term = logPositionFromWire(offer.term, 'term');
   if (at.index === 0 || at.term === 0 || at.term > term)
     throw protocolError(`a snapshot at index ${at.index} of term ${at.term}, from a leader of term ${term}`);
   if (offer.sha256.length !== SHA256_BYTES) throw protocolError(`a sha256 of ${offer.sha256.length} bytes`);
   if (!/^[0-9a-f]{32}$/.test(offer.transferId)) throw protocolError('a transfer id must be 32 hex digits');
   const confState = confStateFromWire(offer.confState);
-  return { term, at, confState, totalBytes: numberFromWire(offer.totalBytes, 'total bytes'), sha256: offer.sha256, transferId: offer.transferId };
+  return {
+    term,
+    at,
+    confState,
+    totalBytes: numberFromWire(offer.totalBytes, 'total bytes'),
+    sha256: offer.sha256,
+    transferId: offer.transferId,
+  };
 }
 
 function confStateFromWire(wire: wire.ConfState | undefined): ConfState {
@@ -154,13 +174,18 @@ function confStateFromWire(wire: wire.ConfState | undefined): ConfState {
   const learner = learners.find((id) => allVoters.has(id));
   if (learner !== undefined) throw protocolError(`node ${learner} is a voter and a learner`);
   const next = learnersNext.find((id) => !votersOutgoing.includes(id));
-  if (next !== undefined) throw protocolError(`node ${next} becomes a learner when the joint configuration is left, and is no outgoing voter of it`);
-  if (autoLeave && votersOutgoing.length === 0) throw protocolError('a configuration that has auto_leave set and is not joint');
+  if (next !== undefined)
+    throw protocolError(
+      `node ${next} becomes a learner when the joint configuration is left, and is no outgoing voter of it`,
+    );
+  if (autoLeave && votersOutgoing.length === 0)
+    throw protocolError('a configuration that has auto_leave set and is not joint');
   return { voters, votersOutgoing, learners, learnersNext, autoLeave };
 }
 
 function checkAscending(ids: readonly NodeId[]): void {
-  if (ids.length > MEMBERS_MAX) throw protocolError(`a list of ${ids.length} members, at most ${MEMBERS_MAX} are allowed`);
+  if (ids.length > MEMBERS_MAX)
+    throw protocolError(`a list of ${ids.length} members, at most ${MEMBERS_MAX} are allowed`);
   let last = 0;
   for (const id of ids) {
     if (id <= last) throw protocolError(`member ids must ascend from 1, got ${id} after ${last}`);

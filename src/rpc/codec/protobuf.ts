@@ -3,7 +3,10 @@ import { SeqError } from '../../base/errors.js';
 import { toBigInt } from '../../base/uint64.js';
 import { writeText } from '../../model/keys.js';
 
-/** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1. Only length-delimited fields may have a tag of two bytes. */
+/**
+ * Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1. Only length-delimited fields may have a
+ * tag of two bytes.
+ */
 
 /** The payload bits and the continuation bit of a varint byte. */
 const PAYLOAD_BITS = 0x7f;
@@ -30,7 +33,8 @@ export class WireWriter {
 
   /** `capacityBytes` must be at least the size of the message. The writer uses `scratch` if that is large enough. */
   constructor(capacityBytes: number, scratch?: Buffer) {
-    this.#buffer = scratch !== undefined && scratch.length >= capacityBytes ? scratch : Buffer.allocUnsafe(capacityBytes);
+    this.#buffer =
+      scratch !== undefined && scratch.length >= capacityBytes ? scratch : Buffer.allocUnsafe(capacityBytes);
     this.#at = this.#buffer.length;
   }
 
@@ -80,7 +84,8 @@ export class WireWriter {
     let at = this.#at - sizeOf(value);
     this.#at = at;
     let left = value;
-    for (; left >= CONTINUATION_BIT; left = Math.floor(left / CONTINUATION_BIT)) buffer[at++] = (left % CONTINUATION_BIT) | CONTINUATION_BIT;
+    for (; left >= CONTINUATION_BIT; left = Math.floor(left / CONTINUATION_BIT))
+      buffer[at++] = (left % CONTINUATION_BIT) | CONTINUATION_BIT;
     buffer[at] = left;
   }
 }
@@ -174,7 +179,10 @@ export class Column {
   readonly #at: number;
   readonly #width: 4 | 8;
 
-  constructor(view: DataView, { at, length, width }: { readonly at: number; readonly length: number; readonly width: 4 | 8 }) {
+  constructor(
+    view: DataView,
+    { at, length, width }: { readonly at: number; readonly length: number; readonly width: 4 | 8 },
+  ) {
     this.#view = view;
     this.#at = at;
     this.length = length;
@@ -185,7 +193,8 @@ export class Column {
   copyTo(words: Uint32Array): void {
     const view = this.#view;
     const at = this.#at;
-    for (let index = 0, end = (this.length * this.#width) / 4; index < end; index++) words[index] = view.getUint32(at + 4 * index, true);
+    for (let index = 0, end = (this.length * this.#width) / 4; index < end; index++)
+      words[index] = view.getUint32(at + 4 * index, true);
   }
 
   /** The low 32 bits of a fixed64, or a whole fixed32, unsigned. */

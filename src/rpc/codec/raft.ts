@@ -37,27 +37,46 @@ export function raftFromWire(message: wire.RaftMessage): FramedMessage {
 function bodyToWire(body: FramedBody): WireBody {
   switch (body.type) {
     case 'preVote':
-      return { $case: 'preVote', value: { lastIndex: BigInt(body.lastIndex), lastTerm: BigInt(body.lastTerm), isTransfer: false } };
+      return {
+        $case: 'preVote',
+        value: { lastIndex: BigInt(body.lastIndex), lastTerm: BigInt(body.lastTerm), isTransfer: false },
+      };
     case 'vote':
-      return { $case: 'vote', value: { lastIndex: BigInt(body.lastIndex), lastTerm: BigInt(body.lastTerm), isTransfer: body.isTransfer } };
+      return {
+        $case: 'vote',
+        value: { lastIndex: BigInt(body.lastIndex), lastTerm: BigInt(body.lastTerm), isTransfer: body.isTransfer },
+      };
     case 'preVoteReply':
     case 'voteReply':
       return { $case: body.type, value: { granted: body.granted } };
     case 'append': {
       const { previousIndex, previousTerm, commitIndex, entries } = body;
-      const numbers = { previousIndex: BigInt(previousIndex), previousTerm: BigInt(previousTerm), commitIndex: BigInt(commitIndex) };
+      const numbers = {
+        previousIndex: BigInt(previousIndex),
+        previousTerm: BigInt(previousTerm),
+        commitIndex: BigInt(commitIndex),
+      };
       return { $case: 'append', value: { ...numbers, runs: rangesOf(entries) } };
     }
     case 'appendReply': {
       const { index, rejected, hintIndex, hintTerm } = body;
-      return { $case: 'appendReply', value: { index: BigInt(index), rejected, hintIndex: BigInt(hintIndex), hintTerm: BigInt(hintTerm) } };
+      return {
+        $case: 'appendReply',
+        value: { index: BigInt(index), rejected, hintIndex: BigInt(hintIndex), hintTerm: BigInt(hintTerm) },
+      };
     }
     case 'heartbeat':
-      return { $case: 'heartbeat', value: { commitIndex: BigInt(body.commitIndex), readRound: BigInt(body.readRound) } };
+      return {
+        $case: 'heartbeat',
+        value: { commitIndex: BigInt(body.commitIndex), readRound: BigInt(body.readRound) },
+      };
     case 'heartbeatReply':
       return { $case: 'heartbeatReply', value: { readRound: BigInt(body.readRound) } };
     case 'propose':
-      return { $case: 'propose', value: { proposals: body.entries.map(({ type, data }) => ({ type: typeToWire(type), data: asBuffer(data) })) } };
+      return {
+        $case: 'propose',
+        value: { proposals: body.entries.map(({ type, data }) => ({ type: typeToWire(type), data: asBuffer(data) })) },
+      };
     case 'readIndex':
       return { $case: 'readIndex', value: { context: BigInt(body.context) } };
     case 'readIndexReply':
@@ -96,7 +115,11 @@ function bodyFromWire(body: WireBody, term: Term): FramedBody {
     }
     case 'heartbeat': {
       const { commitIndex, readRound } = body.value;
-      return { type: 'heartbeat', commitIndex: numberFromWire(commitIndex, 'commit index'), readRound: numberFromWire(readRound, 'read round') };
+      return {
+        type: 'heartbeat',
+        commitIndex: numberFromWire(commitIndex, 'commit index'),
+        readRound: numberFromWire(readRound, 'read round'),
+      };
     }
     case 'heartbeatReply':
       return { type: 'heartbeatReply', readRound: numberFromWire(body.value.readRound, 'read round') };
@@ -106,7 +129,11 @@ function bodyFromWire(body: WireBody, term: Term): FramedBody {
       return { type: 'readIndex', context: numberFromWire(body.value.context, 'context') };
     case 'readIndexReply': {
       const { context, index } = body.value;
-      return { type: 'readIndexReply', context: numberFromWire(context, 'context'), index: numberFromWire(index, 'read index') };
+      return {
+        type: 'readIndexReply',
+        context: numberFromWire(context, 'context'),
+        index: numberFromWire(index, 'read index'),
+      };
     }
     case 'transferLeader':
       if (body.value.transferee === 0) throw protocolError('a transfer to node 0');

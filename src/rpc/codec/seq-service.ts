@@ -3,7 +3,13 @@ import { BinaryReader } from '@bufbuild/protobuf/wire';
 import type { MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
 import { SeqError } from '../../base/errors.js';
 import { RoutingTable } from '../gen/seqsvr/v1/common.js';
-import { NextManyRequest, NextManyResponse, SeqServiceService, type WatchCountersRequest, type WatchCountersResponse } from '../gen/seqsvr/v1/seq.js';
+import {
+  NextManyRequest,
+  NextManyResponse,
+  SeqServiceService,
+  type WatchCountersRequest,
+  type WatchCountersResponse,
+} from '../gen/seqsvr/v1/seq.js';
 import { KEYS_REQUEST_BYTES_MAX, UIDS_PER_REQUEST_MAX } from '../limits.js';
 import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.js';
 
@@ -34,7 +40,10 @@ export const nextManyCall = {
 export function withExactText<Call, Request>(call: Call, type: { decode(reader: BinaryReader): Request }) {
   const requestDeserialize = (bytes: Buffer): Request | SeqError => {
     if (bytes.length > KEYS_REQUEST_BYTES_MAX)
-      return new SeqError('INVALID_ARGUMENT', `this request has at most ${KEYS_REQUEST_BYTES_MAX} bytes, got ${bytes.length}`);
+      return new SeqError(
+        'INVALID_ARGUMENT',
+        `this request has at most ${KEYS_REQUEST_BYTES_MAX} bytes, got ${bytes.length}`,
+      );
     try {
       return type.decode(new ExactReader(bytes));
     } catch (cause) {
@@ -71,7 +80,10 @@ class ExactReader extends BinaryReader {
 
   #count(): void {
     if (++this.#valueCount > BATCH_VARINTS_MAX)
-      throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} keys, and one of ${this.len} bytes has more`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `a batch has at most ${UIDS_PER_REQUEST_MAX} keys, and one of ${this.len} bytes has more`,
+      );
   }
 }
 
@@ -84,9 +96,13 @@ export function encodeBatch({ routing, ...fields }: Partial<NextManyResponse>): 
 /** A cheap size check that counts the final bytes of varints. The handler checks the exact count after decoding. */
 function tooLong(bytes: Buffer): SeqError | undefined {
   let varintCount = 0;
-  if (bytes.length <= BATCH_BYTES_MAX) for (let at = 0; at < bytes.length; at++) if ((bytes[at] ?? 0) < CONTINUATION_BIT) varintCount += 1;
+  if (bytes.length <= BATCH_BYTES_MAX)
+    for (let at = 0; at < bytes.length; at++) if ((bytes[at] ?? 0) < CONTINUATION_BIT) varintCount += 1;
   if (bytes.length <= BATCH_BYTES_MAX && varintCount <= BATCH_VARINTS_MAX) return undefined;
-  return new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} uids, and one of ${bytes.length} bytes has more`);
+  return new SeqError(
+    'INVALID_ARGUMENT',
+    `a batch has at most ${UIDS_PER_REQUEST_MAX} uids, and one of ${bytes.length} bytes has more`,
+  );
 }
 
 /**
@@ -116,7 +132,10 @@ export function withRoutingTable<Request, Response extends { readonly routing?: 
     ...call,
     responseSerialize: (response) => {
       if (response.routing === undefined) return call.responseSerialize(response);
-      return Buffer.concat([tableField(field, response.routing), call.responseSerialize({ ...response, routing: undefined })]);
+      return Buffer.concat([
+        tableField(field, response.routing),
+        call.responseSerialize({ ...response, routing: undefined }),
+      ]);
     },
   };
 }

@@ -19,8 +19,14 @@ import type { PeerAddress } from './listener.js';
 import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
 
-/** The unary methods whose calls may wait for a minute. They have limits of their own, so that they never block other calls. */
-export const LONG_POLL_PATHS: readonly (string | undefined)[] = ['/seqsvr.v1.SeqService/Stable', '/seqsvr.v1.SeqService/StableMany'];
+/**
+ * The unary methods whose calls may wait for a minute. They have limits of their own, so that they never block other
+ * calls.
+ */
+export const LONG_POLL_PATHS: readonly (string | undefined)[] = [
+  '/seqsvr.v1.SeqService/Stable',
+  '/seqsvr.v1.SeqService/StableMany',
+];
 
 /** Maximum open calls and streams per server. This and the next two limits apply separately to long polls. */
 const CALLS_OPEN_MAX = 10_000;
@@ -97,7 +103,8 @@ export class CallLimiter {
     this.#authenticator = authenticator;
     this.audit = audit;
     for (const definition of definitions)
-      for (const method of Object.values(definition)) this.#methods.set(method.path, new MethodStats(method.path, method));
+      for (const method of Object.values(definition))
+        this.#methods.set(method.path, new MethodStats(method.path, method));
   }
 
   readonly interceptor: ServerInterceptor = (method, call) =>
@@ -136,8 +143,10 @@ export class CallLimiter {
     this.#unfinished.set(call, call.startedMs);
     this.#stopSweeping ??= this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
     if (call.isStream) this.#newStreams.add(call);
-    if (this.#newStreams.size > NEW_STREAMS_MAX) this.#endOldest(this.#newStreams, 'too many streams are waiting for their first message');
-    if (this.#unfinished.size > UNFINISHED_MAX) this.#endOldest(this.#unfinished, `more than ${UNFINISHED_MAX} calls are waiting for their request`);
+    if (this.#newStreams.size > NEW_STREAMS_MAX)
+      this.#endOldest(this.#newStreams, 'too many streams are waiting for their first message');
+    if (this.#unfinished.size > UNFINISHED_MAX)
+      this.#endOldest(this.#unfinished, `more than ${UNFINISHED_MAX} calls are waiting for their request`);
     return true;
   }
 
@@ -211,7 +220,8 @@ export class CallLimiter {
       if (startedMs > dueMs) break;
       this.#endOldest(this.#unfinished, `the request did not arrive within ${REQUEST_MAX_MS} ms`);
     }
-    this.#stopSweeping = this.#unfinished.size === 0 ? undefined : this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
+    this.#stopSweeping =
+      this.#unfinished.size === 0 ? undefined : this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
   }
 
   #endOldest(calls: ReadonlySet<LimitedCall> | ReadonlyMap<LimitedCall, number>, reason: string): void {
@@ -251,7 +261,11 @@ class OpenCalls {
     this.#count += change;
     if (calls.count > 0) this.#byAddress.set(remoteAddress, calls);
     else this.#byAddress.delete(remoteAddress);
-    return this.#count <= CALLS_OPEN_MAX && calls.count <= CALLS_PER_CROWD_MAX && calls.count - calls.countByPort.size < CALLS_PER_ADDRESS_MAX;
+    return (
+      this.#count <= CALLS_OPEN_MAX &&
+      calls.count <= CALLS_PER_CROWD_MAX &&
+      calls.count - calls.countByPort.size < CALLS_PER_ADDRESS_MAX
+    );
   }
 }
 
@@ -346,7 +360,10 @@ class LimitedCall extends ServerInterceptingCall {
         this.#limiter.onClosed(this);
         // onCancel fires at the end of every call. A call without a status by now was cancelled by its caller.
         this.#recordOutcome(status.CANCELLED);
-        this.#emitAudit({ code: status.CANCELLED, details: 'the caller cancelled or disconnected; the outcome is unknown' });
+        this.#emitAudit({
+          code: status.CANCELLED,
+          details: 'the caller cancelled or disconnected; the outcome is unknown',
+        });
         if (isAdmitted) listener.onCancel();
       },
     });
@@ -357,7 +374,8 @@ class LimitedCall extends ServerInterceptingCall {
     }
     if (!isWithinLimits)
       return this.abort(
-        `too many open calls: the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address, plus one per connection`,
+        'too many open calls: ' +
+          `the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address, plus one per connection`,
       );
     if (isAdmitted) this.#rejectIfCompressed();
   }
@@ -366,7 +384,12 @@ class LimitedCall extends ServerInterceptingCall {
   #admit(listener: Listener, metadata: Metadata): void {
     if (this.isStream && this.#reader !== undefined && !this.#isSelfOnly && this.#audit === undefined) {
       const onFirstMessage = (): void => this.#limiter.onRequest(this);
-      offerRawCall(metadata, { stream: http2StreamOf(this.#call), reader: this.#reader, abort: (reason) => this.abort(reason), onFirstMessage });
+      offerRawCall(metadata, {
+        stream: http2StreamOf(this.#call),
+        reader: this.#reader,
+        abort: (reason) => this.abort(reason),
+        onFirstMessage,
+      });
     }
     listener.onReceiveMetadata(metadata);
   }
@@ -375,7 +398,11 @@ class LimitedCall extends ServerInterceptingCall {
   #rejectIfCompressed(): void {
     if (this.#reader === undefined || encodingOf(this.#call) === 'identity') return;
     this.#limiter.stats.compressedCount += 1;
-    this.sendStatus({ code: status.UNIMPLEMENTED, details: 'compressed requests are not supported', metadata: ACCEPTED });
+    this.sendStatus({
+      code: status.UNIMPLEMENTED,
+      details: 'compressed requests are not supported',
+      metadata: ACCEPTED,
+    });
   }
 
   /** An attempt at impersonation is audited for every method. */
@@ -438,7 +465,8 @@ class LimitedCall extends ServerInterceptingCall {
     this.#recordOutcome(result.code ?? status.UNKNOWN);
     this.#emitAudit(result);
     // A failed unary call is not penalized. A stream ends with these codes only if its caller violated the protocol.
-    if (this.isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL)) this.#limiter.onViolation(this);
+    if (this.isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL))
+      this.#limiter.onViolation(this);
     this.#call.sendStatus(result);
   }
 }

@@ -49,12 +49,21 @@ export class ConnectionAgeLimiter<Connection> {
     this.#stop.push(identity.onReplaced(() => this.#onReplaced(identity)));
   }
 
-  /** Sets the expiry of a connection. Call it again with the TLS socket, once the handshake has verified its certificate. */
+  /**
+   * Sets the expiry of a connection. Call it again with the TLS socket, once the handshake has verified its
+   * certificate.
+   */
   watch(connection: Connection, socket: Socket): void {
     const validTo = certificateOf(socket)?.valid_to;
-    const validUntilMs = Math.min(this.#ownValidUntilMs, validTo === undefined ? Number.POSITIVE_INFINITY : wallMsOf(validTo));
+    const validUntilMs = Math.min(
+      this.#ownValidUntilMs,
+      validTo === undefined ? Number.POSITIVE_INFINITY : wallMsOf(validTo),
+    );
     const earlierMs = (JITTER_MS * (socket.remotePort ?? 0)) / PORT_COUNT;
-    this.#expiries.set(connection, { validUntilMs, maxAgeAtMs: this.#options.clock.nowMs() + MAX_CONNECTION_AGE_MS - earlierMs });
+    this.#expiries.set(connection, {
+      validUntilMs,
+      maxAgeAtMs: this.#options.clock.nowMs() + MAX_CONNECTION_AGE_MS - earlierMs,
+    });
   }
 
   forget(connection: Connection): void {
@@ -69,7 +78,8 @@ export class ConnectionAgeLimiter<Connection> {
     const { clock } = this.#options;
     const nowMs = clock.nowMs();
     const wallMs = clock.wallMs();
-    for (const [connection, { validUntilMs, maxAgeAtMs }] of this.#expiries) if (validUntilMs <= wallMs || maxAgeAtMs <= nowMs) this.#end(connection);
+    for (const [connection, { validUntilMs, maxAgeAtMs }] of this.#expiries)
+      if (validUntilMs <= wallMs || maxAgeAtMs <= nowMs) this.#end(connection);
   }
 
   /**

@@ -17,9 +17,11 @@ export const GRPC_TESTED = '1.14.7';
 
 /** Explains to operators what is lost if the internals of grpc-js differ from those of GRPC_TESTED. */
 export const FALLBACK_LIMITATIONS =
-  'unary calls and frames cost more CPU time; compressed requests are accepted; a deadline of more than 24 days expires immediately; connections close without GOAWAY when a certificate expires; ' +
+  'unary calls and frames cost more CPU time; compressed requests are accepted; a deadline of more ' +
+  'than 24 days expires immediately; connections close without GOAWAY when a certificate expires; ' +
   'a stream must send its first message within 10 s; ' +
-  "no limits on headers (beyond Node's own), on the total size of incomplete messages, on immediately reset calls, or on PING and SETTINGS frames";
+  "no limits on headers (beyond Node's own), on the total size of incomplete messages, " +
+  'on immediately reset calls, or on PING and SETTINGS frames';
 
 /** The private members of a grpc-js server that have no public equivalent. */
 interface ServerInternals {
@@ -101,10 +103,17 @@ export function attemptOf(call: object): ClientAttempt | undefined {
   const attempts = (call as ClientInternals).call?.call?.child?.underlyingCalls;
   const attempt = attempts?.length === 1 ? attempts[0] : undefined;
   const { http2Stream: stream, httpStatusCode } = attempt?.call?.child ?? {};
-  if (!(stream instanceof Duplex) || stream.readableDidRead || httpStatusCode !== 200 || typeof attempt?.nextMessageToSend !== 'number')
+  if (
+    !(stream instanceof Duplex) ||
+    stream.readableDidRead ||
+    httpStatusCode !== 200 ||
+    typeof attempt?.nextMessageToSend !== 'number'
+  )
     return undefined;
   const [receive, surplus] = stream.listeners('data') as ClientAttempt['receive'][];
-  return receive === undefined || surplus !== undefined ? undefined : { stream, receive, sentCount: () => Number(attempt.nextMessageToSend) };
+  return receive === undefined || surplus !== undefined
+    ? undefined
+    : { stream, receive, sentCount: () => Number(attempt.nextMessageToSend) };
 }
 
 /**
@@ -124,12 +133,20 @@ export function probeInternals(make: (options: ServerOptions) => Server): boolea
     const internals = server as unknown as Partial<ServerInternals>;
     const http2Servers = internals.http2Servers instanceof Map ? [...internals.http2Servers.keys()] : [];
     const [http2] = http2Servers as unknown[];
-    if (http2Servers.length !== 1 || !(http2 instanceof EventEmitter) || typeof internals.onStreamOpened !== 'function') return false;
+    if (http2Servers.length !== 1 || !(http2 instanceof EventEmitter) || typeof internals.onStreamOpened !== 'function')
+      return false;
     let openedCount = 0;
     internals.onStreamOpened = () => (openedCount += 1);
     const stream = new TrialStream();
-    http2.emit('stream', stream, { ':path': TRIAL.path, 'content-type': 'application/grpc', 'grpc-encoding': 'gzip' }, 0, []);
-    if (openedCount !== 1 || call?.incomingEncoding !== 'gzip' || typeof call.decoder?.write !== 'function') return false;
+    http2.emit(
+      'stream',
+      stream,
+      { ':path': TRIAL.path, 'content-type': 'application/grpc', 'grpc-encoding': 'gzip' },
+      0,
+      [],
+    );
+    if (openedCount !== 1 || call?.incomingEncoding !== 'gzip' || typeof call.decoder?.write !== 'function')
+      return false;
     let readBytes = 0;
     call.decoder = {
       write: (data) => {
@@ -184,9 +201,13 @@ type Connector = ReturnType<ChannelCredentials['_createSecureConnector']>;
  *
  * With `isUnref`, the sockets do not keep the process alive. Otherwise any open stream would, even an idle one.
  */
-export function controlSockets(credentials: ChannelCredentials, { isUnref }: { readonly isUnref: boolean }): ChannelCredentials {
+export function controlSockets(
+  credentials: ChannelCredentials,
+  { isUnref }: { readonly isUnref: boolean },
+): ChannelCredentials {
   const make = (credentials as Partial<ChannelCredentials>)._createSecureConnector;
-  if (typeof make === 'function') credentials._createSecureConnector = (...args) => new ControlledConnector(make.apply(credentials, args), isUnref);
+  if (typeof make === 'function')
+    credentials._createSecureConnector = (...args) => new ControlledConnector(make.apply(credentials, args), isUnref);
   return credentials;
 }
 

@@ -53,14 +53,20 @@ export class Health {
     return {
       definition: HealthService,
       implementation: {
-        check: ({ request }: ServerUnaryCall<HealthCheckRequest, HealthCheckResponse>, answer: sendUnaryData<HealthCheckResponse>) => {
+        check: (
+          { request }: ServerUnaryCall<HealthCheckRequest, HealthCheckResponse>,
+          answer: sendUnaryData<HealthCheckResponse>,
+        ) => {
           this.#poll();
           const serving = this.#statuses.get(request.service);
           // The health protocol requires NOT_FOUND here, and SERVICE_UNKNOWN in Watch.
-          if (serving === undefined) answer({ code: status.NOT_FOUND, details: detailsOf(`no service '${request.service}' here`) });
+          if (serving === undefined)
+            answer({ code: status.NOT_FOUND, details: detailsOf(`no service '${request.service}' here`) });
           else answer(null, { status: serving });
         },
-        watch: handlers.serverStream<HealthCheckRequest, HealthCheckResponse>(({ service }, stream) => this.#watch(service, stream)),
+        watch: handlers.serverStream<HealthCheckRequest, HealthCheckResponse>(({ service }, stream) =>
+          this.#watch(service, stream),
+        ),
       },
     };
   }
@@ -73,7 +79,8 @@ export class Health {
     this.#poll();
     stream.write({ status: this.#statuses.get(service) ?? Serving.SERVICE_UNKNOWN });
     if (this.#isClosed || this.#watchers.size >= WATCHERS_MAX) return void stream.end();
-    if (this.#watchers.size === 0 && this.#source !== undefined) this.#stopPolling = every(this.#source.clock, POLL_EVERY_MS, () => this.#poll());
+    if (this.#watchers.size === 0 && this.#source !== undefined)
+      this.#stopPolling = every(this.#source.clock, POLL_EVERY_MS, () => this.#poll());
     this.#watchers.set(stream, service);
     const forget = (): void => {
       this.#watchers.delete(stream);

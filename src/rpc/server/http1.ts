@@ -31,7 +31,8 @@ export class Http1Listener extends Listener {
       { alpn: ['http/1.1'], accept, closeIdle },
     );
     this.#server = server;
-    // Node silently drops headers above its limit on their count, even content-length. Their total size is still limited.
+    // Node silently drops headers above its limit on their count, even content-length. Their total size is still
+    // limited.
     server.maxHeadersCount = 0;
     for (const event of ['request', 'checkContinue', 'checkExpectation']) {
       server.on(event, (request: IncomingMessage, response: ServerResponse) => {

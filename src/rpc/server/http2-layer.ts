@@ -1,4 +1,10 @@
-import { constants, type Http2Server, type IncomingHttpHeaders, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2';
+import {
+  constants,
+  type Http2Server,
+  type IncomingHttpHeaders,
+  type ServerHttp2Session,
+  type ServerHttp2Stream,
+} from 'node:http2';
 import type { Server } from '@grpc/grpc-js';
 import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
@@ -61,7 +67,10 @@ export interface LayerOptions {
  * Hooks into the private HTTP/2 server of grpc-js to serve unary calls directly and to enforce limits that grpc-js has
  * no option for. Requires hasInternals(), and must run before the first connection.
  */
-export function installHttp2Layer(server: Server, { clock, services, limiter, responseBytesMax, listener, onSession }: LayerOptions): void {
+export function installHttp2Layer(
+  server: Server,
+  { clock, services, limiter, responseBytesMax, listener, onSession }: LayerOptions,
+): void {
   const unary = new UnaryFastPath({ limiter, clock, services, responseBytesMax });
   const tryServe = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders): boolean => {
     if (!unary.tryServe(stream, headers)) return false;
@@ -79,7 +88,12 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
       onSession(session);
       unary.opened(session, peer);
       const from = peer.remoteAddress ?? '';
-      limitConcurrentCalls(session, { clock, from, addedByAddress, isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX });
+      limitConcurrentCalls(session, {
+        clock,
+        from,
+        addedByAddress,
+        isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX,
+      });
       watchStreamResets(session, () => listener.penalize(peer));
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
       watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
@@ -101,7 +115,10 @@ export interface CallLimitOptions {
  * silence, so they would otherwise block its writes. The limit falls only after a delay, because a client usually polls
  * again at once, and calls that cross a lower limit are refused and must be retried (RFC 9113, 8.7).
  */
-export function limitConcurrentCalls(session: ServerHttp2Session, { clock, from, addedByAddress, isCrowded }: CallLimitOptions): void {
+export function limitConcurrentCalls(
+  session: ServerHttp2Session,
+  { clock, from, addedByAddress, isCrowded }: CallLimitOptions,
+): void {
   const base = isCrowded ? REDUCED_CALLS_MAX : CALLS_PER_CONNECTION_MAX;
   let limit = base;
   let longCount = 0;
@@ -197,7 +214,8 @@ function isReset({ destroyed, closed }: ServerHttp2Stream): boolean {
 /** grpc-js treats a timeout of 2^31 ms or more as expired. Capping it is safe because no connection lasts that long. */
 function shortenTimeout(headers: IncomingHttpHeaders): void {
   const timeoutMs = timeoutMsOf(headers);
-  if (timeoutMs !== Infinity && timeoutMs > TIMER_MAX_MS) headers['grpc-timeout'] = `${Math.floor(TIMER_MAX_MS / 1_000)}S`;
+  if (timeoutMs !== Infinity && timeoutMs > TIMER_MAX_MS)
+    headers['grpc-timeout'] = `${Math.floor(TIMER_MAX_MS / 1_000)}S`;
 }
 
 function refuse(stream: ServerHttp2Stream, code: number): void {

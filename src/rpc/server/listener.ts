@@ -21,7 +21,12 @@ export interface ListenerLimits {
   readonly expiryGraceMs: number;
 }
 
-export const LISTENER_LIMITS: ListenerLimits = { connectionsMax: 12_288, connectionsPerAddressMax: 8_192, drainMs: 2_000, expiryGraceMs: 2_000 };
+export const LISTENER_LIMITS: ListenerLimits = {
+  connectionsMax: 12_288,
+  connectionsPerAddressMax: 8_192,
+  drainMs: 2_000,
+  expiryGraceMs: 2_000,
+};
 
 export interface ListenerSecurity {
   readonly identity: TlsIdentity;
@@ -48,15 +53,21 @@ export interface Protocol {
   readonly alpn: readonly string[];
   /** Inspects a connection BEFORE its TLS handshake, and either calls `admit` or destroys the socket. */
   screen?(socket: Socket, admit: () => void): void;
-  /** Serves a connection, after its TLS handshake if there is one. Calls `onRequest` no later than at its first request. */
+  /**
+   * Serves a connection, after its TLS handshake if there is one. Calls `onRequest` no later than at its first request.
+   */
   accept(socket: Socket, onRequest: () => void): Served;
-  /** If present, a closing listener calls this instead of draining each connection. The others have `drainMs` to end. */
+  /**
+   * If present, a closing listener calls this instead of draining each connection. The others have `drainMs` to end.
+   */
   readonly closeIdle?: (() => void) | undefined;
 }
 
 /** A connection that a protocol serves. */
 export interface Served {
-  /** Closes the connection once its requests in flight are answered. An expired connection must stop taking new ones. */
+  /**
+   * Closes the connection once its requests in flight are answered. An expired connection must stop taking new ones.
+   */
   drain(cause: 'expired' | 'closing'): void;
   destroy(): void;
 }
@@ -114,7 +125,11 @@ export class Listener {
     this.#limits = { ...LISTENER_LIMITS, ...options.limits };
     this.#server = createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
     this.#abuse = new AbuseTracker(clock);
-    this.#ages = new ConnectionAgeLimiter({ clock, identity: security?.identity, end: (connection) => this.#expire(connection) });
+    this.#ages = new ConnectionAgeLimiter({
+      clock,
+      identity: security?.identity,
+      end: (connection) => this.#expire(connection),
+    });
   }
 
   /** Binds and serves. Throws INVALID_ARGUMENT if the address is in use, and UNAVAILABLE if it is not local (yet). */
@@ -131,7 +146,9 @@ export class Listener {
     this.#server.on('error', () => (this.stats.refusedCount += 1));
     this.#address = `${host}:${(this.#server.address() as AddressInfo).port}`;
     this.#ages.start();
-    this.#tls = security && new TlsAcceptor({ ...security, protocols: this.#protocol.alpn, admit: (socket) => this.#onSecure(socket) });
+    this.#tls =
+      security &&
+      new TlsAcceptor({ ...security, protocols: this.#protocol.alpn, admit: (socket) => this.#onSecure(socket) });
   }
 
   /** The bound `host:port`, with the actual port if 0 was requested. */
@@ -166,7 +183,9 @@ export class Listener {
    */
   expel(peer: PeerAddress): void {
     const from = peer.remoteAddress ?? '';
-    const connections = this.#abuse.isAllowed(from) ? [this.#byPeer.get(keyOf(peer))] : (this.#byAddress.get(from) ?? []);
+    const connections = this.#abuse.isAllowed(from)
+      ? [this.#byPeer.get(keyOf(peer))]
+      : (this.#byAddress.get(from) ?? []);
     for (const connection of connections) this.#closeFaulty(connection);
     this.#abuse.penalize(from);
   }

@@ -43,7 +43,10 @@ export class MethodStats implements MethodCounts {
   durationSumMs = 0;
 
   /** `path` has the form `/package.Service/Method`. */
-  constructor(path: string, { requestStream, responseStream }: { readonly requestStream: boolean; readonly responseStream: boolean }) {
+  constructor(
+    path: string,
+    { requestStream, responseStream }: { readonly requestStream: boolean; readonly responseStream: boolean },
+  ) {
     const [, service = '', method = ''] = path.split('/');
     this.service = service;
     this.method = method;

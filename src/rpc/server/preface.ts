@@ -1,7 +1,10 @@
 import type { Socket } from 'node:net';
 import { type Clock, nextTurn } from '../../base/clock.js';
 
-/** How long a new connection may take to send its preface. A busy client may need seconds to notice that it is connected. */
+/**
+ * How long a new connection may take to send its preface. A busy client may need seconds to notice that it is
+ * connected.
+ */
 export const PREFACE_TIMEOUT_MS = 10_000;
 
 /** The HTTP/2 connection preface (RFC 9113, 3.4). */
@@ -47,7 +50,8 @@ export function awaitPreface(
     if (isValid && received.length < expected.length) return;
     stop();
     if (isValid) socket.unshift(received);
-    else if (HTTP1.test(received.toString('latin1', 0, HTTP1_BYTES))) socket.end(wrongPortResponse(isSecure), () => socket.destroy());
+    else if (HTTP1.test(received.toString('latin1', 0, HTTP1_BYTES)))
+      socket.end(wrongPortResponse(isSecure), () => socket.destroy());
     else socket.destroy();
     report(isValid ? 'valid' : 'invalid');
   };
@@ -58,7 +62,14 @@ export function awaitPreface(
 
 /** An HTTP/1.1 response for a client that dialed the wrong port. Closing silently would leave the user guessing. */
 function wrongPortResponse(isSecure: boolean): string {
-  const text = `this port speaks gRPC (HTTP/2${isSecure ? ' over TLS' : ''}); for HTTP/1.1, use the node's httpListen or adminListen address\n`;
-  const head = ['HTTP/1.1 400 Bad Request', 'content-type: text/plain; charset=utf-8', `content-length: ${text.length}`, 'connection: close'];
+  const text =
+    `this port speaks gRPC (HTTP/2${isSecure ? ' over TLS' : ''}); ` +
+    `for HTTP/1.1, use the node's httpListen or adminListen address\n`;
+  const head = [
+    'HTTP/1.1 400 Bad Request',
+    'content-type: text/plain; charset=utf-8',
+    `content-length: ${text.length}`,
+    'connection: close',
+  ];
   return `${head.join('\r\n')}\r\n\r\n${text}`;
 }

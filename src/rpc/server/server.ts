@@ -13,7 +13,15 @@ import { CallLimiter } from './call-limiter.js';
 import { MAX_CONNECTION_AGE_MS } from './connection-age.js';
 import { hasInternals } from './grpc-internals.js';
 import { CALLS_PER_CONNECTION_MAX, installHttp2Layer } from './http2-layer.js';
-import { Listener, LISTENER_LIMITS, type ListenerSecurity, type ListenerStats, peerOf, type PortOptions, type Served } from './listener.js';
+import {
+  Listener,
+  LISTENER_LIMITS,
+  type ListenerSecurity,
+  type ListenerStats,
+  peerOf,
+  type PortOptions,
+  type Served,
+} from './listener.js';
 import { type CallStats, type MethodCounts, sumMethods } from './method-stats.js';
 import { awaitPreface } from './preface.js';
 import type { Service } from './service.js';
@@ -89,7 +97,14 @@ export interface ServerStats {
 
 /** The stats of a server that is simulated or not listening yet. */
 export const NO_SERVER_STATS: ServerStats = {
-  connections: { openCount: 0, refusedCount: 0, silentCount: 0, wrongProtocolCount: 0, faultyCount: 0, expiredCount: 0 },
+  connections: {
+    openCount: 0,
+    refusedCount: 0,
+    silentCount: 0,
+    wrongProtocolCount: 0,
+    faultyCount: 0,
+    expiredCount: 0,
+  },
   calls: { openCount: 0, refusedCount: 0, unfinishedCount: 0, compressedCount: 0, deniedCount: 0 },
   methods: [],
 };
@@ -162,7 +177,11 @@ export class GrpcServer implements RpcServer {
   }
 
   get stats(): ServerStats {
-    return { connections: { ...this.#listener.stats, ...this.#prefaceStats }, calls: this.#calls.stats, methods: this.#calls.methods };
+    return {
+      connections: { ...this.#listener.stats, ...this.#prefaceStats },
+      calls: this.#calls.stats,
+      methods: this.#calls.methods,
+    };
   }
 
   get underWay(): UnderWay {
@@ -203,7 +222,10 @@ export class GrpcServer implements RpcServer {
     if (session === undefined) {
       // Without access to the session, calls cannot be seen and GOAWAY cannot be sent.
       onRequest();
-      return { drain: (cause) => (cause === 'expired' ? socket.destroy() : undefined), destroy: () => socket.destroy() };
+      return {
+        drain: (cause) => (cause === 'expired' ? socket.destroy() : undefined),
+        destroy: () => socket.destroy(),
+      };
     }
     session.once('stream', onRequest);
     // close() sends GOAWAY and waits for the open calls. A call that crosses it is refused, which is safe to retry.
@@ -223,7 +245,10 @@ export function sumServerStats(servers: readonly { readonly stats?: ServerStats 
   );
 }
 
-function addCounts<Key extends string>(one: Readonly<Record<Key, number>>, other: Readonly<Record<Key, number>>): Record<Key, number> {
+function addCounts<Key extends string>(
+  one: Readonly<Record<Key, number>>,
+  other: Readonly<Record<Key, number>>,
+): Record<Key, number> {
   const sum: Record<Key, number> = { ...one };
   for (const key of Object.keys(sum) as Key[]) sum[key] += other[key];
   return sum;

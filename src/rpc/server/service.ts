@@ -76,7 +76,9 @@ export class Handlers {
   }
 
   /** Wraps a unary handler. A synchronous result is sent without allocating a promise. */
-  unary<Request, Response>(handle: (request: Request, context: CallContext) => Response | Promise<Response>): UnaryHandler<Request, Response> {
+  unary<Request, Response>(
+    handle: (request: Request, context: CallContext) => Response | Promise<Response>,
+  ): UnaryHandler<Request, Response> {
     return this.#traced((call, callback) => {
       try {
         this.#requireTarget(call.metadata);
@@ -97,7 +99,10 @@ export class Handlers {
     if (tracing === undefined) return serve;
     return (call, callback) => {
       const [traceparent] = call.metadata.get('traceparent');
-      const span = traceparent === undefined ? undefined : tracing.startServerSpan(call.getPath().slice(1), traceparent.toString());
+      const span =
+        traceparent === undefined
+          ? undefined
+          : tracing.startServerSpan(call.getPath().slice(1), traceparent.toString());
       if (span === undefined) return serve(call, callback);
       tracing.within(span, () =>
         serve(call, (error, answer) => {
@@ -124,7 +129,9 @@ export class Handlers {
   }
 
   /** Wraps a bidirectional handler, which must end the stream. If it throws, the stream ends with that error. */
-  duplex<Request, Response>(handle: (stream: ServerDuplexStream<Request, Response>) => void): handleBidiStreamingCall<Request, Response> {
+  duplex<Request, Response>(
+    handle: (stream: ServerDuplexStream<Request, Response>) => void,
+  ): handleBidiStreamingCall<Request, Response> {
     return (call) => {
       // Peers disconnect routinely. Without a listener, that would crash the process.
       call.on('error', () => call.end());

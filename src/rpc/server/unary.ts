@@ -80,7 +80,15 @@ export class UnaryFastPath {
     const peer = (stream.session && this.#peers.get(stream.session)) ?? {};
     // The 'close' event that follows an error ends the call.
     stream.on('error', () => undefined);
-    const call = new UnaryCall({ stream, headers, method: method.definition, responseBytesMax, peer, clock, wallMs: clock.wallMs() });
+    const call = new UnaryCall({
+      stream,
+      headers,
+      method: method.definition,
+      responseBytesMax,
+      peer,
+      clock,
+      wallMs: clock.wallMs(),
+    });
     const limited = limiter.interceptor(method.definition, call);
     call.limiter = limited;
     limited.start(new HandlerRunner(limited, method, clock));
@@ -229,8 +237,10 @@ class UnaryCall implements ServerInterceptingCallInterface {
     if (this.#isEnded || this.#options.stream.closed) return;
     this.decoder.close();
     const message = this.#message;
-    if (message === undefined) return this.#refuse(status.UNIMPLEMENTED, 'a unary call needs exactly one complete request, got none');
-    if (message[0] !== 0) return this.#refuse(status.INTERNAL, 'the request says that it is compressed, and its headers do not say how');
+    if (message === undefined)
+      return this.#refuse(status.UNIMPLEMENTED, 'a unary call needs exactly one complete request, got none');
+    if (message[0] !== 0)
+      return this.#refuse(status.INTERNAL, 'the request says that it is compressed, and its headers do not say how');
     let request: unknown;
     try {
       request = this.#options.method.requestDeserialize(message.subarray(PREFIX_BYTES));
@@ -255,7 +265,10 @@ class UnaryCall implements ServerInterceptingCallInterface {
     const { method, responseBytesMax } = this.#options;
     const body = method.responseSerialize(message);
     if (body.length > responseBytesMax)
-      return this.#refuse(status.RESOURCE_EXHAUSTED, `a response has at most ${responseBytesMax} bytes, got ${body.length}`);
+      return this.#refuse(
+        status.RESOURCE_EXHAUSTED,
+        `a response has at most ${responseBytesMax} bytes, got ${body.length}`,
+      );
     this.#response = writeMessage(body, Buffer.allocUnsafe(PREFIX_BYTES + body.length));
     callback();
   }
@@ -330,7 +343,11 @@ class UnaryCall implements ServerInterceptingCallInterface {
 /** Returns false if the headers require grpc-js to serve or reject the call. */
 function canUseFastPath(headers: IncomingHttpHeaders): boolean {
   const { 'content-type': contentType = '', 'grpc-encoding': encoding = 'identity', 'grpc-timeout': timeout } = headers;
-  return contentType.startsWith('application/grpc') && encoding === 'identity' && (timeout === undefined || TIMEOUT.test(String(timeout)));
+  return (
+    contentType.startsWith('application/grpc') &&
+    encoding === 'identity' &&
+    (timeout === undefined || TIMEOUT.test(String(timeout)))
+  );
 }
 
 /** Parses the `grpc-timeout` header. Returns Infinity if there is none. */

@@ -78,7 +78,8 @@ export interface AdminParts {
 export function storeAdminService(parts: AdminParts): Service {
   const { node, handlers } = parts;
   const source = new SnapshotSource(parts);
-  const bounded = <Result>(what: string, context: CallContext, work: Promise<Result>) => boundedWait(parts, { what, context, work });
+  const bounded = <Result>(what: string, context: CallContext, work: Promise<Result>) =>
+    boundedWait(parts, { what, context, work });
   return {
     definition: AdminServiceService,
     implementation: {
@@ -122,11 +123,15 @@ export function storeAdminService(parts: AdminParts): Service {
       rejoin: handlers.unary<RejoinRequest, RejoinResponse>(() => {
         throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: it has no data to move aside`);
       }),
-      disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) => disarm(parts.alarms, request)),
-      saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(({ clusterId, knownLevel }, stream) => {
-        requireCluster(clusterId, node.identity.clusterId);
-        source.send(stream, (error) => handlers.refuse(stream, error), knownLevel);
-      }),
+      disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) =>
+        disarm(parts.alarms, request),
+      ),
+      saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(
+        ({ clusterId, knownLevel }, stream) => {
+          requireCluster(clusterId, node.identity.clusterId);
+          source.send(stream, (error) => handlers.refuse(stream, error), knownLevel);
+        },
+      ),
     },
   };
 }
@@ -155,8 +160,10 @@ function parseReason(reason: string): string {
 function parseMember(request: AddMemberRequest) {
   const { id, nodeUuid, isLearner, replacesId } = request;
   if (!Number.isSafeInteger(id) || id < 1) throw new SeqError('INVALID_ARGUMENT', `id must be at least 1, got ${id}`);
-  if (!/^[0-9a-f]{32}$/.test(nodeUuid)) throw new SeqError('INVALID_ARGUMENT', `node_uuid must be 32 hex digits, got ${show(nodeUuid)}`);
-  if (replacesId === id) throw new SeqError('INVALID_ARGUMENT', `replaces_id must be another member's, got ${id} itself`);
+  if (!/^[0-9a-f]{32}$/.test(nodeUuid))
+    throw new SeqError('INVALID_ARGUMENT', `node_uuid must be 32 hex digits, got ${show(nodeUuid)}`);
+  if (replacesId === id)
+    throw new SeqError('INVALID_ARGUMENT', `replaces_id must be another member's, got ${id} itself`);
   return {
     id,
     nodeUuid,
@@ -169,7 +176,8 @@ function parseMember(request: AddMemberRequest) {
 }
 
 function parseAddresses({ peerAddress, address }: UpdateMemberRequest): { peerAddress?: string; address?: string } {
-  if (peerAddress === '' && address === '') throw new SeqError('INVALID_ARGUMENT', 'an update needs peer_address or address, got neither');
+  if (peerAddress === '' && address === '')
+    throw new SeqError('INVALID_ARGUMENT', 'an update needs peer_address or address, got neither');
   return {
     ...optional('peerAddress', peerAddress === '' ? undefined : parseDialable(peerAddress, 'peer_address')),
     ...optional('address', address === '' ? undefined : parseDialable(address, 'address')),
@@ -197,7 +205,11 @@ function boundedWait<Result>(
     let isOver = false;
     const cancel = clock.after(leftMs, () => {
       isOver = true;
-      reject(new SeqError('TIMEOUT', `${what} takes longer than ${Math.round(leftMs)}ms; it may still complete`, { definite: false }));
+      reject(
+        new SeqError('TIMEOUT', `${what} takes longer than ${Math.round(leftMs)}ms; it may still complete`, {
+          definite: false,
+        }),
+      );
     });
     work.then(
       (result) => {
@@ -222,7 +234,12 @@ export interface StatusNode {
     readonly role: string;
     readonly term: number;
     readonly leaderId: number | undefined;
-    readonly log: { readonly firstIndex: number; readonly lastIndex: number; readonly commitIndex: number; readonly appliedIndex: number };
+    readonly log: {
+      readonly firstIndex: number;
+      readonly lastIndex: number;
+      readonly commitIndex: number;
+      readonly appliedIndex: number;
+    };
   };
   readonly members: Pick<MembershipAdmin, 'list'>;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
@@ -362,7 +379,9 @@ function conditionsOf({ node: { state, isLeading = false }, placement, routes }:
 
 /** Counts the sections whose owner is in the routing table but has an expired lease. `undefined` if there are none. */
 export function expiredCountOf(state: StoreState, placement: Pick<PlacementPort, 'waitLeftMs'>): number | undefined {
-  const expired = state.allocs.filter((alloc) => alloc.state !== 'gone' && placement.waitLeftMs(alloc.incarnation) === 0);
+  const expired = state.allocs.filter(
+    (alloc) => alloc.state !== 'gone' && placement.waitLeftMs(alloc.incarnation) === 0,
+  );
   if (expired.length === 0) return undefined;
   const owned = ownedCounts({ state });
   const count = expired.reduce((sum, { incarnation }) => sum + (owned.get(incarnation) ?? 0), 0);
@@ -384,6 +403,7 @@ export function pauseOf(state: StoreState): Pause | undefined {
 /** The number of sections that each incarnation owns. */
 export function ownedCounts({ state }: Pick<StatusNode, 'state'>): ReadonlyMap<Incarnation, number> {
   const counts = new Map<Incarnation, number>();
-  for (const { owner } of state.sections) if (owner !== undefined) counts.set(owner.incarnation, (counts.get(owner.incarnation) ?? 0) + 1);
+  for (const { owner } of state.sections)
+    if (owner !== undefined) counts.set(owner.incarnation, (counts.get(owner.incarnation) ?? 0) + 1);
   return counts;
 }

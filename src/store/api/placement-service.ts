@@ -34,8 +34,10 @@ const HISTORY_DEFAULT = 50;
 const HISTORY_MAX = 500;
 const REASON_MAX = 200;
 const BUMP_NEEDED =
-  'this cluster was restored or recovered, or its history no longer rules that out, so keys may have had numbers that it does not know of: ' +
-  "run 'seqctl keys enable --bump N' with N above every number that any key may have had (1 if keys were never enabled)";
+  'this cluster was restored or recovered, or its history no longer rules that out, ' +
+  'so keys may have had numbers that it does not know of: ' +
+  "run 'seqctl keys enable --bump N' with N above every number " +
+  'that any key may have had (1 if keys were never enabled)';
 
 export interface PlacementParts {
   readonly node: StoreNode;
@@ -62,25 +64,43 @@ export function placementService(parts: PlacementParts): Service {
     definition: wire.PlacementServiceService,
     implementation: {
       getArbiter: handlers.unary<wire.GetArbiterRequest, wire.GetArbiterResponse>(() => service.arbiter()),
-      getHistory: handlers.unary<wire.GetHistoryRequest, wire.GetHistoryResponse>((request) => service.history(request)),
-      getRouteHistory: handlers.unary<wire.GetRouteHistoryRequest, wire.GetRouteHistoryResponse>((request) => service.routeHistory(request)),
-      diffRoutes: handlers.unary<wire.DiffRoutesRequest, wire.DiffRoutesResponse>((request) => service.diffRoutes(request)),
-      listSections: handlers.unary<wire.ListSectionsRequest, wire.ListSectionsResponse>((request) => service.sections(request)),
-      moveSections: handlers.unary<wire.MoveSectionsRequest, wire.MoveSectionsResponse>((request) => service.move(request)),
+      getHistory: handlers.unary<wire.GetHistoryRequest, wire.GetHistoryResponse>((request) =>
+        service.history(request),
+      ),
+      getRouteHistory: handlers.unary<wire.GetRouteHistoryRequest, wire.GetRouteHistoryResponse>((request) =>
+        service.routeHistory(request),
+      ),
+      diffRoutes: handlers.unary<wire.DiffRoutesRequest, wire.DiffRoutesResponse>((request) =>
+        service.diffRoutes(request),
+      ),
+      listSections: handlers.unary<wire.ListSectionsRequest, wire.ListSectionsResponse>((request) =>
+        service.sections(request),
+      ),
+      moveSections: handlers.unary<wire.MoveSectionsRequest, wire.MoveSectionsResponse>((request) =>
+        service.move(request),
+      ),
       rebalance: handlers.unary<wire.RebalanceRequest, wire.RebalanceResponse>((request) => service.rebalance(request)),
       pinSections: handlers.unary<wire.PinSectionsRequest, wire.PinSectionsResponse>((request) => service.pin(request)),
       setPolicy: handlers.unary<wire.SetPolicyRequest, wire.SetPolicyResponse>((request) => service.setPolicy(request)),
       setLease: handlers.unary<wire.SetLeaseRequest, wire.SetLeaseResponse>((request) => service.setLease(request)),
       drainAlloc: handlers.unary<wire.DrainAllocRequest, wire.DrainAllocResponse>((request) => service.drain(request)),
-      removeAlloc: handlers.unary<wire.RemoveAllocRequest, wire.RemoveAllocResponse>((request) => service.remove(request)),
+      removeAlloc: handlers.unary<wire.RemoveAllocRequest, wire.RemoveAllocResponse>((request) =>
+        service.remove(request),
+      ),
       getSets: handlers.unary<wire.GetSetsRequest, wire.GetSetsResponse>(() => service.sets()),
       setSets: handlers.unary<wire.SetSetsRequest, wire.SetSetsResponse>((request) => service.setSets(request)),
-      enableKeys: handlers.unary<wire.EnableKeysRequest, wire.EnableKeysResponse>((request) => service.enableKeys(request)),
-      retireKeys: handlers.unary<wire.RetireKeysRequest, wire.RetireKeysResponse>((request) => service.retireKeys(request)),
+      enableKeys: handlers.unary<wire.EnableKeysRequest, wire.EnableKeysResponse>((request) =>
+        service.enableKeys(request),
+      ),
+      retireKeys: handlers.unary<wire.RetireKeysRequest, wire.RetireKeysResponse>((request) =>
+        service.retireKeys(request),
+      ),
       raiseWriteTimeout: handlers.unary<wire.RaiseWriteTimeoutRequest, wire.RaiseWriteTimeoutResponse>((request) =>
         service.raiseWriteTimeout(request),
       ),
-      recordImport: handlers.unary<wire.RecordImportRequest, wire.RecordImportResponse>((request) => service.recordImport(request)),
+      recordImport: handlers.unary<wire.RecordImportRequest, wire.RecordImportResponse>((request) =>
+        service.recordImport(request),
+      ),
     },
   };
 }
@@ -157,11 +177,17 @@ class PlacementHandlers {
     await this.#parts.node.confirmLeadership();
     const { state } = this.#parts.node;
     const { version, geometry, keySlots, raiseBy } = this.#cluster;
-    if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
+    if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined)
+      throw invalid(`there is no AllocSvr ${show(allocId)}`);
     // Key sections are listed apart, because the seqctl of release 0.1.0 would show them as uids.
     const firstKeySection = sectionCountOf(geometry);
     const limit = firstSection === undefined ? Number.POSITIVE_INFINITY : RANGES_PER_PAGE;
-    const { views: sections, end } = viewsOf(state.sections, { from: firstSection ?? 0, to: firstKeySection, allocId, limit });
+    const { views: sections, end } = viewsOf(state.sections, {
+      from: firstSection ?? 0,
+      to: firstKeySection,
+      allocId,
+      limit,
+    });
     if (end < firstKeySection) return { version: versionToWire(version), geometry, sections, nextSection: end };
     const keys = keySlots && {
       sections: viewsOf(state.sections, { from: firstKeySection, to: state.sections.length, allocId }).views,
@@ -172,12 +198,21 @@ class PlacementHandlers {
     return { version: versionToWire(version), geometry, sections, raiseBy, ...optional('keys', keys) };
   }
 
-  async move({ firstSection, sectionCount, toAllocId, isDryRun, reason }: wire.MoveSectionsRequest): Promise<wire.MoveSectionsResponse> {
+  async move({
+    firstSection,
+    sectionCount,
+    toAllocId,
+    isDryRun,
+    reason,
+  }: wire.MoveSectionsRequest): Promise<wire.MoveSectionsResponse> {
     const { node, placement } = this.#parts;
     node.requireLeading();
     const range = { firstSection, sectionCount };
     this.#requireOneKind(range);
-    const moves = await placement.move(range, parseAllocId(toAllocId), { isDryRun, reason: this.#auditInfo(reason).reason });
+    const moves = await placement.move(range, parseAllocId(toAllocId), {
+      isDryRun,
+      reason: this.#auditInfo(reason).reason,
+    });
     return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
 
@@ -191,7 +226,12 @@ class PlacementHandlers {
     return { moves: listed.map((move) => this.#moveToWire(move)) };
   }
 
-  async pin({ firstSection, sectionCount, isOver, reason }: wire.PinSectionsRequest): Promise<wire.PinSectionsResponse> {
+  async pin({
+    firstSection,
+    sectionCount,
+    isOver,
+    reason,
+  }: wire.PinSectionsRequest): Promise<wire.PinSectionsResponse> {
     const range = { firstSection: toSectionId(firstSection), sectionCount };
     this.#parts.node.requireLeading();
     this.#requireOneKind(range);
@@ -200,11 +240,22 @@ class PlacementHandlers {
   }
 
   /** A range that overshoots the last uid section is a mistake, and must not take key sections along. */
-  #requireOneKind({ firstSection, sectionCount }: { readonly firstSection: number; readonly sectionCount: number }): void {
+  #requireOneKind({
+    firstSection,
+    sectionCount,
+  }: {
+    readonly firstSection: number;
+    readonly sectionCount: number;
+  }): void {
     const firstKeySection = sectionCountOf(this.#cluster.geometry);
-    if (this.#cluster.keySlots !== undefined && firstSection < firstKeySection && firstSection + sectionCount > firstKeySection)
+    if (
+      this.#cluster.keySlots !== undefined &&
+      firstSection < firstKeySection &&
+      firstSection + sectionCount > firstKeySection
+    )
       throw invalid(
-        `there are no sections ${firstSection}+${sectionCount} of one kind: uid sections end at ${firstKeySection - 1}, and key sections follow`,
+        `there are no sections ${firstSection}+${sectionCount} of one kind: ` +
+          `uid sections end at ${firstKeySection - 1}, and key sections follow`,
       );
   }
 
@@ -238,7 +289,9 @@ class PlacementHandlers {
     if (alloc === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
     const auditInfo = this.#auditInfo(reason);
     await this.#propose(
-      isOver ? { type: 'resume', allocId: id, ...auditInfo } : { type: 'drain', allocId: id, incarnation: alloc.incarnation, ...auditInfo },
+      isOver
+        ? { type: 'resume', allocId: id, ...auditInfo }
+        : { type: 'drain', allocId: id, incarnation: alloc.incarnation, ...auditInfo },
     );
     return {};
   }
@@ -267,7 +320,12 @@ class PlacementHandlers {
   }
 
   /** The level is checked BEFORE proposing, because an older member halts at a command that it does not know. */
-  async enableKeys({ slotCount, bump, reason, isDryRun = false }: wire.EnableKeysRequest): Promise<wire.EnableKeysResponse> {
+  async enableKeys({
+    slotCount,
+    bump,
+    reason,
+    isDryRun = false,
+  }: wire.EnableKeysRequest): Promise<wire.EnableKeysResponse> {
     const { node } = this.#parts;
     const keySlots = drawKeySlots(slotCount === 0 ? DEFAULT_KEY_SLOT_COUNT : slotCount, node.random);
     if (bump > KEY_BUMP_MAX) throw invalid(`a bump must be at most ${KEY_BUMP_MAX}, got ${bump}`);
@@ -275,7 +333,8 @@ class PlacementHandlers {
     const cluster = this.#cluster;
     node.level.requireLevel(KEYS_LEVEL, 'enabling keys');
     const served = servedKeySlotsOf(cluster);
-    if (served !== undefined && bump === 0n && (slotCount === 0 || slotCount === served.slotCount)) return { isNew: false };
+    if (served !== undefined && bump === 0n && (slotCount === 0 || slotCount === served.slotCount))
+      return { isNew: false };
     const refusal = refuseKeySlots(node.state);
     if (refusal !== undefined) throw refusalError(refusal);
     if (bump === 0n && mayHaveLostEntries(node.state)) throw invalid(BUMP_NEEDED);
@@ -290,14 +349,22 @@ class PlacementHandlers {
     return {};
   }
 
-  async raiseWriteTimeout({ writeTimeoutMs, reason, allowLower }: wire.RaiseWriteTimeoutRequest): Promise<wire.RaiseWriteTimeoutResponse> {
+  async raiseWriteTimeout({
+    writeTimeoutMs,
+    reason,
+    allowLower,
+  }: wire.RaiseWriteTimeoutRequest): Promise<wire.RaiseWriteTimeoutResponse> {
     const { node } = this.#parts;
     node.requireLeading();
     checkWriteTimeout(writeTimeoutMs);
     const isLowering = allowLower && writeTimeoutMs < grantMsOf(this.#cluster);
     node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');
     if (isLowering) node.level.requireLevel(LOWERING_LEVEL, 'lowering the write timeout');
-    await this.#propose({ type: isLowering ? 'lowerWriteTimeout' : 'raiseWriteTimeout', writeTimeoutMs, ...this.#auditInfo(reason) });
+    await this.#propose({
+      type: isLowering ? 'lowerWriteTimeout' : 'raiseWriteTimeout',
+      writeTimeoutMs,
+      ...this.#auditInfo(reason),
+    });
     return {};
   }
 
@@ -314,7 +381,8 @@ class PlacementHandlers {
     const { node } = this.#parts;
     node.requireLeading();
     const { cluster } = node.state;
-    if (cluster === undefined) throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true });
+    if (cluster === undefined)
+      throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true });
     return cluster;
   }
 
@@ -324,7 +392,8 @@ class PlacementHandlers {
   }
 
   #auditInfo(reason: string): AuditInfo {
-    if (reason.length > REASON_MAX) throw invalid(`a reason has at most ${REASON_MAX} characters, got ${reason.length}`);
+    if (reason.length > REASON_MAX)
+      throw invalid(`a reason has at most ${REASON_MAX} characters, got ${reason.length}`);
     return { reason, atMs: this.#parts.clock.wallMs() };
   }
 
@@ -355,7 +424,8 @@ function viewsOf(
   while (end < to && views.length < limit) {
     const [first, section] = [end, sections[end]];
     while (end < to && isAlike(section, sections[end])) end += 1;
-    if (section !== undefined && (allocId === '' || section.owner?.allocId === allocId)) views.push(viewOf(section, first, end - first));
+    if (section !== undefined && (allocId === '' || section.owner?.allocId === allocId))
+      views.push(viewOf(section, first, end - first));
   }
   return { views, end };
 }
@@ -374,7 +444,11 @@ function isAlike(one: Section | undefined, other: Section | undefined): boolean 
 }
 
 /** Released tools take `base` and `maxSeq` as bounds of all counters, so both include the own ceilings. */
-function viewOf({ owner, epoch, base, maxSeq, ceilings, next, isPinned }: Section, firstSection: number, sectionCount: number): wire.SectionView {
+function viewOf(
+  { owner, epoch, base, maxSeq, ceilings, next, isPinned }: Section,
+  firstSection: number,
+  sectionCount: number,
+): wire.SectionView {
   return {
     firstSection,
     sectionCount,

@@ -70,7 +70,11 @@ export class QuarantineServer {
       server.#adminService(handlers, why),
       server.#health.service(handlers),
     ];
-    server.#server = await (options.wire ?? grpcTransport).serve({ address: options.listen, services, clock: options.clock });
+    server.#server = await (options.wire ?? grpcTransport).serve({
+      address: options.listen,
+      services,
+      clock: options.clock,
+    });
     return server;
   }
 
@@ -103,7 +107,15 @@ export class QuarantineServer {
 
   #status(): GetStatusResponse {
     const { name, clusterId, build, clock, identity, quarantine, advertise, peerAdvertise } = this.#options;
-    const nothing = { firstIndex: 0n, lastIndex: 0n, commitIndex: 0n, appliedIndex: 0n, term: 0n, leaderId: 0, stateHash: '' };
+    const nothing = {
+      firstIndex: 0n,
+      lastIndex: 0n,
+      commitIndex: 0n,
+      appliedIndex: 0n,
+      term: 0n,
+      leaderId: 0,
+      stateHash: '',
+    };
     return {
       name,
       clusterId,
@@ -140,7 +152,10 @@ export class QuarantineServer {
     const own = identity?.nodeUuid ?? '';
     if (request.nodeUuid !== '' && request.nodeUuid !== own) {
       const what = own === '' ? 'one that cannot be read' : own;
-      throw new SeqError('INVALID_ARGUMENT', `the data directory here is ${what}, the caller means ${request.nodeUuid}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `the data directory here is ${what}, the caller means ${request.nodeUuid}`,
+      );
     }
     this.#movedTo ??= setAside();
     try {
@@ -149,7 +164,10 @@ export class QuarantineServer {
       return { movedTo };
     } catch (error) {
       onFatal(error);
-      throw new SeqError('UNAVAILABLE', 'the data could not be put aside; the process ends', { cause: error, definite: false });
+      throw new SeqError('UNAVAILABLE', 'the data could not be put aside; the process ends', {
+        cause: error,
+        definite: false,
+      });
     }
   }
 }

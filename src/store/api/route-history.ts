@@ -6,7 +6,11 @@ import { isNewer, isSame, showVersion, type Version } from '../../model/version.
 import { appendRange } from '../../model/window.js';
 import { versionFromWire, versionToWire } from '../../rpc/codec/model.js';
 import type { Version as WireVersion } from '../../rpc/gen/seqsvr/v1/common.js';
-import type { DiffRoutesRequest, RouteChange as RouteChangeInPlacement, RouteStep as WireStep } from '../../rpc/gen/seqsvr/v1/placement.js';
+import type {
+  DiffRoutesRequest,
+  RouteChange as RouteChangeInPlacement,
+  RouteStep as WireStep,
+} from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { StoreState } from '../state/state.js';
 
 /** A range's change of owner. `from` or `to` is `undefined` if the range was or became unassigned. */
@@ -60,7 +64,8 @@ export class RouteHistory {
     }
     this.#steps.push(stepBetween(before, table, atMs));
     this.#changeCount += this.#steps.at(-1)?.changes.length ?? 0;
-    while (this.#steps.length > STEPS_MAX || (this.#changeCount > CHANGES_MAX && this.#steps.length > 1)) this.#forgetOldest();
+    while (this.#steps.length > STEPS_MAX || (this.#changeCount > CHANGES_MAX && this.#steps.length > 1))
+      this.#forgetOldest();
   }
 
   /** Since when every table has had sections without an owner, as Unix time. `undefined` if the newest has none. */
@@ -76,7 +81,10 @@ export class RouteHistory {
   /** Returns the net changes of owner between two versions. Throws INVALID_ARGUMENT for an unknown version. */
   diff(from: Version, to: Version): readonly RouteChange[] {
     if (isNewer(from, to))
-      throw new SeqError('INVALID_ARGUMENT', `the first version must be the older one, got ${showVersion(from)} and ${showVersion(to)}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `the first version must be the older one, got ${showVersion(from)} and ${showVersion(to)}`,
+      );
     for (const version of [from, to]) this.#requireKnown(version);
     const steps = this.#steps.filter(({ version }) => isNewer(version, from) && !isNewer(version, to));
     return netOf(steps.flatMap(({ changes }) => changes));
@@ -86,7 +94,8 @@ export class RouteHistory {
     const known = [...(this.#base === undefined ? [] : [this.#base]), ...this.#steps.map((step) => step.version)];
     if (known.some((one) => isSame(one, version))) return;
     const [oldest, newest] = [known[0], known.at(-1)];
-    const range = oldest === undefined || newest === undefined ? 'none' : `${showVersion(oldest)} to ${showVersion(newest)}`;
+    const range =
+      oldest === undefined || newest === undefined ? 'none' : `${showVersion(oldest)} to ${showVersion(newest)}`;
     const why = oldest !== undefined && isNewer(oldest, version) ? 'is too old' : 'is not known';
     throw new SeqError(
       'INVALID_ARGUMENT',
@@ -106,9 +115,9 @@ export class RouteHistory {
  * sections per change would block the leader.
  */
 function netOf(changes: readonly RouteChange[]): readonly RouteChange[] {
-  const edges = [...new Set(changes.flatMap(({ firstSection, sectionCount }) => [firstSection, firstSection + sectionCount]))].sort(
-    (one, other) => one - other,
-  );
+  const edges = [
+    ...new Set(changes.flatMap(({ firstSection, sectionCount }) => [firstSection, firstSection + sectionCount])),
+  ].sort((one, other) => one - other);
   const indexOf = new Map(edges.map((edge, index) => [edge, index]));
   /** The first and the last change between each boundary and the next. */
   const firsts: (RouteChange | undefined)[] = edges.map(() => undefined);
@@ -125,7 +134,11 @@ function netOf(changes: readonly RouteChange[]): readonly RouteChange[] {
     const [first, last] = [firsts[index], lasts[index]];
     if (first === undefined || last === undefined) continue;
     const { from, fromEpoch } = first;
-    appendRange(ranges, { ...last, firstSection: edge as SectionId, sectionCount: (edges[index + 1] ?? edge) - edge, from, fromEpoch }, isAlike);
+    appendRange(
+      ranges,
+      { ...last, firstSection: edge as SectionId, sectionCount: (edges[index + 1] ?? edge) - edge, from, fromEpoch },
+      isAlike,
+    );
   }
   return ranges;
 }
@@ -148,11 +161,17 @@ function stepBetween(older: RoutingTable, newer: RoutingTable, atMs: number): Ro
 }
 
 function isAlike(one: RouteChange, other: RouteChange): boolean {
-  return one.from === other.from && one.fromEpoch === other.fromEpoch && one.to === other.to && one.toEpoch === other.toEpoch;
+  return (
+    one.from === other.from && one.fromEpoch === other.fromEpoch && one.to === other.to && one.toEpoch === other.toEpoch
+  );
 }
 
 /** Returns the latest versions, each with the reason for it. Throws INVALID_ARGUMENT if the limit is too high. */
-export function stepsOf({ steps }: Pick<RouteHistory, 'steps'>, { audit, version }: StoreState, limit: number): WireStep[] {
+export function stepsOf(
+  { steps }: Pick<RouteHistory, 'steps'>,
+  { audit, version }: StoreState,
+  limit: number,
+): WireStep[] {
   if (limit > STEPS_MAX) throw invalid(`limit must be at most ${STEPS_MAX}, got ${limit}`);
   const decisions = audit.filter((decision) => decision.version.generation === version.generation);
   const reasons = new Map(decisions.map((decision) => [decision.version.value, decision.reason]));
@@ -164,8 +183,14 @@ export function stepsOf({ steps }: Pick<RouteHistory, 'steps'>, { audit, version
   }));
 }
 
-/** A version without a generation refers to the current `generation`. Throws INVALID_ARGUMENT for an unknown version. */
-export function changesOf(routes: Pick<RouteHistory, 'diff'>, { from, to }: DiffRoutesRequest, generation: number): RouteChangeInPlacement[] {
+/**
+ * A version without a generation refers to the current `generation`. Throws INVALID_ARGUMENT for an unknown version.
+ */
+export function changesOf(
+  routes: Pick<RouteHistory, 'diff'>,
+  { from, to }: DiffRoutesRequest,
+  generation: number,
+): RouteChangeInPlacement[] {
   const parse = (version: WireVersion | undefined) => {
     if (version === undefined) throw invalid('a diff needs two versions');
     return versionFromWire(version.generation === 0n ? { ...version, generation: BigInt(generation) } : version);

@@ -51,7 +51,12 @@ import {
   type WindowQuery,
 } from '../../rpc/gen/seqsvr/v1/store.js';
 import { misdirected } from '../../rpc/misdirected.js';
-import { LOADS_MAX, RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX, SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
+import {
+  LOADS_MAX,
+  RAISES_PER_REQUEST_MAX,
+  RELEASES_PER_REQUEST_MAX,
+  SECTIONS_PER_WINDOW_BLOCK,
+} from '../../rpc/limits.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
@@ -89,7 +94,9 @@ export function storeService(parts: {
       release: handlers.unary<ReleaseRequest, ReleaseResponse>((request) => release(node, request)),
       drain: handlers.unary<DrainRequest, DrainResponse>((request) => drain(node, authority, clock, request)),
       confirm: handlers.unary<ConfirmRequest, ConfirmResponse>((request) => confirm(node, request)),
-      reportDeath: handlers.unary<ReportDeathRequest, ReportDeathResponse>((request) => reportDeath(node, clock, request)),
+      reportDeath: handlers.unary<ReportDeathRequest, ReportDeathResponse>((request) =>
+        reportDeath(node, clock, request),
+      ),
       load: handlers.unary<LoadRequest, LoadResponse>((request) => load(node, request)),
       watch: handlers.serverStream<WatchRequest, WatchResponse>((request, stream) => {
         const caller = callerFromWire(request);
@@ -111,7 +118,10 @@ export function storeRouteService(node: StoreNode, handlers: Handlers): Service 
   const getRoute = handlers.unary<GetRouteRequest, GetRouteResponse>(({ routingVersion, setsVersion }) => {
     const table = node.state.table();
     if (table === undefined)
-      throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true, retryAfterMs: STARTING_RETRY_AFTER_MS });
+      throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', {
+        definite: true,
+        retryAfterMs: STARTING_RETRY_AFTER_MS,
+      });
     const { sets } = clusterOf(node);
     const known = callerVersionFromWire(routingVersion);
     history.add(table);
@@ -126,12 +136,20 @@ export function storeRouteService(node: StoreNode, handlers: Handlers): Service 
 }
 
 /** What an incarnation may serve according to the applied state. With a `query`, only one page of its windows. */
-export function assignmentOf({ state }: Pick<StoreNode, 'state'>, caller: Caller, query?: WindowQuery): Assignment | undefined {
+export function assignmentOf(
+  { state }: Pick<StoreNode, 'state'>,
+  caller: Caller,
+  query?: WindowQuery,
+): Assignment | undefined {
   const [table, sets] = [state.table(), state.cluster?.sets];
   if (table === undefined || sets === undefined) return undefined;
-  const { windows, page } = query === undefined ? { windows: state.windowsOf(caller), page: undefined } : changedWindowsOf(state, caller, query);
+  const { windows, page } =
+    query === undefined
+      ? { windows: state.windowsOf(caller), page: undefined }
+      : changedWindowsOf(state, caller, query);
   // An older AllocSvr would ignore own ceilings and start those keys at `base` (allocation rule 41).
-  const understood = (query?.knownLevel ?? 0) >= CEILINGS_LEVEL ? windows : windows.filter(({ ceilings }) => ceilings === undefined);
+  const understood =
+    (query?.knownLevel ?? 0) >= CEILINGS_LEVEL ? windows : windows.filter(({ ceilings }) => ceilings === undefined);
   return {
     routing: tableToWire(table),
     windows: understood.map(windowToWire),
@@ -142,8 +160,14 @@ export function assignmentOf({ state }: Pick<StoreNode, 'state'>, caller: Caller
   };
 }
 
-/** Each section in use has a window of its own, so a handoff that resent them all with every batch would be quadratic. */
-function changedWindowsOf(state: StoreState, caller: Caller, query: WindowQuery): { readonly windows: WindowRange[]; readonly page: WindowPage } {
+/**
+ * Each section in use has a window of its own, so a handoff that resent them all with every batch would be quadratic.
+ */
+function changedWindowsOf(
+  state: StoreState,
+  caller: Caller,
+  query: WindowQuery,
+): { readonly windows: WindowRange[]; readonly page: WindowPage } {
   const { generation, value } = callerVersionFromWire(query.since);
   const since = generation === state.version.generation ? query.since : undefined;
   const windows: WindowRange[] = [];
@@ -166,7 +190,10 @@ async function register(node: StoreNode, request: RegisterRequest): Promise<Regi
   node.requireLeading();
   const cluster = clusterOf(node);
   const { clusterId } = request;
-  if (clusterId !== '' && !isSameCluster(clusterId, { clusterId: cluster.clusterId, formerClusterIds: node.state.lineage }))
+  if (
+    clusterId !== '' &&
+    !isSameCluster(clusterId, { clusterId: cluster.clusterId, formerClusterIds: node.state.lineage })
+  )
     throw misdirected('cluster', `this is cluster ${cluster.clusterId}, the caller is of ${clusterId}`);
   node.level.admitAlloc(caller, request.knownLevel ?? 0);
   const { result } = await node.propose({ type: 'register', ...caller, address: request.address, zone: request.zone });
@@ -195,7 +222,10 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   authority.recordRenewal(caller.incarnation, loadsOf(request), request.unusedCount);
   const isStale = isNewer(node.state.version, callerVersionFromWire(request.routingVersion));
   const { lease, waitMs } = clusterOf(node);
-  return { lease: leaseTermsToWire(lease, waitMs), assignment: isStale ? assignmentOf(node, caller, request.windowQuery) : undefined };
+  return {
+    lease: leaseTermsToWire(lease, waitMs),
+    assignment: isStale ? assignmentOf(node, caller, request.windowQuery) : undefined,
+  };
 }
 
 async function raise(node: StoreNode, request: RaiseRequest): Promise<RaiseResponse> {
@@ -224,21 +254,37 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
     ...optional('digest', digestFromWire(range.digest)),
     ...optional('isQuiet', (range.isQuiet === true && node.state.level >= QUIET_LEVEL) || undefined),
   }));
-  const { result } = await node.propose({ type: 'release', ...caller, generation: numberFromWire(request.generation, 'generation'), releases });
+  const { result } = await node.propose({
+    type: 'release',
+    ...caller,
+    generation: numberFromWire(request.generation, 'generation'),
+    releases,
+  });
   throwRefusal(result);
   return result.type === 'released'
     ? { releasedCount: result.releasedCount, refusedCount: result.refusedCount }
     : { releasedCount: 0, refusedCount: 0 };
 }
 
-async function drain(node: StoreNode, authority: LeaseAuthority, clock: Clock, request: DrainRequest): Promise<DrainResponse> {
+async function drain(
+  node: StoreNode,
+  authority: LeaseAuthority,
+  clock: Clock,
+  request: DrainRequest,
+): Promise<DrainResponse> {
   const caller = callerFromWire(request);
   node.requireLeading();
-  const isDraining = (): boolean => node.state.isCurrent(caller) && node.state.alloc(caller.allocId)?.state === 'draining';
+  const isDraining = (): boolean =>
+    node.state.isCurrent(caller) && node.state.alloc(caller.allocId)?.state === 'draining';
   // The caller polls after every batch, and a read spares each poll a write to all disks.
   if (isDraining()) await node.confirmLeadership();
   if (!isDraining()) {
-    const { result } = await node.propose({ type: 'drain', ...caller, reason: `${caller.allocId} is about to stop`, atMs: clock.wallMs() });
+    const { result } = await node.propose({
+      type: 'drain',
+      ...caller,
+      reason: `${caller.allocId} is about to stop`,
+      atMs: clock.wallMs(),
+    });
     throwRefusal(result);
   }
   const { leaseMs } = clusterOf(node).lease;
@@ -265,7 +311,11 @@ async function confirm(node: StoreNode, request: ConfirmRequest): Promise<Confir
   requireCurrent(node, caller);
   const owned = request.sections.map(({ section, epoch }) => {
     const known = node.state.sections[section];
-    return known?.owner?.incarnation === caller.incarnation && known.owner.allocId === caller.allocId && BigInt(known.epoch) === epoch;
+    return (
+      known?.owner?.incarnation === caller.incarnation &&
+      known.owner.allocId === caller.allocId &&
+      BigInt(known.epoch) === epoch
+    );
   });
   return { owned };
 }
@@ -273,7 +323,12 @@ async function confirm(node: StoreNode, request: ConfirmRequest): Promise<Confir
 async function reportDeath(node: StoreNode, clock: Clock, request: ReportDeathRequest): Promise<ReportDeathResponse> {
   const caller = callerFromWire(request);
   node.requireLeading();
-  const { result } = await node.propose({ type: 'reportDeath', ...caller, reason: request.reason, atMs: clock.wallMs() });
+  const { result } = await node.propose({
+    type: 'reportDeath',
+    ...caller,
+    reason: request.reason,
+    atMs: clock.wallMs(),
+  });
   throwRefusal(result);
   return {};
 }
@@ -323,7 +378,10 @@ function requireCurrent(node: StoreNode, caller: Caller): void {
 function clusterOf(node: StoreNode): Cluster {
   const { cluster } = node.state;
   if (cluster === undefined)
-    throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true, retryAfterMs: STARTING_RETRY_AFTER_MS });
+    throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', {
+      definite: true,
+      retryAfterMs: STARTING_RETRY_AFTER_MS,
+    });
   return cluster;
 }
 

@@ -39,7 +39,8 @@ export class Watchers {
 
   /** Throws RESOURCE_EXHAUSTED if there are too many watchers. */
   add(stream: WatchStream, caller: Caller, seen: Version, query?: WindowQuery): void {
-    if (this.#watchers.size >= WATCHERS_MAX) throw new SeqError('RESOURCE_EXHAUSTED', `${WATCHERS_MAX} AllocSvrs are already watching`);
+    if (this.#watchers.size >= WATCHERS_MAX)
+      throw new SeqError('RESOURCE_EXHAUSTED', `${WATCHERS_MAX} AllocSvrs are already watching`);
     const forget = (): void => void this.#watchers.delete(stream);
     stream.on('cancelled', forget);
     stream.on('close', forget);

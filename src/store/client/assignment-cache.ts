@@ -51,7 +51,9 @@ export class AssignmentCache {
     const known = this.#known;
     if (known !== undefined && !isNewer(version, known.assignment.table.version)) return known.assignment;
     // The changes since an older version include those since ours. The changes since a newer version do not.
-    const isEnough = page.since === undefined || (known !== undefined && !isNewer(versionFromWire(page.since), known.assignment.table.version));
+    const isEnough =
+      page.since === undefined ||
+      (known !== undefined && !isNewer(versionFromWire(page.since), known.assignment.table.version));
     if (!isEnough || page.nextBlock !== 0) return this.#catchUpTo(version);
     const blocks = [...(known?.blocks ?? [])];
     const part = assignmentFromWire(reply);
@@ -88,7 +90,8 @@ export class AssignmentCache {
         part = assignmentFromWire(reply);
         if (reply?.page === undefined) return part;
         const { nextBlock } = reply.page;
-        if (nextBlock !== 0 && nextBlock <= firstBlock) throw new SeqError('PROTOCOL', `the page from block ${firstBlock} continues at ${nextBlock}`);
+        if (nextBlock !== 0 && nextBlock <= firstBlock)
+          throw new SeqError('PROTOCOL', `the page from block ${firstBlock} continues at ${nextBlock}`);
         replaceBlocks(blocks, part, reply.page);
         first ??= part.table.version;
         firstBlock = nextBlock;
@@ -102,7 +105,8 @@ export class AssignmentCache {
   }
 
   #keep(part: Assignment, blocks: Blocks): Assignment {
-    if (this.#known !== undefined && !isNewer(part.table.version, this.#known.assignment.table.version)) return this.#known.assignment;
+    if (this.#known !== undefined && !isNewer(part.table.version, this.#known.assignment.table.version))
+      return this.#known.assignment;
     // A set has at most about 4,000 blocks, so they fit an argument list. flat() takes twenty times as long.
     const assignment = { ...part, windows: ([] as WindowRange[]).concat(...blocks) };
     this.#known = { assignment, blocks };
@@ -129,11 +133,15 @@ function replaceBlocks(blocks: Blocks, { table, windows }: Assignment, page: wir
     const { firstSection, sectionCount } = window;
     const own = changed.get(blockOf(firstSection));
     if (own === undefined || blockOf(firstSection + sectionCount - 1) !== blockOf(firstSection))
-      throw new SeqError('PROTOCOL', `the window of sections ${firstSection}+${sectionCount} is not within a block of its page`);
+      throw new SeqError(
+        'PROTOCOL',
+        `the window of sections ${firstSection}+${sectionCount} is not within a block of its page`,
+      );
     own.push(window);
   }
   for (const [block, own] of changed) {
-    if (block >= blockCount) throw new SeqError('PROTOCOL', `a page lists block ${block}, but the set has ${blockCount}`);
+    if (block >= blockCount)
+      throw new SeqError('PROTOCOL', `a page lists block ${block}, but the set has ${blockCount}`);
     blocks[block] = own;
   }
 }

@@ -22,7 +22,16 @@ import { misdirected } from '../../rpc/misdirected.js';
 import type { Transport } from '../../rpc/transport.js';
 import type { Caller, RaiseItem, ReleasedRange } from '../state/command.js';
 import { AssignmentCache } from './assignment-cache.js';
-import { CallBudget, callLeader, isRetryable, LeaderFinder, leaderAddressIn, type LeaderSearch, type Send, type StoreCall } from './retry.js';
+import {
+  CallBudget,
+  callLeader,
+  isRetryable,
+  LeaderFinder,
+  leaderAddressIn,
+  type LeaderSearch,
+  type Send,
+  type StoreCall,
+} from './retry.js';
 import {
   type Assignment,
   type Draining,
@@ -39,7 +48,16 @@ import {
 } from './types.js';
 
 export type { StoreCall } from './retry.js';
-export type { Assignment, Draining, OwnedSection, RaiseOutcome, Registration, ReleaseOutcome, Renewal, SectionLoad } from './types.js';
+export type {
+  Assignment,
+  Draining,
+  OwnedSection,
+  RaiseOutcome,
+  Registration,
+  ReleaseOutcome,
+  Renewal,
+  SectionLoad,
+} from './types.js';
 export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/command.js';
 
 /** Limits what a dead or paused store costs one attempt, because grpc-js has no connect timeout. */
@@ -111,7 +129,8 @@ export class StoreClient {
     readonly onStores?: ((known: KnownStores) => void) | undefined;
   }) {
     const { endpoints, clock, random } = options;
-    if (endpoints.length === 0) throw new SeqError('INVALID_ARGUMENT', 'at least one StoreSvr address is needed, got none');
+    if (endpoints.length === 0)
+      throw new SeqError('INVALID_ARGUMENT', 'at least one StoreSvr address is needed, got none');
     for (const endpoint of endpoints) splitAddress(endpoint);
     this.#seeds = [...endpoints];
     this.#endpoints = this.#seeds;
@@ -121,11 +140,17 @@ export class StoreClient {
     this.#clusterId = options.clusterId;
     this.#founding = options.founding;
     this.#onStores = options.onStores;
-    const meantAt = (address: string) => ({ cluster: this.#clusterId, founding: this.#founding, node: this.#names.get(address) });
+    const meantAt = (address: string) => ({
+      cluster: this.#clusterId,
+      founding: this.#founding,
+      node: this.#names.get(address),
+    });
     this.#pool = new ChannelPool({ clock, wire: options.wire, targetAt: meantAt });
     // Start at random, so that the clients of a set do not all try the same StoreSvr first.
     this.#leader = new LeaderFinder({ endpoints: this.#endpoints, start: random.below(endpoints.length) });
-    this.#watches = new Watches({ onEnd: (address, error) => this.#recordFailure(address, error, Number.NEGATIVE_INFINITY) });
+    this.#watches = new Watches({
+      onEnd: (address, error) => this.#recordFailure(address, error, Number.NEGATIVE_INFINITY),
+    });
     this.#search = {
       target: () => this.#leader.target,
       onReply: (address) => this.#confirm(address),
@@ -160,7 +185,11 @@ export class StoreClient {
    * with a slow disk can still reply while a paused one does not cost the lease.
    */
   async renewOnce(
-    args: Caller & { readonly routingVersion: Version | undefined; readonly loads?: readonly SectionLoad[]; readonly unusedCount?: bigint },
+    args: Caller & {
+      readonly routingVersion: Version | undefined;
+      readonly loads?: readonly SectionLoad[];
+      readonly unusedCount?: bigint;
+    },
     call: RenewCall,
   ): Promise<Renewal> {
     const { allocId, incarnation, loads = [], unusedCount = 0n } = args;
@@ -194,7 +223,12 @@ export class StoreClient {
       // The timer has already recorded the silence, and another call may have reached this StoreSvr since.
       if (!hasMovedOn || error.code !== 'TIMEOUT') this.#recordFailure(address, error, sentAtMs);
       if (error.code !== 'NOT_LEADER') throw error;
-      throw new SeqError('UNAVAILABLE', error.message, { cause: error, definite: error.definite, endpoint: address, attempts: 1 });
+      throw new SeqError('UNAVAILABLE', error.message, {
+        cause: error,
+        definite: error.definite,
+        endpoint: address,
+        attempts: 1,
+      });
     } finally {
       cancelMoveOn();
     }
@@ -204,7 +238,10 @@ export class StoreClient {
    * Sends at most RAISES_PER_REQUEST_MAX raises in one request. Resolves after the commit with one outcome each, in
    * order. Batching is up to the caller.
    */
-  async raise(args: Caller & { readonly raises: readonly RaiseItem[] }, call: StoreCall): Promise<readonly RaiseOutcome[]> {
+  async raise(
+    args: Caller & { readonly raises: readonly RaiseItem[] },
+    call: StoreCall,
+  ): Promise<readonly RaiseOutcome[]> {
     const { allocId, incarnation, raises } = args;
     assert(raises.length <= RAISES_PER_REQUEST_MAX, 'a raise request is within its limit');
     const request = { allocId, incarnation, raises: raisesToWire(raises) };
@@ -221,15 +258,26 @@ export class StoreClient {
     const { allocId, incarnation, generation, releases } = args;
     assert(releases.length <= RELEASES_PER_REQUEST_MAX, 'a release request is within its limit');
     const request = { allocId, incarnation, generation: BigInt(generation), releases: releasesToWire(releases) };
-    return this.#retry('release', (channel, options) => channel.call(StoreServiceService.release, request, options), call);
+    return this.#retry(
+      'release',
+      (channel, options) => channel.call(StoreServiceService.release, request, options),
+      call,
+    );
   }
 
   /** Marks the caller as draining, so it gets no more sections. Returns what it still owns; call again to poll. */
   async drain({ allocId, incarnation }: Caller, call: StoreCall): Promise<Draining> {
     const cache = this.#cacheOf({ allocId, incarnation });
     const request = { allocId, incarnation, windowQuery: cache.query };
-    const response = await this.#retry('drain', (channel, options) => channel.call(StoreServiceService.drain, request, options), call);
-    return { assignment: this.#learnStores(await cache.complete(response.assignment)), successorCount: response.successorCount };
+    const response = await this.#retry(
+      'drain',
+      (channel, options) => channel.call(StoreServiceService.drain, request, options),
+      call,
+    );
+    return {
+      assignment: this.#learnStores(await cache.complete(response.assignment)),
+      successorCount: response.successorCount,
+    };
   }
 
   /**
@@ -241,9 +289,18 @@ export class StoreClient {
     call: StoreCall,
   ): Promise<readonly boolean[]> {
     assert(sections.length <= RAISES_PER_REQUEST_MAX, 'a confirm request is within its limit');
-    const request = { allocId, incarnation, sections: sections.map(({ section, epoch }) => ({ section, epoch: BigInt(epoch) })) };
-    const { owned } = await this.#retry('confirm', (channel, options) => channel.call(StoreServiceService.confirm, request, options), call);
-    if (owned.length !== sections.length) throw new SeqError('PROTOCOL', `${sections.length} sections asked, ${owned.length} answered`);
+    const request = {
+      allocId,
+      incarnation,
+      sections: sections.map(({ section, epoch }) => ({ section, epoch: BigInt(epoch) })),
+    };
+    const { owned } = await this.#retry(
+      'confirm',
+      (channel, options) => channel.call(StoreServiceService.confirm, request, options),
+      call,
+    );
+    if (owned.length !== sections.length)
+      throw new SeqError('PROTOCOL', `${sections.length} sections asked, ${owned.length} answered`);
     return owned;
   }
 
@@ -251,9 +308,16 @@ export class StoreClient {
    * Skips the incarnation's lease wait, so only a parent that saw its child exit may call it. Resolves after the
    * commit.
    */
-  async reportDeath({ allocId, incarnation, reason }: Caller & { readonly reason: string }, call: StoreCall): Promise<void> {
+  async reportDeath(
+    { allocId, incarnation, reason }: Caller & { readonly reason: string },
+    call: StoreCall,
+  ): Promise<void> {
     const request = { allocId, incarnation, reason };
-    await this.#retry('reportDeath', (channel, options) => channel.call(StoreServiceService.reportDeath, request, options), call);
+    await this.#retry(
+      'reportDeath',
+      (channel, options) => channel.call(StoreServiceService.reportDeath, request, options),
+      call,
+    );
   }
 
   /** The newest table and the caller's windows, confirmed by a quorum. A window's maxSeq may lack later raises. */
@@ -266,9 +330,17 @@ export class StoreClient {
   watch(args: Caller & { readonly routingVersion: Version | undefined }, handlers: WatchHandlers): () => void {
     const { allocId, incarnation } = args;
     const cache = this.#cacheOf(args);
-    const request = { allocId, incarnation, routingVersion: wireVersion(args.routingVersion), windowQuery: cache.query };
+    const request = {
+      allocId,
+      incarnation,
+      routingVersion: wireVersion(args.routingVersion),
+      windowQuery: cache.query,
+    };
     const onAssignment = (assignment: Assignment): void => handlers.onAssignment(this.#learnStores(assignment));
-    return this.#watches.open(this.#pool.to(this.#leader.target), request, cache, { onAssignment, onEnd: (error) => handlers.onEnd(error) });
+    return this.#watches.open(this.#pool.to(this.#leader.target), request, cache, {
+      onAssignment,
+      onEnd: (error) => handlers.onEnd(error),
+    });
   }
 
   get underWay(): UnderWay {
@@ -283,14 +355,24 @@ export class StoreClient {
 
   /** Windows belong to one incarnation. An AllocSvr has only one, so one cache suffices. */
   #cacheOf({ allocId, incarnation }: Caller): AssignmentCache {
-    const load = (query: WindowQuery) => this.#loadPage({ allocId, incarnation }, query, { timeoutMs: PAGE_TIMEOUT_MS });
-    if (this.#cache?.incarnation !== incarnation) this.#cache = { incarnation, assignments: new AssignmentCache(this.#clock, load) };
+    const load = (query: WindowQuery) =>
+      this.#loadPage({ allocId, incarnation }, query, { timeoutMs: PAGE_TIMEOUT_MS });
+    if (this.#cache?.incarnation !== incarnation)
+      this.#cache = { incarnation, assignments: new AssignmentCache(this.#clock, load) };
     return this.#cache.assignments;
   }
 
-  async #loadPage({ allocId, incarnation }: Caller, windowQuery: WindowQuery, call: StoreCall): Promise<WireAssignment | undefined> {
+  async #loadPage(
+    { allocId, incarnation }: Caller,
+    windowQuery: WindowQuery,
+    call: StoreCall,
+  ): Promise<WireAssignment | undefined> {
     const request = { allocId, incarnation, windowQuery };
-    const response = await this.#retry('load', (channel, options) => channel.call(StoreServiceService.load, request, options), call);
+    const response = await this.#retry(
+      'load',
+      (channel, options) => channel.call(StoreServiceService.load, request, options),
+      call,
+    );
     return response.assignment;
   }
 
@@ -299,14 +381,17 @@ export class StoreClient {
     const options = { what, clock: this.#clock, random: this.#random, call, attemptTimeoutMs: this.#attemptTimeoutMs };
     // Allow one extra attempt per round for a redirect.
     const budget = new CallBudget({ ...options, triesPerRound: this.#endpoints.length + 1 });
-    return callLeader(this.#search, budget, (address, timeoutMs) => send(this.#pool.to(address), { timeoutMs, signal }));
+    return callLeader(this.#search, budget, (address, timeoutMs) =>
+      send(this.#pool.to(address), { timeoutMs, signal }),
+    );
   }
 
   /** Updates the endpoints from a routing table, because all seeds may eventually be replaced. */
   #learnStores<Known extends Assignment | undefined>(assignment: Known): Known {
     const known = assignment?.table.stores.filter(({ address }) => isDialable(address)) ?? [];
     if (known.length === 0) return assignment;
-    const hasChanged = known.length !== this.#names.size || known.some(({ name, address }) => this.#names.get(address) !== name);
+    const hasChanged =
+      known.length !== this.#names.size || known.some(({ name, address }) => this.#names.get(address) !== name);
     const { clusterId = this.#clusterId, foundingId } = assignment?.table ?? {};
     if (!hasChanged && clusterId === this.#founding?.clusterId) return assignment;
     this.#clusterId = clusterId;
@@ -342,7 +427,11 @@ export class StoreClient {
 
 /** Recognises how 0.1.0 rejects a caller from another cluster. That release has no error field for it. */
 function asMisdirected(error: unknown): SeqError | undefined {
-  if (!SeqError.is(error, 'PERMISSION_DENIED') || !/^this is cluster [0-9a-f]{32}, the caller is of/.test(error.message)) return undefined;
+  if (
+    !SeqError.is(error, 'PERMISSION_DENIED') ||
+    !/^this is cluster [0-9a-f]{32}, the caller is of/.test(error.message)
+  )
+    return undefined;
   return misdirected('cluster', error.message, error.endpoint);
 }
 
@@ -375,7 +464,11 @@ class Watches {
         if (!this.#open.delete(watch)) return;
         stream.cancel();
         this.#onEnd(address, error);
-        handlers.onEnd(error.code === 'NOT_LEADER' ? new SeqError('UNAVAILABLE', error.message, { cause: error, endpoint: address }) : error);
+        handlers.onEnd(
+          error.code === 'NOT_LEADER'
+            ? new SeqError('UNAVAILABLE', error.message, { cause: error, endpoint: address })
+            : error,
+        );
       },
     };
     this.#open.add(watch);
@@ -398,7 +491,10 @@ class Watches {
   /** Ends the watches on former leaders, which may push stale tables or, if paused, none at all. */
   endAllBut(leader: string): void {
     for (const watch of this.#open) {
-      if (watch.address !== leader) watch.end(new SeqError('UNAVAILABLE', `${watch.address} no longer leads, ${leader} does`, { endpoint: leader }));
+      if (watch.address !== leader)
+        watch.end(
+          new SeqError('UNAVAILABLE', `${watch.address} no longer leads, ${leader} does`, { endpoint: leader }),
+        );
     }
   }
 

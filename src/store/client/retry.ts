@@ -144,7 +144,9 @@ export class CallBudget {
   /** How long to pause before the next attempt, in ms: 0 within a round, backoff with jitter between rounds. */
   pauseMs(): number {
     return this.#boundedPauseMs(
-      this.isRoundOver ? backoffMs(this.#random, { attempt: this.#rounds++, baseMs: BACKOFF_BASE_MS, maxMs: BACKOFF_MAX_MS }) : 0,
+      this.isRoundOver
+        ? backoffMs(this.#random, { attempt: this.#rounds++, baseMs: BACKOFF_BASE_MS, maxMs: BACKOFF_MAX_MS })
+        : 0,
     );
   }
 
@@ -163,16 +165,24 @@ export class CallBudget {
     const definite = !this.#mayHaveHappened;
     if (signal?.aborted) {
       const reason = optional('cause', signal.reason as unknown);
-      return new SeqError('ABORTED', `${this.#what} was aborted by its signal`, { definite, attempts: this.#attempts, ...reason });
+      return new SeqError('ABORTED', `${this.#what} was aborted by its signal`, {
+        definite,
+        attempts: this.#attempts,
+        ...reason,
+      });
     }
     const code = this.#last === undefined || this.#last.code === 'TIMEOUT' ? 'TIMEOUT' : 'UNAVAILABLE';
     const why = this.#last === undefined ? 'no attempt was made' : `last: ${messageOf(this.#last)}`;
-    return new SeqError(code, `no StoreSvr leader answered ${this.#what} within ${timeoutMs}ms (${this.#attempts} attempts, ${why})`, {
-      definite,
-      attempts: this.#attempts,
-      ...optional('cause', this.#last),
-      ...optional('endpoint', this.#last?.endpoint),
-    });
+    return new SeqError(
+      code,
+      `no StoreSvr leader answered ${this.#what} within ${timeoutMs}ms (${this.#attempts} attempts, ${why})`,
+      {
+        definite,
+        attempts: this.#attempts,
+        ...optional('cause', this.#last),
+        ...optional('endpoint', this.#last?.endpoint),
+      },
+    );
   }
 
   /** Extends a pause to the last error's retry hint and limits it to the remaining time. */

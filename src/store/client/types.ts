@@ -78,7 +78,12 @@ export interface ReleaseOutcome {
 export function registrationFromWire(response: wire.RegisterResponse): Registration {
   const { clusterId, raiseBy } = response;
   if (raiseBy < 1n) throw new SeqError('PROTOCOL', `raise_by must be at least 1, got ${raiseBy}`);
-  return { clusterId, geometry: geometryFromWire(response.geometry), raiseBy: seqFromWire(raiseBy), lease: leaseTermsFromWire(response.lease) };
+  return {
+    clusterId,
+    geometry: geometryFromWire(response.geometry),
+    raiseBy: seqFromWire(raiseBy),
+    lease: leaseTermsFromWire(response.lease),
+  };
 }
 
 export function assignmentFromWire(assignment: wire.Assignment | undefined): Assignment {
@@ -94,15 +99,23 @@ export function assignmentFromWire(assignment: wire.Assignment | undefined): Ass
 }
 
 export function raisesToWire(raises: readonly RaiseItem[]): wire.Raise[] {
-  return raises.map(({ section, epoch, to, ceilings }) => ({ section, epoch: BigInt(epoch), to, ceilings: ceilingsToWire(ceilings) }));
+  return raises.map(({ section, epoch, to, ceilings }) => ({
+    section,
+    epoch: BigInt(epoch),
+    to,
+    ceilings: ceilingsToWire(ceilings),
+  }));
 }
 
 /** Throws PROTOCOL unless there is one outcome for each of the `askedCount` raises. */
 export function outcomesFromWire(response: wire.RaiseResponse, askedCount: number): RaiseOutcome[] {
   const { outcomes } = response;
-  if (outcomes.length !== askedCount) throw new SeqError('PROTOCOL', `${askedCount} raises asked, ${outcomes.length} answered`);
+  if (outcomes.length !== askedCount)
+    throw new SeqError('PROTOCOL', `${askedCount} raises asked, ${outcomes.length} answered`);
   return outcomes.map(({ maxSeq, error }) =>
-    error === undefined ? { type: 'raised', maxSeq: seqFromWire(maxSeq) } : { type: 'refused', error: errorFromDetail(error) },
+    error === undefined
+      ? { type: 'raised', maxSeq: seqFromWire(maxSeq) }
+      : { type: 'refused', error: errorFromDetail(error) },
   );
 }
 

@@ -117,13 +117,29 @@ export class Handshake {
   ): PeerDecision {
     const { identity, isRemoved, level } = this.#options;
     if (!isWellFormed(hello)) return refused('badFrame', 'PROTOCOL', 'the hello has invalid fields');
-    const { wireVersion, oldestWireVersion, clusterId, nodeId, nodeUuid, toNodeId, toNodeUuid, name, knownLevel = 0 } = hello;
+    const {
+      wireVersion,
+      oldestWireVersion,
+      clusterId,
+      nodeId,
+      nodeUuid,
+      toNodeId,
+      toNodeUuid,
+      name,
+      knownLevel = 0,
+    } = hello;
     if (wireVersion < OLDEST_WIRE_VERSION || oldestWireVersion > WIRE_VERSION) {
       const [theirs, ours] = [`${oldestWireVersion} to ${wireVersion}`, `${OLDEST_WIRE_VERSION} to ${WIRE_VERSION}`];
-      return refused('wireVersion', 'PROTOCOL', `the peer speaks versions ${theirs} of the peer protocol, this node ${ours}`);
+      return refused(
+        'wireVersion',
+        'PROTOCOL',
+        `the peer speaks versions ${theirs} of the peer protocol, this node ${ours}`,
+      );
     }
-    if (clusterId !== identity.clusterId) return denied('otherCluster', `this node is of cluster ${identity.clusterId}, the peer of ${clusterId}`);
-    if (toNodeId !== identity.nodeId) return denied('otherNode', `this is node ${identity.nodeId}, the peer looks for node ${toNodeId}`);
+    if (clusterId !== identity.clusterId)
+      return denied('otherCluster', `this node is of cluster ${identity.clusterId}, the peer of ${clusterId}`);
+    if (toNodeId !== identity.nodeId)
+      return denied('otherNode', `this is node ${identity.nodeId}, the peer looks for node ${toNodeId}`);
     if (toNodeUuid !== '' && toNodeUuid !== identity.nodeUuid)
       return denied('otherNode', `this is data directory ${identity.nodeUuid}, the peer looks for ${toNodeUuid}`);
     const impostor = peerInfo && this.#validateName(hello, peerInfo);
@@ -145,7 +161,10 @@ export class Handshake {
    */
   learn(table: MemberTable): void {
     if (table.members.length > UNKNOWN_PEERS_MAX || !table.members.every(isWellFormedMember))
-      throw new SeqError('PROTOCOL', `a member table must have at most ${UNKNOWN_PEERS_MAX} members, all with valid fields`);
+      throw new SeqError(
+        'PROTOCOL',
+        `a member table must have at most ${UNKNOWN_PEERS_MAX} members, all with valid fields`,
+      );
     if (isNewer(table.version, this.#learnt.version)) this.#learnt = table;
   }
 
@@ -157,11 +176,13 @@ export class Handshake {
   checkRemoved({ clusterId, nodeId, nodeUuid, removedUuid }: Removed, expected: NodeId): void {
     const { identity } = this.#options;
     const known = this.uuidOf(expected);
-    const isPeer = clusterId === identity.clusterId && nodeId === expected && (known === undefined || known === nodeUuid);
+    const isPeer =
+      clusterId === identity.clusterId && nodeId === expected && (known === undefined || known === nodeUuid);
     if (!isPeer || removedUuid !== identity.nodeUuid)
       throw new SeqError(
         'PROTOCOL',
-        `node ${nodeId} of cluster ${clusterId} says that ${removedUuid} was removed, but it is not the dialed peer or names another directory`,
+        `node ${nodeId} of cluster ${clusterId} says that ${removedUuid} was removed, ` +
+          'but it is not the dialed peer or names another directory',
       );
   }
 
@@ -176,7 +197,8 @@ export class Handshake {
     const targets = new Map(this.#members().map((peer) => [peer.id, peer]));
     if (isJoining()) {
       for (const [id, peer] of this.#identities)
-        if (isDialable(peer.peerAddress)) targets.set(id, { id, name: peer.name, nodeUuid: peer.nodeUuid, peerAddress: peer.peerAddress });
+        if (isDialable(peer.peerAddress))
+          targets.set(id, { id, name: peer.name, nodeUuid: peer.nodeUuid, peerAddress: peer.peerAddress });
     }
     targets.delete(identity.nodeId);
     return targets;
@@ -197,7 +219,8 @@ export class Handshake {
     if (principal?.name === name && known === name) return undefined;
     return denied(
       'otherName',
-      `the certificate is of '${principal?.name ?? 'nobody'}', the peer says that it is '${name}', and node ${nodeId} is '${known}'`,
+      `the certificate is of '${principal?.name ?? 'nobody'}', ` +
+        `the peer says that it is '${name}', and node ${nodeId} is '${known}'`,
     );
   }
 
@@ -208,17 +231,24 @@ export class Handshake {
   ): PeerDecision {
     const { identity, isJoining } = this.#options;
     const expected = how.expected ?? nodeId;
-    if (nodeId !== expected || nodeId === identity.nodeId) return denied('unknownMember', `node ${nodeId} is not the member that was expected`);
+    if (nodeId !== expected || nodeId === identity.nodeId)
+      return denied('unknownMember', `node ${nodeId} is not the member that was expected`);
     if (this.#find(nodeId) === undefined) {
       if (!isJoining() || !how.namesThisDirectory) return denied('unknownMember', `node ${nodeId} is no member`);
       if (!this.#identities.has(nodeId) && this.#identities.size >= UNKNOWN_PEERS_MAX)
-        return refused('tooMany', 'RESOURCE_EXHAUSTED', `this node is joining and knows ${UNKNOWN_PEERS_MAX} others already`);
+        return refused(
+          'tooMany',
+          'RESOURCE_EXHAUSTED',
+          `this node is joining and knows ${UNKNOWN_PEERS_MAX} others already`,
+        );
     }
     const known = this.uuidOf(nodeId);
     if (known === undefined || known === nodeUuid) return { type: 'accepted' };
     return denied(
       'wrongUuid',
-      `node ${nodeId} is known with data directory ${known}, the peer has ${nodeUuid}: a wiped or replaced directory is not the old node; it must rejoin with 'join: true', and 'seqctl member config NAME --out FILE' writes that config`,
+      `node ${nodeId} is known with data directory ${known}, the peer has ${nodeUuid}: ` +
+        'a wiped or replaced directory is not the old node; ' +
+        `it must rejoin with 'join: true', and 'seqctl member config NAME --out FILE' writes that config`,
     );
   }
 
@@ -250,13 +280,23 @@ function isWellFormed(hello: Hello): boolean {
 }
 
 function isWellFormedMember({ id, name, nodeUuid, peerAddress }: MemberTable['members'][number]): boolean {
-  return id !== 0 && ID128.test(nodeUuid) && name.length <= TEXT_MAX && peerAddress.length <= TEXT_MAX && isDialable(peerAddress);
+  return (
+    id !== 0 &&
+    ID128.test(nodeUuid) &&
+    name.length <= TEXT_MAX &&
+    peerAddress.length <= TEXT_MAX &&
+    isDialable(peerAddress)
+  );
 }
 
 function denied(reason: RefusalReason, why: string): PeerDecision {
   return refused(reason, 'PERMISSION_DENIED', why);
 }
 
-function refused(reason: RefusalReason, code: 'PERMISSION_DENIED' | 'PROTOCOL' | 'RESOURCE_EXHAUSTED', why: string): PeerDecision {
+function refused(
+  reason: RefusalReason,
+  code: 'PERMISSION_DENIED' | 'PROTOCOL' | 'RESOURCE_EXHAUSTED',
+  why: string,
+): PeerDecision {
   return { type: 'refused', reason, error: new SeqError(code, why) };
 }

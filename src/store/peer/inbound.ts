@@ -38,8 +38,13 @@ export class InboundStreams implements InboundListener {
   service(handlers: Handlers): Service {
     const { clock, messageHandler } = this.#options;
     const serve = <Body extends { readonly $case: string }>(method: InboundMethod<Body>) =>
-      handlers.duplex<Buffer, Buffer>((stream) => this.#onStream(new GrpcInboundStream({ stream, method, handlers, listener: this, clock })));
-    return peerServiceOf({ deliver: serve(messageHandler.deliver), installSnapshot: serve(messageHandler.installSnapshot) });
+      handlers.duplex<Buffer, Buffer>((stream) =>
+        this.#onStream(new GrpcInboundStream({ stream, method, handlers, listener: this, clock })),
+      );
+    return peerServiceOf({
+      deliver: serve(messageHandler.deliver),
+      installSnapshot: serve(messageHandler.installSnapshot),
+    });
   }
 
   /** Validates all streams again, and closes those whose peer was removed or now has another data directory. */
@@ -81,7 +86,10 @@ export class InboundStreams implements InboundListener {
   #onStream(stream: InboundStream): void {
     if (this.#isClosed) return stream.close('this node is closed');
     if (this.#pending.size >= PENDING_STREAMS_MAX)
-      return stream.refuse('tooMany', new SeqError('RESOURCE_EXHAUSTED', `${PENDING_STREAMS_MAX} streams have not sent their hello yet`));
+      return stream.refuse(
+        'tooMany',
+        new SeqError('RESOURCE_EXHAUSTED', `${PENDING_STREAMS_MAX} streams have not sent their hello yet`),
+      );
     this.#pending.add(stream);
   }
 
@@ -208,9 +216,11 @@ class GrpcInboundStream<Body extends { readonly $case: string }> implements Inbo
   #onFrame(frame: HelloFrame | Body | undefined): void {
     if (frame === undefined) throw new SeqError('PROTOCOL', 'a frame that this version does not know');
     const hello = isHello(frame) ? frame.value : undefined;
-    if ((hello === undefined) === (this.#hello === undefined)) throw new SeqError('PROTOCOL', 'the first frame, and only the first, is a hello');
+    if ((hello === undefined) === (this.#hello === undefined))
+      throw new SeqError('PROTOCOL', 'the first frame, and only the first, is a hello');
     if (hello !== undefined) {
-      if (!this.#method.streamTypes.includes(hello.lane)) throw new SeqError('PROTOCOL', `lane ${hello.lane} belongs to the other method`);
+      if (!this.#method.streamTypes.includes(hello.lane))
+        throw new SeqError('PROTOCOL', `lane ${hello.lane} belongs to the other method`);
       return this.#listener.onHello(this, hello);
     }
     if (this.#hello === undefined || isHello(frame)) return;

@@ -4,7 +4,13 @@ import type { Observer } from '../../base/observer.js';
 import type { Message } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
 import { callerVersionFromWire, numberFromWire } from '../../rpc/codec/model.js';
-import { deliverRequest, deliverResponse, offerFromWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
+import {
+  deliverRequest,
+  deliverResponse,
+  offerFromWire,
+  snapshotRequest,
+  snapshotResponse,
+} from '../../rpc/codec/peer.js';
 import { type FramedMessage, raftFromWire } from '../../rpc/codec/raft.js';
 import {
   type Checkpoint as WireCheckpoint,
@@ -94,7 +100,8 @@ export class MessageHandler {
       createHandler: () => {
         let isOffered = false;
         return (from, body) => {
-          if ((body.$case === 'offer') === isOffered) throw new SeqError('PROTOCOL', 'the second frame, and only the second, is an offer');
+          if ((body.$case === 'offer') === isOffered)
+            throw new SeqError('PROTOCOL', 'the second frame, and only the second, is an offer');
           isOffered = true;
           return sealProgress(this.#handleSnapshot(from, body));
         };
@@ -118,7 +125,9 @@ export class MessageHandler {
         this.#options.onMemberQuery(from);
         return undefined;
       case 'memberTable':
-        return this.#dropIfInvalid(from, () => this.#options.onMemberTable({ ...body.value, version: callerVersionFromWire(body.value.version) }));
+        return this.#dropIfInvalid(from, () =>
+          this.#options.onMemberTable({ ...body.value, version: callerVersionFromWire(body.value.version) }),
+        );
       default:
         return unreachable(body);
     }
@@ -130,9 +139,11 @@ export class MessageHandler {
   }
 
   #handleMessage(from: NodeId, message: FramedMessage): void {
-    if (message.from !== from) throw new SeqError('PROTOCOL', `node ${from} sent a message in the name of node ${message.from}`);
+    if (message.from !== from)
+      throw new SeqError('PROTOCOL', `node ${from} sent a message in the name of node ${message.from}`);
     const { nodeId, receive } = this.#options;
-    if (message.to !== nodeId) throw new SeqError('PROTOCOL', `node ${from} sent a message for node ${message.to} to node ${nodeId}`);
+    if (message.to !== nodeId)
+      throw new SeqError('PROTOCOL', `node ${from} sent a message for node ${message.to} to node ${nodeId}`);
     receive(message);
   }
 
@@ -159,18 +170,31 @@ function checkSize(bytes: Buffer): Buffer {
 }
 
 function sealProgress({ receivedBytes, isComplete }: Progress): Buffer {
-  return snapshotResponse.encode({ answer: { $case: 'progress', value: { receivedBytes: BigInt(receivedBytes), isComplete } } });
+  return snapshotResponse.encode({
+    answer: { $case: 'progress', value: { receivedBytes: BigInt(receivedBytes), isComplete } },
+  });
 }
 
 export function levelNotesToWire({ number, hold, quietMs }: LevelNotes): LevelNote {
   const since = BigInt(hold?.sinceMs ?? 0);
-  return { number: BigInt(number), isHeld: hold !== undefined, reason: hold?.reason ?? '', sinceUnixMs: since, quietMs: BigInt(Math.round(quietMs)) };
+  return {
+    number: BigInt(number),
+    isHeld: hold !== undefined,
+    reason: hold?.reason ?? '',
+    sinceUnixMs: since,
+    quietMs: BigInt(Math.round(quietMs)),
+  };
 }
 
 function levelNotesFromWire({ number, isHeld, reason, sinceUnixMs, quietMs }: LevelNote): LevelNotes {
-  if (reason.length > HOLD_REASON_MAX) throw new SeqError('PROTOCOL', `a reason to hold the level has at most ${HOLD_REASON_MAX} characters`);
+  if (reason.length > HOLD_REASON_MAX)
+    throw new SeqError('PROTOCOL', `a reason to hold the level has at most ${HOLD_REASON_MAX} characters`);
   const hold = isHeld ? { reason, sinceMs: numberFromWire(sinceUnixMs, 'time') } : undefined;
-  return { number: numberFromWire(number, 'number of a level note'), hold, quietMs: numberFromWire(quietMs, 'quiet time') };
+  return {
+    number: numberFromWire(number, 'number of a level note'),
+    hold,
+    quietMs: numberFromWire(quietMs, 'quiet time'),
+  };
 }
 
 function checkpointFromWire({ appliedIndex, stateHash }: WireCheckpoint): Checkpoint {

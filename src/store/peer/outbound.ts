@@ -23,7 +23,9 @@ export const FRAME_BYTES_MAX = 8 * 1024 * 1024;
 const MESSAGE_BYTES = 64;
 /** Maximum frames queued in one stream. Further messages are dropped, and Raft resends them if needed. */
 const WAITING_FRAMES_MAX = 256;
-/** Maximum bytes queued in one stream before messages are dropped. This is twice Raft's in-flight limit per follower. */
+/**
+ * Maximum bytes queued in one stream before messages are dropped. This is twice Raft's in-flight limit per follower.
+ */
 const WAITING_BYTES_MAX = 32 * 1024 * 1024;
 /** Maximum messages per turn; more are dropped. Raft's own limits keep the number far lower. */
 const TURN_MESSAGES_MAX = 4_096;
@@ -196,7 +198,9 @@ export class OutboundStream {
     if (this.#isClosed) return;
     // Report a lost connection or the first failure, not every retry.
     if (wasUp || this.#attempt === 0) observe({ type: 'peerDown', peerId, lane: this.#streamType, why: message });
-    this.#cancelTimer = clock.after(REDIAL.baseMs + backoffMs(random, { attempt: this.#attempt++, ...REDIAL }), () => this.#dial());
+    this.#cancelTimer = clock.after(REDIAL.baseMs + backoffMs(random, { attempt: this.#attempt++, ...REDIAL }), () =>
+      this.#dial(),
+    );
     // Messages in flight may have been lost.
     if (wasUp) this.#lost();
   }
@@ -219,7 +223,8 @@ function framesOf(messages: readonly FramedMessage[]): readonly Frame[] {
 
 function estimateBytes(message: FramedMessage): number {
   if (message.type === 'append') return MESSAGE_BYTES + totalSize(message.entries);
-  if (message.type === 'propose') return message.entries.reduce((sum, { data }) => sum + MESSAGE_BYTES + data.length, MESSAGE_BYTES);
+  if (message.type === 'propose')
+    return message.entries.reduce((sum, { data }) => sum + MESSAGE_BYTES + data.length, MESSAGE_BYTES);
   return MESSAGE_BYTES;
 }
 
@@ -229,7 +234,9 @@ export interface Answer<Body> {
 }
 
 /** The first reply on a stream. */
-export type HandshakeReply = { readonly $case: 'hello'; readonly value: Hello } | { readonly $case: 'removed'; readonly value: Removed };
+export type HandshakeReply =
+  | { readonly $case: 'hello'; readonly value: Hello }
+  | { readonly $case: 'removed'; readonly value: Removed };
 
 export interface PeerCallOptions<Body> {
   readonly address: string;

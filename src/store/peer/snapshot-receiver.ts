@@ -68,7 +68,13 @@ export class SnapshotReceiver {
     this.drop(from);
     this.#makeRoom(offer);
     const bytes = Buffer.allocUnsafeSlow(offer.totalBytes);
-    const partial: PartialSnapshot = { offer, bytes, hash: createHash('sha256'), receivedBytes: 0, cancelIdle: () => undefined };
+    const partial: PartialSnapshot = {
+      offer,
+      bytes,
+      hash: createHash('sha256'),
+      receivedBytes: 0,
+      cancelIdle: () => undefined,
+    };
     this.#partials.set(from, partial);
     return this.#checkProgress(from, partial);
   }
@@ -78,8 +84,10 @@ export class SnapshotReceiver {
     const partial = this.#partials.get(from);
     if (partial === undefined) throw new SeqError('UNAVAILABLE', 'the partial snapshot was discarded');
     const offset = numberFromWire(offsetBytes, 'offset');
-    if (offset !== partial.receivedBytes) throw protocol(`a chunk at byte ${offset}, the next one is at ${partial.receivedBytes}`);
-    if (data.length === 0 || data.length > CHUNK_BYTES_MAX) throw protocol(`a chunk must have 1 to ${CHUNK_BYTES_MAX} bytes, got ${data.length}`);
+    if (offset !== partial.receivedBytes)
+      throw protocol(`a chunk at byte ${offset}, the next one is at ${partial.receivedBytes}`);
+    if (data.length === 0 || data.length > CHUNK_BYTES_MAX)
+      throw protocol(`a chunk must have 1 to ${CHUNK_BYTES_MAX} bytes, got ${data.length}`);
     if (offset + data.length > partial.bytes.length)
       throw protocol(`a chunk up to byte ${offset + data.length} of a snapshot of ${partial.bytes.length}`);
     data.copy(partial.bytes, offset);
@@ -132,13 +140,20 @@ export class SnapshotReceiver {
       heldBytes -= bytes.length;
     }
     if (heldBytes + totalBytes > bytesMax)
-      throw full(`a snapshot of ${totalBytes} bytes beside ${heldBytes} that are coming in, at most ${bytesMax} are taken`);
+      throw full(
+        `a snapshot of ${totalBytes} bytes beside ${heldBytes} that are coming in, at most ${bytesMax} are taken`,
+      );
   }
 }
 
 /** Ignores the leader's term, because the same snapshot may be offered again in a later term. */
 function isSameSnapshot(one: Offer, other: Offer): boolean {
-  return one.at.index === other.at.index && one.at.term === other.at.term && one.totalBytes === other.totalBytes && one.sha256.equals(other.sha256);
+  return (
+    one.at.index === other.at.index &&
+    one.at.term === other.at.term &&
+    one.totalBytes === other.totalBytes &&
+    one.sha256.equals(other.sha256)
+  );
 }
 
 function protocol(message: string): SeqError {

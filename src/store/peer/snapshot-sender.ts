@@ -6,7 +6,13 @@ import type { MessageOf } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
 import { numberFromWire } from '../../rpc/codec/model.js';
 import { offerToWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
-import type { Hello, Removed, SnapshotProgress, SnapshotRequest, SnapshotResponse } from '../../rpc/gen/seqsvr/v1/raft.js';
+import type {
+  Hello,
+  Removed,
+  SnapshotProgress,
+  SnapshotRequest,
+  SnapshotResponse,
+} from '../../rpc/gen/seqsvr/v1/raft.js';
 import type { Transport } from '../../rpc/transport.js';
 import type { StoreEvent } from '../events.js';
 import { sha256Of } from '../snapshot/source.js';
@@ -93,13 +99,16 @@ export class SnapshotSender {
     };
     const transfer: Transfer = { message, transferId: random.id128(), startedMs: clock.nowMs(), ...none };
     this.#transfer = transfer;
-    this.#cancelLimit = clock.after(TRANSFER_MAX_MS, () => this.#finish(transfer, `not done after ${TRANSFER_MAX_MS} ms`));
+    this.#cancelLimit = clock.after(TRANSFER_MAX_MS, () =>
+      this.#finish(transfer, `not done after ${TRANSFER_MAX_MS} ms`),
+    );
     // Defer, so that the caller finishes its step before anything is reported.
     clock.defer(() => {
       const { data } = message.snapshot;
       if (data.length > SNAPSHOT_BYTES_MAX)
         return this.#finish(transfer, `a snapshot must have at most ${SNAPSHOT_BYTES_MAX} bytes, got ${data.length}`);
-      if (transfer === this.#transfer) this.#cancelHash = sha256Of(data, clock, (sha256) => this.#begin(transfer, sha256));
+      if (transfer === this.#transfer)
+        this.#cancelHash = sha256Of(data, clock, (sha256) => this.#begin(transfer, sha256));
     });
   }
 
@@ -156,7 +165,14 @@ export class SnapshotSender {
     const { sha256, transferId, message } = transfer;
     if (sha256 === undefined) return;
     const { term, snapshot } = message;
-    const offer = { term, at: snapshot, confState: snapshot.confState, totalBytes: snapshot.data.length, sha256, transferId };
+    const offer = {
+      term,
+      at: snapshot,
+      confState: snapshot.confState,
+      totalBytes: snapshot.data.length,
+      sha256,
+      transferId,
+    };
     this.#write({ $case: 'offer', value: offerToWire(offer) });
     this.#watchStall(transfer);
   }
@@ -164,9 +180,14 @@ export class SnapshotSender {
   #onProgress(transfer: Transfer, { receivedBytes, isComplete }: SnapshotProgress): void {
     const received = numberFromWire(receivedBytes, 'received bytes');
     const totalBytes = transfer.message.snapshot.data.length;
-    const isPossible = transfer.hasOffset ? received > transfer.ackedBytes && received <= transfer.sentBytes : received <= totalBytes;
+    const isPossible = transfer.hasOffset
+      ? received > transfer.ackedBytes && received <= transfer.sentBytes
+      : received <= totalBytes;
     if (!isPossible || isComplete !== (received === totalBytes))
-      throw new SeqError('PROTOCOL', `the peer reports ${received} of ${totalBytes} bytes, and was sent ${transfer.sentBytes}`);
+      throw new SeqError(
+        'PROTOCOL',
+        `the peer reports ${received} of ${totalBytes} bytes, and was sent ${transfer.sentBytes}`,
+      );
     if (!transfer.hasOffset) {
       transfer.hasOffset = true;
       transfer.sentBytes = received;
@@ -207,7 +228,10 @@ export class SnapshotSender {
     this.#stopCall();
     // The receiver discards its partial snapshot on a protocol error.
     if (error.code === 'PROTOCOL') transfer.restartCount += 1;
-    const isFinal = FINAL_CODES.has(error.code) || transfer.restartCount > RESTARTS_MAX || transfer.stalledCount >= STALLED_ATTEMPTS_MAX;
+    const isFinal =
+      FINAL_CODES.has(error.code) ||
+      transfer.restartCount > RESTARTS_MAX ||
+      transfer.stalledCount >= STALLED_ATTEMPTS_MAX;
     if (isFinal) return this.#finish(transfer, error.message);
     const { clock, random } = this.#options;
     const waitMs = REDIAL.baseMs + backoffMs(random, { attempt: transfer.stalledCount, ...REDIAL });

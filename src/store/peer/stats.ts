@@ -52,13 +52,20 @@ export class PeerStats {
   }
 
   get counts(): PeerCounts {
-    return { refused: { ...this.#refused }, badMessages: this.#badMessages, dropped: { ...this.#dropped }, snapshotsRefused: this.#snapshotsRefused };
+    return {
+      refused: { ...this.#refused },
+      badMessages: this.#badMessages,
+      dropped: { ...this.#dropped },
+      snapshotsRefused: this.#snapshotsRefused,
+    };
   }
 
   /** `nodeId` is the id that the peer claims, or 0 if it sent none. */
   refused(nodeId: NodeId, reason: RefusalReason, why: string): void {
     this.#refused[reason] += 1;
-    this.#throttle(`refused ${nodeId} ${reason}`, 1, (count) => this.#observe({ type: 'peerRefused', nodeId, reason, why, count }));
+    this.#throttle(`refused ${nodeId} ${reason}`, 1, (count) =>
+      this.#observe({ type: 'peerRefused', nodeId, reason, why, count }),
+    );
   }
 
   badMessage(peerId: NodeId, why: string): void {

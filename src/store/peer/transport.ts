@@ -82,7 +82,13 @@ export class PeerTransport implements RaftTransport {
       onMemberQuery: (from) => this.#onMemberQuery(from),
       onMemberTable: (table) => this.#onMemberTable(table),
     });
-    this.#inbound = new InboundStreams({ handshake: this.#handshake, messageHandler, stats, clock, onAccepted: () => this.#onAccepted() });
+    this.#inbound = new InboundStreams({
+      handshake: this.#handshake,
+      messageHandler,
+      stats,
+      clock,
+      onAccepted: () => this.#onAccepted(),
+    });
   }
 
   /** Starts dialing the peers. */
@@ -92,7 +98,9 @@ export class PeerTransport implements RaftTransport {
     this.#redial();
   }
 
-  /** Applies a membership change: dials new or moved peers, disconnects removed ones and revalidates inbound streams. */
+  /**
+   * Applies a membership change: dials new or moved peers, disconnects removed ones and revalidates inbound streams.
+   */
   refresh(): void {
     this.#handshake.refresh();
     this.#redial();
@@ -117,7 +125,8 @@ export class PeerTransport implements RaftTransport {
   /** Sends the notes, best effort, to peers that support cluster levels. Release 0.1.0 would close the stream. */
   sendLevelNotes(notes: LevelNotes): void {
     const value = levelNotesToWire(notes);
-    for (const [id, { streams }] of this.#peers) if (this.#knowsLevels(id)) streams.control.sendFrame({ $case: 'levelNote', value });
+    for (const [id, { streams }] of this.#peers)
+      if (this.#knowsLevels(id)) streams.control.sendFrame({ $case: 'levelNote', value });
   }
 
   /**
@@ -154,7 +163,10 @@ export class PeerTransport implements RaftTransport {
   get underWay(): UnderWay {
     const peers = [...this.#peers.values()];
     return {
-      peerBytes: peers.reduce((sum, { streams: { control, append } }) => sum + control.waitingBytes + append.waitingBytes, 0),
+      peerBytes: peers.reduce(
+        (sum, { streams: { control, append } }) => sum + control.waitingBytes + append.waitingBytes,
+        0,
+      ),
       snapshotsSending: peers.filter(({ snapshots }) => snapshots.isSending).length,
       snapshotBytes: this.#receiver.heldBytes,
     };
@@ -177,7 +189,10 @@ export class PeerTransport implements RaftTransport {
 
   #onMemberQuery(from: NodeId): void {
     const { version, members } = this.#options.memberTable();
-    this.#peers.get(from)?.streams.control.sendFrame({ $case: 'memberTable', value: { version: versionToWire(version), members: [...members] } });
+    this.#peers.get(from)?.streams.control.sendFrame({
+      $case: 'memberTable',
+      value: { version: versionToWire(version), members: [...members] },
+    });
   }
 
   #onMemberTable(table: MemberTable): void {
@@ -230,9 +245,19 @@ export class PeerTransport implements RaftTransport {
 
   #streamsTo({ id, peerAddress }: PeerMember): Streams {
     const stats = this.#stats;
-    const control = new OutboundStream({ ...this.#streamOptions(id, Lane.LANE_CONTROL), address: peerAddress, stats, onLost: () => undefined });
+    const control = new OutboundStream({
+      ...this.#streamOptions(id, Lane.LANE_CONTROL),
+      address: peerAddress,
+      stats,
+      onLost: () => undefined,
+    });
     const onLost = (): void => this.#options.onUnreachable(id);
-    const append = new OutboundStream({ ...this.#streamOptions(id, Lane.LANE_APPEND), address: peerAddress, stats, onLost });
+    const append = new OutboundStream({
+      ...this.#streamOptions(id, Lane.LANE_APPEND),
+      address: peerAddress,
+      stats,
+      onLost,
+    });
     return { control, append };
   }
 

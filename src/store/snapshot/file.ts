@@ -57,23 +57,27 @@ export async function readSnapshotFile(path: string): Promise<SnapshotFile> {
   const bytes = await readWhole(path);
   const corrupt = (what: string, cause?: unknown): SnapshotCorruptionError =>
     new SnapshotCorruptionError(`snapshot ${path} is damaged: ${what}`, { cause });
-  if (!bytes.subarray(0, MAGIC.length).equals(MAGIC)) throw new SeqError('INVALID_ARGUMENT', `${path} is no snapshot of seqsvr`);
+  if (!bytes.subarray(0, MAGIC.length).equals(MAGIC))
+    throw new SeqError('INVALID_ARGUMENT', `${path} is no snapshot of seqsvr`);
   if (bytes.length < START_BYTES + SHA256_BYTES) throw corrupt(`only ${bytes.length} bytes are there`);
   const bodyEnd = bytes.length - SHA256_BYTES;
   const sha256 = createHash('sha256').update(bytes.subarray(0, bodyEnd)).digest();
-  if (!sha256.equals(bytes.subarray(bodyEnd))) throw corrupt('its checksum does not match: the file was truncated or modified');
+  if (!sha256.equals(bytes.subarray(bodyEnd)))
+    throw corrupt('its checksum does not match: the file was truncated or modified');
   // Check the format AFTER the checksum, so that a flipped bit is not mistaken for another version.
   const format = bytes.readUInt32BE(MAGIC.length);
   if (format < FORMAT_OF_LEVEL_0 || format > SNAPSHOT_FORMAT)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `snapshot ${path} has format ${format}, this program reads ${FORMAT_OF_LEVEL_0} and ${SNAPSHOT_FORMAT}: use the version that wrote it`,
+      `snapshot ${path} has format ${format}, this program reads ${FORMAT_OF_LEVEL_0} and ${SNAPSHOT_FORMAT}: ` +
+        'use the version that wrote it',
     );
   const dataAt = START_BYTES + bytes.readUInt32BE(MAGIC.length + 4);
   const header = dataAt > bodyEnd ? undefined : decodeHeader(bytes.subarray(START_BYTES, dataAt));
   if (header === undefined) throw corrupt('its header cannot be read');
   requireKnownLevel(header.level ?? 0, `snapshot ${path}`);
-  if (header.dataBytes !== bodyEnd - dataAt) throw corrupt(`it holds ${bodyEnd - dataAt} bytes of state, its header says ${header.dataBytes}`);
+  if (header.dataBytes !== bodyEnd - dataAt)
+    throw corrupt(`it holds ${bodyEnd - dataAt} bytes of state, its header says ${header.dataBytes}`);
   return { header, data: bytes.subarray(dataAt, bodyEnd) };
 }
 
@@ -82,23 +86,30 @@ export async function readSnapshotFile(path: string): Promise<SnapshotFile> {
  * show. Throws SnapshotCorruptionError for the first problem.
  */
 export function stateOf({ header, data }: SnapshotFile, path: string): Replica {
-  const invalid = (what: string): SnapshotCorruptionError => new SnapshotCorruptionError(`snapshot ${path} is unusable: ${what}`);
+  const invalid = (what: string): SnapshotCorruptionError =>
+    new SnapshotCorruptionError(`snapshot ${path} is unusable: ${what}`);
   const replica = new Replica(new Map(), () => undefined);
   const records = replica.parseSnapshot(data);
   if (records === undefined) throw invalid('its state cannot be read');
   replica.restore(records);
   const { cluster, sections } = replica.state;
   if (cluster === undefined) throw invalid('it holds no cluster');
-  if (cluster.clusterId !== header.clusterId) throw invalid(`it is of cluster ${cluster.clusterId}, its header says ${header.clusterId}`);
+  if (cluster.clusterId !== header.clusterId)
+    throw invalid(`it is of cluster ${cluster.clusterId}, its header says ${header.clusterId}`);
   const { generation, value } = cluster.version;
   if (generation !== header.version.generation || value !== header.version.value)
-    throw invalid(`it has routing version ${generation}.${value}, its header says ${header.version.generation}.${header.version.value}`);
-  if (replica.hash !== header.stateHash) throw invalid(`its state hash is ${replica.hash}, its header says ${header.stateHash}`);
+    throw invalid(
+      `it has routing version ${generation}.${value}, ` +
+        `its header says ${header.version.generation}.${header.version.value}`,
+    );
+  if (replica.hash !== header.stateHash)
+    throw invalid(`its state hash is ${replica.hash}, its header says ${header.stateHash}`);
   if (sections.length !== totalSectionCountOf(cluster))
     throw invalid(`it has ${sections.length} sections, its geometry ${totalSectionCountOf(cluster)}`);
   checkOwners(replica.state, invalid);
   // A restore would silently lose any field that this version does not know.
-  if (!Buffer.from(replica.snapshot()).equals(data)) throw invalid('it changes when encoded again, so another version of the program wrote it');
+  if (!Buffer.from(replica.snapshot()).equals(data))
+    throw invalid('it changes when encoded again, so another version of the program wrote it');
   return replica;
 }
 
@@ -124,7 +135,10 @@ export class SnapshotWriter {
   readonly #dataHash = createHash('sha256');
   #dataBytes = 0;
 
-  private constructor(path: string, parts: { readonly partialPath: string; readonly file: FileHandle; readonly metadata: SnapshotMetadata }) {
+  private constructor(
+    path: string,
+    parts: { readonly partialPath: string; readonly file: FileHandle; readonly metadata: SnapshotMetadata },
+  ) {
     this.#path = path;
     this.#partialPath = parts.partialPath;
     this.#file = parts.file;
@@ -207,7 +221,10 @@ async function readWhole(path: string): Promise<Buffer> {
     const stats = await file.stat();
     if (!stats.isFile()) throw new SeqError('INVALID_ARGUMENT', `${path} is not a file`);
     if (stats.size > FILE_BYTES_MAX)
-      throw new SeqError('INVALID_ARGUMENT', `${path} has ${stats.size} bytes, a snapshot has at most ${FILE_BYTES_MAX}`);
+      throw new SeqError(
+        'INVALID_ARGUMENT',
+        `${path} has ${stats.size} bytes, a snapshot has at most ${FILE_BYTES_MAX}`,
+      );
     return await file.readFile();
   } finally {
     await file.close();

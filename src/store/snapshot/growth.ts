@@ -35,7 +35,8 @@ export class GrowthMeter {
 
   /** Takes a sample if one is due, and is cheap otherwise. Sections are immutable, so a shallow copy is enough. */
   sample(sections: Sample['sections'], nowMs: number, imports = NO_IMPORTS): void {
-    if (imports !== this.#imports) for (const sample of [this.#start, this.#end]) if (sample !== undefined) noteImports(sample, imports);
+    if (imports !== this.#imports)
+      for (const sample of [this.#start, this.#end]) if (sample !== undefined) noteImports(sample, imports);
     this.#imports = imports;
     if (sections.length === 0 || (this.#end !== undefined && nowMs - this.#end.atMs < SAMPLE_EVERY_MS)) return;
     if (this.#end === undefined) this.#startedMs = nowMs;
@@ -51,7 +52,10 @@ export class GrowthMeter {
     if (start === undefined || end === undefined) return undefined;
     // Round up, because underestimating the rate is unsafe.
     const lastPerSecond = Math.ceil((largestGrowth(start, end) * 1000) / (end.atMs - start.atMs));
-    return { maxSeqPerSecond: Math.max(this.#peakPerSecond, lastPerSecond), observedMs: Math.round(end.atMs - this.#startedMs) };
+    return {
+      maxSeqPerSecond: Math.max(this.#peakPerSecond, lastPerSecond),
+      observedMs: Math.round(end.atMs - this.#startedMs),
+    };
   }
 }
 

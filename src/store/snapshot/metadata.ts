@@ -117,7 +117,8 @@ function protocolError(message: string): SeqError {
 
 function isHeader(value: unknown): value is SnapshotHeader {
   if (!isRecord(value)) return false;
-  const { clusterId, version, level, index, term, takenAtMs, stateHash, dataBytes, dataSha256, growth, writtenBy } = value;
+  const { clusterId, version, level, index, term, takenAtMs, stateHash, dataBytes, dataSha256, growth, writtenBy } =
+    value;
   return (
     [index, term, takenAtMs, dataBytes].every(isCount) &&
     (level === undefined || isCount(level)) &&

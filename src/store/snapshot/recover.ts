@@ -4,7 +4,14 @@ import type { Random } from '../../base/random.js';
 import { decodeConfChange } from '../../raft/conf-change.js';
 import { EMPTY_CONF_STATE, type Index } from '../../raft/types.js';
 import { Replica } from '../state/replica.js';
-import { dataDirOf, drawJoiningId, type Identity, readIdentityFile, readQuarantine, replaceIdentityFile } from '../storage/data-dir.js';
+import {
+  dataDirOf,
+  drawJoiningId,
+  type Identity,
+  readIdentityFile,
+  readQuarantine,
+  replaceIdentityFile,
+} from '../storage/data-dir.js';
 import { CorruptionError } from '../storage/errors.js';
 import { DiskStorage, type OpenedStorage } from '../storage/raft-storage.js';
 import { generationAfter, recoverState, recoveryBump } from './restart-state.js';
@@ -63,7 +70,8 @@ export async function reidentify(
   change: (opened: OpenedStorage, target: Identity) => Promise<void>,
 ): Promise<Identity> {
   const quarantine = await readQuarantine(path);
-  if (quarantine !== undefined) throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
+  if (quarantine !== undefined)
+    throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
   const found = await readIdentityFile(path);
   if (found?.state !== 'ready') throw new SeqError('INVALID_ARGUMENT', `data directory ${path} contains no store data`);
   const target = found.next ?? next;
@@ -80,7 +88,13 @@ export async function reidentify(
     await opened.storage.close();
   }
   if (failures.length > 0) throw failures[0];
-  await replaceIdentityFile(path, { clusterId: target.clusterId, nodeId: target.nodeId, nodeUuid: target.nodeUuid, format: 1, state: 'ready' });
+  await replaceIdentityFile(path, {
+    clusterId: target.clusterId,
+    nodeId: target.nodeId,
+    nodeUuid: target.nodeUuid,
+    format: 1,
+    state: 'ready',
+  });
   return target;
 }
 

@@ -73,8 +73,8 @@ export interface BumpEstimate {
   readonly bump: bigint;
   /**
    * The traffic of counters below an imported one does not show in maxSeq, and one of them may be about to overtake it.
-   * Such a section therefore also rises by this percentage of its imports, at most 100. That covers a counter that keeps
-   * its average rate, unless the snapshot is older than the cluster was when it was taken.
+   * Such a section therefore also rises by this percentage of its imports, at most 100. That covers a counter that
+   * keeps its average rate, unless the snapshot is older than the cluster was when it was taken.
    */
   readonly importedPercent: number;
 }
@@ -94,7 +94,10 @@ export function recoverState(state: StoreState, { member, ...options }: Recovery
 }
 
 /** Rewrites a snapshot's state for a new cluster, which may reuse member ids. Otherwise works like `recoverState`. */
-export function restoreState(state: StoreState, { clusterId, members, isRehearsal, isMember, ...options }: Restoration): number {
+export function restoreState(
+  state: StoreState,
+  { clusterId, members, isRehearsal, isMember, ...options }: Restoration,
+): number {
   const cluster = requireCluster(state, options);
   const oldAddresses = new Set([...state.members, ...state.allocs].map(({ address }) => address));
   const liftedCount = retire(state, options);
@@ -108,18 +111,31 @@ export function restoreState(state: StoreState, { clusterId, members, isRehearsa
   // A rehearsal has no map, which would lead its callers to the other sets in production.
   const sets = isRehearsal ? NO_SETS : restoredMap(state, { cluster, clusterId, oldAddresses });
   const keySlots = isMember && cluster.keySlots ? { ...cluster.keySlots, isRetired: true as const } : cluster.keySlots;
-  state.setCluster({ ...cluster, clusterId, sets, ...optional('keySlots', keySlots), version: { generation: options.generation, value: 1 } });
+  state.setCluster({
+    ...cluster,
+    clusterId,
+    sets,
+    ...optional('keySlots', keySlots),
+    version: { generation: options.generation, value: 1 },
+  });
   return liftedCount;
 }
 
 /** Gives the set's own entry the new id and the new stores. Seeds that named no node, such as a load balancer, stay. */
 function restoredMap(
   { lineage, members }: StoreState,
-  { cluster, clusterId, oldAddresses }: { readonly cluster: Cluster; readonly clusterId: string; readonly oldAddresses: ReadonlySet<string> },
+  {
+    cluster,
+    clusterId,
+    oldAddresses,
+  }: { readonly cluster: Cluster; readonly clusterId: string; readonly oldAddresses: ReadonlySet<string> },
 ): SetMap {
   const sets = cluster.sets.sets.map((set) => {
     if (set.clusterId !== cluster.clusterId) return set;
-    const seeds = new Set([...members.map(({ address }) => address), ...set.seeds.filter((seed) => !oldAddresses.has(seed))]);
+    const seeds = new Set([
+      ...members.map(({ address }) => address),
+      ...set.seeds.filter((seed) => !oldAddresses.has(seed)),
+    ]);
     const formerClusterIds = [...new Set([...lineage, ...(set.formerClusterIds ?? [])])].slice(0, LINEAGE_MAX);
     return { ...set, clusterId, formerClusterIds, seeds: [...seeds].slice(0, SEEDS_MAX) };
   });
@@ -127,12 +143,16 @@ function restoredMap(
 }
 
 /**
- * Whether a restore or a forced recovery may have dropped entries from this state's history. Neither may add a record at
- * cluster level 0, so this reads their traces. Where the audit trail cannot rule them out, it errs towards true.
+ * Whether a restore or a forced recovery may have dropped entries from this state's history. Neither may add a record
+ * at cluster level 0, so this reads their traces. Where the audit trail cannot rule them out, it errs towards true.
  */
 export function mayHaveLostEntries(state: StoreState): boolean {
   const { audit, cluster, version, lineage, removed, members } = state;
-  if (lineage.length > 0 || audit.some((entry) => entry.kind === 'restore' || entry.version.generation !== version.generation)) return true;
+  if (
+    lineage.length > 0 ||
+    audit.some((entry) => entry.kind === 'restore' || entry.version.generation !== version.generation)
+  )
+    return true;
   // A recovery before the first decision leaves no trace in the audit trail, but it replaces every initial member.
   const isReplaced = removed.length > 0 && members.every(({ id }) => isJoiningMember({ nodeId: id }));
   const isInDoubt = isReplaced || (cluster?.auditCount ?? 0) > AUDIT_MAX;
@@ -164,7 +184,14 @@ export function recoveryBump(raiseBy: bigint): bigint {
  * rate grew by more than the safety factor. Returns `undefined` if the clocks put the snapshot in the future or before
  * the bootstrap.
  */
-export function safeBump({ raiseBy, maxSeq, generation, takenAtMs, growth, nowMs }: BumpInput): BumpEstimate | undefined {
+export function safeBump({
+  raiseBy,
+  maxSeq,
+  generation,
+  takenAtMs,
+  growth,
+  nowMs,
+}: BumpInput): BumpEstimate | undefined {
   const ageMs = nowMs - takenAtMs;
   const lifeMs = takenAtMs - generation * 1000;
   if (ageMs < 0 || lifeMs < 0) return undefined;
@@ -182,14 +209,19 @@ export function safeBump({ raiseBy, maxSeq, generation, takenAtMs, growth, nowMs
 export function highestTraffic({ sections, imports }: StoreState): bigint {
   let most = 0n;
   for (const [at, section] of sections.entries())
-    for (const slot of slotsOf(section)) most = largest(most, ceilingOf(section, slot) - importedInto(imports, at, slot));
+    for (const slot of slotsOf(section))
+      most = largest(most, ceilingOf(section, slot) - importedInto(imports, at, slot));
   return most;
 }
 
 function requireCluster({ cluster }: StoreState, { generation }: RestartOptions): Cluster {
-  if (cluster === undefined) throw new SeqError('INVALID_ARGUMENT', 'this cluster was never founded: there is nothing to recover');
+  if (cluster === undefined)
+    throw new SeqError('INVALID_ARGUMENT', 'this cluster was never founded: there is nothing to recover');
   if (generation <= cluster.version.generation)
-    throw new SeqError('INVALID_ARGUMENT', `the generation must be above ${cluster.version.generation}, got ${generation}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the generation must be above ${cluster.version.generation}, got ${generation}`,
+    );
   return cluster;
 }
 
@@ -200,21 +232,29 @@ function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions
   // Sections that shared a value also share the bumped value.
   const known = new Map<Section, Section>();
   for (const [number, section] of state.sections.entries()) {
-    const extraOf = (slot?: number): bigint => (importedInto(state.imports, number, slot) * BigInt(importedPercent)) / 100n;
+    const extraOf = (slot?: number): bigint =>
+      (importedInto(state.imports, number, slot) * BigInt(importedPercent)) / 100n;
     const isPlain = extraOf() === 0n;
-    const lifted = (isPlain ? known.get(section) : undefined) ?? liftedFrom(section, number, (slot) => bump + extraOf(slot));
+    const lifted =
+      (isPlain ? known.get(section) : undefined) ?? liftedFrom(section, number, (slot) => bump + extraOf(slot));
     if (isPlain) known.set(section, lifted);
     state.setSection(number, lifted);
     for (const slot of slotsOf(lifted)) {
       // An own ceiling inherits the span of the shared one.
       const extra = slot === undefined ? extraOf() : extraOf(slot) - extraOf();
-      if (extra > 0n) spans.push({ section: number, slot, from: ceilingOf(lifted, slot) - extra, to: ceilingOf(lifted, slot) });
+      if (extra > 0n)
+        spans.push({ section: number, slot, from: ceilingOf(lifted, slot) - extra, to: ceilingOf(lifted, slot) });
     }
   }
   state.setImports(withSpans(state.imports, spans, state.sections));
   for (const alloc of state.allocs) {
     // No existing incarnation may return. A new incarnation registers as usual.
-    state.setAlloc({ ...alloc, incarnation: NO_INCARNATION, former: [alloc.incarnation, ...alloc.former], state: 'gone' });
+    state.setAlloc({
+      ...alloc,
+      incarnation: NO_INCARNATION,
+      former: [alloc.incarnation, ...alloc.former],
+      state: 'gone',
+    });
   }
   return state.sections.length;
 }
@@ -225,7 +265,10 @@ function liftedFrom(section: Section, number: number, bumpOf: (slot?: number) =>
   const lift = (slot?: number): Seq => {
     const [ceiling, bump] = [ceilingOf(section, slot), bumpOf(slot)];
     if (ceiling + bump <= SEQ_MAX) return toSeq(ceiling + bump);
-    throw new SeqError('OUT_OF_RANGE', `section ${number} is at ${ceiling}: with ${bump} more it would pass ${SEQ_MAX}`);
+    throw new SeqError(
+      'OUT_OF_RANGE',
+      `section ${number} is at ${ceiling}: with ${bump} more it would pass ${SEQ_MAX}`,
+    );
   };
   // No earlier epoch issued a number above this base, except under an own ceiling.
   const base = lift();
@@ -233,11 +276,21 @@ function liftedFrom(section: Section, number: number, bumpOf: (slot?: number) =>
     'ceilings',
     section.ceilings?.map(({ slot }) => ({ slot, ceiling: lift(slot) })),
   );
-  return { owner: undefined, epoch: toEpoch(epoch + 1), base, maxSeq: base, ...own, next: undefined, handoff: undefined, isPinned };
+  return {
+    owner: undefined,
+    epoch: toEpoch(epoch + 1),
+    base,
+    maxSeq: base,
+    ...own,
+    next: undefined,
+    handoff: undefined,
+    isPinned,
+  };
 }
 
 function setInitialMembers(state: StoreState, members: readonly Member[]): void {
-  for (const member of members) state.setMember({ ...member, wantsVote: false, replacesId: undefined, isLeaving: false });
+  for (const member of members)
+    state.setMember({ ...member, wantsVote: false, replacesId: undefined, isLeaving: false });
 }
 
 function largest(one: bigint, other: bigint): bigint {

@@ -54,14 +54,18 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
   const old = replica.state.cluster;
   assert(old !== undefined, 'a snapshot that was checked has a cluster');
   if (old.clusterId === clusterId)
-    throw new SeqError('INVALID_ARGUMENT', `cluster ${clusterId} is the one the snapshot was taken of: a restored cluster has an id of its own`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `cluster ${clusterId} is the one the snapshot was taken of: a restored cluster has an id of its own`,
+    );
   await requireEmptyFolder(folder);
   const partial = join(dirname(folder), `.restore-${random.id128()}`);
   await mkdir(partial);
   try {
     // Create all identities first, because every directory's state lists all of them.
     const dataDirs: DataDir[] = [];
-    for (const { id, name } of members) dataDirs.push(await openDataDir(join(partial, name), { clusterId, nodeId: id, random }));
+    for (const { id, name } of members)
+      dataDirs.push(await openDataDir(join(partial, name), { clusterId, nodeId: id, random }));
     const { newGeneration, sectionsLifted } = await restoreInto(
       options,
       dataDirs.map((dataDir) => ({ dataDir })),
@@ -106,7 +110,10 @@ async function requireEmptyFolder(folder: string): Promise<void> {
     throw new SeqError('INVALID_ARGUMENT', `folder ${folder} is a volume of its own: choose a new folder in it`);
   const names = await readdir(folder);
   if (names.length > 0)
-    throw new SeqError('INVALID_ARGUMENT', `folder ${folder} is not empty (it holds ${names.slice(0, 3).join(', ')}): choose another one`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `folder ${folder} is not empty (it holds ${names.slice(0, 3).join(', ')}): choose another one`,
+    );
 }
 
 function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
@@ -120,9 +127,23 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
     return { id, name, peerAddress, address, nodeUuid };
   });
   const sectionsLifted = replica.amend(startPosition(options), (state) => {
-    const sectionCount = restoreState(state, { generation, bump, importedPercent, clusterId, members: known, isRehearsal, isMember });
+    const sectionCount = restoreState(state, {
+      generation,
+      bump,
+      importedPercent,
+      clusterId,
+      members: known,
+      isRehearsal,
+      isMember,
+    });
     const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, lifted by ${bump}`;
-    recordAudit(state, { kind: 'restore', reason, atMs: Math.round(wallMs), term: startPosition(options).term, sectionCount });
+    recordAudit(state, {
+      kind: 'restore',
+      reason,
+      atMs: Math.round(wallMs),
+      term: startPosition(options).term,
+      sectionCount,
+    });
     return sectionCount;
   });
   return { newGeneration: generation, sectionsLifted };

@@ -22,12 +22,20 @@ export function downgradeSnapshot(
 ): { readonly data: Uint8Array; readonly level: number } {
   const { keySlots, writeTimeoutMs, sets: map } = state.cluster;
   const level = keySlots === undefined && writeTimeoutMs === undefined && state.lineage.length === 0 ? 0 : KEYS_LEVEL;
-  const entries = map.sets.map(({ name, firstUid, lastUid, seeds, clusterId }) => ({ name, firstUid, lastUid, seeds, clusterId }));
+  const entries = map.sets.map(({ name, firstUid, lastUid, seeds, clusterId }) => ({
+    name,
+    firstUid,
+    lastUid,
+    seeds,
+    clusterId,
+  }));
   const sets = map.version === 0 ? undefined : setMapToWire({ version: map.version, home: map.home, sets: entries });
   const records = StateSnapshot.decode(data).records.flatMap(({ key, value }) => {
-    if (key === LEVEL_KEY) return level === 0 ? [] : [{ key, value: Buffer.from(LevelRecord.encode({ level }).finish()) }];
+    if (key === LEVEL_KEY)
+      return level === 0 ? [] : [{ key, value: Buffer.from(LevelRecord.encode({ level }).finish()) }];
     if (key === 'cluster') return [{ key, value: downgradeCluster(value, sets) }];
-    if (key.startsWith(BLOCK_PREFIX)) return [{ key, value: downgradeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) }];
+    if (key.startsWith(BLOCK_PREFIX))
+      return [{ key, value: downgradeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) }];
     const isKept = key === 'lineage' ? state.lineage.length > 0 : UNCHANGED_KINDS.has(key.split('/')[0] ?? '');
     return isKept ? [{ key, value }] : [];
   });
@@ -47,8 +55,30 @@ function downgradeBlock(sections: readonly Section[]): Buffer {
 
 /** Keeps only the fields that 0.2.0 knows. */
 function downgradeCluster(value: Uint8Array, sets: SetMap | undefined): Buffer {
-  const { clusterId, routingVersion, geometry, lease, raiseBy, policy, auditCount, leaseNumber, keySlots, writeTimeoutMs } =
-    ClusterRecord.decode(value);
-  const known = { clusterId, routingVersion, geometry, lease, raiseBy, policy, sets, auditCount, leaseNumber, keySlots, writeTimeoutMs };
+  const {
+    clusterId,
+    routingVersion,
+    geometry,
+    lease,
+    raiseBy,
+    policy,
+    auditCount,
+    leaseNumber,
+    keySlots,
+    writeTimeoutMs,
+  } = ClusterRecord.decode(value);
+  const known = {
+    clusterId,
+    routingVersion,
+    geometry,
+    lease,
+    raiseBy,
+    policy,
+    sets,
+    auditCount,
+    leaseNumber,
+    keySlots,
+    writeTimeoutMs,
+  };
   return Buffer.from(ClusterRecord.encode({ ...ClusterRecord.decode(new Uint8Array()), ...known }).finish());
 }

@@ -68,7 +68,11 @@ export class SnapshotSource {
   readonly #observe: Observer<StoreEvent>;
   #reader: Reader | undefined;
 
-  constructor({ node, clock, observe }: { readonly node: CopiedNode; readonly clock: Clock; readonly observe: Observer<StoreEvent> }) {
+  constructor({
+    node,
+    clock,
+    observe,
+  }: { readonly node: CopiedNode; readonly clock: Clock; readonly observe: Observer<StoreEvent> }) {
     this.#observe = observe;
     this.#node = node;
     this.#clock = clock;
@@ -79,8 +83,17 @@ export class SnapshotSource {
    * `knownLevel` is the highest cluster level that the reader supports; 0.1.0 and 0.2.0 report none.
    */
   send(stream: SnapshotStream, refuse: (error: unknown) => void, knownLevel: number | undefined): void {
-    if (this.#reader !== undefined) throw new SeqError('RESOURCE_EXHAUSTED', 'another snapshot is being read', { retryAfterMs: BUSY_RETRY_AFTER_MS });
-    const reader: Reader = { stream, refuse, knownLevel, isClosed: false, cancel: () => undefined, resume: () => undefined, onSent: () => undefined };
+    if (this.#reader !== undefined)
+      throw new SeqError('RESOURCE_EXHAUSTED', 'another snapshot is being read', { retryAfterMs: BUSY_RETRY_AFTER_MS });
+    const reader: Reader = {
+      stream,
+      refuse,
+      knownLevel,
+      isClosed: false,
+      cancel: () => undefined,
+      resume: () => undefined,
+      onSent: () => undefined,
+    };
     this.#reader = reader;
     stream.on('drain', () => reader.resume());
     for (const event of ['cancelled', 'close', 'error'] as const) stream.on(event, () => this.#close(reader));
@@ -95,16 +108,25 @@ export class SnapshotSource {
     if (reader.isClosed) return;
     const { state } = this.#node;
     const { cluster, level, lineage } = state;
-    if (cluster === undefined) return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
+    if (cluster === undefined)
+      return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
     const whole = { ...this.#node.copyState(), level };
     const copy =
       reader.knownLevel === undefined
         ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage, block: (number) => state.block(number) }) }
         : whole;
     const takenAtMs = this.#clock.wallMs();
-    reader.onSent = () => this.#observe({ type: 'backupSent', index: copy.index, totalBytes: copy.data.length, takenAtMs });
+    reader.onSent = () =>
+      this.#observe({ type: 'backupSent', index: copy.index, totalBytes: copy.data.length, takenAtMs });
     reader.cancel = sha256Of(copy.data, this.#clock, (sha256) => {
-      const metadata = { ...copy, clusterId: cluster.clusterId, version: cluster.version, takenAtMs, totalBytes: copy.data.length, sha256 };
+      const metadata = {
+        ...copy,
+        clusterId: cluster.clusterId,
+        version: cluster.version,
+        takenAtMs,
+        totalBytes: copy.data.length,
+        sha256,
+      };
       reader.stream.write({ part: { $case: 'title', value: metadataToWire(metadata) } });
       this.#pump(reader, copy.data, 0);
     });
@@ -116,7 +138,8 @@ export class SnapshotSource {
       const chunk = data.subarray(atBytes, atBytes + CHUNK_BYTES_MAX);
       atBytes += chunk.length;
       const value = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength);
-      if (!reader.stream.write({ part: { $case: 'data', value } })) return this.#waitUntilWritable(reader, () => this.#pump(reader, data, atBytes));
+      if (!reader.stream.write({ part: { $case: 'data', value } }))
+        return this.#waitUntilWritable(reader, () => this.#pump(reader, data, atBytes));
     }
     if (reader.isClosed) return;
     this.#close(reader);
@@ -125,7 +148,9 @@ export class SnapshotSource {
   }
 
   #waitUntilWritable(reader: Reader, proceed: () => void): void {
-    const stalled = new SeqError('UNAVAILABLE', `the snapshot reader accepted no data for ${STALL_MAX_MS} ms`, { definite: true });
+    const stalled = new SeqError('UNAVAILABLE', `the snapshot reader accepted no data for ${STALL_MAX_MS} ms`, {
+      definite: true,
+    });
     const cancelStall = this.#clock.after(STALL_MAX_MS, () => this.#abort(reader, stalled));
     reader.cancel = cancelStall;
     reader.resume = () => {

@@ -39,7 +39,8 @@ export function encodeCommand(command: Command): Uint8Array {
  */
 export function decodeCommand(bytes: Uint8Array): Command {
   const { command } = decodedFromLog(CommandMessage, bytes);
-  if (command === undefined) throw new SeqError('PROTOCOL', 'the log has a command that this version does not know; upgrade this node');
+  if (command === undefined)
+    throw new SeqError('PROTOCOL', 'the log has a command that this version does not know; upgrade this node');
   return fromWire(command);
 }
 
@@ -82,7 +83,10 @@ function toWire(command: Command): Wire {
     }
     case 'release': {
       const { allocId, incarnation, generation, releases } = command;
-      return { $case: 'release', value: { allocId, incarnation, generation: BigInt(generation), releases: releases.map(releasedToWire) } };
+      return {
+        $case: 'release',
+        value: { allocId, incarnation, generation: BigInt(generation), releases: releases.map(releasedToWire) },
+      };
     }
     case 'drain':
     case 'reportDeath': {
@@ -102,11 +106,17 @@ function toWire(command: Command): Wire {
       return { $case: 'setLease', value: { lease: leaseTermsToWire(command.lease), ...auditInfoToWire(command) } };
     case 'settleWait':
     case 'settleWriteTimeout':
-      return { $case: command.type, value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) } };
+      return {
+        $case: command.type,
+        value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) },
+      };
     case 'raiseLevel':
       return { $case: 'raiseLevel', value: { level: command.level, ...auditInfoToWire(command) } };
     case 'enableKeys':
-      return { $case: 'enableKeys', value: { keySlots: keySlotsToWire(command.keySlots), bump: command.bump, ...auditInfoToWire(command) } };
+      return {
+        $case: 'enableKeys',
+        value: { keySlots: keySlotsToWire(command.keySlots), bump: command.bump, ...auditInfoToWire(command) },
+      };
     case 'retireKeys':
       return { $case: 'retireKeys', value: auditInfoToWire(command) };
     case 'raiseWriteTimeout':
@@ -116,7 +126,10 @@ function toWire(command: Command): Wire {
       return { $case: 'recordImport', value: { spans: [...command.spans] } };
     case 'setSets': {
       const { basedOn, sets, isCopy } = command;
-      return { $case: 'setSets', value: { basedOn: BigInt(basedOn), sets: setMapToWire(sets), isCopy, ...auditInfoToWire(command) } };
+      return {
+        $case: 'setSets',
+        value: { basedOn: BigInt(basedOn), sets: setMapToWire(sets), isCopy, ...auditInfoToWire(command) },
+      };
     }
     default:
       return unreachable(command);
@@ -153,7 +166,12 @@ function fromWire(wire: Wire): Command {
       return { type: 'raise', ...callerFromWire(wire.value), raises: wire.value.raises.map(raiseFromWire) };
     case 'release': {
       const releases = wire.value.releases.map(releasedFromWire);
-      return { type: 'release', ...callerFromWire(wire.value), generation: numberFromWire(wire.value.generation, 'generation'), releases };
+      return {
+        type: 'release',
+        ...callerFromWire(wire.value),
+        generation: numberFromWire(wire.value.generation, 'generation'),
+        releases,
+      };
     }
     case 'drain':
     case 'reportDeath':
@@ -163,7 +181,13 @@ function fromWire(wire: Wire): Command {
       return { type: wire.$case, allocId: parseAllocId(wire.value.allocId), ...auditInfoFromWire(wire.value) };
     case 'pin': {
       const { firstSection, sectionCount, isPinned } = wire.value;
-      return { type: 'pin', firstSection: toSectionId(firstSection), sectionCount, isPinned, ...auditInfoFromWire(wire.value) };
+      return {
+        type: 'pin',
+        firstSection: toSectionId(firstSection),
+        sectionCount,
+        isPinned,
+        ...auditInfoFromWire(wire.value),
+      };
     }
     case 'setPolicy':
       return { type: 'setPolicy', policy: policyFromWire(wire.value.policy), ...auditInfoFromWire(wire.value) };
@@ -192,9 +216,16 @@ function fromWire(wire: Wire): Command {
       return { type: 'retireKeys', ...auditInfoFromWire(wire.value) };
     case 'raiseWriteTimeout':
     case 'lowerWriteTimeout':
-      return { type: wire.$case, writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs), ...auditInfoFromWire(wire.value) };
+      return {
+        type: wire.$case,
+        writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs),
+        ...auditInfoFromWire(wire.value),
+      };
     case 'recordImport':
-      return { type: 'recordImport', spans: wire.value.spans.map(({ slot, ...span }) => ({ ...span, ...optional('slot', slot) })) };
+      return {
+        type: 'recordImport',
+        spans: wire.value.spans.map(({ slot, ...span }) => ({ ...span, ...optional('slot', slot) })),
+      };
     case 'setSets': {
       const { basedOn, sets, isCopy } = wire.value;
       return {
@@ -223,11 +254,16 @@ function decisionToWire(command: DecisionCommand) {
 }
 
 function decisionFromWire(wire: Extract<Wire, { $case: 'assign' }>['value']): Omit<DecisionCommand, 'type'> {
-  if (wire.basedOn === undefined) throw new SeqError('PROTOCOL', 'a decision in the log does not say what it is based on');
+  if (wire.basedOn === undefined)
+    throw new SeqError('PROTOCOL', 'a decision in the log does not say what it is based on');
   return {
     arbiterTerm: numberFromWire(wire.arbiterTerm, 'arbiter term'),
     basedOn: versionFromWire(wire.basedOn),
-    runs: wire.runs.map((range) => ({ ...callerFromWire(range), firstSection: toSectionId(range.firstSection), sectionCount: range.sectionCount })),
+    runs: wire.runs.map((range) => ({
+      ...callerFromWire(range),
+      firstSection: toSectionId(range.firstSection),
+      sectionCount: range.sectionCount,
+    })),
     ...auditInfoFromWire(wire),
   };
 }
@@ -245,7 +281,12 @@ function raiseToWire({ section, epoch, to, ceilings }: RaiseItem): WireRaise {
 }
 
 export function raiseFromWire({ section, epoch, to, ceilings }: WireRaise): RaiseItem {
-  return { section: toSectionId(section), epoch: epochFromWire(epoch), to: seqFromWire(to), ...optional('ceilings', ceilingsFromWire(ceilings)) };
+  return {
+    section: toSectionId(section),
+    epoch: epochFromWire(epoch),
+    to: seqFromWire(to),
+    ...optional('ceilings', ceilingsFromWire(ceilings)),
+  };
 }
 
 function releasedToWire({ firstSection, sectionCount, epoch, trueMax, digest, isQuiet }: ReleasedRange) {

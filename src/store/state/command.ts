@@ -98,7 +98,12 @@ export type Command =
   /** Removes an AllocSvr until it registers again. The arbiter still waits for its lease to expire. */
   | ({ readonly type: 'removeAlloc'; readonly allocId: AllocId } & AuditInfo)
   /** Excludes sections from rebalancing, or includes them again. */
-  | ({ readonly type: 'pin'; readonly firstSection: SectionId; readonly sectionCount: number; readonly isPinned: boolean } & AuditInfo)
+  | ({
+      readonly type: 'pin';
+      readonly firstSection: SectionId;
+      readonly sectionCount: number;
+      readonly isPinned: boolean;
+    } & AuditInfo)
   | ({ readonly type: 'setPolicy'; readonly policy: Policy } & AuditInfo)
   | ({ readonly type: 'setLease'; readonly lease: LeaseTerms } & AuditInfo)
   /** Shortens the wait to fit lease `leaseNumber`, after the leader of `arbiterTerm` has waited out the old wait. */
@@ -110,9 +115,16 @@ export type Command =
   /** Stops this set from serving keys, permanently. */
   | ({ readonly type: 'retireKeys' } & AuditInfo)
   | ({ readonly type: 'raiseWriteTimeout' | 'lowerWriteTimeout'; readonly writeTimeoutMs: number } & AuditInfo)
-  /** Ends the lowering `leaseNumber`, after the leader of `arbiterTerm` has waited out all writers with the old timeout. */
+  /**
+   * Ends the lowering `leaseNumber`, after the leader of `arbiterTerm` has waited out all writers with the old timeout.
+   */
   | { readonly type: 'settleWriteTimeout'; readonly arbiterTerm: number; readonly leaseNumber: number }
   /** Tells growth by an import from traffic, for the bump of a restore. It changes no section. */
   | { readonly type: 'recordImport'; readonly spans: readonly ImportedSpan[] }
   /** Changes the set map by compare-and-set in the home set. With `isCopy`, another set accepts any newer version. */
-  | ({ readonly type: 'setSets'; readonly basedOn: number; readonly sets: SetMap; readonly isCopy: boolean } & AuditInfo);
+  | ({
+      readonly type: 'setSets';
+      readonly basedOn: number;
+      readonly sets: SetMap;
+      readonly isCopy: boolean;
+    } & AuditInfo);

@@ -45,7 +45,11 @@ export function spansOf(imports: Imports): ImportedSpan[] {
 }
 
 /** How much of a ceiling comes from imports. An own ceiling began at the shared one, so it inherits those imports. */
-export function importedInto(imports: ReadonlyMap<number, Pick<Imported, 'amount'>>, section: number, slot?: number): bigint {
+export function importedInto(
+  imports: ReadonlyMap<number, Pick<Imported, 'amount'>>,
+  section: number,
+  slot?: number,
+): bigint {
   const own = slot === undefined ? undefined : imports.get(ceilingIdOf(section, slot));
   return (imports.get(section)?.amount ?? 0n) + (own?.amount ?? 0n);
 }
@@ -53,9 +57,11 @@ export function importedInto(imports: ReadonlyMap<number, Pick<Imported, 'amount
 /** Adds spans as far as the ceilings have really grown. A number counts only once, so a retry is harmless. */
 export function withSpans(before: Imports, spans: readonly ImportedSpan[], sections: readonly Ceilings[]): Imports {
   const imports = new Map(before);
-  const isOwn = ({ section, slot }: ImportedSpan): boolean => sections[section]?.ceilings?.some((own) => own.slot === slot) === true;
+  const isOwn = ({ section, slot }: ImportedSpan): boolean =>
+    sections[section]?.ceilings?.some((own) => own.slot === slot) === true;
   // The imports of folded ceilings are forgotten, which bounds the map and only makes a bump larger.
-  for (const span of spansOf(before)) if (span.slot !== undefined && !isOwn(span)) imports.delete(ceilingIdOf(span.section, span.slot));
+  for (const span of spansOf(before))
+    if (span.slot !== undefined && !isOwn(span)) imports.delete(ceilingIdOf(span.section, span.slot));
   for (const span of spans) {
     const section = sections[span.section];
     if (section === undefined) continue;

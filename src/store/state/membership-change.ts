@@ -10,7 +10,12 @@ import type { StoreState } from './state.js';
 /** The effect of a Raft membership change on the member table. */
 export type MembershipChange =
   /** Adds a learner. With `replacesId`, it replaces that member once it has caught up. */
-  | { readonly type: 'add'; readonly member: Member; readonly wantsVote: boolean; readonly replacesId: number | undefined }
+  | {
+      readonly type: 'add';
+      readonly member: Member;
+      readonly wantsVote: boolean;
+      readonly replacesId: number | undefined;
+    }
   | { readonly type: 'promote'; readonly id: number }
   | { readonly type: 'remove'; readonly id: number }
   /** Promotes `id` and removes `oldId` through a joint configuration. */
@@ -22,14 +27,22 @@ type ChangeOf<Type extends MembershipChange['type']> = Extract<MembershipChange,
 
 /** Builds one Raft change that updates both the configuration and, through its context, the member table. */
 export function confChangeOf(change: Exclude<MembershipChange, { type: 'leave' }>): ConfChange {
-  return { transition: 'auto', steps: stepsOf(change), context: ChangeMessage.encode({ change: toWire(change) }).finish() };
+  return {
+    transition: 'auto',
+    steps: stepsOf(change),
+    context: ChangeMessage.encode({ change: toWire(change) }).finish(),
+  };
 }
 
 /** Throws PROTOCOL for a malformed or unknown change. The node must then halt (allocation rule 28). */
 export function membershipChangeFrom({ context, steps }: ConfChange): MembershipChange {
   if (context.length === 0 && steps.length === 0) return { type: 'leave' };
   const { change } = decodedFromLog(ChangeMessage, context);
-  if (change === undefined) throw new SeqError('PROTOCOL', 'the log has a membership change that this version does not know; upgrade this node');
+  if (change === undefined)
+    throw new SeqError(
+      'PROTOCOL',
+      'the log has a membership change that this version does not know; upgrade this node',
+    );
   return fromWire(change);
 }
 
@@ -70,26 +83,38 @@ export function refuseMembershipChange(state: StoreState, change: MembershipChan
   if (change.type === 'leave') return undefined;
   if (change.type === 'add') return refuseAdd(state, change);
   const ids = change.type === 'replace' ? [change.id, change.oldId] : [change.id];
-  for (const id of ids) if (state.member(id) === undefined) return refuse('INVALID_ARGUMENT', `there is no member ${id}`);
+  for (const id of ids)
+    if (state.member(id) === undefined) return refuse('INVALID_ARGUMENT', `there is no member ${id}`);
   return undefined;
 }
 
 function refuseAdd(state: StoreState, { member, replacesId }: ChangeOf<'add'>): Refusal | undefined {
   const { id, name, nodeUuid, peerAddress, address } = member;
   if (state.wasMember({ id, nodeUuid }))
-    return refuse('INVALID_ARGUMENT', `node ${id} (${nodeUuid}) was removed and cannot rejoin: it needs a new data directory`);
+    return refuse(
+      'INVALID_ARGUMENT',
+      `node ${id} (${nodeUuid}) was removed and cannot rejoin: it needs a new data directory`,
+    );
   const replaced = replacesId === undefined ? undefined : state.member(replacesId);
-  if (replacesId !== undefined && replaced === undefined) return refuse('INVALID_ARGUMENT', `there is no member ${replacesId} to replace`);
+  if (replacesId !== undefined && replaced === undefined)
+    return refuse('INVALID_ARGUMENT', `there is no member ${replacesId} to replace`);
   for (const other of state.members) {
     if (other.id === id) return refuse('INVALID_ARGUMENT', `node id ${id} belongs to member ${other.name}`);
-    if (other.nodeUuid === nodeUuid) return refuse('INVALID_ARGUMENT', `data directory ${nodeUuid} belongs to member ${other.name}`);
+    if (other.nodeUuid === nodeUuid)
+      return refuse('INVALID_ARGUMENT', `data directory ${nodeUuid} belongs to member ${other.name}`);
     if (replacesId !== undefined && other.replacesId === replacesId)
-      return refuse('INVALID_ARGUMENT', `${other.name} (node ${other.id}) is replacing node ${replacesId} already; remove it first`);
+      return refuse(
+        'INVALID_ARGUMENT',
+        `${other.name} (node ${other.id}) is replacing node ${replacesId} already; remove it first`,
+      );
     // A replacement may reuse the name and addresses, as when a machine gets a new data directory.
     if (other === replaced) continue;
     if (other.name === name) return refuse('INVALID_ARGUMENT', `a member is called ${name} already`);
     if (other.peerAddress === peerAddress || other.address === address)
-      return refuse('INVALID_ARGUMENT', `member ${other.name} is reached at ${other.peerAddress} and ${other.address} already`);
+      return refuse(
+        'INVALID_ARGUMENT',
+        `member ${other.name} is reached at ${other.peerAddress} and ${other.address} already`,
+      );
   }
   return undefined;
 }
@@ -142,7 +167,12 @@ function fromWire(wire: Wire): MembershipChange {
     case 'add': {
       const { member, wantsVote, replacesId } = wire.value;
       if (member === undefined) throw new SeqError('PROTOCOL', 'the log adds a member and does not say which');
-      return { type: 'add', member: memberFromWire(member), wantsVote, replacesId: replacesId === 0 ? undefined : replacesId };
+      return {
+        type: 'add',
+        member: memberFromWire(member),
+        wantsVote,
+        replacesId: replacesId === 0 ? undefined : replacesId,
+      };
     }
     case 'promote':
       return { type: 'promote', id: wire.value.id };

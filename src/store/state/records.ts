@@ -62,7 +62,8 @@ const uniformBlocks = new WeakMap<Section, Uint8Array>();
  */
 export function recordOf(state: StoreState, key: string): StateWrite {
   // Blocks come by the thousand, and splitting a key would cost more than encoding a uniform one.
-  if (key.startsWith(BLOCK_PREFIX)) return { key, value: encodeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) };
+  if (key.startsWith(BLOCK_PREFIX))
+    return { key, value: encodeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) };
   const [kind = '', name = ''] = key.split('/');
   switch (kind) {
     case 'cluster':
@@ -70,12 +71,18 @@ export function recordOf(state: StoreState, key: string): StateWrite {
     case LEVEL_KEY:
       return { key, value: LevelRecord.encode({ level: state.level }).finish() };
     case 'lineage':
-      return { key, value: LineageRecord.encode({ clusterIds: [...state.lineage], isRehearsal: state.isRehearsal }).finish() };
+      return {
+        key,
+        value: LineageRecord.encode({ clusterIds: [...state.lineage], isRehearsal: state.isRehearsal }).finish(),
+      };
     case 'imports':
       return { key, value: ImportsRecord.encode({ spans: spansOf(state.imports) }).finish() };
     case 'alloc': {
       const alloc = state.alloc(parseAllocId(name));
-      return { key, value: alloc && AllocRecord.encode({ ...alloc, former: [...alloc.former], dead: [...alloc.dead] }).finish() };
+      return {
+        key,
+        value: alloc && AllocRecord.encode({ ...alloc, former: [...alloc.former], dead: [...alloc.dead] }).finish(),
+      };
     }
     case 'member': {
       const member = state.member(Number(name));
@@ -120,7 +127,8 @@ export function levelFrom(value: Uint8Array): number {
  */
 export function encodeBlock(sections: readonly Section[]): Uint8Array {
   const [first] = sections;
-  const isUniform = first !== undefined && sections.length === SECTIONS_PER_BLOCK && sections.every((section) => section === first);
+  const isUniform =
+    first !== undefined && sections.length === SECTIONS_PER_BLOCK && sections.every((section) => section === first);
   if (!isUniform) return encodeRanges(sections);
   const bytes = uniformBlocks.get(first) ?? encodeRanges(sections);
   uniformBlocks.set(first, bytes);
@@ -166,7 +174,9 @@ function encodeRanges(sections: readonly Section[]): Uint8Array {
     isAlike: (one, other) => isSameSection(sections[one], sections[other]),
     make: (first, count) => ({ fields: encodeSection(sections[first]), count }),
   });
-  const bytes = Buffer.allocUnsafe(ranges.reduce((sum, { fields }) => sum + fields.length + 2 + 2 * VARINT_BYTES_MAX, 0));
+  const bytes = Buffer.allocUnsafe(
+    ranges.reduce((sum, { fields }) => sum + fields.length + 2 + 2 * VARINT_BYTES_MAX, 0),
+  );
   let at = 0;
   for (const { fields, count } of ranges) {
     bytes[at++] = RANGE_TAG;
@@ -253,7 +263,8 @@ function load(state: StoreState, key: string, value: Uint8Array): void {
 }
 
 function loadCluster(state: StoreState, value: Uint8Array): void {
-  const { clusterId, geometry, lease, raiseBy, routingVersion, policy, sets, auditCount, leaseNumber, ...added } = ClusterRecord.decode(value);
+  const { clusterId, geometry, lease, raiseBy, routingVersion, policy, sets, auditCount, leaseNumber, ...added } =
+    ClusterRecord.decode(value);
   if (routingVersion === undefined) throw new CorruptionError('the cluster record has no version');
   state.setCluster({
     clusterId,
@@ -298,8 +309,13 @@ function sectionFrom(record: SectionRecord): Section {
     throw new CorruptionError('own ceilings in a range of sections, or in epoch 0');
   // Snapshots omit blocks that never had an owner, so a section in epoch 0 must hold no data.
   const isUntouched =
-    section.owner === undefined && section.next === undefined && section.handoff === undefined && section.maxSeq === 0n && !section.isPinned;
-  if (section.epoch === 0 && !isUntouched) throw new CorruptionError('a section in epoch 0 has an owner, numbers, a successor, a handoff or a pin');
+    section.owner === undefined &&
+    section.next === undefined &&
+    section.handoff === undefined &&
+    section.maxSeq === 0n &&
+    !section.isPinned;
+  if (section.epoch === 0 && !isUntouched)
+    throw new CorruptionError('a section in epoch 0 has an owner, numbers, a successor, a handoff or a pin');
   return section;
 }
 
@@ -310,7 +326,9 @@ function importedFrom({ section, slot, from, to }: ImportedSpan): [number, Impor
 
 function handoffFrom({ handoffEpoch, handoffDigest, handoffAllocId }: SectionRecord): Handoff | undefined {
   const digest = digestFromWire(handoffDigest);
-  return digest === undefined ? undefined : { epoch: epochFromWire(handoffEpoch), digest, from: parseAllocId(handoffAllocId) };
+  return digest === undefined
+    ? undefined
+    : { epoch: epochFromWire(handoffEpoch), digest, from: parseAllocId(handoffAllocId) };
 }
 
 function allocFrom({ id, incarnation, address, zone, former, state, dead }: AllocRecord): Alloc {

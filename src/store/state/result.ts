@@ -57,7 +57,10 @@ export function refusalError({ code, why, superseded }: Refusal): SeqError {
 export function bumpVersion(state: StoreState): void {
   const { cluster } = state;
   assert(cluster !== undefined, 'a version exists once the cluster is initialised');
-  state.setCluster({ ...cluster, version: { generation: cluster.version.generation, value: cluster.version.value + 1 } });
+  state.setCluster({
+    ...cluster,
+    version: { generation: cluster.version.generation, value: cluster.version.value + 1 },
+  });
 }
 
 /**
@@ -67,16 +70,39 @@ export function bumpVersion(state: StoreState): void {
  */
 export function recordAudit(
   state: StoreState,
-  { kind, reason, atMs, term, sectionCount = 0 }: AuditInfo & { readonly kind: string; readonly term: number; readonly sectionCount?: number },
+  {
+    kind,
+    reason,
+    atMs,
+    term,
+    sectionCount = 0,
+  }: AuditInfo & { readonly kind: string; readonly term: number; readonly sectionCount?: number },
 ): void {
   const { cluster } = state;
   assert(cluster !== undefined, 'decisions are made once the cluster is initialised');
   const before = state.level > 0 ? state.auditAt(cluster.auditCount % AUDIT_MAX) : undefined;
-  const isPart = kind === 'planMove' && before?.kind === kind && before.reason === reason.slice(0, REASON_MAX) && before.term === term;
+  const isPart =
+    kind === 'planMove' &&
+    before?.kind === kind &&
+    before.reason === reason.slice(0, REASON_MAX) &&
+    before.term === term;
   if (before !== undefined && isPart && atMs - before.atMs <= PLAN_GAP_MAX_MS) {
-    return state.setAudit({ ...before, atMs, sectionCount: before.sectionCount + sectionCount, version: cluster.version });
+    return state.setAudit({
+      ...before,
+      atMs,
+      sectionCount: before.sectionCount + sectionCount,
+      version: cluster.version,
+    });
   }
   const number = cluster.auditCount + 1;
-  state.setAudit({ number, atMs, term, kind, reason: reason.slice(0, REASON_MAX), sectionCount, version: cluster.version });
+  state.setAudit({
+    number,
+    atMs,
+    term,
+    kind,
+    reason: reason.slice(0, REASON_MAX),
+    sectionCount,
+    version: cluster.version,
+  });
   state.setCluster({ ...cluster, auditCount: number });
 }

@@ -72,7 +72,8 @@ export class SectionTable {
     assert(sectionCount >= known, 'a set never loses sections');
     if (sectionCount === known) return;
     this.#values.length = sectionCount;
-    // oxlint-disable-next-line unicorn/no-array-fill-with-reference-type -- Sections are immutable, and equal ones share one object.
+    // Sections are immutable, and equal ones share one object.
+    // oxlint-disable-next-line unicorn/no-array-fill-with-reference-type
     this.#values.fill(UNTOUCHED, known);
     this.#valueBoundaries.grown(known);
     this.#placementBoundaries.grown(known);
@@ -105,7 +106,11 @@ export class SectionTable {
 
   #markChanged({ firstSection, sectionCount }: RangeBounds, versionValue: number): void {
     const end = firstSection + sectionCount;
-    this.#changedAt.fill(versionValue, Math.floor(firstSection / SECTIONS_PER_WINDOW_BLOCK), Math.ceil(end / SECTIONS_PER_WINDOW_BLOCK));
+    this.#changedAt.fill(
+      versionValue,
+      Math.floor(firstSection / SECTIONS_PER_WINDOW_BLOCK),
+      Math.ceil(end / SECTIONS_PER_WINDOW_BLOCK),
+    );
   }
 
   /** Counts the blocks whose windows name this AllocSvr's address as changed after the given routing version. */
@@ -197,7 +202,12 @@ export function isSameCeiling(one: Section, other: Section): boolean {
 
 /** Compares everything that a raise leaves unchanged. */
 function isSameGrant(one: Section, other: Section): boolean {
-  return one.base === other.base && one.isQuiet === other.isQuiet && isSamePlacement(one, other) && isSameHandoff(one.handoff, other.handoff);
+  return (
+    one.base === other.base &&
+    one.isQuiet === other.isQuiet &&
+    isSamePlacement(one, other) &&
+    isSameHandoff(one.handoff, other.handoff)
+  );
 }
 
 /** Compares what the routing table and the arbiter see of a section: everything except its numbers and its digest. */

@@ -6,12 +6,29 @@ import { type Seq, SEQ_MAX, toEpoch, toSectionId, toSeq } from '../../model/ids.
 import { keySectionCountOf, keySlotCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
 import { waitMsOf } from '../../model/lease.js';
 import { DEFAULT_POLICY } from '../../model/policy.js';
-import { checkSetChange, keySetOf, LINK_LEVEL, NO_SETS, parseSetMap, type SetEntry, type SetMap } from '../../model/sets.js';
+import {
+  checkSetChange,
+  keySetOf,
+  LINK_LEVEL,
+  NO_SETS,
+  parseSetMap,
+  type SetEntry,
+  type SetMap,
+} from '../../model/sets.js';
 import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
 import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
 import { IMPORTS_LEVEL, withSpans } from './imports.js';
-import { bumpVersion, type Fold, recordAudit, type RaiseOutcome, type Refusal, refuse, refuseSuperseded, type Result } from './result.js';
+import {
+  bumpVersion,
+  type Fold,
+  recordAudit,
+  type RaiseOutcome,
+  type Refusal,
+  refuse,
+  refuseSuperseded,
+  type Result,
+} from './result.js';
 import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
 import { clusterOf, type StoreState } from './state.js';
 import { applyLowerWriteTimeout, applyRaiseWriteTimeout, finishLowering } from './write-timeout.js';
@@ -84,7 +101,8 @@ export function apply(state: StoreState, command: Command, entryTerm: number): R
 
 /** Succeeds only once, because a cluster's id and geometry never change. */
 function applyInit(state: StoreState, command: CommandOf<'init'>): Result {
-  if (state.cluster !== undefined) return refuse('INVALID_ARGUMENT', `already initialised as cluster ${state.cluster.clusterId}`);
+  if (state.cluster !== undefined)
+    return refuse('INVALID_ARGUMENT', `already initialised as cluster ${state.cluster.clusterId}`);
   const { clusterId, geometry, lease, raiseBy, generation, members, level } = command;
   state.setCluster({
     clusterId,
@@ -102,7 +120,8 @@ function applyInit(state: StoreState, command: CommandOf<'init'>): Result {
     ...optional('keySlots', command.keySlots),
     ...optional('writeTimeoutMs', command.writeTimeoutMs),
   });
-  for (const member of members) state.setMember({ ...member, wantsVote: false, replacesId: undefined, isLeaving: false });
+  for (const member of members)
+    state.setMember({ ...member, wantsVote: false, replacesId: undefined, isLeaving: false });
   if (level > 0) state.setLevel(level);
   return { type: 'done' };
 }
@@ -126,15 +145,31 @@ function applyMember(state: StoreState, { id, name, nodeUuid, peerAddress, addre
  */
 function applyRegister(state: StoreState, { allocId, incarnation, address, zone }: CommandOf<'register'>): Result {
   const known = state.alloc(allocId);
-  if (known === undefined && state.allocs.length >= ALLOCS_MAX) return refuse('RESOURCE_EXHAUSTED', `a set has at most ${ALLOCS_MAX} AllocSvrs`);
+  if (known === undefined && state.allocs.length >= ALLOCS_MAX)
+    return refuse('RESOURCE_EXHAUSTED', `a set has at most ${ALLOCS_MAX} AllocSvrs`);
   const isSameIncarnation = known?.incarnation === incarnation;
   // A delayed registration must not revive a superseded or dead incarnation.
-  if (known?.former.includes(incarnation) || known?.dead.includes(incarnation) || (isSameIncarnation && known.state === 'gone'))
+  if (
+    known?.former.includes(incarnation) ||
+    known?.dead.includes(incarnation) ||
+    (isSameIncarnation && known.state === 'gone')
+  )
     return refuseSuperseded(`incarnation ${incarnation} of ${allocId} is a former one`);
   if (isSameIncarnation && known.address === address && known.zone === zone) return { type: 'done' };
-  const former = known === undefined || isSameIncarnation ? (known?.former ?? []) : [known.incarnation, ...known.former].slice(0, INCARNATIONS_MAX);
+  const former =
+    known === undefined || isSameIncarnation
+      ? (known?.former ?? [])
+      : [known.incarnation, ...known.former].slice(0, INCARNATIONS_MAX);
   // Registering again changes only the address and zone. Only a new incarnation clears a drain.
-  state.setAlloc({ id: allocId, incarnation, address, zone, former, state: isSameIncarnation ? known.state : 'joined', dead: known?.dead ?? [] });
+  state.setAlloc({
+    id: allocId,
+    incarnation,
+    address,
+    zone,
+    former,
+    state: isSameIncarnation ? known.state : 'joined',
+    dead: known?.dead ?? [],
+  });
   bumpVersion(state);
   return { type: 'done' };
 }
@@ -144,7 +179,8 @@ function applyAssign(state: StoreState, command: CommandOf<'assign'>, entryTerm:
   const refusal = refuseDecision(state, command, entryTerm);
   if (refusal !== undefined) return refusal;
   let sectionCount = 0;
-  for (const range of command.runs) sectionCount += changeSections(state, range, (before) => grant(state, before, range, before.maxSeq));
+  for (const range of command.runs)
+    sectionCount += changeSections(state, range, (before) => grant(state, before, range, before.maxSeq));
   bumpVersion(state);
   recordAudit(state, { ...command, kind: command.type, term: entryTerm, sectionCount });
   return { type: 'decided', version: state.version, sectionCount };
@@ -170,11 +206,14 @@ function applyPlanMove(state: StoreState, command: CommandOf<'planMove'>, entryT
 /** A pin guides only the planner and does not restrict ownership. A move in progress still completes. */
 function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: number): Result {
   const { firstSection, isPinned } = command;
-  if (!state.hasSections(command)) return refuse('INVALID_ARGUMENT', `no sections ${firstSection}+${command.sectionCount}`);
+  if (!state.hasSections(command))
+    return refuse('INVALID_ARGUMENT', `no sections ${firstSection}+${command.sectionCount}`);
   // A block that never had an owner has no record in which to store the pin.
   if (state.uniformRanges(command).some(({ value }) => value.epoch === 0))
     return refuse('UNAVAILABLE', 'some of these sections have never had an owner');
-  const sectionCount = changeSections(state, command, (before) => (before.isPinned === isPinned ? undefined : { ...before, isPinned }));
+  const sectionCount = changeSections(state, command, (before) =>
+    before.isPinned === isPinned ? undefined : { ...before, isPinned },
+  );
   if (sectionCount > 0) {
     // Invalidate plans that were made before this change.
     bumpVersion(state);
@@ -183,18 +222,26 @@ function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: numbe
   return { type: 'decided', version: state.version, sectionCount };
 }
 
-/** Raises the ceilings of the sections that the caller owns in the given epoch, and refuses other items individually. */
+/**
+ * Raises the ceilings of the sections that the caller owns in the given epoch, and refuses other items individually.
+ */
 function applyRaise(state: StoreState, { allocId, incarnation, raises }: CommandOf<'raise'>): Result {
   const folds: Fold[] = [];
   const outcomes = raises.map((item): RaiseOutcome => {
     const section = state.sections[item.section];
     const refusal = refuseRaise(state, section, { allocId, incarnation }, item);
-    if (refusal !== undefined || section === undefined) return refusal ?? refuse('INVALID_ARGUMENT', `no section ${item.section}`);
+    if (refusal !== undefined || section === undefined)
+      return refusal ?? refuse('INVALID_ARGUMENT', `no section ${item.section}`);
     const countMax = ceilingCountMaxOf(keySlotCountOf(clusterOf(state), item.section));
-    const { maxSeq, ceilings, foldedCount } = withRaise(section, { maxSeq: item.to, ceilings: item.ceilings }, countMax);
+    const { maxSeq, ceilings, foldedCount } = withRaise(
+      section,
+      { maxSeq: item.to, ceilings: item.ceilings },
+      countMax,
+    );
     if (maxSeq !== section.maxSeq || ceilings !== section.ceilings)
       state.setSection(item.section, { ...section, maxSeq, ...optional('ceilings', ceilings) });
-    if (foldedCount > 0) folds.push({ section: item.section, ceilingCount: foldedCount, formerMaxSeq: section.maxSeq, maxSeq });
+    if (foldedCount > 0)
+      folds.push({ section: item.section, ceilingCount: foldedCount, formerMaxSeq: section.maxSeq, maxSeq });
     return { type: 'raised', maxSeq };
   });
   return { type: 'raises', outcomes, ...optional('folds', folds.length > 0 ? folds : undefined) };
@@ -209,7 +256,9 @@ function applyRelease(state: StoreState, { allocId, incarnation, generation, rel
   let refusedCount = 0;
   for (const range of releases) {
     const changed = changeSections(state, range, (before, section) =>
-      mayRelease(before, { allocId, incarnation }, range) ? released(state, before, { ...range, firstSection: toSectionId(section) }) : undefined,
+      mayRelease(before, { allocId, incarnation }, range)
+        ? released(state, before, { ...range, firstSection: toSectionId(section) })
+        : undefined,
     );
     releasedCount += changed;
     refusedCount += range.sectionCount - changed;
@@ -234,7 +283,8 @@ function applyDrain(state: StoreState, command: CommandOf<'drain'>, entryTerm: n
 function applyResume(state: StoreState, command: CommandOf<'resume'>, entryTerm: number): Result {
   const alloc = state.alloc(command.allocId);
   if (alloc === undefined) return refuse('INVALID_ARGUMENT', `there is no AllocSvr ${command.allocId}`);
-  if (alloc.state === 'gone') return refuse('INVALID_ARGUMENT', `AllocSvr ${command.allocId} is gone: it comes back by registering`);
+  if (alloc.state === 'gone')
+    return refuse('INVALID_ARGUMENT', `AllocSvr ${command.allocId} is gone: it comes back by registering`);
   if (alloc.state === 'joined') return { type: 'done' };
   state.setAlloc({ ...alloc, state: 'joined' });
   bumpVersion(state);
@@ -263,7 +313,9 @@ function applyRemoveAlloc(state: StoreState, command: CommandOf<'removeAlloc'>, 
   const { allocId } = command;
   const alloc = state.alloc(allocId);
   if (alloc === undefined) return refuse('INVALID_ARGUMENT', `there is no AllocSvr ${allocId}`);
-  const hasSections = state.uniformRanges().some(({ value: { owner, next } }) => owner?.allocId === allocId || next?.allocId === allocId);
+  const hasSections = state
+    .uniformRanges()
+    .some(({ value: { owner, next } }) => owner?.allocId === allocId || next?.allocId === allocId);
   if (alloc.state === 'gone' && !hasSections) state.removeAlloc(allocId);
   else if (alloc.state === 'gone') return { type: 'done' };
   else state.setAlloc({ ...alloc, state: 'gone' });
@@ -282,10 +334,19 @@ function applySetPolicy(state: StoreState, command: CommandOf<'setPolicy'>, entr
 function applySetLease(state: StoreState, command: CommandOf<'setLease'>, entryTerm: number): Result {
   const cluster = clusterOf(state);
   const { lease } = command;
-  state.setCluster({ ...cluster, lease, leaseNumber: cluster.leaseNumber + 1, waitMs: Math.max(cluster.waitMs, waitMsOf(lease)) });
+  state.setCluster({
+    ...cluster,
+    lease,
+    leaseNumber: cluster.leaseNumber + 1,
+    waitMs: Math.max(cluster.waitMs, waitMsOf(lease)),
+  });
   // Readers take the drift and the margin from the routing table.
   // Older releases keep the version, and replicas must agree.
-  if (state.level >= KEYS_LEVEL && (lease.driftPpm !== cluster.lease.driftPpm || lease.marginMs !== cluster.lease.marginMs)) bumpVersion(state);
+  if (
+    state.level >= KEYS_LEVEL &&
+    (lease.driftPpm !== cluster.lease.driftPpm || lease.marginMs !== cluster.lease.marginMs)
+  )
+    bumpVersion(state);
   recordAudit(state, { ...command, kind: 'setLease', term: entryTerm });
   return { type: 'done' };
 }
@@ -297,8 +358,10 @@ function applySettleWait(
   entryTerm: number,
 ): Result {
   const cluster = clusterOf(state);
-  if (arbiterTerm !== entryTerm) return refuse('UNAVAILABLE', `waited in term ${arbiterTerm}, but the entry is of term ${entryTerm}`);
-  if (leaseNumber !== cluster.leaseNumber) return refuse('UNAVAILABLE', `waited for lease ${leaseNumber}, but it is ${cluster.leaseNumber}`);
+  if (arbiterTerm !== entryTerm)
+    return refuse('UNAVAILABLE', `waited in term ${arbiterTerm}, but the entry is of term ${entryTerm}`);
+  if (leaseNumber !== cluster.leaseNumber)
+    return refuse('UNAVAILABLE', `waited for lease ${leaseNumber}, but it is ${cluster.leaseNumber}`);
   if (type === 'settleWriteTimeout') return finishLowering(state);
   state.setCluster({ ...cluster, waitMs: waitMsOf(cluster.lease) });
   return { type: 'done' };
@@ -333,20 +396,29 @@ function applyEnableKeys(state: StoreState, command: CommandOf<'enableKeys'>, en
 /** Returns why the set cannot get key slots now, or `undefined` if it can. */
 export function refuseKeySlots(state: StoreState): Refusal | undefined {
   const cluster = clusterOf(state);
-  if (state.level < KEYS_LEVEL) return refuse('INVALID_ARGUMENT', `key slots need cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
+  if (state.level < KEYS_LEVEL)
+    return refuse('INVALID_ARGUMENT', `key slots need cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
   const keySet = keySetOf(cluster.sets);
   if (keySet !== undefined && keySet.clusterId !== cluster.clusterId)
-    return refuse('INVALID_ARGUMENT', `only the home set serves keys: enable them in ${keySet.name}, at ${keySet.seeds.join(',')}`);
-  if (cluster.keySlots?.isRetired) return refuse('INVALID_ARGUMENT', "this set has left its keys to another set: complete 'seqctl set add'");
+    return refuse(
+      'INVALID_ARGUMENT',
+      `only the home set serves keys: enable them in ${keySet.name}, at ${keySet.seeds.join(',')}`,
+    );
+  if (cluster.keySlots?.isRetired)
+    return refuse('INVALID_ARGUMENT', "this set has left its keys to another set: complete 'seqctl set add'");
   if (cluster.keySlots !== undefined)
-    return refuse('INVALID_ARGUMENT', `the cluster already has ${showKeySlots(cluster.keySlots)}, and they never change`);
+    return refuse(
+      'INVALID_ARGUMENT',
+      `the cluster already has ${showKeySlots(cluster.keySlots)}, and they never change`,
+    );
   return undefined;
 }
 
 /** The key sections remain, because a set never loses sections. The command is idempotent. */
 function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: number): Result {
   const cluster = clusterOf(state);
-  if (keySetOf(cluster.sets)?.clusterId === cluster.clusterId) return refuse('INVALID_ARGUMENT', 'the home set keeps the keys of all sets');
+  if (keySetOf(cluster.sets)?.clusterId === cluster.clusterId)
+    return refuse('INVALID_ARGUMENT', 'the home set keeps the keys of all sets');
   const served = servedKeySlotsOf(cluster);
   if (served === undefined) return { type: 'done' };
   state.setCluster({ ...cluster, keySlots: { ...served, isRetired: true } });
@@ -357,34 +429,53 @@ function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: numbe
 
 function applyRecordImport(state: StoreState, { spans }: CommandOf<'recordImport'>): Result {
   if (state.level < IMPORTS_LEVEL)
-    return refuse('INVALID_ARGUMENT', `recording an import needs cluster level ${IMPORTS_LEVEL}, and it is ${state.level}`);
+    return refuse(
+      'INVALID_ARGUMENT',
+      `recording an import needs cluster level ${IMPORTS_LEVEL}, and it is ${state.level}`,
+    );
   state.setImports(withSpans(state.imports, spans, state.sections));
   return { type: 'done' };
 }
 
-/** Adds sets, changes their seeds or links their successors. Uid ranges never move, and only the home set decides (allocation rule 1). */
+/**
+ * Adds sets, changes their seeds or links their successors. Uid ranges never move, and only the home set decides
+ * (allocation rule 1).
+ */
 function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTerm: number): Result {
   const cluster = clusterOf(state);
   const { basedOn, isCopy } = command;
   const { sets: before, clusterId, geometry } = cluster;
   const sets = mapToStore(state, command);
-  if (state.isRehearsal) return refuse('INVALID_ARGUMENT', `cluster ${clusterId} is a rehearsal, which cannot be part of a set map`);
+  if (state.isRehearsal)
+    return refuse('INVALID_ARGUMENT', `cluster ${clusterId} is a rehearsal, which cannot be part of a set map`);
   if (isCopy && sets.version <= before.version) return { type: 'done' };
   // A restored home set skips the versions that only the other sets still have.
   const isNextVersion = state.level >= LINK_LEVEL ? sets.version > basedOn : sets.version === basedOn + 1;
   if (!isCopy && (basedOn !== before.version || !isNextVersion))
-    return refuse('ABORTED', `the set map is at version ${before.version}, the change is based on ${basedOn}; read it again`);
+    return refuse(
+      'ABORTED',
+      `the set map is at version ${before.version}, the change is based on ${basedOn}; read it again`,
+    );
   const own = sets.sets.find((set) => set.clusterId === clusterId);
   if (own === undefined || own.firstUid !== geometry.firstUid || own.lastUid !== geometry.lastUid)
-    return refuse('INVALID_ARGUMENT', `the map must have cluster ${clusterId} with uids ${geometry.firstUid}..${geometry.lastUid}`);
+    return refuse(
+      'INVALID_ARGUMENT',
+      `the map must have cluster ${clusterId} with uids ${geometry.firstUid}..${geometry.lastUid}`,
+    );
   if (!isCopy && own.name !== sets.home)
     return refuse('INVALID_ARGUMENT', `only the home set ${sets.home} decides on the set map, and this is ${own.name}`);
   try {
     checkSetChange(before, parseSetMap(sets));
   } catch (error) {
     if (!(error instanceof SeqError)) throw error;
-    const advice = state.level < LINK_LEVEL ? `; linking a restored set needs cluster level ${LINK_LEVEL}, and it is ${state.level}` : '';
-    return refuse(error.code, command.sets.sets.some(({ formerClusterIds }) => formerClusterIds) ? error.message + advice : error.message);
+    const advice =
+      state.level < LINK_LEVEL
+        ? `; linking a restored set needs cluster level ${LINK_LEVEL}, and it is ${state.level}`
+        : '';
+    return refuse(
+      error.code,
+      command.sets.sets.some(({ formerClusterIds }) => formerClusterIds) ? error.message + advice : error.message,
+    );
   }
   state.setCluster({ ...cluster, sets });
   bumpVersion(state);
@@ -416,37 +507,55 @@ function refuseDecision(
   { arbiterTerm, basedOn, runs }: CommandOf<'assign'> | CommandOf<'planMove'>,
   entryTerm: number,
 ): Refusal | undefined {
-  if (arbiterTerm !== entryTerm) return refuse('UNAVAILABLE', `decided in term ${arbiterTerm}, but the entry is of term ${entryTerm}`);
+  if (arbiterTerm !== entryTerm)
+    return refuse('UNAVAILABLE', `decided in term ${arbiterTerm}, but the entry is of term ${entryTerm}`);
   if (!isSame(basedOn, state.version)) {
     return refuse(
       'UNAVAILABLE',
-      `decided on version ${basedOn.generation}.${basedOn.value}, but it is ${state.version.generation}.${state.version.value}`,
+      `decided on version ${basedOn.generation}.${basedOn.value}, ` +
+        `but it is ${state.version.generation}.${state.version.value}`,
     );
   }
   for (const range of runs) {
-    if (!state.hasSections(range)) return refuse('INVALID_ARGUMENT', `no sections ${range.firstSection}+${range.sectionCount}`);
-    if (!state.mayOwn(range)) return refuse('INVALID_ARGUMENT', `incarnation ${range.incarnation} of ${range.allocId} is superseded or draining`);
+    if (!state.hasSections(range))
+      return refuse('INVALID_ARGUMENT', `no sections ${range.firstSection}+${range.sectionCount}`);
+    if (!state.mayOwn(range))
+      return refuse(
+        'INVALID_ARGUMENT',
+        `incarnation ${range.incarnation} of ${range.allocId} is superseded or draining`,
+      );
   }
   return undefined;
 }
 
 /** The fence. Only the owner of the section's current epoch can extend its window (allocation rule 2). */
-function refuseRaise(state: StoreState, section: Section | undefined, caller: Caller, item: RaiseItem): Refusal | undefined {
+function refuseRaise(
+  state: StoreState,
+  section: Section | undefined,
+  caller: Caller,
+  item: RaiseItem,
+): Refusal | undefined {
   const { section: id, epoch, ceilings = [] } = item;
   if (section === undefined) return refuse('INVALID_ARGUMENT', `no section ${id}`);
   const isOwner = section.owner?.allocId === caller.allocId && section.owner.incarnation === caller.incarnation;
   if (!isOwner || section.epoch !== epoch)
     return refuse(
       'NOT_OWNER',
-      `section ${id} is in epoch ${section.epoch} of ${section.owner?.allocId ?? 'nobody'}, not in epoch ${epoch} of ${caller.allocId}`,
+      `section ${id} is in epoch ${section.epoch} of ${section.owner?.allocId ?? 'nobody'}, ` +
+        `not in epoch ${epoch} of ${caller.allocId}`,
     );
-  if (!state.isCurrent(section.owner)) return refuseSuperseded(`incarnation ${caller.incarnation} of ${caller.allocId} is a former one`);
+  if (!state.isCurrent(section.owner))
+    return refuseSuperseded(`incarnation ${caller.incarnation} of ${caller.allocId} is a former one`);
   for (const { slot, ceiling: to } of [{ slot: undefined, ceiling: item.to }, ...ceilings]) {
     if (slot !== undefined && (state.level < CEILINGS_LEVEL || slot >= keySlotCountOf(clusterOf(state), id)))
-      return refuse('INVALID_ARGUMENT', `an own ceiling needs a key slot and cluster level ${CEILINGS_LEVEL}, got slot ${slot} of section ${id}`);
+      return refuse(
+        'INVALID_ARGUMENT',
+        `an own ceiling needs a key slot and cluster level ${CEILINGS_LEVEL}, got slot ${slot} of section ${id}`,
+      );
     if (to > SEQ_MAX) return refuse('OUT_OF_RANGE', `maxSeq must be at most ${SEQ_MAX}, got ${to}`);
     const delta = to - ceilingOf(section, slot);
-    if (delta > RAISE_DELTA_MAX) return refuse('INVALID_ARGUMENT', `a raise lifts by at most ${RAISE_DELTA_MAX}, got ${delta}`);
+    if (delta > RAISE_DELTA_MAX)
+      return refuse('INVALID_ARGUMENT', `a raise lifts by at most ${RAISE_DELTA_MAX}, got ${delta}`);
   }
   return undefined;
 }
@@ -462,7 +571,11 @@ function mayRelease({ owner, epoch, base, maxSeq }: Section, caller: Caller, ran
  * Retires the epoch. Only here may maxSeq decrease, because the owner has sealed the section and reported the highest
  * number it issued. The same entry commits the counters' digest for the next epoch (allocation rule 15).
  */
-function released(state: StoreState, before: Section, { firstSection, trueMax, digest, isQuiet }: ReleasedRange): Section {
+function released(
+  state: StoreState,
+  before: Section,
+  { firstSection, trueMax, digest, isQuiet }: ReleasedRange,
+): Section {
   const { owner, epoch, ceilings, next, isPinned } = before;
   const base = maxSeqAfterRelease(before, trueMax, ceilingCountMaxOf(keySlotCountOf(clusterOf(state), firstSection)));
   assert(owner !== undefined, 'only an owner releases');
@@ -507,7 +620,11 @@ function grant(state: StoreState, before: Section, { allocId, incarnation }: Cal
  * Replaces each section of a range with the result of `change`, unless that is `undefined`, and returns how many were
  * replaced. `change` is called only once for neighbours that are equal, with the first of them.
  */
-function changeSections(state: StoreState, range: RangeBounds, change: (before: Section, firstSection: number) => Section | undefined): number {
+function changeSections(
+  state: StoreState,
+  range: RangeBounds,
+  change: (before: Section, firstSection: number) => Section | undefined,
+): number {
   let changedCount = 0;
   for (const uniform of state.uniformRanges(range)) {
     const after = change(uniform.value, uniform.firstSection);

@@ -228,7 +228,8 @@ export class StoreState {
 
   setAlloc(alloc: Alloc): void {
     // Windows carry the address of the AllocSvr that has their counters.
-    if (this.#allocs.get(alloc.id)?.address !== alloc.address) this.#sections.markHandoffsFrom(alloc.id, this.version.value);
+    if (this.#allocs.get(alloc.id)?.address !== alloc.address)
+      this.#sections.markHandoffsFrom(alloc.id, this.version.value);
     this.#allocs.set(alloc.id, alloc);
     this.#touched.add(`alloc/${alloc.id}`);
   }
@@ -297,7 +298,9 @@ export class StoreState {
     if (this.#cluster === undefined) return [];
     const blockCount = Math.ceil(this.sections.length / SECTIONS_PER_BLOCK);
     // Blocks that never had an owner equal the initial state and need no record.
-    const blocks = Array.from({ length: blockCount }, (_, number) => number).filter((number) => this.block(number).some(({ epoch }) => epoch > 0));
+    const blocks = Array.from({ length: blockCount }, (_, number) => number).filter((number) =>
+      this.block(number).some(({ epoch }) => epoch > 0),
+    );
     const removed = this.#removed.length === 0 ? [] : ['removed'];
     return [
       'cluster',
@@ -374,7 +377,8 @@ export class StoreState {
     readonly counterHolder: AllocId | undefined;
     readonly isPinned: boolean;
   }[] {
-    const counterHolderOf = ({ owner, handoff }: Section): AllocId | undefined => (owner === undefined ? handoff?.from : undefined);
+    const counterHolderOf = ({ owner, handoff }: Section): AllocId | undefined =>
+      owner === undefined ? handoff?.from : undefined;
     return this.#collect(
       (one, other) =>
         one.owner?.incarnation === other.owner?.incarnation &&
@@ -393,7 +397,10 @@ export class StoreState {
     );
   }
 
-  /** Merges the neighbouring ranges that `isAlike` accepts. By default, sections with the same placement are always merged. */
+  /**
+   * Merges the neighbouring ranges that `isAlike` accepts. By default, sections with the same placement are always
+   * merged.
+   */
   #collect<Merged>(
     isAlike: (one: Section, other: Section) => boolean,
     make: (section: Section, first: number, count: number) => Merged,
@@ -413,7 +420,11 @@ export class StoreState {
     return merged;
   }
 
-  #windowOf({ epoch, base, maxSeq, ceilings, next, handoff, isQuiet }: Section, first: number, sectionCount: number): WindowRange {
+  #windowOf(
+    { epoch, base, maxSeq, ceilings, next, handoff, isQuiet }: Section,
+    first: number,
+    sectionCount: number,
+  ): WindowRange {
     const window: { -readonly [Field in keyof WindowRange]: WindowRange[Field] } = {
       firstSection: toSectionId(first),
       sectionCount,
@@ -428,15 +439,28 @@ export class StoreState {
     if (isQuiet === true) window.isQuiet = true;
     if (handoff === undefined) return window;
     const fromAddress = this.#allocs.get(handoff.from)?.address;
-    window.handoff = fromAddress === undefined ? handoff : { epoch: handoff.epoch, digest: handoff.digest, from: handoff.from, fromAddress };
+    window.handoff =
+      fromAddress === undefined
+        ? handoff
+        : { epoch: handoff.epoch, digest: handoff.digest, from: handoff.from, fromAddress };
     return window;
   }
 
-  #makeTable({ clusterId, foundingId, version, geometry, keySlots, writeTimeoutMs, grantMs, lease }: Cluster): RoutingTable {
+  #makeTable({
+    clusterId,
+    foundingId,
+    version,
+    geometry,
+    keySlots,
+    writeTimeoutMs,
+    grantMs,
+    lease,
+  }: Cluster): RoutingTable {
     const allocs = this.allocs.filter((alloc) => alloc.state !== 'gone');
     const indexOf = new Map(allocs.map(({ incarnation }, index) => [incarnation, index]));
     // A superseded or gone incarnation has no index. Its sections are not served until its lease has expired.
-    const allocOf = ({ owner }: Section): number | undefined => (owner === undefined ? undefined : indexOf.get(owner.incarnation));
+    const allocOf = ({ owner }: Section): number | undefined =>
+      owner === undefined ? undefined : indexOf.get(owner.incarnation);
     const ranges = this.#collect(
       (one, other) => one.epoch === other.epoch && allocOf(one) === allocOf(other),
       (section, _, sectionCount): SectionRange => ({ sectionCount, alloc: allocOf(section), epoch: section.epoch }),

@@ -9,8 +9,11 @@ import { type Database, type Disk, type Operation, RECORDS_PER_TURN_MAX } from '
 import { CorruptionError } from './errors.js';
 
 /** The glibc and musl messages for EIO, ENOSPC, EDQUOT, EROFS, EACCES, EPERM, EMFILE, ENFILE, ENOMEM and ESTALE. */
-const SYSTEM_ERROR =
-  /: (Input\/output error|I\/O error|No space left on device|(Disk )?[Qq]uota exceeded|Read-only file system|Permission denied|Operation not permitted|Too many open files( in system)?|No file descriptors available|Cannot allocate memory|Out of memory|Stale file handle)$/;
+const SYSTEM_ERROR = new RegExp(
+  String.raw`: (Input\/output error|I\/O error|No space left on device|(Disk )?[Qq]uota exceeded` +
+    '|Read-only file system|Permission denied|Operation not permitted|Too many open files( in system)?' +
+    '|No file descriptors available|Cannot allocate memory|Out of memory|Stale file handle)$',
+);
 
 export const realDisk: Disk = { openDatabase, openFile: open };
 
@@ -29,7 +32,9 @@ export async function openDatabase(dataDir: DataDir): Promise<Database> {
     });
   } catch (error) {
     if (isLocked(error))
-      throw new SeqError('INVALID_ARGUMENT', `data directory ${databasePath} is in use by another seqsvr process`, { cause: error });
+      throw new SeqError('INVALID_ARGUMENT', `data directory ${databasePath} is in use by another seqsvr process`, {
+        cause: error,
+      });
     throw toCorruption(error, `the database ${databasePath} cannot be opened`);
   }
 }
@@ -40,19 +45,26 @@ export async function openDatabase(dataDir: DataDir): Promise<Database> {
  */
 export function toCorruption(error: unknown, what: string): unknown {
   const isOwnError = error instanceof CorruptionError || error instanceof SeqError || error instanceof InvariantError;
-  return isOwnError || isSystemError(error) ? error : new CorruptionError(`${what}: ${innermost(error)}`, { cause: error });
+  return isOwnError || isSystemError(error)
+    ? error
+    : new CorruptionError(`${what}: ${innermost(error)}`, { cause: error });
 }
 
 async function openLevelDb(databasePath: string, createIfMissing: boolean): Promise<Database> {
   // Never create a database implicitly, or one that lost its CURRENT file would open as empty.
   const options = { createIfMissing, compression: false };
-  const database = new ClassicLevel<string, Uint8Array>(databasePath, { keyEncoding: 'utf8', valueEncoding: 'view', ...options });
+  const database = new ClassicLevel<string, Uint8Array>(databasePath, {
+    keyEncoding: 'utf8',
+    valueEncoding: 'view',
+    ...options,
+  });
   await database.open();
   return {
     get: (key) => database.get(key),
     getSync: (key) => database.getSync(key),
     put: (key, value, how) => database.put(key, value, how),
-    batch: (operations, how) => (operations.length > RECORDS_PER_TURN_MAX ? writeInTurns(database, operations) : database.batch(operations, how)),
+    batch: (operations, how) =>
+      operations.length > RECORDS_PER_TURN_MAX ? writeInTurns(database, operations) : database.batch(operations, how),
     pause,
     iterator: (range) => database.iterator(range),
     clear: () => database.clear(),
@@ -61,7 +73,10 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
 }
 
 /** A chained batch is atomic too. Small writes avoid it, because only the garbage collector frees its native memory. */
-async function writeInTurns(database: ClassicLevel<string, Uint8Array>, operations: readonly Operation[]): Promise<void> {
+async function writeInTurns(
+  database: ClassicLevel<string, Uint8Array>,
+  operations: readonly Operation[],
+): Promise<void> {
   const batch = database.batch();
   for (const operation of operations) {
     if (batch.length % RECORDS_PER_TURN_MAX === 0) await pause();

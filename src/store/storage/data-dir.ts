@@ -1,4 +1,15 @@
-import { closeSync, constants, copyFileSync, existsSync, fsyncSync, linkSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  constants,
+  copyFileSync,
+  existsSync,
+  fsyncSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  rmSync,
+  writeSync,
+} from 'node:fs';
 import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hasCode, SeqError } from '../../base/errors.js';
@@ -91,15 +102,22 @@ interface ExpectedIdentity {
  * foreign files or has an unfinished forced recovery. Throws CorruptionError if its identity is unreadable or it is
  * quarantined.
  */
-export async function openDataDir(path: string, expected: ExpectedIdentity & { readonly random: Random }): Promise<DataDir> {
+export async function openDataDir(
+  path: string,
+  expected: ExpectedIdentity & { readonly random: Random },
+): Promise<DataDir> {
   await mkdir(path, { recursive: true });
   const quarantine = await readQuarantine(path);
-  if (quarantine !== undefined) throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
+  if (quarantine !== undefined)
+    throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
   const found = await readIdentityFile(path);
   if (found === undefined) await requireEmpty(path);
   else requireIdentity(path, found, expected);
   if (found?.next !== undefined)
-    throw new SeqError('INVALID_ARGUMENT', `a forced recovery of data directory ${path} was cut short; run it again before a store starts there`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a forced recovery of data directory ${path} was cut short; run it again before a store starts there`,
+    );
 
   // Data that was set aside belonged to a former member, so this node must join under a new id.
   const isRejoining = found === undefined && (await readdir(path)).some(isAside);
@@ -111,7 +129,11 @@ export async function openDataDir(path: string, expected: ExpectedIdentity & { r
 }
 
 /** Builds a DataDir for an identity that was already read from `path`. */
-export function dataDirOf(path: string, { clusterId, nodeId, nodeUuid }: Identity, next: Identity | undefined): DataDir {
+export function dataDirOf(
+  path: string,
+  { clusterId, nodeId, nodeUuid }: Identity,
+  next: Identity | undefined,
+): DataDir {
   const identity: Identity = { clusterId, nodeId, nodeUuid };
   return {
     identity,
@@ -124,15 +146,17 @@ export function dataDirOf(path: string, { clusterId, nodeId, nodeUuid }: Identit
 }
 
 /**
- * Returns a file that the directory of a running store lacks, or `undefined`. A store goes on writing to files that were
- * deleted, and would notice nothing until its next start. Rejects on other I/O errors.
+ * Returns a file that the directory of a running store lacks, or `undefined`. A store goes on writing to files that
+ * were deleted, and would notice nothing until its next start. Rejects on other I/O errors.
  */
 export async function findDeletedFile(path: string): Promise<string | undefined> {
   const namesIn = (folder: string): Promise<string[]> =>
     readdir(folder).catch((error: unknown) => (hasCode(error, 'ENOENT') ? [] : Promise.reject(error as Error)));
   const [top, database] = await Promise.all([namesIn(path), namesIn(join(path, 'db'))]);
   const names = [...top, ...database.map((name) => `db/${name.replace(/^\d+(?=\.log$)|(?<=^MANIFEST-)\d+$/, '*')}`)];
-  const missing = ['identity.json', 'marker', 'db/CURRENT', 'db/MANIFEST-*', 'db/*.log'].find((name) => !names.includes(name));
+  const missing = ['identity.json', 'marker', 'db/CURRENT', 'db/MANIFEST-*', 'db/*.log'].find(
+    (name) => !names.includes(name),
+  );
   return missing && join(path, missing);
 }
 
@@ -149,7 +173,9 @@ export async function findIdentity(path: string): Promise<Identity | undefined> 
 /** Whether a node has ever used this directory, even if its data was quarantined or set aside. */
 export async function wasUsed(path: string): Promise<boolean> {
   try {
-    return (await readdir(path)).some((name) => name === 'identity.json' || name === 'quarantine.json' || isAside(name));
+    return (await readdir(path)).some(
+      (name) => name === 'identity.json' || name === 'quarantine.json' || isAside(name),
+    );
   } catch (error) {
     if (hasCode(error, 'ENOENT', 'ENOTDIR')) return false;
     throw error;
@@ -232,13 +258,24 @@ export function writeQuarantine(path: string, { reason, sinceUnixMs }: Quarantin
  * note moves LAST, so an interrupted call leaves the quarantine in force, and a repeat continues in the same subfolder.
  * No store may have the directory open. Throws INVALID_ARGUMENT if it is not quarantined.
  */
-export async function setAside(path: string, { nowMs, random }: { readonly nowMs: number; readonly random: Random }): Promise<string> {
+export async function setAside(
+  path: string,
+  { nowMs, random }: { readonly nowMs: number; readonly random: Random },
+): Promise<string> {
   const names = await readdir(path);
   if (!names.includes(QUARANTINE_FILE))
-    throw new SeqError('INVALID_ARGUMENT', `data directory ${path} is not quarantined, so there is nothing to set aside`);
-  const aside = join(path, (await unfinishedIn(path, names)) ?? `damaged-${Math.floor(nowMs / 1000)}-${random.id128().slice(0, 8)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `data directory ${path} is not quarantined, so there is nothing to set aside`,
+    );
+  const aside = join(
+    path,
+    (await unfinishedIn(path, names)) ?? `damaged-${Math.floor(nowMs / 1000)}-${random.id128().slice(0, 8)}`,
+  );
   await mkdir(aside, { recursive: true });
-  for (const name of names) if (name !== QUARANTINE_FILE && !isAside(name) && !isVolumeEntry(name)) await rename(join(path, name), join(aside, name));
+  for (const name of names)
+    if (name !== QUARANTINE_FILE && !isAside(name) && !isVolumeEntry(name))
+      await rename(join(path, name), join(aside, name));
   await syncDirectory(aside);
   await syncDirectory(path);
   await rename(join(path, QUARANTINE_FILE), join(aside, QUARANTINE_FILE));
@@ -268,16 +305,22 @@ async function isCreating(path: string, identity: Identity): Promise<boolean> {
     requireIdentity(path, found, identity);
     return found.state === 'creating';
   }
-  throw new SeqError('INVALID_ARGUMENT', `data directory ${path} is of ${found.nodeUuid} now, and was of ${identity.nodeUuid} a moment ago`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `data directory ${path} is of ${found.nodeUuid} now, and was of ${identity.nodeUuid} a moment ago`,
+  );
 }
 
 async function requireEmpty(path: string): Promise<void> {
   // Temporary files, data that was set aside and the volume's own files do not count.
-  const names = (await readdir(path)).filter((name) => !name.startsWith(IDENTITY_TEMP_PREFIX) && !isAside(name) && !isVolumeEntry(name));
+  const names = (await readdir(path)).filter(
+    (name) => !name.startsWith(IDENTITY_TEMP_PREFIX) && !isAside(name) && !isVolumeEntry(name),
+  );
   if (names.length === 0) return;
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `data directory ${path} is not empty and has no identity.json (it holds ${names.slice(0, 3).join(', ')}); choose an empty one`,
+    `data directory ${path} is not empty and has no identity.json (it holds ${names.slice(0, 3).join(', ')}); ` +
+      'choose an empty one',
   );
 }
 
@@ -290,7 +333,10 @@ function requireIdentity(path: string, found: Identity, expected: ExpectedIdenti
   }
   // A node that rejoined keeps its drawn id, even if the config file still has the id of the initial member.
   if (expected.nodeId !== undefined && found.nodeId !== expected.nodeId && !isJoiningMember(found)) {
-    throw new SeqError('INVALID_ARGUMENT', `data directory ${path} belongs to node ${found.nodeId}, this is node ${expected.nodeId}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `data directory ${path} belongs to node ${found.nodeId}, this is node ${expected.nodeId}`,
+    );
   }
 }
 
@@ -298,7 +344,10 @@ function requireIdentity(path: string, found: Identity, expected: ExpectedIdenti
 function rejectNewerFormat(value: unknown, file: string): void {
   const { format } = (typeof value === 'object' && value !== null ? value : {}) as { readonly format?: unknown };
   if (Number.isSafeInteger(format) && Number(format) > FORMAT)
-    throw new SeqError('INVALID_ARGUMENT', `${file} has format ${String(format)}, this program reads ${FORMAT}: start the newer one that wrote it`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${file} has format ${String(format)}, this program reads ${FORMAT}: start the newer one that wrote it`,
+    );
 }
 
 function isIdentityFile(value: unknown): value is IdentityFile {
@@ -320,7 +369,11 @@ function claimIdentityFile(path: string, identity: IdentityFile): Promise<void> 
 }
 
 /** Writes atomically by syncing a temporary file, publishing it and syncing the directory. */
-async function writeIdentity(path: string, identity: IdentityFile, publish: (from: string, to: string) => Promise<void>): Promise<void> {
+async function writeIdentity(
+  path: string,
+  identity: IdentityFile,
+  publish: (from: string, to: string) => Promise<void>,
+): Promise<void> {
   // Each state has its own temporary name. An interrupted `claim` leaves a hard link to identity.json, and reusing that
   // name would overwrite the file in place.
   const tempPath = join(path, `${IDENTITY_TEMP_PREFIX}${identity.nodeUuid}.${identity.state}`);
@@ -365,7 +418,8 @@ function isAside(name: string): boolean {
 }
 
 async function unfinishedIn(path: string, names: readonly string[]): Promise<string | undefined> {
-  for (const name of names.filter(isAside)) if (!(await readdir(join(path, name))).includes(QUARANTINE_FILE)) return name;
+  for (const name of names.filter(isAside))
+    if (!(await readdir(join(path, name))).includes(QUARANTINE_FILE)) return name;
   return undefined;
 }
 

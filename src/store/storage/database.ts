@@ -19,7 +19,9 @@ export interface Disk {
   openFile(path: string, flags: 'w+' | 'r+'): Promise<DiskFile>;
 }
 
-export type Operation = { readonly type: 'put'; readonly key: string; readonly value: Uint8Array } | { readonly type: 'del'; readonly key: string };
+export type Operation =
+  | { readonly type: 'put'; readonly key: string; readonly value: Uint8Array }
+  | { readonly type: 'del'; readonly key: string };
 
 /** An ordered key-value store. A write with `sync` is durable when it resolves. The first error is final. */
 export interface Database {

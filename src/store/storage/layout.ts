@@ -1,7 +1,14 @@
 import { hash as hashOnce } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { requireKnownLevel } from '../../model/cluster-level.js';
-import { type ConfState, EMPTY_CONF_STATE, type HardState, type Index, type NodeId, type Term } from '../../raft/types.js';
+import {
+  type ConfState,
+  EMPTY_CONF_STATE,
+  type HardState,
+  type Index,
+  type NodeId,
+  type Term,
+} from '../../raft/types.js';
 import type { Identity } from './data-dir.js';
 import { CorruptionError } from './errors.js';
 
@@ -71,10 +78,13 @@ export function encodeOwner({ clusterId, nodeId, nodeUuid }: Identity, level: nu
 
 /** Throws CorruptionError, or UnknownLevelError for a newer program's record. `where` names the database in errors. */
 export function decodeOwner(bytes: Uint8Array, where: string): { readonly identity: Identity; readonly level: number } {
-  const [format, clusterId = '', nodeId, nodeUuid = '', level] = verifiedBody(bytes, 'owner of the database').toString().split(' ');
+  const [format, clusterId = '', nodeId, nodeUuid = '', level] = verifiedBody(bytes, 'owner of the database')
+    .toString()
+    .split(' ');
   // The cluster level is the fifth field in all future formats.
   requireKnownLevel(Number(level), where);
-  if (Number(format) !== OWNED_FORMAT) throw new CorruptionError(`the owner of ${where} is written in format ${format}`);
+  if (Number(format) !== OWNED_FORMAT)
+    throw new CorruptionError(`the owner of ${where} is written in format ${format}`);
   return { identity: { clusterId, nodeId: Number(nodeId), nodeUuid }, level: Number(level) };
 }
 
@@ -89,7 +99,11 @@ export function encodeStart({ firstIndex, termBefore, hashBefore }: LogStart): U
 
 export function decodeStart(bytes: Uint8Array | undefined): LogStart {
   const body = verifiedBody(bytes, 'start of the log', 12 + HASH_BYTES);
-  return { firstIndex: body.readUIntBE(0, 6), termBefore: body.readUIntBE(6, 6), hashBefore: Uint8Array.from(body.subarray(12)) };
+  return {
+    firstIndex: body.readUIntBE(0, 6),
+    termBefore: body.readUIntBE(6, 6),
+    hashBefore: Uint8Array.from(body.subarray(12)),
+  };
 }
 
 /** u48 term | u48 votedFor (0 none) | u48 commitIndex */
@@ -104,7 +118,11 @@ export function encodeHardState({ term, votedFor, commitIndex }: HardState): Uin
 export function decodeHardState(bytes: Uint8Array | undefined): HardState {
   const body = verifiedBody(bytes, 'hard state', 18);
   const votedFor = body.readUIntBE(6, 6);
-  return { term: body.readUIntBE(0, 6), votedFor: votedFor === 0 ? undefined : votedFor, commitIndex: body.readUIntBE(12, 6) };
+  return {
+    term: body.readUIntBE(0, 6),
+    votedFor: votedFor === 0 ? undefined : votedFor,
+    commitIndex: body.readUIntBE(12, 6),
+  };
 }
 
 /** u48 index | 16 B digest of the state | u8 autoLeave | 4 x (u16 count | count x u48 id) */
@@ -124,7 +142,8 @@ export function encodeApplied({ index, digest, confState }: AppliedRecord): Uint
 export function decodeApplied(bytes: Uint8Array | undefined): AppliedRecord {
   const body = verifiedBody(bytes, 'applied index');
   const confState = confStateIn(body.subarray(6 + HASH_BYTES));
-  if (confState === undefined) throw new CorruptionError('the applied index is not as it was written: its member lists are malformed');
+  if (confState === undefined)
+    throw new CorruptionError('the applied index is not as it was written: its member lists are malformed');
   return { index: body.readUIntBE(0, 6), digest: Uint8Array.from(body.subarray(6, 6 + HASH_BYTES)), confState };
 }
 
@@ -185,7 +204,9 @@ function confStateIn(body: Buffer): ConfState | undefined {
   }
   const [voters = [], votersOutgoing = [], learners = [], learnersNext = []] = lists;
   const autoLeave = body.readUInt8(0);
-  return at === body.length && autoLeave <= 1 ? { voters, votersOutgoing, learners, learnersNext, autoLeave: autoLeave === 1 } : undefined;
+  return at === body.length && autoLeave <= 1
+    ? { voters, votersOutgoing, learners, learnersNext, autoLeave: autoLeave === 1 }
+    : undefined;
 }
 
 function withChecksum(body: Buffer): Uint8Array {
@@ -201,9 +222,11 @@ function verifiedBody(bytes: Uint8Array | undefined, what: string, sizeBytes?: n
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const bodyBytes = buffer.length - 4;
   const isSizeRight = sizeBytes === undefined ? bodyBytes > 6 + HASH_BYTES : bodyBytes === sizeBytes;
-  if (!isSizeRight) throw new CorruptionError(`the ${what} is not as it was written: it is ${buffer.length} bytes long`);
+  if (!isSizeRight)
+    throw new CorruptionError(`the ${what} is not as it was written: it is ${buffer.length} bytes long`);
   const body = buffer.subarray(0, bodyBytes);
   const [crc, wantedCrc] = [crc32(body), buffer.readUInt32BE(bodyBytes)];
-  if (crc !== wantedCrc) throw new CorruptionError(`the ${what} is not as it was written: its crc is ${crc}, should be ${wantedCrc}`);
+  if (crc !== wantedCrc)
+    throw new CorruptionError(`the ${what} is not as it was written: its crc is ${crc}, should be ${wantedCrc}`);
   return body;
 }

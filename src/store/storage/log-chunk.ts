@@ -32,7 +32,10 @@ export interface LogChunk {
 }
 
 /** `entries` must be contiguous and not empty. */
-export function encodeChunk(entries: readonly Entry[], previousHash: Uint8Array): { readonly bytes: Uint8Array; readonly hash: Uint8Array } {
+export function encodeChunk(
+  entries: readonly Entry[],
+  previousHash: Uint8Array,
+): { readonly bytes: Uint8Array; readonly hash: Uint8Array } {
   const first = entries[0];
   assert(first !== undefined, 'a chunk has entries');
   const dataBytes = entries.reduce((sum, entry) => sum + ENTRY_HEADER_BYTES + entry.data.length, 0);

@@ -94,8 +94,10 @@ export class ChunkedLog {
 
   /** Adds the next chunk read from disk. Throws CorruptionError for a gap, a broken chain or a bad checksum. */
   load(firstIndex: Index, bytes: Uint8Array): void {
-    if (firstIndex < this.firstIndex) throw new CorruptionError(`the log begins at ${this.firstIndex}, but there is a chunk ${firstIndex}`);
-    if (firstIndex !== this.lastIndex + 1) throw new CorruptionError(`the log has a hole: entry ${this.lastIndex} is followed by ${firstIndex}`);
+    if (firstIndex < this.firstIndex)
+      throw new CorruptionError(`the log begins at ${this.firstIndex}, but there is a chunk ${firstIndex}`);
+    if (firstIndex !== this.lastIndex + 1)
+      throw new CorruptionError(`the log has a hole: entry ${this.lastIndex} is followed by ${firstIndex}`);
     const chunk = decodeChunk(bytes, firstIndex);
     if (!Buffer.from(chunk.previousHash).equals(this.lastHash))
       throw new CorruptionError(`log chunk ${firstIndex} does not follow the one before it`);
@@ -105,7 +107,10 @@ export class ChunkedLog {
   /** Prepares an append that replaces the log from the first entry's index on. */
   prepare(entries: readonly Entry[]): LogChange {
     const first = entries[0];
-    assert(first !== undefined && first.index >= this.firstIndex && first.index <= this.lastIndex + 1, 'appends are contiguous');
+    assert(
+      first !== undefined && first.index >= this.firstIndex && first.index <= this.lastIndex + 1,
+      'appends are contiguous',
+    );
     // Search from the end, because most appends replace nothing.
     let keptCount = this.#chunks.length;
     while (keptCount > this.#head && (this.#chunks[keptCount - 1]?.lastIndex ?? 0) >= first.index) keptCount -= 1;
@@ -117,7 +122,13 @@ export class ChunkedLog {
     const before = keptCount > this.#head ? this.#chunks[keptCount - 1]?.hash : undefined;
     const { bytes, hash } = encodeChunk(all, before ?? this.#start.hashBefore);
     const firstIndex = first.index - kept.length;
-    return { bytes, added: { firstIndex, lastIndex: firstIndex + all.length - 1, hash }, removed, entries: all, keptTo: first.index - 1 };
+    return {
+      bytes,
+      added: { firstIndex, lastIndex: firstIndex + all.length - 1, hash },
+      removed,
+      entries: all,
+      keptTo: first.index - 1,
+    };
   }
 
   /** Applies a prepared append once it is on disk. */
@@ -135,7 +146,10 @@ export class ChunkedLog {
     if (last === undefined) return undefined;
     const termBefore = this.termAt(last.lastIndex);
     assert(termBefore !== undefined, 'the last entry of a chunk has a term');
-    return { removed: this.#chunks.slice(this.#head, end), start: { firstIndex: last.lastIndex + 1, termBefore, hashBefore: last.hash } };
+    return {
+      removed: this.#chunks.slice(this.#head, end),
+      start: { firstIndex: last.lastIndex + 1, termBefore, hashBefore: last.hash },
+    };
   }
 
   /** Applies a prepared compaction once it is on disk. */
@@ -182,7 +196,8 @@ export class ChunkedLog {
     const bytes = this.#readChunk(chunk.firstIndex);
     if (bytes === undefined) throw new CorruptionError(`log chunk ${chunk.firstIndex} is gone`);
     const { entries, hash } = decodeChunk(bytes, chunk.firstIndex);
-    if (!Buffer.from(hash).equals(chunk.hash)) throw new CorruptionError(`log chunk ${chunk.firstIndex} is not the one that was written`);
+    if (!Buffer.from(hash).equals(chunk.hash))
+      throw new CorruptionError(`log chunk ${chunk.firstIndex} is not the one that was written`);
     this.#lastRead = { chunk, entries };
     return entries;
   }

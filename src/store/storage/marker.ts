@@ -68,7 +68,9 @@ export class Marker {
       await file.close();
       throw error;
     });
-    const slots = [0, 1].map((slot) => decode(buffer.subarray(slot * SLOT_BYTES, Math.min((slot + 1) * SLOT_BYTES, bytesRead))));
+    const slots = [0, 1].map((slot) =>
+      decode(buffer.subarray(slot * SLOT_BYTES, Math.min((slot + 1) * SLOT_BYTES, bytesRead))),
+    );
     const newest = slots.filter((slot) => slot !== undefined).sort((one, other) => other.sequence - one.sequence)[0];
     if (newest === undefined) {
       await file.close();
@@ -80,9 +82,15 @@ export class Marker {
   /** Resolves when the mark is on disk. Calls must not overlap or follow a failed call. */
   async write(mark: Mark): Promise<void> {
     this.#sequence += 1;
-    const { bytesWritten } = await this.#file.write(encode(this.#sequence, mark), 0, SLOT_BYTES, (this.#sequence % 2) * SLOT_BYTES);
+    const { bytesWritten } = await this.#file.write(
+      encode(this.#sequence, mark),
+      0,
+      SLOT_BYTES,
+      (this.#sequence % 2) * SLOT_BYTES,
+    );
     // A nearly full disk can report a partial write as a success.
-    if (bytesWritten !== SLOT_BYTES) throw new Error(`the marker must be written whole, the disk took ${bytesWritten} of ${SLOT_BYTES} bytes`);
+    if (bytesWritten !== SLOT_BYTES)
+      throw new Error(`the marker must be written whole, the disk took ${bytesWritten} of ${SLOT_BYTES} bytes`);
     await this.#file.datasync();
     this.mark = mark;
   }

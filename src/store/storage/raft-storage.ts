@@ -116,7 +116,12 @@ export class DiskStorage implements RaftStorage {
    * is missing or corrupt, and INVALID_ARGUMENT if the directory is in use or has an unsupported format. System errors
    * pass through. `onFatal` receives failures of background writes, after which the process must exit.
    */
-  static async open(dataDir: DataDir, mode: InitMode, onFatal: (error: unknown) => void, disk: Disk = realDisk): Promise<OpenedStorage> {
+  static async open(
+    dataDir: DataDir,
+    mode: InitMode,
+    onFatal: (error: unknown) => void,
+    disk: Disk = realDisk,
+  ): Promise<OpenedStorage> {
     const parts = await openParts(dataDir, mode, disk);
     const { hardState, appliedIndex, confState, state } = parts;
     return { storage: new DiskStorage(parts, onFatal), hardState, appliedIndex, confState, state };
@@ -186,20 +191,29 @@ export class DiskStorage implements RaftStorage {
   }
 
   async #write({ entries, hardState, applied, compactTo }: StorageBatch): Promise<void> {
-    assert(compactTo === undefined || compactTo <= this.#appliedIndex, 'only what is applied on disk is compacted away');
+    assert(
+      compactTo === undefined || compactTo <= this.#appliedIndex,
+      'only what is applied on disk is compacted away',
+    );
     const change = entries.length === 0 ? undefined : this.#log.prepare(entries);
     assert(change === undefined || change.keptTo >= this.#appliedIndex, 'what is applied on disk is never replaced');
     // The commit index on disk may lag behind the applied index, and compaction must not pass it.
     const { commitIndex } = hardState ?? this.#hardState;
-    const compaction = compactTo === undefined ? undefined : this.#log.prepareCompaction(Math.min(compactTo, commitIndex));
+    const compaction =
+      compactTo === undefined ? undefined : this.#log.prepareCompaction(Math.min(compactTo, commitIndex));
     const operations: Operation[] = [];
-    if (compaction !== undefined) operations.push(...compaction.removed.map(toDeletion), put('start', encodeStart(compaction.start)));
-    if (change !== undefined) operations.push(...change.removed.map(toDeletion), put(logKey(change.added.firstIndex), change.bytes));
+    if (compaction !== undefined)
+      operations.push(...compaction.removed.map(toDeletion), put('start', encodeStart(compaction.start)));
+    if (change !== undefined)
+      operations.push(...change.removed.map(toDeletion), put(logKey(change.added.firstIndex), change.bytes));
     if (hardState !== undefined) operations.push(put('hard', encodeHardState(hardState)));
     if (applied !== undefined) {
       if (applied.writes.length > RECORDS_PER_TURN_MAX) await this.#digestInTurns(applied.writes);
       else for (const { key, value } of applied.writes) this.#digest.set(key, value);
-      operations.push(...applied.writes.map(toOperation), put('applied', encodeApplied({ ...applied, digest: this.#digest.value })));
+      operations.push(
+        ...applied.writes.map(toOperation),
+        put('applied', encodeApplied({ ...applied, digest: this.#digest.value })),
+      );
       operations.push(...this.#setClusterLevel(applied.writes.find(({ key }) => key === LEVEL_KEY)?.value));
     }
     if (operations.length === 0) return this.#markerWrite;
@@ -207,10 +221,13 @@ export class DiskStorage implements RaftStorage {
     // The previous mark must be on disk before this write is acknowledged, so that the marker lags by at most one
     // write. Both are written in parallel unless entries are removed. The marker must never be ahead of the log, so it
     // steps back BEFORE a truncation.
-    if (compaction !== undefined || (change !== undefined && change.keptTo < this.#log.lastIndex)) await this.#markerWrite;
+    if (compaction !== undefined || (change !== undefined && change.keptTo < this.#log.lastIndex))
+      await this.#markerWrite;
     if (change !== undefined && change.keptTo < this.#marker.mark.lastIndex) await this.#stepBackTo(change.keptTo);
     await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);
-    const isVote = hardState !== undefined && (hardState.term !== this.#hardState.term || hardState.votedFor !== this.#hardState.votedFor);
+    const isVote =
+      hardState !== undefined &&
+      (hardState.term !== this.#hardState.term || hardState.votedFor !== this.#hardState.votedFor);
     if (hardState !== undefined) this.#hardState = hardState;
     if (applied !== undefined) this.#appliedIndex = applied.index;
     if (compaction !== undefined) this.#log.commitCompaction(compaction);
@@ -238,7 +255,9 @@ export class DiskStorage implements RaftStorage {
     const digest = new StateDigest();
     for (const [key, value] of state) digest.set(key, value);
     const start = startAfter({ index, term }, digest.value);
-    const gone = [...this.#digest.keys()].filter((key) => !state.has(key)).map((key) => toOperation({ key, value: undefined }));
+    const gone = [...this.#digest.keys()]
+      .filter((key) => !state.has(key))
+      .map((key) => toOperation({ key, value: undefined }));
     const operations: Operation[] = [
       ...this.#log.chunks.map(toDeletion),
       put('start', encodeStart(start)),
@@ -313,7 +332,12 @@ async function initialize(
     ],
     { sync: true },
   );
-  const mark = { term: hardState.term, votedFor: undefined, lastIndex: start.firstIndex - 1, lastHash: start.hashBefore };
+  const mark = {
+    term: hardState.term,
+    votedFor: undefined,
+    lastIndex: start.firstIndex - 1,
+    lastHash: start.hashBefore,
+  };
   const marker = await Marker.create(dataDir.markerPath, mark, disk);
   try {
     await dataDir.ready();
@@ -324,8 +348,13 @@ async function initialize(
   }
 }
 
-function initialState(mode: InitMode): { readonly start: LogStart; readonly hardState: HardState; readonly confState: ConfState } {
-  if (mode.type === 'joining') return { start: EMPTY_LOG_START, hardState: INITIAL_HARD_STATE, confState: EMPTY_CONF_STATE };
+function initialState(mode: InitMode): {
+  readonly start: LogStart;
+  readonly hardState: HardState;
+  readonly confState: ConfState;
+} {
+  if (mode.type === 'joining')
+    return { start: EMPTY_LOG_START, hardState: INITIAL_HARD_STATE, confState: EMPTY_CONF_STATE };
   assert(mode.voters.length > 0, 'a cluster is bootstrapped with at least one voter');
   const voters = [...mode.voters].sort((one, other) => one - other);
   return {
@@ -339,7 +368,10 @@ function initialState(mode: InitMode): { readonly start: LogStart; readonly hard
 async function checkIdentity(database: Database, { identity, next, databasePath }: DataDir): Promise<number> {
   const [found, owner] = [await database.get('identity'), await database.get('owner')];
   if (found !== undefined && owner === undefined && isGuard(found, identity))
-    throw new SeqError('INVALID_ARGUMENT', `the database ${databasePath} has format 1, this program reads 2 and 3: use the version that wrote it`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the database ${databasePath} has format 1, this program reads 2 and 3: use the version that wrote it`,
+    );
   const owned = owner && decodeOwner(owner, `the database ${databasePath}`);
   const belongsTo = (one: Identity): boolean => {
     if (found === undefined) return false;
@@ -354,7 +386,8 @@ async function checkIdentity(database: Database, { identity, next, databasePath 
 async function load(database: Database, marker: Marker): Promise<Omit<LoadedParts, 'identity' | 'level'>> {
   const start = decodeStart(await database.get('start'));
   const log = new ChunkedLog((firstIndex) => readChunk(database, firstIndex), start);
-  for await (const [key, value] of database.iterator({ gte: LOG, lt: `${LOG}~` })) log.load(Number(key.slice(LOG.length)), value);
+  for await (const [key, value] of database.iterator({ gte: LOG, lt: `${LOG}~` }))
+    log.load(Number(key.slice(LOG.length)), value);
   const hardState = decodeHardState(await database.get('hard'));
   const applied = decodeApplied(await database.get('applied'));
   checkAgainstMarker(log, hardState, marker);
@@ -367,7 +400,8 @@ async function load(database: Database, marker: Marker): Promise<Omit<LoadedPart
     state.set(key.slice(STATE.length), value);
     digest.set(key.slice(STATE.length), value);
   }
-  if (!Buffer.from(applied.digest).equals(digest.value)) throw new CorruptionError(`the state is not as it was written at entry ${applied.index}`);
+  if (!Buffer.from(applied.digest).equals(digest.value))
+    throw new CorruptionError(`the state is not as it was written at entry ${applied.index}`);
   return { database, marker, log, digest, hardState, appliedIndex: applied.index, confState: applied.confState, state };
 }
 
@@ -382,14 +416,16 @@ function readChunk(database: Database, firstIndex: Index): Uint8Array | undefine
 /** The commit and applied indexes must lie within the log, because only applied entries are compacted. */
 function checkWithin(log: ChunkedLog, index: Index, what: string): void {
   if (index > log.lastIndex) throw new CorruptionError(`the log ends at ${log.lastIndex} but ${index} ${what}`);
-  if (index < log.firstIndex - 1) throw new CorruptionError(`the log begins at ${log.firstIndex} but only ${index} ${what}`);
+  if (index < log.firstIndex - 1)
+    throw new CorruptionError(`the log begins at ${log.firstIndex} but only ${index} ${what}`);
 }
 
 /** Detects a lost log tail or a lost vote. The database must contain at least what the marker records. */
 function checkAgainstMarker(log: ChunkedLog, { term, votedFor }: HardState, { mark }: Marker): void {
   if (mark.term > term || (mark.term === term && mark.votedFor !== undefined && mark.votedFor !== votedFor)) {
     throw new CorruptionError(
-      `a vote was lost: the database says term ${term}, vote ${votedFor ?? 'none'}; the marker term ${mark.term}, vote ${mark.votedFor ?? 'none'}`,
+      `a vote was lost: the database says term ${term}, vote ${votedFor ?? 'none'}; ` +
+        `the marker term ${mark.term}, vote ${mark.votedFor ?? 'none'}`,
     );
   }
   if (mark.lastIndex > log.lastIndex)
@@ -403,7 +439,11 @@ function checkAgainstMarker(log: ChunkedLog, { term, votedFor }: HardState, { ma
 
 /** Starts the hash chain after a snapshot with a hash that is unique to the snapshot's position and state. */
 function startAfter({ index, term }: EntryId, digest: Uint8Array): LogStart {
-  const hashBefore = createHash('sha256').update(`snapshot ${index} ${term} `).update(digest).digest().subarray(0, EMPTY_DIGEST.length);
+  const hashBefore = createHash('sha256')
+    .update(`snapshot ${index} ${term} `)
+    .update(digest)
+    .digest()
+    .subarray(0, EMPTY_DIGEST.length);
   return { firstIndex: index + 1, termBefore: term, hashBefore };
 }
 

@@ -10,7 +10,10 @@ export interface ClosedLoad {
 }
 
 /** Each caller asks again when it has its number. Returns the number of calls, or rejects with the first failure. */
-export async function closedLoop(connections: readonly Connection[], { callers, counterCount, end }: ClosedLoad): Promise<number> {
+export async function closedLoop(
+  connections: readonly Connection[],
+  { callers, counterCount, end }: ClosedLoad,
+): Promise<number> {
   const state = { callCount: 0, isOver: false };
   void end.then(() => {
     state.isOver = true;

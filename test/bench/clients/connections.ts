@@ -56,7 +56,10 @@ export async function connect(options: ClientOptions): Promise<Connection> {
 
 /** The key and its counter are built for every call, as a request handler does. */
 async function connectSeqsvr({ target: { addresses, tls }, method }: ClientOptions): Promise<Connection> {
-  const client = await SeqClient.connect({ endpoints: addresses, ...(tls && { tls: { ca: readFileSync(tls.caFile, 'utf8') }, token: tls.token }) });
+  const client = await SeqClient.connect({
+    endpoints: addresses,
+    ...(tls && { tls: { ca: readFileSync(tls.caFile, 'utf8') }, token: tls.token }),
+  });
   const store = (): void => undefined;
   const calls = {
     next: (index: number) => client.key(`user/${index}`).next(),
@@ -69,7 +72,10 @@ async function connectSeqsvr({ target: { addresses, tls }, method }: ClientOptio
 /** ioredis as it is fastest: auto-pipelining helps concurrent callers and delays a lone one. */
 async function connectRedis({ target: { protocol, addresses, tls }, callers }: ClientOptions): Promise<Connection> {
   const nodes = addresses.map((address) => ({ host: '127.0.0.1', port: portOf(address) }));
-  const options = { enableAutoPipelining: callers > 1, ...(tls && { tls: { ca: readFileSync(tls.caFile) }, password: tls.token }) };
+  const options = {
+    enableAutoPipelining: callers > 1,
+    ...(tls && { tls: { ca: readFileSync(tls.caFile) }, password: tls.token }),
+  };
   const redis = protocol === 'redis' ? new Redis({ ...nodes[0], ...options }) : new Cluster(nodes, options);
   await once(redis, 'ready');
   return { call: (index) => redis.incr(`user/${index}`), close: () => redis.disconnect() };

@@ -33,7 +33,9 @@ answerParent(async (order: ClosedOrder | OpenOrder) => {
 
 async function connectionsOf({ target, callers, method, clientCount }: Clients): Promise<Connection[]> {
   const key = JSON.stringify([target, callers, method, clientCount]);
-  const connections = opened.get(key) ?? (await Promise.all(Array.from({ length: clientCount }, () => connect({ target, callers, method }))));
+  const connections =
+    opened.get(key) ??
+    (await Promise.all(Array.from({ length: clientCount }, () => connect({ target, callers, method }))));
   opened.set(key, connections);
   return connections;
 }

@@ -26,7 +26,9 @@ function createEcho({ protocol, tls }: EchoOptions): net.Server {
       stream.respond({ ':status': 200 });
       echo(stream);
     });
-  return tls === undefined ? http.createServer(echoJson) : https.createServer({ cert: readFileSync(tls.cert), key: readFileSync(tls.key) }, echoJson);
+  return tls === undefined
+    ? http.createServer(echoJson)
+    : https.createServer({ cert: readFileSync(tls.cert), key: readFileSync(tls.key) }, echoJson);
 }
 
 /** A client that is killed resets its connections. */
@@ -42,6 +44,8 @@ function echoJson(request: http.IncomingMessage, response: http.ServerResponse):
   request.on('end', () => {
     const { key } = JSON.parse(Buffer.concat(chunks).toString()) as { key: string };
     const body = JSON.stringify({ key, seq: '1', first: '1', last: '1' });
-    response.writeHead(200, { 'content-type': 'application/json', 'content-length': Buffer.byteLength(body) }).end(body);
+    response
+      .writeHead(200, { 'content-type': 'application/json', 'content-length': Buffer.byteLength(body) })
+      .end(body);
   });
 }

@@ -27,7 +27,12 @@ export async function startCluster(
 ): Promise<TestCluster> {
   // The arbiter waits for all AllocSvrs, so that its first assignment is even.
   const storeConfig = { awaitAllocs: options.allocs, ...options.storeConfig };
-  const cluster = await prepare({ parentFolder: stage.folder, extraPorts: ['adminListen', 'redisListen', 'httpListen'], ...options, storeConfig });
+  const cluster = await prepare({
+    parentFolder: stage.folder,
+    extraPorts: ['adminListen', 'redisListen', 'httpListen'],
+    ...options,
+    storeConfig,
+  });
   await stage.keep({ stop: () => cluster.dispose() });
   await cluster.startAll();
   return cluster;
@@ -67,17 +72,23 @@ export function untilKeysSpread(cluster: TestCluster): Promise<void> {
   return untilSpread(cluster, (section) => section >= FIRST_KEY_SECTION);
 }
 
-/** Waits until the AllocSvrs own about equal shares of the first sections, then keeps the balancer from moving those. */
+/**
+ * Waits until the AllocSvrs own about equal shares of the first sections, then keeps the balancer from moving those.
+ */
 export async function pinSections(cluster: TestCluster, sectionCount: number): Promise<void> {
   await untilSpread(cluster, (section) => section < sectionCount);
   const request = { firstSection: 0, sectionCount, isOver: false, reason: 'benchmark' };
-  await withLeader(cluster, (leader) => leader.call(PlacementServiceService.pinSections, request, { timeoutMs: ADMIN_LIMIT_MS }));
+  await withLeader(cluster, (leader) =>
+    leader.call(PlacementServiceService.pinSections, request, { timeoutMs: ADMIN_LIMIT_MS }),
+  );
 }
 
 /** Plans a move and waits until the successor owns the section. */
 export async function moveSection(cluster: TestCluster, section: number, toAllocId: string): Promise<void> {
   const request = { firstSection: section, sectionCount: 1, toAllocId, isDryRun: false, reason: 'benchmark' };
-  await withLeader(cluster, (leader) => leader.call(PlacementServiceService.moveSections, request, { timeoutMs: ADMIN_LIMIT_MS }));
+  await withLeader(cluster, (leader) =>
+    leader.call(PlacementServiceService.moveSections, request, { timeoutMs: ADMIN_LIMIT_MS }),
+  );
   await pause(MOVE_MS);
   await until(
     `section ${section} moves to ${toAllocId}`,
@@ -92,12 +103,17 @@ export function sectionsOf(cluster: TestCluster, alloc: string): Promise<number[
 
 async function untilSpread(cluster: TestCluster, isCounted: (section: number) => boolean): Promise<void> {
   await until('the sections are spread evenly', SPREAD_LIMIT_MS, async () => {
-    const shares = await Promise.all(cluster.allocNames.map(async (alloc) => (await sectionsOf(cluster, alloc)).filter(isCounted).length));
+    const shares = await Promise.all(
+      cluster.allocNames.map(async (alloc) => (await sectionsOf(cluster, alloc)).filter(isCounted).length),
+    );
     return Math.min(...shares) >= EVEN_SHARE * Math.max(...shares, 1) || undefined;
   });
 }
 
-async function withLeader(cluster: TestCluster, call: (leader: ReturnType<ChannelPool['to']>) => Promise<unknown>): Promise<void> {
+async function withLeader(
+  cluster: TestCluster,
+  call: (leader: ReturnType<ChannelPool['to']>) => Promise<unknown>,
+): Promise<void> {
   const pool = new ChannelPool({ clock: systemClock });
   try {
     await call(pool.to(cluster.addressOf(await cluster.leader())));

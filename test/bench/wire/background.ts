@@ -33,9 +33,11 @@ export class Background {
     this.#client = client;
     this.#unusedSections = unused;
     this.#cancel = every(systemClock, RANGE_EVERY_MS, () => {
-      Promise.all(LOADED_SECTIONS.map((section) => client.nextRange(section * UIDS_PER_SECTION, RANGE))).catch((error: unknown) => {
-        this.#failure ??= error;
-      });
+      Promise.all(LOADED_SECTIONS.map((section) => client.nextRange(section * UIDS_PER_SECTION, RANGE))).catch(
+        (error: unknown) => {
+          this.#failure ??= error;
+        },
+      );
     });
   }
 
@@ -48,8 +50,13 @@ export class Background {
     return new Background(cluster, { client: await SeqClient.connect({ endpoints: cluster.endpoints }), home, unused });
   }
 
-  /** Causes a raise and a scrape, and perhaps a move, within the next `seconds`. Throws unless the servers counted them. */
-  async disturb({ seconds, hasMove }: { readonly seconds: number; readonly hasMove: boolean }, load: () => Promise<void>): Promise<void> {
+  /**
+   * Causes a raise and a scrape, and perhaps a move, within the next `seconds`. Throws unless the servers counted them.
+   */
+  async disturb(
+    { seconds, hasMove }: { readonly seconds: number; readonly hasMove: boolean },
+    load: () => Promise<void>,
+  ): Promise<void> {
     const at = (share: number, act: () => Promise<unknown>) => pause(seconds * share * 1_000).then(act);
     const names = ['seqsvr_alloc_raises_total', ...(hasMove ? ['seqsvr_alloc_handoffs_total'] : [])];
     const count = () => Promise.all(names.map((name) => metricOf(this.#cluster, name)));

@@ -15,11 +15,29 @@ export class Capture {
   readonly #file: string;
 
   constructor(folder: string, ports: readonly number[]) {
-    const filter = ports.flatMap((port) => ['src', 'dst'].map((end) => `(${end} host 127.0.0.1 and tcp ${end} port ${port})`)).join(' or ');
+    const filter = ports
+      .flatMap((port) => ['src', 'dst'].map((end) => `(${end} host 127.0.0.1 and tcp ${end} port ${port})`))
+      .join(' or ');
     if (filter === '') throw new Error('a capture needs at least one port');
     this.#file = join(folder, 'wire.pcap');
-    const args = ['-i', 'lo', '-p', '-n', '-B', String(BUFFER_KIB), '--time-stamp-precision=nano', '-w', this.#file, filter];
-    this.#process = new GuardedProcess({ program: 'tcpdump', args, logFile: join(folder, 'tcpdump.log'), signal: 'TERM' });
+    const args = [
+      '-i',
+      'lo',
+      '-p',
+      '-n',
+      '-B',
+      String(BUFFER_KIB),
+      '--time-stamp-precision=nano',
+      '-w',
+      this.#file,
+      filter,
+    ];
+    this.#process = new GuardedProcess({
+      program: 'tcpdump',
+      args,
+      logFile: join(folder, 'tcpdump.log'),
+      signal: 'TERM',
+    });
   }
 
   /** Resolves with true once packets are recorded, or with false if this user may not capture. */

@@ -53,20 +53,29 @@ async function openStream(address: string): Promise<{ ask(uid: number): Promise<
     waiting.delete(reply.id);
   };
   const session = connect(`http://${address}`).on('error', fail);
-  const stream = session.request({ ':method': 'POST', ':path': SeqServiceService.exchange.path, 'content-type': 'application/grpc', te: 'trailers' });
+  const stream = session.request({
+    ':method': 'POST',
+    ':path': SeqServiceService.exchange.path,
+    'content-type': 'application/grpc',
+    te: 'trailers',
+  });
   stream.on('data', grpcParser(onReply)).on('error', fail);
-  stream.on('trailers', (trailers) => stream.destroy(new Error(`${address} ended the stream: ${String(trailers['grpc-message'])}`)));
+  stream.on('trailers', (trailers) =>
+    stream.destroy(new Error(`${address} ended the stream: ${String(trailers['grpc-message'])}`)),
+  );
   stream.on('end', () => stream.destroy(new Error(`${address} ended the stream`)));
   const ask = (uid: number): Promise<OpsReply> => {
     if (stream.destroyed) return Promise.reject(stream.errored ?? new Error(`the stream to ${address} is closed`));
     const id = nextId++;
     const frame = Buffer.from(template);
-    for (let at = 0; at < ID_BYTES; at += 1) frame[ID_OFFSET + at] = ((id >> (7 * at)) & 127) | (at < ID_BYTES - 1 ? 128 : 0);
+    for (let at = 0; at < ID_BYTES; at += 1)
+      frame[ID_OFFSET + at] = ((id >> (7 * at)) & 127) | (at < ID_BYTES - 1 ? 128 : 0);
     frame.writeUInt32LE(uid, frame.length - UID_BYTES);
     stream.write(frame);
     return new Promise((resolve, reject) => void waiting.set(id, { resolve, reject }));
   };
-  // A server ends a stream whose first message does not arrive soon. The reply, even a refusal, brings the routing table.
+  // A server ends a stream whose first message does not arrive soon. The reply, even a refusal, brings the routing
+  // table.
   await ask(0);
   return { ask, close: () => session.destroy() };
 }

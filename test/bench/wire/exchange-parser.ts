@@ -12,8 +12,8 @@ const FIELDS = { id: 1, request: 6, answer: 5 };
 export type Parser = (bytes: Buffer) => void;
 
 /**
- * Returns a parser that finds the OpsFrames or OpsReplies in one direction of an HTTP/2 connection. A reply has its frame's key.
- * Control frames, headers and other methods' messages have no operations.
+ * Returns a parser that finds the OpsFrames or OpsReplies in one direction of an HTTP/2 connection. A reply has its
+ * frame's key. Control frames, headers and other methods' messages have no operations.
  */
 export function exchangeParser(side: 'request' | 'answer', onMessage: (key: string, opCount: number) => void): Parser {
   const streams = new Map<number, Parser>();
@@ -24,7 +24,8 @@ export function exchangeParser(side: 'request' | 'answer', onMessage: (key: stri
       while (reader.pos < reader.len) {
         const [field, type] = reader.tag();
         if (field === FIELDS.id && type === WireType.Varint) id = reader.uint32();
-        else if (field === FIELDS[side] && type === WireType.LengthDelimited) opCount += reader.bytes().length / OP_BYTES;
+        else if (field === FIELDS[side] && type === WireType.LengthDelimited)
+          opCount += reader.bytes().length / OP_BYTES;
         else reader.skip(type);
       }
       if (opCount > 0) onMessage(`${stream}/${id}`, opCount);

@@ -47,12 +47,19 @@ export async function measureWire(stage: Stage): Promise<void> {
 
   const { rounds } = stage.options;
   const seconds = stage.options.seconds * LENGTH_FACTOR;
-  const recordings = WIRE_RATES.map((ratePerSecond) => ({ ratePerSecond, windows: [] as OpenFigures[], lateMs: [] as number[] }));
+  const recordings = WIRE_RATES.map((ratePerSecond) => ({
+    ratePerSecond,
+    windows: [] as OpenFigures[],
+    lateMs: [] as number[],
+  }));
   for (const { ratePerSecond, windows, lateMs } of recordings) {
     await background.moveTo(background.home);
     for (let round = 0; round < rounds; round += 1) {
       const load = { ratePerSecond, seconds, warmUpSeconds: LEAD_IN_SECONDS };
-      await background.disturb({ seconds, hasMove: round === rounds - 1 }, async () => void windows.push(await client.ask({ ...order, load })));
+      await background.disturb(
+        { seconds, hasMove: round === rounds - 1 },
+        async () => void windows.push(await client.ask({ ...order, load })),
+      );
       const { stdout } = await run(timer, [String(Math.ceil((seconds * 1_000) / 2))]);
       lateMs.push(...stdout.trim().split('\n').map(Number));
     }
@@ -74,8 +81,11 @@ export async function measureWire(stage: Stage): Promise<void> {
 
 /** Throws if a request has no answer. */
 function latenciesIn(windows: readonly OpenFigures[], pairs: readonly Pair[]): number[] {
-  const asked = pairs.filter(({ askedAtMs }) => windows.some(({ fromUnixMs, toUnixMs }) => askedAtMs >= fromUnixMs && askedAtMs < toUnixMs));
-  if (asked.some(({ latencyMs }) => !Number.isFinite(latencyMs))) throw new Error('the capture has a request without an answer');
+  const asked = pairs.filter(({ askedAtMs }) =>
+    windows.some(({ fromUnixMs, toUnixMs }) => askedAtMs >= fromUnixMs && askedAtMs < toUnixMs),
+  );
+  if (asked.some(({ latencyMs }) => !Number.isFinite(latencyMs)))
+    throw new Error('the capture has a request without an answer');
   return asked.map(({ latencyMs }) => latencyMs);
 }
 

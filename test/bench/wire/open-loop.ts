@@ -24,10 +24,17 @@ const UNDER_WAY_MAX = 4_096;
 const SLEEP_MAX_MS = 0.5;
 const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));
 /** Blocks the thread. A timer is too coarse, and spinning would take a processor from the server. */
-const SYSTEM_PACER: Pacer = { nowMs: () => performance.now(), sleep: (ms) => void Atomics.wait(NEVER_NOTIFIED, 0, 0, ms) };
+const SYSTEM_PACER: Pacer = {
+  nowMs: () => performance.now(),
+  sleep: (ms) => void Atomics.wait(NEVER_NOTIFIED, 0, 0, ms),
+};
 
 /** Makes calls at a fixed rate, whether or not earlier ones are answered. Rejects with the first failure. */
-export async function openLoop(call: () => Promise<unknown>, load: OpenLoad, pacer = SYSTEM_PACER): Promise<OpenFigures> {
+export async function openLoop(
+  call: () => Promise<unknown>,
+  load: OpenLoad,
+  pacer = SYSTEM_PACER,
+): Promise<OpenFigures> {
   const { ratePerSecond, seconds, warmUpSeconds } = load;
   const count = Math.round(ratePerSecond * (warmUpSeconds + seconds));
   const [startMs, warmUpMs] = [pacer.nowMs(), warmUpSeconds * 1_000];
@@ -36,7 +43,9 @@ export async function openLoop(call: () => Promise<unknown>, load: OpenLoad, pac
   const failures: Error[] = [];
   const onFailure = (error: Error): void => void failures.push(error);
   const nextDueMs = (): number =>
-    sent < count && sent - settled < UNDER_WAY_MAX ? startMs + (sent * 1_000) / ratePerSecond : Number.POSITIVE_INFINITY;
+    sent < count && sent - settled < UNDER_WAY_MAX
+      ? startMs + (sent * 1_000) / ratePerSecond
+      : Number.POSITIVE_INFINITY;
   const onAnswer = (): void => {
     settled += 1;
   };

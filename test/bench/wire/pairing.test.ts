@@ -14,35 +14,44 @@ describe('pairing on the wire', () => {
 
   it('does not take headers or control frames for answers, whatever they hold', () => {
     const others = [1, 4, 6, 8].map((type) => http2(reply(1), { type }));
-    expect(exchanged([1, CLIENT, http2(ask(1))], [2, SERVER, ...others], [5, SERVER, http2(reply(1))])).to.equal('1 in 4');
+    expect(exchanged([1, CLIENT, http2(ask(1))], [2, SERVER, ...others], [5, SERVER, http2(reply(1))])).to.equal(
+      '1 in 4',
+    );
   });
 
   it('pairs messages that share a segment or a DATA frame by their ids', () => {
     const both = http2(Buffer.concat([ask(1, 2), ask(2, 3)]));
     expect(
-      exchanged([1, CLIENT, both], [2, CLIENT, http2(ask(3))], [4, SERVER, http2(reply(3)), http2(reply(2, 3))], [9, SERVER, http2(reply(1, 2))]),
+      exchanged(
+        [1, CLIENT, both],
+        [2, CLIENT, http2(ask(3))],
+        [4, SERVER, http2(reply(3)), http2(reply(2, 3))],
+        [9, SERVER, http2(reply(1, 2))],
+      ),
     ).to.equal('1 in 2, 3 in 3, 2 in 8');
   });
 
   it('counts to the last byte of an answer, wherever segments and DATA frames cut it', () => {
     const bytes = Buffer.concat([http2(reply(1).subarray(0, 3)), http2(reply(1).subarray(3))]);
     for (let cut = 1; cut < bytes.length; cut += 1) {
-      expect(exchanged([1, CLIENT, http2(ask(1))], [2, SERVER, bytes.subarray(0, cut)], [7, SERVER, bytes.subarray(cut)])).to.equal('1 in 6');
+      expect(
+        exchanged([1, CLIENT, http2(ask(1))], [2, SERVER, bytes.subarray(0, cut)], [7, SERVER, bytes.subarray(cut)]),
+      ).to.equal('1 in 6');
     }
   });
 
   it('times each part of a frame that is answered in parts, and reports the part without an answer', () => {
-    expect(exchanged([1, CLIENT, http2(ask(1, 6))], [2, SERVER, http2(reply(1, 3))], [9, SERVER, http2(reply(1, 2))])).to.equal(
-      '3 in 1, 2 in 8, 1 in Infinity',
-    );
+    expect(
+      exchanged([1, CLIENT, http2(ask(1, 6))], [2, SERVER, http2(reply(1, 3))], [9, SERVER, http2(reply(1, 2))]),
+    ).to.equal('3 in 1, 2 in 8, 1 in Infinity');
   });
 
   it('keeps streams apart, skips padding and ignores other methods', () => {
     const route = http2(grpcMessage(GetRouteRequest.encode({ setsVersion: 1n }).finish()), { stream: 5 });
     const padded = http2(Buffer.concat([Buffer.of(2), reply(1), Buffer.alloc(2)]), { flags: 8 });
-    expect(exchanged([1, CLIENT, route, http2(ask(1))], [2, CLIENT, http2(ask(1, 2), { stream: 3 })], [5, SERVER, padded])).to.equal(
-      '1 in 4, 2 in Infinity',
-    );
+    expect(
+      exchanged([1, CLIENT, route, http2(ask(1))], [2, CLIENT, http2(ask(1, 2), { stream: 3 })], [5, SERVER, padded]),
+    ).to.equal('1 in 4, 2 in Infinity');
   });
 
   for (const [name, order, expected] of [
@@ -66,9 +75,17 @@ describe('pairing on the wire', () => {
   it('reads time, ports and payload from a pcap file, and refuses another format', () => {
     const file = '4d3cb2a1 02000400 00000000 00000000 00000400 01000000';
     const record = '02000000 20a10700 3c000000 3c000000 000000000000 000000000000 0800';
-    const packet = '4500002e 00004000 40060000 7f000001 7f000001 9c404e20 00000007 00000001 60180200 00000000 01010101 6869';
+    const packet =
+      '4500002e 00004000 40060000 7f000001 7f000001 9c404e20 00000007 00000001 60180200 00000000 01010101 6869';
     const pcap = Buffer.from((file + record + packet + record + packet).replaceAll(' ', ''), 'hex');
-    const segment = { atMs: 2_000.5, fromPort: CLIENT, toPort: SERVER, sequence: 7, isSyn: false, payload: Buffer.from('hi') };
+    const segment = {
+      atMs: 2_000.5,
+      fromPort: CLIENT,
+      toPort: SERVER,
+      sequence: 7,
+      isSyn: false,
+      payload: Buffer.from('hi'),
+    };
     expect([...segmentsOf(pcap)]).to.deep.equal([segment, segment]);
     expect(() => [...segmentsOf(pcap.subarray(1))]).to.throw('not a little-endian Ethernet pcap');
   });
@@ -88,7 +105,11 @@ function connection(...steps: Step[]): Segment[] {
     [0, SERVER],
   ];
   return [...handshake, ...steps].map(([atMs, fromPort, ...parts]) => {
-    const [payload, isSyn, sequence] = [Buffer.concat(parts), parts.length === 0, sequences.get(fromPort) ?? 2 ** 32 - 10];
+    const [payload, isSyn, sequence] = [
+      Buffer.concat(parts),
+      parts.length === 0,
+      sequences.get(fromPort) ?? 2 ** 32 - 10,
+    ];
     sequences.set(fromPort, (sequence + payload.length + Number(isSyn)) >>> 0);
     return { atMs, fromPort, toPort: SERVER + CLIENT - fromPort, sequence, isSyn, payload };
   });
@@ -99,9 +120,13 @@ function http2(payload: Buffer, { type = 0, flags = 0, stream = 1 } = {}): Buffe
 }
 
 function ask(id: number, length = 1): Buffer {
-  return grpcMessage(OpsFrame.encode({ ...OpsFrame.decode(NOTHING), id, uids: Array.from({ length }, () => 7n) }).finish());
+  return grpcMessage(
+    OpsFrame.encode({ ...OpsFrame.decode(NOTHING), id, uids: Array.from({ length }, () => 7n) }).finish(),
+  );
 }
 
 function reply(id: number, length = 1): Buffer {
-  return grpcMessage(OpsReply.encode({ ...OpsReply.decode(NOTHING), id, epoch: 2n, seqs: Array.from({ length }, () => 7n) }).finish());
+  return grpcMessage(
+    OpsReply.encode({ ...OpsReply.decode(NOTHING), id, epoch: 2n, seqs: Array.from({ length }, () => 7n) }).finish(),
+  );
 }

@@ -48,7 +48,12 @@ class Connection {
   constructor(port: number, pairs: Pair[]) {
     this.#port = port;
     this.#pairs = pairs;
-    this.#requests = { parse: exchangeParser('request', (key, opCount) => void this.#unanswered.set(key, { askedAtMs: this.#nowMs, opCount })) };
+    this.#requests = {
+      parse: exchangeParser(
+        'request',
+        (key, opCount) => void this.#unanswered.set(key, { askedAtMs: this.#nowMs, opCount }),
+      ),
+    };
     this.#answers = { parse: exchangeParser('answer', (key, opCount) => this.#onAnswer(key, opCount)) };
   }
 
@@ -60,7 +65,8 @@ class Connection {
   }
 
   end(): void {
-    for (const request of this.#unanswered.values()) this.#pairs.push({ ...request, latencyMs: Number.POSITIVE_INFINITY });
+    for (const request of this.#unanswered.values())
+      this.#pairs.push({ ...request, latencyMs: Number.POSITIVE_INFINITY });
   }
 
   /** A frame gets several answers if some of its operations wait for a raise or a handoff. */

@@ -54,7 +54,11 @@ export class Reassembler {
       return [];
     }
     const readable: Buffer[] = [];
-    for (let bytes: Buffer | undefined = payload.subarray(seenBytes); bytes !== undefined; bytes = this.#early.get(this.#next)) {
+    for (
+      let bytes: Buffer | undefined = payload.subarray(seenBytes);
+      bytes !== undefined;
+      bytes = this.#early.get(this.#next)
+    ) {
       readable.push(bytes);
       this.#early.delete(this.#next);
       this.#next = (this.#next + bytes.length) >>> 0;

@@ -5,7 +5,9 @@ import { createInterface } from 'node:readline';
 import { Redis } from 'ioredis';
 import { messageOf } from '../../../src/base/errors.js';
 
-/** Runs the requests of ../driver.ts. The arguments are the library, and the folder in which node-redis is installed. */
+/**
+ * Runs the requests of ../driver.ts. The arguments are the library, and the folder in which node-redis is installed.
+ */
 const [libraryName, folder = ''] = process.argv.slice(2);
 
 interface Library {
@@ -78,7 +80,9 @@ function openIoredis(url: string, isResp2: boolean, onError: (error: unknown) =>
 }
 
 function openNodeRedis(url: string, isResp2: boolean, onError: (error: unknown) => void): Library {
-  const { createClient } = createRequire(join(folder, 'package.json'))('redis') as { createClient: (options: object) => NodeRedis };
+  const { createClient } = createRequire(join(folder, 'package.json'))('redis') as {
+    createClient: (options: object) => NodeRedis;
+  };
   const client = createClient({ url, ...(isResp2 && { RESP: 2 }) });
   client.on('error', onError);
   return {

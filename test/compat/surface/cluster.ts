@@ -43,19 +43,45 @@ export interface Cluster {
 }
 
 /** Starts the main file `program` with what `init` of the main file `writer` writes into `folder`, which is empty. */
-export async function startCluster(folder: string, { writer, program }: { readonly writer: string; readonly program: string }): Promise<Cluster> {
+export async function startCluster(
+  folder: string,
+  { writer, program }: { readonly writer: string; readonly program: string },
+): Promise<Cluster> {
   const names = [...STORES, ALLOC];
-  const [listen, peers, admin, [http = '']] = [await addresses(4), await addresses(3), await addresses(4), await addresses(1)];
+  const [listen, peers, admin, [http = '']] = [
+    await addresses(4),
+    await addresses(3),
+    await addresses(4),
+    await addresses(1),
+  ];
   const named = names.map((name, at) => `${name}=${listen[at]}`);
   const out = join(folder, 'config');
-  const places = ['--peers', named.slice(0, -1).join(), '--allocs', named.slice(-1).join(), '--out', out, '--data', join(folder, 'data')];
+  const places = [
+    '--peers',
+    named.slice(0, -1).join(),
+    '--allocs',
+    named.slice(-1).join(),
+    '--out',
+    out,
+    '--data',
+    join(folder, 'data'),
+  ];
   await run(process.execPath, [writer, 'init', '--tls', ...places]);
   for (const [at, name] of names.entries()) {
     const file = join(out, `${name}.yaml`);
-    const text = peers.reduce((rest, address, store) => rest.replaceAll(peerAddressOf(listen[store] ?? ''), address), readFileSync(file, 'utf8'));
-    writeFileSync(file, `${text.replace(/^adminListen:.*$/m, '')}\nadminListen: ${admin[at]}\n${name === ALLOC ? `httpListen: ${http}\n` : ''}`);
+    const text = peers.reduce(
+      (rest, address, store) => rest.replaceAll(peerAddressOf(listen[store] ?? ''), address),
+      readFileSync(file, 'utf8'),
+    );
+    writeFileSync(
+      file,
+      `${text.replace(/^adminListen:.*$/m, '')}\nadminListen: ${admin[at]}\n` +
+        (name === ALLOC ? `httpListen: ${http}\n` : ''),
+    );
   }
-  const [ca = '', cert = '', key = ''] = ['ca.crt', 'admin.crt', 'admin.key'].map((file) => readFileSync(join(out, 'tls', 'admin', file), 'utf8'));
+  const [ca = '', cert = '', key = ''] = ['ca.crt', 'admin.crt', 'admin.key'].map((file) =>
+    readFileSync(join(out, 'tls', 'admin', file), 'utf8'),
+  );
   const tls = { ca, cert, key };
   const stop = await start(names, folder, program);
   return {
@@ -82,7 +108,9 @@ function peerAddressOf(address: string): string {
 async function start(names: readonly string[], folder: string, program: string): Promise<() => Promise<void>> {
   const logFolder = join(folder, 'logs');
   mkdirSync(logFolder);
-  const nodes = names.map((name) => new NodeProcess({ name, configFile: join(folder, 'config', `${name}.yaml`), logFolder, program }));
+  const nodes = names.map(
+    (name) => new NodeProcess({ name, configFile: join(folder, 'config', `${name}.yaml`), logFolder, program }),
+  );
   const stop = async (): Promise<void> => {
     await Promise.all(nodes.filter(({ isRunning }) => isRunning).map((node) => node.stop('SIGKILL')));
   };

@@ -56,7 +56,11 @@ const ALLOC = {
 /** Files with every key that the release knows, each with a value that is not its default where it can have one. */
 export function fullConfigsOf(release: Release): readonly object[] {
   const store = hasKeys(release) ? { ...STORE, keySlots: 1_024, writeTimeout: '20s' } : STORE;
-  return [{ ...store, nodeId: 1 }, { ...store, join: true }, hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC];
+  return [
+    { ...store, nodeId: 1 },
+    { ...store, join: true },
+    hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC,
+  ];
 }
 
 /** Values as YAML text, by key type, that are probably mistakes. A release may have accepted them all the same. */
@@ -69,9 +73,15 @@ const DOUBTFUL: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** The text of the config once for each top-level key and each doubtful value of its type. */
-export function withDoubtfulValues(config: object, keys: readonly ConfigKey[]): { readonly what: string; readonly text: string }[] {
+export function withDoubtfulValues(
+  config: object,
+  keys: readonly ConfigKey[],
+): { readonly what: string; readonly text: string }[] {
   return keys.flatMap(({ name, type }) =>
-    (DOUBTFUL[type] ?? []).map((value) => ({ what: `${name}: ${value}`, text: `${stringify({ ...config, [name]: undefined })}${name}: ${value}\n` })),
+    (DOUBTFUL[type] ?? []).map((value) => ({
+      what: `${name}: ${value}`,
+      text: `${stringify({ ...config, [name]: undefined })}${name}: ${value}\n`,
+    })),
   );
 }
 
@@ -80,8 +90,14 @@ export function pathsOf(keys: readonly ConfigKey[], above = ''): string[] {
   return keys.flatMap(({ name, below }) => [`${above}${name}`, ...pathsOf(below, `${above}${name}.`)]);
 }
 
-/** The same config once for each value at the edge of what a key takes, as the schema says it, with that value in its place. */
-export function atTheEdges(config: object, keys: readonly ConfigKey[]): { readonly what: string; readonly config: object }[] {
+/**
+ * The same config once for each value at the edge of what a key takes, as the schema says it, with that value in its
+ * place.
+ */
+export function atTheEdges(
+  config: object,
+  keys: readonly ConfigKey[],
+): { readonly what: string; readonly config: object }[] {
   const given: Readonly<Record<string, unknown>> = { ...config };
   return keys.flatMap((key) => {
     const inside = given[key.name];
@@ -91,7 +107,10 @@ export function atTheEdges(config: object, keys: readonly ConfigKey[]): { readon
         what: `${key.name}.${what}`,
         config: { ...given, [key.name]: part },
       }));
-    return edgesOf(key).map((value) => ({ what: `${key.name}: ${String(value)}`, config: { ...given, [key.name]: value } }));
+    return edgesOf(key).map((value) => ({
+      what: `${key.name}: ${String(value)}`,
+      config: { ...given, [key.name]: value },
+    }));
   });
 }
 
@@ -100,14 +119,25 @@ const KINDS = ['nodeId', 'join', 'advertise', 'peerAdvertise'];
 /** The longest that went with what the released program takes for granted where a file says nothing. */
 const LONGEST_WITH_DEFAULTS = { election: '749ms', heartbeat: '166ms' };
 
-/** A config with what it must have, and again with each of its other keys alone: rules that tie keys together then meet the defaults. */
-export function oneByOne(config: object, keys: readonly ConfigKey[]): { readonly what: string; readonly config: object }[] {
+/**
+ * A config with what it must have, and again with each of its other keys alone: rules that tie keys together then meet
+ * the defaults.
+ */
+export function oneByOne(
+  config: object,
+  keys: readonly ConfigKey[],
+): { readonly what: string; readonly config: object }[] {
   const needed = keys.filter(({ name, isRequired }) => isRequired || KINDS.includes(name)).map(({ name }) => name);
   const bare = Object.fromEntries(Object.entries(config).filter(([name]) => needed.includes(name)));
-  const others = Object.entries({ ...config, ...(keys.some(({ name }) => name === 'election') ? LONGEST_WITH_DEFAULTS : {}) });
+  const others = Object.entries({
+    ...config,
+    ...(keys.some(({ name }) => name === 'election') ? LONGEST_WITH_DEFAULTS : {}),
+  });
   return [
     { what: 'no more than it must have', config: bare },
-    ...others.filter(([name]) => !needed.includes(name)).map(([name, value]) => ({ what: `${name} alone`, config: { ...bare, [name]: value } })),
+    ...others
+      .filter(([name]) => !needed.includes(name))
+      .map(([name, value]) => ({ what: `${name} alone`, config: { ...bare, [name]: value } })),
   ];
 }
 

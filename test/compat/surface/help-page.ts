@@ -43,14 +43,18 @@ export function lostSince(before: HelpPage, now: HelpPage): string[] {
     return word === earlier || word.startsWith('[') ? [] : [`${word} must be given, and was ${earlier ?? 'not there'}`];
   });
   const gone = before.words.slice(now.words.length).map((word) => `${word} is gone`);
-  const flags = [...before.flags].flatMap(([name, flag]) => lostOf(flag, now.flags.get(name)).map((what) => `--${name} ${what}`));
+  const flags = [...before.flags].flatMap(([name, flag]) =>
+    lostOf(flag, now.flags.get(name)).map((what) => `--${name} ${what}`),
+  );
   const demanded = [...now.flags].filter(([name, { marks }]) => marks.has('required') && !before.flags.has(name));
   return [...words, ...gone, ...flags, ...demanded.map(([name]) => `--${name} must be given, and was not there`)];
 }
 
 function lostOf(before: Flag, now: Flag | undefined): string[] {
   if (now === undefined) return ['is gone'];
-  const marks = [...before.marks].filter((mark) => mark !== 'required' && !now.marks.has(mark)).map((mark) => `is no longer '${mark}'`);
+  const marks = [...before.marks]
+    .filter((mark) => mark !== 'required' && !now.marks.has(mark))
+    .map((mark) => `is no longer '${mark}'`);
   const choices = before.choices
     .filter((choice) => now.choices.length > 0 && !now.choices.includes(choice))
     .map((choice) => `no longer takes ${choice}`);
@@ -58,7 +62,9 @@ function lostOf(before: Flag, now: Flag | undefined): string[] {
     ...marks,
     ...choices,
     ...(before.letter === undefined || before.letter === now.letter ? [] : [`is no longer -${before.letter}`]),
-    ...(before.variable === undefined || before.variable === now.variable ? [] : [`is no longer set by ${before.variable}`]),
+    ...(before.variable === undefined || before.variable === now.variable
+      ? []
+      : [`is no longer set by ${before.variable}`]),
     ...(now.marks.has('required') && !before.marks.has('required') ? ['must be given now'] : []),
     ...(now.choices.length > 0 && before.choices.length === 0 ? ['takes only some values now'] : []),
   ];

@@ -10,7 +10,9 @@ interface Parameter {
 interface Operation {
   readonly parameters?: readonly Parameter[];
   readonly requestBody?: { readonly content: { readonly 'application/json': { readonly schema: JsonSchema } } };
-  readonly responses: { readonly 200: { readonly content: { readonly 'application/json': { readonly schema: JsonSchema } } } };
+  readonly responses: {
+    readonly 200: { readonly content: { readonly 'application/json': { readonly schema: JsonSchema } } };
+  };
 }
 
 /** As much of docs/openapi.json as it takes to ask everything that it describes. */
@@ -46,28 +48,47 @@ const VALUES: Readonly<Record<string, unknown>> = {
   limit: 2,
 };
 
-/** Each operation with what it must have, and again with each thing that it may have. Pure; throws for one that VALUES does not know. */
+/**
+ * Each operation with what it must have, and again with each thing that it may have. Pure; throws for one that VALUES
+ * does not know.
+ */
 export function requestsOf({ paths }: Description): Asked[] {
   return Object.entries(paths).flatMap(([path, operations]) =>
     Object.entries(operations).flatMap(([method, operation]) => {
       const { parameters = [], requestBody, responses } = operation;
       const body = requestBody?.content['application/json'].schema;
-      const { properties = {}, required = [] } = (body ?? {}) as { readonly properties?: object; readonly required?: readonly string[] };
-      const inBody = Object.keys(properties).map((name) => ({ name, in: 'body' as const, required: required.includes(name) }));
+      const { properties = {}, required = [] } = (body ?? {}) as {
+        readonly properties?: object;
+        readonly required?: readonly string[];
+      };
+      const inBody = Object.keys(properties).map((name) => ({
+        name,
+        in: 'body' as const,
+        required: required.includes(name),
+      }));
       const all = [...parameters, ...inBody];
       const needed = all.filter((one) => one.required);
       const { schema } = responses[200].content['application/json'];
       return [undefined, ...all.filter((one) => !one.required)].map((extra) => {
         const parts = extra === undefined ? needed : [...needed, extra];
-        const of = (place: string): [string, unknown][] => parts.filter((one) => one.in === place).map(({ name }) => [name, valueOf(name)]);
-        const query = new URLSearchParams(of('query').map(([name, value]): [string, string] => [name, String(value)])).toString();
+        const of = (place: string): [string, unknown][] =>
+          parts.filter((one) => one.in === place).map(({ name }) => [name, valueOf(name)]);
+        const query = new URLSearchParams(
+          of('query').map(([name, value]): [string, string] => [name, String(value)]),
+        ).toString();
         const question = {
           method: method.toUpperCase(),
-          path: of('path').reduce((asked, [name, value]) => asked.replace(`{${name}}`, String(value)), path) + (query === '' ? '' : `?${query}`),
+          path:
+            of('path').reduce((asked, [name, value]) => asked.replace(`{${name}}`, String(value)), path) +
+            (query === '' ? '' : `?${query}`),
           headers: Object.fromEntries(of('header').map(([name, value]): [string, string] => [name, String(value)])),
           ...(body === undefined ? {} : { body: Object.fromEntries(of('body')) }),
         };
-        return { what: `${question.method} ${path}${extra === undefined ? '' : ` with ${extra.name}`}`, question, schema };
+        return {
+          what: `${question.method} ${path}${extra === undefined ? '' : ` with ${extra.name}`}`,
+          question,
+          schema,
+        };
       });
     }),
   );

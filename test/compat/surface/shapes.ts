@@ -10,7 +10,9 @@ export function lostFields(before: Shape, now: Shape | undefined, place: string)
   return Object.entries(before).flatMap(([key, shape]) => {
     const name = key.replace(/\?$/, '');
     const isLess = key === name && now[name] === undefined && now[`${name}?`] !== undefined;
-    return isLess ? [`${place}.${name} may be absent now`] : lostFields(shape, now[name] ?? now[`${name}?`], `${place}.${name}`);
+    return isLess
+      ? [`${place}.${name} may be absent now`]
+      : lostFields(shape, now[name] ?? now[`${name}?`], `${place}.${name}`);
   });
 }
 

@@ -4,7 +4,10 @@ import { dirname, join } from 'node:path';
 import { projectRoot } from '../../project-root.js';
 import type { Release } from '../released.js';
 
-/** Tests of the released transcript that hold what is promised: each command line with its exit code and its JSON. What people read may change. */
+/**
+ * Tests of the released transcript that hold what is promised: each command line with its exit code and its JSON. What
+ * people read may change.
+ */
 const PROMISED = 'seqctl |ends with 130|has exit code 3|is healthy|is degraded';
 /** The check of the words on stderr, as the released transcript has it. */
 const TALK_CHECK = /^ +if \(says !== undefined\) .*\n/m;
@@ -18,13 +21,17 @@ export interface TranscriptRun {
   readonly failures: readonly string[];
 }
 
-/** Runs the transcript of the release in `root`, as it was written, with the program of this build. `folder` is empty. */
+/**
+ * Runs the transcript of the release in `root`, as it was written, with the program of this build. `folder` is empty.
+ */
 export function runTranscript(root: string, release: Release, folder: string): TranscriptRun {
   const tests = join(folder, 'dist', 'test');
   cpSync(join(root, 'test'), tests, { recursive: true });
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
   // The transcript takes its expectations and helpers from the released build.
-  for (const name of readdirSync(join(root, 'dist', 'src'), { recursive: true, encoding: 'utf8' }).filter((each) => each.endsWith('.js'))) {
+  for (const name of readdirSync(join(root, 'dist', 'src'), { recursive: true, encoding: 'utf8' }).filter((each) =>
+    each.endsWith('.js'),
+  )) {
     const path = join('dist', 'src', name);
     mkdirSync(dirname(join(folder, path)), { recursive: true });
     symlinkSync(join(UNDER_TEST.includes(name) ? projectRoot : root, path), join(folder, path));

@@ -1,7 +1,10 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-/** The declarations behind `seqsvr/client` and `seqsvr/testing` in the package at `root`, below `dist` and without their ending. */
+/**
+ * The declarations behind `seqsvr/client` and `seqsvr/testing` in the package at `root`, below `dist` and without their
+ * ending.
+ */
 export function entriesOf(root: string): readonly string[] {
   const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     readonly exports: Readonly<Record<string, { readonly types: string }>>;
@@ -24,8 +27,9 @@ export interface Edit {
 }
 
 /**
- * Writes the declarations that the entries lead to below `into`, in a form that the compiler compares to the end: with their private parts no two
- * classes are alike, and parameters of methods may be narrower than promised. Throws when the text to be edited is not there.
+ * Writes the declarations that the entries lead to below `into`, in a form that the compiler compares to the end: with
+ * their private parts no two classes are alike, and parameters of methods may be narrower than promised. Throws when
+ * the text to be edited is not there.
  */
 export function writeTypings(dist: string, into: string, edit?: Edit): void {
   const found = new Set<string>(entriesOf(dirname(dist)));
@@ -33,7 +37,8 @@ export function writeTypings(dist: string, into: string, edit?: Edit): void {
   for (const file of found) {
     const whole = OWN[file] ?? readFileSync(join(dist, `${file}.d.ts`), 'utf8');
     const text = comparable(edit?.file === file ? edited(whole, edit) : whole);
-    for (const [, path = ''] of text.matchAll(/(?:\bfrom |\bimport\()['"](\..+?)\.js['"]/g)) found.add(join(dirname(file), path));
+    for (const [, path = ''] of text.matchAll(/(?:\bfrom |\bimport\()['"](\..+?)\.js['"]/g))
+      found.add(join(dirname(file), path));
     const target = join(into, `${file}.d.ts`);
     mkdirSync(dirname(target), { recursive: true });
     writeFileSync(target, text);
@@ -44,7 +49,9 @@ export function writeTypings(dist: string, into: string, edit?: Edit): void {
 export function exportedTypes(dist: string, entry: string): string[] {
   const text = withoutComments(readFileSync(join(dist, `${entry}.d.ts`), 'utf8'));
   const listed = [...text.matchAll(/^export (?:type )?\{(.*?)\}/gms)].flatMap(([, names = '']) => names.split(','));
-  const declared = [...text.matchAll(/^export (?:declare )?(?:type|interface|class) (\w+)/gm)].map(([, name = '']) => name);
+  const declared = [...text.matchAll(/^export (?:declare )?(?:type|interface|class) (\w+)/gm)].map(
+    ([, name = '']) => name,
+  );
   return [...listed.map((name) => name.trim().replace(/^type /, '')), ...declared].filter((name) => name !== '');
 }
 
@@ -67,8 +74,9 @@ function withoutComments(text: string): string {
 const METHOD = /^( +(?:static )?(?!constructor\b)(?:\w+\??|\[Symbol\.\w+\]))((?:<.*?>)?\()/gm;
 
 /**
- * `next(uid: Uid): Seq` becomes `next: (uid: Uid) => Seq`: only of functions in properties the compiler compares the parameters strictly.
- * A property has no overloads, so all but the last, most general signature of a method become optional properties.
+ * `next(uid: Uid): Seq` becomes `next: (uid: Uid) => Seq`: only of functions in properties the compiler compares the
+ * parameters strictly. A property has no overloads, so all but the last, most general signature of a method become
+ * optional properties.
  */
 function withoutMethods(text: string): string {
   const pieces: string[] = [];
@@ -80,7 +88,14 @@ function withoutMethods(text: string): string {
     const parameters = index + head.length;
     const end = endOfParameters(text, parameters);
     if (index < done || !text.startsWith('): ', end)) continue;
-    pieces.push(text.slice(done, index), isOverload ? `${name}Overload${at}?` : name, ': ', bracket, text.slice(parameters, end), ') => ');
+    pieces.push(
+      text.slice(done, index),
+      isOverload ? `${name}Overload${at}?` : name,
+      ': ',
+      bracket,
+      text.slice(parameters, end),
+      ') => ',
+    );
     done = end + '): '.length;
   }
   return [...pieces, text.slice(done)].join('');

@@ -1,5 +1,6 @@
-// A program written for release 0.2.0, which uses what that release added: keys, writers and readers. It is never changed to suit a later
-// release. If it does not compile or prints something else, that release breaks its users' programs.
+// A program written for release 0.2.0, which uses what that release added: keys, writers and readers. It is never
+// changed to suit a later release. If it does not compile or prints something else, that release breaks its users'
+// programs.
 import { SeqClient as SameClient } from 'seqsvr';
 import {
   type Counter,
@@ -21,7 +22,9 @@ import {
 import { MemorySeqServer } from 'seqsvr/testing';
 
 function say(what: string, value: unknown): void {
-  console.log(`${what}: ${JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? `${part}n` : part))}`);
+  console.log(
+    `${what}: ${JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? `${part}n` : part))}`,
+  );
 }
 
 function outcomeOf(call: () => Promise<unknown>): Promise<unknown> {
@@ -35,7 +38,16 @@ async function count(counter: Counter): Promise<void> {
   const range = await counter.nextRange(5, { floor: first, timeoutMs: 4_000 });
   const advanced: bigint = await counter.advance(100n);
   const { seq, exact } = await counter.current();
-  say('counter', { uid: counter.uid, key: counter.key, first, from: range.first, to: range.last, advanced, seq, exact });
+  say('counter', {
+    uid: counter.uid,
+    key: counter.key,
+    first,
+    from: range.first,
+    to: range.last,
+    advanced,
+    seq,
+    exact,
+  });
 }
 
 async function writeAndFollow(counter: Counter): Promise<void> {
@@ -57,7 +69,14 @@ async function reserveAndSettle(counter: Counter, server: MemorySeqServer): Prom
   const after: SeqLike = 0;
   const query: StableOptions = { after, waitMs: 0 };
   const { stable, latest }: Stability = await counter.stability(query);
-  say('open', { seq: open.seq, id: open.id, lasts: open.lastsMs > 0, repeated: (await counter.reserve(reserving)).seq, stable, latest });
+  say('open', {
+    seq: open.seq,
+    id: open.id,
+    lasts: open.lastsMs > 0,
+    repeated: (await counter.reserve(reserving)).seq,
+    stable,
+    latest,
+  });
   const settling: SettleOptions = { seq: open.seq };
   const outcome: SettleOutcome = await counter.settle(open.id, settling);
   say('settled', [outcome, await counter.stable(query)]);
@@ -83,7 +102,10 @@ async function watchOne(client: SeqClient): Promise<void> {
 
 async function main(): Promise<void> {
   await using server = await MemorySeqServer.start({ hasKeys: true, writeTimeoutMs: 20_000 });
-  await using client = await SeqClient.connect({ endpoints: [server.address], onWarning: (message: string) => say('warning', message) });
+  await using client = await SeqClient.connect({
+    endpoints: [server.address],
+    onWarning: (message: string) => say('warning', message),
+  });
   for (const counter of [client.uid('42'), client.key('42')]) await count(counter);
   say('many', [await client.nextManyKeys(['a', 'b', 'a']), server.lastSeqOfKey('a')]);
   for (const key of ['', '\ud800', 'k'.repeat(513)]) say('bad key', await outcomeOf(() => client.key(key).next()));

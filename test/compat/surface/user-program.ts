@@ -1,5 +1,5 @@
-// A program as somebody wrote it for release 0.1.0: it uses the whole interface of the package. It is never changed to suit a later release;
-// where it does not compile or prints something else, that release breaks the programs of others.
+// A program as somebody wrote it for release 0.1.0: it uses the whole interface of the package. It is never changed to
+// suit a later release; where it does not compile or prints something else, that release breaks the programs of others.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { SeqClient as SameClient } from 'seqsvr';
@@ -68,7 +68,9 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
 };
 
 function say(what: string, value: unknown): void {
-  console.log(`${what}: ${JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? `${part}n` : part))}`);
+  console.log(
+    `${what}: ${JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? `${part}n` : part))}`,
+  );
 }
 
 async function failureOf(call: Promise<unknown>): Promise<SeqError> {
@@ -86,14 +88,30 @@ function sayError(what: string, error: SeqError): void {
   const { name, code, definite, retryAfterMs, redirect, attempts, retryable, maybeAllocated } = error;
   const generation: number | undefined = error.seenVersion?.generation;
   const endpoint: string | undefined = error.endpoint;
-  say(what, { name, code, advice: ADVICE[code], definite, retryAfterMs, redirect, attempts, retryable, maybeAllocated, generation });
+  say(what, {
+    name,
+    code,
+    advice: ADVICE[code],
+    definite,
+    retryAfterMs,
+    redirect,
+    attempts,
+    retryable,
+    maybeAllocated,
+    generation,
+  });
   say(`${what}, asked somebody`, endpoint !== undefined);
 }
 
 async function takeNumbers(client: SeqClient): Promise<void> {
   const one: UidLike = 42n;
   const first: bigint = await client.next(one);
-  const options: UidCallOptions = { floor: first, timeoutMs: 4_000, strict: false, signal: new AbortController().signal };
+  const options: UidCallOptions = {
+    floor: first,
+    timeoutMs: 4_000,
+    strict: false,
+    signal: new AbortController().signal,
+  };
   const second: bigint = await client.next('42', options);
   const range: SeqRange = await client.nextRange(42, 10, options);
   const others: CallOptions = { timeoutMs: 4_000, strict: false, signal: new AbortController().signal };
@@ -119,7 +137,11 @@ async function meetFaults(client: SeqClient, server: MemorySeqServer): Promise<v
     server.inject(injection);
     say(`after ${fault.type}`, await client.next(50n));
   }
-  server.inject({ method: 'next', fault: { type: 'error', code: 'PERMISSION_DENIED' }, times: Number.POSITIVE_INFINITY });
+  server.inject({
+    method: 'next',
+    fault: { type: 'error', code: 'PERMISSION_DENIED' },
+    times: Number.POSITIVE_INFINITY,
+  });
   sayError('denied', await failureOf(client.next(50n)));
   server.heal();
   server.setLastSeq(51n, 2n ** 63n - 1n);
@@ -138,18 +160,40 @@ function lookAtErrors(): void {
     endpoint: '127.0.0.1:2',
     attempts: 2,
   };
-  const error = new SeqError('UNAVAILABLE', 'nobody is there', options).with({ message: 'nobody is there yet', attempts: 3 });
+  const error = new SeqError('UNAVAILABLE', 'nobody is there', options).with({
+    message: 'nobody is there yet',
+    attempts: 3,
+  });
   sayError('made by hand', error);
-  say('its kind', [SeqError.is(error), SeqError.is(error, 'TIMEOUT'), SeqError.is('no error'), error instanceof Error, error.message]);
+  say('its kind', [
+    SeqError.is(error),
+    SeqError.is(error, 'TIMEOUT'),
+    SeqError.is('no error'),
+    error instanceof Error,
+    error.message,
+  ]);
 }
 
 function lookAtStatus(client: SeqClient): void {
   const status: SeqClientStatus = client.status();
   const version: Version | undefined = status.routingVersion;
-  const allocs = status.allocs.map(({ id, address, zone, isFailing }) => ({ id, hasAddress: address.includes(':'), zone, isFailing }));
+  const allocs = status.allocs.map(({ id, address, zone, isFailing }) => ({
+    id,
+    hasAddress: address.includes(':'),
+    zone,
+    isFailing,
+  }));
   const sets = status.sets.map(({ name, uids }) => ({ name, first: uids.first, last: uids.last }));
   const { isClosed, endpoints, uids, inFlightCount } = status;
-  say('status', { isClosed, endpoints: endpoints.length, first: uids?.first, last: uids?.last, inFlightCount, allocs, sets });
+  say('status', {
+    isClosed,
+    endpoints: endpoints.length,
+    first: uids?.first,
+    last: uids?.last,
+    inFlightCount,
+    allocs,
+    sets,
+  });
   say('version', [version?.generation, version?.value]);
   const owner = client.owner(42n);
   say('owner', { id: owner?.id, hasAddress: owner?.address.includes(':'), epoch: owner?.epoch });
@@ -157,7 +201,13 @@ function lookAtStatus(client: SeqClient): void {
 
 function lookAtMetrics(client: SeqClient): void {
   const metrics: SeqClientMetrics = client.metrics();
-  const titles: Readonly<Record<CallMethod, string>> = { next: 'N', nextRange: 'R', nextMany: 'M', current: 'C', advance: 'A' };
+  const titles: Readonly<Record<CallMethod, string>> = {
+    next: 'N',
+    nextRange: 'R',
+    nextMany: 'M',
+    current: 'C',
+    advance: 'A',
+  };
   say(
     'requests',
     metrics.requests.map(({ method, code, count }) => `${titles[method]} ${code} ${count}`),
@@ -187,14 +237,19 @@ function lookAtMetrics(client: SeqClient): void {
 function listen(client: SeqClient, heard: Set<string>): readonly (() => void)[] {
   const onViolation = ({ uid, seq, epoch, endpoint, earlier }: MonotonicityViolation): void => {
     const before: Given = earlier;
-    heard.add(`violation of ${uid} by ${endpoint}: ${seq} in ${epoch} after ${before.seq} in ${before.epoch} by ${before.endpoint}`);
+    heard.add(
+      `violation of ${uid} by ${endpoint}: ` +
+        `${seq} in ${epoch} after ${before.seq} in ${before.epoch} by ${before.endpoint}`,
+    );
   };
   const onEndpoint = ({ address, state, error }: SeqClientEvents['endpoint']): void => {
     heard.add(`endpoint ${address === '' ? 'nowhere' : 'somewhere'} is ${state}: ${error?.code}`);
   };
   const names: readonly SeqClientEventName[] = ['route', 'endpoint', 'monotonicityViolation', 'closed'];
   return [
-    client.on('route', ({ version, previous }) => heard.add(`route ${version.generation}/${version.value} after ${previous.value}`)),
+    client.on('route', ({ version, previous }) =>
+      heard.add(`route ${version.generation}/${version.value} after ${previous.value}`),
+    ),
     client.on('endpoint', onEndpoint),
     client.on('monotonicityViolation', onViolation),
     client.on('closed', ({ callsCutCount }) => heard.add(`closed with ${callsCutCount} calls`)),
@@ -206,7 +261,14 @@ function lookAtServer(server: MemorySeqServer): void {
   const { version, geometry, allocs, stores, runs } = server.table;
   const counts: Readonly<Record<MemorySeqMethod, number>> = server.callCounts;
   say('table', { version, geometry, stores, allocs: allocs.map(({ id, zone }) => [id, zone]), runs });
-  say('served', [counts.next > 0, counts.nextMany > 0, counts.current > 0, counts.advance > 0, counts.getRoute > 0, server.lastSeqOf(42)]);
+  say('served', [
+    counts.next > 0,
+    counts.nextMany > 0,
+    counts.current > 0,
+    counts.advance > 0,
+    counts.getRoute > 0,
+    server.lastSeqOf(42),
+  ]);
 }
 
 async function useSets(home: MemorySeqServer): Promise<void> {
@@ -215,7 +277,11 @@ async function useSets(home: MemorySeqServer): Promise<void> {
     const { firstUid, lastUid } = geometry;
     return { name: `set-${at}`, firstUid, lastUid, seeds: [address], clusterId: String(at).repeat(32) };
   });
-  const sets: SetMap = { version: 1, home: 'set-0', sets: near === undefined || other === undefined ? [] : [near, other] };
+  const sets: SetMap = {
+    version: 1,
+    home: 'set-0',
+    sets: near === undefined || other === undefined ? [] : [near, other],
+  };
   home.setSets(sets);
   await using client = await SameClient.connect({ endpoints: [home.address] });
   say('in another set', await client.next(2n ** 32n + 1n));
@@ -224,7 +290,9 @@ async function useSets(home: MemorySeqServer): Promise<void> {
 
 /** The folder has the files of a client: `seqctl cert create-client` made them. */
 async function useCertificates(folder: string): Promise<void> {
-  const [ca = '', cert = '', key = ''] = ['ca.crt', 'client.crt', 'client.key'].map((file) => readFileSync(join(folder, file), 'utf8'));
+  const [ca = '', cert = '', key = ''] = ['ca.crt', 'client.crt', 'client.key'].map((file) =>
+    readFileSync(join(folder, file), 'utf8'),
+  );
   const tls: ClientTls = { ca, cert, key };
   const client = SeqClient.lazy({ endpoints: ['127.0.0.1:1'], tls: { ca }, token: 'secret', timeoutMs: 50 });
   client.replaceTls(tls);
@@ -244,7 +312,15 @@ async function main(): Promise<void> {
   const faults: readonly MemorySeqInjection[] = [{ method: 'getRoute', fault: { type: 'error', code: 'UNAVAILABLE' } }];
   const serverOptions: MemorySeqServerOptions = { faults, firstUid: 0n, lastUid: 2n ** 32n - 1n, clock };
   await using server = await MemorySeqServer.start(serverOptions);
-  const options: SeqClientOptions = { endpoints: [server.address], timeoutMs: 5_000, retry, strict: false, auditedUids: 16, clock, random };
+  const options: SeqClientOptions = {
+    endpoints: [server.address],
+    timeoutMs: 5_000,
+    retry,
+    strict: false,
+    auditedUids: 16,
+    clock,
+    random,
+  };
   const client = await SeqClient.connect(options);
   const heard = new Set<string>();
   const stops = listen(client, heard);

@@ -26,7 +26,14 @@ export interface Version {
 }
 
 /** The modules that export what `Version` needs, below `dist`. */
-const MODULES = ['src/cli/command-tree', 'test/cli/json-shapes', 'src/config/config', 'src/config/schema', 'src/config/keys', 'src/cli/program'];
+const MODULES = [
+  'src/cli/command-tree',
+  'test/cli/json-shapes',
+  'src/config/config',
+  'src/config/schema',
+  'src/config/keys',
+  'src/cli/program',
+];
 
 interface Exports {
   readonly COMMANDS: typeof COMMANDS;
@@ -50,7 +57,10 @@ export async function loadVersion(root: string, release?: Release): Promise<Vers
     run: async (...args) => {
       let out = '';
       let talk = '';
-      const output = { out: (text: string) => void (out += text), talk: (words: string) => void (talk += `${words}\n`) };
+      const output = {
+        out: (text: string) => void (out += text),
+        talk: (words: string) => void (talk += `${words}\n`),
+      };
       const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
       const code = await program.runProgram(args, { name: 'seqctl', output, terminal });
       return { code, out, talk };

@@ -1,5 +1,11 @@
 import { ActiveAlarms } from '../../../src/model/alarms.js';
-import { applyChange, type ConfChange, encodeConfChange, type Tracked, trackedFrom } from '../../../src/raft/conf-change.js';
+import {
+  applyChange,
+  type ConfChange,
+  encodeConfChange,
+  type Tracked,
+  trackedFrom,
+} from '../../../src/raft/conf-change.js';
 import type { RaftCore } from '../../../src/raft/core.js';
 import type { Progress } from '../../../src/raft/progress.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
@@ -33,7 +39,8 @@ export const adminServiceTarget: Target = {
   name: 'admin-service',
   about: 'requests of operators about members (store/api/admin-service.ts, store/membership.ts)',
   shape: { parts: 'frames', payload: 'proto' },
-  generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
+  generate: (random) =>
+    packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>
     feedCalls(input, METHODS, ({ node, clock, handlers }) => {
       const group = new Group(node);
@@ -52,7 +59,9 @@ export const adminServiceTarget: Target = {
         confirmLeadership: () => Promise.resolve(),
       };
       // The state is another object after each restore, so it is asked for each time.
-      const administered: AdministeredNode = Object.defineProperty(own as unknown as AdministeredNode, 'state', { get: () => node.state });
+      const administered: AdministeredNode = Object.defineProperty(own as unknown as AdministeredNode, 'state', {
+        get: () => node.state,
+      });
       const alarms = new ActiveAlarms();
       return [
         storeAdminService({
@@ -122,8 +131,15 @@ class Group implements GroupPort {
 
   changeMembers(change: ConfChange): Promise<{ readonly result: Result }> {
     const next = applyChange(this.#tracked, change, LIMITS);
-    if ('refused' in next) return Promise.resolve({ result: { type: 'refused', code: 'INVALID_ARGUMENT', why: next.refused } });
-    const result = this.#node.watch.run({ index: 1, term: 1, type: 'confChange', data: encodeConfChange(change), confChange: change });
+    if ('refused' in next)
+      return Promise.resolve({ result: { type: 'refused', code: 'INVALID_ARGUMENT', why: next.refused } });
+    const result = this.#node.watch.run({
+      index: 1,
+      term: 1,
+      type: 'confChange',
+      data: encodeConfChange(change),
+      confChange: change,
+    });
     mustHold(result.type !== 'refused', 'what the leader tried first is not refused when it is applied');
     this.#tracked = next;
     this.#hearAll();

@@ -44,10 +44,15 @@ const WORDS: Words = {
   raiseBy: ['100', '0', '9223372036854775808'],
 };
 
-/** What a leader answers, in order, to an AllocSvr that serves meanwhile. The leader's word is the log's: it is checked for sense, and believed. */
+/**
+ * What a leader answers, in order, to an AllocSvr that serves meanwhile. The leader's word is the log's: it is checked
+ * for sense, and believed.
+ */
 export const assignments: Target = {
   name: 'assignments',
-  about: 'answers of StoreSvrs to an AllocSvr: tables with windows, renewals, raises (store/client/types.ts, alloc/ownership.ts)',
+  about:
+    'answers of StoreSvrs to an AllocSvr: tables with windows, ' +
+    'renewals, raises (store/client/types.ts, alloc/ownership.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const store = new FakeStore();
@@ -114,9 +119,15 @@ function decoded<Message>(type: { decode(bytes: Uint8Array): Message }, payload:
 function serve(node: AllocNode, clock: VirtualClock, last: Map<number, bigint>): void {
   for (const section of [0, 1, 2, 3]) {
     outcomeOf(() => {
-      const taken = node.tryServe({ type: 'next', counter: { section: toSectionId(section), slot: 5 as Slot }, count: 1, floor: 0n }, clock.now());
+      const taken = node.tryServe(
+        { type: 'next', counter: { section: toSectionId(section), slot: 5 as Slot }, count: 1, floor: 0n },
+        clock.now(),
+      );
       if (taken === undefined) return undefined;
-      mustHold(taken.first > (last.get(section) ?? 0n) || taken.epoch > 1, 'every number is greater than every one that was returned before');
+      mustHold(
+        taken.first > (last.get(section) ?? 0n) || taken.epoch > 1,
+        'every number is greater than every one that was returned before',
+      );
       last.set(section, taken.last);
       return undefined;
     });
@@ -125,7 +136,12 @@ function serve(node: AllocNode, clock: VirtualClock, last: Map<number, bigint>):
 
 function assignmentOf(store: FakeStore): Uint8Array {
   const { table, windows } = store.assignment();
-  return wire.Assignment.encode({ routing: tableToWire(table), windows: windows.map(windowToWire), incoming: [], sets: undefined }).finish();
+  return wire.Assignment.encode({
+    routing: tableToWire(table),
+    windows: windows.map(windowToWire),
+    incoming: [],
+    sets: undefined,
+  }).finish();
 }
 
 function replyOf(random: SeededRandom): Frame {

@@ -71,8 +71,13 @@ const VALUES = [
 /** A command line: its words, each ended by a zero byte. Parsed, and never run. */
 export const cli: Target = {
   name: 'cli',
-  about: 'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connection.ts)',
-  shape: { parts: 'one', payload: 'text', words: [...FLAGS, ...VALUES, ...Object.keys(COMMANDS)].map((word) => `${word}\0`) },
+  about:
+    'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connection.ts)',
+  shape: {
+    parts: 'one',
+    payload: 'text',
+    words: [...FLAGS, ...VALUES, ...Object.keys(COMMANDS)].map((word) => `${word}\0`),
+  },
   generate: (random) =>
     Buffer.from(
       lineOf(random)
@@ -128,6 +133,7 @@ function lineOf(random: SeededRandom): string[] {
   const group = random.pick(Object.keys(COMMANDS));
   const command = COMMANDS[group] ?? [];
   const words = [group, ...(command.length > 0 ? [random.pick(command)] : [])];
-  for (let left = random.chance(0.3) ? 0 : random.below(5); left > 0; left -= 1) words.push(random.pick(random.chance(0.5) ? FLAGS : VALUES));
+  for (let left = random.chance(0.3) ? 0 : random.below(5); left > 0; left -= 1)
+    words.push(random.pick(random.chance(0.5) ? FLAGS : VALUES));
   return words;
 }

@@ -21,10 +21,20 @@ const UID = parseUid(5);
 const ADDRESS = 'a:1';
 /** What is asked for, by frame kind, and what answers it. ERROR: the status of a failed call, with our trailer. */
 const CALLS = ['next', 'next', 'nextMany', 'current', 'advance', 'getRoute'] as const;
-const ANSWERS = { next: 'OpsReply', nextMany: 'OpsReply', current: 'OpsReply', advance: 'AdvanceResponse', getRoute: 'GetRouteResponse' } as const;
+const ANSWERS = {
+  next: 'OpsReply',
+  nextMany: 'OpsReply',
+  current: 'OpsReply',
+  advance: 'AdvanceResponse',
+  getRoute: 'GetRouteResponse',
+} as const;
 const ERROR = 64;
 const COUNT = 3;
-const SCOPE: AttemptScope = { stopError: undefined, signal: new Canceller(), attempt: () => ({ timeoutMs: 100, signal: new Canceller() }) };
+const SCOPE: AttemptScope = {
+  stopError: undefined,
+  signal: new Canceller(),
+  attempt: () => ({ timeoutMs: 100, signal: new Canceller() }),
+};
 const NO_REPLY = {
   places: [],
   epoch: 0n,
@@ -105,7 +115,9 @@ class Client {
     }
   }
 
-  /** A client without a table asks whoever it likes; with one only the owner, so it may say that the section has moved. */
+  /**
+   * A client without a table asks whoever it likes; with one only the owner, so it may say that the section has moved.
+   */
   async #call(kind: number): Promise<void> {
     const attempts = this.#attempts;
     const call = CALLS[kind] ?? 'getRoute';
@@ -152,7 +164,9 @@ class Client {
             stream.emit('error', trailerOf(payload));
             return;
           }
-          const reply = exchangeMethod.responseDeserialize(Buffer.concat([payload, OpsReply.encode({ ...NO_REPLY, id }).finish()]));
+          const reply = exchangeMethod.responseDeserialize(
+            Buffer.concat([payload, OpsReply.encode({ ...NO_REPLY, id }).finish()]),
+          );
           stream.emit('data', reply);
           // An empty reply only acknowledges the frame, and the client would wait a second for the rest.
           if (!SeqError.is(reply) && reply.opCount === 0) stream.emit('end');
@@ -191,6 +205,7 @@ function trailerOf(payload: Uint8Array): SeqError {
 
 function replyOf(random: SeededRandom): Frame {
   const kind = random.below(CALLS.length);
-  if (random.chance(0.1)) return { kind: ERROR * 3 + kind, payload: randomMessage(typeOf('ErrorDetail'), random, WORDS) };
+  if (random.chance(0.1))
+    return { kind: ERROR * 3 + kind, payload: randomMessage(typeOf('ErrorDetail'), random, WORDS) };
   return { kind, payload: randomMessage(typeOf(ANSWERS[CALLS[kind] ?? 'next']), random, WORDS) };
 }

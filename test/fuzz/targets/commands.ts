@@ -20,15 +20,27 @@ const kindOf = (term: number, type: number): number => ((term - 1) << 1) | type;
 /** Entries of a log, in order: every replica must take or refuse each alike, and a refusal changes nothing. */
 export const commands: Target = {
   name: 'commands',
-  about: 'committed entries, commands and membership changes, applied by two replicas (store/state/command-codec.ts, store/state/state-machine.ts)',
+  about:
+    'committed entries, commands and membership changes, ' +
+    'applied by two replicas (store/state/command-codec.ts, store/state/state-machine.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const frames: Frame[] = random.chance(0.97)
-      ? [{ kind: COMMAND, payload: encodeCommand(random.chance(0.95) ? random.pick([INIT, { ...INIT, level: NEWEST_LEVEL }]) : anyInit(random)) }]
+      ? [
+          {
+            kind: COMMAND,
+            payload: encodeCommand(
+              random.chance(0.95) ? random.pick([INIT, { ...INIT, level: NEWEST_LEVEL }]) : anyInit(random),
+            ),
+          },
+        ]
       : [];
     const known = TestReplica.with(...[1, 2, 3].map((id) => run(`a${id}`)));
     for (const id of [1, 2, 3])
-      frames.push({ kind: COMMAND, payload: encodeCommand({ type: 'register', ...run(`a${id}`), address: `a${id}:7000`, zone: '' }) });
+      frames.push({
+        kind: COMMAND,
+        payload: encodeCommand({ type: 'register', ...run(`a${id}`), address: `a${id}:7000`, zone: '' }),
+      });
     for (let left = 2 + random.below(16); left > 0; left -= 1) frames.push(frameOf(random, known));
     return packFrames(frames);
   },
@@ -56,8 +68,10 @@ function entryOf(at: Omit<Entry, 'type'>, type: number): Entry & { readonly conf
 
 function frameOf(random: SeededRandom, known: TestReplica): Frame {
   const term = 1 + random.below(2);
-  if (random.chance(0.15)) return { kind: kindOf(term, CONF_CHANGE), payload: encodeConfChange(confChangeOf(membershipOf(random))) };
-  if (random.chance(0.3)) return { kind: kindOf(term, COMMAND), payload: randomMessage(typeOf('Command'), random, STORE_WORDS) };
+  if (random.chance(0.15))
+    return { kind: kindOf(term, CONF_CHANGE), payload: encodeConfChange(confChangeOf(membershipOf(random))) };
+  if (random.chance(0.3))
+    return { kind: kindOf(term, COMMAND), payload: randomMessage(typeOf('Command'), random, STORE_WORDS) };
   const command = randomCommand(random.below(2 ** 31), known.state, term);
   known.run(command, term);
   return { kind: kindOf(term, COMMAND), payload: encodeCommand(command) };
@@ -67,8 +81,19 @@ function membershipOf(random: SeededRandom): Exclude<MembershipChange, { type: '
   const id = 1 + random.below(4);
   switch (random.below(4)) {
     case 0: {
-      const member = { id, name: `s${id}`, nodeUuid: String(id).repeat(32), peerAddress: `p${id}:1`, address: `h${id}:1` };
-      return { type: 'add', member, wantsVote: random.chance(0.5), replacesId: random.chance(0.3) ? 1 + random.below(4) : undefined };
+      const member = {
+        id,
+        name: `s${id}`,
+        nodeUuid: String(id).repeat(32),
+        peerAddress: `p${id}:1`,
+        address: `h${id}:1`,
+      };
+      return {
+        type: 'add',
+        member,
+        wantsVote: random.chance(0.5),
+        replacesId: random.chance(0.3) ? 1 + random.below(4) : undefined,
+      };
     }
     case 1:
       return { type: 'promote', id };

@@ -6,7 +6,9 @@ import { projectRoot } from '../../project-root.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 
-const SAMPLES = ['store.yaml', 'alloc.yaml'].map((name) => readFileSync(join(projectRoot, 'deploy', 'config', name), 'utf8'));
+const SAMPLES = ['store.yaml', 'alloc.yaml'].map((name) =>
+  readFileSync(join(projectRoot, 'deploy', 'config', name), 'utf8'),
+);
 const VALUES = [
   '0',
   '1',
@@ -80,7 +82,10 @@ function check(parsed: NodeConfig): void {
   const { lease, electionMaxMs, heartbeatMs, geometry, members } = parsed;
   mustHold(2 * electionMaxMs < lease.leaseMs, 'a lease outlasts two election rounds');
   mustHold(heartbeatMs >= 1 && Number.isSafeInteger(heartbeatMs), 'a heartbeat is a time');
-  mustHold(parseDurationMs(formatDuration(lease.leaseMs)) === lease.leaseMs, 'a duration that was read is written as it was');
+  mustHold(
+    parseDurationMs(formatDuration(lease.leaseMs)) === lease.leaseMs,
+    'a duration that was read is written as it was',
+  );
   mustHold(geometry.firstUid <= geometry.lastUid && parsed.raiseBy >= 1n, 'a set has uids, and a raise lifts');
   mustHold(new Set(members.map(({ id }) => id)).size === members.length, 'no id is there twice');
 }

@@ -14,7 +14,8 @@ export const consoleServiceTarget: Target = {
   name: 'console-service',
   about: 'reports of gateways (console/gateways.ts)',
   shape: { parts: 'frames', payload: 'proto' },
-  generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, WORDS))),
+  generate: (random) =>
+    packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, WORDS))),
   async feed(input) {
     let gateways: GatewayList | undefined;
     const outcomes = await feedCalls(input, METHODS, ({ clock, handlers }) => {

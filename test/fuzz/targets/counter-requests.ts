@@ -62,7 +62,8 @@ export const counterRequests: Target = {
     await stage.start(0, 1, ...keySections);
     const bugs = noBugs();
     const caller = new Caller(stage, service.services(new Handlers({ clock, onBug: bugs.onBug })));
-    for (const { kind, payload } of unpackFrames(input)) await caller.send(METHODS[kind % METHODS.length]!, Buffer.from(payload));
+    for (const { kind, payload } of unpackFrames(input))
+      await caller.send(METHODS[kind % METHODS.length]!, Buffer.from(payload));
     await clock.elapse(3 * CALL_MS);
     const outcomes = caller.finish();
     for (const bug of [...stage.bugs, ...stage.fatal]) bugs.onBug(bug);
@@ -76,24 +77,39 @@ export const counterRequests: Target = {
 function randomRequest(random: SeededRandom): Frame {
   const kind = random.below(METHODS.length);
   const method = METHODS[kind]!;
-  if (method !== 'exchange') return { kind, payload: randomMessage(requestTypeOf('SeqService', method), random, WORDS) };
+  if (method !== 'exchange')
+    return { kind, payload: randomMessage(requestTypeOf('SeqService', method), random, WORDS) };
   const kinds = Array.from({ length: 1 + random.below(6) }, () => random.below(4));
   // Most operations share a counter and an id, so that settles find their reservations.
   const pick = (choices: readonly string[]): string => (random.chance(0.7) ? choices[0]! : random.pick(choices));
   const keys = columnOf(kinds.map(() => pick(KEYS)));
   const ids = columnOf(kinds.map((each) => (each === OP_KIND.reserve || each === OP_KIND.settle ? pick(IDS) : '')));
-  const counters = random.chance(0.5) ? { keys: keys.bytes, keyEnds: keys.ends } : { uids: kinds.map(() => pick(UIDS)) };
+  const counters = random.chance(0.5)
+    ? { keys: keys.bytes, keyEnds: keys.ends }
+    : { uids: kinds.map(() => pick(UIDS)) };
   const counts = kinds.map((each) => (each <= OP_KIND.reserve ? 1 : 0));
-  const settles = random.chance(0.5) ? {} : { settleSeqs: kinds.map(() => pick(NUMBERS)), cancels: kinds.map(() => random.below(2)) };
+  const settles = random.chance(0.5)
+    ? {}
+    : { settleSeqs: kinds.map(() => pick(NUMBERS)), cancels: kinds.map(() => random.below(2)) };
   return {
     kind,
-    payload: encodeReference(typeOf('OpsFrame'), { ...counters, ...settles, kinds, counts, reservationIds: ids.bytes, reservationIdEnds: ids.ends }),
+    payload: encodeReference(typeOf('OpsFrame'), {
+      ...counters,
+      ...settles,
+      kinds,
+      counts,
+      reservationIds: ids.bytes,
+      reservationIdEnds: ids.ends,
+    }),
   };
 }
 
 function columnOf(texts: readonly string[]): { readonly bytes: string; readonly ends: number[] } {
   let end = 0;
-  return { bytes: Buffer.from(texts.join('')).toString('hex'), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
+  return {
+    bytes: Buffer.from(texts.join('')).toString('hex'),
+    ends: texts.map((text) => (end += Buffer.byteLength(text))),
+  };
 }
 
 /** A uid or a key. */
@@ -140,10 +156,16 @@ class Caller {
   }
 
   async #unary(method: string, bytes: Buffer): Promise<void> {
-    const call = new Call(this.#services, { service: 'SeqService', method }, { bytes, deadline: new Date(this.#stage.clock.wallMs() + CALL_MS) });
+    const call = new Call(
+      this.#services,
+      { service: 'SeqService', method },
+      { bytes, deadline: new Date(this.#stage.clock.wallMs() + CALL_MS) },
+    );
     this.#calls.push(call);
     const isMany = method.endsWith('Many');
-    const requests = isMany ? ((call.request as Partial<wire.ReserveManyRequest> | undefined)?.items ?? []) : [(call.request ?? {}) as UnaryRequest];
+    const requests = isMany
+      ? ((call.request as Partial<wire.ReserveManyRequest> | undefined)?.items ?? [])
+      : [(call.request ?? {}) as UnaryRequest];
     if (method.startsWith('settle')) for (const { id = '' } of requests) this.#settledIds.add(id);
     await settled();
     if (call.answered === 'pending' || 'refused' in call.answered) return;
@@ -154,7 +176,11 @@ class Caller {
       if (each.error === undefined) this.#checkUnary(method.replace(/Many$/, ''), { ...requests[at], bytes }, each);
   }
 
-  #checkUnary(method: string, { counter, id = '', key, bytes }: UnaryRequest & { readonly bytes: Buffer }, answer: UnaryAnswer): void {
+  #checkUnary(
+    method: string,
+    { counter, id = '', key, bytes }: UnaryRequest & { readonly bytes: Buffer },
+    answer: UnaryAnswer,
+  ): void {
     const name = counter?.value ?? key;
     if (typeof name === 'string') mustHold(bytes.includes(name), 'a key is counted as it was sent, never repaired');
     const { seq, first, last, exact, stable, latest } = answer;
@@ -181,11 +207,20 @@ class Caller {
       const place = places?.low(at) ?? at;
       const error = errors.find((each) => each.place === place)?.error;
       const kind = details?.kinds.low(at) ?? RESULT_KIND.plain;
-      this.#outcomes.push(error === undefined ? `ok ${Object.keys(RESULT_KIND)[kind]}` : `${error.code} ${error.message}`);
+      this.#outcomes.push(
+        error === undefined ? `ok ${Object.keys(RESULT_KIND)[kind]}` : `${error.code} ${error.message}`,
+      );
       if (error !== undefined) continue;
       const key = frame.keys?.at(place);
-      mustHold(key === undefined || (isUtf8(key) && key.length >= 1 && key.length <= 512), 'only a valid key is served');
-      const [name, seq, count] = [key?.toString() ?? frame.uids.big(place), seqs.big(at), frame.counts?.low(place) ?? 1];
+      mustHold(
+        key === undefined || (isUtf8(key) && key.length >= 1 && key.length <= 512),
+        'only a valid key is served',
+      );
+      const [name, seq, count] = [
+        key?.toString() ?? frame.uids.big(place),
+        seqs.big(at),
+        frame.counts?.low(place) ?? 1,
+      ];
       const id = kind === RESULT_KIND.reserved ? String(frame.reservationIds?.at(place)) : undefined;
       if (kind === RESULT_KIND.stable) this.#checkStable(name, { stable: details?.stables.big(at), latest: seq });
       else if (count > 0) this.#granted({ name, first: seq, last: seq + BigInt(count - 1), id });
@@ -211,7 +246,9 @@ class Caller {
   }
 
   #granted(grant: Grant): void {
-    const overlapping = this.#grants.filter(({ name, first, last }) => name === grant.name && first <= grant.last && grant.first <= last);
+    const overlapping = this.#grants.filter(
+      ({ name, first, last }) => name === grant.name && first <= grant.last && grant.first <= last,
+    );
     mustHold(
       overlapping.every(({ id }) => id !== undefined && id === grant.id),
       'only a repeated reservation gets a number twice',
@@ -219,9 +256,14 @@ class Caller {
     this.#grants.push(grant);
   }
 
-  #checkStable(name: Name, { stable = 0n, latest }: { readonly stable?: bigint | undefined; readonly latest: bigint }): void {
+  #checkStable(
+    name: Name,
+    { stable = 0n, latest }: { readonly stable?: bigint | undefined; readonly latest: bigint },
+  ): void {
     mustHold(stable <= latest, 'stable <= latest');
-    const open = this.#grants.filter((grant) => grant.name === name && (grant.id === undefined || !this.#settledIds.has(grant.id)));
+    const open = this.#grants.filter(
+      (grant) => grant.name === name && (grant.id === undefined || !this.#settledIds.has(grant.id)),
+    );
     mustHold(
       open.every(({ first }) => stable < first),
       'the stable number is below every number whose record may still appear',

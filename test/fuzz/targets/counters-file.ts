@@ -44,16 +44,25 @@ export const countersFile: Target = {
 function checkInstall(sealed: SealedCounters): void {
   const { trueMax } = sealed;
   const counters = new SectionCounters({ uidCount: UID_COUNT, base: trueMax, maxSeq: trueMax, installed: sealed });
-  mustHold(counters.digest() === sealed.digest, 'counters that are installed have the digest that they were sealed with');
+  mustHold(
+    counters.digest() === sealed.digest,
+    'counters that are installed have the digest that they were sealed with',
+  );
 }
 
 function show(found: readonly SealedCounters[]): string {
-  return found.map(({ section, epoch, defaultSeq, trueMax, digest }) => [section, epoch, defaultSeq, trueMax, digest].join(' ')).join('\n');
+  return found
+    .map(({ section, epoch, defaultSeq, trueMax, digest }) => [section, epoch, defaultSeq, trueMax, digest].join(' '))
+    .join('\n');
 }
 
 function recordOf(sealed: SealedCounters): Buffer {
   const { section, epoch, defaultSeq, trueMax, digest } = sealed;
-  const pages = [...sealed.touchedPages()].map((page) => ({ section, page, counters: Buffer.from(sealed.copyPage(page).bytes) }));
+  const pages = [...sealed.touchedPages()].map((page) => ({
+    section,
+    page,
+    counters: Buffer.from(sealed.copyPage(page).bytes),
+  }));
   const seals = [{ section, epoch: BigInt(epoch), defaultSeq, trueMax, digest: digestToWire(digest) }];
   const record = PullResponse.encode({ pages, sealed: seals, refused: [] }).finish();
   const length = Buffer.alloc(4);

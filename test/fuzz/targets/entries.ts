@@ -11,7 +11,9 @@ export function entriesOf(random: SeededRandom): Entry[] {
   return Array.from({ length: 1 + random.below(5) }, (_, offset): Entry => {
     term += random.below(2);
     const isChange = random.chance(0.2);
-    const data = isChange ? encodeConfChange(changeOf(random.pick(['v4', 'l5', 'r3', 'v4 r3', '']))) : noise(random, random.below(40));
+    const data = isChange
+      ? encodeConfChange(changeOf(random.pick(['v4', 'l5', 'r3', 'v4 r3', ''])))
+      : noise(random, random.below(40));
     return { index: first + offset, term, type: isChange ? 'confChange' : 'normal', data };
   });
 }

@@ -25,14 +25,20 @@ const COMMITTED_BYTES = 40;
 /** First what was committed, then what the owner's stream brings, message by message. */
 export const handoff: Target = {
   name: 'handoff',
-  about: 'counters that the former owner sends, installed by the successor (alloc/handoff/service.ts, handoff-intake.ts, stage.ts, counter-page.ts)',
+  about:
+    'counters that the former owner sends, installed by the successor (alloc/handoff/service.ts, ' +
+    'handoff-intake.ts, stage.ts, counter-page.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const counters = countersOf(random);
     const committed = Buffer.alloc(COMMITTED_BYTES);
     committed.set(Buffer.from(counters.digest() ?? '', 'hex'));
     committed.writeBigUInt64BE(counters.trueMax, 32);
-    const pages = [...counters.touchedPages()].map((page) => ({ section: SECTION, page, counters: Buffer.from(counters.copyPage(page).bytes) }));
+    const pages = [...counters.touchedPages()].map((page) => ({
+      section: SECTION,
+      page,
+      counters: Buffer.from(counters.copyPage(page).bytes),
+    }));
     const seal = {
       section: SECTION,
       epoch: BigInt(EPOCH),
@@ -41,7 +47,8 @@ export const handoff: Target = {
       digest: committed.subarray(0, 32),
     };
     const frames: Frame[] = [{ kind: 0, payload: committed }];
-    for (const page of pages) frames.push({ kind: 0, payload: PullResponse.encode({ pages: [page], sealed: [], refused: [] }).finish() });
+    for (const page of pages)
+      frames.push({ kind: 0, payload: PullResponse.encode({ pages: [page], sealed: [], refused: [] }).finish() });
     frames.push({ kind: 0, payload: PullResponse.encode({ pages: [], sealed: [seal], refused: [] }).finish() });
     return packFrames(frames);
   },
@@ -74,12 +81,17 @@ export const handoff: Target = {
       release: () => undefined,
       saved: undefined,
     });
-    sections.adopt([{ ...RUN, base, maxSeq: base, handoff: { epoch: EPOCH, digest, from: parseAllocId('a'), fromAddress: 'a:1' } }]);
+    sections.adopt([
+      { ...RUN, base, maxSeq: base, handoff: { epoch: EPOCH, digest, from: parseAllocId('a'), fromAddress: 'a:1' } },
+    ]);
     handover.adopted({ incoming: [] }, () => NEXT_EPOCH);
     await clock.elapse(2_000);
     await handover.installing(SECTION);
     handover.stop();
-    mustHold(opened !== undefined, 'a section opens a while after its owner has released it, with its counters or without');
+    mustHold(
+      opened !== undefined,
+      'a section opens a while after its owner has released it, with its counters or without',
+    );
     return opened.digest() === undefined ? ['ok without', outcomeOfBreak(broken)] : installed(opened, digest);
   },
 };
@@ -93,7 +105,10 @@ function installed(counters: SectionCounters, digest: string): Outcome {
   }
   for (let slot = 0; slot < UID_COUNT; slot += 7) {
     const { seq, exact } = counters.current(slot as Slot);
-    mustHold(exact === (seq > counters.defaultSeq || counters.defaultSeq === 0n), 'exact is what lies above the default');
+    mustHold(
+      exact === (seq > counters.defaultSeq || counters.defaultSeq === 0n),
+      'exact is what lies above the default',
+    );
   }
   return `ok ${[...counters.touchedPages()].length} pages`;
 }

@@ -24,7 +24,9 @@ export const history: Target = {
   generate(random) {
     const operations = random.chance(0.5) ? randomHistory(random) : playedHistory(random);
     const key = random.chance(0.7) ? undefined : random.pick(['1', '<b>', '\ud800']);
-    const lines = operations.map((operation) => operationToLine(key === undefined ? operation : forKey(key, operation)));
+    const lines = operations.map((operation) =>
+      operationToLine(key === undefined ? operation : forKey(key, operation)),
+    );
     if (random.chance(0.2)) lines.push(operationToLine({ fault: 'kill', fromNs: 3 }));
     return Buffer.from(lines.join('\n'));
   },
@@ -35,7 +37,10 @@ export const history: Target = {
       mustHold(lines(again) === lines({ operations, faults }), 'a history that was read is written as it was');
       const { isValid, violations } = checkHistory(operations);
       mustHold(isValid === (violations.length === 0), 'a history is valid if nothing violates it');
-      mustHold(checkHistory(operations.toReversed()).isValid === isValid, 'the order of the lines is no part of a history');
+      mustHold(
+        checkHistory(operations.toReversed()).isValid === isValid,
+        'the order of the lines is no part of a history',
+      );
       showViolations(violations);
       // What somebody wrote into a file is shown, and never becomes a part of the page.
       const page = timelineHtml({ title: 'h', violations, operations, faults });

@@ -66,7 +66,8 @@ const VALID = [
   ),
   'POST /v1/uids/42:next?timeout=5s\ncontent-type: application/json\n\n{"count":5,"floor":"7","strict":true}',
   'POST /v1/uids/0:next\n\n',
-  'GET /v1/uids/18446744073709551615?floor=9223372036854775807&strict=false\nseqsvr-timeout: 30s\nhost: 127.0.0.1:7080\n\n',
+  'GET /v1/uids/18446744073709551615?floor=9223372036854775807&strict=false\n' +
+    'seqsvr-timeout: 30s\nhost: 127.0.0.1:7080\n\n',
   'POST /v1/uids:nextMany\ncontent-type: application/json; charset=utf-8\n\n{"uids":["1","1","18446744073709551615"]}',
   'GET /v1/routes?fromSection=0&limit=1000\n\n',
   'GET /openapi.json\n\n',
@@ -180,7 +181,10 @@ async function outcomeOfRequest(
   }
 }
 
-function checkCall(uid: unknown, options: { readonly timeoutMs?: number; readonly floor?: bigint; readonly strict?: boolean } = {}): void {
+function checkCall(
+  uid: unknown,
+  options: { readonly timeoutMs?: number; readonly floor?: bigint; readonly strict?: boolean } = {},
+): void {
   mustHold(typeof uid === 'bigint' && uid >= 0n && uid <= UID_MAX, 'a uid is in its range');
   const { timeoutMs = 0, floor = 0n, strict = false } = options;
   mustHold(timeoutMs >= 1 && timeoutMs <= GATEWAY_LIMITS.timeoutMaxMs, 'a wait is in its bounds');
@@ -190,7 +194,10 @@ function checkCall(uid: unknown, options: { readonly timeoutMs?: number; readonl
 
 function checkText(text: string, bytesMax: number): void {
   const bytes = Buffer.from(text);
-  mustHold(bytes.toString() === text && bytes.length >= 1 && bytes.length <= bytesMax, 'a key or an id is well-formed text within its limit');
+  mustHold(
+    bytes.toString() === text && bytes.length >= 1 && bytes.length <= bytesMax,
+    'a key or an id is well-formed text within its limit',
+  );
 }
 
 function pairOf(header: string): [string, string] {

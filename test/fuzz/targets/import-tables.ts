@@ -3,8 +3,29 @@ import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
-const HEADERS = ['uid,seq', 'seq,uid', 'id,biz_type,begin_id,max_id,step', 'biz_tag,max_id,step', 'key,seq', 'a,b', 'sep=;', ''];
-const UIDS = ['0', '42', '"43"', '18446744073709551615', '18446744073709551616', 'order', '" a"', 'a\\tb', 'a|1', '\\N', ''];
+const HEADERS = [
+  'uid,seq',
+  'seq,uid',
+  'id,biz_type,begin_id,max_id,step',
+  'biz_tag,max_id,step',
+  'key,seq',
+  'a,b',
+  'sep=;',
+  '',
+];
+const UIDS = [
+  '0',
+  '42',
+  '"43"',
+  '18446744073709551615',
+  '18446744073709551616',
+  'order',
+  '" a"',
+  'a\\tb',
+  'a|1',
+  '\\N',
+  '',
+];
 const SEQS = ['1', '5000.0', '1,234,567', '1.2E+03', '9223372036854775807', '9223372036854775808', '-1', ''];
 const SIGNS = [',', ';', '\t', '|', '"', '\r', '\n', '\r\n', '\0', '\u001b[31m', '\ufeff', 'PK\u0003\u0004'];
 
@@ -42,7 +63,11 @@ async function outcomeOf(input: Uint8Array, pieceBytes: number, keys: KeyOrigin 
   try {
     for await (const { uid, key, seq, line } of pairsOf({ chunks: cut(input, pieceBytes), name: 'table', keys })) {
       if (keys === undefined) mustHold(uid !== undefined && uid >= 0n && uid <= UID_MAX, 'a pair has a uid');
-      else mustHold(key !== undefined && /^[^\ufffd]+$/.test(key) && Buffer.byteLength(key) <= 512, 'a pair has an intact key');
+      else
+        mustHold(
+          key !== undefined && /^[^\ufffd]+$/.test(key) && Buffer.byteLength(key) <= 512,
+          'a pair has an intact key',
+        );
       mustHold(seq >= 0n && seq <= SEQ_MAX, 'a pair has a number');
       mustHold(line > count, 'each pair has a line of its own');
       count += 1;

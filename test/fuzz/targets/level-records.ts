@@ -21,7 +21,8 @@ const KINDS: readonly ((bytes: Uint8Array) => Uint8Array)[] = [
 
 export const levelRecords: Target = {
   name: 'level-records',
-  about: 'start of the log, hard state and applied index as LevelDB gives them back (store/storage/layout.ts), and log keys',
+  about:
+    'start of the log, hard state and applied index as LevelDB gives them back (store/storage/layout.ts), and log keys',
   shape: { parts: 'one', payload: 'raw', seal },
   generate(random) {
     const number = (): number => random.pick([0, 1, 7, 2 ** 32, 2 ** 48 - 1]);
@@ -29,7 +30,11 @@ export const levelRecords: Target = {
       case 0:
         return encodeStart({ firstIndex: number(), termBefore: number(), hashBefore: noise(random, 16) });
       case 1:
-        return encodeHardState({ term: number(), votedFor: random.pick([undefined, 1, 2 ** 32]), commitIndex: number() });
+        return encodeHardState({
+          term: number(),
+          votedFor: random.pick([undefined, 1, 2 ** 32]),
+          commitIndex: number(),
+        });
       default:
         return encodeApplied({ index: number(), digest: noise(random, 16), confState: confStateOf(random) });
     }
@@ -47,7 +52,8 @@ export const levelRecords: Target = {
 };
 
 function confStateOf(random: SeededRandom) {
-  const ids = (): number[] => [...new Set(Array.from({ length: random.below(4) }, () => 1 + random.below(9)))].sort((one, other) => one - other);
+  const ids = (): number[] =>
+    [...new Set(Array.from({ length: random.below(4) }, () => 1 + random.below(9)))].sort((one, other) => one - other);
   return { voters: ids(), votersOutgoing: ids(), learners: ids(), learnersNext: ids(), autoLeave: random.chance(0.5) };
 }
 

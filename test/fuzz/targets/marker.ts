@@ -86,6 +86,7 @@ function slotOf(random: SeededRandom, sequence: number): Uint8Array {
 /** The checksum of each slot that is whole. */
 function seal(payload: Uint8Array): Uint8Array {
   const bytes = Buffer.from(payload);
-  for (let at = 0; at + SLOT_BYTES <= bytes.length; at += SLOT_BYTES) bytes.writeUInt32BE(crc32(bytes.subarray(at, at + CRC_AT)), at + CRC_AT);
+  for (let at = 0; at + SLOT_BYTES <= bytes.length; at += SLOT_BYTES)
+    bytes.writeUInt32BE(crc32(bytes.subarray(at, at + CRC_AT)), at + CRC_AT);
   return bytes;
 }

@@ -4,7 +4,13 @@ import { unreachable } from '../../../src/base/assert.js';
 import { locate } from '../../../src/model/geometry.js';
 import { parseUid } from '../../../src/model/ids.js';
 import type { OpsFrame, OpsReply } from '../../../src/rpc/codec/exchange.js';
-import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op } from '../../unit/alloc/api/exchange-fixture.js';
+import {
+  ExchangeFixture,
+  FakeStream,
+  frameOf,
+  type FrameOptions,
+  type Op,
+} from '../../unit/alloc/api/exchange-fixture.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf } from '../messages.js';
@@ -19,12 +25,25 @@ const GENERATION = 1_000;
 const ALL_OVER_MS = 22_000;
 
 /** What a step does besides sending its bytes; the first is the most likely. */
-const STEPS = ['send', 'elsewhere', 'pass time', 'hold raises', 'deliver raises', 'stop reading', 'read on', 'move', 'leave', 'end'] as const;
+const STEPS = [
+  'send',
+  'elsewhere',
+  'pass time',
+  'hold raises',
+  'deliver raises',
+  'stop reading',
+  'read on',
+  'move',
+  'leave',
+  'end',
+] as const;
 type Step = (typeof STEPS)[number];
 
 export const opsFrames: Target = {
   name: 'ops-frames',
-  about: 'frames on Exchange streams of an AllocSvr, whose callers read or not, while windows and sections move (alloc/api/exchange-stream.ts)',
+  about:
+    'frames on Exchange streams of an AllocSvr, whose callers read or not, ' +
+    'while windows and sections move (alloc/api/exchange-stream.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(12) }, () => randomStep(random))),
   async feed(input) {
@@ -52,7 +71,8 @@ export const opsFrames: Target = {
     stage.store.held.clear();
     stage.store.deliver('raise');
     for (const { stream } of watches) stream.drain();
-    for (let passedMs = 0; passedMs < ALL_OVER_MS && watches.some(({ isWaiting }) => isWaiting); passedMs += 250) await stage.clock.elapse(250);
+    for (let passedMs = 0; passedMs < ALL_OVER_MS && watches.some(({ isWaiting }) => isWaiting); passedMs += 250)
+      await stage.clock.elapse(250);
     for (const watch of watches) watch.checkAnswered();
     const openCount = watches.filter(({ isOver }) => !isOver).length;
     mustHold(stage.service.exchangeStats.streamCount === openCount, 'a stream that is over is forgotten');
@@ -70,7 +90,10 @@ function randomStep(random: SeededRandom): Frame {
     const op = { uid: likely(UIDS, random), count: random.chance(0.5) ? 1 : likely(COUNTS, random) };
     return random.chance(0.8) ? op : { ...op, floor: likely(FLOORS, random) };
   });
-  const options: FrameOptions = { id: random.chance(0.95) ? random.below(2 ** 32) : random.below(3), strict: random.chance(0.1) };
+  const options: FrameOptions = {
+    id: random.chance(0.95) ? random.below(2 ** 32) : random.below(3),
+    strict: random.chance(0.1),
+  };
   const version = { generation: GENERATION, value: 1 + random.below(8) };
   return {
     kind,
@@ -117,7 +140,12 @@ function act({ store }: ExchangeFixture, step: Step, { stream }: StreamWatch): v
 
 /** A frame that was sent, and what its caller knows of it. */
 interface Sent {
-  readonly ops: readonly { readonly uid: bigint; readonly count: number; readonly floor: bigint; readonly isPlain: boolean }[];
+  readonly ops: readonly {
+    readonly uid: bigint;
+    readonly count: number;
+    readonly floor: bigint;
+    readonly isPlain: boolean;
+  }[];
   /** Of each operation's uid, the highest number that had been returned before the frame was sent. */
   readonly seen: readonly bigint[];
   readonly answered: Set<number>;
@@ -160,9 +188,13 @@ class StreamWatch {
   }
 
   checkAnswered(): void {
-    if (this.stream.ended !== undefined) this.outcomes.push(this.stream.ended === 'well' ? 'ok ended' : `ended ${this.stream.ended.details}`);
+    if (this.stream.ended !== undefined)
+      this.outcomes.push(this.stream.ended === 'well' ? 'ok ended' : `ended ${this.stream.ended.details}`);
     if (this.#isGone || (this.stream.ended !== undefined && this.stream.ended !== 'well')) return;
-    mustHold(this.stream.heldCount === 0 || this.stream.ended === 'well', 'a stream whose frames are answered is read on');
+    mustHold(
+      this.stream.heldCount === 0 || this.stream.ended === 'well',
+      'a stream whose frames are answered is read on',
+    );
     for (const { ops, answered } of this.#frames) mustHold(answered.size === ops.length, 'every operation is answered');
   }
 
@@ -190,7 +222,10 @@ class StreamWatch {
     for (let at = 0; at < opCount; at++) {
       const place = places?.low(at) ?? at;
       const op = sent.ops[place];
-      mustHold(op !== undefined && place > last && !sent.answered.has(place), 'each operation is answered once, in order of places');
+      mustHold(
+        op !== undefined && place > last && !sent.answered.has(place),
+        'each operation is answered once, in order of places',
+      );
       last = place;
       sent.answered.add(place);
       const error = refused.get(place);
@@ -200,7 +235,9 @@ class StreamWatch {
       else if (!op.isPlain) continue;
       else if (op.count === 0) this.#numbers.current(op, sent.seen[place] ?? 0n, seq);
       else this.#numbers.handedOut(op, sent.seen[place] ?? 0n, seq);
-      this.outcomes.push(error === undefined ? `ok ${op.count === 0 ? 'current' : 'next'}` : `${error.code} ${error.message}`);
+      this.outcomes.push(
+        error === undefined ? `ok ${op.count === 0 ? 'current' : 'next'}` : `${error.code} ${error.message}`,
+      );
     }
     if (sent.answered.size === sent.ops.length) this.#byId.delete(id);
   }
@@ -220,10 +257,17 @@ class Numbers {
     return this.#returned.get(uid) ?? 0n;
   }
 
-  handedOut({ uid, count, floor }: { readonly uid: bigint; readonly count: number; readonly floor: bigint }, seen: bigint, first: bigint): void {
+  handedOut(
+    { uid, count, floor }: { readonly uid: bigint; readonly count: number; readonly floor: bigint },
+    seen: bigint,
+    first: bigint,
+  ): void {
     const last = first + BigInt(count) - 1n;
     const ranges = this.#ranges.get(uid) ?? [];
-    mustHold(!ranges.some((range) => first <= range.last && range.first <= last), 'No number is handed out twice for a uid');
+    mustHold(
+      !ranges.some((range) => first <= range.last && range.first <= last),
+      'No number is handed out twice for a uid',
+    );
     mustHold(first > seen, 'every number is greater than every one that was returned before its frame came');
     mustHold(first > floor, 'no answer is at or below its floor');
     this.#checkCeiling(uid, last);

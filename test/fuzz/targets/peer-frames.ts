@@ -9,7 +9,17 @@ import { PeerTransport } from '../../../src/store/peer/transport.js';
 import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.js';
 import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
-import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, snapshotOf, uuidOf } from '../../unit/store/peer/fixture.js';
+import {
+  append,
+  bytesOf,
+  CLUSTER_ID,
+  heartbeat,
+  helloFrame,
+  helloOf,
+  messagesFrame,
+  snapshotOf,
+  uuidOf,
+} from '../../unit/store/peer/fixture.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
 import { noBugs } from '../calls.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
@@ -17,7 +27,9 @@ import { mustHold, type Outcome, type Target } from '../target.js';
 import { entriesOf } from './entries.js';
 import { raftWords } from './raft-messages.js';
 
-/** Frame kinds: on which stream the bytes come. Each stream but the first of a method is a newer one of the same node. */
+/**
+ * Frame kinds: on which stream the bytes come. Each stream but the first of a method is a newer one of the same node.
+ */
 const [DELIVER, SNAPSHOT] = [0, 1];
 const METHODS: readonly (keyof typeof peerMethods)[] = ['deliver', 'installSnapshot'];
 const SNAPSHOT_BYTES_MAX = 1 << 20;
@@ -25,7 +37,8 @@ const SNAPSHOT_BYTES_MAX = 1 << 20;
 export const peerFrames: Target = {
   name: 'peer-frames',
   about:
-    'streams of frames from other StoreSvrs, up to the Raft core (store/peer/inbound.ts, message-handler.ts, snapshot-receiver.ts, rpc/codec/raft.ts)',
+    'streams of frames from other StoreSvrs, up to the Raft core (store/peer/inbound.ts, ' +
+    'message-handler.ts, snapshot-receiver.ts, rpc/codec/raft.ts)',
   shape: { parts: 'frames', payload: 'proto', seal },
   generate(random) {
     if (random.chance(0.3)) return packFrames(snapshotFrames(random).map((payload) => ({ kind: SNAPSHOT, payload })));
@@ -93,7 +106,9 @@ class Stage {
     mustHold(this.#clock.timerCount === 0, 'nothing is left of streams that are over');
     const reasons = Object.entries(refused).flatMap(([reason, count]) => (count > 0 ? [`refused ${reason}`] : []));
     const ends = [...this.#streams.values()].flatMap(({ error }) => (error === undefined ? [] : [`ended ${error}`]));
-    const bad = [badMessages > 0 ? 'a bad message' : '', snapshotsRefused > 0 ? 'a snapshot refused' : ''].filter((text) => text !== '');
+    const bad = [badMessages > 0 ? 'a bad message' : '', snapshotsRefused > 0 ? 'a snapshot refused' : ''].filter(
+      (text) => text !== '',
+    );
     return [...this.#received.map(({ type }) => `ok ${type}`), ...reasons, ...ends, ...bad];
   }
 }
@@ -115,7 +130,9 @@ class Stream extends EventEmitter {
   }
 }
 
-/** What Raft may put on disk of it has a place there: numbers that do not fit would end the process at the next write. */
+/**
+ * What Raft may put on disk of it has a place there: numbers that do not fit would end the process at the next write.
+ */
 function checkStorable(message: Message): void {
   const { term } = message;
   encodeHardState({ term: term + 1, votedFor: message.from, commitIndex: 0 });
@@ -132,12 +149,18 @@ function anyFrame(random: SeededRandom): Buffer {
     case 1:
       return messagesFrame(append(1, 2, Uint8Array.of(1, 2, 3), 1 + random.below(9)), heartbeat(1, 2));
     case 2:
-      return deliverRequest.encode({ frame: { $case: 'checkpoint', value: { appliedIndex: 100n, stateHash: 'ab'.repeat(16) } } });
+      return deliverRequest.encode({
+        frame: { $case: 'checkpoint', value: { appliedIndex: 100n, stateHash: 'ab'.repeat(16) } },
+      });
     case 3: {
       const entries = entriesOf(random);
       const [first, last] = [entries[0], entries.at(-1)];
       if (first === undefined || last === undefined) return helloFrame();
-      const previous = { previousIndex: first.index - 1, previousTerm: first.index === 1 ? 0 : first.term, commitIndex: 0 };
+      const previous = {
+        previousIndex: first.index - 1,
+        previousTerm: first.index === 1 ? 0 : first.term,
+        commitIndex: 0,
+      };
       return messagesFrame({ type: 'append', from: 1, to: 2, term: last.term, ...previous, entries });
     }
     default:
@@ -149,7 +172,14 @@ function snapshotFrames(random: SeededRandom): Buffer[] {
   const snapshot = snapshotOf(bytesOf(random.pick([1, 100, 3_000])), 90);
   const sha256 = createHash('sha256').update(snapshot.data).digest();
   const totalBytes = random.chance(0.9) ? snapshot.data.length : SNAPSHOT_BYTES_MAX;
-  const offer = offerToWire({ term: 5, at: snapshot, confState: snapshot.confState, totalBytes, sha256, transferId: 'f'.repeat(32) });
+  const offer = offerToWire({
+    term: 5,
+    at: snapshot,
+    confState: snapshot.confState,
+    totalBytes,
+    sha256,
+    transferId: 'f'.repeat(32),
+  });
   const hello = snapshotRequest.encode({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
   const frames = [hello, snapshotRequest.encode({ frame: { $case: 'offer', value: offer } })];
   for (let at = 0; at < snapshot.data.length; at += 1_000) {

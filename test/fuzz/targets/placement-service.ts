@@ -38,7 +38,8 @@ export const placementServiceTarget: Target = {
   name: 'placement-service',
   about: 'requests of operators about sections, AllocSvrs and sets (store/api/placement-service.ts)',
   shape: { parts: 'frames', payload: 'proto' },
-  generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
+  generate: (random) =>
+    packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>
     feedCalls(input, METHODS, ({ node, clock, handlers }) => [
       placementService({
@@ -61,7 +62,9 @@ function placementOn(node: StageNode): PlacementPort {
     move: ({ firstSection, sectionCount }, toAllocId) => {
       if (sectionCount < 1 || firstSection + sectionCount > node.state.sections.length)
         return Promise.reject(new SeqError('INVALID_ARGUMENT', `no sections ${firstSection}+${sectionCount}`));
-      return Promise.resolve([{ firstSection: toSectionId(firstSection), sectionCount, toAllocId, reason: 'operator' }]);
+      return Promise.resolve([
+        { firstSection: toSectionId(firstSection), sectionCount, toAllocId, reason: 'operator' },
+      ]);
     },
     rebalance: () => Promise.resolve([]),
     waitLeftMs: () => 1234.4,

@@ -15,7 +15,10 @@ import type { Outcome, Target } from '../target.js';
 /** Messages under way; beyond it the oldest is lost. */
 const NET_MAX = 200;
 const STEPS_MAX = 400;
-/** What a node may stop with when somebody lies to it in the name of a member; it never goes on with a wrong log instead. */
+/**
+ * What a node may stop with when somebody lies to it in the name of a member; it never goes on with a wrong log
+ * instead.
+ */
 const FAIL_STOPS: readonly string[] = [
   'committed entries never change',
   'a change that was committed can be read',
@@ -23,13 +26,15 @@ const FAIL_STOPS: readonly string[] = [
 ];
 
 /**
- * A tape of decisions for three to five nodes: which message arrives, twice, late or never, whose disk writes, who crashes, who is
- * proposed what. In half of the tapes messages are also changed on the way, as a member that lies or is broken would send them;
- * then only what a node can see by itself must hold, and otherwise all that Raft promises.
+ * A tape of decisions for three to five nodes: which message arrives, twice, late or never, whose disk writes, who
+ * crashes, who is proposed what. In half of the tapes messages are also changed on the way, as a member that lies or is
+ * broken would send them; then only what a node can see by itself must hold, and otherwise all that Raft promises.
  */
 export const raft: Target = {
   name: 'raft',
-  about: 'messages in any order, and changed ones, to three to five Raft cores with their disks (raft/core.ts, rpc/codec/raft.ts)',
+  about:
+    'messages in any order, and changed ones, ' +
+    'to three to five Raft cores with their disks (raft/core.ts, rpc/codec/raft.ts)',
   shape: { parts: 'one', payload: 'raw' },
   generate: (random) => noise(random, 40 + random.below(600)),
   feed: (input) => new Run(new Tape(input)).play(),
@@ -84,7 +89,8 @@ class Run {
   }
 
   #stopped(error: unknown): void {
-    const isStop = error instanceof LogLostError || (error instanceof InvariantError && FAIL_STOPS.includes(error.message));
+    const isStop =
+      error instanceof LogLostError || (error instanceof InvariantError && FAIL_STOPS.includes(error.message));
     if (this.#forgedCount === 0 || !isStop) throw error;
     this.#seen.add(`ok stopped ${error.name}`);
   }
@@ -145,7 +151,10 @@ class Run {
 
   #change(node: TestNode): void {
     const tape = this.#tape;
-    const steps = Array.from({ length: tape.below(3) }, () => `${tape.pick(['v', 'l', 'r', 'u'])}${tape.pick(this.#cluster.nodes).id}`);
+    const steps = Array.from(
+      { length: tape.below(3) },
+      () => `${tape.pick(['v', 'l', 'r', 'u'])}${tape.pick(this.#cluster.nodes).id}`,
+    );
     node.change(steps.join(' '), tape.pick(['auto', 'implicit', 'explicit']));
   }
 
@@ -171,7 +180,8 @@ class Run {
     const { net } = this.#cluster;
     this.#cluster.gather();
     for (const message of net.splice(0, Math.max(0, net.length - NET_MAX)))
-      if (message.type === 'snapshot') this.#cluster.node(message.from).do((core) => core.reportSnapshot(message.to, false));
+      if (message.type === 'snapshot')
+        this.#cluster.node(message.from).do((core) => core.reportSnapshot(message.to, false));
   }
 }
 

@@ -36,8 +36,23 @@ const COMMANDS = [
   'RESET',
   'QUIT',
 ];
-const OTHER_INPUTS = ['PING\r\n', '\r\n', '*0\r\n', '*4096\r\n', '*1\r\n$1048576\r\n', 'POST / HTTP/1.1\r\nHost: localhost\r\n\r\n'];
-const WORDS = [...new Set(COMMANDS.flatMap((command) => command.split(' '))), '', '-1', '0', '1e3', '9223372036854775808', 'k'.repeat(513)];
+const OTHER_INPUTS = [
+  'PING\r\n',
+  '\r\n',
+  '*0\r\n',
+  '*4096\r\n',
+  '*1\r\n$1048576\r\n',
+  'POST / HTTP/1.1\r\nHost: localhost\r\n\r\n',
+];
+const WORDS = [
+  ...new Set(COMMANDS.flatMap((command) => command.split(' '))),
+  '',
+  '-1',
+  '0',
+  '1e3',
+  '9223372036854775808',
+  'k'.repeat(513),
+];
 
 /** The bytes of one connection to the Redis port. They are served twice: whole, and cut into small chunks. */
 export const redisCommands: Target = {
@@ -67,7 +82,10 @@ export const redisCommands: Target = {
       at = reply[1];
     }
     mustHold(replies.length <= whole.stats.commandCount + whole.stats.brokenCount, 'no command gets two replies');
-    mustHold(!/^[A-Z]+ \S+ HTTP/.test(Buffer.from(input).toString('latin1')) || whole.stats.commandCount === 0, 'an HTTP request runs nothing');
+    mustHold(
+      !/^[A-Z]+ \S+ HTTP/.test(Buffer.from(input).toString('latin1')) || whole.stats.commandCount === 0,
+      'an HTTP request runs nothing',
+    );
     return replies.length === 0 ? 'ok' : replies.map((reply) => (reply instanceof ReplyError ? reply.message : 'ok'));
   },
 };
@@ -76,7 +94,10 @@ export const redisCommands: Target = {
 async function converse(input: Uint8Array, chunkBytes: number) {
   const written: Buffer[] = [];
   const bugs: unknown[] = [];
-  const stream = new Duplex({ read: () => undefined, write: (chunk: Buffer, _encoding, done) => done(void written.push(chunk)) });
+  const stream = new Duplex({
+    read: () => undefined,
+    write: (chunk: Buffer, _encoding, done) => done(void written.push(chunk)),
+  });
   const socket = Object.assign(stream, { destroySoon: () => stream.end(() => stream.destroy()) });
   const host: ConnectionHost = {
     backend,
@@ -92,7 +113,8 @@ async function converse(input: Uint8Array, chunkBytes: number) {
   };
   const connection = new RedisConnection(socket as unknown as Socket, host, { id: 1, onRequest: () => undefined });
   const closed = new Promise((resolve) => socket.once('close', resolve));
-  const isBusy = (): boolean => !socket.destroyed && (socket.readableLength > 0 || host.queue.waitingCount + host.usage.inFlightCount > 0);
+  const isBusy = (): boolean =>
+    !socket.destroyed && (socket.readableLength > 0 || host.queue.waitingCount + host.usage.inFlightCount > 0);
   for (let at = 0; at < input.length; at += chunkBytes) {
     socket.push(Buffer.from(input.subarray(at, at + chunkBytes)));
     do await new Promise<void>((resolve) => nextTurn(resolve));
@@ -116,16 +138,19 @@ async function answer<Answer>(isValid: boolean, value: Answer): Promise<Answer> 
 /** Its answers are constant, so merged increments are rejected: their replies would depend on the chunks. */
 const counter = {
   next: () => Promise.reject(new SeqError('TIMEOUT', 'no\r\nowner')),
-  nextRange: (count: number) => answer(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 0).then(counter.next),
+  nextRange: (count: number) =>
+    answer(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 0).then(counter.next),
   current: ({ floor }: { floor: bigint }) => answer(isSeq(floor, 0n), { seq: SEQ_MAX, exact: true }),
   advance: (to: bigint) => answer(isSeq(to, 1n), to),
-  settle: (id: string, { seq }: { seq: bigint }) => answer(id.length >= 1 && id.length <= 128 && isSeq(seq, 1n), 'unknown'),
+  settle: (id: string, { seq }: { seq: bigint }) =>
+    answer(id.length >= 1 && id.length <= 128 && isSeq(seq, 1n), 'unknown'),
 };
 
 const client = {
   uid: (uid: bigint) => (mustHold(uid >= 0n && uid <= UID_MAX, 'a uid is in its range'), counter),
   key: (key: string) => (mustHold(key !== '' && Buffer.byteLength(key) <= 512, 'a key has 1 to 512 bytes'), counter),
-  reserveMany: (counters: unknown[]) => answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) }),
+  reserveMany: (counters: unknown[]) =>
+    answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) }),
   stabilityMany: (queries: { after: bigint }[], { waitMs = 0 }) =>
     answer(
       waitMs <= 60_000 && queries.every(({ after }) => isSeq(after, 0n)),

@@ -14,12 +14,20 @@ import { bigints } from '../watch-replica.js';
 
 const [TABLE, DELTA] = [0, 1];
 const GEOMETRY = { firstUid: 100n, lastUid: 1_099n, uidsPerSection: 50 };
-const WITH_KEYS = { geometry: GEOMETRY, keySlots: makeKeySlots(40, new Uint8Array(16)), writeTimeoutMs: 20_000, driftPpm: 85_000, marginMs: 100 };
+const WITH_KEYS = {
+  geometry: GEOMETRY,
+  keySlots: makeKeySlots(40, new Uint8Array(16)),
+  writeTimeoutMs: 20_000,
+  driftPpm: 85_000,
+  marginMs: 100,
+};
 
 /** Whole tables and changes, in the order in which replies bring them. */
 export const routing: Target = {
   name: 'routing',
-  about: 'routing tables and deltas that replies carry, kept by the client (rpc/codec/model.ts, model/routing-delta.ts, client/routing/table.ts)',
+  about:
+    'routing tables and deltas that replies carry, kept by the client (rpc/codec/model.ts, ' +
+    'model/routing-delta.ts, client/routing/table.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     let table = tableOf(random, 1);
@@ -27,7 +35,8 @@ export const routing: Target = {
     for (let value = 2; value < 2 + random.below(6); value += 1) {
       const next = changed(table, value, random);
       const delta = diffTables(table, next);
-      if (delta !== undefined && random.chance(0.8)) frames.push({ kind: DELTA, payload: common.RoutingDelta.encode(deltaToWire(delta)).finish() });
+      if (delta !== undefined && random.chance(0.8))
+        frames.push({ kind: DELTA, payload: common.RoutingDelta.encode(deltaToWire(delta)).finish() });
       else frames.push({ kind: TABLE, payload: bytesOf(next) });
       table = next;
     }
@@ -51,7 +60,10 @@ function takeTable(cache: RoutingCache, payload: Uint8Array): Outcome {
   return outcomeOf(() => {
     const table = tableFromWire(wire);
     const again = tableFromWire(common.RoutingTable.decode(bytesOf(table)));
-    mustHold(JSON.stringify(again, bigints) === JSON.stringify(table, bigints), 'a table that was read is written as it was');
+    mustHold(
+      JSON.stringify(again, bigints) === JSON.stringify(table, bigints),
+      'a table that was read is written as it was',
+    );
     return `ok table ${cache.apply(table)}`;
   });
 }
@@ -62,12 +74,17 @@ function takeDelta(cache: RoutingCache, payload: Uint8Array): Outcome {
   return outcomeOf(() => {
     const delta = deltaFromWire(wire);
     const again = deltaFromWire(common.RoutingDelta.decode(common.RoutingDelta.encode(deltaToWire(delta)).finish()));
-    mustHold(JSON.stringify(again, bigints) === JSON.stringify(delta, bigints), 'a delta that was read is written as it was');
+    mustHold(
+      JSON.stringify(again, bigints) === JSON.stringify(delta, bigints),
+      'a delta that was read is written as it was',
+    );
     return `ok delta ${cache.applyDelta(delta)}`;
   });
 }
 
-/** What is in use is a table as good as one that came whole: any uid of the set has its place in it, and no other uid. */
+/**
+ * What is in use is a table as good as one that came whole: any uid of the set has its place in it, and no other uid.
+ */
 function checkWhole(cache: RoutingCache): void {
   const { table } = cache;
   if (table === undefined) return;
@@ -93,7 +110,11 @@ function bytesOf(table: RoutingTable): Uint8Array {
 
 function tableOf(random: SeededRandom, value: number, hadKeys = false): RoutingTable {
   const layout = hadKeys || random.chance(0.25) ? WITH_KEYS : { geometry: GEOMETRY };
-  const allocs = ['a1', 'a2', 'a3'].map((id) => ({ id: id as AllocId, address: `${id}:7000`, zone: random.pick(['', 'z1']) }));
+  const allocs = ['a1', 'a2', 'a3'].map((id) => ({
+    id: id as AllocId,
+    address: `${id}:7000`,
+    zone: random.pick(['', 'z1']),
+  }));
   return {
     version: { generation: 7, value },
     ...layout,
@@ -107,7 +128,11 @@ function runsOf(random: SeededRandom, allocCount: number, layout: SectionLayout)
   const runs = [];
   for (let left = totalSectionCountOf(layout); left > 0; ) {
     const sectionCount = 1 + random.below(left);
-    runs.push({ sectionCount, alloc: random.chance(0.2) ? undefined : random.below(allocCount), epoch: toEpoch(random.below(5)) });
+    runs.push({
+      sectionCount,
+      alloc: random.chance(0.2) ? undefined : random.below(allocCount),
+      epoch: toEpoch(random.below(5)),
+    });
     left -= sectionCount;
   }
   return runs;

@@ -51,9 +51,12 @@ const CALL_MS = 100;
 
 export const seqService: Target = {
   name: 'seq-service',
-  about: 'requests of clients and successors to an AllocSvr: SeqService, RouteService, AdminService, HandoffService (alloc/api/service.ts)',
+  about:
+    'requests of clients and successors to an AllocSvr: ' +
+    'SeqService, RouteService, AdminService, HandoffService (alloc/api/service.ts)',
   shape: { parts: 'frames', payload: 'proto' },
-  generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, WORDS))),
+  generate: (random) =>
+    packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, WORDS))),
   async feed(input) {
     const clock = new VirtualClock();
     const store = new FakeStore();
@@ -74,9 +77,13 @@ export const seqService: Target = {
     });
     await node.start({ address: 'a:1' });
     const bugs = noBugs();
-    const services = new AllocService({ node, clock, version: '1.0.0', isStrict: false, alarms: new ActiveAlarms() }).services(
-      new Handlers({ clock, onBug: bugs.onBug }),
-    );
+    const services = new AllocService({
+      node,
+      clock,
+      version: '1.0.0',
+      isStrict: false,
+      alarms: new ActiveAlarms(),
+    }).services(new Handlers({ clock, onBug: bugs.onBug }));
     const counters = new Counters(store);
     const calls: Call[] = [];
     for (const { kind, payload } of unpackFrames(input)) {
@@ -96,7 +103,10 @@ export const seqService: Target = {
   },
 };
 
-/** What the numbers of one caller after the other must be. Who waits is not looked at: its answer may have been overtaken. */
+/**
+ * What the numbers of one caller after the other must be. Who waits is not looked at: its answer may have been
+ * overtaken.
+ */
 class Counters {
   readonly #store: FakeStore;
   readonly #last = new Map<bigint, bigint>();

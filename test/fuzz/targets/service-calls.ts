@@ -16,8 +16,15 @@ export interface StoreStage {
   readonly handlers: Handlers;
 }
 
-/** Feeds calls to services on a leading StoreSvr without Raft, one after the other, or two at once where a frame says so. */
-export async function feedCalls(input: Uint8Array, methods: readonly Method[], make: (stage: StoreStage) => readonly Service[]): Promise<Fed> {
+/**
+ * Feeds calls to services on a leading StoreSvr without Raft, one after the other, or two at once where a frame says
+ * so.
+ */
+export async function feedCalls(
+  input: Uint8Array,
+  methods: readonly Method[],
+  make: (stage: StoreStage) => readonly Service[],
+): Promise<Fed> {
   const bugs = noBugs();
   const clock = new VirtualClock();
   const node = new StageNode(clock);

@@ -28,7 +28,10 @@ export const setMap: Target = {
       return outcomeOf(() => {
         const map = setMapFromWire(wire);
         const again = setMapFromWire(common.SetMap.decode(bytesOf(map)));
-        mustHold(JSON.stringify(again, bigints) === JSON.stringify(map, bigints), 'a map that was read is written as it was');
+        mustHold(
+          JSON.stringify(again, bigints) === JSON.stringify(map, bigints),
+          'a map that was read is written as it was',
+        );
         for (const set of map.sets) {
           const found = [set.firstUid, set.lastUid].map((uid) => setOf(map, parseUid(uid)));
           mustHold(

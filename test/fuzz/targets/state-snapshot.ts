@@ -19,7 +19,8 @@ const SURVIVOR = memberFromWire({ id: 9, name: 's9', nodeUuid: '9'.repeat(32), p
 export const stateSnapshot: Target = {
   name: 'state-snapshot',
   about:
-    'the state in a snapshot, taken in, served and recovered by force (store/state/replica.ts, store/state/records.ts, store/snapshot/restart-state.ts)',
+    'the state in a snapshot, taken in, served and recovered by force (store/state/replica.ts, ' +
+    'store/state/records.ts, store/snapshot/restart-state.ts)',
   shape: { parts: 'one', payload: 'proto' },
   generate: (random) => stateOf(random).replica.snapshot(),
   feed(input) {
@@ -31,7 +32,10 @@ export const stateSnapshot: Target = {
     const again = replica.parseSnapshot(replica.snapshot());
     mustHold(again !== undefined, 'a state that was taken in makes a snapshot that can be taken in');
     const other = new Replica(again, () => undefined);
-    mustHold(isSameState(other, replica) && hasSameRecords(other, replica), 'a state that was taken in is the one that goes on');
+    mustHold(
+      isSameState(other, replica) && hasSameRecords(other, replica),
+      'a state that was taken in is the one that goes on',
+    );
     checkServed(replica);
     return recovered(replica);
   },
@@ -65,7 +69,10 @@ function refusedWith(error: unknown): CorruptionError {
 function checkServed({ state }: Replica): void {
   const table = state.table();
   mustHold(table !== undefined, 'a cluster has a table');
-  mustHold(outcomeOf(() => void tableFromWire(tableToWire(table))) === 'ok', 'a table that is served is one that clients take');
+  mustHold(
+    outcomeOf(() => void tableFromWire(tableToWire(table))) === 'ok',
+    'a table that is served is one that clients take',
+  );
   for (const { id: allocId, incarnation } of state.allocs.slice(0, 4)) {
     state.windowsOf({ allocId, incarnation });
     state.incomingOf({ allocId, incarnation });
@@ -76,7 +83,9 @@ function checkServed({ state }: Replica): void {
 function recovered(replica: Replica): Outcome {
   const outcome = outcomeOf(() => {
     const { generation } = replica.state.version;
-    replica.amend({ index: 1, term: 1 }, (state) => recoverState(state, { generation: generation + 1, bump: 1_000n, member: SURVIVOR }));
+    replica.amend({ index: 1, term: 1 }, (state) =>
+      recoverState(state, { generation: generation + 1, bump: 1_000n, member: SURVIVOR }),
+    );
     const { state } = replica;
     mustHold(
       state.sections.every(({ owner }) => owner === undefined),
@@ -90,9 +99,16 @@ function recovered(replica: Replica): Outcome {
 
 function stateOf(random: SeededRandom): TestReplica {
   const replica = new TestReplica();
-  const member = (id: number) => ({ id, name: `s${id}`, nodeUuid: String(id).repeat(32), peerAddress: `p${id}:1`, address: `h${id}:1` });
+  const member = (id: number) => ({
+    id,
+    name: `s${id}`,
+    nodeUuid: String(id).repeat(32),
+    peerAddress: `p${id}:1`,
+    address: `h${id}:1`,
+  });
   replica.run({ ...INIT, members: random.chance(0.5) ? [1, 2, 3].map(member) : [] });
   for (const id of [1, 2, 3]) replica.register(run(`a${id}`));
-  for (let left = random.below(30); left > 0; left -= 1) replica.run(randomCommand(random.below(2 ** 31), replica.state, 1));
+  for (let left = random.below(30); left > 0; left -= 1)
+    replica.run(randomCommand(random.below(2 ** 31), replica.state, 1));
   return replica;
 }

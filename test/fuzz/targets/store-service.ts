@@ -8,19 +8,34 @@ import { STORE_WORDS } from '../words.js';
 import { feedCalls } from './service-calls.js';
 
 const STORE = ['register', 'renew', 'raise', 'release', 'drain', 'confirm', 'reportDeath', 'load', 'watch'] as const;
-const METHODS: readonly Method[] = [...STORE.map((method) => ({ service: 'StoreService', method })), { service: 'RouteService', method: 'getRoute' }];
+const METHODS: readonly Method[] = [
+  ...STORE.map((method) => ({ service: 'StoreService', method })),
+  { service: 'RouteService', method: 'getRoute' },
+];
 
 export const storeServiceTarget: Target = {
   name: 'store-service',
   about: 'requests of AllocSvrs to a leading StoreSvr: StoreService, RouteService (store/api/store-service.ts)',
   shape: { parts: 'frames', payload: 'proto' },
-  generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
+  generate: (random) =>
+    packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>
     feedCalls(input, METHODS, ({ node, clock, handlers }) => {
       const storeNode = node as unknown as StoreNode;
-      const watchers = new Watchers({ assignmentOf: (caller) => assignmentOf(storeNode, caller), version: () => node.state.version });
+      const watchers = new Watchers({
+        assignmentOf: (caller) => assignmentOf(storeNode, caller),
+        version: () => node.state.version,
+      });
       node.afterProposal = () => watchers.push();
-      const authority = { mayRenew: () => true, recordRenewal: () => undefined, heardMsAgo: () => 5, waitLeftMs: () => 0 };
-      return [storeService({ node: storeNode, authority, watchers, handlers, clock }), storeRouteService(storeNode, handlers)];
+      const authority = {
+        mayRenew: () => true,
+        recordRenewal: () => undefined,
+        heardMsAgo: () => 5,
+        waitLeftMs: () => 0,
+      };
+      return [
+        storeService({ node: storeNode, authority, watchers, handlers, clock }),
+        storeRouteService(storeNode, handlers),
+      ];
     }),
 };

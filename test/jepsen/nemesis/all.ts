@@ -61,7 +61,9 @@ const LIMITS: Readonly<Record<Need, () => string | undefined>> = {
       execFileSync('prlimit', ['--version'], { stdio: 'ignore' });
       return process.platform === 'linux' ? undefined : 'limits of running processes can be changed on Linux only';
     } catch (error) {
-      return `limits of running processes cannot be changed here (prlimit is needed): ${messageOf(error).split('\n', 1)[0]}`;
+      return (
+        'limits of running processes cannot be changed here (prlimit is needed): ' + messageOf(error).split('\n', 1)[0]
+      );
     }
   },
 };

@@ -2,7 +2,10 @@ import { pause } from '../until.js';
 import { LEASE_MS } from '../world.js';
 import type { Nemesis } from './nemesis.js';
 
-/** The wall clocks of some nodes jump by a second to an hour, forward or back, and later return; that of an AllocSvr always. */
+/**
+ * The wall clocks of some nodes jump by a second to an hour, forward or back, and later return; that of an AllocSvr
+ * always.
+ */
 export const clock: Nemesis = {
   name: 'clock',
   needs: ['faketime'],

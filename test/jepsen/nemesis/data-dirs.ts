@@ -5,7 +5,10 @@ import { BrokenGuarantee, type Nemesis } from './nemesis.js';
 
 const FOUND_WITHIN_MS = 30_000;
 
-/** The data directory of a store is gone. Empty, it counts for nothing; then it joins as a new member in the place of the old one. */
+/**
+ * The data directory of a store is gone. Empty, it counts for nothing; then it joins as a new member in the place of
+ * the old one.
+ */
 export const lostDirectory: Nemesis = {
   name: 'lost-dir',
   needs: [],
@@ -62,7 +65,10 @@ export const oldCopy: Nemesis = {
       });
       const { quarantine } = await world.cluster.storeStatus(store);
       await world.mend(store);
-      return { what: `${store} got an old copy of its directory, was quarantined and replaced`, proof: quarantine?.reason };
+      return {
+        what: `${store} got an old copy of its directory, was quarantined and replaced`,
+        proof: quarantine?.reason,
+      };
     });
   },
 };
@@ -91,5 +97,10 @@ function asJoiner(config: Record<string, unknown>, store: string, address: strin
   // Who joined has neither an id in its file nor itself among the founders.
   if (nodeId === undefined) return config;
   const founders = config['members'] as readonly { readonly name: string; readonly peerAddress: string }[];
-  return { ...rest, join: true, advertise: address, peerAdvertise: founders.find(({ name }) => name === store)?.peerAddress };
+  return {
+    ...rest,
+    join: true,
+    advertise: address,
+    peerAdvertise: founders.find(({ name }) => name === store)?.peerAddress,
+  };
 }

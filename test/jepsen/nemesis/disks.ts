@@ -14,7 +14,8 @@ export const diskFull: Nemesis = {
     return failing(world, random, {
       what: `disk full after ${bytes} bytes`,
       begin: (store) => world.diskOf(store).fill(bytes),
-      proof: (store) => (world.diskOf(store).counts.refused > 0 ? `${world.diskOf(store).counts.refused} writes refused` : undefined),
+      proof: (store) =>
+        world.diskOf(store).counts.refused > 0 ? `${world.diskOf(store).counts.refused} writes refused` : undefined,
     });
   },
 };
@@ -29,7 +30,8 @@ export const fsyncError: Nemesis = {
     return failing(world, random, {
       what: `fsync fails after ${after} more, ${once ? 'once' : 'for ever'}`,
       begin: (store) => world.diskOf(store).failSync({ after, once }),
-      proof: (store) => (world.diskOf(store).counts.failed > 0 ? `${world.diskOf(store).counts.failed} syncs failed` : undefined),
+      proof: (store) =>
+        world.diskOf(store).counts.failed > 0 ? `${world.diskOf(store).counts.failed} syncs failed` : undefined,
     });
   },
 };
@@ -56,7 +58,9 @@ export const lyingFsync: Nemesis = {
       const isReplaced = await world.mend(store);
       const lied = disk.counts.lied - before;
       return {
-        what: `fsync of ${store} lies for ${lieMs} ms, then power is lost${isReplaced ? '; quarantined and replaced' : ''}`,
+        what:
+          `fsync of ${store} lies for ${lieMs} ms, ` +
+          `then power is lost${isReplaced ? '; quarantined and replaced' : ''}`,
         proof: lied > 0 ? `${lied} syncs lied, ${lost} bytes lost` : undefined,
       };
     });
@@ -79,8 +83,12 @@ export const powerLoss: Nemesis = {
         world.stores.map(async (name) => ((await world.cluster.storeStatus(name)).quarantine === undefined ? 0 : 1)),
       );
       const count = quarantined.reduce<number>((sum, one) => sum + one, 0);
-      if (count > 0) throw new BrokenGuarantee(`an honest loss of power quarantined ${count} stores\n${world.cluster.lastWords()}`);
-      return { what: `${victims.length} nodes lose power at once, down ${downMs} ms`, proof: `unsynced bytes lost: ${lost.join(' ')}` };
+      if (count > 0)
+        throw new BrokenGuarantee(`an honest loss of power quarantined ${count} stores\n${world.cluster.lastWords()}`);
+      return {
+        what: `${victims.length} nodes lose power at once, down ${downMs} ms`,
+        proof: `unsynced bytes lost: ${lost.join(' ')}`,
+      };
     });
   },
 };
@@ -99,7 +107,10 @@ export const hungDisk: Nemesis = {
     await pause(durationMs);
     disk.heal();
     const hung = disk.counts.hung - before;
-    return { what: `syncs of ${store} hang for up to ${Math.min(hangMs, durationMs)} ms`, proof: hung > 0 ? `${hung} syncs hung` : undefined };
+    return {
+      what: `syncs of ${store} hang for up to ${Math.min(hangMs, durationMs)} ms`,
+      proof: hung > 0 ? `${hung} syncs hung` : undefined,
+    };
   },
 };
 
@@ -107,7 +118,11 @@ export const hungDisk: Nemesis = {
 async function failing(
   world: World,
   random: SeededRandom,
-  options: { readonly what: string; readonly begin: (store: string) => void; readonly proof: (store: string) => string | undefined },
+  options: {
+    readonly what: string;
+    readonly begin: (store: string) => void;
+    readonly proof: (store: string) => string | undefined;
+  },
 ) {
   const store = await world.anyStore(random);
   const downMs = random.below(LEASE_MS);
@@ -116,18 +131,21 @@ async function failing(
     const refused = disk.counts.refused + disk.counts.failed;
     options.begin(store);
     // A write may have been taken for good before the fault, so nothing happens until the next one is due.
-    const hasEnded = await until(`${store} ends by itself`, ENDS_WITHIN_MS, () => (world.cluster.isRunning(store) ? undefined : true)).catch(
-      () => false,
-    );
+    const hasEnded = await until(`${store} ends by itself`, ENDS_WITHIN_MS, () =>
+      world.cluster.isRunning(store) ? undefined : true,
+    ).catch(() => false);
     const hasFailed = disk.counts.refused + disk.counts.failed > refused;
-    if (hasFailed && !hasEnded) throw new BrokenGuarantee(`the disk of ${store} failed, and it goes on: ${options.what}`);
+    if (hasFailed && !hasEnded)
+      throw new BrokenGuarantee(`the disk of ${store} failed, and it goes on: ${options.what}`);
     const end = world.cluster.endOf(store);
     await pause(downMs);
     disk.heal();
     if (!world.cluster.isRunning(store)) await world.revive(store);
     const isReplaced = await world.mend(store);
     return {
-      what: `${options.what} at ${store}; ${end === undefined ? 'it went on' : `it ended with ${end}`}${isReplaced ? '; quarantined and replaced' : ''}`,
+      what:
+        `${options.what} at ${store}; ${end === undefined ? 'it went on' : `it ended with ${end}`}` +
+        (isReplaced ? '; quarantined and replaced' : ''),
       proof: hasFailed ? options.proof(store) : undefined,
     };
   });

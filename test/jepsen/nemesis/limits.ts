@@ -30,7 +30,8 @@ export const cpuQuota: Nemesis = {
         proof: throttled > 0 ? `throttled in ${throttled} periods` : undefined,
       };
     } finally {
-      for (const pid of readFileSync(`${group}/cgroup.procs`, 'utf8').split('\n').filter(Boolean)) writeFileSync(`${CPU}/cgroup.procs`, pid);
+      for (const pid of readFileSync(`${group}/cgroup.procs`, 'utf8').split('\n').filter(Boolean))
+        writeFileSync(`${CPU}/cgroup.procs`, pid);
       rmdirSync(group);
     }
   },
@@ -55,7 +56,11 @@ export const fileLimit: Nemesis = {
     for (const socket of sockets) socket.destroy();
     return {
       what: `${name} may open no further files for ${durationMs} ms, ${CONNECTIONS} connections come`,
-      proof: isExhausted ? `all ${limit} files that it may have are open` : world.cluster.isRunning(name) ? undefined : 'it ended',
+      proof: isExhausted
+        ? `all ${limit} files that it may have are open`
+        : world.cluster.isRunning(name)
+          ? undefined
+          : 'it ended',
     };
   },
 };

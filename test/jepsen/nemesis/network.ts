@@ -63,7 +63,8 @@ export const delay: Nemesis = {
     return during(world, {
       what: `${min} to ${max} ms delay to ${names.join(' ')} for ${durationMs} ms`,
       durationMs,
-      begin: async () => void (await Promise.all(names.map((name) => world.wires.disturb(name, { delayMs: { min, max } })))),
+      begin: async () =>
+        void (await Promise.all(names.map((name) => world.wires.disturb(name, { delayMs: { min, max } })))),
       proof: ({ delayed }) => (delayed > 0 ? `${delayed} pieces came late` : undefined),
     });
   },
@@ -79,9 +80,12 @@ export const cutConnections: Nemesis = {
     const isReset = random.chance(0.5);
     const durationMs = lasting(random);
     return during(world, {
-      what: `connections to ${names.join(' ')} ${isReset ? 'reset' : 'ended'} within ${cutAfterBytes} bytes, for ${durationMs} ms`,
+      what:
+        `connections to ${names.join(' ')} ${isReset ? 'reset' : 'ended'} ` +
+        `within ${cutAfterBytes} bytes, for ${durationMs} ms`,
       durationMs,
-      begin: async () => void (await Promise.all(names.map((name) => world.wires.disturb(name, { cutAfterBytes, isReset })))),
+      begin: async () =>
+        void (await Promise.all(names.map((name) => world.wires.disturb(name, { cutAfterBytes, isReset })))),
       proof: ({ ended }) => (ended > 0 ? `${ended} connections cut` : undefined),
     });
   },
@@ -106,7 +110,9 @@ const SHAPES: readonly Shape[] = [
   {
     name: 'ring of majorities',
     pairs: ({ stores }) =>
-      stores.length < 5 ? stores.map((one, at): Pair => [one, next(stores, at, 1)]) : stores.map((one, at): Pair => [one, next(stores, at, 2)]),
+      stores.length < 5
+        ? stores.map((one, at): Pair => [one, next(stores, at, 1)])
+        : stores.map((one, at): Pair => [one, next(stores, at, 2)]),
     isOneWay: ({ stores }) => (stores.length < 5 ? true : undefined),
   },
   {
@@ -119,9 +125,13 @@ const SHAPES: readonly Shape[] = [
   },
   {
     name: 'AllocSvrs from stores',
-    pairs: ({ stores, allocs }, random) => some(allocs, random).flatMap((alloc) => stores.map((store): Pair => [alloc, store])),
+    pairs: ({ stores, allocs }, random) =>
+      some(allocs, random).flatMap((alloc) => stores.map((store): Pair => [alloc, store])),
   },
-  { name: 'clients from AllocSvrs', pairs: ({ allocs }, random) => some(allocs, random).map((alloc): Pair => [OUTSIDE, alloc]) },
+  {
+    name: 'clients from AllocSvrs',
+    pairs: ({ allocs }, random) => some(allocs, random).map((alloc): Pair => [OUTSIDE, alloc]),
+  },
 ];
 
 /** Begins, waits, heals, and looks at what the wires counted meanwhile. */

@@ -5,14 +5,22 @@ import type { Nemesis } from './nemesis.js';
 
 const REMOVED_WITHIN_MS = 30_000;
 
-/** A store is added, one is removed, or one is replaced by another machine. The number of stores stays between three and five. */
+/**
+ * A store is added, one is removed, or one is replaced by another machine. The number of stores stays between three and
+ * five.
+ */
 export const membership: Nemesis = {
   name: 'membership',
   needs: [],
   async strike(world, random) {
     const before = await votersOf(world);
     const draw = random.below(3);
-    const act = draw === 0 ? replaceOne : world.stores.length >= 5 || (draw === 1 && world.stores.length > 3) ? removeOne : addOne;
+    const act =
+      draw === 0
+        ? replaceOne
+        : world.stores.length >= 5 || (draw === 1 && world.stores.length > 3)
+          ? removeOne
+          : addOne;
     const what = await act(world, random);
     const after = await votersOf(world);
     return { what, proof: before === after ? undefined : `voters ${before} became ${after}` };
@@ -46,7 +54,10 @@ export const drain: Nemesis = {
     const { sectionCount } = await world.cluster.allocStatus(alloc);
     await pause(emptyMs);
     await world.seqctl('alloc', 'resume', alloc);
-    return { what: `${alloc} drained, resumed after ${emptyMs} ms`, proof: sectionCount === 0 ? 'it had no section' : undefined };
+    return {
+      what: `${alloc} drained, resumed after ${emptyMs} ms`,
+      proof: sectionCount === 0 ? 'it had no section' : undefined,
+    };
   },
 };
 
@@ -75,7 +86,9 @@ async function replaceOne(world: World, random: SeededRandom): Promise<string> {
 async function leave(world: World, victim: string, act: () => Promise<string>): Promise<void> {
   await world.holding([victim], async () => {
     await act();
-    await until(`${victim} ends by itself`, REMOVED_WITHIN_MS, () => (world.cluster.isRunning(victim) ? undefined : true));
+    await until(`${victim} ends by itself`, REMOVED_WITHIN_MS, () =>
+      world.cluster.isRunning(victim) ? undefined : true,
+    );
     world.cluster.forget(victim);
   });
 }

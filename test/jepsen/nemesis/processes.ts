@@ -31,11 +31,15 @@ export const pauseNodes: Nemesis = {
   name: 'pause',
   needs: [],
   async strike(world, random) {
-    const victims = [...new Set([random.chance(0.6) ? random.pick(world.allocs) : await world.anyStore(random), random.pick(world.nodes)])].slice(
-      0,
-      1 + random.below(2),
+    const victims = [
+      ...new Set([
+        random.chance(0.6) ? random.pick(world.allocs) : await world.anyStore(random),
+        random.pick(world.nodes),
+      ]),
+    ].slice(0, 1 + random.below(2));
+    const pauseMs = Math.round(
+      LEASE_MS * (random.chance(0.5) ? 0.1 + random.below(100) / 100 : 1 + random.below(400) / 100),
     );
-    const pauseMs = Math.round(LEASE_MS * (random.chance(0.5) ? 0.1 + random.below(100) / 100 : 1 + random.below(400) / 100));
     for (const name of victims) world.cluster.signal(name, 'SIGSTOP');
     await pause(Math.min(100, pauseMs));
     const stopped = victims.filter((name) => stateOf(world.cluster.pidOf(name)) === 'T');
@@ -62,7 +66,10 @@ export const rollingRestart: Nemesis = {
       });
       await world.untilWhole();
     }
-    return { what: `rolling restart of ${names.join(' ')}`, proof: ends.every((end) => end === 0) ? `${ends.length} clean stops` : undefined };
+    return {
+      what: `rolling restart of ${names.join(' ')}`,
+      proof: ends.every((end) => end === 0) ? `${ends.length} clean stops` : undefined,
+    };
   },
 };
 

@@ -31,7 +31,11 @@ export function uidBeside(index: number, slot: number): number {
 }
 
 /** Calls `act` so many times a second until `during` ends, however long the calls take. Then waits for them. */
-export async function atRate(perSecond: number, during: () => Promise<unknown>, act: (count: number) => Promise<unknown>): Promise<void> {
+export async function atRate(
+  perSecond: number,
+  during: () => Promise<unknown>,
+  act: (count: number) => Promise<unknown>,
+): Promise<void> {
   const startMs = performance.now();
   const calls: Promise<unknown>[] = [];
   const failed = new AbortController();
@@ -44,7 +48,10 @@ export async function atRate(perSecond: number, during: () => Promise<unknown>, 
   failed.signal.throwIfAborted();
 }
 
-/** The inboxes, with one client that writes, one that watches them all, and one that does so with `early`. All have default options. */
+/**
+ * The inboxes, with one client that writes, one that watches them all, and one that does so with `early`. All have
+ * default options.
+ */
 export class Inboxes {
   readonly writing: SeqClient;
   /** Records whose write returned, and which a reader passed without getting them. */
@@ -94,9 +101,12 @@ export class Inboxes {
   /** Waits until the readers have passed every written record, and returns the records since the last call. */
   async catchUp(): Promise<Delivery[]> {
     const written = this.#written.splice(0);
-    const isPassed = ({ inbox, seq }: Delivery): boolean => this.#readers.every(({ cursors }) => cursors[inbox]! >= seq);
+    const isPassed = ({ inbox, seq }: Delivery): boolean =>
+      this.#readers.every(({ cursors }) => cursors[inbox]! >= seq);
     await until('every reader catches up', CATCH_UP_LIMIT_MS, () => written.every(isPassed) || undefined);
-    this.missedCount += written.filter(({ readAtMs, shownAtMs }) => readAtMs === undefined || shownAtMs === undefined).length;
+    this.missedCount += written.filter(
+      ({ readAtMs, shownAtMs }) => readAtMs === undefined || shownAtMs === undefined,
+    ).length;
     return written;
   }
 

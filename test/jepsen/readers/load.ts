@@ -32,14 +32,24 @@ export interface LoadResult {
 /** Runs writer processes and readers through the faults, and counts what the readers missed. */
 export async function runLoad(cluster: TestCluster, options: LoadOptions): Promise<LoadResult> {
   const tables = Array.from({ length: COUNTER_COUNT }, () => new Table());
-  const clients = await Promise.all(Array.from({ length: READER_COUNT / COUNTER_COUNT }, () => connect(cluster.endpoints)));
+  const clients = await Promise.all(
+    Array.from({ length: READER_COUNT / COUNTER_COUNT }, () => connect(cluster.endpoints)),
+  );
   const done = new AbortController();
   setMaxListeners(READER_COUNT, done.signal);
-  const readers = clients.flatMap((client) => tables.map((table, at) => ({ at, counter: counterAt(client, at), reader: new Reader(table) })));
-  const reading = readers.map(({ reader, counter }) => (options.isPlain ? reader.poll(done.signal) : reader.follow(counter, done.signal)));
+  const readers = clients.flatMap((client) =>
+    tables.map((table, at) => ({ at, counter: counterAt(client, at), reader: new Reader(table) })),
+  );
+  const reading = readers.map(({ reader, counter }) =>
+    options.isPlain ? reader.poll(done.signal) : reader.follow(counter, done.signal),
+  );
   const writers = new Writers(tables, { ...options, endpoints: cluster.endpoints });
   try {
-    const faults = await injectFaults(writers, options.hasFaults ? faultsOf({ cluster, client: clients[0]!, writers }) : {}, options);
+    const faults = await injectFaults(
+      writers,
+      options.hasFaults ? faultsOf({ cluster, client: clients[0]!, writers }) : {},
+      options,
+    );
     await writers.stop();
     await until(
       'every reader catches up',
@@ -56,7 +66,10 @@ export async function runLoad(cluster: TestCluster, options: LoadOptions): Promi
 }
 
 export function showLoad({ writtenCount, missedCount, lateCount, failedCount, faults }: LoadResult): string {
-  return `${missedCount} of ${writtenCount} records missed; ${lateCount} late and stored again, ${failedCount} writes failed, ${faults.length} faults`;
+  return (
+    `${missedCount} of ${writtenCount} records missed; ` +
+    `${lateCount} late and stored again, ${failedCount} writes failed, ${faults.length} faults`
+  );
 }
 
 type Faults = Readonly<Record<string, () => Promise<void>>>;

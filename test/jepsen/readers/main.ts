@@ -16,7 +16,8 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
 
   --only PART,...         the parts to run (default: all)
       table               the time from commit to the reader. Its rows: ${Object.keys(STALLS).join(', ')}
-      load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, drains and pauses; the same with plain next
+      load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
+drains and pauses; the same with plain next
       sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --records N             the least number of records in the load (default 1000000)
@@ -63,7 +64,10 @@ const PARTS: Readonly<Record<string, Part>> = {
     for (const row of rows) {
       const trail = await measureTrail(cluster, { ...row, during: () => pause(measureMs) });
       const figures = `stable trails by ${ms(trail.trailsMs, 0.99)}, current() takes ${ms(trail.currentsMs, 0.99)}`;
-      console.log(`${row.name}, p99 of ${trail.trailsMs.length}: ${figures} (goal: at most ${row.goalMs} ms more); ${trail.missedCount} missed`);
+      console.log(
+        `${row.name}, p99 of ${trail.trailsMs.length}: ${figures} (goal: ` +
+          `at most ${row.goalMs} ms more); ${trail.missedCount} missed`,
+      );
       missedCount += trail.missedCount;
     }
     return missedCount === 0;
@@ -99,12 +103,16 @@ async function measureCost({ measureMs }: Settings): Promise<boolean> {
     });
     const eachBytes = ((await memoryOf(cluster, 'alloc-1')).usedBytes - before.usedBytes) / RESERVATION_COUNT;
     await callWhile(isReserved, async (at) => {
-      if ((await client.uid(at).settle(ids[at]!)) !== 'inTime') throw new Error(`reservation ${at} was not open while it was measured`);
+      if ((await client.uid(at).settle(ids[at]!)) !== 'inTime')
+        throw new Error(`reservation ${at} was not open while it was measured`);
     });
     console.log(`an open reservation, alone on its counter: ${eachBytes.toFixed(0)} bytes of the AllocSvr`);
     const writeRate = await rateOf((at) => client.uid(at % RATE_UID_COUNT).write(() => undefined), measureMs);
     const nextRate = await rateOf((at) => client.next(at % RATE_UID_COUNT), measureMs);
-    console.log(`${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ${(writeRate / nextRate).toFixed(2)} x (goal: 0.3 x)`);
+    console.log(
+      `${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ` +
+        `${(writeRate / nextRate).toFixed(2)} x (goal: 0.3 x)`,
+    );
     return true;
   } finally {
     await cluster.dispose();
@@ -133,7 +141,9 @@ async function main(): Promise<void> {
   });
   if (values.help) return console.log(USAGE);
   const whole = (flag: Exclude<keyof typeof values, 'help'>): number =>
-    /^[1-9]\d*$/.test(values[flag]) ? Number(values[flag]) : refuse(`--${flag} must be a positive whole number, got '${values[flag]}'`);
+    /^[1-9]\d*$/.test(values[flag])
+      ? Number(values[flag])
+      : refuse(`--${flag} must be a positive whole number, got '${values[flag]}'`);
   const settings = {
     recordCount: whole('records'),
     writeTimeoutMs: whole('write-timeout-ms'),
@@ -142,8 +152,11 @@ async function main(): Promise<void> {
   };
   const names = values.only.split(',').flatMap((name) => (name === 'table' ? Object.keys(STALLS) : name));
   const rows = Object.keys(STALLS).filter((name) => names.includes(name));
-  const parts = names.filter((name) => !rows.includes(name)).map((name) => PARTS[name] ?? refuse(`--only has no part called '${name}'`));
-  if (rows.length > 0) parts.unshift(() => measureStalls(rows, { ...settings, stableAfterMs: stableAfterMsOf(settings) }));
+  const parts = names
+    .filter((name) => !rows.includes(name))
+    .map((name) => PARTS[name] ?? refuse(`--only has no part called '${name}'`));
+  if (rows.length > 0)
+    parts.unshift(() => measureStalls(rows, { ...settings, stableAfterMs: stableAfterMsOf(settings) }));
   for (const part of parts) if (!(await part(settings))) process.exitCode = 1;
 }
 

@@ -33,23 +33,37 @@ interface Workload {
 const WORKLOADS: readonly Workload[] = [
   { name: '10,000 quiet inboxes, 64 writers', inboxCount: 10_000, groupSize: 1, writerCount: 64, goal: 0.9 },
   { name: 'One conversation, 64 writers', inboxCount: 1, groupSize: 1, writerCount: 64, goal: 3 },
-  { name: 'Groups of 200 among 2,000 inboxes, 16 writers', inboxCount: 2_000, groupSize: 200, writerCount: 16, goal: 2 },
+  {
+    name: 'Groups of 200 among 2,000 inboxes, 16 writers',
+    inboxCount: 2_000,
+    groupSize: 200,
+    writerCount: 16,
+    goal: 2,
+  },
 ];
 
-// Both sides use this table, prepared statements, one round trip to PostgreSQL for a send, and one query for a batch of inboxes.
+// Both sides use this table, prepared statements, one round trip to PostgreSQL for a send, and one query for a batch of
+// inboxes.
 const SCHEMA = `DROP TABLE IF EXISTS counters, messages;
   CREATE TABLE counters (inbox int PRIMARY KEY, seq bigint NOT NULL) WITH (fillfactor = 50);
-  CREATE TABLE messages (inbox int, seq bigint, id uuid NOT NULL, body text NOT NULL, PRIMARY KEY (inbox, seq), UNIQUE (id, inbox))`;
+  CREATE TABLE messages (inbox int, seq bigint, id uuid NOT NULL, body text NOT NULL,
+    PRIMARY KEY (inbox, seq), UNIQUE (id, inbox))`;
 /** OFFSET 0 keeps the planner at one index scan for each inbox, although the table has no statistics yet. */
-const READ = `SELECT wanted.inbox, found.* FROM unnest($1::int[], $2::bigint[], $3::bigint[]) AS wanted (inbox, after, up_to),
-  LATERAL (SELECT seq, id, body FROM messages WHERE inbox = wanted.inbox AND seq > after AND seq <= up_to ORDER BY seq OFFSET 0) AS found`;
+const READ = `SELECT wanted.inbox, found.* FROM unnest($1::int[], $2::bigint[], $3::bigint[]) AS wanted (inbox,
+  after, up_to),
+  LATERAL (SELECT seq, id, body FROM messages WHERE inbox = wanted.inbox AND seq > after AND seq <= up_to
+    ORDER BY seq OFFSET 0) AS found`;
 const UPSERT = 'ON CONFLICT (id, inbox) DO UPDATE SET seq = excluded.seq WHERE messages.seq < excluded.seq';
 const INSERT_ONE = `INSERT INTO messages VALUES ($1, $2, $3, $4) ${UPSERT}`;
-const INSERT_MANY = `INSERT INTO messages SELECT inbox, seq, $3, $4 FROM unnest($1::int[], $2::bigint[]) AS taken (inbox, seq) ${UPSERT}`;
+const INSERT_MANY =
+  'INSERT INTO messages SELECT inbox, seq, $3, $4 FROM unnest($1::int[], ' +
+  `$2::bigint[]) AS taken (inbox, seq) ${UPSERT}`;
 const TAKE_ONE = 'taken AS (UPDATE counters SET seq = seq + 1 WHERE inbox = $1 RETURNING inbox, seq)';
 /** It locks the rows in order, because overlapping groups would deadlock otherwise. */
-const TAKE_MANY = `locked AS (SELECT inbox FROM counters WHERE inbox = ANY ($1::int[]) ORDER BY inbox FOR NO KEY UPDATE),
-  taken AS (UPDATE counters SET seq = seq + 1 WHERE inbox = ANY (ARRAY(SELECT inbox FROM locked)) RETURNING inbox, seq)`;
+const TAKE_MANY = `locked AS (SELECT inbox FROM counters WHERE inbox = ANY ($1::int[])
+  ORDER BY inbox FOR NO KEY UPDATE),
+  taken AS (UPDATE counters SET seq = seq + 1 WHERE inbox = ANY (ARRAY(SELECT inbox FROM locked))
+    RETURNING inbox, seq)`;
 const INSERT_TAKEN = 'INSERT INTO messages SELECT inbox, seq, $2, $3 FROM taken ON CONFLICT (id, inbox) DO NOTHING';
 
 interface Range {
@@ -79,8 +93,13 @@ interface Result {
   readonly p99Ms: number;
 }
 
-/** Prints how fast messages are sent and delivered with seqsvr, and with a counter row. Throws if either side loses one. */
-export async function compareSends(settings: { readonly measureMs: number; readonly writeTimeoutMs: number }): Promise<boolean> {
+/**
+ * Prints how fast messages are sent and delivered with seqsvr, and with a counter row. Throws if either side loses one.
+ */
+export async function compareSends(settings: {
+  readonly measureMs: number;
+  readonly writeTimeoutMs: number;
+}): Promise<boolean> {
   const program = findProgram('postgres');
   if (program === undefined) {
     console.log('sends: skipped, because PostgreSQL is not installed');
@@ -89,18 +108,30 @@ export async function compareSends(settings: { readonly measureMs: number; reado
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-sends-'));
   const { port, user, stop } = await startPostgresServer(program, folder);
   const measureOn = (workload: Workload, open: (run: Run) => Promise<Side>): Promise<Result> =>
-    measure({ workload, open, measureMs: settings.measureMs, database: { host: '127.0.0.1', port, user, database: 'postgres' } });
+    measure({
+      workload,
+      open,
+      measureMs: settings.measureMs,
+      database: { host: '127.0.0.1', port, user, database: 'postgres' },
+    });
   try {
-    console.log('| sends a second (p99 until delivered) | seqsvr | row, NOTIFY in the transaction | row, NOTIFY afterwards | goal | |');
+    console.log(
+      '| sends a second (p99 until delivered) | seqsvr | row, ' +
+        'NOTIFY in the transaction | row, NOTIFY afterwards | goal | |',
+    );
     console.log('|---|---|---|---|---|---|');
     for (const workload of WORKLOADS) {
       const inside = await measureOn(workload, (run) => openRow(run, 'inside'));
       const afterwards = await measureOn(workload, (run) => openRow(run, 'afterwards'));
       const ours = await measureOn(workload, (run) => openSeqsvr(run, settings.writeTimeoutMs));
-      const show = ({ rate, p99Ms }: Result): string => `${Math.round(rate).toLocaleString('en')} (${p99Ms.toFixed(0)} ms)`;
+      const show = ({ rate, p99Ms }: Result): string =>
+        `${Math.round(rate).toLocaleString('en')} (${p99Ms.toFixed(0)} ms)`;
       const beside = (row: Result): string => `${show(row)}: ${(ours.rate / row.rate).toFixed(2)} x`;
       const verdict = ours.rate >= workload.goal * inside.rate ? 'met' : 'NOT MET';
-      console.log(`| ${workload.name} | ${show(ours)} | ${beside(inside)} | ${beside(afterwards)} | ${workload.goal} x the first | ${verdict} |`);
+      console.log(
+        `| ${workload.name} | ${show(ours)} | ${beside(inside)} | ` +
+          `${beside(afterwards)} | ${workload.goal} x the first | ${verdict} |`,
+      );
     }
     return true;
   } finally {
@@ -119,18 +150,28 @@ interface MeasureOptions {
 async function measure({ workload, open, measureMs, database }: MeasureOptions): Promise<Result> {
   const connections: pg.Client[] = [];
   const connect = async (): Promise<pg.Client> => {
-    const db = new pg.Client({ ...database, options: '-c jit=off -c enable_seqscan=off -c plan_cache_mode=force_generic_plan' });
+    const db = new pg.Client({
+      ...database,
+      options: '-c jit=off -c enable_seqscan=off -c plan_cache_mode=force_generic_plan',
+    });
     connections.push(db);
     await db.connect();
     return db;
   };
   const reading = await connect();
-  await reading.query(`${SCHEMA}; INSERT INTO counters SELECT generate_series(0, ${workload.inboxCount - 1}), 0; ANALYZE counters; CHECKPOINT`);
+  await reading.query(
+    `${SCHEMA}; INSERT INTO counters SELECT generate_series(0, ` +
+      `${workload.inboxCount - 1}), 0; ANALYZE counters; CHECKPOINT`,
+  );
   const undelivered = new Map<string, { readonly startMs: number; leftCount: number }>();
   const timesMs: number[] = [];
   const deliver: Run['deliver'] = async (ranges) => {
     const values = [ranges.map(({ inbox }) => inbox), ranges.map(({ after }) => after), ranges.map(({ upTo }) => upTo)];
-    const { rows } = await reading.query<{ inbox: number; seq: string; id: string }>({ name: 'read', text: READ, values });
+    const { rows } = await reading.query<{ inbox: number; seq: string; id: string }>({
+      name: 'read',
+      text: READ,
+      values,
+    });
     for (const { id } of rows) {
       const message = undelivered.get(id);
       if (message === undefined || --message.leftCount > 0) continue;
@@ -186,9 +227,14 @@ async function openSeqsvr({ workload, deliver }: Run, writeTimeoutMs: number): P
   return {
     send(db, inboxes, id) {
       const [inbox = 0] = inboxes;
-      if (inboxes.length === 1) return counters[inbox]!.write((seq) => db.query({ name: 'one', text: INSERT_ONE, values: [inbox, seq, id, BODY] }));
+      if (inboxes.length === 1)
+        return counters[inbox]!.write((seq) =>
+          db.query({ name: 'one', text: INSERT_ONE, values: [inbox, seq, id, BODY] }),
+        );
       const members = inboxes.map((member) => counters[member]!);
-      return client.writeMany(members, (seqs) => db.query({ name: 'many', text: INSERT_MANY, values: [inboxes, seqs, id, BODY] }));
+      return client.writeMany(members, (seqs) =>
+        db.query({ name: 'many', text: INSERT_MANY, values: [inboxes, seqs, id, BODY] }),
+      );
     },
     async close() {
       await client.close();
@@ -199,8 +245,9 @@ async function openSeqsvr({ workload, deliver }: Run, writeTimeoutMs: number): P
 }
 
 /**
- * NOTIFY inside the transaction is reliable, but takes a global lock through the commit. Afterwards and in batches it is
- * faster, but a sender that dies in between leaves its message unannounced, so a real service would also have to poll.
+ * NOTIFY inside the transaction is reliable, but takes a global lock through the commit. Afterwards and in batches it
+ * is faster, but a sender that dies in between leaves its message unannounced, so a real service would also have to
+ * poll.
  */
 async function openRow({ workload, connect, deliver }: Run, notify: 'inside' | 'afterwards'): Promise<Side> {
   const [listening, notifying] = [await connect(), await connect()];
@@ -209,11 +256,16 @@ async function openRow({ workload, connect, deliver }: Run, notify: 'inside' | '
     const rows = await deliver(inboxes.map((inbox) => ({ inbox, after: cursors[inbox]!, upTo: SEQ_MAX })));
     for (const { inbox, seq } of rows) cursors[inbox] = BigInt(seq);
   });
-  const notifications = new Batches((inboxes) => notifying.query({ name: 'notify', text: "SELECT pg_notify('news', $1)", values: [inboxes.join()] }));
+  const notifications = new Batches((inboxes) =>
+    notifying.query({ name: 'notify', text: "SELECT pg_notify('news', $1)", values: [inboxes.join()] }),
+  );
   listening.on('notification', ({ payload = '' }) => reads.add(payload.split(',').map(Number)));
   await listening.query('LISTEN news');
   const take = workload.groupSize === 1 ? TAKE_ONE : TAKE_MANY;
-  const text = notify === 'inside' ? `WITH ${take}, stored AS (${INSERT_TAKEN}) SELECT pg_notify('news', $4)` : `WITH ${take} ${INSERT_TAKEN}`;
+  const text =
+    notify === 'inside'
+      ? `WITH ${take}, stored AS (${INSERT_TAKEN}) SELECT pg_notify('news', $4)`
+      : `WITH ${take} ${INSERT_TAKEN}`;
   return {
     async send(db, inboxes, id) {
       const values = [inboxes.length === 1 ? inboxes[0] : inboxes, id, BODY];

@@ -94,7 +94,8 @@ export class Reader {
 
   async follow(counter: Counter, signal: AbortSignal): Promise<void> {
     for await (const { after, upTo } of counter.follow(0n, { signal })) {
-      if (Number(after) !== this.#cursor || upTo <= after) throw new Error(`got the range (${after}, ${upTo}] at cursor ${this.#cursor}`);
+      if (Number(after) !== this.#cursor || upTo <= after)
+        throw new Error(`got the range (${after}, ${upTo}] at cursor ${this.#cursor}`);
       this.#readUpTo(Number(upTo));
     }
   }

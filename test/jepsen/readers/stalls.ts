@@ -60,7 +60,8 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     const cause = new Error('the transaction was rolled back');
     const timesMs = await measureNextMessage(inboxes, async (inbox) => {
       const writing = inboxAt(inboxes.writing, inbox).write(() => Promise.reject(new RolledBack(cause)));
-      if ((await writing.catch((error: unknown) => error)) !== cause) throw new Error('write did not reject with the cause of the rollback');
+      if ((await writing.catch((error: unknown) => error)) !== cause)
+        throw new Error('write did not reject with the cause of the rollback');
     });
     printTimes('The message after a rollback', timesMs);
   },
@@ -91,14 +92,18 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     });
     await until('every write is storing', WAIT_LIMIT_MS, () => storing.size === INBOX_COUNT || undefined);
     await Promise.all([client.close(), writes]);
-    printTimes('The message after a client was closed during a write', await measureNextMessage(inboxes, () => Promise.resolve()));
+    printTimes(
+      'The message after a client was closed during a write',
+      await measureNextMessage(inboxes, () => Promise.resolve()),
+    );
   },
 
   async first({ cluster, inboxes, stableAfterMs }) {
     await using plain = await SeqClient.connect({ endpoints: cluster.endpoints });
     await using reading = await SeqClient.connect({ endpoints: cluster.endpoints });
     // The plain numbers go to random neighbours of the inboxes, so hardly any counter gets two.
-    const neighbour = (): number => uidBeside(Math.floor(Math.random() * INBOX_COUNT), 10 + Math.floor(Math.random() * 99_000));
+    const neighbour = (): number =>
+      uidBeside(Math.floor(Math.random() * INBOX_COUNT), 10 + Math.floor(Math.random() * 99_000));
     const timesMs: number[] = [];
     const readFirst = async (inbox: number): Promise<void> => {
       const seq = await inboxAt(inboxes.writing, inbox, UNREAD_FAMILY).write(() => undefined);
@@ -133,7 +138,10 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     const { cluster, inboxes, stableAfterMs } = scene;
     const victim = inboxes.writing.owner(0)!.id;
     const heir = cluster.allocNames.find((name) => name !== victim)!;
-    const isVictims = Array.from({ length: INBOX_COUNT }, (_, inbox) => inbox % 2 === 0 && inboxes.writing.owner(uidBeside(inbox, 0))?.id === victim);
+    const isVictims = Array.from(
+      { length: INBOX_COUNT },
+      (_, inbox) => inbox % 2 === 0 && inboxes.writing.owner(uidBeside(inbox, 0))?.id === victim,
+    );
     let takeoverAtMs = 0;
     const deliveries = await inboxes.sendDuring(async () => {
       await pause(TAIL_MS / 5);
@@ -173,21 +181,33 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     const timesMs = readTimes(await inboxes.catchUp());
     const [transactions, trips] = [storeCount / GROUP_MESSAGE_COUNT, await measureRoundTrips()];
     const row = `One message to ${GROUP_SIZE} inboxes`;
-    printRow(row, `${transactions} transaction, ${trips.toFixed(1)} round trips`, '1 and 2', transactions === 1 && Math.round(trips) === 2);
+    printRow(
+      row,
+      `${transactions} transaction, ${trips.toFixed(1)} round trips`,
+      '1 and 2',
+      transactions === 1 && Math.round(trips) === 2,
+    );
     printTimes(`${row}, until each is read`, timesMs);
   },
 };
 
 /** Prints the rows of the named parts, and returns whether the readers got every record. */
-export async function measureStalls(names: readonly string[], settings: { writeTimeoutMs: number; stableAfterMs: number }): Promise<boolean> {
+export async function measureStalls(
+  names: readonly string[],
+  settings: { writeTimeoutMs: number; stableAfterMs: number },
+): Promise<boolean> {
   const cluster = await TestCluster.start({ storeConfig: writeTimeoutConfig(settings.writeTimeoutMs) });
   let isGood = false;
   try {
     await using inboxes = new Inboxes(cluster.endpoints);
-    await everyInbox((inbox) => Promise.all([inboxes.send(inbox), inboxAt(inboxes.writing, inbox, IDLE_FAMILY).write(() => undefined)]));
+    await everyInbox((inbox) =>
+      Promise.all([inboxes.send(inbox), inboxAt(inboxes.writing, inbox, IDLE_FAMILY).write(() => undefined)]),
+    );
     await inboxes.catchUp();
     const scene = { cluster, inboxes, stableAfterMs: settings.stableAfterMs };
-    console.log(`3 AllocSvrs, ${INBOX_COUNT} followed counters, a write timeout of ${settings.writeTimeoutMs / 1000} s\n`);
+    console.log(
+      `3 AllocSvrs, ${INBOX_COUNT} followed counters, a write timeout of ${settings.writeTimeoutMs / 1000} s\n`,
+    );
     console.log('| from commit to the reader | 99th percentile | goal | |\n|---|---|---|---|');
     for (const name of names) await STALLS[name]!(scene);
     console.log(`\n${inboxes.missedCount} of these records missed, ${inboxes.failedCount} writes failed\n`);
@@ -210,7 +230,10 @@ async function measureMove({ cluster, inboxes }: Scene, name: string, move: () =
     idleMs.push(performance.now() - startMs);
   };
   const moving = move().then(() => pause(TAIL_MS));
-  const [deliveries] = await Promise.all([inboxes.sendDuring(() => moving), atRate(IDLE_READS_PER_SECOND, () => moving, readIdle)]);
+  const [deliveries] = await Promise.all([
+    inboxes.sendDuring(() => moving),
+    atRate(IDLE_READS_PER_SECOND, () => moving, readIdle),
+  ]);
   printTimes(name, readTimes(deliveries));
   printTimes(`${name}: the history of an idle inbox`, idleMs);
 }
@@ -218,7 +241,10 @@ async function measureMove({ cluster, inboxes }: Scene, name: string, move: () =
 /** Times a message to a group behind a slow network, as a multiple of the time of one request. */
 async function measureRoundTrips(): Promise<number> {
   const proxy = new Proxy({ place: 'cluster', sourceOf: () => 'client' });
-  const placeOf = (name: string) => ({ host: '127.0.0.1', ...(name.startsWith('alloc') && { listenHost: '127.0.0.1' }) });
+  const placeOf = (name: string) => ({
+    host: '127.0.0.1',
+    ...(name.startsWith('alloc') && { listenHost: '127.0.0.1' }),
+  });
   const cluster = await TestCluster.start({ stores: 1, allocs: 2, placeOf, front: (_, route) => proxy.open(route) });
   try {
     await using client = await SeqClient.connect({ endpoints: cluster.endpoints });
@@ -273,14 +299,23 @@ function readTimes(deliveries: readonly Delivery[]): number[] {
 }
 
 function printShown(name: string, deliveries: readonly Delivery[], fromMs: number): void {
-  const timeOf = ({ committedAtMs, shownAtMs = Number.POSITIVE_INFINITY }: Delivery): number => shownAtMs - Math.max(committedAtMs, fromMs);
+  const timeOf = ({ committedAtMs, shownAtMs = Number.POSITIVE_INFINITY }: Delivery): number =>
+    shownAtMs - Math.max(committedAtMs, fromMs);
   printTimes(`${name}: shown`, deliveries.map(timeOf));
-  console.log(`| ${name}: the saved cursor | ${(quantileOf(readTimes(deliveries), 0.99) / 1000).toFixed(1)} s after the commit | it may trail | |`);
+  console.log(
+    `| ${name}: the saved cursor | ${(quantileOf(readTimes(deliveries), 0.99) / 1000).toFixed(1)} ` +
+      's after the commit | it may trail | |',
+  );
 }
 
 function printTimes(name: string, timesMs: readonly number[]): void {
   const [p99, longest] = [quantileOf(timesMs, 0.99), quantileOf(timesMs, 1)];
-  printRow(name, `${p99.toFixed(0)} ms (longest of ${timesMs.length}: ${longest.toFixed(0)} ms)`, `${GOAL_MS} ms`, p99 <= GOAL_MS);
+  printRow(
+    name,
+    `${p99.toFixed(0)} ms (longest of ${timesMs.length}: ${longest.toFixed(0)} ms)`,
+    `${GOAL_MS} ms`,
+    p99 <= GOAL_MS,
+  );
 }
 
 function printRow(name: string, result: string, goal: string, isMet: boolean): void {

@@ -22,21 +22,32 @@ export interface Trail {
 }
 
 /** Measures how far readers trail their writers. The readers have a client of their own. */
-export async function measureTrail(cluster: TestCluster, { callerCount, pauseMs, during }: TrailOptions): Promise<Trail> {
+export async function measureTrail(
+  cluster: TestCluster,
+  { callerCount, pauseMs, during }: TrailOptions,
+): Promise<Trail> {
   await using writing = await connect(cluster.endpoints);
   await using reading = await connect(cluster.endpoints);
   const trail: Trail = { trailsMs: [], currentsMs: [], missedCount: 0 };
   const feeds = Array.from({ length: COUNTER_COUNT }, (_, at) => timedFeed(counterAt(writing, at), trail));
   const done = new AbortController();
   const following = feeds.map(({ reader }, at) => reader.follow(counterAt(reading, at), done.signal));
-  const catchUp = () => until('every reader catches up', CATCH_UP_LIMIT_MS, () => feeds.every(({ reader }) => reader.isCaughtUp) || undefined);
+  const catchUp = () =>
+    until(
+      'every reader catches up',
+      CATCH_UP_LIMIT_MS,
+      () => feeds.every(({ reader }) => reader.isCaughtUp) || undefined,
+    );
   // A first record waits out whatever happened before.
   await Promise.all(feeds.map(({ write }) => write()));
   await catchUp();
   trail.trailsMs.length = 0;
 
   const over = new AbortController();
-  const repeat = async (call: () => Promise<unknown>, { everyMs, timesMs }: { everyMs: number; timesMs?: number[] }): Promise<void> => {
+  const repeat = async (
+    call: () => Promise<unknown>,
+    { everyMs, timesMs }: { everyMs: number; timesMs?: number[] },
+  ): Promise<void> => {
     await pause(Math.random() * everyMs);
     while (!over.signal.aborted) {
       if (everyMs > 0) await pause(everyMs);
@@ -62,7 +73,10 @@ export function quantileOf(values: readonly number[], share: number): number {
   return Float64Array.from(values).sort()[Math.ceil(values.length * share) - 1] ?? Number.NaN;
 }
 
-function timedFeed(counter: Counter, { trailsMs }: Trail): { readonly reader: Reader; readonly write: () => Promise<void> } {
+function timedFeed(
+  counter: Counter,
+  { trailsMs }: Trail,
+): { readonly reader: Reader; readonly write: () => Promise<void> } {
   const table = new Table();
   const insertedAtMs = new Map<number, number>();
   const reader = new Reader(table, (seqs) => {

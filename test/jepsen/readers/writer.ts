@@ -26,7 +26,13 @@ export interface WriterSettings {
 
 /** The parent process holds the tables. It confirms an insert by sending `caller` back. Both sides send arrays. */
 export type WriterMessage =
-  | { readonly type: 'insert'; readonly caller: number; readonly counter: number; readonly seq: number; readonly askedAtMs: number }
+  | {
+      readonly type: 'insert';
+      readonly caller: number;
+      readonly counter: number;
+      readonly seq: number;
+      readonly askedAtMs: number;
+    }
   | { readonly type: 'written'; readonly counter: number; readonly seq: number; readonly insertCount: number }
   | { readonly type: 'failed' };
 
@@ -80,10 +86,14 @@ async function writeOne(caller: number, counters: readonly number[]): Promise<vo
     counters.map((counter) => counterAt(client, counter)),
     insert,
   );
-  for (const [at, seq] of seqs.entries()) send({ type: 'written', counter: counters[at]!, seq: Number(seq), insertCount: inserted[at]!.size });
+  for (const [at, seq] of seqs.entries())
+    send({ type: 'written', counter: counters[at]!, seq: Number(seq), insertCount: inserted[at]!.size });
 }
 
-async function write(counters: readonly Counter[], insert: (seqs: readonly bigint[]) => Promise<readonly bigint[]>): Promise<readonly bigint[]> {
+async function write(
+  counters: readonly Counter[],
+  insert: (seqs: readonly bigint[]) => Promise<readonly bigint[]>,
+): Promise<readonly bigint[]> {
   if (counters.length > 1) return client.writeMany(counters, insert);
   return isPlain ? insert([await counters[0]!.next()]) : [await counters[0]!.write((seq) => insert([seq]))];
 }

@@ -11,7 +11,10 @@ export interface Credentials {
   readonly token: string;
 }
 
-/** A client of the API server, with a live copy of the objects that a node needs. It emits `change` whenever that copy changes. */
+/**
+ * A client of the API server, with a live copy of the objects that a node needs. It emits `change` whenever that copy
+ * changes.
+ */
 export class Api extends EventEmitter {
   readonly pods = new Map<string, Pod>();
   readonly configMaps = new Map<string, DataObject>();
@@ -46,7 +49,8 @@ export class Api extends EventEmitter {
   async send(method: string, path: string, body?: object, tolerated: readonly number[] = []): Promise<void> {
     const response = await this.#open(method, path, body);
     const [status, answer] = [response.statusCode ?? 0, await text(response)];
-    if (status >= 300 && !tolerated.includes(status)) throw new Error(`${method} ${path} answered ${status}: ${answer}`);
+    if (status >= 300 && !tolerated.includes(status))
+      throw new Error(`${method} ${path} answered ${status}: ${answer}`);
   }
 
   async #watch<Kind extends ApiObject>(path: string, objects: Map<string, Kind>): Promise<void> {

@@ -21,7 +21,10 @@ export interface Outcome {
   readonly text: string;
 }
 
-/** A real control plane with stand-ins for the nodes, and the shell of its operator. It lives as long as the process, which main.ts isolates. */
+/**
+ * A real control plane with stand-ins for the nodes, and the shell of its operator. It lives as long as the process,
+ * which main.ts isolates.
+ */
 export class Cluster {
   /** The operator's working directory. It has a copy of `deploy`. */
   readonly home = join(STATE, 'home');
@@ -37,8 +40,19 @@ export class Cluster {
     this.api = api;
     this.#volumes = new Volumes(api, join(STATE, 'volumes'));
     const checkoutOf = (image: string): string => this.images.get(image.split(':').at(-1)!) ?? projectRoot;
-    this.kubelet = new Kubelet({ api, volumes: this.#volumes, network: new PodNetwork(api), folder: join(STATE, 'roots'), logs, checkoutOf });
-    this.#env = { PATH: [join(projectRoot, 'bin'), process.env['PATH']].join(delimiter), HOME: this.home, KUBECONFIG: kubeconfig };
+    this.kubelet = new Kubelet({
+      api,
+      volumes: this.#volumes,
+      network: new PodNetwork(api),
+      folder: join(STATE, 'roots'),
+      logs,
+      checkoutOf,
+    });
+    this.#env = {
+      PATH: [join(projectRoot, 'bin'), process.env['PATH']].join(delimiter),
+      HOME: this.home,
+      KUBECONFIG: kubeconfig,
+    };
     this.#transcript = join(logs, 'operator.log');
   }
 
@@ -75,7 +89,8 @@ export class Cluster {
 
   /** Starts a script, and copies what it prints to the log. */
   spawn(script: string): ChildProcessWithoutNullStreams {
-    const note = (text: unknown): void => appendFileSync(this.#transcript, `${new Date().toISOString().slice(11, 23)} ${String(text).trimEnd()}\n`);
+    const note = (text: unknown): void =>
+      appendFileSync(this.#transcript, `${new Date().toISOString().slice(11, 23)} ${String(text).trimEnd()}\n`);
     note(`$ ${script}`);
     const child = spawn('bash', ['--norc', '-euo', 'pipefail', '-c', script], { cwd: this.home, env: this.#env });
     for (const stream of [child.stdout, child.stderr]) stream.on('data', note);

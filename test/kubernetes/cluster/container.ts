@@ -107,7 +107,9 @@ export class ContainerRun {
     const options = { host: this.#options.address, port: number, path, agent: false, rejectUnauthorized: false };
     return new Promise((resolve) => {
       const request = (scheme === 'HTTPS' ? httpsGet : httpGet)({ ...options, signal: AbortSignal.timeout(timeoutMs) });
-      request.on('response', (response) => resolve(response.resume().statusCode! < 400)).on('error', () => resolve(false));
+      request
+        .on('response', (response) => resolve(response.resume().statusCode! < 400))
+        .on('error', () => resolve(false));
     });
   }
 

@@ -27,7 +27,10 @@ export interface Folders {
   readonly logs: string;
 }
 
-/** Starts etcd, the API server, the controller manager, the scheduler and kube-proxy. They end with this process's PID namespace. */
+/**
+ * Starts etcd, the API server, the controller manager, the scheduler and kube-proxy. They end with this process's PID
+ * namespace.
+ */
 export async function startControlPlane({ state, logs }: Folders, proxyNode: string): Promise<ControlPlane> {
   const start = (program: string, flags: Readonly<Record<string, string | number | boolean>>): void => {
     const log = openSync(join(logs, `${program}.log`), 'a');
@@ -38,7 +41,11 @@ export async function startControlPlane({ state, logs }: Folders, proxyNode: str
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   writeFileSync(join(state, 'accounts.key'), privateKey.export({ type: 'sec1', format: 'pem' }));
   writeFileSync(join(state, 'tokens.csv'), `${token},operator,operator,system:masters\n`);
-  start('etcd', { 'data-dir': 'etcd', 'listen-client-urls': 'http://127.0.0.1:2379', 'advertise-client-urls': 'http://127.0.0.1:2379' });
+  start('etcd', {
+    'data-dir': 'etcd',
+    'listen-client-urls': 'http://127.0.0.1:2379',
+    'advertise-client-urls': 'http://127.0.0.1:2379',
+  });
   start('kube-apiserver', {
     'etcd-servers': 'http://127.0.0.1:2379',
     'bind-address': '127.0.0.1',
@@ -63,7 +70,11 @@ export async function startControlPlane({ state, logs }: Folders, proxyNode: str
   const kubeconfig = join(state, 'kubeconfig');
   writeFileSync(kubeconfig, JSON.stringify(kubeconfigOf(certFile, token)), { mode: 0o600 });
   const common = { kubeconfig, 'leader-elect': false, 'secure-port': 0 };
-  start('kube-controller-manager', { ...common, controllers: CONTROLLERS.join(','), 'pvclaimbinder-sync-period': '1s' });
+  start('kube-controller-manager', {
+    ...common,
+    controllers: CONTROLLERS.join(','),
+    'pvclaimbinder-sync-period': '1s',
+  });
   start('kube-scheduler', common);
   start('kube-proxy', {
     kubeconfig,

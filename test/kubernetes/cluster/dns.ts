@@ -7,7 +7,10 @@ const TYPE_A = 1;
 const [FOUND, NOT_FOUND] = [0x8580, 0x8583];
 const CLUSTER_NAME = /^(?:([^.]+)\.)?([^.]+)\.([^.]+)\.svc\.cluster\.local$/;
 
-/** Answers for Services and for the pods of headless Services (RFC 1035), from the objects of the real controllers. It caches nothing. */
+/**
+ * Answers for Services and for the pods of headless Services (RFC 1035), from the objects of the real controllers. It
+ * caches nothing.
+ */
 export function serveDns(api: Api): void {
   const socket = createSocket('udp4');
   socket.on('message', (query, { port, address }) => {
@@ -31,7 +34,10 @@ function addressesOf(api: Api, name: string): string[] {
   if (service === undefined) return [];
   if (service.spec.clusterIP !== 'None') return host === undefined ? [service.spec.clusterIP] : [];
   return [...api.slices.values()]
-    .filter(({ metadata }) => metadata.namespace === namespace && metadata.labels?.['kubernetes.io/service-name'] === serviceName)
+    .filter(
+      ({ metadata }) =>
+        metadata.namespace === namespace && metadata.labels?.['kubernetes.io/service-name'] === serviceName,
+    )
     .flatMap(({ endpoints }) => endpoints ?? [])
     .filter(({ conditions, hostname }) => conditions.ready && (host === undefined || host === hostname))
     .flatMap(({ addresses }) => addresses);

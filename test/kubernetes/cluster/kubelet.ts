@@ -5,7 +5,9 @@ import { KUBELET_PORT } from './streaming.js';
 import { ZONE_LABEL } from './volumes.js';
 
 /** Six nodes and their zones. */
-export const NODES: ReadonlyMap<string, string> = new Map([1, 2, 3, 4, 5, 6].map((number) => [`node-${number}`, `zone-${'abc'[(number - 1) % 3]}`]));
+export const NODES: ReadonlyMap<string, string> = new Map(
+  [1, 2, 3, 4, 5, 6].map((number) => [`node-${number}`, `zone-${'abc'[(number - 1) % 3]}`]),
+);
 
 /** A further node, on which the scheduler places nothing. */
 export const CLIENT_NODE = 'clients';
@@ -43,8 +45,11 @@ export class Kubelet {
 
   #sync(): void {
     const { api, volumes } = this.#machine;
-    const pods = new Map([...api.pods.values()].filter(({ spec }) => spec.nodeName !== undefined).map((pod) => [pod.metadata.uid, pod]));
-    for (const [uid, pod] of pods) if (!this.#workers.has(uid)) this.#workers.set(uid, new PodWorker(this.#machine, pod));
+    const pods = new Map(
+      [...api.pods.values()].filter(({ spec }) => spec.nodeName !== undefined).map((pod) => [pod.metadata.uid, pod]),
+    );
+    for (const [uid, pod] of pods)
+      if (!this.#workers.has(uid)) this.#workers.set(uid, new PodWorker(this.#machine, pod));
     for (const [uid, worker] of this.#workers) {
       const metadata = pods.get(uid)?.metadata;
       if (metadata === undefined) this.#workers.delete(uid);

@@ -16,7 +16,10 @@ export interface Link {
   readonly name: string;
 }
 
-/** The network plugin: a routed network namespace for each pod, and NetworkPolicies as packet filters. No address is used twice. */
+/**
+ * The network plugin: a routed network namespace for each pod, and NetworkPolicies as packet filters. No address is
+ * used twice.
+ */
 export class PodNetwork {
   readonly #api: Api;
   readonly #pods = new Map<string, Pod>();
@@ -33,7 +36,12 @@ export class PodNetwork {
     if (Object.keys(networkInterfaces()).length > 0)
       throw new Error('this suite needs a network namespace of its own: run it with `npm run test:kubernetes`');
     // Packets for a deleted pod vanish without an answer, which is the harder case for its callers.
-    ip(['link set lo up', `address add ${NODE_ADDRESS}/32 dev lo`, `route add blackhole ${POD_RANGE}`, `route add ${SERVICE_RANGE} dev lo`]);
+    ip([
+      'link set lo up',
+      `address add ${NODE_ADDRESS}/32 dev lo`,
+      `route add blackhole ${POD_RANGE}`,
+      `route add ${SERVICE_RANGE} dev lo`,
+    ]);
     writeFileSync('/proc/sys/net/ipv4/ip_forward', '1');
   }
 
@@ -47,7 +55,15 @@ export class PodNetwork {
       `link set ${name} up`,
       `route add ${address}/32 dev ${name}`,
     ]);
-    ip(['link set lo up', 'link set eth0 up', `address add ${address}/32 dev eth0`, `route add default via ${NODE_ADDRESS} dev eth0 onlink`], name);
+    ip(
+      [
+        'link set lo up',
+        'link set eth0 up',
+        `address add ${address}/32 dev eth0`,
+        `route add default via ${NODE_ADDRESS} dev eth0 onlink`,
+      ],
+      name,
+    );
     this.#pods.set(address, pod);
     this.#enforce();
     return { address, name };
@@ -67,5 +83,7 @@ export class PodNetwork {
 }
 
 function ip(commands: readonly string[], namespace?: string): void {
-  execFileSync('ip', [...(namespace === undefined ? [] : ['-n', namespace]), '-batch', '-'], { input: commands.join('\n') });
+  execFileSync('ip', [...(namespace === undefined ? [] : ['-n', namespace]), '-batch', '-'], {
+    input: commands.join('\n'),
+  });
 }

@@ -27,7 +27,10 @@ export interface Pod extends ApiObject {
     readonly containers: readonly Container[];
     readonly volumes?: readonly Volume[];
   };
-  readonly status: { readonly phase: string; readonly conditions?: readonly { readonly type: string; readonly status: string }[] };
+  readonly status: {
+    readonly phase: string;
+    readonly conditions?: readonly { readonly type: string; readonly status: string }[];
+  };
 }
 
 export interface Identity {
@@ -43,7 +46,12 @@ export interface Container {
   readonly workingDir?: string;
   readonly env?: readonly Variable[];
   readonly ports?: readonly { readonly name?: string; readonly containerPort: number }[];
-  readonly volumeMounts?: readonly { readonly name: string; readonly mountPath: string; readonly subPath?: string; readonly readOnly?: boolean }[];
+  readonly volumeMounts?: readonly {
+    readonly name: string;
+    readonly mountPath: string;
+    readonly subPath?: string;
+    readonly readOnly?: boolean;
+  }[];
   readonly securityContext?: Identity;
   readonly startupProbe?: Probe;
   readonly livenessProbe?: Probe;
@@ -100,7 +108,11 @@ export interface DataObject extends ApiObject {
 }
 
 export interface Claim extends ApiObject {
-  readonly spec: { readonly accessModes: readonly string[]; readonly storageClassName: string; readonly resources: { readonly requests: Labels } };
+  readonly spec: {
+    readonly accessModes: readonly string[];
+    readonly storageClassName: string;
+    readonly resources: { readonly requests: Labels };
+  };
 }
 
 export interface Service extends ApiObject {
@@ -119,7 +131,11 @@ export interface Endpoint {
 
 export interface Selector {
   readonly matchLabels?: Labels;
-  readonly matchExpressions?: readonly { readonly key: string; readonly operator: string; readonly values?: readonly string[] }[];
+  readonly matchExpressions?: readonly {
+    readonly key: string;
+    readonly operator: string;
+    readonly values?: readonly string[];
+  }[];
 }
 
 export interface Peer {

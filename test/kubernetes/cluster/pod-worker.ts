@@ -73,9 +73,17 @@ export class PodWorker {
     await Promise.all([...this.runs.values()].map((run) => run.stop(graceMs)));
     if (!isFirst) return;
     if (this.#link !== undefined) this.#machine.network.detach(this.#link);
-    if (!this.#hasEnded) this.#enter(this.pod.spec.containers.every(({ name }) => this.runs.get(name)?.exitCode === 0) ? 'Succeeded' : 'Failed');
+    if (!this.#hasEnded)
+      this.#enter(
+        this.pod.spec.containers.every(({ name }) => this.runs.get(name)?.exitCode === 0) ? 'Succeeded' : 'Failed',
+      );
     await this.#reported;
-    await this.#machine.api.send('DELETE', this.#path, { gracePeriodSeconds: 0, preconditions: { uid: this.pod.metadata.uid } }, GONE);
+    await this.#machine.api.send(
+      'DELETE',
+      this.#path,
+      { gracePeriodSeconds: 0, preconditions: { uid: this.pod.metadata.uid } },
+      GONE,
+    );
   }
 
   /** Returns whether the container's last run succeeded. */
@@ -109,7 +117,8 @@ export class PodWorker {
     const { metadata, spec } = this.pod;
     this.#reported = this.#reported.then(() => {
       const ready = spec.containers.every(({ name }) => this.runs.get(name)?.isReady) ? 'True' : 'False';
-      if (ready !== this.#readiness.status) this.#readiness = { status: ready, lastTransitionTime: new Date().toISOString() };
+      if (ready !== this.#readiness.status)
+        this.#readiness = { status: ready, lastTransitionTime: new Date().toISOString() };
       const status = {
         phase: this.#phase,
         ...(this.#link === undefined ? {} : { podIP: this.#link.address, podIPs: [{ ip: this.#link.address }] }),
@@ -123,7 +132,13 @@ export class PodWorker {
 
   #statusOf({ name, image }: Container): object {
     const run = this.runs.get(name);
-    const common = { name, image, imageID: image, ready: run?.isReady ?? false, restartCount: this.#restartCounts.get(name) ?? 0 };
+    const common = {
+      name,
+      image,
+      imageID: image,
+      ready: run?.isReady ?? false,
+      restartCount: this.#restartCounts.get(name) ?? 0,
+    };
     if (run === undefined) return { ...common, state: { waiting: { reason: 'PodInitializing' } } };
     const { startedAt, exitCode } = run;
     return {

@@ -6,11 +6,16 @@ const DIRECTIONS = [
   { type: 'Ingress', rules: 'ingress', peers: 'from', own: 'daddr', other: 'saddr' },
 ] as const;
 
-/** Translates the NetworkPolicies into an nftables script. `pods` is keyed by address. Traffic of the node itself is not filtered. */
+/**
+ * Translates the NetworkPolicies into an nftables script. `pods` is keyed by address. Traffic of the node itself is not
+ * filtered.
+ */
 export function rulesetOf(api: Api, pods: ReadonlyMap<string, Pod>): string {
   const chains = DIRECTIONS.map((direction) => {
     const lines = [...pods].flatMap(([address, pod]) => {
-      const policies = [...api.policies.values()].filter((policy) => policy.spec.policyTypes.includes(direction.type) && governs(policy, pod));
+      const policies = [...api.policies.values()].filter(
+        (policy) => policy.spec.policyTypes.includes(direction.type) && governs(policy, pod),
+      );
       if (policies.length === 0) return [];
       const own = `ip ${direction.own} ${address}`;
       const allowed = (policy: NetworkPolicy, rule: PolicyRule): string[] => {
@@ -20,9 +25,18 @@ export function rulesetOf(api: Api, pods: ReadonlyMap<string, Pod>): string {
           return ports.map((port) => `${own} ip ${direction.other} ${peer} ${port} accept`);
         });
       };
-      return [...policies.flatMap((policy) => (policy.spec[direction.rules] ?? []).flatMap((rule) => allowed(policy, rule))), `${own} drop`];
+      return [
+        ...policies.flatMap((policy) => (policy.spec[direction.rules] ?? []).flatMap((rule) => allowed(policy, rule))),
+        `${own} drop`,
+      ];
     });
-    return [`chain ${direction.rules} {`, 'type filter hook forward priority 0', 'ct state established,related accept', ...lines, '}'];
+    return [
+      `chain ${direction.rules} {`,
+      'type filter hook forward priority 0',
+      'ct state established,related accept',
+      ...lines,
+      '}',
+    ];
   });
   return ['table ip policies', 'delete table ip policies', 'table ip policies {', ...chains.flat(), '}', ''].join('\n');
 }
@@ -37,7 +51,9 @@ function addressesOf(api: Api, pods: ReadonlyMap<string, Pod>, policy: NetworkPo
     peer.namespaceSelector === undefined
       ? namespace === policy.metadata.namespace
       : matches(peer.namespaceSelector, api.namespaces.get(keyOf(undefined, namespace))?.metadata.labels);
-  return [...pods].filter(([, { metadata }]) => isInScope(metadata.namespace) && matches(peer.podSelector ?? {}, metadata.labels)).map(([at]) => at);
+  return [...pods]
+    .filter(([, { metadata }]) => isInScope(metadata.namespace) && matches(peer.podSelector ?? {}, metadata.labels))
+    .map(([at]) => at);
 }
 
 function portsOf({ ports }: PolicyRule, target: Pod | undefined): string[] {

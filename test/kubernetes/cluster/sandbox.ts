@@ -8,7 +8,9 @@ import type { Volumes } from './volumes.js';
 
 /** As in deploy/docker/Dockerfile. */
 const IMAGE = { entrypoint: ['node', '/opt/seqsvr/dist/src/cli/main.js'], user: 65532, home: '/opt/seqsvr' };
-const SYSTEM_FOLDERS = ['/usr', '/bin', '/lib', '/lib64', '/etc/alternatives', '/proc', '/dev'].filter((folder) => existsSync(folder));
+const SYSTEM_FOLDERS = ['/usr', '/bin', '/lib', '/lib64', '/etc/alternatives', '/proc', '/dev'].filter((folder) =>
+  existsSync(folder),
+);
 const ENTER = 'mount --all --fstab "$0.fstab"; echo "$1" > /proc/sys/kernel/hostname; shift; exec chroot "$@"';
 
 export interface Host {
@@ -19,7 +21,9 @@ export interface Host {
   readonly checkoutOf: (image: string) => string;
 }
 
-/** The surroundings of one container: its pod's network, a read-only root with its mounts, its user and its environment. */
+/**
+ * The surroundings of one container: its pod's network, a read-only root with its mounts, its user and its environment.
+ */
 export class Sandbox {
   /** The container's own command line. */
   readonly command: readonly string[];
@@ -29,9 +33,17 @@ export class Sandbox {
     const { metadata, spec } = pod;
     const root = join(host.folder, `${metadata.uid}-${container.name}`);
     const hostname = spec.hostname ?? metadata.name;
-    const searches = [`${metadata.namespace}.svc.cluster.local`, 'svc.cluster.local', 'cluster.local', ...(spec.dnsConfig?.searches ?? [])];
+    const searches = [
+      `${metadata.namespace}.svc.cluster.local`,
+      'svc.cluster.local',
+      'cluster.local',
+      ...(spec.dnsConfig?.searches ?? []),
+    ];
     mkdirSync(join(root, 'etc'), { recursive: true });
-    writeFileSync(join(root, 'etc/resolv.conf'), `nameserver ${NODE_ADDRESS}\nsearch ${searches.join(' ')}\noptions ndots:5\n`);
+    writeFileSync(
+      join(root, 'etc/resolv.conf'),
+      `nameserver ${NODE_ADDRESS}\nsearch ${searches.join(' ')}\noptions ndots:5\n`,
+    );
     const ownName = spec.subdomain === undefined ? '' : `${hostname}.${spec.subdomain}.${searches[0]} `;
     writeFileSync(join(root, 'etc/hosts'), `127.0.0.1 localhost\n${link.address} ${ownName}${hostname}\n`);
     const mounts = [
@@ -51,16 +63,42 @@ export class Sandbox {
       ['HOSTNAME', hostname],
       ['NODE_ENV', 'production'],
     ]);
-    const expand = (text: string): string => text.replaceAll(/\$\$|\$\((\w+)\)/g, (all, name = '') => (all === '$$' ? '$' : (env.get(name) ?? all)));
+    const expand = (text: string): string =>
+      text.replaceAll(/\$\$|\$\((\w+)\)/g, (all, name = '') => (all === '$$' ? '$' : (env.get(name) ?? all)));
     for (const variable of container.env ?? [])
-      env.set(variable.name, variable.valueFrom === undefined ? expand(variable.value ?? '') : lookUp(host.api, pod, link, variable));
+      env.set(
+        variable.name,
+        variable.valueFrom === undefined ? expand(variable.value ?? '') : lookUp(host.api, pod, link, variable),
+      );
     this.command = [...(container.command ?? IMAGE.entrypoint), ...(container.args ?? [])].map(expand);
 
-    const { runAsUser = IMAGE.user, runAsGroup = IMAGE.user, fsGroup = runAsGroup } = { ...spec.securityContext, ...container.securityContext };
-    const namespaces = [`--net=/run/netns/${link.name}`, 'unshare', '--mount', '--uts', 'sh', '-ec', ENTER, root, hostname];
+    const {
+      runAsUser = IMAGE.user,
+      runAsGroup = IMAGE.user,
+      fsGroup = runAsGroup,
+    } = { ...spec.securityContext, ...container.securityContext };
+    const namespaces = [
+      `--net=/run/netns/${link.name}`,
+      'unshare',
+      '--mount',
+      '--uts',
+      'sh',
+      '-ec',
+      ENTER,
+      root,
+      hostname,
+    ];
     const identity = [`--userspec=${runAsUser}:${runAsGroup}`, `--groups=${fsGroup}`];
     const variables = [...env].map(([name, value]) => `${name}=${value}`);
-    this.#prefix = [...namespaces, ...identity, root, '/usr/bin/env', '-i', `--chdir=${container.workingDir ?? '/'}`, ...variables];
+    this.#prefix = [
+      ...namespaces,
+      ...identity,
+      root,
+      '/usr/bin/env',
+      '-i',
+      `--chdir=${container.workingDir ?? '/'}`,
+      ...variables,
+    ];
   }
 
   /** Starts a process in the container, as the leader of a process group. Its mounts are its own, and end with it. */
@@ -70,7 +108,10 @@ export class Sandbox {
 }
 
 /** Creates the mount point, and returns the line for an fstab file. */
-function bind(root: string, { source, target, readOnly }: { source: string; target: string; readOnly: boolean }): string {
+function bind(
+  root: string,
+  { source, target, readOnly }: { source: string; target: string; readOnly: boolean },
+): string {
   const point = join(root, target);
   mkdirSync(dirname(point), { recursive: true });
   if (statSync(source).isDirectory()) mkdirSync(point, { recursive: true });
@@ -90,7 +131,8 @@ function lookUp(api: Api, { metadata, spec }: Pod, link: Link, variable: Variabl
   if (fieldRef !== undefined) return fields.get(fieldRef.fieldPath) ?? '';
   const reference = configMapKeyRef ?? secretKeyRef;
   const objects = secretKeyRef === undefined ? api.configMaps : api.secrets;
-  const value = reference === undefined ? undefined : objects.get(keyOf(metadata.namespace, reference.name))?.data?.[reference.key];
+  const value =
+    reference === undefined ? undefined : objects.get(keyOf(metadata.namespace, reference.name))?.data?.[reference.key];
   if (value === undefined) throw new Error(`the kubelet stand-in has no value for ${JSON.stringify(variable)}`);
   return secretKeyRef === undefined ? value : Buffer.from(value, 'base64').toString();
 }

@@ -18,7 +18,10 @@ const CHANNEL = { stdin: 0, stdout: 1, stderr: 2, status: 3, close: 255 };
 const CHUNK_BYTES = 32_768;
 
 /** The kubelet's port, to which the API server passes `kubectl logs` and `kubectl exec`. */
-export function serveStreams(tls: ControlPlane['tls'], workerOf: (namespace: string, pod: string) => PodWorker | undefined): void {
+export function serveStreams(
+  tls: ControlPlane['tls'],
+  workerOf: (namespace: string, pod: string) => PodWorker | undefined,
+): void {
   const targetOf = ({ url = '' }: IncomingMessage) => {
     const { pathname, searchParams } = new URL(url, 'https://kubelet');
     const [namespace = '', pod = '', container = ''] = pathname.split('/').slice(2);
@@ -38,8 +41,15 @@ export function serveStreams(tls: ControlPlane['tls'], workerOf: (namespace: str
       socket.end(`HTTP/1.1 500 Error\r\n\r\ncontainer ${container} is not running`);
       return;
     }
-    const accept = createHash('sha1').update(`${request.headers['sec-websocket-key']}${WEBSOCKET_GUID}`).digest('base64');
-    const headers = ['Upgrade: websocket', 'Connection: Upgrade', `Sec-WebSocket-Accept: ${accept}`, 'Sec-WebSocket-Protocol: v5.channel.k8s.io'];
+    const accept = createHash('sha1')
+      .update(`${request.headers['sec-websocket-key']}${WEBSOCKET_GUID}`)
+      .digest('base64');
+    const headers = [
+      'Upgrade: websocket',
+      'Connection: Upgrade',
+      `Sec-WebSocket-Accept: ${accept}`,
+      'Sec-WebSocket-Protocol: v5.channel.k8s.io',
+    ];
     socket.write(['HTTP/1.1 101 Switching Protocols', ...headers, '', ''].join('\r\n'));
     const child = run.exec(searchParams.getAll('command'));
     if (!searchParams.has('input')) child.stdin!.end();
@@ -64,7 +74,11 @@ async function relay(socket: Duplex, child: ChildProcess): Promise<void> {
     if (payload[0] === CHANNEL.close) child.stdin!.end();
   });
   const code = await exitCodeOf(child);
-  const failure = { status: 'Failure', reason: 'NonZeroExitCode', details: { causes: [{ reason: 'ExitCode', message: `${code}` }] } };
+  const failure = {
+    status: 'Failure',
+    reason: 'NonZeroExitCode',
+    details: { causes: [{ reason: 'ExitCode', message: `${code}` }] },
+  };
   send(CHANNEL.status, Buffer.from(JSON.stringify(code === 0 ? { status: 'Success' } : failure)));
   // 1000 is a normal closure.
   socket.end(frameOf(OPCODE.close, Buffer.of(0x03, 0xe8)));

@@ -1,11 +1,24 @@
-import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import { type Api, keyOf } from './api.js';
 import type { Claim, FileSources, Pod, Volume } from './objects.js';
 
 export const ZONE_LABEL = 'topology.kubernetes.io/zone';
 
-/** The storage driver. Like a cloud's disk, a volume belongs to the zone of its first pod, and is attached to one node at a time. */
+/**
+ * The storage driver. Like a cloud's disk, a volume belongs to the zone of its first pod, and is attached to one node
+ * at a time.
+ */
 export class Volumes {
   readonly #api: Api;
   readonly #folder: string;
@@ -34,18 +47,32 @@ export class Volumes {
   /** The folder that holds a volume of a pod. */
   folderOf({ metadata }: Pod, { name, persistentVolumeClaim }: Volume): string {
     if (persistentVolumeClaim === undefined) return join(this.#folder, metadata.uid, name);
-    return join(this.#folder, this.#api.claims.get(keyOf(metadata.namespace, persistentVolumeClaim.claimName))!.metadata.uid);
+    return join(
+      this.#folder,
+      this.#api.claims.get(keyOf(metadata.namespace, persistentVolumeClaim.claimName))!.metadata.uid,
+    );
   }
 
-  /** Creates or refreshes a pod's volumes. Returns false while one is missing, or is attached to the node of another of the `running` pods. */
+  /**
+   * Creates or refreshes a pod's volumes. Returns false while one is missing, or is attached to the node of another of
+   * the `running` pods.
+   */
   mount(pod: Pod, running: readonly Pod[]): boolean {
     const { namespace } = pod.metadata;
     const group = pod.spec.securityContext.fsGroup ?? 0;
-    const elsewhere = running.filter((other) => other.metadata.namespace === namespace && other.spec.nodeName !== pod.spec.nodeName);
-    const attached = elsewhere.flatMap(({ spec }) => spec.volumes ?? []).map((volume) => volume.persistentVolumeClaim?.claimName);
+    const elsewhere = running.filter(
+      (other) => other.metadata.namespace === namespace && other.spec.nodeName !== pod.spec.nodeName,
+    );
+    const attached = elsewhere
+      .flatMap(({ spec }) => spec.volumes ?? [])
+      .map((volume) => volume.persistentVolumeClaim?.claimName);
     return (pod.spec.volumes ?? []).every((volume) => {
       const claimName = volume.persistentVolumeClaim?.claimName;
-      if (claimName !== undefined && (attached.includes(claimName) || !this.#api.claims.has(keyOf(namespace, claimName)))) return false;
+      if (
+        claimName !== undefined &&
+        (attached.includes(claimName) || !this.#api.claims.has(keyOf(namespace, claimName)))
+      )
+        return false;
       const folder = this.folderOf(pod, volume);
       if (mkdirSync(folder, { recursive: true }) !== undefined) {
         chownSync(folder, 0, group);
@@ -63,7 +90,8 @@ export class Volumes {
   #filesOf(namespace: string | undefined, sources: FileSources): [string, Buffer][] | undefined {
     const source = sources.configMap ?? sources.secret;
     if (source === undefined) throw new Error(`the kubelet stand-in cannot mount ${JSON.stringify(sources)}`);
-    const [objects, encoding] = sources.secret === undefined ? [this.#api.configMaps, 'utf8' as const] : [this.#api.secrets, 'base64' as const];
+    const [objects, encoding] =
+      sources.secret === undefined ? [this.#api.configMaps, 'utf8' as const] : [this.#api.secrets, 'base64' as const];
     const object = objects.get(keyOf(namespace, source.secretName ?? source.name ?? ''));
     const data = object?.data ?? {};
     const wanted = source.items ?? Object.keys(data).map((key) => ({ key, path: key }));
@@ -82,7 +110,11 @@ export class Volumes {
         storageClassName: spec.storageClassName,
         claimRef: { namespace: metadata.namespace, name: metadata.name, uid: metadata.uid },
         local: { path: join(this.#folder, metadata.uid) },
-        nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [{ key: ZONE_LABEL, operator: 'In', values: [zone] }] }] } },
+        nodeAffinity: {
+          required: {
+            nodeSelectorTerms: [{ matchExpressions: [{ key: ZONE_LABEL, operator: 'In', values: [zone] }] }],
+          },
+        },
       },
     });
   }
@@ -97,5 +129,6 @@ function writeFiles(folder: string, files: ReadonlyMap<string, Buffer>, mode: nu
     writeFileSync(`${file}.new`, content, { mode });
     renameSync(`${file}.new`, file);
   }
-  for (const entry of readdirSync(folder, { withFileTypes: true })) if (entry.isFile() && !files.has(entry.name)) rmSync(join(folder, entry.name));
+  for (const entry of readdirSync(folder, { withFileTypes: true }))
+    if (entry.isFile() && !files.has(entry.name)) rmSync(join(folder, entry.name));
 }

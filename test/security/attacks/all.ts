@@ -4,14 +4,20 @@ import { MESSAGE_ATTACKS } from './messages.js';
 import { OPERATION_ATTACKS } from './operations.js';
 import { STREAM_ATTACKS } from './streams.js';
 
-/** What is measured when nobody attacks: where this misses its bounds, the machine is too busy for any of the others to say something. */
+/**
+ * What is measured when nobody attacks: where this misses its bounds, the machine is too busy for any of the others to
+ * say something.
+ */
 const NOBODY: Attack = {
   name: 'nobody',
   what: 'no attack at all: what the machine itself does to the figures',
   run: ({ note }) => Promise.resolve(note('nothing')),
 };
 
-/** A neighbour who never comes near the server: what an abuser does to the figures by having a processor of its own to itself. */
+/**
+ * A neighbour who never comes near the server: what an abuser does to the figures by having a processor of its own to
+ * itself.
+ */
 const NEIGHBOUR: Attack = {
   name: 'neighbour',
   what: 'no attack either: a process that computes, on a machine that it shares',
@@ -23,4 +29,11 @@ const NEIGHBOUR: Attack = {
   },
 };
 
-export const ATTACKS: readonly Attack[] = [NOBODY, NEIGHBOUR, ...CONNECTION_ATTACKS, ...STREAM_ATTACKS, ...MESSAGE_ATTACKS, ...OPERATION_ATTACKS];
+export const ATTACKS: readonly Attack[] = [
+  NOBODY,
+  NEIGHBOUR,
+  ...CONNECTION_ATTACKS,
+  ...STREAM_ATTACKS,
+  ...MESSAGE_ATTACKS,
+  ...OPERATION_ATTACKS,
+];

@@ -26,8 +26,8 @@ export function message(bytes: Uint8Array, { isCompressed = false, length = byte
 }
 
 /**
- * Attacks on a connection that keeps to HTTP/2, whatever the calls on it are, and closes it. Resolves also when it was refused, and when the server
- * cut it or takes no more calls on it: a new call throws then.
+ * Attacks on a connection that keeps to HTTP/2, whatever the calls on it are, and closes it. Resolves also when it was
+ * refused, and when the server cut it or takes no more calls on it: a new call throws then.
  */
 export async function onSession(
   target: Target,
@@ -55,7 +55,11 @@ export async function onSession(
 export function openCall(
   session: ClientHttp2Session,
   path: string,
-  { target, reads = true, more = {} }: { readonly target: Target; readonly reads?: boolean; readonly more?: Readonly<Record<string, string>> },
+  {
+    target,
+    reads = true,
+    more = {},
+  }: { readonly target: Target; readonly reads?: boolean; readonly more?: Readonly<Record<string, string>> },
 ): ClientHttp2Stream {
   const call = session.request({ ...HEADERS, ...more, ':path': path }, { endStream: false });
   const note = (headers: NodeJS.Dict<unknown>): void => {
@@ -77,7 +81,9 @@ const ends = new WeakMap<object, Promise<void>>();
 export function over(end: ClientHttp2Session | ClientHttp2Stream): Promise<void> {
   let known = ends.get(end);
   if (known === undefined) {
-    known = end.destroyed ? Promise.resolve() : new Promise((resolve) => (end as ClientHttp2Stream).once('close', () => resolve()));
+    known = end.destroyed
+      ? Promise.resolve()
+      : new Promise((resolve) => (end as ClientHttp2Stream).once('close', () => resolve()));
     ends.set(end, known);
   }
   return known;

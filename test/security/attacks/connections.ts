@@ -57,7 +57,9 @@ export const CONNECTION_ATTACKS: readonly Attack[] = [
         const connection = await RawConnection.greet(target);
         const [type = 0, kind = 0] = randomBytes(2);
         const length = kind % 2 === 0 ? 16_384 : 0xff_ff_ff;
-        await connection?.send(frame({ type: type % 12, flags: FLAGS.endHeaders, stream: kind % 4, payload: randomBytes(kind), length }));
+        await connection?.send(
+          frame({ type: type % 12, flags: FLAGS.endHeaders, stream: kind % 4, payload: randomBytes(kind), length }),
+        );
         await pause(10);
         connection?.close();
       }),
@@ -67,7 +69,8 @@ export const CONNECTION_ATTACKS: readonly Attack[] = [
 async function drip(target: Target): Promise<void> {
   const connection = await RawConnection.dial(target);
   if (connection === undefined) return;
-  for (let at = 0; at < PREFACE.length / 2 && (await connection.send(PREFACE.subarray(at, at + 1))); at += 1) await pause(DRIP_EVERY_MS);
+  for (let at = 0; at < PREFACE.length / 2 && (await connection.send(PREFACE.subarray(at, at + 1))); at += 1)
+    await pause(DRIP_EVERY_MS);
   await connection.over;
 }
 

@@ -64,7 +64,8 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
             const call = openCall(session, EXCHANGE, { target });
             await send(call, FIRST_FRAME);
             await send(call, message(Buffer.alloc(PART), { length: UNFINISHED_BYTES + 512 }));
-            for (let sent = PART; sent < UNFINISHED_BYTES && !call.destroyed; sent += PART) await send(call, Buffer.alloc(PART));
+            for (let sent = PART; sent < UNFINISHED_BYTES && !call.destroyed; sent += PART)
+              await send(call, Buffer.alloc(PART));
             await over(call);
           });
           await Promise.race([Promise.all(streams), over(session)]);
@@ -75,7 +76,8 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
     name: 'compression-bombs',
     what: 'messages of 512 KiB that unpack to 512 MiB',
     run: (target) => {
-      // Members of a gzip file unpack one after the other (RFC 1952, 2.2). To pack all of it at once would take an abuser longer than it is watched.
+      // Members of a gzip file unpack one after the other (RFC 1952, 2.2). To pack all of it at once would take an
+      // abuser longer than it is watched.
       const member = gzipSync(Buffer.alloc(16 * MIB));
       const bomb = message(Buffer.concat(Array.from({ length: 32 }, () => member)), { isCompressed: true });
       return keep(CONNECTIONS, () =>
@@ -96,7 +98,13 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
     run: (target) =>
       keep(CONNECTIONS, () =>
         onSession(target, async (session) => {
-          const paths = [NEXT, NEXT_MANY, EXCHANGE, '/seqsvr.v1.RouteService/GetRoute', '/seqsvr.v1.SeqService/Nothing'];
+          const paths = [
+            NEXT,
+            NEXT_MANY,
+            EXCHANGE,
+            '/seqsvr.v1.RouteService/GetRoute',
+            '/seqsvr.v1.SeqService/Nothing',
+          ];
           for (let at = 0; at < 100 && !session.destroyed; at += 1) {
             const call = openCall(session, paths[at % paths.length] ?? NEXT, { target });
             await send(call, message(randomBytes(64)));
@@ -111,7 +119,13 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
     what: 'NextMany with as many uids as are let in, and with ten times as many',
     run: (target) => {
       const batchOf = (count: number): Buffer =>
-        message(NextManyRequest.encode({ uids: Array.from({ length: count }, (_, at) => BigInt(at)), floors: [], ...NO_VERSIONS }).finish());
+        message(
+          NextManyRequest.encode({
+            uids: Array.from({ length: count }, (_, at) => BigInt(at)),
+            floors: [],
+            ...NO_VERSIONS,
+          }).finish(),
+        );
       const batches = [batchOf(UIDS_PER_REQUEST_MAX), batchOf(UIDS_PER_REQUEST_MAX * 10)];
       return keep(CONNECTIONS, () =>
         onSession(target, async (session) => {

@@ -38,7 +38,8 @@ export const OPERATION_ATTACKS: readonly Attack[] = [
     name: 'frame-ids',
     what: 'frames whose ids come again before they are answered',
     // STRICT, so that the first one is under way when the second one comes.
-    run: (target) => stream(target, (id) => Buffer.concat([framed({ id, strict: true }), framed({ id, strict: true })])),
+    run: (target) =>
+      stream(target, (id) => Buffer.concat([framed({ id, strict: true }), framed({ id, strict: true })])),
   },
   {
     name: 'huge-floors',

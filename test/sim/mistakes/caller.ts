@@ -72,11 +72,16 @@ export class Caller {
   }
 
   /** Uses every method that returns numbers, because they take different paths through the client. */
-  async #take(id: CounterId, { count, strict }: { readonly count: number; readonly strict: boolean }): Promise<{ first: bigint; last: bigint }> {
+  async #take(
+    id: CounterId,
+    { count, strict }: { readonly count: number; readonly strict: boolean },
+  ): Promise<{ first: bigint; last: bigint }> {
     const counter = counterAt(this.#client, id);
     if (count > 1 || strict) return counter.nextRange(count, { strict });
     const isBatch = this.#process.random.chance(0.2);
-    const [seq] = isBatch ? await (typeof id === 'string' ? this.#client.nextManyKeys([id]) : this.#client.nextMany([id])) : [await counter.next()];
+    const [seq] = isBatch
+      ? await (typeof id === 'string' ? this.#client.nextManyKeys([id]) : this.#client.nextMany([id]))
+      : [await counter.next()];
     if (typeof seq !== 'bigint') throw seq;
     return { first: seq, last: seq };
   }
@@ -91,7 +96,10 @@ export class Caller {
 
   #retry(counter: CounterId): void {
     this.next(counter).then(
-      (error) => (error === undefined ? this.missing.delete(counter) : this.#process.clock.after(RETRY_AFTER_MS, () => this.#retry(counter))),
+      (error) =>
+        error === undefined
+          ? this.missing.delete(counter)
+          : this.#process.clock.after(RETRY_AFTER_MS, () => this.#retry(counter)),
       (error: unknown) => this.#options.site.onBug(this.name, error),
     );
   }

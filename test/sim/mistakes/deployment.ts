@@ -17,7 +17,9 @@ export interface ClusterConfig {
   readonly clusterId: string;
   readonly geometry: Geometry;
   readonly hasKeySlots: boolean;
-  /** The stores are called `PREFIX-s1`, and so on. A name is also an address, so equal prefixes mean equal addresses. */
+  /**
+   * The stores are called `PREFIX-s1`, and so on. A name is also an address, so equal prefixes mean equal addresses.
+   */
   readonly storePrefix: string;
   readonly allocPrefix: string;
   /** The AllocSvrs have `cluster` in their files. Otherwise only their data directories remember it. */
@@ -110,16 +112,43 @@ function newStores(site: Site, { clusterId, geometry, hasKeySlots, storePrefix }
     keepLogEntries,
     isFoundedByOlder: false,
   };
-  const members = namesOf(`${storePrefix}-s`, storeCount).map((name, at) => ({ id: at + 1, name, address: `${name}:1`, peerAddress: `${name}:2` }));
+  const members = namesOf(`${storePrefix}-s`, storeCount).map((name, at) => ({
+    id: at + 1,
+    name,
+    address: `${name}:1`,
+    peerAddress: `${name}:2`,
+  }));
   return members.map(
-    ({ id, name }) => new StoreHost({ name, nodeId: id, machine: site.newMachine(), world, net, listeners, settings, members, witness: site }),
+    ({ id, name }) =>
+      new StoreHost({
+        name,
+        nodeId: id,
+        machine: site.newMachine(),
+        world,
+        net,
+        listeners,
+        settings,
+        members,
+        witness: site,
+      }),
   );
 }
 
-function newAllocs(site: Site, { clusterId, allocPrefix, pinsAllocs }: ClusterConfig, stores: readonly string[]): AllocHost[] {
+function newAllocs(
+  site: Site,
+  { clusterId, allocPrefix, pinsAllocs }: ClusterConfig,
+  stores: readonly string[],
+): AllocHost[] {
   const { options, world, net, listeners } = site;
   const { renewEveryMs, raiseAheadMs } = options;
-  const config = { zone: '', clusterId: pinsAllocs ? clusterId : undefined, stores, savesStores: true, renewEveryMs, raiseAheadMs };
+  const config = {
+    zone: '',
+    clusterId: pinsAllocs ? clusterId : undefined,
+    stores,
+    savesStores: true,
+    renewEveryMs,
+    raiseAheadMs,
+  };
   return namesOf(`${allocPrefix}-a`, options.allocCount).map(
     (name) => new AllocHost(name, site.newMachine(), { ...config, world, net, listeners, witness: site }),
   );

@@ -10,7 +10,10 @@ import type { Site } from './site.js';
 
 /** Every number of a rehearsal is above this, and every number of production below. */
 export const REHEARSAL_BUMP = 2n ** 47n;
-/** The bump of a set's first restore, far above what a run hands out. Each further one is twice as large, to cover the earlier bumps. */
+/**
+ * The bump of a set's first restore, far above what a run hands out. Each further one is twice as large, to cover the
+ * earlier bumps.
+ */
 const RESTORE_BUMP = 10n ** 9n;
 /** How long a mistake stays unnoticed. */
 const UNNOTICED_MS = 5_000;
@@ -36,7 +39,10 @@ export const MISTAKE_STEPS: Record<MistakeKind, (context: Context) => Promise<vo
   setAdd: addSetUnderLoad,
 };
 
-/** Another cluster with the same uids and node names starts at the addresses of the set's AllocSvrs, its stores, or both. */
+/**
+ * Another cluster with the same uids and node names starts at the addresses of the set's AllocSvrs, its stores, or
+ * both.
+ */
 async function takeOverAddresses(context: Context, { isRehearsal }: { readonly isRehearsal: boolean }): Promise<void> {
   const { site, random, set } = context;
   const ours = set.deployment;
@@ -48,7 +54,8 @@ async function takeOverAddresses(context: Context, { isRehearsal }: { readonly i
     ...(taken === 'allocs' && { storePrefix: newPrefix(context) }),
     ...(taken === 'stores' && { allocPrefix: newPrefix(context) }),
   });
-  if (isRehearsal) await restore(site, { snapshot: random.pick(set.snapshots), into: stranger, bump: REHEARSAL_BUMP, isRehearsal });
+  if (isRehearsal)
+    await restore(site, { snapshot: random.pick(set.snapshots), into: stranger, bump: REHEARSAL_BUMP, isRehearsal });
   if (random.chance(0.3)) {
     site.reached('stranger.ofRelease020');
     for (const alloc of stranger.allocs) alloc.acceptsAnyClusterAtStart = true;
@@ -81,7 +88,10 @@ async function swapAddresses(context: Context): Promise<void> {
   for (const [from] of routes) site.net.lead(from, undefined);
 }
 
-/** All stores start without their volumes and bootstrap again under the old id. The AllocSvrs still have their directories. */
+/**
+ * All stores start without their volumes and bootstrap again under the old id. The AllocSvrs still have their
+ * directories.
+ */
 async function emptyStores(context: Context): Promise<void> {
   const { site, production, random, set } = context;
   const ours = set.deployment;
@@ -99,7 +109,10 @@ async function emptyStores(context: Context): Promise<void> {
   ours.start(random, ours.stores);
 }
 
-/** Every server starts without its volume. Only running callers remember the set, so no new caller starts: it could not know. */
+/**
+ * Every server starts without its volume. Only running callers remember the set, so no new caller starts: it could not
+ * know.
+ */
 async function emptyServers({ site, random, set }: Context): Promise<void> {
   const ours = set.deployment;
   const empty = new Deployment(site, ours.config);
@@ -111,7 +124,9 @@ async function emptyServers({ site, random, set }: Context): Promise<void> {
   ours.start(random);
 }
 
-/** The set is lost, and is restored from any of its snapshots. It runs for a while before the operator links it again. */
+/**
+ * The set is lost, and is restored from any of its snapshots. It runs for a while before the operator links it again.
+ */
 async function restoreSet(context: Context): Promise<void> {
   const { site, production, random, set } = context;
   const lost = set.deployment;
@@ -120,38 +135,62 @@ async function restoreSet(context: Context): Promise<void> {
   const snapshot = random.chance(0.4) ? set.snapshots[0]! : random.pick(set.snapshots);
   const prefix = random.chance(0.5) ? newPrefix(context) : undefined;
   const isMember = !isHome && random.chance(0.3);
-  const config = { ...lost.config, clusterId: random.id128(), ...(prefix !== undefined && { storePrefix: prefix, allocPrefix: prefix }) };
+  const config = {
+    ...lost.config,
+    clusterId: random.id128(),
+    ...(prefix !== undefined && { storePrefix: prefix, allocPrefix: prefix }),
+  };
   // A snapshot from before an earlier restore does not prove that it continues the lost cluster.
   const replaces = snapshot.clusterIds.includes(lost.config.clusterId) ? undefined : lost.config.clusterId;
   site.reached(isHome ? 'restore.home' : 'restore.member');
   if (prefix !== undefined) site.reached('restore.atNewAddresses');
   if (snapshot.mapVersion < set.snapshots.at(-1)!.mapVersion)
     site.reached(snapshot.mapVersion === 0 ? 'restore.fromBeforeSetAdd' : 'restore.withOutdatedMap');
-  if (set.restoreCount > 0) site.reached(replaces === undefined ? 'restore.ofRestoredCluster' : 'restore.withoutLineage');
+  if (set.restoreCount > 0)
+    site.reached(replaces === undefined ? 'restore.ofRestoredCluster' : 'restore.withoutLineage');
   site.log('desk', { type: 'restore', mapVersion: snapshot.mapVersion, isMember, replaces, ...config });
 
   lost.stop();
   const restored = new Deployment(site, config, prefix === undefined ? lost.allocs : undefined);
-  await restore(site, { snapshot, into: restored, bump: RESTORE_BUMP << BigInt(set.restoreCount++), isRehearsal: false, isMember });
+  await restore(site, {
+    snapshot,
+    into: restored,
+    bump: RESTORE_BUMP << BigInt(set.restoreCount++),
+    isRehearsal: false,
+    isMember,
+  });
   set.deployment = restored;
   set.clusterIds = [config.clusterId, ...snapshot.clusterIds];
   const earlierCallers = production.callers.filter((caller) => caller.set === set.name);
   restored.start(random);
-  // A member that is restored from before its `set add` serves keys to a new caller that starts there. Nothing can prevent that.
+  // A member that is restored from before its `set add` serves keys to a new caller that starts there. Nothing can
+  // prevent that.
   const mayServeKeys = !isHome && !isMember && snapshot.mapVersion === 0 && config.hasKeySlots;
   await startCallersMeanwhile(context, mayServeKeys ? others : production.sets);
   await production.backUp(set);
-  if (others.length > 0) await setAdd(site, { name: set.name, added: restored, contacted: random.pick(others).deployment, replaces });
+  if (others.length > 0)
+    await setAdd(site, { name: set.name, added: restored, contacted: random.pick(others).deployment, replaces });
   // Only another set can tell a caller of new addresses, and nothing can replace the cluster at its own endpoints.
-  if (replaces !== undefined || (prefix !== undefined && others.length === 0)) production.stopCallers((caller) => earlierCallers.includes(caller));
+  if (replaces !== undefined || (prefix !== undefined && others.length === 0))
+    production.stopCallers((caller) => earlierCallers.includes(caller));
 }
 
 /** A restore is rehearsed at other addresses. Whatever a client asks the rehearsal for, production must not answer. */
 async function rehearse(context: Context): Promise<void> {
   const { site, production, random, set } = context;
   const prefix = newPrefix(context);
-  const rehearsal = new Deployment(site, { ...set.deployment.config, clusterId: random.id128(), storePrefix: prefix, allocPrefix: prefix });
-  await restore(site, { snapshot: random.pick(set.snapshots), into: rehearsal, bump: REHEARSAL_BUMP, isRehearsal: true });
+  const rehearsal = new Deployment(site, {
+    ...set.deployment.config,
+    clusterId: random.id128(),
+    storePrefix: prefix,
+    allocPrefix: prefix,
+  });
+  await restore(site, {
+    snapshot: random.pick(set.snapshots),
+    into: rehearsal,
+    bump: REHEARSAL_BUMP,
+    isRehearsal: true,
+  });
   rehearsal.start(random);
   await site.until(SERVICE_LIMIT_MS, () => rehearsal.isReady);
   const process = site.newProcess(`${prefix}-client`);
@@ -161,7 +200,11 @@ async function rehearse(context: Context): Promise<void> {
     try {
       const seq = await counterAt(client, counter).next();
       if (seq > REHEARSAL_BUMP) site.reached('rehearsal.served');
-      else site.report('stranger', `${showCounter(counter)}: a client of the rehearsal of ${set.name} got ${seq} from production`);
+      else
+        site.report(
+          'stranger',
+          `${showCounter(counter)}: a client of the rehearsal of ${set.name} got ${seq} from production`,
+        );
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
     }
@@ -170,7 +213,10 @@ async function rehearse(context: Context): Promise<void> {
   rehearsal.stop();
 }
 
-/** A set is added, and running callers then use it all at once. A call may time out, but none may be rejected as invalid. */
+/**
+ * A set is added, and running callers then use it all at once. A call may time out, but none may be rejected as
+ * invalid.
+ */
 async function addSetUnderLoad({ site, production, random }: Context): Promise<void> {
   if (!production.canGrow) return;
   const { callers } = production;
@@ -178,7 +224,8 @@ async function addSetUnderLoad({ site, production, random }: Context): Promise<v
   const calls = callers.flatMap((caller) =>
     set.uids.map(async (uid) => {
       const error = await caller.next(uid);
-      if (error?.code === 'INVALID_ARGUMENT') site.report('rejected', `uid ${uid}: ${caller.name} was rejected after set add: ${error.message}`);
+      if (error?.code === 'INVALID_ARGUMENT')
+        site.report('rejected', `uid ${uid}: ${caller.name} was rejected after set add: ${error.message}`);
     }),
   );
   await Promise.all(calls);
@@ -188,7 +235,11 @@ async function addSetUnderLoad({ site, production, random }: Context): Promise<v
 /** Lets the mistake last, while new callers start that are pinned to their cluster. Returns those callers. */
 async function startCallersMeanwhile({ site, production, random }: Context, sets = production.sets): Promise<Caller[]> {
   const started: Caller[] = [];
-  for (const endMs = site.world.nowMs + UNNOTICED_MS; site.world.nowMs < endMs; await site.sleep(random.below(2 * NEW_CALLER_EVERY_MS)))
+  for (
+    const endMs = site.world.nowMs + UNNOTICED_MS;
+    site.world.nowMs < endMs;
+    await site.sleep(random.below(2 * NEW_CALLER_EVERY_MS))
+  )
     started.push(production.startCaller(random, { set: random.pick(sets), isPinned: true }));
   return started;
 }

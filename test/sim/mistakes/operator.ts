@@ -68,10 +68,23 @@ export async function setAdd(site: Site, { name, added, contacted, replaces }: S
   const seeds = added.stores.map(({ address }) => address).join(',');
   const connection = { endpoints, timeoutMs: COMMAND_TIMEOUT_MS, isTimeoutGiven: false, output: 'json' } as const;
   // No caller of a run has counted keys outside the home set, so --abandon-keys is safe.
-  const args = { ...connection, name, seeds, replaces, home: 'main', abandonsKeys: true, isDryRun: false, isConfirmed: true, reason: '' };
+  const args = {
+    ...connection,
+    name,
+    seeds,
+    replaces,
+    home: 'main',
+    abandonsKeys: true,
+    isDryRun: false,
+    isConfirmed: true,
+    reason: '',
+  };
   let lastOutput = '';
   const write = (text: string): void => void (lastOutput += text.replaceAll(/\s+/g, ' '));
-  const streams = { output: { out: write, talk: write }, terminal: { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') } };
+  const streams = {
+    output: { out: write, talk: write },
+    terminal: { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') },
+  };
   for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
     lastOutput = '';
     const pool = new ChannelPool({ clock, wire: site.wireOf(site.desk) });

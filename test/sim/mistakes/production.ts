@@ -19,7 +19,10 @@ export const SERVICE_LIMIT_MS = 90_000;
 export interface ProductionSet {
   readonly name: string;
   readonly uids: readonly bigint[];
-  /** The id of its cluster, followed by those that the cluster was restored from. A caller's config may name any of them. */
+  /**
+   * The id of its cluster, followed by those that the cluster was restored from. A caller's config may name any of
+   * them.
+   */
   clusterIds: readonly string[];
   restoreCount: number;
   deployment: Deployment;
@@ -66,7 +69,14 @@ export class Production {
       pinsAllocs: random.chance(0.5),
     });
     const uids = Array.from({ length: uidCount }, (_, at) => firstUid + BigInt(Math.floor((at * size) / uidCount)));
-    const set: ProductionSet = { name, uids, clusterIds: [deployment.config.clusterId], restoreCount: 0, deployment, snapshots: [] };
+    const set: ProductionSet = {
+      name,
+      uids,
+      clusterIds: [deployment.config.clusterId],
+      restoreCount: 0,
+      deployment,
+      snapshots: [],
+    };
     deployment.start(random);
     await this.backUp(set);
     if (!isHome) await setAdd(site, { name, added: deployment, contacted: this.home.deployment });
@@ -77,7 +87,9 @@ export class Production {
   /** Takes the first numbers through a caller that then exits, so that no other client remembers them as floors. */
   async takeFirstNumbers(set: ProductionSet, random: SeededRandom): Promise<void> {
     const caller = this.startCaller(random, { set: this.home, isPinned: true });
-    await Promise.all([...set.uids, ...(set === this.home ? KEYS : [])].map((counter) => caller.next(counter, FIRST_RANGE)));
+    await Promise.all(
+      [...set.uids, ...(set === this.home ? KEYS : [])].map((counter) => caller.next(counter, FIRST_RANGE)),
+    );
     this.stopCallers((each) => each === caller);
   }
 
@@ -90,13 +102,19 @@ export class Production {
   }
 
   /** Starts a caller whose endpoints are the nodes of `set`. */
-  startCaller(random: SeededRandom, { set, isPinned }: { readonly set: ProductionSet; readonly isPinned: boolean }): Caller {
+  startCaller(
+    random: SeededRandom,
+    { set, isPinned }: { readonly set: ProductionSet; readonly isPinned: boolean },
+  ): Caller {
     const caller = new Caller({
       name: `c${++this.#callerCount}`,
       site: this.#site,
       recorder: this.#recorder,
       set: set.name,
-      config: { endpoints: set.deployment.addresses, ...optional('cluster', isPinned ? random.pick(set.clusterIds) : undefined) },
+      config: {
+        endpoints: set.deployment.addresses,
+        ...optional('cluster', isPinned ? random.pick(set.clusterIds) : undefined),
+      },
       pickCounter: (own) => (own.chance(0.3) ? own.pick(KEYS) : own.pick(own.pick(this.sets).uids)),
     });
     this.callers.push(caller);
@@ -109,21 +127,23 @@ export class Production {
   }
 
   /**
-   * Requires that every caller, running or new, gets a key's number and a number from every set. Afterwards every caller
-   * has seen every set, which the mistakes rely on.
+   * Requires that every caller, running or new, gets a key's number and a number from every set. Afterwards every
+   * caller has seen every set, which the mistakes rely on.
    */
   async requireService(random: SeededRandom): Promise<void> {
     const site = this.#site;
     for (const set of this.sets) await this.backUp(set);
     for (const set of this.sets) this.startCaller(random, { set, isPinned: random.chance(0.5) });
-    while (this.callers.length < site.options.clientCount) this.startCaller(random, { set: random.pick(this.sets), isPinned: random.chance(0.5) });
+    while (this.callers.length < site.options.clientCount)
+      this.startCaller(random, { set: random.pick(this.sets), isPinned: random.chance(0.5) });
     const counters: CounterId[] = [KEYS[0], ...this.sets.map(({ uids }) => random.pick(uids))];
     for (const caller of this.callers) caller.serve(counters);
     await site.until(SERVICE_LIMIT_MS, () => this.callers.every(({ missing }) => missing.size === 0));
     for (const { name, set, missing, lastError } of this.callers.filter((caller) => caller.missing.size > 0))
       site.report(
         'stuck',
-        `${name}, with the endpoints of ${set}, gets no number for ${[...missing].map(showCounter).join(', ')}: ${lastError?.message}`,
+        `${name}, with the endpoints of ${set}, ` +
+          `gets no number for ${[...missing].map(showCounter).join(', ')}: ${lastError?.message}`,
       );
     while (this.callers.length > site.options.clientCount) {
       const surplus = random.pick(this.callers);

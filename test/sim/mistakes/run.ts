@@ -36,7 +36,8 @@ export class MistakeRun {
     this.#site = new Site(options, {
       report,
       reached: (name) => this.#situations.set(name, (this.#situations.get(name) ?? 0) + 1),
-      log: (name, event) => onLine?.(`${this.#site.world.nowMs.toFixed(1)} ${name} ${JSON.stringify(event, withBigints)}`),
+      log: (name, event) =>
+        onLine?.(`${this.#site.world.nowMs.toFixed(1)} ${name} ${JSON.stringify(event, withBigints)}`),
     });
     this.#online = new OnlineCheck({ report, holdsOrder: () => true });
     this.#recorder = new Recorder(this.#site.world, (operation) => this.#check(operation));
@@ -55,7 +56,8 @@ export class MistakeRun {
       if (!(error instanceof TimeStandsStill)) throw error;
       this.#report('stuck', error.message);
     }
-    if (!this.#isOver && this.#violations.length === 0) this.#report('stuck', `the run did not end within ${RUN_LIMIT_MS} ms`);
+    if (!this.#isOver && this.#violations.length === 0)
+      this.#report('stuck', `the run did not end within ${RUN_LIMIT_MS} ms`);
   }
 
   result(): SimResult {
@@ -85,7 +87,8 @@ export class MistakeRun {
       for (const set of production.sets) await production.backUp(set);
     }
     await production.requireService(setup);
-    for (const fault of this.#schedule) if (!isMistake(fault.kind)) site.world.after(fault.atMs, 'fault', () => this.#crash(fault));
+    for (const fault of this.#schedule)
+      if (!isMistake(fault.kind)) site.world.after(fault.atMs, 'fault', () => this.#crash(fault));
     for (const { kind, dice } of this.#schedule) {
       if (!isMistake(kind) || this.#violations.length > 0) continue;
       const random = new SeededRandom(dice);
@@ -109,7 +112,8 @@ export class MistakeRun {
 
   #check(operation: AnyOperation): void {
     const { outcome, client } = operation;
-    if (outcome.type === 'numbers' && outcome.first > REHEARSAL_BUMP) this.#report('stranger', `${client} got ${outcome.first} from a rehearsal`);
+    if (outcome.type === 'numbers' && outcome.first > REHEARSAL_BUMP)
+      this.#report('stranger', `${client} got ${outcome.first} from a rehearsal`);
     else this.#online.check(operation);
   }
 

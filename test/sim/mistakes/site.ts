@@ -52,16 +52,31 @@ export class Site implements Witness, AllocWitness {
   }
 
   newProcess(name: string): SimProcess {
-    return new SimProcess({ name, host: name, world: this.world, machine: new MachineClock(this.world, { rate: 1, wallOffMs: 0 }) });
+    return new SimProcess({
+      name,
+      host: name,
+      world: this.world,
+      machine: new MachineClock(this.world, { rate: 1, wallOffMs: 0 }),
+    });
   }
 
   wireOf(process: SimProcess): Transport {
     return simWire(process, this.net, this.listeners, { isUpgraded: false });
   }
 
-  newClient(process: SimProcess, config: { readonly endpoints: readonly string[]; readonly cluster?: string }): SeqClient {
+  newClient(
+    process: SimProcess,
+    config: { readonly endpoints: readonly string[]; readonly cluster?: string },
+  ): SeqClient {
     const { clock, random } = process;
-    return SeqClient.lazy({ ...config, clock, random, wire: this.wireOf(process), timeoutMs: CALL_TIMEOUT_MS, onWarning: () => undefined });
+    return SeqClient.lazy({
+      ...config,
+      clock,
+      random,
+      wire: this.wireOf(process),
+      timeoutMs: CALL_TIMEOUT_MS,
+      onWarning: () => undefined,
+    });
   }
 
   sleep(delayMs: number): Promise<void> {

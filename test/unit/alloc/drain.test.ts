@@ -11,8 +11,10 @@ describe('a clean stop', () => {
   let b: TestAlloc;
 
   const typesOf = (alloc: TestAlloc): AllocEvent['type'][] => alloc.events.map(({ type }) => type);
-  const give = (alloc: TestAlloc, ...sections: number[]) => expect(fixture.assign(fixture.caller(alloc), ...sections).type).to.equal('decided');
-  const plan = (alloc: TestAlloc, ...sections: number[]) => expect(fixture.planMove(fixture.caller(alloc), ...sections).type).to.equal('decided');
+  const give = (alloc: TestAlloc, ...sections: number[]) =>
+    expect(fixture.assign(fixture.caller(alloc), ...sections).type).to.equal('decided');
+  const plan = (alloc: TestAlloc, ...sections: number[]) =>
+    expect(fixture.planMove(fixture.caller(alloc), ...sections).type).to.equal('decided');
   const takes = (alloc: TestAlloc, section: number, slot: number, count: number): void =>
     void expect(fixture.next(alloc, section, { slot, count })).to.be.a('bigint');
   /** Drains, and says when it was done, in ms from now. */
@@ -44,7 +46,11 @@ describe('a clean stop', () => {
       expect([fixture.next(a, 0, { slot: 5 }), fixture.next(a, 1, { slot: 5 })]).to.deep.equal([8n, 10n]);
       plan(b, 0);
       await fixture.clock.elapse(1000);
-      expect([fixture.next(b, 0, { slot: 5 }), fixture.next(a, 1, { slot: 5 }), fixture.next(a, 0)]).to.deep.equal([9n, 11n, 'NOT_OWNER']);
+      expect([fixture.next(b, 0, { slot: 5 }), fixture.next(a, 1, { slot: 5 }), fixture.next(a, 0)]).to.deep.equal([
+        9n,
+        11n,
+        'NOT_OWNER',
+      ]);
       plan(b, 1, 2);
       await fixture.clock.elapse(200);
       expect(fixture.next(b, 1, { slot: 5 })).to.equal(12n);
@@ -140,9 +146,17 @@ describe('a clean stop', () => {
       drain(a);
       drain(b);
       await fixture.clock.elapse(450);
-      expect([a.file, fixture.section(0).owner?.allocId, fixture.section(1).owner?.allocId]).to.deep.equal([undefined, 'a', 'a']);
+      expect([a.file, fixture.section(0).owner?.allocId, fixture.section(1).owner?.allocId]).to.deep.equal([
+        undefined,
+        'a',
+        'a',
+      ]);
       await fixture.clock.elapse(250);
-      expect([a.file?.sealed.length, fixture.section(0).owner, fixture.section(1).owner]).to.deep.equal([2, undefined, undefined]);
+      expect([a.file?.sealed.length, fixture.section(0).owner, fixture.section(1).owner]).to.deep.equal([
+        2,
+        undefined,
+        undefined,
+      ]);
     });
 
     it('is served from the file to whoever gets the sections', async () => {
@@ -278,7 +292,10 @@ describe('a clean stop', () => {
       a = await fixture.start('a', { file: true });
       give(a, 0, 1);
       await fixture.clock.settle();
-      expect([fixture.current(a, 0, 5), fixture.next(a, 1, { slot: 5 })]).to.deep.equal([{ seq: 7n, exact: true, epoch: 2 }, 10n]);
+      expect([fixture.current(a, 0, 5), fixture.next(a, 1, { slot: 5 })]).to.deep.equal([
+        { seq: 7n, exact: true, epoch: 2 },
+        10n,
+      ]);
     });
 
     it('removes the file once it is of no more use', async () => {

@@ -35,7 +35,13 @@ interface Section {
  */
 export class FakeStore implements StorePort {
   readonly geometry: Geometry = { firstUid: 0n, lastUid: 3999n, uidsPerSection: 1000 };
-  readonly sections: Section[] = Array.from({ length: 4 }, () => ({ owner: undefined, epoch: 0, base: 0n, maxSeq: 0n, isLeaving: false }));
+  readonly sections: Section[] = Array.from({ length: 4 }, () => ({
+    owner: undefined,
+    epoch: 0,
+    base: 0n,
+    maxSeq: 0n,
+    isLeaving: false,
+  }));
   raiseBy = 100n;
   keySlots: KeySlots | undefined;
   writeTimeoutMs: number | undefined;
@@ -58,7 +64,15 @@ export class FakeStore implements StorePort {
   /** As the last renewal said. */
   loads: readonly SectionLoad[] = [];
   unusedCount = 0n;
-  readonly counts: Record<Kind, number> = { register: 0, renew: 0, raise: 0, release: 0, drain: 0, load: 0, confirm: 0 };
+  readonly counts: Record<Kind, number> = {
+    register: 0,
+    renew: 0,
+    raise: 0,
+    release: 0,
+    drain: 0,
+    load: 0,
+    confirm: 0,
+  };
   #replies: { readonly kind: Kind; deliver(): void }[] = [];
   #watcher: WatchHandlers | undefined;
 
@@ -68,7 +82,13 @@ export class FakeStore implements StorePort {
       const { epoch, maxSeq } = this.sections[section]!;
       const grown = maxSeq + this.raiseBy;
       const top = 2n ** 63n - 1n;
-      this.sections[section] = { owner, epoch: epoch + 1, base: maxSeq, maxSeq: grown > top ? top : grown, isLeaving: false };
+      this.sections[section] = {
+        owner,
+        epoch: epoch + 1,
+        base: maxSeq,
+        maxSeq: grown > top ? top : grown,
+        isLeaving: false,
+      };
     }
     this.version += 1;
   }
@@ -76,7 +96,8 @@ export class FakeStore implements StorePort {
   /** Adds unowned key sections and returns their numbers. */
   addKeySlots(keySlots: KeySlots): number[] {
     this.keySlots = keySlots;
-    const add = (): number => this.sections.push({ owner: undefined, epoch: 0, base: 0n, maxSeq: 0n, isLeaving: false }) - 1;
+    const add = (): number =>
+      this.sections.push({ owner: undefined, epoch: 0, base: 0n, maxSeq: 0n, isLeaving: false }) - 1;
     return Array.from({ length: keySectionCountOf(keySlots) }, add);
   }
 
@@ -137,7 +158,12 @@ export class FakeStore implements StorePort {
   }
 
   register() {
-    return this.#answer('register', () => ({ clusterId: 'c', geometry: this.geometry, raiseBy: this.raiseBy, lease: this.#lease() }));
+    return this.#answer('register', () => ({
+      clusterId: 'c',
+      geometry: this.geometry,
+      raiseBy: this.raiseBy,
+      lease: this.#lease(),
+    }));
   }
 
   renewOnce({ routingVersion, loads = [], unusedCount = 0n }: Parameters<StorePort['renewOnce']>[0]): Promise<Renewal> {
@@ -145,7 +171,10 @@ export class FakeStore implements StorePort {
     this.unusedCount = unusedCount;
     return this.#answer('renew', () => ({
       lease: this.#lease(),
-      assignment: routingVersion?.generation === this.generation && routingVersion.value >= this.version ? undefined : this.assignment(),
+      assignment:
+        routingVersion?.generation === this.generation && routingVersion.value >= this.version
+          ? undefined
+          : this.assignment(),
     }));
   }
 
@@ -166,7 +195,8 @@ export class FakeStore implements StorePort {
       for (const { firstSection, sectionCount, epoch, trueMax } of releases) {
         for (let section: number = firstSection; section < firstSection + sectionCount; section++) {
           const state = this.sections[section]!;
-          const isFit = state.owner === 'a' && state.epoch === epoch && state.base <= trueMax && trueMax <= state.maxSeq;
+          const isFit =
+            state.owner === 'a' && state.epoch === epoch && state.base <= trueMax && trueMax <= state.maxSeq;
           // A planned successor gets it in the same entry.
           const after = state.isLeaving
             ? { owner: 'b', epoch: epoch + 1, maxSeq: trueMax + this.raiseBy }
@@ -189,7 +219,9 @@ export class FakeStore implements StorePort {
   confirm({ sections }: { readonly sections: readonly OwnedSection[] }): Promise<readonly boolean[]> {
     this.confirms.push([...sections]);
     return this.#answer('confirm', () =>
-      sections.map(({ section, epoch }) => this.sections[section]!.owner === 'a' && this.sections[section]!.epoch === epoch),
+      sections.map(
+        ({ section, epoch }) => this.sections[section]!.owner === 'a' && this.sections[section]!.epoch === epoch,
+      ),
     );
   }
 
@@ -206,7 +238,8 @@ export class FakeStore implements StorePort {
 
   #raiseOne({ section, epoch, to }: RaiseItem): RaiseOutcome {
     const state = this.sections[section]!;
-    if (state.owner !== 'a' || state.epoch !== epoch) return { type: 'refused', error: new SeqError('NOT_OWNER', `section ${section} is not yours`) };
+    if (state.owner !== 'a' || state.epoch !== epoch)
+      return { type: 'refused', error: new SeqError('NOT_OWNER', `section ${section} is not yours`) };
     if (to > state.maxSeq) state.maxSeq = to;
     return { type: 'raised', maxSeq: state.maxSeq as Seq };
   }

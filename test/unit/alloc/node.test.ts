@@ -71,14 +71,20 @@ describe('AllocNode', () => {
     }
   };
   const current = (section: number, slot = 0): Omit<Current, 'type'> => {
-    const answer = node.serve({ type: 'current', counter: { section: section as SectionId, slot: slot as Slot }, floor: 0n }, context());
+    const answer = node.serve(
+      { type: 'current', counter: { section: section as SectionId, slot: slot as Slot }, floor: 0n },
+      context(),
+    );
     if (answer instanceof Promise) throw new Error('it waits');
     return { seq: answer.seq, exact: answer.exact, epoch: answer.epoch };
   };
   /** AllocSvr b fetches the counters, as the successor of a planned move does. */
   const handOff = (section: number, allocId = 'b', epoch = 1): Promise<void> => {
     const sections = [{ section: section as SectionId, epoch: epoch as Epoch, has: new Map() }];
-    return node.sender.pull({ allocId: allocId as AllocId, sections }, { write: () => Promise.resolve(), isCancelled: () => false });
+    return node.sender.pull(
+      { allocId: allocId as AllocId, sections },
+      { write: () => Promise.resolve(), isCancelled: () => false },
+    );
   };
   const typesOf = () => events.map(({ type }) => type);
 
@@ -152,7 +158,12 @@ describe('AllocNode', () => {
       store.assign('a', 0);
       const { table } = store.assignment();
       await node.start({ address: 'a:1' });
-      node.adopt({ table: { ...table, version: { ...table.version, value: 99 } }, windows: [], incoming: [], sets: NO_SETS });
+      node.adopt({
+        table: { ...table, version: { ...table.version, value: 99 } },
+        windows: [],
+        incoming: [],
+        sets: NO_SETS,
+      });
       expect(refusal(0)).to.include({ code: 'UNAVAILABLE', definite: true });
     });
 
@@ -277,7 +288,10 @@ describe('AllocNode', () => {
       await clock.elapse(4000);
       store.failures.clear();
       await clock.elapse(500);
-      expect(typesOf().filter((type) => type === 'leaseLost' || type === 'leaseRegained')).to.deep.equal(['leaseLost', 'leaseRegained']);
+      expect(typesOf().filter((type) => type === 'leaseLost' || type === 'leaseRegained')).to.deep.equal([
+        'leaseLost',
+        'leaseRegained',
+      ]);
     });
 
     it('keeps its counters when it expires, and resumes after the next renewal', async () => {
@@ -395,7 +409,8 @@ describe('AllocNode', () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
-      const waits = (): number[] => events.flatMap((event) => (event.type === 'windowEmpty' ? [event.leftOutCount] : []));
+      const waits = (): number[] =>
+        events.flatMap((event) => (event.type === 'windowEmpty' ? [event.leftOutCount] : []));
       const waiting = Array.from({ length: 50 }, () => later(0, {}, 200));
       await clock.elapse(5000);
       expect(new Set(await Promise.all(waiting))).to.deep.equal(new Set(['TIMEOUT']));
@@ -450,9 +465,9 @@ describe('AllocNode', () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
-      const waiting = Promise.resolve(node.serve(request(0), { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true })).catch(
-        (error: SeqError) => error.code,
-      );
+      const waiting = Promise.resolve(
+        node.serve(request(0), { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true }),
+      ).catch((error: SeqError) => error.code);
       await clock.settle();
       store.deliver('raise');
       expect(await waiting).to.equal('ABORTED');
@@ -502,7 +517,8 @@ describe('AllocNode', () => {
 
     it('above the counter is told once in five seconds, however many come', async () => {
       await started(0);
-      const alarms = (): number[] => events.flatMap((event) => (event.type === 'floorAboveCurrent' ? [event.leftOutCount] : []));
+      const alarms = (): number[] =>
+        events.flatMap((event) => (event.type === 'floorAboveCurrent' ? [event.leftOutCount] : []));
       for (let call = 0; call < 50; call++) refusal(0, { floor: 600n });
       expect(alarms()).to.deep.equal([0]);
       await clock.elapse(5000);
@@ -530,7 +546,9 @@ describe('AllocNode', () => {
       expect(next(0), 'nobody has told us').to.equal(1n);
       refusal(0, { floor: 600n });
       await clock.settle();
-      expect(fatal.map(({ message }) => message)).to.deep.equal(['we serve section 0 at epoch 1, and the StoreSvrs say that it is not ours']);
+      expect(fatal.map(({ message }) => message)).to.deep.equal([
+        'we serve section 0 at epoch 1, and the StoreSvrs say that it is not ours',
+      ]);
       expect(next(0)).to.equal('UNAVAILABLE');
     });
 
@@ -709,19 +727,32 @@ describe('AllocNode', () => {
       store.held.clear();
       store.deliver('confirm');
       const place = { section: 0 as SectionId, slot: 0 as Slot };
-      expect(await node.serve({ type: 'advance', counter: place, to: 50n }, context(), await confirmed)).to.include({ seq: 50n });
-      expect(await node.serve({ type: 'current', counter: place, floor: 0n }, context(), await confirmed)).to.include({ seq: 50n });
+      expect(await node.serve({ type: 'advance', counter: place, to: 50n }, context(), await confirmed)).to.include({
+        seq: 50n,
+      });
+      expect(await node.serve({ type: 'current', counter: place, floor: 0n }, context(), await confirmed)).to.include({
+        seq: 50n,
+      });
       store.assign('b', 0);
       const lost = await settled(node.confirm(new Set([0 as SectionId]), context()));
-      expect(() => node.serve({ type: 'current', counter: place, floor: 0n }, context(), lost)).to.throw('not ours any more');
-      expect(() => node.serve({ type: 'advance', counter: place, to: 60n }, context(), lost)).to.throw('not ours any more');
+      expect(() => node.serve({ type: 'current', counter: place, floor: 0n }, context(), lost)).to.throw(
+        'not ours any more',
+      );
+      expect(() => node.serve({ type: 'advance', counter: place, to: 60n }, context(), lost)).to.throw(
+        'not ours any more',
+      );
     });
   });
 
   describe('advance', () => {
     const advance = async (to: bigint, waitMs = 1000): Promise<bigint | string> => {
       try {
-        return (await node.serve({ type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to }, context(waitMs))).seq;
+        return (
+          await node.serve(
+            { type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to },
+            context(waitMs),
+          )
+        ).seq;
       } catch (error) {
         if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
         throw error;
@@ -796,7 +827,10 @@ describe('AllocNode', () => {
     for (const kind of ['renew', 'raise', 'release'] as const) {
       it(`is not inferred from a refusal of ${kind} whose text merely contains the word`, async () => {
         await started(0);
-        store.failures.set(kind, new SeqError('NOT_OWNER', "section 0 does not belong to 'superseded-1' at epoch 1, nor to 'superseded: x'"));
+        store.failures.set(
+          kind,
+          new SeqError('NOT_OWNER', "section 0 does not belong to 'superseded-1' at epoch 1, nor to 'superseded: x'"),
+        );
         if (kind === 'raise') next(0, { count: 90 });
         if (kind === 'release') {
           store.planMove(0);
@@ -877,7 +911,9 @@ describe('AllocNode', () => {
       store.push();
       await handOff(0);
       await clock.settle();
-      expect(fatal.map(({ message }) => message)).to.deep.equal(['the release of section 0 at epoch 1 was refused, but the section is still ours']);
+      expect(fatal.map(({ message }) => message)).to.deep.equal([
+        'the release of section 0 at epoch 1 was refused, but the section is still ours',
+      ]);
     });
 
     it('wakes who waits for a raise: the caller is told to come back', async () => {
@@ -906,7 +942,9 @@ describe('AllocNode', () => {
       expect(node.isServingAt(clock.now())).to.equal(false);
       store.deliver('release');
       await drained;
-      expect(store.releases.map((runs) => runs.map(({ firstSection, trueMax }) => [firstSection, trueMax]))).to.deep.equal([
+      expect(
+        store.releases.map((runs) => runs.map(({ firstSection, trueMax }) => [firstSection, trueMax])),
+      ).to.deep.equal([
         [
           [0, 0n],
           [1, 9n],

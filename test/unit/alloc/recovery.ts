@@ -20,14 +20,18 @@ export const SPARE_SECTION = 3 as SectionId;
  * Ends a test of an AllocSvr: heals the store, makes good calls, and expects every count to return to zero. A node that
  * never started or that has ended cannot serve, so only its counts are checked.
  */
-export async function expectRecovery({ node, store, clock, service }: Parts, ...calls: (() => unknown)[]): Promise<void> {
+export async function expectRecovery(
+  { node, store, clock, service }: Parts,
+  ...calls: (() => unknown)[]
+): Promise<void> {
   store.heal();
   // A test may have given the node a table that is ahead of the store's.
   store.version = Math.max(store.version, node.table?.version.value ?? 0);
   store.assign('a', SPARE_SECTION);
   await clock.elapse(1_000);
   const hasEnded = node.guard.isDraining || node.guard.refusalAt(clock.now())?.message.endsWith('is stopped') === true;
-  const goodCalls = node.registration === undefined || hasEnded ? [] : [() => strictCallWithRaise(node, clock), ...calls];
+  const goodCalls =
+    node.registration === undefined || hasEnded ? [] : [() => strictCallWithRaise(node, clock), ...calls];
   await expectIdle(...goodCalls, service ?? node, standing(clock));
 }
 

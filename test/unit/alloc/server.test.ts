@@ -41,7 +41,11 @@ describe('AllocServer', () => {
     return server;
   };
   const next = (uid: bigint, options = {}) =>
-    channel.call(SeqServiceService.next, { uid, count: 0, floor: 0n, strict: false, routingVersion: undefined, ...options }, WAIT);
+    channel.call(
+      SeqServiceService.next,
+      { uid, count: 0, floor: 0n, strict: false, routingVersion: undefined, ...options },
+      WAIT,
+    );
   const errorOf = (call: Promise<unknown>): Promise<SeqError> =>
     call.then(
       () => expect.fail('it was not refused'),
@@ -74,10 +78,18 @@ describe('AllocServer', () => {
     expect(routing?.runs).to.have.length(4);
     expect((await next(5n, { routingVersion: routing?.version })).routing).to.equal(undefined);
     const { version } = routing!;
-    expect((await next(5n, { routingVersion: { ...version, value: version!.value - 1n } })).routing).to.not.equal(undefined);
-    const route = await channel.call(RouteServiceService.getRoute, { routingVersion: undefined, setsVersion: 0n }, WAIT);
+    expect((await next(5n, { routingVersion: { ...version, value: version!.value - 1n } })).routing).to.not.equal(
+      undefined,
+    );
+    const route = await channel.call(
+      RouteServiceService.getRoute,
+      { routingVersion: undefined, setsVersion: 0n },
+      WAIT,
+    );
     expect(route.routing?.allocs.map(({ id }) => id)).to.deep.equal(['a', 'b']);
-    expect((await channel.call(RouteServiceService.getRoute, { routingVersion: version, setsVersion: 0n }, WAIT)).routing).to.equal(undefined);
+    expect(
+      (await channel.call(RouteServiceService.getRoute, { routingVersion: version, setsVersion: 0n }, WAIT)).routing,
+    ).to.equal(undefined);
   });
 
   it('answers a batch item by item', async () => {
@@ -93,7 +105,13 @@ describe('AllocServer', () => {
 
   it('tells the current number', async () => {
     await next(5n);
-    expect(await channel.call(SeqServiceService.current, { uid: 5n, floor: 0n, strict: false, routingVersion: undefined }, WAIT)).to.deep.include({
+    expect(
+      await channel.call(
+        SeqServiceService.current,
+        { uid: 5n, floor: 0n, strict: false, routingVersion: undefined },
+        WAIT,
+      ),
+    ).to.deep.include({
       seq: 1n,
       exact: true,
     });
@@ -105,8 +123,13 @@ describe('AllocServer', () => {
     return items.map(({ seq, error }) => error?.code ?? seq);
   };
   const current = (uid: bigint, options = {}) =>
-    channel.call(SeqServiceService.current, { uid, floor: 0n, strict: false, routingVersion: undefined, ...options }, WAIT);
-  const advance = (uid: bigint, to: bigint) => channel.call(SeqServiceService.advance, { uid, to, routingVersion: undefined }, WAIT);
+    channel.call(
+      SeqServiceService.current,
+      { uid, floor: 0n, strict: false, routingVersion: undefined, ...options },
+      WAIT,
+    );
+  const advance = (uid: bigint, to: bigint) =>
+    channel.call(SeqServiceService.advance, { uid, to, routingVersion: undefined }, WAIT);
 
   it('lifts a counter, forward only', async () => {
     expect(await advance(5n, 500n), 'through a raise').to.deep.include({ seq: 500n, epoch: 1n });
@@ -122,7 +145,12 @@ describe('AllocServer', () => {
     expect((await next(5n, { strict: true, count: 1_000 })).last).to.equal(1_003n);
     expect(await nextMany([5n, 1_005n, 5n], { strict: true })).to.deep.equal([1_004n, 1n, 1_005n]);
     expect((await current(5n, { strict: true })).seq).to.equal(1_005n);
-    expect(store.confirms.map((sections) => sections.map(({ section }) => section))).to.deep.equal([[0], [0], [0, 1], [0]]);
+    expect(store.confirms.map((sections) => sections.map(({ section }) => section))).to.deep.equal([
+      [0],
+      [0],
+      [0, 1],
+      [0],
+    ]);
   });
 
   it('confirms ownership for every call when it is configured so', async () => {
@@ -162,7 +190,11 @@ describe('AllocServer', () => {
         ),
       '10001',
     ],
-    ['a batch that is not worth reading', () => nextMany(Array.from({ length: 100_000 }, () => 5n)), 'at most 10000 uids, and one of 100'],
+    [
+      'a batch that is not worth reading',
+      () => nextMany(Array.from({ length: 100_000 }, () => 5n)),
+      'at most 10000 uids, and one of 100',
+    ],
   ];
   bad.push(
     ['floors that are not one for each uid', () => nextMany([5n, 6n], { floors: [1n] }), '2 uids, got 1 floors'],
@@ -187,20 +219,42 @@ describe('AllocServer', () => {
   it('tells its status and its health', async () => {
     await next(5n);
     const { name, version, clusterId, pid, role } = await channel.call(AdminServiceService.getStatus, {}, WAIT);
-    expect({ name, version, clusterId, pid }).to.deep.equal({ name: 'a', version: '1.2.3', clusterId: 'c', pid: process.pid });
-    expect(role?.value).to.include({ allocId: 'a', incarnation: alloc.incarnation, isServing: true, sectionCount: 2, handedOutCount: 1n });
+    expect({ name, version, clusterId, pid }).to.deep.equal({
+      name: 'a',
+      version: '1.2.3',
+      clusterId: 'c',
+      pid: process.pid,
+    });
+    expect(role?.value).to.include({
+      allocId: 'a',
+      incarnation: alloc.incarnation,
+      isServing: true,
+      sectionCount: 2,
+      handedOutCount: 1n,
+    });
     const sections = role?.$case === 'alloc' ? role.value.sections : [];
     expect(
-      sections.map(({ section, epoch, residentUidCount, trueMax, maxSeq }) => [section, epoch, residentUidCount, trueMax, maxSeq]),
+      sections.map(({ section, epoch, residentUidCount, trueMax, maxSeq }) => [
+        section,
+        epoch,
+        residentUidCount,
+        trueMax,
+        maxSeq,
+      ]),
     ).to.deep.equal([[0, 1n, 1n, 1n, 100n]]);
-    expect(await channel.call(HealthService.check, { service: 'seqsvr.v1.SeqService' }, WAIT)).to.deep.equal({ status: 1 });
+    expect(await channel.call(HealthService.check, { service: 'seqsvr.v1.SeqService' }, WAIT)).to.deep.equal({
+      status: 1,
+    });
   });
 
   it('serves by a pushed table at once', async () => {
     store.assign('a', 3);
     store.push();
     const deadlineMs = clock.nowMs() + 1000;
-    while (clock.nowMs() < deadlineMs && !events.some((event) => event.type === 'tableAdopted' && event.ownedCount === 3)) {
+    while (
+      clock.nowMs() < deadlineMs &&
+      !events.some((event) => event.type === 'tableAdopted' && event.ownedCount === 3)
+    ) {
       await new Promise((resolve) => clock.defer(() => resolve(undefined)));
     }
     expect((await next(3500n)).first).to.equal(1n);

@@ -1,7 +1,13 @@
 import type { Clock } from '../../../src/base/clock.js';
 import type { SeqError } from '../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq } from '../../../src/model/ids.js';
-import { incomingToWire, leaseTermsToWire, tableToWire, versionFromWire, windowToWire } from '../../../src/rpc/codec/model.js';
+import {
+  incomingToWire,
+  leaseTermsToWire,
+  tableToWire,
+  versionFromWire,
+  windowToWire,
+} from '../../../src/rpc/codec/model.js';
 import {
   type ConfirmRequest,
   type ConfirmResponse,
@@ -27,7 +33,9 @@ import { errorToDetail } from '../../../src/rpc/status.js';
 import type { Assignment, Caller } from '../../../src/store/client/client.js';
 import type { FakeStore } from './fake-store.js';
 
-/** Serves a FakeStore over real gRPC, as a StoreSvr that leads. `refuse` speaks first: what it returns is the answer. */
+/**
+ * Serves a FakeStore over real gRPC, as a StoreSvr that leads. `refuse` speaks first: what it returns is the answer.
+ */
 export function serveStore(options: {
   store: FakeStore;
   clock: Clock;
@@ -53,11 +61,17 @@ export function serveStore(options: {
       return { lease: leaseTermsToWire(lease), assignment: assignment === undefined ? undefined : toWire(assignment) };
     }),
     raise: unary<RaiseRequest, RaiseResponse>('raise', async ({ raises }) => {
-      const asks = raises.map(({ section, epoch, to }) => ({ section: section as SectionId, epoch: Number(epoch) as Epoch, to: to as Seq }));
+      const asks = raises.map(({ section, epoch, to }) => ({
+        section: section as SectionId,
+        epoch: Number(epoch) as Epoch,
+        to: to as Seq,
+      }));
       const outcomes = await store.raise({ ...CALLER, raises: asks });
       return {
         outcomes: outcomes.map((outcome) =>
-          outcome.type === 'raised' ? { maxSeq: outcome.maxSeq, error: undefined } : { maxSeq: 0n, error: errorToDetail(outcome.error) },
+          outcome.type === 'raised'
+            ? { maxSeq: outcome.maxSeq, error: undefined }
+            : { maxSeq: 0n, error: errorToDetail(outcome.error) },
         ),
       };
     }),
@@ -77,7 +91,10 @@ export function serveStore(options: {
     }),
     confirm: unary<ConfirmRequest, ConfirmResponse>('confirm', async ({ sections }) => {
       const owned = await store.confirm({
-        sections: sections.map(({ section, epoch }) => ({ section: section as SectionId, epoch: Number(epoch) as Epoch })),
+        sections: sections.map(({ section, epoch }) => ({
+          section: section as SectionId,
+          epoch: Number(epoch) as Epoch,
+        })),
       });
       return { owned: [...owned] };
     }),
@@ -92,7 +109,11 @@ export function serveStore(options: {
       stream.on('cancelled', end).on('error', end);
     }),
   };
-  return GrpcServer.start({ address: options.address ?? '127.0.0.1:0', services: [{ definition: StoreServiceService, implementation }], clock });
+  return GrpcServer.start({
+    address: options.address ?? '127.0.0.1:0',
+    services: [{ definition: StoreServiceService, implementation }],
+    clock,
+  });
 }
 
 const CALLER = { allocId: 'a', incarnation: '0'.repeat(32) } as Caller;

@@ -46,9 +46,10 @@ class FakePort implements ArbiterPort {
 
   /** What was decided so far, with the moment on the clock. */
   get told(): readonly string[] {
-    return this.decisions.map(
-      ({ kind, moves }) => `${kind} ${moves.map(({ firstSection, sectionCount, to }) => `${firstSection}+${sectionCount} ${to.id}`).join(' ')}`,
-    );
+    return this.decisions.map(({ kind, moves }) => {
+      const texts = moves.map(({ firstSection, sectionCount, to }) => `${firstSection}+${sectionCount} ${to.id}`);
+      return `${kind} ${texts.join(' ')}`;
+    });
   }
 
   settleWait(settled: { readonly leaseNumber: number }): Promise<string | undefined> {
@@ -71,11 +72,21 @@ class FakePort implements ArbiterPort {
       if (view === undefined || (kind === 'planMove' && !this.movesAreQuick)) return;
       const version = { ...view.version, value: view.version.value + 1 };
       const sections = view.ownedRanges.flatMap((run) =>
-        Array.from({ length: run.sectionCount }, (_, at) => ({ ...run, firstSection: toSectionId(run.firstSection + at), sectionCount: 1 })),
+        Array.from({ length: run.sectionCount }, (_, at) => ({
+          ...run,
+          firstSection: toSectionId(run.firstSection + at),
+          sectionCount: 1,
+        })),
       );
       for (const { firstSection, sectionCount, to } of decision.moves) {
         for (let section: number = firstSection; section < firstSection + sectionCount; section += 1) {
-          sections[section] = { ...sections[section]!, ownerIncarnation: to.incarnation, ownerId: to.id, next: undefined, counterHolder: undefined };
+          sections[section] = {
+            ...sections[section]!,
+            ownerIncarnation: to.incarnation,
+            ownerId: to.id,
+            next: undefined,
+            counterHolder: undefined,
+          };
         }
       }
       this.current = { ...view, version, ownedRanges: sections };
@@ -134,8 +145,14 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal([]);
     await pass(1, b);
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
-    expect(port.decisions[0]).to.deep.include({ arbiterTerm: 3, basedOn: { generation: 1, value: 7 }, reason: 'lease over: a1' });
-    expect(takeovers).to.deep.equal([{ cause: 'leaseOver', reason: 'lease over: a1', tookMs: WAIT_MS, skippedCount: 700n }]);
+    expect(port.decisions[0]).to.deep.include({
+      arbiterTerm: 3,
+      basedOn: { generation: 1, value: 7 },
+      reason: 'lease over: a1',
+    });
+    expect(takeovers).to.deep.equal([
+      { cause: 'leaseOver', reason: 'lease over: a1', tookMs: WAIT_MS, skippedCount: 700n },
+    ]);
   });
 
   it('starts the wait at its election for an owner it never heard from', async () => {
@@ -419,7 +436,10 @@ describe('arbiter', () => {
       expect(port.settled).to.deep.equal([1]);
     });
 
-    const RESTARTS = { 'a new term': () => arbiter.lead(), 'another lowering': () => (port.current = { ...port.current!, leaseNumber: 2 }) };
+    const RESTARTS = {
+      'a new term': () => arbiter.lead(),
+      'another lowering': () => (port.current = { ...port.current!, leaseNumber: 2 }),
+    };
     for (const [what, restart] of Object.entries(RESTARTS)) {
       it(`starts over with ${what}`, async () => {
         beginLowering();
@@ -505,7 +525,10 @@ describe('arbiter', () => {
     const [C, D] = [candidate('a3'), candidate('a4')];
     const showMoves: (string | undefined)[] = [];
     const policy = DEFAULT_POLICY;
-    begin(viewOf([A, B, C, D], ownedRanges([2, a], [2, b], [2, C.incarnation], [2, D.incarnation]), { policy }), (why) => showMoves.push(why));
+    begin(
+      viewOf([A, B, C, D], ownedRanges([2, a], [2, b], [2, C.incarnation], [2, D.incarnation]), { policy }),
+      (why) => showMoves.push(why),
+    );
     for (const run of [a, b, C.incarnation]) {
       arbiter.recordRenewal(run);
       await clock.elapse(150);
@@ -522,7 +545,10 @@ describe('arbiter', () => {
   });
 
   it('waits ten seconds for AllocSvrs that stopped cleanly, and gives each its own sections again', async () => {
-    const left = ownedRanges([2, undefined], [2, undefined]).map((run, at) => ({ ...run, counterHolder: [A.id, B.id][at] }));
+    const left = ownedRanges([2, undefined], [2, undefined]).map((run, at) => ({
+      ...run,
+      counterHolder: [A.id, B.id][at],
+    }));
     begin(viewOf([B], left));
     await pass(100_000);
     await pass(9_000, b);
@@ -609,9 +635,15 @@ describe('arbiter', () => {
     await pass(3_000, a, b);
     const dry = { reason: '', isDryRun: true };
     expect(await arbiter.rebalance(dry)).to.deep.equal([{ firstSection: 5, sectionCount: 5, to: B }]);
-    expect(await arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, dry)).to.deep.equal([{ firstSection: 0, sectionCount: 1, to: B }]);
+    expect(await arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, dry)).to.deep.equal([
+      { firstSection: 0, sectionCount: 1, to: B },
+    ]);
     const { step, blockedBy } = arbiter.plan();
-    expect(step).to.deep.include({ kind: 'planMove', moves: [{ firstSection: 5, sectionCount: 5, to: B }], reason: 'spread evenly' });
+    expect(step).to.deep.include({
+      kind: 'planMove',
+      moves: [{ firstSection: 5, sectionCount: 5, to: B }],
+      reason: 'spread evenly',
+    });
     expect(blockedBy).to.equal('paused by an operator');
     await pass(5_000, a, b);
     expect(port.told).to.deep.equal([]);
@@ -627,7 +659,8 @@ describe('arbiter', () => {
     };
     await arbiter.move({ firstSection: 0, sectionCount: 11 }, B.id, { reason: '' }).catch(failed);
     expect(failures).to.deep.equal(['INVALID_ARGUMENT']);
-    for (let request = 0; request < 17; request += 1) arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, { reason: '' }).catch(failed);
+    for (let request = 0; request < 17; request += 1)
+      arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, { reason: '' }).catch(failed);
     await clock.settle();
     expect(failures.slice(1)).to.deep.equal(['RESOURCE_EXHAUSTED']);
     arbiter.stop();
@@ -635,7 +668,11 @@ describe('arbiter', () => {
     expect(failures.slice(2)).to.deep.equal(Array(16).fill('UNAVAILABLE'));
     await arbiter.rebalance({ reason: '' }).catch(failed);
     expect(failures.at(-1)).to.equal('UNAVAILABLE');
-    expect([arbiter.status(), arbiter.plannerInput(), arbiter.blockedBy]).to.deep.equal([undefined, undefined, undefined]);
+    expect([arbiter.status(), arbiter.plannerInput(), arbiter.blockedBy]).to.deep.equal([
+      undefined,
+      undefined,
+      undefined,
+    ]);
   });
 
   it('gives wishes up when planned moves do not get on, and calls those off', async () => {
@@ -672,7 +709,11 @@ describe('arbiter', () => {
     for (const movedCount of [1, 2, 3]) {
       await pass(6_000, a, b);
       const version = { generation: 1, value: 7 + movedCount };
-      port.current = { ...port.current!, version, ownedRanges: ownedRanges([4 - movedCount, a, b], [4 + movedCount, b]) };
+      port.current = {
+        ...port.current!,
+        version,
+        ownedRanges: ownedRanges([4 - movedCount, a, b], [4 + movedCount, b]),
+      };
     }
     expect(port.decisions.filter(({ reason }) => reason.startsWith('called off'))).to.deep.equal([]);
   });

@@ -5,7 +5,17 @@ import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { planAssignment, planDrain, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
 import { SeededRandom } from '../seeded-random.js';
-import { afterMoves, candidate, countsAfter, ownedRanges, movedBy, ownersAfter, range, plannerInputOf, showMoves } from './fixture.js';
+import {
+  afterMoves,
+  candidate,
+  countsAfter,
+  ownedRanges,
+  movedBy,
+  ownersAfter,
+  range,
+  plannerInputOf,
+  showMoves,
+} from './fixture.js';
 
 const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];
@@ -38,7 +48,8 @@ describe('plan of a rebalance', () => {
   }
 
   it('levels differences of two for an operator, and not of one', () => {
-    const of = (one: number, other: number) => plannerInputOf({ allocs: [A, B], held: ownedRanges([one, a], [other, b]) });
+    const of = (one: number, other: number) =>
+      plannerInputOf({ allocs: [A, B], held: ownedRanges([one, a], [other, b]) });
     expect(showMoves(planForcedRebalance(of(102, 100)))).to.equal('101+1 a2');
     expect(planForcedRebalance(of(101, 100))).to.deep.equal([]);
   });
@@ -56,14 +67,22 @@ describe('plan of a rebalance', () => {
 
   it('takes pinned sections from who is lost or about to stop all the same', () => {
     const held = ownedRanges([6, a], [6, b]).map((run) => ({ ...run, isPinned: true }));
-    expect(movedBy(planAssignment(plannerInputOf({ allocs: [A, B], held, expired: [a] })).moves)).to.deep.equal(range(0, 6));
+    expect(movedBy(planAssignment(plannerInputOf({ allocs: [A, B], held, expired: [a] })).moves)).to.deep.equal(
+      range(0, 6),
+    );
     expect(movedBy(planDrain(plannerInputOf({ allocs: [B], draining: [A], held })).moves)).to.deep.equal(range(0, 6));
   });
 
   it('waits while a section has no living owner, or nobody is there to share with', () => {
     const allocs = [A, B, C];
-    expect(planRebalance(plannerInputOf({ allocs, held: ownedRanges([30, a], [30, b], [1, undefined]) })).moves, 'an orphan').to.deep.equal([]);
-    expect(planRebalance(plannerInputOf({ allocs, held: ownedRanges([30, a], [30, b]), live: [a, c] })).moves, 'a silent owner').to.deep.equal([]);
+    expect(
+      planRebalance(plannerInputOf({ allocs, held: ownedRanges([30, a], [30, b], [1, undefined]) })).moves,
+      'an orphan',
+    ).to.deep.equal([]);
+    expect(
+      planRebalance(plannerInputOf({ allocs, held: ownedRanges([30, a], [30, b]), live: [a, c] })).moves,
+      'a silent owner',
+    ).to.deep.equal([]);
     expect(planRebalance(plannerInputOf({ allocs: [A], held: ownedRanges([30, a]) })).moves, 'alone').to.deep.equal([]);
   });
 
@@ -93,13 +112,13 @@ describe('plan of a rebalance', () => {
         const values = Object.values(after);
         if (moves.length > 0) expect(Math.max(...values) - Math.min(...values)).to.be.at.most(1);
         // Whoever has too much gives, or whoever has too little gets: the larger of the two sums has to move.
-        const [floor, ceil] = [Math.floor, Math.ceil].map((round) => round(values.reduce((sum, count) => sum + count, 0) / values.length)) as [
-          number,
-          number,
-        ];
+        const [floor, ceil] = [Math.floor, Math.ceil].map((round) =>
+          round(values.reduce((sum, count) => sum + count, 0) / values.length),
+        ) as [number, number];
         const tooMuch = Object.values(before).reduce((sum, count) => sum + Math.max(0, count - ceil), 0);
         const tooLittle = Object.values(before).reduce((sum, count) => sum + Math.max(0, floor - count), 0);
-        if (moves.length > 0) expect(movedBy(moves).length, 'as few as there are').to.equal(Math.max(tooMuch, tooLittle));
+        if (moves.length > 0)
+          expect(movedBy(moves).length, 'as few as there are').to.equal(Math.max(tooMuch, tooLittle));
         expect(planRebalance(afterMoves(input, moves)).moves).to.deep.equal([]);
       }),
       { numRuns: 400 },
@@ -151,7 +170,11 @@ describe('plan of a rebalance: loads', () => {
   });
 
   it('leaves the owner of a section that outweighs all others with it alone', () => {
-    const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([10, a], [10, b], [10, c]), loads: [[3, 1_000 * CALLS_PER_WEIGHT]] });
+    const input = plannerInputOf({
+      allocs: [A, B, C],
+      held: ownedRanges([10, a], [10, b], [10, c]),
+      loads: [[3, 1_000 * CALLS_PER_WEIGHT]],
+    });
     expect(planRebalance(input).moves, 'it would hardly notice').to.deep.equal([]);
     expect(countsAfter(input.view, planForcedRebalance(input))).to.deep.equal({ a1: 1, a2: 15, a3: 14 });
   });
@@ -160,7 +183,9 @@ describe('plan of a rebalance: loads', () => {
     fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);
-        const loads = range(0, random.below(100)).map((section) => [section, random.below(random.pick([50, 2_000, 100_000]))] as const);
+        const loads = range(0, random.below(100)).map(
+          (section) => [section, random.below(random.pick([50, 2_000, 100_000]))] as const,
+        );
         const input = randomSituation(random, loads);
         const { moves } = planRebalance(input);
         expectOnce(input, moves);
@@ -174,9 +199,13 @@ describe('plan of a rebalance: loads', () => {
 });
 
 function randomSituation(random: SeededRandom, loads: readonly (readonly [number, number])[]): PlannerInput {
-  const allocs = Array.from({ length: 2 + random.below(6) }, (_, index) => candidate(`a${index}`, 1, random.pick(['', 'x', 'y'])));
+  const allocs = Array.from({ length: 2 + random.below(6) }, (_, index) =>
+    candidate(`a${index}`, 1, random.pick(['', 'x', 'y'])),
+  );
   const owners = allocs.map(({ incarnation: run }) => run).filter((_, index) => index === 0 || random.chance(0.8));
-  const held = ownedRanges(...Array.from({ length: 1 + random.below(20) }, () => [1 + random.below(30), random.pick(owners)] as const));
+  const held = ownedRanges(
+    ...Array.from({ length: 1 + random.below(20) }, () => [1 + random.below(30), random.pick(owners)] as const),
+  );
   return plannerInputOf({ allocs, held, loads });
 }
 
@@ -184,7 +213,8 @@ function expectOnce({ view }: PlannerInput, moves: Parameters<typeof movedBy>[0]
   const sections = movedBy(moves);
   expect(new Set(sections).size).to.equal(sections.length);
   const before = ownersAfter(view, []);
-  for (const { firstSection, to } of moves) expect(before[firstSection], 'a move goes somewhere else').to.not.equal(to.id);
+  for (const { firstSection, to } of moves)
+    expect(before[firstSection], 'a move goes somewhere else').to.not.equal(to.id);
 }
 
 function weightsBy(owners: readonly string[], loads: PlannerInput['loads']): Map<string, number> {

@@ -10,7 +10,8 @@ const [a, b, c, d] = [A.incarnation, B.incarnation, C.incarnation, D.incarnation
 
 function sayStep(given: Given, { isQuiet = true, isStuck = false } = {}): string {
   const { step, blockedBy } = nextStep(plannerInputOf(given), { isQuiet, isStuck });
-  if (step.kind !== 'none') expect(step.reason.indexOf(REASONS[step.cause]), 'the reason opens with its cause').to.equal(0);
+  if (step.kind !== 'none')
+    expect(step.reason.indexOf(REASONS[step.cause]), 'the reason opens with its cause').to.equal(0);
   const what = step.kind === 'none' ? 'none' : `${step.kind} ${showMoves(step.moves)}: ${step.reason}`;
   return blockedBy === undefined ? what : `${what} (held: ${blockedBy})`;
 }
@@ -18,7 +19,9 @@ function sayStep(given: Given, { isQuiet = true, isStuck = false } = {}): string
 describe('arbiter: the next step', () => {
   it('gives away what a run that was seen to end had, before everything else', () => {
     const held = ownedRanges([4, a], [40, b], [4, c]);
-    expect(sayStep({ held, allocs: [B, C], expired: [a], dead: new Set([a]) })).to.equal('assign 0+4 a3: reported dead: a1');
+    expect(sayStep({ held, allocs: [B, C], expired: [a], dead: new Set([a]) })).to.equal(
+      'assign 0+4 a3: reported dead: a1',
+    );
   });
 
   it('moves all that a draining one has to the others, in one plan, and never to it', () => {
@@ -29,7 +32,9 @@ describe('arbiter: the next step', () => {
     expect(sayStep({ ...given, held: committed }, { isQuiet: false }), 'what came to it meanwhile follows').to.match(
       /^planMove 6\+.*: draining: a1$/,
     );
-    expect(sayStep({ ...given, held: ownedRanges([10, a, b], [10, b], [10, c]) }), 'all is on its way').to.equal('none');
+    expect(sayStep({ ...given, held: ownedRanges([10, a, b], [10, b], [10, c]) }), 'all is on its way').to.equal(
+      'none',
+    );
   });
 
   it('levels the others only once everything of a draining one is under way', () => {
@@ -59,7 +64,9 @@ describe('arbiter: the next step', () => {
 
   it('takes what was on its way from a draining one to somebody who is lost to another', () => {
     const gone = candidate('a9').incarnation;
-    expect(sayStep({ held: ownedRanges([4, a, gone], [4, b]), allocs: [B], draining: [A] })).to.equal('planMove 0+4 a2: draining: a1');
+    expect(sayStep({ held: ownedRanges([4, a, gone], [4, b]), allocs: [B], draining: [A] })).to.equal(
+      'planMove 0+4 a2: draining: a1',
+    );
   });
 
   it('calls everything off when nothing gets on', () => {
@@ -96,7 +103,9 @@ describe('arbiter: the next step', () => {
         ...Array.from({ length: 1 + random.below(12) }, () => {
           const owner = random.pick(owners);
           const next = owner !== undefined && random.chance(0.3) ? random.pick([a, b, c, d]) : undefined;
-          return next === undefined ? ([1 + random.below(9), owner] as const) : ([1 + random.below(9), owner, next] as const);
+          return next === undefined
+            ? ([1 + random.below(9), owner] as const)
+            : ([1 + random.below(9), owner, next] as const);
         }),
       );
       const policy = { ...DEFAULT_POLICY, movesInFlightMax: 1 + random.below(30) };

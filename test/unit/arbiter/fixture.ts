@@ -10,11 +10,18 @@ export function candidate(id: string, run = 1, zone = ''): Candidate {
 }
 
 export function incarnation(id: string, run = 1): Incarnation {
-  return parseIncarnation(`${Buffer.from(id).toString('hex')}${'0'.repeat(30)}`.slice(0, 30) + String(run).padStart(2, '0'));
+  return parseIncarnation(
+    `${Buffer.from(id).toString('hex')}${'0'.repeat(30)}`.slice(0, 30) + String(run).padStart(2, '0'),
+  );
 }
 
-/** Side by side from section 0: `[4, a1], [2, undefined], [1, a1, a2]` is four sections of a1, two of nobody, and one that moves from a1 to a2. */
-export function ownedRanges(...runs: readonly (readonly [number, Incarnation | undefined, Incarnation?])[]): readonly OwnedRange[] {
+/**
+ * Side by side from section 0: `[4, a1], [2, undefined], [1, a1, a2]` is four sections of a1, two of nobody, and one
+ * that moves from a1 to a2.
+ */
+export function ownedRanges(
+  ...runs: readonly (readonly [number, Incarnation | undefined, Incarnation?])[]
+): readonly OwnedRange[] {
   let end = 0;
   return runs.map(([sectionCount, ownerIncarnation, next]) => {
     const firstSection = toSectionId(end);
@@ -36,7 +43,11 @@ function idOf(run: Incarnation): AllocId {
   return parseAllocId(Buffer.from(run.slice(0, 30).replace(/(00)+$/, ''), 'hex').toString());
 }
 
-export function viewOf(allocs: readonly Candidate[], held: readonly OwnedRange[], more: Partial<ClusterView> = {}): ClusterView {
+export function viewOf(
+  allocs: readonly Candidate[],
+  held: readonly OwnedRange[],
+  more: Partial<ClusterView> = {},
+): ClusterView {
   return {
     term: 3,
     version: { generation: 1, value: 7 },
@@ -64,7 +75,10 @@ export function countsAfter(
 }
 
 /** The owner of each section once the moves are done: an id, '' for nobody, '?' for a run that is not the newest. */
-export function ownersAfter({ allocs, ownedRanges: held }: Pick<ClusterView, 'allocs' | 'ownedRanges'>, moves: readonly Move[]): readonly string[] {
+export function ownersAfter(
+  { allocs, ownedRanges: held }: Pick<ClusterView, 'allocs' | 'ownedRanges'>,
+  moves: readonly Move[],
+): readonly string[] {
   const newestIds = new Map<Incarnation, string>(allocs.map(({ id, incarnation: newest }) => [newest, id]));
   const owners = held.flatMap(({ ownerIncarnation, sectionCount }) =>
     Array<string>(sectionCount).fill(ownerIncarnation === undefined ? '' : (newestIds.get(ownerIncarnation) ?? '?')),
@@ -121,7 +135,8 @@ export function afterMoves(input: PlannerInput, moves: readonly Move[]): Planner
   const owners = view.ownedRanges.flatMap(({ ownerIncarnation, sectionCount }) =>
     Array<Incarnation | undefined>(sectionCount).fill(ownerIncarnation),
   );
-  for (const { firstSection, sectionCount, to } of moves) owners.fill(to.incarnation, firstSection, firstSection + sectionCount);
+  for (const { firstSection, sectionCount, to } of moves)
+    owners.fill(to.incarnation, firstSection, firstSection + sectionCount);
   return { ...input, view: { ...view, ownedRanges: ownedRanges(...runsOf(owners)) } };
 }
 

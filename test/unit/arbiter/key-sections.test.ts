@@ -19,7 +19,9 @@ const inputOf = (given: Given): PlannerInput => plannerInputOf({ allocs: [A, B, 
 function sharesOf({ view }: PlannerInput, { moves }: { readonly moves: readonly Move[] }): string {
   const owners = ownersAfter(view, moves);
   const pools = [owners.slice(0, 600), owners.slice(600)];
-  return ['a', 'b', 'c'].map((id) => pools.map((pool) => pool.filter((owner) => owner === id).length).join('+')).join(' ');
+  return ['a', 'b', 'c']
+    .map((id) => pools.map((pool) => pool.filter((owner) => owner === id).length).join('+'))
+    .join(' ');
 }
 
 describe('key sections', () => {

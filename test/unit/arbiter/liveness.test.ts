@@ -34,7 +34,9 @@ describe('liveness', () => {
   it('waits longer when the lease got longer since: the terms of now count', () => {
     liveness.recordRenewal(A, clock.now());
     clock.advance(WAIT_MS);
-    expect(liveness.leftMs(A, clock.now(), waitMsOf({ ...TERMS, leaseMs: TERMS.leaseMs * 2 }))).to.be.greaterThan(TERMS.leaseMs);
+    expect(liveness.leftMs(A, clock.now(), waitMsOf({ ...TERMS, leaseMs: TERMS.leaseMs * 2 }))).to.be.greaterThan(
+      TERMS.leaseMs,
+    );
   });
 
   it('calls a run living for one lease after it was heard under this leader, and never before', () => {
@@ -48,7 +50,12 @@ describe('liveness', () => {
 
   it('never reports an incarnation as both alive and expired, whatever the clocks do', () => {
     liveness.recordRenewal(A, clock.now());
-    for (const change of [() => clock.jumpWall(3_600_000), () => clock.jumpWall(-7_200_000), () => clock.suspend(60_000), () => clock.stall(1_500)]) {
+    for (const change of [
+      () => clock.jumpWall(3_600_000),
+      () => clock.jumpWall(-7_200_000),
+      () => clock.suspend(60_000),
+      () => clock.stall(1_500),
+    ]) {
       change();
       for (let step = 0; step < 40; step += 1) {
         clock.advance(100);

@@ -57,7 +57,11 @@ describe('loads', () => {
     expect([5_000, 5_001, 5_002].filter((section) => loads.map.has(toSectionId(section)))).to.deep.equal([]);
     for (let run = 1; run <= 105; run += 1) {
       const from = run * 10_000;
-      loads.record(incarnation(`x${run}`), report(...Array.from({ length: 1_000 }, (_, index) => [from + index, 2] as const)), 0);
+      loads.record(
+        incarnation(`x${run}`),
+        report(...Array.from({ length: 1_000 }, (_, index) => [from + index, 2] as const)),
+        0,
+      );
     }
     expect(loads.map.size).to.equal(LOADED_SECTIONS_MAX);
   });

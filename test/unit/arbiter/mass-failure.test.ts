@@ -10,7 +10,8 @@ const [a, b, c, d] = [A.incarnation, B.incarnation, C.incarnation, D.incarnation
 const held = ownedRanges([4, a], [4, b], [4, c], [4, d]);
 const policy = DEFAULT_POLICY;
 
-const silentIn = (given: Given): readonly string[] => detectMassFailure(plannerInputOf({ policy, ...given }))?.silent ?? [];
+const silentIn = (given: Given): readonly string[] =>
+  detectMassFailure(plannerInputOf({ policy, ...given }))?.silent ?? [];
 
 describe('arbiter: mass failure', () => {
   it('is on when more than the share is silent, and says who', () => {
@@ -30,31 +31,43 @@ describe('arbiter: mass failure', () => {
   });
 
   it('counts every AllocSvr that missed renewals as soon as the first lease expires', () => {
-    expect(silentIn({ held, allocs: all, live: all.map(({ incarnation: run }) => run), silent: [a, b, c], expired: [a] })).to.deep.equal([
-      'a1',
-      'a2',
-      'a3',
-    ]);
+    expect(
+      silentIn({ held, allocs: all, live: all.map(({ incarnation: run }) => run), silent: [a, b, c], expired: [a] }),
+    ).to.deep.equal(['a1', 'a2', 'a3']);
     expect(silentIn({ held, allocs: all, silent: [a, b, c], expired: [] }), 'no lease is over yet').to.deep.equal([]);
   });
 
   it('counts those that held leases a short while ago, and not an old story', () => {
     const moved = ownedRanges([8, c], [8, d]);
     expect(silentIn({ held: moved, allocs: all, expired: [c], silent: [a, b, c] })).to.deep.equal(['a1', 'a2', 'a3']);
-    expect(silentIn({ held: moved, allocs: all, expired: [c], silent: [a, b, c], recentlyLive: [c, d] })).to.deep.equal([]);
+    expect(silentIn({ held: moved, allocs: all, expired: [c], silent: [a, b, c], recentlyLive: [c, d] })).to.deep.equal(
+      [],
+    );
   });
 
   it('does not count AllocSvrs that exited, restarted, drained or were removed', () => {
     expect(silentIn({ held, allocs: all, expired: [a, b, c], dead: new Set([a, b]) })).to.deep.equal([]);
     const newer = [candidate('a1', 2), candidate('a2', 2), candidate('a3', 2), D];
     expect(silentIn({ held, allocs: newer, expired: [a, b, c] })).to.deep.equal([]);
-    expect(silentIn({ held: ownedRanges([4, c], [4, d]), allocs: [C, D], draining: [A, B], live: [d], expired: [c] })).to.deep.equal([]);
+    expect(
+      silentIn({ held: ownedRanges([4, c], [4, d]), allocs: [C, D], draining: [A, B], live: [d], expired: [c] }),
+    ).to.deep.equal([]);
     expect(silentIn({ held, allocs: [D], expired: [a, b, c] })).to.deep.equal([]);
   });
 
   it('is off at 100 percent, and goes off when enough came back', () => {
-    expect(silentIn({ held, allocs: all, policy: { ...policy, silentShareMaxPercent: 100 }, expired: [a, b, c, d], live: [] })).to.deep.equal([]);
-    expect(silentIn({ held, allocs: all, policy: { ...policy, silentShareMaxPercent: 75 }, expired: [a, b, c] })).to.deep.equal([]);
+    expect(
+      silentIn({
+        held,
+        allocs: all,
+        policy: { ...policy, silentShareMaxPercent: 100 },
+        expired: [a, b, c, d],
+        live: [],
+      }),
+    ).to.deep.equal([]);
+    expect(
+      silentIn({ held, allocs: all, policy: { ...policy, silentShareMaxPercent: 75 }, expired: [a, b, c] }),
+    ).to.deep.equal([]);
     expect(silentIn({ held, allocs: all, expired: [a, b], silent: [a, b], live: [c, d] })).to.deep.equal([]);
   });
 

@@ -32,19 +32,26 @@ describe('operator: sections to one AllocSvr', () => {
   });
 
   it('takes along what is on its way to somebody else, and calls off what was leaving its target', () => {
-    expect(said(moveRequest(run(0, 6), B.id, ''), { ...everybody, held: ownedRanges([2, a, c], [2, a, b], [2, b, c]) })).to.equal(
-      'planMove 0+2 a2 4+2 a2',
-    );
+    expect(
+      said(moveRequest(run(0, 6), B.id, ''), { ...everybody, held: ownedRanges([2, a, c], [2, a, b], [2, b, c]) }),
+    ).to.equal('planMove 0+2 a2 4+2 a2');
   });
 
   it('goes on in parts, as many as may be on their way, until all are there', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 4 };
     const request = moveRequest(run(0, 10), B.id, '');
     expect(said(request, { ...everybody, policy })).to.equal('planMove 0+4 a2 ...');
-    expect(said(request, { ...everybody, policy, held: ownedRanges([1, b], [3, a, b], [6, a], [10, b]) })).to.equal('planMove  ...');
-    expect(said(request, { ...everybody, policy, held: ownedRanges([4, b], [6, a], [10, b]) })).to.equal('planMove 4+4 a2 ...');
+    expect(said(request, { ...everybody, policy, held: ownedRanges([1, b], [3, a, b], [6, a], [10, b]) })).to.equal(
+      'planMove  ...',
+    );
+    expect(said(request, { ...everybody, policy, held: ownedRanges([4, b], [6, a], [10, b]) })).to.equal(
+      'planMove 4+4 a2 ...',
+    );
     expect(said(request, { ...everybody, policy, held: ownedRanges([10, b]) }), 'through').to.equal('planMove ');
-    expect(moveRequest(run(0, 10), B.id, '').all(plannerInputOf({ ...everybody, policy })), 'what it comes to').to.have.length(1);
+    expect(
+      moveRequest(run(0, 10), B.id, '').all(plannerInputOf({ ...everybody, policy })),
+      'what it comes to',
+    ).to.have.length(1);
   });
 
   it('gives away at once what surely nobody serves, and names whom it takes it from', () => {
@@ -56,10 +63,26 @@ describe('operator: sections to one AllocSvr', () => {
   });
 
   for (const [request, given, answer] of [
-    [moveRequest(run(25, 6), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 25..30 are not all in this set, which has 0..29'],
-    [moveRequest(run(3, 0), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 3..2 are not all in this set, which has 0..29'],
-    [moveRequest(run(-1, 2), B.id, ''), everybody, 'INVALID_ARGUMENT: sections -1..0 are not all in this set, which has 0..29'],
-    [moveRequest(run(0, 2), candidate('a9').id, ''), everybody, 'INVALID_ARGUMENT: no AllocSvr a9 may have sections; there are a1, a2, a3'],
+    [
+      moveRequest(run(25, 6), B.id, ''),
+      everybody,
+      'INVALID_ARGUMENT: sections 25..30 are not all in this set, which has 0..29',
+    ],
+    [
+      moveRequest(run(3, 0), B.id, ''),
+      everybody,
+      'INVALID_ARGUMENT: sections 3..2 are not all in this set, which has 0..29',
+    ],
+    [
+      moveRequest(run(-1, 2), B.id, ''),
+      everybody,
+      'INVALID_ARGUMENT: sections -1..0 are not all in this set, which has 0..29',
+    ],
+    [
+      moveRequest(run(0, 2), candidate('a9').id, ''),
+      everybody,
+      'INVALID_ARGUMENT: no AllocSvr a9 may have sections; there are a1, a2, a3',
+    ],
     [
       moveRequest(run(0, 2), C.id, ''),
       { ...everybody, allocs: [A, B], draining: [C] },
@@ -95,7 +118,10 @@ describe('operator: rebalance', () => {
     let input = plannerInputOf({ ...everybody, policy, held: ownedRanges([17, a], [13, b], [0, c]) });
     let parts = 0;
     for (let step = request.next(input); step.moves.length > 0; step = request.next(input)) {
-      input = { ...afterMoves(input, step.moves), loads: new Map([[input.view.ownedRanges[0]!.firstSection, 1_000 * parts]]) };
+      input = {
+        ...afterMoves(input, step.moves),
+        loads: new Map([[input.view.ownedRanges[0]!.firstSection, 1_000 * parts]]),
+      };
       parts += 1;
     }
     expect([parts, countsAfter(input.view, [])]).to.deep.equal([4, { a1: 10, a2: 10, a3: 10 }]);
@@ -103,7 +129,11 @@ describe('operator: rebalance', () => {
 
   it('leaves out whom it cannot give to any more', () => {
     const request = rebalanceRequest('because');
-    const given = { ...everybody, held: ownedRanges([12, a], [0, b], [0, c]), policy: { ...DEFAULT_POLICY, movesInFlightMax: 2 } };
+    const given = {
+      ...everybody,
+      held: ownedRanges([12, a], [0, b], [0, c]),
+      policy: { ...DEFAULT_POLICY, movesInFlightMax: 2 },
+    };
     expect(said(request, given)).to.equal('planMove 4+2 a2 ...');
     expect(said(request, { ...given, live: [a, c] })).to.equal('planMove 8+2 a3 ...');
     expect(request.reason).to.equal('because');

@@ -5,7 +5,17 @@ import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { planAssignment } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
 import { SeededRandom } from '../seeded-random.js';
-import { candidate, countsAfter, ownedRanges, incarnation, movedBy, ownersAfter, range, plannerInputOf, showMoves } from './fixture.js';
+import {
+  candidate,
+  countsAfter,
+  ownedRanges,
+  incarnation,
+  movedBy,
+  ownersAfter,
+  range,
+  plannerInputOf,
+  showMoves,
+} from './fixture.js';
 
 const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];
@@ -59,27 +69,43 @@ describe('plan of an assignment', () => {
   });
 
   it('gives nothing to one that is about to stop', () => {
-    expect(showMoves(planned(plannerInputOf({ allocs: [B], draining: [A], held: ownedRanges([4, undefined]) })))).to.equal('0+4 a2');
+    expect(
+      showMoves(planned(plannerInputOf({ allocs: [B], draining: [A], held: ownedRanges([4, undefined]) }))),
+    ).to.equal('0+4 a2');
     expect(planned(plannerInputOf({ allocs: [], draining: [A], held: ownedRanges([4, undefined]) }))).to.deep.equal([]);
   });
 
   it('says why, in words that are counted, and whom it concerns', () => {
     const held = ownedRanges([2, a], [2, b], [2, undefined]);
-    const reasonOf = (more: Parameters<typeof plannerInputOf>[0]): string => planAssignment(plannerInputOf(more)).reason;
-    expect(reasonOf({ allocs: [B, C], held, expired: [a], dead: new Set([a]) })).to.equal('reported dead: a1; sections without an owner');
-    expect(reasonOf({ allocs: [A, B, C], held, expired: [a, b] })).to.equal('lease over: a1, a2; sections without an owner');
-    expect(reasonOf({ allocs: [candidate('a1', 2), B], held, expired: [a] })).to.equal('former runs are over; sections without an owner');
+    const reasonOf = (more: Parameters<typeof plannerInputOf>[0]): string =>
+      planAssignment(plannerInputOf(more)).reason;
+    expect(reasonOf({ allocs: [B, C], held, expired: [a], dead: new Set([a]) })).to.equal(
+      'reported dead: a1; sections without an owner',
+    );
+    expect(reasonOf({ allocs: [A, B, C], held, expired: [a, b] })).to.equal(
+      'lease over: a1, a2; sections without an owner',
+    );
+    expect(reasonOf({ allocs: [candidate('a1', 2), B], held, expired: [a] })).to.equal(
+      'former runs are over; sections without an owner',
+    );
     const many = Array.from({ length: 13 }, (_, index) => candidate(`b${10 + index}`));
     const lost = many.map(({ incarnation: run }) => run);
-    expect(reasonOf({ allocs: [A, ...many], held: ownedRanges(...lost.map((run) => [1, run] as const)), expired: lost })).to.match(
-      /^lease over: b10, .*, b19 and 3 more$/,
-    );
+    expect(
+      reasonOf({ allocs: [A, ...many], held: ownedRanges(...lost.map((run) => [1, run] as const)), expired: lost }),
+    ).to.match(/^lease over: b10, .*, b19 and 3 more$/);
   });
 
   it('names the runs that it takes from, and only those: the others may go on renewing', () => {
     const held = ownedRanges([2, a], [2, b], [2, undefined]);
-    expect([...planAssignment(plannerInputOf({ allocs: [B, C], held, expired: [a], dead: new Set([a]) })).from]).to.deep.equal([a]);
-    const awaited = plannerInputOf({ allocs: [A, B], held: ownedRanges([2, a]).map((run) => ({ ...run })), live: [], expired: [a] });
+    expect([
+      ...planAssignment(plannerInputOf({ allocs: [B, C], held, expired: [a], dead: new Set([a]) })).from,
+    ]).to.deep.equal([a]);
+    const awaited = plannerInputOf({
+      allocs: [A, B],
+      held: ownedRanges([2, a]).map((run) => ({ ...run })),
+      live: [],
+      expired: [a],
+    });
     expect([...planAssignment(awaited).from], 'nobody can take it').to.deep.equal([]);
   });
 
@@ -90,7 +116,9 @@ describe('plan of an assignment', () => {
         const moves = planned(input);
         const { view, live, expired } = input;
         const orphans = view.ownedRanges.flatMap(({ firstSection, sectionCount, ownerIncarnation }) =>
-          ownerIncarnation === undefined || expired.has(ownerIncarnation) ? range(firstSection, firstSection + sectionCount) : [],
+          ownerIncarnation === undefined || expired.has(ownerIncarnation)
+            ? range(firstSection, firstSection + sectionCount)
+            : [],
         );
         const targets = view.allocs.filter(({ incarnation: run }) => live.has(run));
         expect(movedBy(moves)).to.deep.equal(targets.length === 0 ? [] : orphans);
@@ -104,10 +132,15 @@ describe('plan of an assignment', () => {
 });
 
 describe('plan of an assignment: counter holders', () => {
-  const held = ownedRanges([3, undefined], [3, undefined], [3, undefined]).map((run, at) => ({ ...run, counterHolder: [B.id, A.id, undefined][at] }));
+  const held = ownedRanges([3, undefined], [3, undefined], [3, undefined]).map((run, at) => ({
+    ...run,
+    counterHolder: [B.id, A.id, undefined][at],
+  }));
 
   it('gives sections whose counters somebody has back to it, and spreads the rest', () => {
-    expect(showMoves(planned(plannerInputOf({ allocs: [A, B], held })))).to.equal('0+3 a2 3+3 a1 6+2 a1 8+1 a2'.replace('3+3 a1 6+2 a1', '3+5 a1'));
+    expect(showMoves(planned(plannerInputOf({ allocs: [A, B], held })))).to.equal(
+      '0+3 a2 3+3 a1 6+2 a1 8+1 a2'.replace('3+3 a1 6+2 a1', '3+5 a1'),
+    );
   });
 
   it('keeps them for one that is not there yet, while that is waited for', () => {
@@ -118,7 +151,10 @@ describe('plan of an assignment: counter holders', () => {
 
   it('does not wait for one that is about to stop and still hands over, but for one that has gone', () => {
     const given = { allocs: [B], draining: [A], waitsForCounterHolder: true, live: [a, b] };
-    const handing = [...ownedRanges([2, undefined], [2, a])].map((run, at) => ({ ...run, counterHolder: at === 0 ? A.id : undefined }));
+    const handing = [...ownedRanges([2, undefined], [2, a])].map((run, at) => ({
+      ...run,
+      counterHolder: at === 0 ? A.id : undefined,
+    }));
     expect(showMoves(planned(plannerInputOf({ ...given, held: handing })))).to.equal('0+2 a2');
     expect(planned(plannerInputOf({ ...given, held: handing.slice(0, 1) }))).to.deep.equal([]);
   });
@@ -132,12 +168,21 @@ describe('plan of an assignment: zones', () => {
   const zoned = (id: string, zone: string) => candidate(id, 1, zone);
 
   it('gives each zone what its number of living AllocSvrs asks for, the odd ones too', () => {
-    const allocs = [zoned('a1', 'x'), zoned('a2', 'x'), zoned('a3', 'x'), zoned('a4', 'y'), zoned('a5', 'y'), zoned('a6', 'y')];
+    const allocs = [
+      zoned('a1', 'x'),
+      zoned('a2', 'x'),
+      zoned('a3', 'x'),
+      zoned('a4', 'y'),
+      zoned('a5', 'y'),
+      zoned('a6', 'y'),
+    ];
     const counts = countsAfter(plannerInputOf({ allocs, held: [] }).view, []);
     expect(Object.keys(counts)).to.have.length(6);
     const input = plannerInputOf({ allocs, held: ownedRanges([22, undefined]) });
     const after = countsAfter(input.view, planned(input));
-    expect([after['a1']! + after['a2']! + after['a3']!, after['a4']! + after['a5']! + after['a6']!]).to.deep.equal([11, 11]);
+    expect([after['a1']! + after['a2']! + after['a3']!, after['a4']! + after['a5']! + after['a6']!]).to.deep.equal([
+      11, 11,
+    ]);
   });
 
   it('spreads a dead zone over all others', () => {
@@ -163,7 +208,14 @@ describe('plan of an assignment: mass failure and the delay of a new set', () =>
     const old = incarnation('a4', 0);
     const dead = incarnation('a5');
     const held = ownedRanges([2, a], [2, b], [2, c], [2, old], [2, dead], [2, undefined]);
-    const input = plannerInputOf({ allocs, held, policy, expired: [a, b, c, old, dead], dead: new Set([dead]), live: [d] });
+    const input = plannerInputOf({
+      allocs,
+      held,
+      policy,
+      expired: [a, b, c, old, dead],
+      dead: new Set([dead]),
+      live: [d],
+    });
     expect(showMoves(planned(input))).to.equal('6+6 a4');
     expect([...planAssignment(input).from]).to.have.members([old, dead]);
   });
@@ -175,21 +227,36 @@ describe('plan of an assignment: mass failure and the delay of a new set', () =>
 
 function randomSituation(seed: number): PlannerInput {
   const random = new SeededRandom(seed);
-  const all = Array.from({ length: 1 + random.below(6) }, (_, index) => candidate(`a${index}`, 1, random.pick(['', 'x', 'y'])));
+  const all = Array.from({ length: 1 + random.below(6) }, (_, index) =>
+    candidate(`a${index}`, 1, random.pick(['', 'x', 'y'])),
+  );
   const runs = [...all.map(({ incarnation: run }) => run), incarnation('a0', 0), undefined];
-  const held = ownedRanges(...Array.from({ length: 1 + random.below(20) }, () => [1 + random.below(30), random.pick(runs)] as const));
+  const held = ownedRanges(
+    ...Array.from({ length: 1 + random.below(20) }, () => [1 + random.below(30), random.pick(runs)] as const),
+  );
   const expired = runs.filter((run) => run !== undefined && random.chance(0.3)) as (typeof a)[];
   const live = all.map(({ incarnation: run }) => run).filter((run) => !expired.includes(run) && random.chance(0.8));
   const draining = all.filter(() => random.chance(0.2));
-  const loads = random.chance(0.5) ? range(0, random.below(40)).map((section) => [section, random.below(5_000)] as const) : [];
-  return plannerInputOf({ allocs: all.filter((each) => !draining.includes(each)), draining, held, live, expired, loads });
+  const loads = random.chance(0.5)
+    ? range(0, random.below(40)).map((section) => [section, random.below(5_000)] as const)
+    : [];
+  return plannerInputOf({
+    allocs: all.filter((each) => !draining.includes(each)),
+    draining,
+    held,
+    live,
+    expired,
+    loads,
+  });
 }
 
 /** Nobody who got something has more than one above anybody else. */
 function expectLevel({ view, live, expired }: PlannerInput, moves: readonly Move[]): void {
   const ids = view.allocs.filter(({ incarnation: run }) => live.has(run)).map(({ id }) => id);
   const held = view.ownedRanges.map((owned) =>
-    owned.ownerIncarnation !== undefined && expired.has(owned.ownerIncarnation) ? { ...owned, ownerIncarnation: undefined } : owned,
+    owned.ownerIncarnation !== undefined && expired.has(owned.ownerIncarnation)
+      ? { ...owned, ownerIncarnation: undefined }
+      : owned,
   );
   const before = ownersAfter({ ...view, ownedRanges: held }, []);
   const after = ownersAfter(view, moves);

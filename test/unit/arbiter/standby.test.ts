@@ -21,34 +21,48 @@ describe('plan: primary-standby', () => {
   });
 
   it('lets one standby take over all that a primary had, and the other primary nothing', () => {
-    expect(taken({ held: ownedRanges([3, p], [4, q], [3, p]), expired: [p] })).to.equal('0+3 s1 7+3 s1: standby takes over: s1; lease over: p1');
+    expect(taken({ held: ownedRanges([3, p], [4, q], [3, p]), expired: [p] })).to.equal(
+      '0+3 s1 7+3 s1: standby takes over: s1; lease over: p1',
+    );
     expect(taken({ held: ownedRanges([3, p], [4, q]), allocs: [Q, S, T], expired: [p], dead: new Set([p]) })).to.equal(
       '0+3 s1: standby takes over: s1; reported dead: p1',
     );
   });
 
   it('gives two primaries that are lost together to two standbys', () => {
-    expect(taken({ held: ownedRanges([3, p], [4, q]), expired: [p, q] })).to.equal('0+3 s1 3+4 s2: standby takes over: s1, s2; lease over: p1, p2');
+    expect(taken({ held: ownedRanges([3, p], [4, q]), expired: [p, q] })).to.equal(
+      '0+3 s1 3+4 s2: standby takes over: s1, s2; lease over: p1, p2',
+    );
   });
 
   it('gives a primary that came back before its former lease was over its own sections', () => {
     const newer = candidate('p1', 2);
-    expect(taken({ held: ownedRanges([3, p], [4, q]), allocs: [newer, Q, S, T], expired: [p] })).to.equal('0+3 p1: former runs are over');
+    expect(taken({ held: ownedRanges([3, p], [4, q]), allocs: [newer, Q, S, T], expired: [p] })).to.equal(
+      '0+3 p1: former runs are over',
+    );
     expect(newer.incarnation).to.not.equal(p);
   });
 
   it('shares among the primaries what no standby can take, and what a standby loses', () => {
-    expect(taken({ held: ownedRanges([3, p], [4, q]), live: [q], silent: [p], expired: [p] })).to.equal('0+3 p2: lease over: p1');
-    expect(taken({ held: ownedRanges([3, s], [4, q], [3, p]), live: [p, q, t], expired: [s] })).to.equal('0+2 p1 2+1 p2: lease over: s1');
+    expect(taken({ held: ownedRanges([3, p], [4, q]), live: [q], silent: [p], expired: [p] })).to.equal(
+      '0+3 p2: lease over: p1',
+    );
+    expect(taken({ held: ownedRanges([3, s], [4, q], [3, p]), live: [p, q, t], expired: [s] })).to.equal(
+      '0+2 p1 2+1 p2: lease over: s1',
+    );
   });
 
   it('gives everything to one standby when no primary lives', () => {
-    expect(taken({ held: ownedRanges([3, undefined], [4, s]), live: [s, t] })).to.equal('0+3 s1: sections without an owner');
+    expect(taken({ held: ownedRanges([3, undefined], [4, s]), live: [s, t] })).to.equal(
+      '0+3 s1: sections without an owner',
+    );
   });
 
   it('moves what a draining primary has to the other primaries, and to one standby when there is none', () => {
     const drained = (allocs: Given['allocs']): string =>
-      showMoves(planDrain(plannerInputOf({ allocs: allocs ?? [], draining: [P], policy, held: ownedRanges([4, p]) })).moves);
+      showMoves(
+        planDrain(plannerInputOf({ allocs: allocs ?? [], draining: [P], policy, held: ownedRanges([4, p]) })).moves,
+      );
     expect(drained([Q, S, T])).to.equal('0+4 p2');
     expect(drained([S, T])).to.equal('0+4 s1');
   });
@@ -65,7 +79,9 @@ describe('plan: primary-standby', () => {
     for (let seed = 0; seed < 300; seed += 1) {
       const random = new SeededRandom(seed);
       const runs = [p, q, s, t, incarnation('p1', 0), undefined];
-      const held = ownedRanges(...Array.from({ length: 1 + random.below(8) }, () => [1 + random.below(5), random.pick(runs)] as const));
+      const held = ownedRanges(
+        ...Array.from({ length: 1 + random.below(8) }, () => [1 + random.below(5), random.pick(runs)] as const),
+      );
       const expired = runs.filter((run) => run !== undefined && random.chance(0.4)) as (typeof p)[];
       const input = plannerInputOf({ allocs: all, policy: { ...policy, silentShareMaxPercent: 100 }, held, expired });
       const primariesLive = [p, q].some((run) => !expired.includes(run));

@@ -18,7 +18,8 @@ describe('did you mean', () => {
     ['xyzzy', undefined],
     ['status', undefined],
   ];
-  for (const [word, meant] of rows) it(`takes '${word}' for ${meant ?? 'nothing'}`, () => expect(closest(word, COMMANDS)).to.equal(meant));
+  for (const [word, meant] of rows)
+    it(`takes '${word}' for ${meant ?? 'nothing'}`, () => expect(closest(word, COMMANDS)).to.equal(meant));
 
   it('names the word, and what was meant only when that is close', () => {
     expect(unknownCommand('sqe', COMMANDS)).to.equal("unknown command 'sqe'; did you mean seq?");

@@ -15,12 +15,29 @@ describe('duration', () => {
   ];
   for (const [text, ms] of rows) it(`reads ${text} as ${ms} ms`, () => expect(parseDurationMs(text)).to.equal(ms));
 
-  for (const wrong of ['5', '', 's', '-1s', '1 s', '1d', '1e3s', '0.5ms', '99999999999999s', ' 1s', 5, null, undefined, {}]) {
-    it(`refuses ${JSON.stringify(wrong)}`, () => expect(() => parseDurationMs(wrong)).to.throw(SeqError, 'a duration is a number with a unit'));
+  for (const wrong of [
+    '5',
+    '',
+    's',
+    '-1s',
+    '1 s',
+    '1d',
+    '1e3s',
+    '0.5ms',
+    '99999999999999s',
+    ' 1s',
+    5,
+    null,
+    undefined,
+    {},
+  ]) {
+    it(`refuses ${JSON.stringify(wrong)}`, () =>
+      expect(() => parseDurationMs(wrong)).to.throw(SeqError, 'a duration is a number with a unit'));
   }
 
   it('writes what it reads back as the same number', () => {
-    for (const ms of [0, 1, 999, 1000, 1500, 60_000, 61_000, 3_600_000, 5_400_000]) expect(parseDurationMs(formatDuration(ms))).to.equal(ms);
+    for (const ms of [0, 1, 999, 1000, 1500, 60_000, 61_000, 3_600_000, 5_400_000])
+      expect(parseDurationMs(formatDuration(ms))).to.equal(ms);
     expect(formatDuration(2000)).to.equal('2s');
     expect(formatDuration(1500)).to.equal('1500ms');
   });

@@ -1,12 +1,21 @@
 import { expect } from 'chai';
-import { ERRORS, type ErrorCode, omitStackTraces, messageOf, optional, SeqError, show } from '../../../src/base/errors.js';
+import {
+  ERRORS,
+  type ErrorCode,
+  omitStackTraces,
+  messageOf,
+  optional,
+  SeqError,
+  show,
+} from '../../../src/base/errors.js';
 
 describe('errors', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];
 
   it('holds every code of the guarantee sheet, each with a sentence', () => {
     const promised =
-      'INVALID_ARGUMENT OUT_OF_RANGE NOT_OWNER UNAVAILABLE TIMEOUT ABORTED RESOURCE_EXHAUSTED UNAUTHENTICATED PERMISSION_DENIED PROTOCOL CLOSED';
+      'INVALID_ARGUMENT OUT_OF_RANGE NOT_OWNER UNAVAILABLE TIMEOUT ABORTED ' +
+      'RESOURCE_EXHAUSTED UNAUTHENTICATED PERMISSION_DENIED PROTOCOL CLOSED';
     expect(codes).to.include.members(promised.split(' '));
     for (const code of codes) expect(ERRORS[code].doc, code).to.match(/^[A-Z].*\.$/);
   });
@@ -23,7 +32,8 @@ describe('errors', () => {
   });
 
   it('never calls an outcome definite by its code alone when the request may have been served', () => {
-    for (const code of ['UNAVAILABLE', 'TIMEOUT', 'ABORTED', 'PROTOCOL'] as const) expect(ERRORS[code].definite, code).to.equal(false);
+    for (const code of ['UNAVAILABLE', 'TIMEOUT', 'ABORTED', 'PROTOCOL'] as const)
+      expect(ERRORS[code].definite, code).to.equal(false);
   });
 
   it('leaves the stack of a refusal out where it is told to, and never that of a bug', () => {
@@ -49,25 +59,49 @@ describe('errors', () => {
   });
 
   it('recognises an error of another copy of the package, and no lookalike', async () => {
-    const copy: { SeqError: typeof SeqError } = await import(`${new URL('../../../src/base/errors.js', import.meta.url).href}?copy`);
+    const copy: { SeqError: typeof SeqError } = await import(
+      `${new URL('../../../src/base/errors.js', import.meta.url).href}?copy`
+    );
     const error = new copy.SeqError('TIMEOUT', 'late');
-    expect([error instanceof SeqError, SeqError.is(error), SeqError.is(error, 'TIMEOUT'), SeqError.is(error, 'CLOSED')]).to.deep.equal([
-      false,
-      true,
-      true,
-      false,
-    ]);
-    for (const other of [JSON.parse(JSON.stringify(error)), Object.assign(new Error('late'), { code: 'TIMEOUT' }), null, 1n])
+    expect([
+      error instanceof SeqError,
+      SeqError.is(error),
+      SeqError.is(error, 'TIMEOUT'),
+      SeqError.is(error, 'CLOSED'),
+    ]).to.deep.equal([false, true, true, false]);
+    for (const other of [
+      JSON.parse(JSON.stringify(error)),
+      Object.assign(new Error('late'), { code: 'TIMEOUT' }),
+      null,
+      1n,
+    ])
       expect(SeqError.is(other)).to.equal(false);
   });
 
   it('adds context without losing what was there', () => {
     const cause = new Error('socket');
-    const first = new SeqError('NOT_OWNER', 'elsewhere', { cause, definite: false, retryAfterMs: 5, redirect: { id: 'a2', address: 'h:1' } });
+    const first = new SeqError('NOT_OWNER', 'elsewhere', {
+      cause,
+      definite: false,
+      retryAfterMs: 5,
+      redirect: { id: 'a2', address: 'h:1' },
+    });
     const second = first.with({ endpoint: 'h:2', attempts: 3 });
-    expect(second).to.include({ code: 'NOT_OWNER', message: 'elsewhere', definite: false, retryAfterMs: 5, endpoint: 'h:2', attempts: 3, cause });
+    expect(second).to.include({
+      code: 'NOT_OWNER',
+      message: 'elsewhere',
+      definite: false,
+      retryAfterMs: 5,
+      endpoint: 'h:2',
+      attempts: 3,
+      cause,
+    });
     expect(second.redirect).to.deep.equal({ id: 'a2', address: 'h:1' });
-    expect(second.with({ message: 'gone', definite: true })).to.include({ message: 'gone', definite: true, attempts: 3 });
+    expect(second.with({ message: 'gone', definite: true })).to.include({
+      message: 'gone',
+      definite: true,
+      attempts: 3,
+    });
   });
 
   it('leaves an absent option out instead of setting it to undefined', () => {
@@ -89,7 +123,9 @@ describe('errors', () => {
   });
 
   it('shows a sign that a terminal would obey, or that nobody would see, by its number', () => {
-    expect(show('PK\u0003\u001b[31m\u0000\ufeff\u202e\ta\r\n')).to.equal("'PK\\u{3}\\u{1b}[31m\\u{0}\\u{feff}\\u{202e}\\ta\\r\\n'");
+    expect(show('PK\u0003\u001b[31m\u0000\ufeff\u202e\ta\r\n')).to.equal(
+      "'PK\\u{3}\\u{1b}[31m\\u{0}\\u{feff}\\u{202e}\\ta\\r\\n'",
+    );
     expect(show('Größe 😀')).to.equal("'Größe 😀'");
     expect(show('\u001b'.repeat(1_000)).length).to.be.at.most(80);
   });

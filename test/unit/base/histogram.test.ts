@@ -35,7 +35,9 @@ describe('histogram', () => {
       all.record(ms / 7);
     }
     one.merge(two);
-    expect([0.1, 0.5, 0.99, 1].map((part) => one.percentileMs(part))).to.deep.equal([0.1, 0.5, 0.99, 1].map((part) => all.percentileMs(part)));
+    expect([0.1, 0.5, 0.99, 1].map((part) => one.percentileMs(part))).to.deep.equal(
+      [0.1, 0.5, 0.99, 1].map((part) => all.percentileMs(part)),
+    );
     expect([one.count, one.maxMs]).to.deep.equal([all.count, all.maxMs]);
   });
 

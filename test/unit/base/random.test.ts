@@ -29,7 +29,9 @@ describe('random', () => {
 
   it('backs off with full jitter below a ceiling that doubles up to its maximum', () => {
     const highest = { below: (below: number) => below - 1, id128: () => '' };
-    const waits = [0, 1, 2, 3, 4, 1_000].map((attempt) => Math.ceil(backoffMs(highest, { attempt, baseMs: 10, maxMs: 100 })));
+    const waits = [0, 1, 2, 3, 4, 1_000].map((attempt) =>
+      Math.ceil(backoffMs(highest, { attempt, baseMs: 10, maxMs: 100 })),
+    );
     expect(waits).to.deep.equal([10, 20, 40, 80, 100, 100]);
     const lowest = { below: () => 0, id128: () => '' };
     expect(backoffMs(lowest, { attempt: 5, baseMs: 10, maxMs: 100 })).to.equal(0);

@@ -45,7 +45,13 @@ describe('FairQueue, with flows and a time budget', () => {
       return turns.tryStart(clock.nowMs());
     };
     clock.stall(100);
-    expect([turns.tryStart(clock.nowMs()), takes(), takes(), takes(), takes()]).to.deep.equal([true, true, true, false, false]);
+    expect([turns.tryStart(clock.nowMs()), takes(), takes(), takes(), takes()]).to.deep.equal([
+      true,
+      true,
+      true,
+      false,
+      false,
+    ]);
     const done: string[] = [];
     for (const piece of ['a1', 'a2', 'a3', 'b1']) {
       turns.enqueue(() => {
@@ -183,7 +189,9 @@ describe('FairQueue, pacing results', () => {
       for (const fire of deferred.splice(0)) fire();
     }
     expect(counts).to.deep.equal([PER_TURN, 2 * PER_TURN, count, count]);
-    expect([...answered].sort((one, other) => one - other)).to.deep.equal(Array.from({ length: count }, (_, call) => call));
+    expect([...answered].sort((one, other) => one - other)).to.deep.equal(
+      Array.from({ length: count }, (_, call) => call),
+    );
     // Nobody waits, and nothing wakes the process.
     expect(deferred).to.deep.equal([]);
   });

@@ -45,7 +45,13 @@ describe('a text file', () => {
   });
 
   it('may be shorter than what tells an encoding', () => {
-    expect(['', 'a', 'ab', '\n', '\uFEFF'].map((text) => decodeText(Buffer.from(text)))).to.deep.equal(['', 'a', 'ab', '\n', '']);
+    expect(['', 'a', 'ab', '\n', '\uFEFF'].map((text) => decodeText(Buffer.from(text)))).to.deep.equal([
+      '',
+      'a',
+      'ab',
+      '\n',
+      '',
+    ]);
     expect(decodeText(utf16('a'))).to.equal('a');
     expect(decodeText(utf16('a').swap16())).to.equal('a');
   });

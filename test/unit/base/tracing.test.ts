@@ -1,5 +1,17 @@
-import { type Context, context, type ContextManager, ROOT_CONTEXT, type Span as SdkSpan, trace } from '@opentelemetry/api';
-import { AlwaysOnSampler, InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
+import {
+  type Context,
+  context,
+  type ContextManager,
+  ROOT_CONTEXT,
+  type Span as SdkSpan,
+  trace,
+} from '@opentelemetry/api';
+import {
+  AlwaysOnSampler,
+  InMemorySpanExporter,
+  NodeTracerProvider,
+  SimpleSpanProcessor,
+} from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
 import { every, systemClock } from '../../../src/base/clock.js';
 import { withoutContext, onTracingFailure, Tracing } from '../../../src/base/tracing.js';
@@ -16,7 +28,10 @@ describe('base/tracing', () => {
     const exporter = new InMemorySpanExporter();
     let tracing: Tracing;
     before(() => {
-      new NodeTracerProvider({ sampler: new AlwaysOnSampler(), spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+      new NodeTracerProvider({
+        sampler: new AlwaysOnSampler(),
+        spanProcessors: [new SimpleSpanProcessor(exporter)],
+      }).register();
       tracing = Tracing.find() as Tracing;
     });
     after(() => {
@@ -100,7 +115,8 @@ describe('base/tracing', () => {
     let tracing: Tracing;
     before(() => {
       trace.setGlobalTracerProvider({
-        getTracer: () => step('getTracer', { startSpan: () => step('startSpan', span), startActiveSpan: () => undefined as never }),
+        getTracer: () =>
+          step('getTracer', { startSpan: () => step('startSpan', span), startActiveSpan: () => undefined as never }),
       });
       context.setGlobalContextManager(contexts);
       tracing = Tracing.find() as Tracing;
@@ -141,7 +157,9 @@ describe('base/tracing', () => {
       expect(told).to.deep.equal([]);
     });
 
-    const calls = 'getTracer startSpan isRecording spanContext setAttribute setAttributes setStatus addLink end active with afterWith';
+    const calls =
+      'getTracer startSpan isRecording spanContext setAttribute ' +
+      'setAttributes setStatus addLink end active with afterWith';
     for (const name of calls.split(' ')) {
       it(`does all work once, and tells the first failure alone, when ${name}() does`, async () => {
         breaking = name;

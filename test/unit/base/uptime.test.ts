@@ -38,7 +38,11 @@ describe('uptime', () => {
 describe('CachedUptime', () => {
   const START = { monoMs: 1_000, wallMs: 50_000 };
   /** Of a machine that has been up for 9 s, and for `upMs` more when it is asked a second time. */
-  const secondReading = (passed: { readonly monoMs: number; readonly wallMs: number; readonly upMs: number }): number => {
+  const secondReading = (passed: {
+    readonly monoMs: number;
+    readonly wallMs: number;
+    readonly upMs: number;
+  }): number => {
     let trueMs = 9_000;
     const uptime = new CachedUptime(() => trueMs);
     expect(uptime.at(START.monoMs, START.wallMs)).to.equal(9_000);
@@ -64,10 +68,23 @@ describe('CachedUptime', () => {
 });
 
 describe('WholeSecondUptime, for macOS and Windows', () => {
-  /** Reads the clocks every `everyMs`, of a machine that started at any fraction of a second and sleeps for `sleptMs` half way. */
-  function readings({ phaseMs, everyMs, sleptMs = 0 }: { readonly phaseMs: number; readonly everyMs: number; readonly sleptMs?: number }): Instant[] {
+  /**
+   * Reads the clocks every `everyMs`, of a machine that started at any fraction of a second and sleeps for `sleptMs`
+   * half way.
+   */
+  function readings({
+    phaseMs,
+    everyMs,
+    sleptMs = 0,
+  }: {
+    readonly phaseMs: number;
+    readonly everyMs: number;
+    readonly sleptMs?: number;
+  }): Instant[] {
     const fine = new WholeSecondUptime();
-    const uptime = new CachedUptime((monoMs) => fine.at(monoMs, Math.floor((monoMs + phaseMs + slept(monoMs)) / 1_000) * 1_000));
+    const uptime = new CachedUptime((monoMs) =>
+      fine.at(monoMs, Math.floor((monoMs + phaseMs + slept(monoMs)) / 1_000) * 1_000),
+    );
     const slept = (monoMs: number): number => (monoMs < 30_000 ? 0 : sleptMs);
     return Array.from({ length: 60_000 / everyMs }, (_, at) => {
       const monoMs = at * everyMs;
@@ -90,7 +107,9 @@ describe('WholeSecondUptime, for macOS and Windows', () => {
 
   it('shows a suspend once, with at most a second less than it took', () => {
     for (let phaseMs = 0; phaseMs < 1_000; phaseMs += 37) {
-      const jumps = jumpsIn(readings({ phaseMs, everyMs: 50, sleptMs: 5_000 })).filter(({ kind }) => kind === 'suspend');
+      const jumps = jumpsIn(readings({ phaseMs, everyMs: 50, sleptMs: 5_000 })).filter(
+        ({ kind }) => kind === 'suspend',
+      );
       expect(jumps, String(phaseMs)).to.have.length(1);
       expect(jumps[0]?.ms).to.be.within(4_000, 5_000);
     }

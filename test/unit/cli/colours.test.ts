@@ -20,10 +20,18 @@ describe('colours', () => {
   it('are left out where nobody looks, unless they are asked for', () => {
     const module = join(projectRoot, 'dist', 'src', 'cli', 'output.js');
     const said = (env: NodeJS.ProcessEnv): string =>
-      spawnSync(process.execPath, ['-e', `import(${JSON.stringify(module)}).then(({ inColour }) => process.stdout.write(inColour('healthy')))`], {
-        encoding: 'utf8',
-        env: { PATH: process.env['PATH'], ...env },
-      }).stdout;
-    expect([said({}), said({ FORCE_COLOR: '1' }), said({ NO_COLOR: '1' })]).to.deep.equal(['healthy', '\u001b[32mhealthy\u001b[39m', 'healthy']);
+      spawnSync(
+        process.execPath,
+        ['-e', `import(${JSON.stringify(module)}).then(({ inColour }) => process.stdout.write(inColour('healthy')))`],
+        {
+          encoding: 'utf8',
+          env: { PATH: process.env['PATH'], ...env },
+        },
+      ).stdout;
+    expect([said({}), said({ FORCE_COLOR: '1' }), said({ NO_COLOR: '1' })]).to.deep.equal([
+      'healthy',
+      '\u001b[32mhealthy\u001b[39m',
+      'healthy',
+    ]);
   });
 });

@@ -21,6 +21,8 @@ describe('pathOf', () => {
   it('lets a list print ids in a context that is named like a command', async function () {
     this.timeout(20_000);
     const streams = { output: { out: () => undefined, talk: () => undefined }, terminal: processTerminal };
-    expect(await chooseCommand(['--context', 'dev', 'member', 'list', '-o', 'id'], 'seqctl', streams)).to.be.a('function');
+    expect(await chooseCommand(['--context', 'dev', 'member', 'list', '-o', 'id'], 'seqctl', streams)).to.be.a(
+      'function',
+    );
   });
 });

@@ -7,7 +7,14 @@ import { SeqError } from '../../../src/base/errors.js';
 import { createCa, createLeaf } from '../../../src/cli/commands/cert.js';
 import { deleteContext, setContext } from '../../../src/cli/commands/config.js';
 import { parseConnection } from '../../../src/cli/connection.js';
-import { type Context, contextFile, parseContexts, readContexts, Settings, writeContexts } from '../../../src/cli/contexts.js';
+import {
+  type Context,
+  contextFile,
+  parseContexts,
+  readContexts,
+  Settings,
+  writeContexts,
+} from '../../../src/cli/contexts.js';
 
 describe('contexts', () => {
   let home: string;
@@ -42,7 +49,10 @@ describe('contexts', () => {
   it('are none for a user without a home, and cannot be written by one', () => {
     expect(readContexts('')).to.deep.equal({ current: undefined, contexts: {} });
     expect(() => writeContexts('', { current: undefined, contexts: {} })).to.throw('set HOME or XDG_CONFIG_HOME');
-    expect(readContexts('/dev/null/.config/seqsvr/config.yaml'), 'HOME=/dev/null').to.deep.equal({ current: undefined, contexts: {} });
+    expect(readContexts('/dev/null/.config/seqsvr/config.yaml'), 'HOME=/dev/null').to.deep.equal({
+      current: undefined,
+      contexts: {},
+    });
   });
 
   it('are none for a user that the system does not know, and for one that was left the home of another', function () {
@@ -52,9 +62,14 @@ describe('contexts', () => {
     write('contexts: {}\n');
     chmodSync(home, 0o700);
     const module = new URL('../../../src/cli/contexts.js', import.meta.url).href;
-    const program = `import { contextFile, readContexts } from '${module}'; process.setuid(54321); console.log(JSON.stringify([contextFile({}), readContexts(contextFile())]))`;
+    const program =
+      `import { contextFile, readContexts } from '${module}'; process.setuid(54321); ` +
+      'console.log(JSON.stringify([contextFile({}), readContexts(contextFile())]))';
     const run = (variables: NodeJS.ProcessEnv): unknown => {
-      const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], { env: variables, encoding: 'utf8' });
+      const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], {
+        env: variables,
+        encoding: 'utf8',
+      });
       expect(stderr).to.equal('');
       return JSON.parse(stdout);
     };
@@ -74,12 +89,19 @@ describe('contexts', () => {
       '7s environment',
       'undefined default',
     ]);
-    expect(new Settings(undefined, environment).valueOf('timeout', undefined)).to.deep.equal({ value: '9s', source: 'context' });
+    expect(new Settings(undefined, environment).valueOf('timeout', undefined)).to.deep.equal({
+      value: '9s',
+      source: 'context',
+    });
   });
 
   it('have the files of TLS: each counts as the others do, by its own variable', () => {
     write('current: prod\ncontexts:\n  prod: {ca: /c/ca.crt, cert: /c/me.crt, key: /c/me.key, tokenFile: /c/token}\n');
-    const settings = new Settings(undefined, { ...environment, SEQSVR_CERT: '/e/me.crt', SEQSVR_TOKEN_FILE: '/e/token' });
+    const settings = new Settings(undefined, {
+      ...environment,
+      SEQSVR_CERT: '/e/me.crt',
+      SEQSVR_TOKEN_FILE: '/e/token',
+    });
     expect(settings.valueOf('ca', undefined)).to.deep.equal({ value: '/c/ca.crt', source: 'context' });
     expect(settings.valueOf('cert', undefined)).to.deep.equal({ value: '/e/me.crt', source: 'environment' });
     expect(settings.valueOf('key', '/f/me.key')).to.deep.equal({ value: '/f/me.key', source: 'flag' });
@@ -89,7 +111,15 @@ describe('contexts', () => {
   describe('that are used', () => {
     const said = { out: '', talk: '' };
     const output = { out: (text: string) => void (said.out += text), talk: (line: string) => void (said.talk += line) };
-    const variables = ['XDG_CONFIG_HOME', 'SEQSVR_CA', 'SEQSVR_CERT', 'SEQSVR_KEY', 'SEQSVR_TOKEN_FILE', 'SEQSVR_ENDPOINTS', 'SEQSVR_CONTEXT'];
+    const variables = [
+      'XDG_CONFIG_HOME',
+      'SEQSVR_CA',
+      'SEQSVR_CERT',
+      'SEQSVR_KEY',
+      'SEQSVR_TOKEN_FILE',
+      'SEQSVR_ENDPOINTS',
+      'SEQSVR_CONTEXT',
+    ];
     const before = Object.fromEntries(variables.map((name) => [name, process.env[name]]));
     const at = (name: string): string => join(home, name);
 
@@ -97,7 +127,15 @@ describe('contexts', () => {
       for (const name of variables) delete process.env[name];
       process.env['XDG_CONFIG_HOME'] = home;
       await createCa({ name: 'ca', days: 2, out: home, output: 'json' }, output);
-      const args = { role: 'admin', name: 'carol', days: 1, hosts: [], isServer: false, caCert: at('ca.crt'), caKey: at('ca.key') } as const;
+      const args = {
+        role: 'admin',
+        name: 'carol',
+        days: 1,
+        hosts: [],
+        isServer: false,
+        caCert: at('ca.crt'),
+        caKey: at('ca.key'),
+      } as const;
       await createLeaf({ ...args, out: home, output: 'json' }, output);
       writeFileSync(at('token'), 'secret');
     });
@@ -109,7 +147,12 @@ describe('contexts', () => {
     });
 
     it('make every command speak TLS with their files, kept by their whole paths; an empty flag speaks plain', () => {
-      setContext('prod', { ca: relative('.', at('ca.crt')), cert: at('carol.crt'), key: at('carol.key') }, 'json', output);
+      setContext(
+        'prod',
+        { ca: relative('.', at('ca.crt')), cert: at('carol.crt'), key: at('carol.key') },
+        'json',
+        output,
+      );
       const tls = { ca: at('ca.crt'), cert: at('carol.crt'), key: at('carol.key'), tokenFile: undefined };
       expect(parseConnection({}).tls).to.deep.equal(tls);
       expect(parseConnection({ 'token-file': 't' }).tls).to.deep.equal({ ...tls, tokenFile: 't' });
@@ -121,16 +164,31 @@ describe('contexts', () => {
     });
 
     it('take out what is given as nothing, and keep what is not named', () => {
-      setContext('prod', { ca: at('ca.crt'), cert: at('carol.crt'), key: at('carol.key'), timeout: '9s' }, 'json', output);
+      setContext(
+        'prod',
+        { ca: at('ca.crt'), cert: at('carol.crt'), key: at('carol.key'), timeout: '9s' },
+        'json',
+        output,
+      );
       setContext('prod', { cert: '', key: '', tokenFile: at('token') }, 'json', output);
-      expect(readContexts(contextFile(environment)).contexts['prod']).to.deep.equal({ ca: at('ca.crt'), tokenFile: at('token'), timeout: '9s' });
+      expect(readContexts(contextFile(environment)).contexts['prod']).to.deep.equal({
+        ca: at('ca.crt'),
+        tokenFile: at('token'),
+        timeout: '9s',
+      });
     });
 
     it('are forgotten by name; when it was the one in use none is', () => {
       for (const name of ['a', 'b']) setContext(name, { endpoints: `${name}:1` }, 'json', output);
-      expect(() => deleteContext('c', 'json', output)).to.throw(SeqError, "NAME must name a context, got 'c'; there are a, b");
+      expect(() => deleteContext('c', 'json', output)).to.throw(
+        SeqError,
+        "NAME must name a context, got 'c'; there are a, b",
+      );
       deleteContext('b', 'json', output);
-      expect(readContexts(contextFile(environment))).to.deep.equal({ current: 'a', contexts: { a: { endpoints: 'a:1' } } });
+      expect(readContexts(contextFile(environment))).to.deep.equal({
+        current: 'a',
+        contexts: { a: { endpoints: 'a:1' } },
+      });
       deleteContext('a', 'json', output);
       expect(readContexts(contextFile(environment))).to.deep.equal({ current: undefined, contexts: {} });
     });
@@ -143,7 +201,8 @@ describe('contexts', () => {
         [{ cert: at('carol.crt'), key: at('carol.key') }, 'need --ca'],
         [{ ca: at('ca.crt'), tokenFile: at('no') }, 'cannot be read'],
       ];
-      for (const [change, message] of wrong) expect(() => setContext('prod', change, 'json', output)).to.throw(SeqError, message);
+      for (const [change, message] of wrong)
+        expect(() => setContext('prod', change, 'json', output)).to.throw(SeqError, message);
       expect(readContexts(contextFile(environment)).contexts).to.deep.equal({});
     });
   });
@@ -163,7 +222,10 @@ describe('contexts', () => {
     ['current: a', "F: current must name a context, got 'a'; there are none"],
     ['other: 1', "F has no key 'other'; there are current, contexts"],
     ['contexts: {a: 1}', 'F: contexts.a must be a mapping, got 1'],
-    ['contexts: {a: {endpoint: x}}', "F: contexts.a has no key 'endpoint'; there are endpoints, timeout, output, ca, cert, key, tokenFile"],
+    [
+      'contexts: {a: {endpoint: x}}',
+      "F: contexts.a has no key 'endpoint'; there are endpoints, timeout, output, ca, cert, key, tokenFile",
+    ],
     ['contexts: {a: {timeout: 5}}', 'F: contexts.a.timeout must be text, got 5'],
     ['contexts: {"a b": {}}', "got 'a b'"],
     ['contexts: {a: &x {}, b: *x}', 'F'],

@@ -34,8 +34,20 @@ describe('init --release', () => {
   });
 
   function run(change: Partial<InitArgs> = {}): Promise<number> {
-    const nodes = { stores: parseNamed('', 'a=one.example:7071'), allocs: parseNamed('', 'b=ONE.example:7091,a2=[fd00::2]:7091') };
-    const args = { ...nodes, dataRoot: '/var/lib/seqsvr', insecure: false, isTls: true, tlsDir: undefined, isDryRun: false, out, release };
+    const nodes = {
+      stores: parseNamed('', 'a=one.example:7071'),
+      allocs: parseNamed('', 'b=ONE.example:7091,a2=[fd00::2]:7091'),
+    };
+    const args = {
+      ...nodes,
+      dataRoot: '/var/lib/seqsvr',
+      insecure: false,
+      isTls: true,
+      tlsDir: undefined,
+      isDryRun: false,
+      out,
+      release,
+    };
     const output = { out: () => undefined, talk: () => undefined };
     return init({ ...args, output: 'json', ...change }, { output, random: systemRandom, clock: systemClock });
   }
@@ -45,9 +57,17 @@ describe('init --release', () => {
     const filesOf = (host: string, pattern: RegExp): string[] =>
       readdirSync(join(out, 'hosts', host), { recursive: true, encoding: 'utf8' }).filter((path) => pattern.test(path));
     expect(readdirSync(join(out, 'hosts'))).to.have.members(['one.example', 'fd00__2']);
-    expect(filesOf('one.example', /\.key$/)).to.have.members(['etc/tls/a/a.key', 'etc/tls/a/peers/a.key', 'etc/tls/b/b.key']);
+    expect(filesOf('one.example', /\.key$/)).to.have.members([
+      'etc/tls/a/a.key',
+      'etc/tls/a/peers/a.key',
+      'etc/tls/b/b.key',
+    ]);
     expect(filesOf('one.example', /\.service$/)).to.have.length(3);
-    expect(filesOf('fd00__2', /\.(key|yaml|service)$/)).to.have.members(['etc/tls/a2/a2.key', 'etc/alloc.yaml', 'units/seqsvr-alloc.service']);
+    expect(filesOf('fd00__2', /\.(key|yaml|service)$/)).to.have.members([
+      'etc/tls/a2/a2.key',
+      'etc/alloc.yaml',
+      'units/seqsvr-alloc.service',
+    ]);
     const etc = join(out, 'hosts', 'one.example', 'etc');
     expect(statSync(join(etc, 'tls/a/a.key')).mode & 0o777).to.equal(0o600);
     expect(loadConfig(join(etc, 'store.yaml')).tls?.key).to.equal('/etc/seqsvr/tls/a/a.key');
@@ -60,11 +80,19 @@ describe('init --release', () => {
     ['two AllocSvrs on one host', { allocs: parseNamed('', 'b=h:7091,c=h:7092') }, 'but h has b, c'],
     ['data outside the reach of the units', { dataRoot: '/data' }, '--data must be /var/lib/seqsvr'],
     ['another place for certificates', { tlsDir: '/tls' }, '--tls-dir must be /etc/seqsvr/tls'],
-    ['a node that would share the directory of the backups', { allocs: parseNamed('', 'backup=h:7091') }, 'no node may be called backup'],
+    [
+      'a node that would share the directory of the backups',
+      { allocs: parseNamed('', 'backup=h:7091') },
+      'no node may be called backup',
+    ],
   ];
   for (const [what, change, words] of refusals) {
     it(`writes nothing for ${what}`, async () => {
-      expect(await run({ isTls: change.tlsDir !== undefined, insecure: change.tlsDir === undefined, ...change }).catch(messageOf)).to.include(words);
+      expect(
+        await run({ isTls: change.tlsDir !== undefined, insecure: change.tlsDir === undefined, ...change }).catch(
+          messageOf,
+        ),
+      ).to.include(words);
       expect(existsSync(out)).to.equal(false);
     });
   }
@@ -76,11 +104,19 @@ describe('init --release', () => {
     expect(await run({ ...other, context: 'prod' }).catch(messageOf)).to.include('the context prod exists');
     await run({ ...other, context: 'test' });
     const [endpoints, admin] = ['one.example:7071', join(out, 'tls', 'admin')];
-    const prod = { endpoints, ca: join(admin, 'ca.crt'), cert: join(admin, 'admin.crt'), key: join(admin, 'admin.key') };
+    const prod = {
+      endpoints,
+      ca: join(admin, 'ca.crt'),
+      cert: join(admin, 'admin.crt'),
+      key: join(admin, 'admin.key'),
+    };
     expect(readContexts(contextFile())).to.deep.equal({ current: 'prod', contexts: { prod, test: { endpoints } } });
   });
 });
 
 async function writeArchive(file: string, paths: readonly string[]): Promise<void> {
-  writeFileSync(file, gzipSync(await packTar(paths.map((path) => ({ header: { name: `top/${path}`, size: path.length }, body: path })))));
+  writeFileSync(
+    file,
+    gzipSync(await packTar(paths.map((path) => ({ header: { name: `top/${path}`, size: path.length }, body: path })))),
+  );
 }

@@ -6,7 +6,12 @@ import type { Inspection, NodeAnswer } from '../../../src/telemetry/cluster-heal
 
 describe('what the nodes of a cluster told', () => {
   const table = { version: { generation: 7, value: 3 }, geometry: DEFAULT_GEOMETRY, allocs: [], stores: [], runs: [] };
-  const denied: NodeAnswer = { address: 'a:1', status: undefined, error: "client 'orders' may not call it", code: 'PERMISSION_DENIED' };
+  const denied: NodeAnswer = {
+    address: 'a:1',
+    status: undefined,
+    error: "client 'orders' may not call it",
+    code: 'PERMISSION_DENIED',
+  };
   const silent: NodeAnswer = { address: 's:1', status: undefined, error: 'Failed to connect', code: 'UNAVAILABLE' };
   const status = { name: 's1', clusterId: '', version: '', pid: 1, uptimeMs: 1n, role: undefined, alarms: [] };
   const told: NodeAnswer = { address: 's:2', status, error: '' };

@@ -3,7 +3,17 @@ import { expect } from 'chai';
 import { runListingScripts } from '../../cli/loaded-scripts.js';
 import { projectRoot } from '../../project-root.js';
 
-const HEAVY_PACKAGES = ['@grpc/grpc-js', 'zod', 'yaml', 'classic-level', 'pino', 'prom-client', '@peculiar/x509', 'ioredis', 'modern-tar'];
+const HEAVY_PACKAGES = [
+  '@grpc/grpc-js',
+  'zod',
+  'yaml',
+  'classic-level',
+  'pino',
+  'prom-client',
+  '@peculiar/x509',
+  'ioredis',
+  'modern-tar',
+];
 
 describe('modules that a command line loads', function () {
   this.timeout(60_000);

@@ -14,11 +14,16 @@ describe('seqctl with many sections in use', () => {
     const set = new ScaledSet(2);
     set.dealOut();
     const { state } = set;
-    for (let section = 1; section < 9_000; section += 2) state.setSection(section, { ...state.sections[section]!, isPinned: true });
+    for (let section = 1; section < 9_000; section += 2)
+      state.setSection(section, { ...state.sections[section]!, isPinned: true });
     const node = { state, requireLeading: () => undefined, confirmLeadership: async () => undefined };
     const handlers = { unary: (handle: unknown) => handle } as unknown as Handlers;
-    const { implementation } = placementService({ node, handlers, clock: systemClock } as unknown as Parameters<typeof placementService>[0]);
-    const list = implementation['listSections'] as unknown as (request: ListSectionsRequest) => Promise<ListSectionsResponse>;
+    const { implementation } = placementService({ node, handlers, clock: systemClock } as unknown as Parameters<
+      typeof placementService
+    >[0]);
+    const list = implementation['listSections'] as unknown as (
+      request: ListSectionsRequest,
+    ) => Promise<ListSectionsResponse>;
     const sizes: number[] = [];
     const call = async (_method: unknown, request: ListSectionsRequest): Promise<ListSectionsResponse> => {
       const page = await list(request);
@@ -27,7 +32,8 @@ describe('seqctl with many sections in use', () => {
     };
     const finder = { callLeader: (send: (channel: unknown) => unknown) => send({ call }) } as unknown as StoreFinder;
     const [paged, whole] = [await fetchSections(finder), await list({ allocId: '' })];
-    const startsOf = ({ sections }: ListSectionsResponse): string => sections.map(({ firstSection }) => firstSection).join();
+    const startsOf = ({ sections }: ListSectionsResponse): string =>
+      sections.map(({ firstSection }) => firstSection).join();
     expect(sizes).to.deep.equal([RANGES_PER_PAGE, RANGES_PER_PAGE, 810]);
     expect(startsOf(paged)).to.equal(startsOf(whole));
   });

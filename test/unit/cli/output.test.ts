@@ -15,7 +15,15 @@ describe('output', () => {
 
   it('says in YAML what it says in JSON, with 64-bit values as strings and no line folded', () => {
     const same = { uid: 42n };
-    const body = { seq: 2n ** 63n - 1n, reason: 'word '.repeat(60), absent: undefined, one: same, other: same, list: [], text: '1e3' };
+    const body = {
+      seq: 2n ** 63n - 1n,
+      reason: 'word '.repeat(60),
+      absent: undefined,
+      one: same,
+      other: same,
+      list: [],
+      text: '1e3',
+    };
     const yaml = toYaml('Sequence', body);
     expect(parse(yaml)).to.deep.equal(JSON.parse(toJson('Sequence', body)));
     expect(yaml)
@@ -48,7 +56,8 @@ describe('output', () => {
       '\uffff',
     ];
     const [json, yaml] = [escapeControls(toJson('K', { keys })), escapeControls(toYaml('K', { keys }))];
-    for (const parsed of [JSON.parse(json), parse(yaml), parse(yaml, { version: '1.1' })]) expect(parsed.keys).to.deep.equal(keys);
+    for (const parsed of [JSON.parse(json), parse(yaml), parse(yaml, { version: '1.1' })])
+      expect(parsed.keys).to.deep.equal(keys);
     expect(`${json}${yaml}`.replaceAll('\n', '')).not.to.match(/[\p{Cc}\u2028\u202e\uffff]/u);
     expect(yaml).to.include('- "="').and.include('- "<<"');
   });

@@ -3,7 +3,16 @@ import { moveRow, parseSectionRange, progressOf, sectionRow } from '../../../src
 import { SEQ_MAX } from '../../../src/model/ids.js';
 
 const GEOMETRY = { firstUid: 1000n, lastUid: 1024n, uidsPerSection: 10 };
-const SECTION = { firstSection: 0, sectionCount: 2, allocId: 'a1', epoch: 4n, base: 5n, maxSeq: 105n, nextAllocId: '', isPinned: true };
+const SECTION = {
+  firstSection: 0,
+  sectionCount: 2,
+  allocId: 'a1',
+  epoch: 4n,
+  base: 5n,
+  maxSeq: 105n,
+  nextAllocId: '',
+  isPinned: true,
+};
 
 describe('lines of sections', () => {
   it('have the uids of a run, the shorter last section included, and the numbers that are left', () => {
@@ -20,13 +29,24 @@ describe('lines of sections', () => {
       next: '',
       isPinned: true,
     });
-    expect(sectionRow({ ...SECTION, firstSection: 2, sectionCount: 1 }, GEOMETRY)).to.include({ firstUid: 1020n, lastUid: 1024n, lastSection: 2 });
+    expect(sectionRow({ ...SECTION, firstSection: 2, sectionCount: 1 }, GEOMETRY)).to.include({
+      firstUid: 1020n,
+      lastUid: 1024n,
+      lastSection: 2,
+    });
     expect(sectionRow({ ...SECTION, maxSeq: SEQ_MAX }, GEOMETRY).headroom).to.equal(0n);
   });
 
   it('of a plan say from where to where', () => {
     const move = { firstSection: 3, sectionCount: 2, fromAllocId: 'a1', toAllocId: 'b2', reason: 'operator' };
-    expect(moveRow(move)).to.deep.equal({ firstSection: 3, lastSection: 4, sectionCount: 2, from: 'a1', to: 'b2', reason: 'operator' });
+    expect(moveRow(move)).to.deep.equal({
+      firstSection: 3,
+      lastSection: 4,
+      sectionCount: 2,
+      from: 'a1',
+      to: 'b2',
+      reason: 'operator',
+    });
   });
 
   for (const [text, firstSection, sectionCount] of [
@@ -56,12 +76,20 @@ describe('progress of moves', () => {
   });
 
   it('counts what has arrived and what is on its way, whatever runs it comes in', () => {
-    expect(progressOf(moves, [at(0, 3, 'b2'), at(3, 1, 'a1', 'b2'), at(4, 6, 'a1')])).to.deep.equal({ total: 4, done: 1, inFlight: 1 });
+    expect(progressOf(moves, [at(0, 3, 'b2'), at(3, 1, 'a1', 'b2'), at(4, 6, 'a1')])).to.deep.equal({
+      total: 4,
+      done: 1,
+      inFlight: 1,
+    });
     expect(progressOf(moves, [at(0, 10, 'b2')])).to.deep.equal({ total: 4, done: 4, inFlight: 0 });
     expect(progressOf(moves, [at(0, 10, 'c3', 'b2')])).to.deep.equal({ total: 4, done: 0, inFlight: 4 });
   });
 
   it('counts what is to go on from there as arrived, and what goes elsewhere as neither', () => {
-    expect(progressOf(moves, [at(0, 4, 'b2', 'c3'), at(4, 6, 'a1', 'c3')])).to.deep.equal({ total: 4, done: 2, inFlight: 0 });
+    expect(progressOf(moves, [at(0, 4, 'b2', 'c3'), at(4, 6, 'a1', 'c3')])).to.deep.equal({
+      total: 4,
+      done: 2,
+      inFlight: 0,
+    });
   });
 });

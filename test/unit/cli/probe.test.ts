@@ -25,7 +25,9 @@ describe('probe', function () {
 
   it('gives up with UNAVAILABLE once every endpoint has refused for its limit, and not before', async () => {
     const startMs = systemClock.nowMs();
-    const error = await probe({ endpoints: ['127.0.0.1:1', '127.0.0.1:2'], isTimeoutGiven: false }, systemClock).catch((thrown: unknown) => thrown);
+    const error = await probe({ endpoints: ['127.0.0.1:1', '127.0.0.1:2'], isTimeoutGiven: false }, systemClock).catch(
+      (thrown: unknown) => thrown,
+    );
     expect(SeqError.is(error, 'UNAVAILABLE') && error.definite && error.message).to.include('127.0.0.1:1, 127.0.0.1:2');
     expect(systemClock.nowMs() - startMs).to.be.at.least(REFUSED_LIMIT_MS);
   });

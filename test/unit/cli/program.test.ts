@@ -19,7 +19,10 @@ async function run(...args: string[]) {
 
 describe('program', function () {
   this.timeout(20_000);
-  const nodes = Object.entries(COMMANDS).flatMap(([group, commands]) => [[group], ...commands.map((command) => [group, command])]);
+  const nodes = Object.entries(COMMANDS).flatMap(([group, commands]) => [
+    [group],
+    ...commands.map((command) => [group, command]),
+  ]);
   for (const path of [[], ...nodes]) {
     it(`has an example first, flags under titles and where to read on in the help of '${path.join(' ')}'`, async () => {
       const { code, out, talk } = await run(...path, '--help');
@@ -29,7 +32,9 @@ describe('program', function () {
       expect(titles.at(-1)).to.equal('General:');
       expect(Math.max(...out.split('\n').map((line) => line.length))).to.be.at.most(120);
       // An example is of this command or of one below it.
-      expect(out.slice(out.indexOf('Examples:')).split('\n')[1]?.trim()).to.match(new RegExp(`^seqctl ${path.join(' ')}`));
+      expect(out.slice(out.indexOf('Examples:')).split('\n')[1]?.trim()).to.match(
+        new RegExp(`^seqctl ${path.join(' ')}`),
+      );
       const further = /\nSee also: ([^:]+)\n$/.exec(out)?.[1]?.split(/,\s+/) ?? [];
       expect(further).to.have.length.greaterThan(0);
       for (const command of further) {
@@ -47,10 +52,13 @@ describe('program', function () {
     const listed = async (...path: string[]): Promise<string[]> => {
       const { out } = await run(...path, '--help');
       const part = /\nCommands:\n((?: .*\n)+)/.exec(out)?.[1] ?? '';
-      return [...part.matchAll(/^ {2}seqctl (\S.*?)(?: {2,}| <| \[|$)/gm)].map(([, command = '']) => command.split(' ').at(-1) ?? '');
+      return [...part.matchAll(/^ {2}seqctl (\S.*?)(?: {2,}| <| \[|$)/gm)].map(
+        ([, command = '']) => command.split(' ').at(-1) ?? '',
+      );
     };
     expect(await listed()).to.have.members(Object.keys(COMMANDS));
-    for (const [group, commands] of Object.entries(COMMANDS)) expect(await listed(group), group).to.have.members([...commands]);
+    for (const [group, commands] of Object.entries(COMMANDS))
+      expect(await listed(group), group).to.have.members([...commands]);
   });
 
   it('can try every change without making it, and watch every list', async () => {
@@ -71,11 +79,23 @@ describe('program', function () {
     ]) {
       for (const command of COMMANDS[group] ?? []) {
         const { out } = await run(group, command, '--help');
-        const looks = ['list', 'show', 'status', 'can-stop', 'history', 'health', 'hash', 'info', 'version', 'check', 'diff', 'explain'].includes(
-          command,
-        );
+        const looks = [
+          'list',
+          'show',
+          'status',
+          'can-stop',
+          'history',
+          'health',
+          'hash',
+          'info',
+          'version',
+          'check',
+          'diff',
+          'explain',
+        ].includes(command);
         expect(out.includes('--dry-run'), `${group} ${command}`).to.equal(!looks);
-        if (['list', 'status', 'history', 'health'].includes(command)) expect(out, `${group} ${command}`).to.include('--watch');
+        if (['list', 'status', 'history', 'health'].includes(command))
+          expect(out, `${group} ${command}`).to.include('--watch');
       }
     }
   });
@@ -89,7 +109,10 @@ describe('program', function () {
     [['member', 'lst'], "unknown command 'lst'; did you mean list?"],
     [['memebr', 'list'], "unknown command 'memebr'; did you mean member?"],
     [['member', 'add', 'd'], 'Not enough'],
-    [['member', 'add', 'd e', 'h:1'], "NAME must be 1 to 63 of [A-Za-z0-9._-], starting with a letter or digit, got 'd e'"],
+    [
+      ['member', 'add', 'd e', 'h:1'],
+      "NAME must be 1 to 63 of [A-Za-z0-9._-], starting with a letter or digit, got 'd e'",
+    ],
     [['member', 'add', 'd', 'h'], "an address is host:port with a port in [0, 65535], got 'h'"],
     [['member', 'add', 'd', '0.0.0.0:1'], "ADDR is host:port that others can dial, got '0.0.0.0:1'"],
     [['member', 'add', 'd', 'h:0'], 'got '],
@@ -110,7 +133,10 @@ describe('program', function () {
     [['arbiter', 'history', '--limit', '0'], '--limit must be at least 1, got 0'],
     [['arbiter', 'history', '--limit', 'all'], "--limit must be a whole number, got 'all'"],
     [['policy', 'set'], 'policy set needs one of --placement, --standby, --moves, --silent-share, got none'],
-    [['lease', 'set', '--dry-run'], 'lease set needs one of --lease, --drift, --margin, --write-timeout to try, got none'],
+    [
+      ['lease', 'set', '--dry-run'],
+      'lease set needs one of --lease, --drift, --margin, --write-timeout to try, got none',
+    ],
     [['alloc', 'drain', 'a b'], "got 'a b'"],
     [['alloc', 'remove'], 'Not enough'],
     [['set', 'add', 'west'], 'Missing required argument: seeds'],
@@ -120,8 +146,14 @@ describe('program', function () {
     [['store', 'recover', '--config', 'x'], 'force-new-cluster'],
     [['store', 'recover', '--no-force-new-cluster', '--config', 'x'], '--force-new-cluster is required'],
     [['store', 'recover', '--force-new-cluster', '--config', '/nowhere.yaml'], "'/nowhere.yaml' cannot be read"],
-    [['store', 'recover', '--force-new-cluster', '--config', 'x', '--bump', '0'], "--bump must be a whole number in [1, 281474976710656], got '0'"],
-    [['store', 'recover', '--force-new-cluster', '--config', 'deploy/config/alloc.yaml'], 'only a store has data to recover'],
+    [
+      ['store', 'recover', '--force-new-cluster', '--config', 'x', '--bump', '0'],
+      "--bump must be a whole number in [1, 281474976710656], got '0'",
+    ],
+    [
+      ['store', 'recover', '--force-new-cluster', '--config', 'deploy/config/alloc.yaml'],
+      'only a store has data to recover',
+    ],
     [['cluster', 'foo'], "unknown command 'foo'; there are status"],
     [['sqe', 'next', '42'], "unknown command 'sqe'; did you mean seq?"],
     [['seq', 'nxt', '42'], "unknown command 'nxt'; did you mean next?"],
@@ -130,19 +162,29 @@ describe('program', function () {
     [['seq', 'next', '42', '43'], 'Unknown argument: 43'],
     [
       ['seq', 'next', '42', '--fast'],
-      'unknown flag --fast; there are --key, --floor, --count, --endpoints, --timeout, --context, --ca, --cert, --token-file, --tls-key, --output',
+      'unknown flag --fast; there are --key, --floor, --count, --endpoints, ' +
+        '--timeout, --context, --ca, --cert, --token-file, --tls-key, --output',
     ],
-    [['seq', 'next', '42', '--endpoint=a:1'], "unknown flag --endpoint; did you mean --endpoints?\nsee 'seqctl seq next --help'"],
+    [
+      ['seq', 'next', '42', '--endpoint=a:1'],
+      "unknown flag --endpoint; did you mean --endpoints?\nsee 'seqctl seq next --help'",
+    ],
     [['bench', '--rat', '5', '--yes'], 'unknown flag --rat; did you mean --rate?'],
     [['seq', 'next', '42', '-o', 'xml'], "--output must be one of table, wide, json, yaml, or id for lists, got 'xml'"],
-    [['leader', 'step-down', '-o', 'id'], 'leader step-down does not support -o id; use one of table, wide, json, yaml'],
+    [
+      ['leader', 'step-down', '-o', 'id'],
+      'leader step-down does not support -o id; use one of table, wide, json, yaml',
+    ],
     [['config', 'set-context', 'a', '--default-output', 'id'], 'only lists support it'],
     [['section', 'split', '5'], "unknown command 'section split': the section size is fixed"],
     [['store', 'quota'], "unknown command 'store quota': the state has a fixed size"],
     [['route', 'diff', '1', 'now'], "a version is GENERATION.NUMBER or NUMBER, as route history shows it, got 'now'"],
     [['route', 'history', '--limit', '0'], '--limit must be at least 1, got 0'],
     [['section', 'pin', 'all'], "sections are ID or FIRST..LAST, whole numbers from 0, got 'all'"],
-    [['alarm', 'disarm', '--alarm', 'FIRE'], "an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, got 'FIRE'"],
+    [
+      ['alarm', 'disarm', '--alarm', 'FIRE'],
+      "an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, got 'FIRE'",
+    ],
     [['seq', 'next', '42', '--timeout', '5'], "got '5'"],
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],
     [['seq', 'next', '42', '--endpoints', 'localhost'], 'localhost'],
@@ -165,11 +207,17 @@ describe('program', function () {
     [['dev', '--data', ''], "--data must name a new or empty folder, or one that seqsvr dev made, got ''"],
     [['bench', '--rate', 'x', '--yes'], "--rate must be a whole number, got 'x'"],
     [['bench', '--clients', '0', '--yes'], '--clients must be in [1, 1000], got 0'],
-    [['bench', '--clients', '1000', '--callers', '1001', '--yes'], '--clients times --callers times --many must be at most 1000000, got 1001000'],
+    [
+      ['bench', '--clients', '1000', '--callers', '1001', '--yes'],
+      '--clients times --callers times --many must be at most 1000000, got 1001000',
+    ],
     [['bench', '--many', '10001', '--yes'], '--many must be in [1, 10000], got 10001'],
     [['bench', '--duration', '0s', '--yes'], '--duration must be 1ms to 24h, got 0s'],
     [['bench', '--warm-up', '25h', '--yes'], '--warm-up must be 0ms to 24h, got 25h'],
-    [['bench', '--callers', '10000', '--many', '101', '--yes'], '--callers times --many must be at most 1000000, got 1010000'],
+    [
+      ['bench', '--callers', '10000', '--many', '101', '--yes'],
+      '--callers times --many must be at most 1000000, got 1010000',
+    ],
     [['check', 'perf', '--load', 'xxl', '--yes'], "--load must be one of s, m, l, xl, got 'xxl'"],
     [['member', 'list', '--watch', '--every', '10ms'], '--every must be at least 100ms, got 10ms'],
     [['seq', 'tail', '42', '--every', '10ms'], '--every must be at least 50ms, got 10ms'],
@@ -208,7 +256,10 @@ describe('program', function () {
 
   it('ends in the time that --timeout gives the whole command, though somebody listens and never answers', async () => {
     const sockets = new Set<Socket>();
-    const silent = createServer((socket) => sockets.add(socket.on('error', () => socket.destroy()))).listen(0, '127.0.0.1');
+    const silent = createServer((socket) => sockets.add(socket.on('error', () => socket.destroy()))).listen(
+      0,
+      '127.0.0.1',
+    );
     await once(silent, 'listening');
     const endpoint = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
     const lines = [
@@ -257,7 +308,9 @@ describe('program', function () {
 
   it('says nothing but errors with --quiet, and with --verbose who was asked for what', async () => {
     const asked = ['member', 'list', '--endpoints', '127.0.0.1:1', '--timeout', '150ms'];
-    expect((await run(...asked, '--verbose')).talk).to.match(/^127\.0\.0\.1:1 AdminService\/GetStatus: UNAVAILABLE after \d+ms\n/);
+    expect((await run(...asked, '--verbose')).talk).to.match(
+      /^127\.0\.0\.1:1 AdminService\/GetStatus: UNAVAILABLE after \d+ms\n/,
+    );
     expect((await run(...asked, '--quiet')).talk).to.match(/^error /);
     const [plain, quiet] = [
       await run('member', 'list', '--watch', ...asked.slice(2)),
@@ -275,7 +328,9 @@ describe('program', function () {
     ]) {
       const startMs = systemClock.nowMs();
       const { code, talk } = await run(...command, '--endpoints', '127.0.0.1:1,127.0.0.1:2');
-      expect(talk).to.include('error UNAVAILABLE: nobody listens at 127.0.0.1:1, 127.0.0.1:2').and.to.include('is the cluster running?');
+      expect(talk)
+        .to.include('error UNAVAILABLE: nobody listens at 127.0.0.1:1, 127.0.0.1:2')
+        .and.to.include('is the cluster running?');
       expect(talk).not.to.match(/npm start|seqsvr dev/);
       expect([code, systemClock.nowMs() - startMs < 3_000]).to.deep.equal([3, true]);
     }
@@ -283,12 +338,17 @@ describe('program', function () {
 
   it('with a timeout of the user, asks whether the cluster runs, not for a longer timeout', async () => {
     const { code, talk } = await run('seq', 'next', '42', '--endpoints', '127.0.0.1:1', '--timeout', '300ms');
-    expect(talk).to.include('error TIMEOUT').and.to.include('is the cluster running?').and.not.to.include('longer --timeout');
+    expect(talk)
+      .to.include('error TIMEOUT')
+      .and.to.include('is the cluster running?')
+      .and.not.to.include('longer --timeout');
     expect(code).to.equal(3);
   });
 
   it('takes connection flags before the command, too', async () => {
-    expect((await run('--endpoints', '127.0.0.1:1', '--timeout', '50ms', 'route', 'show')).talk).to.include('127.0.0.1:1');
+    expect((await run('--endpoints', '127.0.0.1:1', '--timeout', '50ms', 'route', 'show')).talk).to.include(
+      '127.0.0.1:1',
+    );
   });
 
   it('takes SEQSVR_ variables where a flag is absent, and is not disturbed by those of other commands', async () => {

@@ -3,7 +3,13 @@ import { SeqError } from '../../../src/base/errors.js';
 import { waitForStop, wasRemoved } from '../../../src/cli/commands/cluster-can-stop.js';
 import { checkStop, type StopFacts, type StopVerdict } from '../../../src/cli/stop-check.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
-import { Alarm, AllocStatus, GetStatusResponse, StoreMember, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
+import {
+  Alarm,
+  AllocStatus,
+  GetStatusResponse,
+  StoreMember,
+  StoreStatus,
+} from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { LeaseTerms } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { AllocView, GetArbiterResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import type { NodeAnswer } from '../../../src/telemetry/cluster-health.js';
@@ -21,7 +27,10 @@ interface Change<View, Status> {
 type StoreChange = Change<StoreMember, StoreStatus>;
 type AllocChange = Change<AllocView, AllocStatus>;
 
-/** Stores are called s1, s2 and so on, and s1 leads. AllocSvrs are called a1, a2 and so on. There are three of each by default. */
+/**
+ * Stores are called s1, s2 and so on, and s1 leads. AllocSvrs are called a1, a2 and so on. There are three of each by
+ * default.
+ */
 interface Situation {
   readonly stores?: readonly StoreChange[];
   readonly allocs?: readonly AllocChange[];
@@ -40,15 +49,30 @@ const GONE: AllocChange = { view: { state: 'gone', sectionCount: 0 }, error: REF
 const STANDBY: AllocChange = { view: { sectionCount: 0 } };
 const PAUSED = { heldBackBy: 'paused by an operator' };
 
-function factsOf({ stores = [UP, UP, UP], allocs = [UP, UP, UP], arbiter, removed, orphanCount = 0 }: Situation): StopFacts {
+function factsOf({
+  stores = [UP, UP, UP],
+  allocs = [UP, UP, UP],
+  arbiter,
+  removed,
+  orphanCount = 0,
+}: Situation): StopFacts {
   const members = stores.map(({ view }, at) =>
     filled(StoreMember, { id: at + 1, name: `s${at + 1}`, address: `s:${at}`, role: 'voter', isActive: true, ...view }),
   );
   const healthy = { state: 'joined', incarnation: 'new', sectionCount: 10, heardMsAgo: 100n, waitLeftMs: 3_000 };
-  const views = allocs.map(({ view }, at) => filled(AllocView, { id: `a${at + 1}`, address: `a:${at}`, ...healthy, ...view }));
+  const views = allocs.map(({ view }, at) =>
+    filled(AllocView, { id: `a${at + 1}`, address: `a:${at}`, ...healthy, ...view }),
+  );
   const sectionCount = views.reduce((sum, view) => sum + view.sectionCount, orphanCount);
   const storeAnswers = members.map(({ id, name, address }, at) => {
-    const raft = { nodeId: id, raftRole: id === 1 ? 'leader' : 'follower', term: 4n, leaderId: 1, commitIndex: 900n, appliedIndex: 899n };
+    const raft = {
+      nodeId: id,
+      raftRole: id === 1 ? 'leader' : 'follower',
+      term: 4n,
+      leaderId: 1,
+      commitIndex: 900n,
+      appliedIndex: 899n,
+    };
     const value = filled(StoreStatus, { ...raft, address, members, sectionCount, allocs: views, ...stores[at]!.own });
     return answerOf(address, { name, role: { $case: 'store', value } }, stores[at]!);
   });
@@ -62,7 +86,12 @@ function factsOf({ stores = [UP, UP, UP], allocs = [UP, UP, UP], arbiter, remove
     arbiter:
       arbiter === 'no quorum'
         ? undefined
-        : filled(GetArbiterResponse, { term: 4n, lease: filled(LeaseTerms, { leaseMs: 2_600 }), allocs: views, ...arbiter }),
+        : filled(GetArbiterResponse, {
+            term: 4n,
+            lease: filled(LeaseTerms, { leaseMs: 2_600 }),
+            allocs: views,
+            ...arbiter,
+          }),
     removed: new Set(removed),
   };
 }
@@ -71,40 +100,87 @@ function filled<Message>(type: { decode(bytes: Uint8Array): Message }, fields: P
   return { ...type.decode(new Uint8Array()), ...fields };
 }
 
-function answerOf(address: string, status: Partial<GetStatusResponse>, { error, alarm }: Change<object, object>): NodeAnswer {
+function answerOf(
+  address: string,
+  status: Partial<GetStatusResponse>,
+  { error, alarm }: Change<object, object>,
+): NodeAnswer {
   if (error !== undefined) return { address, status: undefined, error };
   return {
     address,
-    status: filled(GetStatusResponse, { ...status, alarms: alarm === undefined ? [] : [filled(Alarm, { kind: alarm })] }),
+    status: filled(GetStatusResponse, {
+      ...status,
+      alarms: alarm === undefined ? [] : [filled(Alarm, { kind: alarm })],
+    }),
     error: '',
   };
 }
 
 /** For the names in each key, the expected obstacles, or 'yes'. */
 const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, string>>])[] = [
-  ['a healthy cluster', {}, { s1: 'yes', s2: 'yes', a1: 'yes', 's1 a1': 'yes', 'a1 a2': 'yes', 's1 s2': 'quorum', 'a1 a2 a3': 'lastAlloc' }],
+  [
+    'a healthy cluster',
+    {},
+    { s1: 'yes', s2: 'yes', a1: 'yes', 's1 a1': 'yes', 'a1 a2': 'yes', 's1 s2': 'quorum', 'a1 a2 a3': 'lastAlloc' },
+  ],
   ['one store and one AllocSvr', { stores: [UP], allocs: [UP] }, { s1: 'quorum', a1: 'lastAlloc' }],
   ['one store and two AllocSvrs', { stores: [UP], allocs: [UP, UP] }, { a1: 'yes' }],
   ['two voters', { stores: [UP, UP] }, { s2: 'quorum' }],
-  ['a store is down', { stores: [UP, UP, STORE_DOWN] }, { s2: 'quorum, absent s3', a1: 'absent s3', s3: 'yes', 's3 a1': 'yes' }],
+  [
+    'a store is down',
+    { stores: [UP, UP, STORE_DOWN] },
+    { s2: 'quorum, absent s3', a1: 'absent s3', s3: 'yes', 's3 a1': 'yes' },
+  ],
   ['one of five voters is down', { stores: [UP, UP, UP, UP, STORE_DOWN] }, { s2: 'absent s5' }],
-  ['two of five voters are down', { stores: [UP, UP, UP, STORE_DOWN, STORE_DOWN] }, { s2: 'quorum, absent s4, absent s5', s4: 'yes' }],
-  ['a store has stopped before the leader noticed', { stores: [UP, UP, { error: REFUSED }] }, { s2: 'quorum, absent s3', s3: 'yes' }],
-  ['a store has restarted before the leader noticed', { stores: [UP, UP, { own: { leaderId: 0 } }] }, { s2: 'quorum, absent s3' }],
+  [
+    'two of five voters are down',
+    { stores: [UP, UP, UP, STORE_DOWN, STORE_DOWN] },
+    { s2: 'quorum, absent s4, absent s5', s4: 'yes' },
+  ],
+  [
+    'a store has stopped before the leader noticed',
+    { stores: [UP, UP, { error: REFUSED }] },
+    { s2: 'quorum, absent s3', s3: 'yes' },
+  ],
+  [
+    'a store has restarted before the leader noticed',
+    { stores: [UP, UP, { own: { leaderId: 0 } }] },
+    { s2: 'quorum, absent s3' },
+  ],
   ['a store follows in an old term', { stores: [UP, UP, { own: { term: 3n } }] }, { s2: 'quorum, absent s3' }],
-  ['the leader does not hear a store that runs', { stores: [UP, UP, { view: { isActive: false } }] }, { s2: 'quorum, absent s3' }],
-  ['only the leader reaches a store', { stores: [UP, { error: 'timed out' }, STORE_DOWN] }, { s2: 'quorum, absent s3' }],
+  [
+    'the leader does not hear a store that runs',
+    { stores: [UP, UP, { view: { isActive: false } }] },
+    { s2: 'quorum, absent s3' },
+  ],
+  [
+    'only the leader reaches a store',
+    { stores: [UP, { error: 'timed out' }, STORE_DOWN] },
+    { s2: 'quorum, absent s3' },
+  ],
   ['a store lacks entries', { stores: [UP, UP, { view: { lag: 101n } }] }, { s2: 'quorum, catchUp s3', s3: 'yes' }],
   ['a store lacks only the newest entries', { stores: [UP, UP, { view: { lag: 100n } }] }, { s2: 'yes' }],
   ['the lag of a store is unknown', { stores: [UP, UP, { view: { lag: -1n } }] }, { s2: 'quorum, catchUp s3' }],
-  ['a store has not applied its log', { stores: [UP, UP, { own: { appliedIndex: 1n } }] }, { s2: 'quorum, catchUp s3' }],
+  [
+    'a store has not applied its log',
+    { stores: [UP, UP, { own: { appliedIndex: 1n } }] },
+    { s2: 'quorum, catchUp s3' },
+  ],
   ['a store has a new data directory', { stores: [UP, UP, { own: { nodeId: 77 } }] }, { s2: 'quorum, absent s3' }],
-  ['a store is quarantined', { stores: [UP, UP, { own: { quarantine: { reason: 'x', sinceUnixMs: 1n } } }] }, { s2: 'quorum, absent s3' }],
+  [
+    'a store is quarantined',
+    { stores: [UP, UP, { own: { quarantine: { reason: 'x', sinceUnixMs: 1n } } }] },
+    { s2: 'quorum, absent s3' },
+  ],
   ["a store's files were deleted", { stores: [UP, UP, { alarm: 'DELETED' }] }, { s3: 'dataDeleted s3', s2: 'yes' }],
   ['a learner beside two voters', { stores: [UP, UP, LEARNER] }, { s2: 'quorum', s3: 'yes' }],
   ['a learner lags', { stores: [UP, UP, UP, { view: { role: 'learner', lag: 500n } }] }, { s2: 'yes' }],
   ['a learner is down', { stores: [UP, UP, UP, { ...LEARNER, error: REFUSED }] }, { s2: 'absent s4' }],
-  ['a learner waits for its vote', { stores: [UP, UP, UP, { view: { role: 'learner', wantsVote: true } }] }, { s2: 'catchUp s4' }],
+  [
+    'a learner waits for its vote',
+    { stores: [UP, UP, UP, { view: { role: 'learner', wantsVote: true } }] },
+    { s2: 'catchUp s4' },
+  ],
   ['a voter is leaving', { stores: [UP, UP, UP, { view: { role: 'leaving' } }] }, { s2: 'catchUp s4' }],
   ['no quorum confirms the leader', { arbiter: 'no quorum' }, { s2: 'noLeader', a1: 'noLeader' }],
   ['the term has changed between two calls', { arbiter: { term: 5n } }, { s2: 'noLeader' }],
@@ -113,26 +189,50 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
     { stores: [LEADERLESS, STORE_DOWN, { error: 'timed out' }], arbiter: 'no quorum' },
     { s1: 'noLeader, absent s2, absent s3', s2: 'yes', s3: 'noLeader, absent s2, absent s3' },
   ],
-  ['only a follower is reachable', { stores: [STORE_DOWN, UP, STORE_DOWN], arbiter: 'no quorum' }, { s3: 'noLeader, absent s1, absent s3' }],
+  [
+    'only a follower is reachable',
+    { stores: [STORE_DOWN, UP, STORE_DOWN], arbiter: 'no quorum' },
+    { s3: 'noLeader, absent s1, absent s3' },
+  ],
   ['an AllocSvr has stopped cleanly', { allocs: [STOPPED, UP, UP] }, { a2: 'absent a1', s2: 'absent a1', a1: 'yes' }],
   ['one of two AllocSvrs has stopped', { allocs: [STOPPED, UP] }, { a2: 'lastAlloc, absent a1' }],
   ['all AllocSvrs have stopped', { allocs: [STOPPED, STOPPED], orphanCount: 20 }, { a1: 'yes' }],
-  ['an AllocSvr has crashed before the leader noticed', { allocs: [{ error: REFUSED }, UP, UP] }, { a2: 'absent a1', a1: 'yes' }],
+  [
+    'an AllocSvr has crashed before the leader noticed',
+    { allocs: [{ error: REFUSED }, UP, UP] },
+    { a2: 'absent a1', a1: 'yes' },
+  ],
   ['the only AllocSvr has crashed', { allocs: [{ error: REFUSED, view: { heardMsAgo: 1_400n } }] }, { a1: 'yes' }],
   ['only the leader reaches the only AllocSvr', { allocs: [{ error: 'timed out' }] }, { a1: 'lastAlloc' }],
   ['a supervisor has reported a crash', { allocs: [GONE, UP, UP] }, { a2: 'absent a1' }],
   ['an AllocSvr was removed', { allocs: [GONE, UP, UP], removed: ['a1'] }, { a2: 'yes', s2: 'yes', a1: 'yes' }],
-  ['a removed AllocSvr still has sections', { allocs: [{ ...GONE, view: { state: 'gone' } }, UP, UP], removed: ['a1'] }, { a2: 'moving' }],
-  ['a restarted AllocSvr has not registered', { allocs: [{ own: { incarnation: 'newer' } }, UP, UP] }, { a2: 'absent a1' }],
+  [
+    'a removed AllocSvr still has sections',
+    { allocs: [{ ...GONE, view: { state: 'gone' } }, UP, UP], removed: ['a1'] },
+    { a2: 'moving' },
+  ],
+  [
+    'a restarted AllocSvr has not registered',
+    { allocs: [{ own: { incarnation: 'newer' } }, UP, UP] },
+    { a2: 'absent a1' },
+  ],
   ['sections still belong to a crashed incarnation', { orphanCount: 10 }, { a2: 'moving' }],
   ['an AllocSvr has no lease', { allocs: [{ own: { isServing: false } }, UP] }, { a2: 'lastAlloc, absent a1' }],
-  ['an AllocSvr has not renewed with a new leader', { allocs: [{ view: { heardMsAgo: -1n } }, UP, UP] }, { s2: 'absent a1' }],
+  [
+    'an AllocSvr has not renewed with a new leader',
+    { allocs: [{ view: { heardMsAgo: -1n } }, UP, UP] },
+    { s2: 'absent a1' },
+  ],
   ['an AllocSvr misses renewals', { allocs: [{ view: { heardMsAgo: 1_400n } }, UP, UP] }, { a2: 'absent a1' }],
   ['another AllocSvr answers at an address', { allocs: [{ own: { allocId: 'a2' } }, UP, UP] }, { a3: 'absent a1' }],
   ['an AllocSvr is draining', { allocs: [{ view: { state: 'draining' } }, UP, UP] }, { a2: 'moving a1' }],
   ['one of three AllocSvrs is drained', { allocs: [DRAINED, UP, UP] }, { a1: 'yes', a2: 'yes' }],
   ['one of two AllocSvrs is drained', { allocs: [DRAINED, UP] }, { a1: 'yes', a2: 'lastAlloc' }],
-  ['a drained AllocSvr is exiting', { allocs: [{ ...DRAINED, own: { isServing: false } }, UP, UP] }, { a2: 'absent a1' }],
+  [
+    'a drained AllocSvr is exiting',
+    { allocs: [{ ...DRAINED, own: { isServing: false } }, UP, UP] },
+    { a2: 'absent a1' },
+  ],
   ['an AllocSvr is drained and another is down', { allocs: [DRAINED, STOPPED, UP] }, { a1: 'yes' }],
   ['sections are moving', { arbiter: { movingCount: 3 } }, { a1: 'moving', s1: 'moving' }],
   ['a primary and its standby', { allocs: [UP, STANDBY] }, { a1: 'yes', a2: 'yes' }],
@@ -158,18 +258,37 @@ describe('whether a node can stop', () => {
   }
 
   it('tells whether the node leads', () => {
-    expect(['s1', 's2', 'a1'].map((name) => checkStop([name], factsOf({})).isLeader)).to.deep.equal([true, false, false]);
+    expect(['s1', 's2', 'a1'].map((name) => checkStop([name], factsOf({})).isLeader)).to.deep.equal([
+      true,
+      false,
+      false,
+    ]);
   });
 
   it('rejects an unknown name, and says how to check a gateway', () => {
-    expect(() => checkStop(['gateway-1'], factsOf({}))).to.throw(SeqError, /'gateway-1'; there are s1, s2, s3, a1, a2, a3.*\/readyz/);
+    expect(() => checkStop(['gateway-1'], factsOf({}))).to.throw(
+      SeqError,
+      /'gateway-1'; there are s1, s2, s3, a1, a2, a3.*\/readyz/,
+    );
   });
 
   it('tells a removal from a crash by the audit trail if the stores are too old to report it', () => {
     const death = { kind: 'reportDeath', reason: 'a1 was killed by SIGKILL, as its supervisor saw' };
     const removal = { kind: 'removeAlloc', reason: 'operator: remove a1: retired' };
-    const histories = [[removal], [death], [death, removal], [removal, death], [death, { ...removal, reason: 'operator: remove a10' }]];
-    expect(histories.map((history) => wasRemoved({ id: 'a1' }, history))).to.deep.equal([true, false, true, false, false]);
+    const histories = [
+      [removal],
+      [death],
+      [death, removal],
+      [removal, death],
+      [death, { ...removal, reason: 'operator: remove a10' }],
+    ];
+    expect(histories.map((history) => wasRemoved({ id: 'a1' }, history))).to.deep.equal([
+      true,
+      false,
+      true,
+      false,
+      false,
+    ]);
     expect(wasRemoved({ id: 'a1', isRemoved: false }, [removal])).to.equal(false);
   });
 });
@@ -198,7 +317,10 @@ describe('waiting until a node can stop', () => {
   }
 
   it('waits through an outage, and tells each reason once', async () => {
-    expect(await waited(outage, outage, no, no, yes)).to.deep.equal({ end: true, told: [outage.message, no.obstacles[0]!.message] });
+    expect(await waited(outage, outage, no, no, yes)).to.deep.equal({
+      end: true,
+      told: [outage.message, no.obstacles[0]!.message],
+    });
   });
 
   it('ends with the last verdict or error at the timeout', async () => {

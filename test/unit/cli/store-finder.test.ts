@@ -26,11 +26,19 @@ describe('a call of the leader that nobody can carry out', () => {
       return LEADER;
     };
     const wire = {
-      channel: ({ address }: { readonly address: string }) => ({ address, call, close: () => undefined }) as unknown as Channel,
+      channel: ({ address }: { readonly address: string }) =>
+        ({ address, call, close: () => undefined }) as unknown as Channel,
       serve: () => Promise.reject(refusal),
     };
-    const finder = new StoreFinder({ endpoints: ['s1:1'], pool: new ChannelPool({ clock, wire }), clock, timeoutMs: 1_000 });
-    const sent = errorOf(finder.callLeader((channel, options) => channel.call(Admin.transferLeader, { name: '' }, options)));
+    const finder = new StoreFinder({
+      endpoints: ['s1:1'],
+      pool: new ChannelPool({ clock, wire }),
+      clock,
+      timeoutMs: 1_000,
+    });
+    const sent = errorOf(
+      finder.callLeader((channel, options) => channel.call(Admin.transferLeader, { name: '' }, options)),
+    );
     expect(await whileTimePasses(clock, sent, 2_000)).to.include({
       code: 'TIMEOUT',
       message: 'not done within 1s: no other voter answers',
@@ -43,10 +51,16 @@ describe('StoreFinder', () => {
   it('gives an attempt no more time than the whole command has left', async () => {
     const clock = new VirtualClock();
     const wire = {
-      channel: ({ address }: { readonly address: string }) => ({ address, close: () => undefined }) as unknown as Channel,
+      channel: ({ address }: { readonly address: string }) =>
+        ({ address, close: () => undefined }) as unknown as Channel,
       serve: () => Promise.reject(new SeqError('UNAVAILABLE', 'nobody serves here')),
     };
-    const finder = new StoreFinder({ endpoints: ['s1:1'], pool: new ChannelPool({ clock, wire }), clock, timeoutMs: 1_000 });
+    const finder = new StoreFinder({
+      endpoints: ['s1:1'],
+      pool: new ChannelPool({ clock, wire }),
+      clock,
+      timeoutMs: 1_000,
+    });
     clock.advance(400);
     expect(await finder.callAt('s1:1', (_channel, { timeoutMs }) => Promise.resolve(timeoutMs))).to.equal(600);
   });

@@ -15,7 +15,11 @@ export function turningClock(clock: VirtualClock): Clock {
 }
 
 /** Lets time pass until it is done, at most so long. Rejects as it does. */
-export async function whileTimePasses<Value>(clock: VirtualClock, outcome: Promise<Value>, withinMs: number): Promise<Value> {
+export async function whileTimePasses<Value>(
+  clock: VirtualClock,
+  outcome: Promise<Value>,
+  withinMs: number,
+): Promise<Value> {
   const state = { isDone: false };
   const note = (): void => void (state.isDone = true);
   outcome.then(note, note);

@@ -16,7 +16,10 @@ async function watched(
   const data: string[] = [];
   const told: string[] = [];
   const output = { out: (text: string) => void data.push(text), talk: (line: string) => void told.push(line) };
-  const streams = { output, terminal: { isInteractive: false, isWatched: false, isScreen, ask: () => Promise.resolve('') } };
+  const streams = {
+    output,
+    terminal: { isInteractive: false, isWatched: false, isScreen, ask: () => Promise.resolve('') },
+  };
   const args = { endpoints: ['h:1'], timeoutMs: looks.length * 1_000, isTimeoutGiven: true, output: format };
   let code: unknown;
   const running = watch(args, {

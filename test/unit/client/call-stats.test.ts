@@ -41,7 +41,11 @@ describe('ClientStats', () => {
     const stats = new ClientStats();
     for (const tookMs of [0, 0.05, 1e9]) stats.of('next').answered(tookMs);
     const counts = stats.read().durations.filter(({ method }) => method === 'next');
-    expect([counts[0]?.count, counts.at(-2)?.count, counts.at(-1)]).to.deep.equal([2, 2, { method: 'next', le: Number.POSITIVE_INFINITY, count: 3 }]);
+    expect([counts[0]?.count, counts.at(-2)?.count, counts.at(-1)]).to.deep.equal([
+      2,
+      2,
+      { method: 'next', le: Number.POSITIVE_INFINITY, count: 3 },
+    ]);
   });
 
   it('takes the moment of the reply for that of its answers', () => {
@@ -57,7 +61,8 @@ describe('ClientStats', () => {
 
   it('counts attempts that were followed by another one, by reason', () => {
     const stats = new ClientStats();
-    for (const code of ['NOT_OWNER', 'UNAVAILABLE', 'NOT_OWNER'] as const) stats.retried(new SeqError(code, 'so it was'));
+    for (const code of ['NOT_OWNER', 'UNAVAILABLE', 'NOT_OWNER'] as const)
+      stats.retried(new SeqError(code, 'so it was'));
     expect(stats.read().retries).to.deep.equal([
       { reason: 'NOT_OWNER', count: 2 },
       { reason: 'UNAVAILABLE', count: 1 },

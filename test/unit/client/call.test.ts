@@ -41,7 +41,9 @@ describe('client/call', () => {
     const asked: string[] = [];
     const call = fixture.call(async (address) => {
       asked.push(address);
-      return address === 'a:1' ? fail('NOT_OWNER', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } }) : address;
+      return address === 'a:1'
+        ? fail('NOT_OWNER', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } })
+        : address;
     });
     expect(await call).to.equal('b:1');
     expect(asked).to.deep.equal(['a:1', 'b:1']);
@@ -54,7 +56,9 @@ describe('client/call', () => {
       const fixture = new Fixture(['a:1'], seed);
       const startMs = fixture.clock.nowMs();
       fixture.onRefresh = () => fixture.clock.nowMs() - startMs >= 3_200 && fixture.cache.apply(tableOf(2, ['b:1']));
-      const call = fixture.call(async (address) => (address === 'a:1' ? fail('UNAVAILABLE') : fixture.clock.nowMs() - startMs));
+      const call = fixture.call(async (address) =>
+        address === 'a:1' ? fail('UNAVAILABLE') : fixture.clock.nowMs() - startMs,
+      );
       await fixture.clock.elapse(5_000);
       // It looks for a newer table every 100 ms at least, whatever the backoff says.
       expect(await call).to.be.within(3_200, 3_301);
@@ -89,7 +93,9 @@ describe('client/call', () => {
 
   it('ends with TIMEOUT when the budget is over, with the last failure as its cause', async () => {
     const fixture = new Fixture(['a:1']);
-    const call = outcome(fixture.call(() => fail('UNAVAILABLE', { definite: true, attempts: 1, endpoint: 'a:1' }), 300));
+    const call = outcome(
+      fixture.call(() => fail('UNAVAILABLE', { definite: true, attempts: 1, endpoint: 'a:1' }), 300),
+    );
     await fixture.clock.elapse(300);
     const error = await call;
     expect(error).to.include({ code: 'TIMEOUT', definite: true, endpoint: 'a:1' });
@@ -187,7 +193,11 @@ class Fixture {
     return new CallScope({ clock: this.clock, timeoutMs, signal });
   }
 
-  call<Value>(send: (address: string, options: CallOptions) => Promise<Value>, timeoutMs = 5_000, signal?: AbortSignal): Promise<Value> {
+  call<Value>(
+    send: (address: string, options: CallOptions) => Promise<Value>,
+    timeoutMs = 5_000,
+    signal?: AbortSignal,
+  ): Promise<Value> {
     const scope = this.scope(timeoutMs, signal);
     return callOwner(this.deps, scope, UID, (address) => send(address, scope.attempt())).finally(() => scope.end());
   }

@@ -25,7 +25,8 @@ describe('the calls of a client', () => {
 
   /** Leaves frames unanswered, so that further calls stay in the queue. */
   async function blockStream(): Promise<void> {
-    for (let frame = 0; frame < FRAMES_IN_FLIGHT; frame++) await cluster.after(cluster.client.next(50 + frame), HOLD_MAX_MS);
+    for (let frame = 0; frame < FRAMES_IN_FLIGHT; frame++)
+      await cluster.after(cluster.client.next(50 + frame), HOLD_MAX_MS);
   }
 
   describe('with options', () => {
@@ -42,7 +43,13 @@ describe('the calls of a client', () => {
       ];
       await Promise.resolve();
       expect([clock.timerCount, getEventListeners(signal, 'abort').length]).to.deep.equal([1, 1]);
-      expect(await cluster.after(Promise.all(calls))).to.deep.equal([9n, 9n, 9n, { first: 9n, last: 9n }, { seq: 9n, exact: true }]);
+      expect(await cluster.after(Promise.all(calls))).to.deep.equal([
+        9n,
+        9n,
+        9n,
+        { first: 9n, last: 9n },
+        { seq: 9n, exact: true },
+      ]);
       expect(cluster.ops[0]?.frame).to.deep.include({ uids: [1n, 2n, 3n, 4n, 5n], floors: [5n], floorPlaces: [2] });
       expect(getEventListeners(signal, 'abort')).to.deep.equal([]);
     });
@@ -55,7 +62,12 @@ describe('the calls of a client', () => {
       expect(cluster.ops.filter(({ frame }) => frame.uids.includes(1n)).at(-1)?.frame.floors).to.deep.equal([5n]);
       expect(await cluster.after(timedOut, 1)).to.include({ code: 'TIMEOUT', maybeAllocated: true, attempts: 2 });
       abort.abort('enough');
-      expect(await cluster.after(aborted)).to.include({ code: 'ABORTED', cause: 'enough', maybeAllocated: true, attempts: 2 });
+      expect(await cluster.after(aborted)).to.include({
+        code: 'ABORTED',
+        cause: 'enough',
+        maybeAllocated: true,
+        attempts: 2,
+      });
     });
   });
 

@@ -27,7 +27,12 @@ describe('client/client', () => {
 
   it('hands out strictly increasing numbers for each uid by itself', async () => {
     const { client } = await startBoth();
-    expect([await client.next(42n), await client.next('42'), await client.next(42), await client.next(7)]).to.deep.equal([1n, 2n, 3n, 1n]);
+    expect([
+      await client.next(42n),
+      await client.next('42'),
+      await client.next(42),
+      await client.next(7),
+    ]).to.deep.equal([1n, 2n, 3n, 1n]);
   });
 
   it('bounds the calls in flight: one more is refused at once', async function () {
@@ -35,7 +40,8 @@ describe('client/client', () => {
     const client = SeqClient.lazy({ endpoints: [DEAD], timeoutMs: 600_000, clock });
     open.push(client);
     const outcomes: Promise<unknown>[] = [];
-    for (let call = 0; call < CALLS_IN_FLIGHT_MAX; call += 1) outcomes.push(client.next(call).catch((error: SeqError) => error.code));
+    for (let call = 0; call < CALLS_IN_FLIGHT_MAX; call += 1)
+      outcomes.push(client.next(call).catch((error: SeqError) => error.code));
     expect(await client.next(1).catch((error: SeqError) => error.code)).to.equal('RESOURCE_EXHAUSTED');
     expect(client.status().inFlightCount).to.equal(CALLS_IN_FLIGHT_MAX);
     await client.close();
@@ -46,7 +52,11 @@ describe('client/client', () => {
   describe('with servers that name their cluster', () => {
     const [OWN, FOREIGN] = ['a'.repeat(32), 'b'.repeat(32)];
 
-    async function startNamed(clusterId: string, generation: number, formerClusterIds: readonly string[] = []): Promise<MemorySeqServer> {
+    async function startNamed(
+      clusterId: string,
+      generation: number,
+      formerClusterIds: readonly string[] = [],
+    ): Promise<MemorySeqServer> {
       const server = await MemorySeqServer.start();
       open.push(server);
       server.setTable({ ...server.table, version: { generation, value: 1 }, clusterId, formerClusterIds });
@@ -90,7 +100,13 @@ describe('client/client', () => {
       await client.next(5n);
       const second = await startNamed(c, 3, [a]);
       const stores = [{ id: 1, name: 'store-1', address: second.address }];
-      server.setTable({ ...server.table, stores, version: { generation: 2, value: 1 }, clusterId: b, formerClusterIds: [a] });
+      server.setTable({
+        ...server.table,
+        stores,
+        version: { generation: 2, value: 1 },
+        clusterId: b,
+        formerClusterIds: [a],
+      });
       await client.next(5n);
       expect(client.status().routingVersion?.generation).to.equal(2);
       await server.close();
@@ -142,7 +158,9 @@ describe('client/client', () => {
       const refused = await client.next(5, { floor: floor as bigint }).catch((caught: SeqError) => caught);
       expect(refused, String(floor)).to.include({ code: 'INVALID_ARGUMENT' });
     }
-    expect(await client.nextMany([5], { floor: 1n } as object).catch((caught: SeqError) => caught.code)).to.equal('INVALID_ARGUMENT');
+    expect(await client.nextMany([5], { floor: 1n } as object).catch((caught: SeqError) => caught.code)).to.equal(
+      'INVALID_ARGUMENT',
+    );
     await expectIdle(() => client.next(1), client, clock);
   });
 
@@ -259,7 +277,10 @@ describe('client/client', () => {
     const moved: SeqClientEvents['route'][] = [];
     client.on('route', (event) => moved.push(event));
     other.setTable(tableOf(2, [other.address]));
-    server.inject({ method: 'next', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: other.address } } });
+    server.inject({
+      method: 'next',
+      fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: other.address } },
+    });
     await client.next(1);
     await client.next(1);
     expect({ server: server.callCounts.next, other: other.callCounts.next }).to.deep.equal({ server: 1, other: 2 });
@@ -271,7 +292,10 @@ describe('client/client', () => {
   it('follows the redirects of single items of a nextMany', async () => {
     const { client, server, other } = await startTwo();
     other.setTable(tableOf(2, [other.address]));
-    server.inject({ method: 'nextMany', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: other.address } } });
+    server.inject({
+      method: 'nextMany',
+      fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: other.address } },
+    });
     expect(await client.nextMany([1, 2])).to.deep.equal([1n, 1n]);
     expect(other.callCounts.nextMany).to.equal(1);
     await expectIdle(() => client.next(1), client, clock);
@@ -288,8 +312,16 @@ describe('client/client', () => {
 
   it('never shows NOT_OWNER: two nodes that point at each other end as UNAVAILABLE', async () => {
     const { client, server, other } = await startTwo({ maxAttempts: 3 });
-    server.inject({ method: 'next', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'b', address: other.address } }, times: Infinity });
-    other.inject({ method: 'next', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'a', address: server.address } }, times: Infinity });
+    server.inject({
+      method: 'next',
+      fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'b', address: other.address } },
+      times: Infinity,
+    });
+    other.inject({
+      method: 'next',
+      fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'a', address: server.address } },
+      times: Infinity,
+    });
     const error = await outcome(client.next(1));
     expect(error).to.include({ code: 'UNAVAILABLE', maybeAllocated: false, attempts: 12 });
     server.heal();
@@ -300,7 +332,10 @@ describe('client/client', () => {
   it('never goes back to an older table', async () => {
     const { client, server, other } = await startTwo();
     other.setTable(tableOf(5, [other.address]));
-    server.inject({ method: 'next', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: other.address } } });
+    server.inject({
+      method: 'next',
+      fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: other.address } },
+    });
     await client.next(1);
     other.setTable(tableOf(4, [server.address]));
     other.inject({ method: 'next', fault: { type: 'error', code: 'UNAVAILABLE' } });
@@ -384,7 +419,10 @@ describe('client/client', () => {
     const { client, server, other } = await startTwo();
     const door = await forward(other.address);
     for (const each of [server, other]) each.setTable(tableOf(2, [door.address]));
-    server.inject({ method: 'next', fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: door.address } } });
+    server.inject({
+      method: 'next',
+      fault: { type: 'error', code: 'NOT_OWNER', redirect: { id: 'other', address: door.address } },
+    });
     await client.next(1);
     expect(door.openCount()).to.equal(1);
     for (const each of [server, other]) each.setTable(tableOf(3, [server.address]));

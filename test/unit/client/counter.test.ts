@@ -26,7 +26,10 @@ describe('client/counter', () => {
 
   describe('write', () => {
     const reserved = (seq: bigint, durationMs = 2_000): Result => ({ seq, kind: RESULT_KIND.reserved, durationMs });
-    const verdict = (outcome: 'inTime' | 'late' | 'unknown', seq: bigint): Result => ({ seq, kind: RESULT_KIND[outcome] });
+    const verdict = (outcome: 'inTime' | 'late' | 'unknown', seq: bigint): Result => ({
+      seq,
+      kind: RESULT_KIND[outcome],
+    });
     const again = [reserved(9n), verdict('inTime', 9n)];
     const kinds = (): number[] => cluster.ops.map(({ kind }) => kind);
 
@@ -39,11 +42,36 @@ describe('client/counter', () => {
     }
 
     const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, stored: bigint[]][] = [
-      ['writes again if the owner reports it late, whatever its own clock says', [reserved(5n), verdict('late', 5n)], 0, [5n, 9n]],
-      ['is done if the owner says in time, whatever its own clock says', [reserved(5n), verdict('inTime', 5n)], 2_100, [5n]],
-      ['is in time by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 1_999, [5n]],
-      ['judges lateness by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 2_000, [5n, 9n]],
-      ['ignores the verdict of a second owner on another number', [reserved(5n), verdict('inTime', 7n)], 2_100, [5n, 9n]],
+      [
+        'writes again if the owner reports it late, whatever its own clock says',
+        [reserved(5n), verdict('late', 5n)],
+        0,
+        [5n, 9n],
+      ],
+      [
+        'is done if the owner says in time, whatever its own clock says',
+        [reserved(5n), verdict('inTime', 5n)],
+        2_100,
+        [5n],
+      ],
+      [
+        'is in time by its own clock if no owner knows the reservation',
+        [reserved(5n), verdict('unknown', 0n)],
+        1_999,
+        [5n],
+      ],
+      [
+        'judges lateness by its own clock if no owner knows the reservation',
+        [reserved(5n), verdict('unknown', 0n)],
+        2_000,
+        [5n, 9n],
+      ],
+      [
+        'ignores the verdict of a second owner on another number',
+        [reserved(5n), verdict('inTime', 7n)],
+        2_100,
+        [5n, 9n],
+      ],
       ['measures the timeout from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
       ['stores nothing under a number without time left', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
       ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
@@ -86,7 +114,9 @@ describe('client/counter', () => {
 
     it('is late if the machine was suspended', async () => {
       cluster.script = [reserved(5n), verdict('unknown', 0n), ...again];
-      expect(await cluster.after(cluster.client.uid(1).write((seq) => seq === 5n && cluster.clock.suspend(3_000)))).to.equal(9n);
+      expect(
+        await cluster.after(cluster.client.uid(1).write((seq) => seq === 5n && cluster.clock.suspend(3_000))),
+      ).to.equal(9n);
     });
 
     it('gives up on a record that is always late', async () => {
@@ -98,9 +128,12 @@ describe('client/counter', () => {
 
     it('aborts each store at its own deadline, by its own signal, or on close', async () => {
       const controller = new AbortController();
-      const store = (_seq: bigint, signal: AbortSignal) => sleep(cluster.clock, 60_000, signal).then(() => signal.throwIfAborted());
+      const store = (_seq: bigint, signal: AbortSignal) =>
+        sleep(cluster.clock, 60_000, signal).then(() => signal.throwIfAborted());
       cluster.script = [reserved(1n, 500), reserved(2n), reserved(3n)];
-      const [short, long, own] = [{}, {}, { signal: controller.signal }].map((options) => cluster.client.uid(1).write(store, options));
+      const [short, long, own] = [{}, {}, { signal: controller.signal }].map((options) =>
+        cluster.client.uid(1).write(store, options),
+      );
       expect(await cluster.after(short!, 490)).to.equal('pending');
       expect(await cluster.after(short!, 10)).to.include({ code: 'TIMEOUT' });
       controller.abort('enough');
@@ -134,7 +167,8 @@ describe('client/counter', () => {
         runs: [...table.runs, { sectionCount: 1, alloc: 1, epoch: toEpoch(1) }],
       };
     }
-    const next = (key: string, options?: { strict?: boolean; floor?: bigint }) => cluster.after(cluster.client.key(key).next(options), 1_200);
+    const next = (key: string, options?: { strict?: boolean; floor?: bigint }) =>
+      cluster.after(cluster.client.key(key).next(options), 1_200);
 
     it('is sent to its owner as unnormalised bytes, never as a uid, with STRICT and floor', async () => {
       cluster.table = withKeys(1);
@@ -175,9 +209,16 @@ describe('client/counter', () => {
       it(`shares neither floor nor order with any uid, in a ${reply} reply`, async () => {
         cluster.answersWholeFrames = reply === 'whole';
         // In a frame, slot 0 of the first key slots looks like the uid 2^32.
-        cluster.table = { ...withKeys(1), geometry: { firstUid: 2n ** 32n, lastUid: 2n ** 32n + 199n, uidsPerSection: 100 } };
+        cluster.table = {
+          ...withKeys(1),
+          geometry: { firstUid: 2n ** 32n, lastUid: 2n ** 32n + 199n, uidsPerSection: 100 },
+        };
         cluster.script = [{ seq: 9n }, { seq: 1n }];
-        expect([await next('a'), await cluster.after(cluster.client.next(2 ** 32)), violations]).to.deep.equal([9n, 1n, []]);
+        expect([await next('a'), await cluster.after(cluster.client.next(2 ** 32)), violations]).to.deep.equal([
+          9n,
+          1n,
+          [],
+        ]);
       });
     }
 
@@ -197,9 +238,15 @@ describe('client/counter', () => {
     const { client } = cluster;
     const counter = client.uid(1);
     const calls: (() => unknown)[] = [
-      ...['', 'x'.repeat(513), '\ud800', 42 as never].flatMap((key) => [() => client.key(key), () => client.nextManyKeys(['a', key])]),
+      ...['', 'x'.repeat(513), '\ud800', 42 as never].flatMap((key) => [
+        () => client.key(key),
+        () => client.nextManyKeys(['a', key]),
+      ]),
       ...['', 'é'.repeat(65), '\ud800'].flatMap((id) => [() => counter.reserve({ id }), () => counter.settle(id)]),
-      ...[-1, 1.5, '', 2n ** 63n, undefined as never].flatMap((after) => [() => counter.stable({ after }), () => counter.follow(after)]),
+      ...[-1, 1.5, '', 2n ** 63n, undefined as never].flatMap((after) => [
+        () => counter.stable({ after }),
+        () => counter.follow(after),
+      ]),
       () => client.uid('ada'),
       () => counter.write(undefined as never),
       () => counter.stable({ after: 0, waitMs: -1 }),
@@ -209,7 +256,8 @@ describe('client/counter', () => {
           { counter: 1 as never, after: 0 },
         ]),
     ];
-    for (const call of calls) expect(await cluster.after(Promise.resolve().then(call)), String(call)).to.include({ code: 'INVALID_ARGUMENT' });
+    for (const call of calls)
+      expect(await cluster.after(Promise.resolve().then(call)), String(call)).to.include({ code: 'INVALID_ARGUMENT' });
     expect(cluster.routeCount).to.equal(0);
   });
 });

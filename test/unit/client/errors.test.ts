@@ -38,7 +38,9 @@ describe('a client at its start', () => {
     await using server = createServer().listen(0, '127.0.0.1');
     await once(server, 'listening');
     const endpoints = [`127.0.0.1:${(server.address() as AddressInfo).port}`];
-    expect(await SeqClient.connect({ endpoints, retry: { maxAttempts: 1 } }).catch(String)).to.include('this port speaks HTTP/1');
+    expect(await SeqClient.connect({ endpoints, retry: { maxAttempts: 1 } }).catch(String)).to.include(
+      'this port speaks HTTP/1',
+    );
   });
 
   it('does not keep the process alive with an idle stream', async () => {

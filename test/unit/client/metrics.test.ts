@@ -1,6 +1,11 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
-import { type MonotonicityViolation, SeqClient, type SeqClientMetrics, type SeqClientOptions } from '../../../src/client/client.js';
+import {
+  type MonotonicityViolation,
+  SeqClient,
+  type SeqClientMetrics,
+  type SeqClientOptions,
+} from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { tableToWire } from '../../../src/rpc/codec/model.js';
 import type { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
@@ -36,7 +41,9 @@ describe('client/client, metrics', () => {
       'advance OK': 1,
     });
     expect(metrics.retries).to.deep.equal([{ reason: 'UNAVAILABLE', count: 2 }]);
-    expect(metrics.durations.filter(({ le }) => le === Number.POSITIVE_INFINITY).map(({ count }) => count)).to.deep.equal([6, 1, 1, 1, 1]);
+    expect(
+      metrics.durations.filter(({ le }) => le === Number.POSITIVE_INFINITY).map(({ count }) => count),
+    ).to.deep.equal([6, 1, 1, 1, 1]);
     expect(metrics.durationSums[0]?.seconds).to.be.greaterThan(0).and.lessThan(60);
     expect(metrics.endpoints).to.deep.equal([{ address: server.address, isUp: true }]);
     expect(metrics.routeRefreshes).to.be.greaterThan(0);
@@ -128,5 +135,7 @@ async function until(isTrue: () => boolean): Promise<void> {
 }
 
 function countsOf({ requests }: SeqClientMetrics): Record<string, number> {
-  return Object.fromEntries(requests.filter(({ count }) => count > 0).map(({ method, code, count }) => [`${method} ${code}`, count]));
+  return Object.fromEntries(
+    requests.filter(({ count }) => count > 0).map(({ method, code, count }) => [`${method} ${code}`, count]),
+  );
 }

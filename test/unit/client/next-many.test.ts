@@ -22,13 +22,21 @@ describe('BatchCall', () => {
   it('asks again only for what failed and may succeed later', () => {
     const batch = manyOf([1, 2, 3]);
     const [chunk] = batch.plan(() => 'a:1');
-    batch.record(chunk!, [5n as Seq, new SeqError('OUT_OF_RANGE', 'at its end'), new SeqError('UNAVAILABLE', 'later')], false);
+    batch.record(
+      chunk!,
+      [5n as Seq, new SeqError('OUT_OF_RANGE', 'at its end'), new SeqError('UNAVAILABLE', 'later')],
+      false,
+    );
     expect(batch.nextError()).to.include({ code: 'UNAVAILABLE' });
     const again = batch.plan(() => 'a:1');
     expect(again.map(({ indexes }) => indexes)).to.deep.equal([[2]]);
     batch.record(again[0]!, seqs(7), false);
     expect(batch.nextError()).to.equal(undefined);
-    expect(batch.results().map((item) => (item instanceof SeqError ? item.code : item))).to.deep.equal([5n, 'OUT_OF_RANGE', 7n]);
+    expect(batch.results().map((item) => (item instanceof SeqError ? item.code : item))).to.deep.equal([
+      5n,
+      'OUT_OF_RANGE',
+      7n,
+    ]);
   });
 
   it('sends an item where its refusal pointed', () => {
@@ -66,13 +74,21 @@ describe('BatchCall', () => {
     expect(chunks).to.deep.equal([{ address: 'a:1', indexes: [0, 2] }]);
     batch.record(chunks[0]!, seqs(8, 9), false);
     expect(batch.nextError()).to.equal(undefined);
-    expect(batch.results().map((item) => (item instanceof SeqError ? item.code : item))).to.deep.equal([8n, 'INVALID_ARGUMENT', 9n]);
+    expect(batch.results().map((item) => (item instanceof SeqError ? item.code : item))).to.deep.equal([
+      8n,
+      'INVALID_ARGUMENT',
+      9n,
+    ]);
   });
 
   it('gives each unsettled item an error of its own when the call is stopped', () => {
     const batch = manyOf([1, 2, 3]);
     const chunks = batch.plan((uid) => (uid === 2n ? 'b:1' : 'a:1'));
-    batch.record(chunks[0]!, [9n as Seq, new SeqError('UNAVAILABLE', 'no lease', { definite: true, attempts: 1 })], false);
+    batch.record(
+      chunks[0]!,
+      [9n as Seq, new SeqError('UNAVAILABLE', 'no lease', { definite: true, attempts: 1 })],
+      false,
+    );
     batch.record(chunks[1]!, new SeqError('ABORTED', 'cut', { definite: false, attempts: 1 }), true);
     const stop = new SeqError('TIMEOUT', 'over');
     expect(batch.nextError()).to.not.equal(undefined);

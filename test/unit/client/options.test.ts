@@ -10,7 +10,12 @@ describe('client/options', () => {
     const parse = (cluster: unknown) => parseClientOptions({ endpoints: ['a:1'], cluster: cluster as string }).cluster;
 
     it('is optional, and accepts 32 hex digits in either case or as a UUID', () => {
-      expect([undefined, ID, ID.toUpperCase(), '01234567-89AB-CDEF-0123-456789ABCDEF'].map(parse)).to.deep.equal([undefined, ID, ID, ID]);
+      expect([undefined, ID, ID.toUpperCase(), '01234567-89AB-CDEF-0123-456789ABCDEF'].map(parse)).to.deep.equal([
+        undefined,
+        ID,
+        ID,
+        ID,
+      ]);
     });
 
     it('rejects anything else', () => {
@@ -42,14 +47,20 @@ describe('client/options', () => {
     { options: { endpoints: ENDPOINTS, token: 'abc' }, rule: /token needs tls: it is never sent in plaintext/ },
     { options: { endpoints: ENDPOINTS, token: 'a b', tls: { ca: '' } }, rule: /^token must be 1 to 256 of (?!.*a b)/ },
     { options: { endpoints: ENDPOINTS, tls: { cert: 'x', key: 'y' } }, rule: /tls.ca must be PEM text/ },
-    { options: { endpoints: ENDPOINTS, tls: { ca: 'x', certificate: 'y' } }, rule: /tls has an unknown key 'certificate'/ },
+    {
+      options: { endpoints: ENDPOINTS, tls: { ca: 'x', certificate: 'y' } },
+      rule: /tls has an unknown key 'certificate'/,
+    },
     { options: { endpoints: ENDPOINTS, tls: { ca: 'x' } }, rule: /the CA file contains no certificate/ },
     { options: { endpoints: ENDPOINTS, timeout: 5 }, rule: /unknown key 'timeout'/ },
     { options: { endpoints: ENDPOINTS, timeoutMs: 0 }, rule: /timeoutMs .*\[1, 600000\], got 0/ },
     { options: { endpoints: ENDPOINTS, timeoutMs: '5s' }, rule: /timeoutMs .* got '5s'/ },
     { options: { endpoints: ENDPOINTS, timeoutMs: Number.NaN }, rule: /got NaN/ },
     { options: { endpoints: ENDPOINTS, retry: { maxAttempts: 0 } }, rule: /retry.maxAttempts .* got 0/ },
-    { options: { endpoints: ENDPOINTS, retry: { baseMs: 50, maxMs: 10 } }, rule: /retry.maxMs .*\[50, 60000\], got 10/ },
+    {
+      options: { endpoints: ENDPOINTS, retry: { baseMs: 50, maxMs: 10 } },
+      rule: /retry.maxMs .*\[50, 60000\], got 10/,
+    },
     { options: { endpoints: ENDPOINTS, retry: { tries: 3 } }, rule: /unknown key 'tries'/ },
   ]) {
     it(`refuses ${JSON.stringify(options)} with the value and the rule`, () => {

@@ -123,8 +123,19 @@ class Fixture {
     return {
       returns: (seq: bigint, { count = 1, epoch = 1, endpoint = 'a:1', isBelieved = true } = {}): void => {
         const last = seq + BigInt(count - 1);
-        const halves = { idLow: lowOf(uid), idHigh: highOf(uid), low: lowOf(seq), high: highOf(seq), lastLow: lowOf(last), lastHigh: highOf(last) };
-        this.#checker.check({ ...halves, floorLow: 0, floorHigh: 0, count, epoch, isExact: true, returnedBefore }, endpoint, isBelieved);
+        const halves = {
+          idLow: lowOf(uid),
+          idHigh: highOf(uid),
+          low: lowOf(seq),
+          high: highOf(seq),
+          lastLow: lowOf(last),
+          lastHigh: highOf(last),
+        };
+        this.#checker.check(
+          { ...halves, floorLow: 0, floorHigh: 0, count, epoch, isExact: true, returnedBefore },
+          endpoint,
+          isBelieved,
+        );
       },
     };
   }

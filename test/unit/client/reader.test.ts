@@ -19,7 +19,8 @@ describe('StableTracker', () => {
     const [clock, tracker] = [new VirtualClock(), new StableTracker()];
     const start = clock.now();
     tracker.observe({ latest: 5n, latestStableInMs: 100 }, start);
-    for (const name of ['monoMs', 'wallMs', 'uptimeMs'] as const) tracker.advance({ ...start, [name]: start[name] + 500 });
+    for (const name of ['monoMs', 'wallMs', 'uptimeMs'] as const)
+      tracker.advance({ ...start, [name]: start[name] + 500 });
     expect(tracker.stable).to.equal(0n);
     clock.advance(100);
     expect([tracker.advance(clock.now()), tracker.stable]).to.deep.equal([undefined, 5n]);
@@ -51,7 +52,8 @@ describe('StableTracker', () => {
 
   it('never goes back', () => {
     const tracker = new StableTracker();
-    for (const stable of [5n, 3n]) tracker.observe({ stable, latest: 9n, latestStableInMs: 100 }, new VirtualClock().now());
+    for (const stable of [5n, 3n])
+      tracker.observe({ stable, latest: 9n, latestStableInMs: 100 }, new VirtualClock().now());
     expect(tracker.stable).to.equal(5n);
   });
 });
@@ -66,12 +68,14 @@ describe('client/reader', () => {
   afterEach(() => expectIdle(() => cluster.client.close(), cluster.client, cluster.clock));
 
   const known = (stable: bigint) => ({ seq: 9n, kind: RESULT_KIND.stable, stable, durationMs: 2_000 });
-  const stable = (options: { after: bigint; waitMs?: number; signal?: AbortSignal }) => cluster.client.uid(1).stable(options);
+  const stable = (options: { after: bigint; waitMs?: number; signal?: AbortSignal }) =>
+    cluster.client.uid(1).stable(options);
 
   async function follow(after: bigint, signal?: AbortSignal): Promise<{ ranges: string[]; ended: Promise<unknown> }> {
     const ranges: string[] = [];
     const read = async (): Promise<void> => {
-      for await (const range of cluster.client.uid(1).follow(after, { signal })) ranges.push(`${range.after}-${range.upTo}`);
+      for await (const range of cluster.client.uid(1).follow(after, { signal }))
+        ranges.push(`${range.after}-${range.upTo}`);
     };
     const ended = read().catch((error: unknown) => error);
     await cluster.clock.elapse(20);
@@ -82,7 +86,11 @@ describe('client/reader', () => {
     it('returns the larger of the cursor and the answer', async () => {
       cluster.answer = () => known(5n);
       expect(await cluster.after(Promise.all([stable({ after: 3n }), stable({ after: 7n })]))).to.deep.equal([5n, 7n]);
-      expect(await cluster.after(cluster.client.uid(1).stability({ after: 7n }))).to.deep.equal({ stable: 7n, latest: 9n, latestStableInMs: 2_000 });
+      expect(await cluster.after(cluster.client.uid(1).stability({ after: 7n }))).to.deep.equal({
+        stable: 7n,
+        latest: 9n,
+        latestStableInMs: 2_000,
+      });
     });
 
     it('does not echo the cursor when the owner does not know', async () => {
@@ -97,7 +105,10 @@ describe('client/reader', () => {
       cluster.hasWatch = false;
       cluster.answer = () => ({ seq: 1n });
       const call = stable({ after: 0n });
-      expect([await cluster.after(call, STRETCHED_MS - 1), await cluster.after(call, 1)]).to.deep.equal(['pending', 1n]);
+      expect([await cluster.after(call, STRETCHED_MS - 1), await cluster.after(call, 1)]).to.deep.equal([
+        'pending',
+        1n,
+      ]);
     });
 
     it('advances for a caller that never waits, and keeps the cursors of readers apart', async () => {
@@ -116,8 +127,8 @@ describe('client/reader', () => {
     it('waits for news until it comes, the time is up, or the call is aborted', async () => {
       const controller = new AbortController();
       cluster.answer = () => known(5n);
-      const [short, long, aborted] = [{ waitMs: 10 }, { waitMs: 900 }, { waitMs: 900, signal: controller.signal }].map((options) =>
-        stable({ after: 5n, ...options }),
+      const [short, long, aborted] = [{ waitMs: 10 }, { waitMs: 900 }, { waitMs: 900, signal: controller.signal }].map(
+        (options) => stable({ after: 5n, ...options }),
       );
       expect(await cluster.after(short!, 10)).to.equal(5n);
       controller.abort();
@@ -151,7 +162,11 @@ describe('client/reader', () => {
         await cluster.clock.settle();
       }
       controller.abort();
-      expect([await cluster.after(ended), ranges, cluster.watch.watched.size]).to.deep.equal([undefined, ['3-5', '5-8'], 0]);
+      expect([await cluster.after(ended), ranges, cluster.watch.watched.size]).to.deep.equal([
+        undefined,
+        ['3-5', '5-8'],
+        0,
+      ]);
       await expectIdle(cluster.client, cluster.clock);
       cluster.watch.tell({});
       expect(cluster.watch.isCancelled).to.equal(true);
@@ -256,7 +271,13 @@ describe('client/reader', () => {
       const [good, bad] = (await cluster.after(many([{ after: 5n }, { after: 10n }]))) as unknown[];
       expect([good, SeqError.is(bad, 'OUT_OF_RANGE')]).to.deep.equal([answerOf(1n), true]);
       const tooMany = Array.from({ length: 1_001 }, () => ({}));
-      for (const call of [() => many([]), () => many(tooMany), () => many([{ token: 0n }]), () => many([{ after: -1n }]), () => many([{}], -1)])
+      for (const call of [
+        () => many([]),
+        () => many(tooMany),
+        () => many([{ token: 0n }]),
+        () => many([{ after: -1n }]),
+        () => many([{}], -1),
+      ])
         expect(await cluster.after(call())).to.include({ code: 'INVALID_ARGUMENT' });
     });
   });
@@ -292,7 +313,10 @@ describe('client/reader', () => {
 
     it('waits for the token of a new owner if it was idle', async () => {
       await tell({ stable: 100n, token: 1n });
-      expect([await tell({ latest: 500n }), await tell({ latest: 500n, token: 2n })]).to.deep.equal([[], ['100-100, show 500']]);
+      expect([await tell({ latest: 500n }), await tell({ latest: 500n, token: 2n })]).to.deep.equal([
+        [],
+        ['100-100, show 500'],
+      ]);
     });
 
     it('reads at once after a takeover if numbers were open', async () => {
@@ -320,9 +344,11 @@ describe('client/reader', () => {
     it('is rejected by stable, stability and follow', async () => {
       const { ended } = await follow(10n);
       cluster.watch.tell({ stable: 9n });
-      for (const call of [stable({ after: 10n }), cluster.client.uid(1).stability({ after: 10n, waitMs: 500 }), ended].map((each) =>
-        each.catch((error: unknown) => error),
-      )) {
+      for (const call of [
+        stable({ after: 10n }),
+        cluster.client.uid(1).stability({ after: 10n, waitMs: 500 }),
+        ended,
+      ].map((each) => each.catch((error: unknown) => error))) {
         const error = await cluster.after(call);
         expect(error).to.include({ code: 'OUT_OF_RANGE', definite: true });
         expect(String(error)).to.contain('the cursor 10 is above the counter of uid 1, which stands at 9');
@@ -383,7 +409,9 @@ describe('client/reader', () => {
       const first = batches.next();
       await cluster.clock.elapse(20);
       cluster.watch.tell({ stable: 2n });
-      const uids = [await first, await batches.next()].map(({ value }) => value.map(({ counter }: { counter: { uid: bigint } }) => counter.uid));
+      const uids = [await first, await batches.next()].map(({ value }) =>
+        value.map(({ counter }: { counter: { uid: bigint } }) => counter.uid),
+      );
       expect(uids).to.deep.equal([
         [0n, 1n, 2n],
         [3n, 4n],
@@ -404,7 +432,11 @@ describe('client/reader', () => {
       await cluster.clock.elapse(20);
       expect(cluster.watches.map(({ addCounts }) => addCounts)).to.deep.equal([[1_024, 76]]);
       for (const number of [2n, 3n]) cluster.watch.tell({ stable: number });
-      expect([watch.delete(client.uid(0)), watch.delete(client.uid(0)), watch.size]).to.deep.equal([true, false, 1_099]);
+      expect([watch.delete(client.uid(0)), watch.delete(client.uid(0)), watch.size]).to.deep.equal([
+        true,
+        false,
+        1_099,
+      ]);
       expect((await watch.next()).value).to.deep.equal({ counter: client.uid(1), after: 1n, upTo: 3n });
     });
 

@@ -28,7 +28,14 @@ describe('client/retry', () => {
       expect(typesOf(policy, error('UNAVAILABLE'), 3)).to.deep.equal(['wait', 'wait', 'giveUp']);
     });
 
-    for (const code of ['INVALID_ARGUMENT', 'OUT_OF_RANGE', 'UNAUTHENTICATED', 'PERMISSION_DENIED', 'PROTOCOL', 'CLOSED'] as const) {
+    for (const code of [
+      'INVALID_ARGUMENT',
+      'OUT_OF_RANGE',
+      'UNAUTHENTICATED',
+      'PERMISSION_DENIED',
+      'PROTOCOL',
+      'CLOSED',
+    ] as const) {
       it(`does not retry ${code}`, () => {
         expect(courseOf(RETRY).after(error(code), PLENTY_MS).type).to.equal('giveUp');
       });

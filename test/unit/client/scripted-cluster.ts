@@ -62,7 +62,8 @@ export class ScriptedCluster {
   constructor(options: Partial<SeqClientOptions> = {}) {
     const channel = ({ address }: { address: string }) => ({
       call: (_method: unknown, request: GetRouteRequest) => this.#getRoute(request),
-      duplexStream: ({ path }: { path: string }) => (path.endsWith('Watch') ? this.#watch(address) : this.#exchange(address)),
+      duplexStream: ({ path }: { path: string }) =>
+        path.endsWith('Watch') ? this.#watch(address) : this.#exchange(address),
       errorOf: (error: unknown) => error,
       unanswered: () => undefined,
       close: () => undefined,
@@ -90,7 +91,9 @@ export class ScriptedCluster {
 
   #getRoute(request: GetRouteRequest): Promise<object> {
     this.routeCount += 1;
-    return this.isDown ? Promise.reject(new SeqError('UNAVAILABLE', 'connect ECONNREFUSED')) : Promise.resolve(this.route(request));
+    return this.isDown
+      ? Promise.reject(new SeqError('UNAVAILABLE', 'connect ECONNREFUSED'))
+      : Promise.resolve(this.route(request));
   }
 
   #watch(address: string): FakeWatch {
@@ -105,7 +108,11 @@ export class ScriptedCluster {
     const stream = new FakeStream();
     stream.onFrame = (frame) => {
       for (let at = 0; at < frame.uids.length + frame.keyEnds.length; at++) {
-        const id = Buffer.from(frame.reservationIds).toString('utf8', frame.reservationIdEnds[at - 1], frame.reservationIdEnds[at]);
+        const id = Buffer.from(frame.reservationIds).toString(
+          'utf8',
+          frame.reservationIdEnds[at - 1],
+          frame.reservationIdEnds[at],
+        );
         const op = { address, kind: frame.kinds[at] ?? 0, id, frame, at };
         this.ops.push(op);
         const result = this.script.shift() ?? this.answer(op);
@@ -113,9 +120,18 @@ export class ScriptedCluster {
         const { seq, kind, durationMs = 0, stable = 0n, token = 0n, epoch = 1n } = result;
         const routing = result.routing && tableToWire(result.routing);
         const errors = result.error === undefined ? [] : [{ places: [at], error: result.error }];
-        const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable], tokens: [token] };
+        const details =
+          kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable], tokens: [token] };
         this.clock.defer(() =>
-          stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, routing, errors, ...details }),
+          stream.reply({
+            id: frame.id,
+            places: this.answersWholeFrames ? [] : [at],
+            seqs: [seq],
+            epoch,
+            routing,
+            errors,
+            ...details,
+          }),
         );
       }
     };

@@ -9,6 +9,10 @@ export function tableOf(version: number, owners: readonly string[], generation =
     geometry: { firstUid: 0n, lastUid: BigInt(owners.length * 100 - 1), uidsPerSection: 100 },
     allocs: addresses.map((address, index) => ({ id: parseAllocId(`alloc-${index}`), address, zone: '' })),
     stores: [],
-    runs: owners.map((address) => ({ sectionCount: 1, alloc: address === '' ? undefined : addresses.indexOf(address), epoch: toEpoch(version) })),
+    runs: owners.map((address) => ({
+      sectionCount: 1,
+      alloc: address === '' ? undefined : addresses.indexOf(address),
+      epoch: toEpoch(version),
+    })),
   };
 }

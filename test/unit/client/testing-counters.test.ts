@@ -24,7 +24,12 @@ describe('counters on a MemorySeqServer', () => {
 
   it('counts the key 42 and the uid 42 separately', async () => {
     for (const counter of [client.key('42'), client.uid('42')]) {
-      const results = [await counter.next(), await counter.nextRange(2), await counter.advance(9n), await counter.current()];
+      const results = [
+        await counter.next(),
+        await counter.nextRange(2),
+        await counter.advance(9n),
+        await counter.current(),
+      ];
       expect(results).to.deep.equal([1n, { first: 2n, last: 3n }, 9n, { seq: 9n, exact: counter.key === undefined }]);
     }
   });
@@ -45,7 +50,9 @@ describe('counters on a MemorySeqServer', () => {
   it('splits long keys and ids over as many frames as they need', async () => {
     const keys = Array.from({ length: 150 }, (_, at) => String(at).padEnd(512, 'x'));
     expect(await client.nextManyKeys(keys)).to.deep.equal(keys.map(() => 1n));
-    await Promise.all(keys.flatMap((key) => [client.key(key).next(), client.key(key).reserve({ id: key.slice(0, 128) })]));
+    await Promise.all(
+      keys.flatMap((key) => [client.key(key).next(), client.key(key).reserve({ id: key.slice(0, 128) })]),
+    );
     expect(keys.map((key) => server.lastSeqOfKey(key))).to.deep.equal(keys.map(() => 3n));
     await expectIdle(client);
   });
@@ -60,7 +67,11 @@ describe('counters on a MemorySeqServer', () => {
     }));
     far.setSets({ version: 1, home: 's0', sets });
     await using other = await SeqClient.connect({ endpoints: [far.address] });
-    expect([await other.key('a').next(), await other.key('a').next(), await other.nextManyKeys(['a'])]).to.deep.equal([1n, 2n, [3n]]);
+    expect([await other.key('a').next(), await other.key('a').next(), await other.nextManyKeys(['a'])]).to.deep.equal([
+      1n,
+      2n,
+      [3n],
+    ]);
     expect([server.lastSeqOfKey('a'), far.lastSeqOfKey('a')]).to.deep.equal([3n, 0n]);
   });
 
@@ -109,11 +120,11 @@ describe('counters on a MemorySeqServer', () => {
     const counter = client.uid(1);
     const { id } = await counter.reserve();
     await counter.next();
-    expect([await counter.settle(id), await counter.settle(id, { seq: 2n }), await counter.settle('other')]).to.deep.equal([
-      'inTime',
-      'unknown',
-      'unknown',
-    ]);
+    expect([
+      await counter.settle(id),
+      await counter.settle(id, { seq: 2n }),
+      await counter.settle('other'),
+    ]).to.deep.equal(['inTime', 'unknown', 'unknown']);
     expect(await counter.reserve({ id })).to.deep.equal({ seq: 1n, id, lastsMs: 0 });
   });
 
@@ -136,7 +147,9 @@ describe('counters on a MemorySeqServer', () => {
     const stable = channel.call(Service.stable, request, options);
     expect(await channel.call(Service.reserve, request, options)).to.include({ seq: 1n, lastsMs: 10_000 });
     expect(await channel.call(Service.nextKey, request, options)).to.include({ first: 2n });
-    expect(await channel.call(Service.settle, request, options)).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME });
+    expect(await channel.call(Service.settle, request, options)).to.include({
+      outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME,
+    });
     expect(await stable).to.include({ stable: 1n, latest: 2n });
     channel.close();
   });

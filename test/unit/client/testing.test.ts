@@ -47,7 +47,11 @@ describe('client/testing', () => {
     expect(await codeOf(client.next(999))).to.equal('INVALID_ARGUMENT');
   });
 
-  for (const options of [{ firstUid: 5n, lastUid: 4n }, { firstUid: -1n }, { lastUid: 2n ** 64n - 1n }] satisfies MemorySeqServerOptions[]) {
+  for (const options of [
+    { firstUid: 5n, lastUid: 4n },
+    { firstUid: -1n },
+    { lastUid: 2n ** 64n - 1n },
+  ] satisfies MemorySeqServerOptions[]) {
     it(`refuses a uid range that a set cannot have: ${Object.values(options).join('..')}`, async () => {
       expect(await codeOf(MemorySeqServer.start(options))).to.equal('INVALID_ARGUMENT');
     });

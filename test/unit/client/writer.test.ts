@@ -31,7 +31,11 @@ describe('client/writer', () => {
   const sent = (): string[] => cluster.ops.map(textOf);
   const sentOf = (verb: string): string[] => sent().filter((op) => op.startsWith(verb));
 
-  function writeMany(uids: readonly number[], store: StoreRecords = () => undefined, options?: CallOptions): Promise<bigint[]> {
+  function writeMany(
+    uids: readonly number[],
+    store: StoreRecords = () => undefined,
+    options?: CallOptions,
+  ): Promise<bigint[]> {
     const counters = uids.map((uid) => client.uid(uid));
     return client.writeMany(counters, (seqs, signal) => (stored.push(seqs), store(seqs, signal)), options);
   }
@@ -46,7 +50,10 @@ describe('client/writer', () => {
     let lastSeq = 0n;
     cluster.answer = (op) => {
       const { kind, frame, at } = op;
-      return override(textOf(op)) ?? (kind === OP_KIND.settle ? { seq: frame.settleSeqs[at] ?? 0n, kind: RESULT_KIND.inTime } : reserved(++lastSeq));
+      return (
+        override(textOf(op)) ??
+        (kind === OP_KIND.settle ? { seq: frame.settleSeqs[at] ?? 0n, kind: RESULT_KIND.inTime } : reserved(++lastSeq))
+      );
     };
     // With a table, calls are sent in the order in which they are made.
     cluster.script = [{ seq: 0n }];
@@ -60,7 +67,14 @@ describe('client/writer', () => {
     it('reserves, stores once and settles, in two frames to each owner', async () => {
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 2n, 3n]);
       expect(stored).to.deep.equal([[1n, 2n, 3n]]);
-      expect(sent()).to.deep.equal(['reserve 1', 'reserve 2', 'reserve 101', 'settle 1 #1', 'settle 2 #2', 'settle 101 #3']);
+      expect(sent()).to.deep.equal([
+        'reserve 1',
+        'reserve 2',
+        'reserve 101',
+        'settle 1 #1',
+        'settle 2 #2',
+        'settle 101 #3',
+      ]);
       expect(new Set(cluster.ops.map(({ frame }) => frame)).size).to.equal(4);
     });
 
@@ -102,7 +116,8 @@ describe('client/writer', () => {
     it('frees the healthy counters at half time, and starts over once the slow owner answers', async () => {
       let isDown = true;
       let lastSeq = 0n;
-      override = (op) => (isDown && op.includes('101') ? 'lost' : op.startsWith('reserve') ? reserved(++lastSeq, 8_000) : undefined);
+      override = (op) =>
+        isDown && op.includes('101') ? 'lost' : op.startsWith('reserve') ? reserved(++lastSeq, 8_000) : undefined;
       const call = writeMany([1, FAR], undefined, { timeoutMs: 20_000 });
       await cluster.after(call, 3_999);
       expect(sentOf('cancel')).to.deep.equal([]);
@@ -118,17 +133,31 @@ describe('client/writer', () => {
       const id = 'x'.repeat(29);
       const calls = uids.map((uid) => client.uid(uid).settle(id, { seq: 1n, cancel: true }));
       await cluster.after(Promise.all(calls));
-      const sizes = [...new Set(cluster.ops.map(({ frame }) => frame))].map((frame) => OpsFrame.encode(frame).finish().length);
+      const sizes = [...new Set(cluster.ops.map(({ frame }) => frame))].map(
+        (frame) => OpsFrame.encode(frame).finish().length,
+      );
       expect(Math.max(...sizes)).to.be.within(40_000, 65_536 - 12 * 1_024);
     });
 
     it('refuses a write as a whole if the limit of calls could refuse its settles', async () => {
       const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
       const { clock } = cluster;
-      const writer = new Writer({ calls, closingCalls: calls, clock, random: new SeededRandom(1), closing: new Canceller(), termsOf: () => ({}) });
+      const writer = new Writer({
+        calls,
+        closingCalls: calls,
+        clock,
+        random: new SeededRandom(1),
+        closing: new Canceller(),
+        termsOf: () => ({}),
+      });
       const keys = Array.from({ length: 1_000 }, (_, at) => String(at));
-      const writes = Array.from({ length: 21 }, () => writer.writeMany(keys, () => undefined, {}).catch((error: SeqError) => error.code));
-      expect([await cluster.after(writes[19]!), await cluster.after(writes[20]!)]).to.deep.equal(['pending', 'RESOURCE_EXHAUSTED']);
+      const writes = Array.from({ length: 21 }, () =>
+        writer.writeMany(keys, () => undefined, {}).catch((error: SeqError) => error.code),
+      );
+      expect([await cluster.after(writes[19]!), await cluster.after(writes[20]!)]).to.deep.equal([
+        'pending',
+        'RESOURCE_EXHAUSTED',
+      ]);
     });
 
     it('offers its first step alone, with the least time that is left', async () => {
@@ -139,14 +168,17 @@ describe('client/writer', () => {
 
     it('gives up on numbers that never have time left', async () => {
       override = (op) => (op.startsWith('reserve') ? reserved(BigInt(cluster.ops.length), 0) : undefined);
-      expect([await cluster.after(writeMany([1]).catch((error: SeqError) => error.code)), stored]).to.deep.equal(['TIMEOUT', []]);
+      expect([await cluster.after(writeMany([1]).catch((error: SeqError) => error.code)), stored]).to.deep.equal([
+        'TIMEOUT',
+        [],
+      ]);
     });
 
     it('refuses invalid arguments without sending anything', async () => {
       const [one, store] = [[client.uid(1)], () => undefined];
       const calls = [
-        ...[[], Array.from({ length: 1_001 }, () => client.uid(1)), [1], [undefined], client.uid(1), undefined].map((counters) =>
-          client.writeMany(counters as never, store),
+        ...[[], Array.from({ length: 1_001 }, () => client.uid(1)), [1], [undefined], client.uid(1), undefined].map(
+          (counters) => client.writeMany(counters as never, store),
         ),
         client.writeMany(one, undefined as never),
         ...[{ floor: 1n }, { timeoutMs: 0 }, null].map((options) => client.writeMany(one, store, options as never)),
@@ -225,7 +257,10 @@ describe('client/writer', () => {
     it('cancels the reserve() of a new id, but never cancels an id that the caller supplied', async () => {
       override = (op) => (op.startsWith('reserve') ? 'lost' : undefined);
       const { signal } = controller;
-      const calls = Promise.allSettled([client.uid(1).reserve({ signal }), client.uid(2).reserve({ id: 'job', signal })]);
+      const calls = Promise.allSettled([
+        client.uid(1).reserve({ signal }),
+        client.uid(2).reserve({ id: 'job', signal }),
+      ]);
       await cluster.after(calls, HOLD_MAX_MS);
       controller.abort();
       await cluster.after(calls);
@@ -249,7 +284,9 @@ describe('client/writer', () => {
     });
 
     it('frees the number of a store that rolls back on its signal', async () => {
-      const write = writeMany([1], (_seqs, signal) => sleep(cluster.clock, 1_000, signal).then(() => Promise.reject(new RolledBack(signal.reason))));
+      const write = writeMany([1], (_seqs, signal) =>
+        sleep(cluster.clock, 1_000, signal).then(() => Promise.reject(new RolledBack(signal.reason))),
+      );
       await cluster.after(write);
       expect(await cluster.after(client.close())).to.equal(undefined);
       expect(await cluster.after(write)).to.include({ code: 'CLOSED' });
@@ -277,7 +314,10 @@ describe('client/writer', () => {
       const write = writeMany([1], () => sleep(cluster.clock, CLOSE_GRACE_MS + 1_000));
       await cluster.after(write);
       const closed = client.close();
-      expect([await cluster.after(closed, CLOSE_GRACE_MS - 1), await cluster.after(closed, 1)]).to.deep.equal(['pending', undefined]);
+      expect([await cluster.after(closed, CLOSE_GRACE_MS - 1), await cluster.after(closed, 1)]).to.deep.equal([
+        'pending',
+        undefined,
+      ]);
       expect([await cluster.after(write, 1_000), sent()]).to.deep.equal([[1n], ['reserve 1']]);
     });
   });
@@ -285,6 +325,13 @@ describe('client/writer', () => {
 
 /** Such as `settle 2 #7` for the number 7 of uid 2. */
 function textOf({ kind, frame, at }: SeenOp): string {
-  const verb = kind === OP_KIND.settle ? (frame.cancels[at] ? 'cancel' : 'settle') : kind === OP_KIND.reserve ? 'reserve' : 'plain';
+  const verb =
+    kind === OP_KIND.settle
+      ? frame.cancels[at]
+        ? 'cancel'
+        : 'settle'
+      : kind === OP_KIND.reserve
+        ? 'reserve'
+        : 'plain';
   return `${verb} ${frame.uids[at] ?? 'key'}${frame.settleSeqs[at] ? ` #${frame.settleSeqs[at]}` : ''}`;
 }

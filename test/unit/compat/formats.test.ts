@@ -5,18 +5,23 @@ import { expect } from 'chai';
 const ROW = /^\| .+ \| (\d+) \| (\d+\.\d+\.\d+) \| `([\w/-]+\.ts):(\w+)` \|$/gm;
 
 describe('the table of formats', () => {
-  const rows = [...readFileSync('docs/compatibility.md', 'utf8').matchAll(ROW)].map(([, version = '', release = '', file = '', name = '']) => ({
-    version,
-    release,
-    file,
-    name,
-  }));
+  const rows = [...readFileSync('docs/compatibility.md', 'utf8').matchAll(ROW)].map(
+    ([, version = '', release = '', file = '', name = '']) => ({
+      version,
+      release,
+      file,
+      name,
+    }),
+  );
 
   it('has the version that the source has: a new one needs a line of its own', () => {
     expect(rows).to.have.length.greaterThan(10);
     for (const { version, file, name } of rows) {
       const isLast = rows.findLast((row) => row.file === file && row.name === name)?.version === version;
-      if (isLast) expect(readFileSync(`src/${file}`, 'utf8'), `${file}: ${name}`).to.match(new RegExp(`\\b${name}(: | = )('.* )?${version}\\b`));
+      if (isLast)
+        expect(readFileSync(`src/${file}`, 'utf8'), `${file}: ${name}`).to.match(
+          new RegExp(`\\b${name}(: | = )('.* )?${version}\\b`),
+        );
     }
   });
 

@@ -30,7 +30,8 @@ describe('the released program', () => {
 
   it('is built from the history once and kept', async () => {
     const builds: string[] = [];
-    const build = async (root: string): Promise<void> => void builds.push(readFileSync(join(root, 'program.txt'), 'utf8'));
+    const build = async (root: string): Promise<void> =>
+      void builds.push(readFileSync(join(root, 'program.txt'), 'utf8'));
     const first = await releasedProgram(source({ build }));
     const second = await releasedProgram(source({ build }));
     expect(first?.main).to.equal(join(cacheFolder, `seqsvr-${commit.slice(0, 7)}`, 'dist', 'src', 'cli', 'main.js'));

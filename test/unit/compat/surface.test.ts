@@ -20,7 +20,12 @@ describe('what a command takes, by its help', () => {
     const { words, flags } = readHelp(PAGE);
     expect(words).to.deep.equal(['<uid>', '[count]']);
     expect([...flags.keys()]).to.deep.equal(['many', 'level', 'dry']);
-    expect(flags.get('many')).to.deep.equal({ letter: 'n', variable: 'SEQSVR_MANY', marks: new Set(['string']), choices: [] });
+    expect(flags.get('many')).to.deep.equal({
+      letter: 'n',
+      variable: 'SEQSVR_MANY',
+      marks: new Set(['string']),
+      choices: [],
+    });
     expect(flags.get('level')?.choices).to.deep.equal(['debug', 'info']);
   });
 

@@ -97,7 +97,10 @@ describe('config', () => {
   it('takes addresses that others can reach when TLS protects them, with roots of their own between stores', () => {
     const files = (folder: string): string => `ca: /${folder}/ca, cert: /${folder}/crt, key: /${folder}/key`;
     const secured = `tls: {${files('c')}, peer: {${files('p')}}}`;
-    const store = parseConfig(withLine(withLine(withLine(STORE, "listen: '10.0.0.7:9'"), "peerListen: '10.0.0.7:8'"), secured), 'x');
+    const store = parseConfig(
+      withLine(withLine(withLine(STORE, "listen: '10.0.0.7:9'"), "peerListen: '10.0.0.7:8'"), secured),
+      'x',
+    );
     expect(store.tls).to.deep.equal({
       ca: '/c/ca',
       cert: '/c/crt',
@@ -111,12 +114,18 @@ describe('config', () => {
     });
     expect(refusalOf(withLine(STORE, `tls: {${files('c')}}`))).to.include('tls.peer');
     expect(refusalOf(withLine(ALLOC, 'tls: {ca: /c/ca, cert: /c/crt}'))).to.include('tls.key: is required');
-    expect(parseConfig(withLine(withLine(ALLOC, `tls: {${files('c')}}`), "httpListen: '10.0.0.7:9'"), 'x')).to.include({ httpListen: '10.0.0.7:9' });
+    expect(parseConfig(withLine(withLine(ALLOC, `tls: {${files('c')}}`), "httpListen: '10.0.0.7:9'"), 'x')).to.include({
+      httpListen: '10.0.0.7:9',
+    });
   });
 
   it('reads the file of a gateway, which needs a port for callers and protects each', () => {
     const gateway = "role: gateway\nname: g1\nendpoints: ['s:1']\nadminListen: 127.0.0.1:2\n";
-    expect(parseConfig(`${gateway}redisListen: 127.0.0.1:1\n`, 'x')).to.deep.include({ role: 'gateway', endpoints: ['s:1'], listen: undefined });
+    expect(parseConfig(`${gateway}redisListen: 127.0.0.1:1\n`, 'x')).to.deep.include({
+      role: 'gateway',
+      endpoints: ['s:1'],
+      listen: undefined,
+    });
     expect(refusalOf(gateway)).to.include('a gateway needs one of listen, httpListen, redisListen');
     expect(refusalOf(`${gateway}listen: 127.0.0.1:1\nlimits: {rangeMax: 5000}\n`)).to.include("unknown key 'rangeMax'");
     for (const key of ['listen', 'httpListen', 'redisListen'])
@@ -126,12 +135,19 @@ describe('config', () => {
   it('takes addresses that others can reach only when the file says by name that nothing protects them', () => {
     const open = "listen: '10.0.0.7:1'";
     for (const text of [STORE, ALLOC]) {
-      for (const key of ['listen', 'adminListen', ...(text === STORE ? ['peerListen'] : ['httpListen', 'redisListen'])]) {
+      for (const key of [
+        'listen',
+        'adminListen',
+        ...(text === STORE ? ['peerListen'] : ['httpListen', 'redisListen']),
+      ]) {
         const exposed = withLine(text, `${key}: '10.0.0.7:9'`);
         expect(refusalOf(exposed))
           .to.match(new RegExp(`^x\\.yaml:\\d+: ${key}: others can reach 10.0.0.7:9`))
           .and.to.include('insecure: true');
-        expect(parseConfig(withLine(exposed, 'insecure: true'), 'x')).to.include({ [key]: '10.0.0.7:9', insecure: true });
+        expect(parseConfig(withLine(exposed, 'insecure: true'), 'x')).to.include({
+          [key]: '10.0.0.7:9',
+          insecure: true,
+        });
       }
       for (const host of ['127.9.9.9', 'localhost', '[::1]']) {
         expect(parseConfig(withLine(text, `listen: '${host}:1'`), 'x').listen).to.equal(`${host}:1`);
@@ -141,19 +157,31 @@ describe('config', () => {
   });
 
   it('reads 64-bit uids as text, exactly', () => {
-    const config = parseConfig(`${STORE}\ngeometry: { firstUid: '18446744073709551000', lastUid: '18446744073709551615', uidsPerSection: 7 }`, 'x');
-    expect((config as StoreConfig).geometry).to.deep.equal({ firstUid: 18446744073709551000n, lastUid: 18446744073709551615n, uidsPerSection: 7 });
+    const config = parseConfig(
+      `${STORE}\ngeometry: { firstUid: '18446744073709551000', lastUid: '18446744073709551615', uidsPerSection: 7 }`,
+      'x',
+    );
+    expect((config as StoreConfig).geometry).to.deep.equal({
+      firstUid: 18446744073709551000n,
+      lastUid: 18446744073709551615n,
+      uidsPerSection: 7,
+    });
   });
 
   it('reads drift as a percentage, as ppm and as a bare number of ppm', () => {
     for (const drift of ["'0.5%'", "'5000ppm'", '5000']) {
-      expect((parseConfig(withLine(STORE, `drift: ${drift}`), 'x') as StoreConfig).lease.driftPpm, drift).to.equal(5000);
+      expect((parseConfig(withLine(STORE, `drift: ${drift}`), 'x') as StoreConfig).lease.driftPpm, drift).to.equal(
+        5000,
+      );
     }
   });
 
   it('refuses no election for the sake of a lease that the file does not name: that becomes as long as it must', () => {
-    const leaseFor = (election: string): number => (parseConfig(withLine(STORE, `election: ${election}`), 'x.yaml') as StoreConfig).lease.leaseMs;
-    expect(['300ms', '500ms', '700ms', '749ms', '5s', '1m'].map(leaseFor)).to.deep.equal([2_600, 2_600, 3_400, 3_596, 20_600, 240_600]);
+    const leaseFor = (election: string): number =>
+      (parseConfig(withLine(STORE, `election: ${election}`), 'x.yaml') as StoreConfig).lease.leaseMs;
+    expect(['300ms', '500ms', '700ms', '749ms', '5s', '1m'].map(leaseFor)).to.deep.equal([
+      2_600, 2_600, 3_400, 3_596, 20_600, 240_600,
+    ]);
     expect(() => parseConfig(`${STORE}\nelection: 700ms\nlease: 2600ms`, 'x.yaml')).to.throw('two election rounds');
   });
 
@@ -166,7 +194,15 @@ describe('config', () => {
   it('accepts every file that it ships, and these say the defaults', () => {
     const store = loadConfig('deploy/config/store.yaml') as StoreConfig;
     const bare = parseConfig(STORE, 'x.yaml') as StoreConfig;
-    for (const key of ['geometry', 'lease', 'raiseBy', 'keepLogEntries', 'awaitAllocs', 'heartbeatMs', 'electionMinMs'] as const)
+    for (const key of [
+      'geometry',
+      'lease',
+      'raiseBy',
+      'keepLogEntries',
+      'awaitAllocs',
+      'heartbeatMs',
+      'electionMinMs',
+    ] as const)
       expect(store[key], key).to.deep.equal(bare[key]);
     const alloc = loadConfig('deploy/config/alloc.yaml') as AllocConfig;
     for (const key of ['renewEveryMs', 'raiseAheadMs', 'strict'] as const)
@@ -175,27 +211,42 @@ describe('config', () => {
 
   it('has every key in the files that it ships', () => {
     // A key that does nothing unless given is there too, commented out.
-    const keysOf = (file: string): string[] => [...readFileSync(file, 'utf8').matchAll(/^(?:# )?([a-zA-Z]+):/gm)].map(([, key]) => key as string);
+    const keysOf = (file: string): string[] =>
+      [...readFileSync(file, 'utf8').matchAll(/^(?:# )?([a-zA-Z]+):/gm)].map(([, key]) => key as string);
     for (const role of ['store', 'alloc'] as const)
       expect(keysOf(`deploy/config/${role}.yaml`)).to.have.members(Object.keys(CONFIG_SCHEMAS[role].shape));
   });
 
-  const JOINER = `${STORE.replace('nodeId: 1', '').replace('name: a', 'name: d')}join: true\nadvertise: d:1\npeerAdvertise: d:2`;
+  const JOINER =
+    `${STORE.replace('nodeId: 1', '').replace('name: a', 'name: d')}join: true\n` +
+    'advertise: d:1\npeerAdvertise: d:2';
   it('lets a joiner say itself where it is reached, and list whom to begin with', () => {
     const config = parseConfig(JOINER, 'x.yaml') as StoreConfig;
-    expect([config.join, config.nodeId, config.advertise, config.peerAdvertise]).to.deep.equal([true, undefined, 'd:1', 'd:2']);
-    const two = "members: [{ id: 1, name: a, peerAddress: 'h:2', address: 'h:1' }, { id: 70000, name: b, peerAddress: 'h:4', address: 'h:3' }]";
+    expect([config.join, config.nodeId, config.advertise, config.peerAdvertise]).to.deep.equal([
+      true,
+      undefined,
+      'd:1',
+      'd:2',
+    ]);
+    const two =
+      "members: [{ id: 1, name: a, peerAddress: 'h:2', address: " +
+      "'h:1' }, { id: 70000, name: b, peerAddress: 'h:4', address: 'h:3' }]";
     expect((parseConfig(withLine(JOINER, two), 'x.yaml') as StoreConfig).members).to.have.length(2);
   });
 
   const three = (change: string): string =>
     withLine(
       STORE,
-      `members: [{ id: 1, name: a, peerAddress: 'h:2', address: 'h:1' }, { id: 2, name: b, peerAddress: 'h:4', address: 'h:3' }, ${change}]`,
+      `members: [{ id: 1, name: a, peerAddress: 'h:2', address: 'h:1' }, { id: ` +
+        `2, name: b, peerAddress: 'h:4', address: 'h:3' }, ${change}]`,
     );
   const rows: readonly [string, string, readonly string[]][] = [
     ['an unknown key', `${STORE}\nlaese: 3s`, ["unknown key 'laese'"]],
-    ['an unknown key of a member', three("{ id: 3, name: c, peerAddress: 'h:6', address: 'h:5', zone: z }"), ['members.2', "unknown key 'zone'"]],
+    [
+      'an unknown key of a member',
+      three("{ id: 3, name: c, peerAddress: 'h:6', address: 'h:5', zone: z }"),
+      ['members.2', "unknown key 'zone'"],
+    ],
     ['an unknown key of the geometry', `${STORE}\ngeometry: { first: 1 }`, ['geometry', "unknown key 'first'"]],
     ['no role', 'name: a', ['role', "'store', 'alloc' or 'gateway'"]],
     ['another role', 'role: arbiter', ['role', 'arbiter']],
@@ -209,7 +260,11 @@ describe('config', () => {
     ['a port out of range', withLine(STORE, 'listen: 127.0.0.1:70000'), ['listen', '70000']],
     ['an address that nobody can dial', withLine(ALLOC, "stores: ['0.0.0.0:1']"), ['stores.0', 'wildcard']],
     ['an alloc that nobody can dial', withLine(ALLOC, 'listen: 0.0.0.0:1'), ['advertise', 'wildcard']],
-    ['an advertised address that the members list denies', withLine(STORE, 'advertise: h:9'), ['advertise', 'h:9', '127.0.0.1:1']],
+    [
+      'an advertised address that the members list denies',
+      withLine(STORE, 'advertise: h:9'),
+      ['advertise', 'h:9', '127.0.0.1:1'],
+    ],
     ['a node that is no member', withLine(STORE, 'nodeId: 2'), ['nodeId', '2']],
     ['a name that is not the member’s', withLine(STORE, 'name: c'), ['name', "'a'", "'c'"]],
     ['two voters', withLine(STORE, 'members: []'), ['1, 3 or 5', '0']],

@@ -23,7 +23,9 @@ describe('config document', () => {
   it('finds the line of a key, of an item, and of what should have a key that is missing', () => {
     const document = new ConfigDocument(STORE, 's.yaml');
     expect(
-      [['role'], ['members'], ['members', 0], ['members', 0, 'address'], ['members', 0, 'zone'], ['lease']].map((path) => document.lineOf(path)),
+      [['role'], ['members'], ['members', 0], ['members', 0, 'address'], ['members', 0, 'zone'], ['lease']].map(
+        (path) => document.lineOf(path),
+      ),
     ).to.deep.equal([2, 9, 10, 13, 10, 2]);
     expect(new ConfigDocument('', 'x').lineOf(['role'])).to.equal(undefined);
   });
@@ -33,7 +35,11 @@ describe('config document', () => {
   });
 
   const rows: readonly [string, string, readonly string[]][] = [
-    ['a wrong unit', `${STORE}lease: 3000\n`, ["s.yaml:14: lease: a duration is a number with a unit, such as '500ms', '2s' or '5m', got 3000"]],
+    [
+      'a wrong unit',
+      `${STORE}lease: 3000\n`,
+      ["s.yaml:14: lease: a duration is a number with a unit, such as '500ms', '2s' or '5m', got 3000"],
+    ],
     [
       'unknown keys, each with its line and the key that was meant',
       `${STORE}laese: 3s\nsomething: 1\n`,
@@ -47,13 +53,17 @@ describe('config document', () => {
       STORE.replace('    address', '    adress'),
       [
         's.yaml:10: members.0.address: is required',
-        "s.yaml:13: members.0: unknown key 'adress'; did you mean address?; unknown keys are refused so that typos are noticed",
+        "s.yaml:13: members.0: unknown key 'adress'; did you mean address?; " +
+          'unknown keys are refused so that typos are noticed',
       ],
     ],
     [
       'a rule of two keys',
       `${STORE}\nlease: 2s\n`,
-      ['s.yaml:15: lease: a lease must outlast two election rounds: lease 2000ms <= 2 x 1000ms; lengthen lease or shorten election'],
+      [
+        's.yaml:15: lease: a lease must outlast two election rounds: ' +
+          'lease 2000ms <= 2 x 1000ms; lengthen lease or shorten election',
+      ],
     ],
     [
       'a rule of heartbeats',
@@ -65,16 +75,26 @@ describe('config document', () => {
       `${STORE}geometry: { firstUid: 2, lastUid: 1 }\n`,
       ['s.yaml:14: geometry: a set needs 0 <= firstUid <= lastUid <= 18446744073709551615, got 2..1'],
     ],
-    ['a name that is another’s', STORE.replace('name: a', 'name: b'), ["s.yaml:3: name: must be that of member 1, 'a', got 'b'"]],
+    [
+      'a name that is another’s',
+      STORE.replace('name: a', 'name: b'),
+      ["s.yaml:3: name: must be that of member 1, 'a', got 'b'"],
+    ],
     [
       'a port that others reach',
       STORE.replace('listen: 127.0.0.1:1', 'listen: 10.0.0.1:1'),
-      ['s.yaml:7: listen: others can reach 10.0.0.1:1 without authentication: set tls, use a loopback address, or set insecure: true'],
+      [
+        's.yaml:7: listen: others can reach 10.0.0.1:1 without authentication: ' +
+          'set tls, use a loopback address, or set insecure: true',
+      ],
     ],
     ['what is not YAML', 'role: store\nname: [\n', ['s.yaml:3: is not YAML: ']],
     [
       'an IPv6 address and a star without quotes, and of all else',
-      STORE.replace('listen: 127.0.0.1:1', 'listen: [::1]:1 # [::1]:5').replace('peerListen: 127.0.0.1:2', 'peerListen: *:2') + 'lease: 3000\n',
+      STORE.replace('listen: 127.0.0.1:1', 'listen: [::1]:1 # [::1]:5').replace(
+        'peerListen: 127.0.0.1:2',
+        'peerListen: *:2',
+      ) + 'lease: 3000\n',
       [
         "s.yaml:7: is not YAML: YAML reads brackets as a list; put the address in quotes: '[::1]:1'",
         "s.yaml:8: is not YAML: Unresolved alias; put a value that begins with a star in quotes: '*:2'",
@@ -101,11 +121,18 @@ describe('config document', () => {
         's.yaml:18: adminListen: an address is host:port',
       ],
     ],
-    ['a tab', `${STORE}tls:\n\tca: x\n`, ['s.yaml:15: is not YAML: Tabs are not allowed as indentation; indent with spaces']],
+    [
+      'a tab',
+      `${STORE}tls:\n\tca: x\n`,
+      ['s.yaml:15: is not YAML: Tabs are not allowed as indentation; indent with spaces'],
+    ],
     [
       'a colon in a value, with what to do',
       'role: alloc\nname: a: b\n',
-      ["s.yaml:2: is not YAML: Nested mappings are not allowed in compact mappings; correct the indentation, or put a value that has ': ' in quotes"],
+      [
+        's.yaml:2: is not YAML: Nested mappings are not allowed in compact mappings; ' +
+          "correct the indentation, or put a value that has ': ' in quotes",
+      ],
     ],
     [
       'a role in capitals, and of the rest',
@@ -120,11 +147,15 @@ describe('config document', () => {
     [
       'a role that is none, and of the rest',
       STORE.replace('role: store', 'role: Store') + 'raiseBy: 0\n',
-      ["s.yaml:2: role: must be 'store', 'alloc' or 'gateway', got 'Store'", 's.yaml:14: raiseBy: must be a whole number'],
+      [
+        "s.yaml:2: role: must be 'store', 'alloc' or 'gateway', got 'Store'",
+        's.yaml:14: raiseBy: must be a whole number',
+      ],
     ],
     [
       'several rules of several keys',
-      `${STORE.replace('  - id: 1', '  - id: 2')}heartbeat: 200ms\nlease: 2s\ngeometry: { firstUid: 2, lastUid: 1 }\nadminListen: 10.0.0.1:1\n`,
+      `${STORE.replace('  - id: 1', '  - id: 2')}heartbeat: 200ms\nlease: 2s\n` +
+        'geometry: { firstUid: 2, lastUid: 1 }\nadminListen: 10.0.0.1:1\n',
       [
         's.yaml:5: nodeId: must be the id of one of the members, got 1',
         's.yaml:14: heartbeat: ',
@@ -135,7 +166,9 @@ describe('config document', () => {
     ],
   ];
   it('takes the blanks of a page that it was copied from for blanks', () => {
-    expect(problemsOf(STORE.replace('name: a', 'name:\u00A0a').replaceAll('    ', '\u00A0\u00A0\u00A0\u00A0'))).to.deep.equal([]);
+    expect(
+      problemsOf(STORE.replace('name: a', 'name:\u00A0a').replaceAll('    ', '\u00A0\u00A0\u00A0\u00A0')),
+    ).to.deep.equal([]);
   });
 
   it('tells of a file that is something else in a few lines', () => {
@@ -144,7 +177,8 @@ describe('config document', () => {
 
   it('limits the size of a file without counting comment lines, whatever their line ending', () => {
     const comment = `# ${'x'.repeat(SETTINGS_CHARS_MAX)}`;
-    for (const ending of ['\n', '\r\n']) expect(problemsOf(`${comment}\n${STORE}${comment}`.replaceAll('\n', ending))).to.deep.equal([]);
+    for (const ending of ['\n', '\r\n'])
+      expect(problemsOf(`${comment}\n${STORE}${comment}`.replaceAll('\n', ending))).to.deep.equal([]);
     expect(problemsOf(`${STORE}zone: ${'x'.repeat(SETTINGS_CHARS_MAX)}\n`).join()).to.include('characters of settings');
   });
 

@@ -16,7 +16,13 @@ const STORE: Readonly<Record<string, string>> = {
   members: "[{ id: 1, name: a, peerAddress: '127.0.0.1:2', address: '127.0.0.1:1' }]",
   insecure: 'true',
 };
-const ALLOC: Readonly<Record<string, string>> = { role: 'alloc', name: 'b', listen: '127.0.0.1:3', stores: "['127.0.0.1:1']", insecure: 'true' };
+const ALLOC: Readonly<Record<string, string>> = {
+  role: 'alloc',
+  name: 'b',
+  listen: '127.0.0.1:3',
+  stores: "['127.0.0.1:1']",
+  insecure: 'true',
+};
 const textOf = (settings: Readonly<Record<string, string>>): string =>
   Object.entries(settings)
     .map(([key, value]) => `${key}: ${value}\n`)
@@ -75,7 +81,9 @@ describe('config warnings', () => {
   it('keep the meaning that they had', () => {
     const store = examine({ ...STORE, drift: '0.01', raiseBy: '10.000', dataDir: '~/n1' }).config as StoreConfig;
     expect([store.lease.driftPpm, store.raiseBy, store.dataDir]).to.deep.equal([0, 10n, join(process.cwd(), '~/n1')]);
-    expect((examine({ ...ALLOC, advertise: '${HOSTNAME}:1' }).config as AllocConfig).advertise).to.equal('${HOSTNAME}:1');
+    expect((examine({ ...ALLOC, advertise: '${HOSTNAME}:1' }).config as AllocConfig).advertise).to.equal(
+      '${HOSTNAME}:1',
+    );
   });
 
   const member = (address: string): string => `[{ id: 1, name: a, peerAddress: '127.0.0.1:2', address: '${address}' }]`;
@@ -108,7 +116,9 @@ describe('config warnings', () => {
 
   it('are in no file that comes with the program', () => {
     const folder = join(projectRoot, 'deploy');
-    const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) => /(^|\/)config\/.*\.yaml$/.test(name));
+    const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) =>
+      /(^|\/)config\/.*\.yaml$/.test(name),
+    );
     expect(files).to.include.members(['config/store.yaml', 'config/alloc.yaml']);
     for (const file of files) {
       const { problems, warnings } = examineConfig(readFileSync(join(folder, file), 'utf8'), file);

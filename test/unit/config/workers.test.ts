@@ -3,7 +3,9 @@ import { type AllocConfig, parseConfig } from '../../../src/config/config.js';
 import { workerConfig } from '../../../src/config/workers.js';
 
 const CONFIG = parseConfig(
-  'insecure: true\nrole: alloc\nname: host-1\nlisten: 0.0.0.0:7091\nadvertise: host-1:7091\nadminListen: 127.0.0.1:7990\nhttpListen: 127.0.0.1:8080\nredisListen: 127.0.0.1:6400\ndataDir: /var/lib/seqsvr\nworkers: 3\nstores: [s:1]\n',
+  'insecure: true\nrole: alloc\nname: host-1\nlisten: 0.0.0.0:7091\n' +
+    'advertise: host-1:7091\nadminListen: 127.0.0.1:7990\nhttpListen: 127.0.0.1:8080\n' +
+    'redisListen: 127.0.0.1:6400\ndataDir: /var/lib/seqsvr\nworkers: 3\nstores: [s:1]\n',
   'a.yaml',
 ) as AllocConfig;
 
@@ -27,7 +29,8 @@ describe('the workers of a host', () => {
 
   it('have ports that do not overlap, and names that fit', () => {
     const text = (listen: string, name: string): string =>
-      `insecure: true\nrole: alloc\nname: ${name}\nlisten: ${listen}\nadminListen: 127.0.0.1:7092\nstores: [s:1]\nworkers: 2\n`;
+      `insecure: true\nrole: alloc\nname: ${name}\nlisten: ${listen}\n` +
+      'adminListen: 127.0.0.1:7092\nstores: [s:1]\nworkers: 2\n';
     expect(() => parseConfig(text('h:7091', 'a'), 'a.yaml')).to.throw(
       '2 workers take the ports 7091..7092 for listen and 7092..7093 for adminListen',
     );
@@ -42,6 +45,8 @@ describe('the workers of a host', () => {
     expect(() => workerConfig(CONFIG, 4)).to.throw('worker must be in [1, 3] according to the config, got 4');
     expect(() => workerConfig(CONFIG, 0)).to.throw('got 0');
     expect(() => workerConfig({ ...CONFIG, listen: 'h:65535' }, 2)).to.throw('past 65535');
-    expect(() => parseConfig('role: alloc\nname: a\nlisten: h:1\nstores: [s:1]\nworkers: 65\n', 'a.yaml')).to.throw('workers');
+    expect(() => parseConfig('role: alloc\nname: a\nlisten: h:1\nstores: [s:1]\nworkers: 65\n', 'a.yaml')).to.throw(
+      'workers',
+    );
   });
 });

@@ -4,7 +4,9 @@ import { parseDataFile, ScriptError } from '../../conformance/data-file.js';
 describe('a data file', () => {
   it('is a row of blocks; comments and blank lines between them say nothing', () => {
     const blocks = parseDataFile('# a comment\n\nfirst\n----\nok\n\n  # another\nsecond 1\n----\none\ntwo\n\n\n');
-    expect(blocks.map(({ command, line, expected, expectedLine }) => ({ command, line, expected, expectedLine }))).to.deep.equal([
+    expect(
+      blocks.map(({ command, line, expected, expectedLine }) => ({ command, line, expected, expectedLine })),
+    ).to.deep.equal([
       { command: 'first', line: 3, expected: ['ok'], expectedLine: 5 },
       { command: 'second', line: 8, expected: ['one', 'two'], expectedLine: 10 },
     ]);
@@ -62,5 +64,6 @@ describe('a data file', () => {
     ['an argument without a name', 'cmd =1\n----\n', 'line 1: "=1" is not an argument'],
     ['a double separator without an end', 'cmd\n----\n----\none\n', 'line 3: output that begins with two ----'],
   ];
-  for (const [what, text, message] of broken) it(`is refused with ${what}`, () => expect(() => parseDataFile(text)).to.throw(ScriptError, message));
+  for (const [what, text, message] of broken)
+    it(`is refused with ${what}`, () => expect(() => parseDataFile(text)).to.throw(ScriptError, message));
 });

@@ -28,7 +28,8 @@ describe('quotes as Go prints them', () => {
     [bytes('\ufffd'), '"\ufffd"'],
   ];
   for (const [given, quoted] of rows)
-    it(`turn ${Buffer.from(given).toString('hex') || 'nothing'} into ${quoted}`, () => expect(goQuote(given)).to.equal(quoted));
+    it(`turn ${Buffer.from(given).toString('hex') || 'nothing'} into ${quoted}`, () =>
+      expect(goQuote(given)).to.equal(quoted));
 });
 
 describe('an entry in words', () => {
@@ -41,14 +42,18 @@ describe('an entry in words', () => {
   });
 
   it('tells the two forms of a membership change apart', () => {
-    expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: change('v2', true) })).to.equal('1/3 EntryConfChange v2');
+    expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: change('v2', true) })).to.equal(
+      '1/3 EntryConfChange v2',
+    );
     expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: change('v1 l2 r3 u4', false) })).to.equal(
       '1/3 EntryConfChangeV2 v1 l2 r3 u4',
     );
   });
 
   it('has nothing behind the type when a joint configuration is left', () => {
-    expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: new Uint8Array() })).to.equal('1/3 EntryConfChangeV2');
+    expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: new Uint8Array() })).to.equal(
+      '1/3 EntryConfChangeV2',
+    );
   });
 
   it('stands at 0/0 while it is only proposed', () => {
@@ -63,26 +68,51 @@ describe('a message in words', () => {
   });
 
   it('says rejected with its hint, commit and vote in this order', () => {
-    const view = { from: 1, to: 2, type: 'MsgAppResp', term: 3, logTerm: 2, index: 9, rejectHint: 0, commit: 5, vote: 6 } as const;
+    const view = {
+      from: 1,
+      to: 2,
+      type: 'MsgAppResp',
+      term: 3,
+      logTerm: 2,
+      index: 9,
+      rejectHint: 0,
+      commit: 5,
+      vote: 6,
+    } as const;
     expect(describeMessage(view)).to.equal('1->2 MsgAppResp Term:3 Log:2/9 Rejected (Hint: 0) Commit:5 Vote:6');
   });
 
   it('has one entry in its line, and several in lines of their own', () => {
     const view = { from: 1, to: 2, type: 'MsgApp', term: 2 } as const;
-    expect(describeMessage({ ...view, entries: [normal(1, 'a')] })).to.equal('1->2 MsgApp Term:2 Log:0/0 Entries:[2/1 EntryNormal "a"]');
+    expect(describeMessage({ ...view, entries: [normal(1, 'a')] })).to.equal(
+      '1->2 MsgApp Term:2 Log:0/0 Entries:[2/1 EntryNormal "a"]',
+    );
     expect(describeMessage({ ...view, entries: [normal(1, 'a'), normal(2, 'b')] }, '  ')).to.equal(
       '  1->2 MsgApp Term:2 Log:0/0 Entries:[\n    2/1 EntryNormal "a"\n    2/2 EntryNormal "b"\n  ]',
     );
   });
 
   it('has snapshot and responses below it, moved in', () => {
-    const snapshot = { index: 5, term: 2, confState: { ...EMPTY_CONF_STATE, voters: [1, 16], learners: [3] }, data: bytes('') };
+    const snapshot = {
+      index: 5,
+      term: 2,
+      confState: { ...EMPTY_CONF_STATE, voters: [1, 16], learners: [3] },
+      data: bytes(''),
+    };
     const response = { from: 'AppendThread', to: 1, type: 'MsgStorageAppendResp', term: 2 } as const;
-    const view = { from: 1, to: 'AppendThread', type: 'MsgStorageAppend', term: 2, snapshot, responses: [response] } as const;
+    const view = {
+      from: 1,
+      to: 'AppendThread',
+      type: 'MsgStorageAppend',
+      term: 2,
+      snapshot,
+      responses: [response],
+    } as const;
     expect(describeMessage(view)).to.equal(
       [
         '1->AppendThread MsgStorageAppend Term:2 Log:0/0',
-        '  Snapshot: Index:5 Term:2 ConfState:Voters:[1 16] VotersOutgoing:[] Learners:[3] LearnersNext:[] AutoLeave:false Responses:[',
+        '  Snapshot: Index:5 Term:2 ConfState:Voters:[1 16] VotersOutgoing:[] ' +
+          'Learners:[3] LearnersNext:[] AutoLeave:false Responses:[',
         '  AppendThread->1 MsgStorageAppendResp Term:2 Log:0/0',
         ']',
       ].join('\n'),
@@ -110,7 +140,11 @@ describe('a Ready in words', () => {
         { index: 4, context: 2 },
       ],
     };
-    expect(describeReady(ready, [{ from: 1, to: 2, type: 'MsgApp', term: 2 }], (context) => bytes(context === 1 ? 'ab' : ''))).to.equal(
+    expect(
+      describeReady(ready, [{ from: 1, to: 2, type: 'MsgApp', term: 2 }], (context) =>
+        bytes(context === 1 ? 'ab' : ''),
+      ),
+    ).to.equal(
       [
         'Ready MustSync=true:',
         'Lead:0 State:StatePreCandidate',
@@ -149,7 +183,15 @@ describe('members and progress in words', () => {
     } as const;
     expect(describeProgress(plain)).to.equal('StateReplicate match=4 next=9');
     expect(
-      describeProgress({ ...plain, isLearner: true, isPaused: true, pendingSnapshot: 8, isActive: false, inflightCount: 2, isFull: true }),
+      describeProgress({
+        ...plain,
+        isLearner: true,
+        isPaused: true,
+        pendingSnapshot: 8,
+        isActive: false,
+        inflightCount: 2,
+        isFull: true,
+      }),
     ).to.equal('StateReplicate match=4 next=9 learner paused pendingSnap=8 inactive inflight=2[full]');
   });
 });

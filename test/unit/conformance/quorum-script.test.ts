@@ -24,8 +24,12 @@ describe('the quorum commands', () => {
   });
 
   it('complain about values that are no match for the voters', () => {
-    expect(run('committed cfg=(3,1) idx=(5)')).to.equal('error: mismatched input (explicit or _) for voters map[1:{} 3:{}]: [5]');
-    expect(run('vote cfg=(1) votes=(y,n,_)')).to.equal('error: mismatched input (explicit or _) for voters map[1:{}]: [2 1 0]');
+    expect(run('committed cfg=(3,1) idx=(5)')).to.equal(
+      'error: mismatched input (explicit or _) for voters map[1:{} 3:{}]: [5]',
+    );
+    expect(run('vote cfg=(1) votes=(y,n,_)')).to.equal(
+      'error: mismatched input (explicit or _) for voters map[1:{}]: [2 1 0]',
+    );
   });
 
   it('know no index 0 and no vote but y, n and _', () => {

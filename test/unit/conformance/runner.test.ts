@@ -37,7 +37,9 @@ describe('the data files beside the project', () => {
 });
 
 describe('the conformance runner', () => {
-  const SCRIPT = 'add-nodes 1 voters=(1) index=2\n----\nok\n\ncampaign 1\n----\nok\n\nraft-state\n----\n1: StateCandidate (Voter) Term:1 Lead:0\n';
+  const SCRIPT =
+    'add-nodes 1 voters=(1) index=2\n----\nok\n\ncampaign 1\n----\n' +
+    'ok\n\nraft-state\n----\n1: StateCandidate (Voter) Term:1 Lead:0\n';
 
   it('passes a file whose every command prints what is expected', () => {
     expect(runText(SCRIPT)).to.deep.equal({ commandCount: 3, passedCount: 3, failure: undefined });
@@ -51,8 +53,12 @@ describe('the conformance runner', () => {
   });
 
   it('fails on output that is missing, and on output too much', () => {
-    expect(runText(`${SCRIPT}2: StateFollower (Voter) Term:1 Lead:0\n`).failure?.text).to.include('actual:   (nothing)');
-    expect(runText(SCRIPT.replace('1: StateCandidate (Voter) Term:1 Lead:0', '')).failure?.text).to.include('expected: (nothing)');
+    expect(runText(`${SCRIPT}2: StateFollower (Voter) Term:1 Lead:0\n`).failure?.text).to.include(
+      'actual:   (nothing)',
+    );
+    expect(runText(SCRIPT.replace('1: StateCandidate (Voter) Term:1 Lead:0', '')).failure?.text).to.include(
+      'expected: (nothing)',
+    );
   });
 
   const wrong: readonly (readonly [what: string, script: string, message: string])[] = [
@@ -63,7 +69,11 @@ describe('the conformance runner', () => {
     ['a node that is not there', 'campaign 1\n----\nok\n', 'there is no node 1'],
     ['arguments too many', 'raft-state 1\n----\nok\n', 'takes 0 plain arguments, got 1'],
     ['input that the command does not take', 'raft-state\ninput\n----\nok\n', 'raft-state takes no input'],
-    ['a foreign command in a quorum file', 'vote\n----\nVoteWon\n\ncampaign 1\n----\nok\n', 'unknown command "campaign"'],
+    [
+      'a foreign command in a quorum file',
+      'vote\n----\nVoteWon\n\ncampaign 1\n----\nok\n',
+      'unknown command "campaign"',
+    ],
     [
       'a foreign command in a membership file',
       'simple\nv1\n----\nvoters=(1)\n1: StateProbe match=0 next=1\n\ncampaign 1\n----\nok\n',
@@ -87,13 +97,15 @@ describe('the conformance runner', () => {
 
   it('keeps silent at log level none, but for errors', () => {
     const script =
-      'add-nodes 1 voters=(1,2) index=2\n----\nok\n\nlog-level none\n----\nok\n\nraft-state\n----\nok\n\npropose 1 x\n----\nraft proposal dropped\n';
+      'add-nodes 1 voters=(1,2) index=2\n----\nok\n\nlog-level none\n----\n' +
+      'ok\n\nraft-state\n----\nok\n\npropose 1 x\n----\nraft proposal dropped\n';
     expect(runText(script).failure).to.equal(undefined);
   });
 
   it('leaves the log level as it was after a stabilize with one of its own', () => {
     const script =
-      'add-nodes 1 voters=(1) index=2\n----\nok\n\ncampaign 1\n----\nok\n\nstabilize log-level=none\n----\nok\n\nraft-state\n----\n1: StateLeader (Voter) Term:1 Lead:1\n';
+      'add-nodes 1 voters=(1) index=2\n----\nok\n\ncampaign 1\n----\nok\n\n' +
+      'stabilize log-level=none\n----\nok\n\nraft-state\n----\n1: StateLeader (Voter) Term:1 Lead:1\n';
     expect(runText(script).failure).to.equal(undefined);
   });
 });

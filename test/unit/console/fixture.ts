@@ -1,7 +1,14 @@
 import type { Sample } from '../../../src/console/overview.js';
 import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
-import { AllocMember, AllocStatus, GetStatusResponse, NodeVitals, StoreMember, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
+import {
+  AllocMember,
+  AllocStatus,
+  GetStatusResponse,
+  NodeVitals,
+  StoreMember,
+  StoreStatus,
+} from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 
 export interface SampleOptions {
   readonly allocCount?: number;
@@ -28,7 +35,11 @@ export function sampleOf(options: SampleOptions = {}): Sample {
     address: `a${index + 1}.test:7091`,
     zone: '',
   }));
-  const runs = owners.map((alloc) => ({ sectionCount: sectionCountOf(DEFAULT_GEOMETRY) / owners.length, alloc, epoch: toEpoch(1) }));
+  const runs = owners.map((alloc) => ({
+    sectionCount: sectionCountOf(DEFAULT_GEOMETRY) / owners.length,
+    alloc,
+    epoch: toEpoch(1),
+  }));
   const store = {
     ...blank(StoreStatus),
     level: 2,
@@ -37,14 +48,24 @@ export function sampleOf(options: SampleOptions = {}): Sample {
     allocs: allocs.map((alloc) => ({ ...blank(AllocMember), ...alloc, state: 'joined', heardMsAgo })),
     ...options.store,
   };
-  const common = { ...blank(GetStatusResponse), version: '0.2.0', vitals: { ...blank(NodeVitals), ...options.vitals }, ...options.status };
+  const common = {
+    ...blank(GetStatusResponse),
+    version: '0.2.0',
+    vitals: { ...blank(NodeVitals), ...options.vitals },
+    ...options.status,
+  };
   const answer = (name: string, address: string, role: GetStatusResponse['role']): Sample['answers'][number] =>
-    silent.includes(name) ? { address, status: undefined, error: 'timeout' } : { address, status: { ...common, name, role }, error: '' };
+    silent.includes(name)
+      ? { address, status: undefined, error: 'timeout' }
+      : { address, status: { ...common, name, role }, error: '' };
   return {
     table: { version: { generation: 1, value: 1 }, geometry: DEFAULT_GEOMETRY, allocs, stores, runs },
     answers: [
       ...stores.map(({ id, name, address }) =>
-        answer(name, address, { $case: 'store', value: { ...store, nodeId: id, raftRole: id === 1 ? 'leader' : 'follower' } }),
+        answer(name, address, {
+          $case: 'store',
+          value: { ...store, nodeId: id, raftRole: id === 1 ? 'leader' : 'follower' },
+        }),
       ),
       ...allocs.map(({ id, address }) =>
         answer(id, address, { $case: 'alloc', value: { ...blank(AllocStatus), isServing: true, ...options.alloc } }),

@@ -3,7 +3,14 @@ import { FORGET_AFTER_MS, GatewayList, GATEWAYS_MAX, SILENT_AFTER_MS } from '../
 import type { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { VirtualClock } from '../virtual-clock.js';
 
-const G1: GatewayStatus = { name: 'g1', host: 'h1', version: '0.3.0', protocols: ['http'], uptimeMs: 0n, heardMsAgo: 0 };
+const G1: GatewayStatus = {
+  name: 'g1',
+  host: 'h1',
+  version: '0.3.0',
+  protocols: ['http'],
+  uptimeMs: 0n,
+  heardMsAgo: 0,
+};
 
 describe("a store's list of gateways", () => {
   it('keeps the last report of each name and host, with its age, until the gateway signs off or is long silent', () => {

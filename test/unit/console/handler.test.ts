@@ -31,7 +31,10 @@ describe('ConsoleHandler', () => {
   it('serves the page to anyone, under a strict policy', async () => {
     const { status, headers } = await handler.answer(requestOf('GET /console/'), () => undefined);
     expect(status).to.equal(200);
-    expect(headers?.['content-security-policy']).to.include("default-src 'none'").and.include("frame-ancestors 'none'").and.not.include('unsafe');
+    expect(headers?.['content-security-policy'])
+      .to.include("default-src 'none'")
+      .and.include("frame-ancestors 'none'")
+      .and.not.include('unsafe');
   });
 
   it('serves no other files', async () => {
@@ -40,7 +43,8 @@ describe('ConsoleHandler', () => {
   });
 
   it('answers only under its own host names without TLS', async () => {
-    for (const host of ['localhost:1', '[::1]:1', 's1.test:7072']) expect(await statusOf('GET /console/api/overview', { host }), host).to.equal(200);
+    for (const host of ['localhost:1', '[::1]:1', 's1.test:7072'])
+      expect(await statusOf('GET /console/api/overview', { host }), host).to.equal(200);
     expect(await statusOf('GET /console/api/overview', { host: 'other.test:7072' })).to.equal(403);
   });
 
@@ -55,7 +59,9 @@ describe('ConsoleHandler', () => {
   it("does not let a web page use the browser's admin certificate for /debug", async () => {
     const debug = new DebugHandler(debugParts());
     const admin = { identify: () => ({ role: 'admin', name: 'ada' }) as const, signal: new Canceller() };
-    expect((await debug.answer(requestOf('GET /debug/loglevel', { origin: 'https://other.test' }), admin)).status).to.equal(403);
+    expect(
+      (await debug.answer(requestOf('GET /debug/loglevel', { origin: 'https://other.test' }), admin)).status,
+    ).to.equal(403);
     expect((await debug.answer(requestOf('GET /debug/loglevel'), admin)).status).to.equal(200);
   });
 });

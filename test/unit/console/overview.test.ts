@@ -25,7 +25,12 @@ describe('the overview', () => {
   const rows: readonly [string, string, string, SampleOptions][] = [
     ['Not served', 'no uids', 'ok', { silent: ['a1'], heardMsAgo: 300n }],
     ['Not served', '50% of the uids for 3s', 'bad', { silent: ['a1'], heardMsAgo: 3_000n }],
-    ['Not served', '20% of the uids for 9s', 'bad', { owners: [0, 0, undefined, 1, 1], store: { unassignedSinceUnixMs: ago(9_000) } }],
+    [
+      'Not served',
+      '20% of the uids for 9s',
+      'bad',
+      { owners: [0, 0, undefined, 1, 1], store: { unassignedSinceUnixMs: ago(9_000) } },
+    ],
     ['Not served', '100% of the uids for at least 0s', 'bad', { silent: ['s1'], alloc: { isServing: false } }],
     ['Quorum', '1 of 3 stores may fail', 'ok', {}],
     ['Quorum', 'no further store may fail', 'warn', { silent: ['s3'] }],
@@ -57,14 +62,20 @@ describe('the overview', () => {
   ];
   for (const [title, value, verdict, options] of rows) {
     it(`reports "${title}: ${value}" as ${verdict}`, async () => {
-      expect((await overviewAfter(options)).checks.find((check) => check.title === title)).to.include({ value, verdict });
+      expect((await overviewAfter(options)).checks.find((check) => check.title === title)).to.include({
+        value,
+        verdict,
+      });
     });
   }
 
   it('names only runbooks that the console carries', () => {
     const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8');
     const named = new Set(read('src/console/overview.ts').match(/Seqsvr\w+/g));
-    expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^## )\w+/gm)).to.include.members([...named, 'SeqsvrNoLeader']);
+    expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^## )\w+/gm)).to.include.members([
+      ...named,
+      'SeqsvrNoLeader',
+    ]);
   });
 
   it('does not call every uid served if no AllocSvr responds', async () => {
@@ -74,17 +85,39 @@ describe('the overview', () => {
   it('does not call the cluster unavailable if its AllocSvrs are only out of reach', async () => {
     const hidden = await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n });
     expect([hidden.health, hidden.next?.command]).to.deep.equal(['unknown', 'seqctl cluster status']);
-    expect(await overviewAfter({ silent: ['s1', 's2', 'a1', 'a2'] })).to.include({ health: 'unknown', unservedShare: 0, unknownShare: 1 });
-    expect(await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 3_000n })).to.include({ health: 'unavailable', unservedShare: 1 });
+    expect(await overviewAfter({ silent: ['s1', 's2', 'a1', 'a2'] })).to.include({
+      health: 'unknown',
+      unservedShare: 0,
+      unknownShare: 1,
+    });
+    expect(await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 3_000n })).to.include({
+      health: 'unavailable',
+      unservedShare: 1,
+    });
   });
 
   describe('of the calls', () => {
-    const calls = (servedCount: number, refusedCount: number, waitingCount = 0) => ({ servedCount, refusedCount, waitingCount });
+    const calls = (servedCount: number, refusedCount: number, waitingCount = 0) => ({
+      servedCount,
+      refusedCount,
+      waitingCount,
+    });
     const later = { uptimeMs: 2_000n };
-    const gateway = { name: 'g1', host: 'h', version: '0.3.0', protocols: ['http'], uptimeMs: 0n, heardMsAgo: 0, calls: calls(0, 0) };
+    const gateway = {
+      name: 'g1',
+      host: 'h',
+      version: '0.3.0',
+      protocols: ['http'],
+      uptimeMs: 0n,
+      heardMsAgo: 0,
+      calls: calls(0, 0),
+    };
 
     it('has an error rate, and the refused and the waiting calls', async () => {
-      const { traffic } = await overviewAfter({ vitals: { calls: calls(10, 10) } }, { status: later, vitals: { calls: calls(40, 20, 3) } });
+      const { traffic } = await overviewAfter(
+        { vitals: { calls: calls(10, 10) } },
+        { status: later, vitals: { calls: calls(40, 20, 3) } },
+      );
       expect(traffic).to.include({ errorRate: 0.25, refusedPerSecond: 10, waitingCount: 6, isPartial: false });
     });
 
@@ -97,8 +130,16 @@ describe('the overview', () => {
 
     it('does not report zero errors while an owner is silent', async () => {
       const silent = ['a1'];
-      const { traffic } = await overviewAfter({ silent, vitals: { calls: calls(0, 0) } }, { silent, status: later, vitals: { calls: calls(9, 0) } });
-      expect(traffic).to.include({ isPartial: true, errorRate: undefined, refusedPerSecond: undefined, waitingCount: undefined });
+      const { traffic } = await overviewAfter(
+        { silent, vitals: { calls: calls(0, 0) } },
+        { silent, status: later, vitals: { calls: calls(9, 0) } },
+      );
+      expect(traffic).to.include({
+        isPartial: true,
+        errorRate: undefined,
+        refusedPerSecond: undefined,
+        waitingCount: undefined,
+      });
     });
 
     it('sees through the gateways when all AllocSvrs are dead, and keeps their rates between two reports', async () => {
@@ -110,7 +151,9 @@ describe('the overview', () => {
     });
 
     it('warns of a silent gateway, and drops its old figures', async () => {
-      const { gateways, warnings } = await overviewAfter({ vitals: { gateways: [{ ...gateway, heardMsAgo: 6_000, calls: calls(0, 0, 5) }] } });
+      const { gateways, warnings } = await overviewAfter({
+        vitals: { gateways: [{ ...gateway, heardMsAgo: 6_000, calls: calls(0, 0, 5) }] },
+      });
       expect(gateways[0]).to.include({ state: 'silent' }).and.not.have.property('waitingCount');
       expect(warnings.join()).to.include('the gateway g1 on h no longer reports');
     });
@@ -124,23 +167,34 @@ describe('the overview', () => {
   it('derives rates and latency from the last two samples', async () => {
     const { traffic } = await overviewAfter(
       { alloc: { handedOutCount: 100n }, vitals: { raiseCount: 1n, replyCounts: [0, 0, 500] } },
-      { status: { uptimeMs: 2_000n }, alloc: { handedOutCount: 700n }, vitals: { raiseCount: 4n, replyCounts: [98, 2, 500] } },
+      {
+        status: { uptimeMs: 2_000n },
+        alloc: { handedOutCount: 700n },
+        vitals: { raiseCount: 4n, replyCounts: [98, 2, 500] },
+      },
     );
     expect(traffic).to.include({ numbersPerSecond: 600, raisesPerSecond: 3 });
     expect(traffic.latencyP99Ms).to.be.closeTo(0.075, 1e-9);
   });
 
   it('has no rate across a restart', async () => {
-    const { traffic } = await overviewAfter({ alloc: { handedOutCount: 100n } }, { status: { uptimeMs: 500n }, alloc: { incarnation: 'new' } });
+    const { traffic } = await overviewAfter(
+      { alloc: { handedOutCount: 100n } },
+      { status: { uptimeMs: 500n }, alloc: { incarnation: 'new' } },
+    );
     expect(traffic.numbersPerSecond).to.equal(undefined);
   });
 
   it('links to an admin port on a wildcard by the host of its node', async () => {
-    expect((await overviewAfter({ status: { adminAddress: '0.0.0.0:9' } })).stores[1]?.adminAddress).to.equal('s2.test:9');
+    expect((await overviewAfter({ status: { adminAddress: '0.0.0.0:9' } })).stores[1]?.adminAddress).to.equal(
+      's2.test:9',
+    );
   });
 
   it('does not link to the loopback address of another machine', async () => {
-    expect((await overviewAfter({ status: { adminAddress: '127.0.0.1:9' } })).stores[1]?.adminAddress).to.equal(undefined);
+    expect((await overviewAfter({ status: { adminAddress: '127.0.0.1:9' } })).stores[1]?.adminAddress).to.equal(
+      undefined,
+    );
   });
 
   it('shares one sample among all viewers, but does not keep a failed one', async () => {
@@ -161,7 +215,9 @@ describe('the overview', () => {
 
 describe('seqctl top', () => {
   it('draws the owners, and shows even one unserved section', async () => {
-    const owners = Array.from({ length: 42_950 }, (_, section) => (section === 7 ? undefined : Math.floor(section / 21_475)));
+    const owners = Array.from({ length: 42_950 }, (_, section) =>
+      section === 7 ? undefined : Math.floor(section / 21_475),
+    );
     expect(topText(await overviewAfter({ owners }), false)).to.match(/^uids \[!A{35}B{36}\]$/m);
   });
 

@@ -13,14 +13,17 @@ type WithoutCounter<Each> = Each extends unknown ? Omit<Each, 'counter'> : never
 /** An operation, and the fields of its answer as text or the code of its error. */
 type Step = readonly [WithoutCounter<Operation<Name>>, Readonly<Record<string, string>> | string, typeof RAW?];
 
-/** Marks a step that needs an id of the caller's choice or a duration, which a protocol with tickets keeps to itself. */
+/**
+ * Marks a step that needs an id of the caller's choice or a duration, which a protocol with tickets keeps to itself.
+ */
 const RAW = 'raw';
 const INVALID = 'INVALID_ARGUMENT';
 const next = (count = 1, floor = 0n) => ({ type: 'next', count, floor }) as const;
 const current = (floor = 0n) => ({ type: 'current', floor }) as const;
 const advance = (to: bigint) => ({ type: 'advance', to }) as const;
 const reserve = (id: string, floor = 0n) => ({ type: 'reserve', id, floor }) as const;
-const settle = (id: string, more: { seq?: bigint; cancel?: boolean } = {}) => ({ type: 'settle', id, ...more }) as const;
+const settle = (id: string, more: { seq?: bigint; cancel?: boolean } = {}) =>
+  ({ type: 'settle', id, ...more }) as const;
 const stable = (after = 0n, waitMs = 0) => ({ type: 'stable', after, waitMs }) as const;
 
 /** Each script runs on a new counter. */
@@ -94,7 +97,8 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
   describe(`the contract of ${serverName}`, () => {
     let server: Server;
     let counterCount = 0;
-    const newName = (kind: 'uid' | 'key'): Name => (kind === 'uid' ? BigInt(++counterCount) : `inbox/${++counterCount}`);
+    const newName = (kind: 'uid' | 'key'): Name =>
+      kind === 'uid' ? BigInt(++counterCount) : `inbox/${++counterCount}`;
 
     before(async () => {
       server = await start();
@@ -122,7 +126,8 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
         after(() => protocol.close());
 
         for (const kind of ['uid', 'key'] as const) {
-          for (const type of Object.keys(OPERATIONS) as OperationType[]) it(`serves ${type} for a ${kind}`, () => play(newName(kind), SCRIPTS[type]));
+          for (const type of Object.keys(OPERATIONS) as OperationType[])
+            it(`serves ${type} for a ${kind}`, () => play(newName(kind), SCRIPTS[type]));
 
           it(`serves a batch of ${kind}s in order`, async () => {
             const [one, other] = [newName(kind), newName(kind)];
@@ -132,7 +137,10 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           it(`ends a long poll for a ${kind} when a write is settled`, async () => {
             const counter = newName(kind);
             await play(counter, [[reserve('a'), { seq: '1' }]]);
-            await Promise.all([play(counter, [[stable(0n, 9_000), { stable: '1' }]]), play(counter, [[settle('a'), { outcome: 'inTime' }]])]);
+            await Promise.all([
+              play(counter, [[stable(0n, 9_000), { stable: '1' }]]),
+              play(counter, [[settle('a'), { outcome: 'inTime' }]]),
+            ]);
           });
         }
 
@@ -155,10 +163,16 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           if (many === undefined) return;
           const counters = Array.from({ length: 600 }, (_, at) => newName(at % 10 === 0 ? 'uid' : 'key'));
           const all = <Fields>(fields: Fields) => counters.map((counter) => ({ ...fields, counter }));
-          const valuesOf = (answers: Answer[], name: string) => [answers.length, ...new Set(answers.map((answer) => String(answer[name])))];
+          const valuesOf = (answers: Answer[], name: string) => [
+            answers.length,
+            ...new Set(answers.map((answer) => String(answer[name]))),
+          ];
           expect(valuesOf(await many(all(reserve('a'))), 'seq')).to.deep.equal([600, '1']);
           expect(valuesOf(await many(all(reserve('b'))), 'seq')).to.deep.equal([600, '2']);
-          expect(valuesOf(await many(all(settle('b', { seq: 2n, cancel: true }))), 'outcome')).to.deep.equal([600, 'late']);
+          expect(valuesOf(await many(all(settle('b', { seq: 2n, cancel: true }))), 'outcome')).to.deep.equal([
+            600,
+            'late',
+          ]);
           const poll = many(all(stable()), 9_000);
           await play(counters[599]!, [[settle('a', { seq: 1n }), { outcome: 'inTime' }]]);
           expect((await poll).map((answer) => String(answer['stable'])).join('')).to.equal(`${'0'.repeat(599)}2`);
@@ -174,7 +188,10 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
               [LAST_UID + 1n, newName('key')].map((counter) => ({ ...fields, counter })),
               fields.type === 'stable' ? 60_000 : undefined,
             );
-            expect(answers.map(({ error }) => (error as SeqError | undefined)?.code)).to.deep.equal([INVALID, undefined]);
+            expect(answers.map(({ error }) => (error as SeqError | undefined)?.code)).to.deep.equal([
+              INVALID,
+              undefined,
+            ]);
             const tooMany = many(Array.from({ length: 1_001 }, () => ({ ...fields, counter: 1n })));
             expect(await tooMany.catch((error: SeqError) => error.code)).to.equal(INVALID);
           }
@@ -204,7 +221,8 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           te: 'trailers',
         });
         const headers: IncomingHttpHeaders = {};
-        for (const event of ['response', 'trailers']) stream.on(event, (more: IncomingHttpHeaders) => Object.assign(headers, more));
+        for (const event of ['response', 'trailers'])
+          stream.on(event, (more: IncomingHttpHeaders) => Object.assign(headers, more));
         await once(stream.resume().end(bytes), 'close');
         session.close();
         expect(headers['grpc-status']).to.equal(String(code));

@@ -24,7 +24,10 @@ export interface Protocol {
   perform(operation: Operation<Name>): Promise<Answer>;
   /** Returns the number or the error code for each name, as text. The names are all uids or all keys. */
   nextMany(names: readonly Name[]): Promise<string[]>;
-  /** Sends operations of one type in one request. An item that fails has an `error`. Absent if the protocol has no such request. */
+  /**
+   * Sends operations of one type in one request. An item that fails has an `error`. Absent if the protocol has no such
+   * request.
+   */
   performMany?(operations: readonly OperationOf<ManyType, Name>[], waitMs?: number): Promise<Answer[]>;
   close(): unknown;
 }
@@ -50,7 +53,8 @@ function nodeClient(address: string): Protocol {
   const client = SeqClient.lazy({ endpoints: [address], timeoutMs: TIMEOUT_MS });
   return {
     async perform(operation) {
-      const counter = typeof operation.counter === 'bigint' ? client.uid(operation.counter) : client.key(operation.counter);
+      const counter =
+        typeof operation.counter === 'bigint' ? client.uid(operation.counter) : client.key(operation.counter);
       switch (operation.type) {
         case 'next':
           return { ...(await counter.nextRange(operation.count, { floor: operation.floor })) };
@@ -63,13 +67,17 @@ function nodeClient(address: string): Protocol {
         case 'settle':
           return { outcome: await counter.settle(operation.id, { seq: operation.seq, cancel: operation.cancel }) };
         case 'stable':
-          return { ...(await counter.stability({ after: operation.after, waitMs: operation.waitMs, token: operation.token })) };
+          return {
+            ...(await counter.stability({ after: operation.after, waitMs: operation.waitMs, token: operation.token })),
+          };
         default:
           return unreachable(operation);
       }
     },
     async nextMany(names) {
-      const items = await (kindOf(names[0]) === 'uid' ? client.nextMany(names) : client.nextManyKeys(names.map(String)));
+      const items = await (kindOf(names[0]) === 'uid'
+        ? client.nextMany(names)
+        : client.nextManyKeys(names.map(String)));
       return items.map((item) => (typeof item === 'bigint' ? String(item) : item.code));
     },
     close: () => client.close(),
@@ -83,9 +91,14 @@ function unaryGrpc(address: string): Protocol {
   const call = async (name: string, fields: object): Promise<Answer> => {
     const method = methodOf(name);
     try {
-      return await channel.call(method, { ...method.requestDeserialize(Buffer.alloc(0)), ...fields }, { timeoutMs: TIMEOUT_MS });
+      return await channel.call(
+        method,
+        { ...method.requestDeserialize(Buffer.alloc(0)), ...fields },
+        { timeoutMs: TIMEOUT_MS },
+      );
     } catch (error) {
-      // An AllocSvr pauses after its event loop has stalled, as it may on a busy machine. The other protocols retry too.
+      // An AllocSvr pauses after its event loop has stalled, as it may on a busy machine. The other protocols retry
+      // too.
       if (!SeqError.is(error, 'UNAVAILABLE') || !error.message.includes('lease')) throw error;
       await sleep(clock, 10);
       return call(name, fields);
@@ -94,11 +107,17 @@ function unaryGrpc(address: string): Protocol {
   return {
     async perform({ type, counter, ...fields }) {
       const kind = kindOf(counter);
-      const answer = await call(OPERATIONS[type].methods[kind], { ...fields, [kind]: counter, counter: { $case: kind, value: counter } });
+      const answer = await call(OPERATIONS[type].methods[kind], {
+        ...fields,
+        [kind]: counter,
+        counter: { $case: kind, value: counter },
+      });
       return { ...answer, outcome: OUTCOMES.get(answer['outcome'] as SettleOutcome) };
     },
     async nextMany(names) {
-      const { items } = await (kindOf(names[0]) === 'uid' ? call('NextMany', { uids: names }) : call('NextManyKeys', { keys: names }));
+      const { items } = await (kindOf(names[0]) === 'uid'
+        ? call('NextMany', { uids: names })
+        : call('NextManyKeys', { keys: names }));
       return (items as Item[]).map(textOf);
     },
     async performMany(operations, waitMs = 0) {
@@ -121,7 +140,12 @@ function unaryGrpc(address: string): Protocol {
 
 async function http(address: string): Promise<Protocol> {
   const client = SeqClient.lazy({ endpoints: [address] });
-  const gateway = await HttpGateway.start({ address: '127.0.0.1:0', clock, observe: () => undefined, onBug: (error) => console.error(error) });
+  const gateway = await HttpGateway.start({
+    address: '127.0.0.1:0',
+    clock,
+    observe: () => undefined,
+    onBug: (error) => console.error(error),
+  });
   gateway.serve({ client, table: () => undefined, charge: () => undefined });
   const send = async (path: string, fields?: object): Promise<Answer> => {
     const body = JSON.stringify(fields, (_key, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
@@ -135,14 +159,21 @@ async function http(address: string): Promise<Protocol> {
     perform(operation) {
       const { type, counter, ...fields } = operation;
       if (typeof counter === 'string') return send(`keys:${type}`, { key: counter, ...fields });
-      return operation.type === 'current' ? send(`uids/${counter}?floor=${operation.floor}`) : send(`uids/${counter}:${type}`, fields);
+      return operation.type === 'current'
+        ? send(`uids/${counter}?floor=${operation.floor}`)
+        : send(`uids/${counter}:${type}`, fields);
     },
     async nextMany(names) {
       const plural = `${kindOf(names[0])}s`;
       return ((await send(`${plural}:nextMany`, { [plural]: names }))['items'] as Item[]).map(textOf);
     },
     async performMany(operations, waitMs) {
-      const items = operations.map(({ counter, ...fields }) => ({ [kindOf(counter)]: counter, ...fields, type: undefined, waitMs: undefined }));
+      const items = operations.map(({ counter, ...fields }) => ({
+        [kindOf(counter)]: counter,
+        ...fields,
+        type: undefined,
+        waitMs: undefined,
+      }));
       return (await send(`counters:${operations[0]!.type}Many`, { items, waitMs }))['items'] as Answer[];
     },
     close: () => gateway.stop().then(() => client.close()),
@@ -153,7 +184,10 @@ function seqctl(address: string): Protocol {
   const run = async (words: readonly string[]): Promise<Answer> => {
     let [printed, told] = ['', ''];
     const output = { out: (text: string) => void (printed += text), talk: (line: string) => void (told += line) };
-    await runProgram(['seq', ...words, '--endpoints', address, '--timeout', `${TIMEOUT_MS}ms`, '-o', 'json'], { name: 'seqctl', output });
+    await runProgram(['seq', ...words, '--endpoints', address, '--timeout', `${TIMEOUT_MS}ms`, '-o', 'json'], {
+      name: 'seqctl',
+      output,
+    });
     if (printed === '') throw new SeqError(/^error ([A-Z_]+)/.exec(told)?.[1] as ErrorCode, told);
     return JSON.parse(printed) as Answer;
   };
@@ -165,7 +199,11 @@ function seqctl(address: string): Protocol {
       return run([type, typeof counter === 'bigint' ? String(counter) : `--key=${counter}`, ...flags]);
     },
     async nextMany(names) {
-      const { items } = await run(['next-many', ...names.map(String), ...(kindOf(names[0]) === 'key' ? ['--keys'] : [])]);
+      const { items } = await run([
+        'next-many',
+        ...names.map(String),
+        ...(kindOf(names[0]) === 'key' ? ['--keys'] : []),
+      ]);
       return (items as { readonly seq?: string; readonly error?: string }[]).map(({ seq, error }) => error ?? seq!);
     },
     close: () => undefined,

@@ -15,7 +15,12 @@ const HOLD_MS = 15_000;
 /** The contract through the Redis port. The id of an operation stands for the ticket that its reserve returned. */
 export async function redis(address: string, local?: Local): Promise<Protocol> {
   const client = SeqClient.lazy({ endpoints: [address] });
-  const gateway = await RedisGateway.start({ address: '127.0.0.1:0', clock, onBug: (error) => console.error(error), limits: { holdMs: HOLD_MS } });
+  const gateway = await RedisGateway.start({
+    address: '127.0.0.1:0',
+    clock,
+    onBug: (error) => console.error(error),
+    limits: { holdMs: HOLD_MS },
+  });
   gateway.serve({ client, local, table: () => undefined, charge: () => undefined });
   // A blocking read holds its connection, as in Redis.
   const [main, reader] = [new RespClient(gateway.address), new RespClient(gateway.address)];
@@ -23,19 +28,29 @@ export async function redis(address: string, local?: Local): Promise<Protocol> {
 
   const callOn = async <Reply>(connection: RespClient, words: readonly Word[]): Promise<Reply> => {
     const reply = await connection.call(...words);
-    if (reply instanceof ReplyError) throw new SeqError(/^\w+ (\w+):/.exec(reply.message)?.[1] as ErrorCode, reply.message);
+    if (reply instanceof ReplyError)
+      throw new SeqError(/^\w+ (\w+):/.exec(reply.message)?.[1] as ErrorCode, reply.message);
     return reply as Reply;
   };
   const call = <Reply = string>(...words: readonly Word[]): Promise<Reply> => callOn(main, words);
   const take = (name: Name, count: number, floor = 0n): Promise<string | bigint> =>
-    typeof name === 'string' && floor === 0n ? call('INCRBY', name, count) : call('SEQ.NEXT', ...wordsOf(name), 'COUNT', count, 'FLOOR', floor);
+    typeof name === 'string' && floor === 0n
+      ? call('INCRBY', name, count)
+      : call('SEQ.NEXT', ...wordsOf(name), 'COUNT', count, 'FLOOR', floor);
 
   /** A record is late whatever time it took, in time whatever time it took, or unknown to the owner. */
   async function settle({ counter, id, seq, cancel }: OperationOf<'settle', Name>): Promise<Answer> {
-    const known = tickets.get(`${wordsOf(counter).join(' ')} ${id}`) ?? { id, lastsMs: 1, seqs: new Map([[counter as Target, 1n]]) };
+    const known = tickets.get(`${wordsOf(counter).join(' ')} ${id}`) ?? {
+      id,
+      lastsMs: 1,
+      seqs: new Map([[counter as Target, 1n]]),
+    };
     const ticket = formatTicket(seq === undefined ? known : { ...known, seqs: new Map([[counter as Target, seq]]) });
     if (cancel === true) await call('SEQ.CANCEL', ticket);
-    const [ifQuick, ifSlow] = [await call<string[]>('SEQ.SETTLE', ticket, 0), await call<string[]>('SEQ.SETTLE', ticket, 3_600_000)];
+    const [ifQuick, ifSlow] = [
+      await call<string[]>('SEQ.SETTLE', ticket, 0),
+      await call<string[]>('SEQ.SETTLE', ticket, 3_600_000),
+    ];
     return { outcome: ['inTime', 'unknown', 'late'][ifQuick.length + ifSlow.length] };
   }
 
@@ -66,14 +81,21 @@ export async function redis(address: string, local?: Local): Promise<Protocol> {
           const query = known === undefined ? [...counter, after] : ['EARLY', ...counter, after, known];
           if (waitMs > 0) await callOn(reader, ['SEQ.STABLE', 'BLOCK', waitMs, ...query]);
           // A counter without a row has no number above the cursor.
-          const [[, stable, latest, token] = ['', after, after]] = await callOn<string[][]>(reader, ['SEQ.STABLE', 'EARLY', ...counter, after, 0]);
+          const [[, stable, latest, token] = ['', after, after]] = await callOn<string[][]>(reader, [
+            'SEQ.STABLE',
+            'EARLY',
+            ...counter,
+            after,
+            0,
+          ]);
           return { stable, latest, token };
         }
         default:
           return unreachable(operation);
       }
     },
-    nextMany: (names) => Promise.all(names.map((name) => take(name, 1).then(String, (error: unknown) => (error as SeqError).code))),
+    nextMany: (names) =>
+      Promise.all(names.map((name) => take(name, 1).then(String, (error: unknown) => (error as SeqError).code))),
     close: () => gateway.stop().then(() => client.close()),
   };
 }

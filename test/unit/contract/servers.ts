@@ -36,8 +36,20 @@ async function startAllocSvr(): Promise<Server> {
   store.leaseMs = 600_000;
   store.assign('a', 0, 1, 2, 3, ...store.addKeySlots(makeKeySlots(2 ** 26, new Uint8Array(16))));
   const storeServer = await serveStore({ store, clock });
-  const options = { id: 'a', listen: '127.0.0.1:0', zone: '', stores: [storeServer.address], renewEveryMs: 1_000, clock, random };
-  const alloc = await AllocServer.start({ ...options, observe: () => undefined, onFatal: (error) => console.error(error) });
+  const options = {
+    id: 'a',
+    listen: '127.0.0.1:0',
+    zone: '',
+    stores: [storeServer.address],
+    renewEveryMs: 1_000,
+    clock,
+    random,
+  };
+  const alloc = await AllocServer.start({
+    ...options,
+    observe: () => undefined,
+    onFatal: (error) => console.error(error),
+  });
   // The table must name the port that the AllocSvr has picked.
   store.addresses.set('a', alloc.address);
   store.version += 1;

@@ -119,11 +119,18 @@ describe('a node with an admin port', function () {
     before(async () => {
       folder = await mkdtemp(join(tmpdir(), 'seqsvr-admin-'));
       [storePeerPort = 0] = await freePorts(1);
-      store = await serveStore({ ...storeConfig(join(folder, 'data')), peerListen: `127.0.0.1:${storePeerPort}` }, storeContext);
+      store = await serveStore(
+        { ...storeConfig(join(folder, 'data')), peerListen: `127.0.0.1:${storePeerPort}` },
+        storeContext,
+      );
       alloc = await serveAlloc(allocConfig(store.address), allocContext);
       const channel = new GrpcChannel({ address: alloc.address, clock });
       await eventually(() =>
-        channel.call(SeqServiceService.next, { uid: 5n, count: 3, floor: 0n, strict: false, routingVersion: undefined }, { timeoutMs: 2_000 }),
+        channel.call(
+          SeqServiceService.next,
+          { uid: 5n, count: 3, floor: 0n, strict: false, routingVersion: undefined },
+          { timeoutMs: 2_000 },
+        ),
       );
       channel.close();
     });
@@ -134,7 +141,9 @@ describe('a node with an admin port', function () {
     });
 
     it('is ready, check by check', async () => {
-      expect((await storeContext.get('/readyz?verbose')).text).to.equal('[+] leader known ok\n[+] cluster founded ok\n[+] not stopping ok\nok\n');
+      expect((await storeContext.get('/readyz?verbose')).text).to.equal(
+        '[+] leader known ok\n[+] cluster founded ok\n[+] not stopping ok\nok\n',
+      );
       expect((await allocContext.get('/readyz?verbose')).text).to.equal(
         '[+] lease valid ok\n[+] table known ok\n[+] serving ok\n[+] not stopping ok\nok\n',
       );
@@ -150,12 +159,16 @@ describe('a node with an admin port', function () {
       expect(sampleOf(metrics, 'seqsvr_arbiter_moves_total', '{reason="no_owner"}')).to.equal(7);
       expect(sampleOf(metrics, 'seqsvr_raft_proposals_committed_total')).to.be.greaterThan(2);
       expect(sampleOf(metrics, 'seqsvr_raft_proposals_pending')).to.be.within(0, 1);
-      expect(metrics.get('seqsvr_raft_read_index_duration_seconds')?.samples.get('seqsvr_raft_read_index_duration_seconds_count')).to.be.greaterThan(
-        0,
-      );
+      expect(
+        metrics
+          .get('seqsvr_raft_read_index_duration_seconds')
+          ?.samples.get('seqsvr_raft_read_index_duration_seconds_count'),
+      ).to.be.greaterThan(0);
       expect(sampleOf(metrics, 'seqsvr_route_table_bytes')).to.be.greaterThan(20);
       expect(sampleOf(metrics, 'seqsvr_raft_applied_index')).to.equal(sampleOf(metrics, 'seqsvr_raft_commit_index'));
-      expect(metrics.get('seqsvr_store_fsync_duration_seconds')?.samples.get('seqsvr_store_fsync_duration_seconds_count')).to.be.greaterThan(2);
+      expect(
+        metrics.get('seqsvr_store_fsync_duration_seconds')?.samples.get('seqsvr_store_fsync_duration_seconds_count'),
+      ).to.be.greaterThan(2);
     });
 
     it('counts a connection that speaks something else, on whichever of its ports', async () => {
@@ -180,47 +193,69 @@ describe('a node with an admin port', function () {
       expect(sampleOf(metrics, 'seqsvr_alloc_serving')).to.equal(1);
       expect(sampleOf(metrics, 'seqsvr_alloc_lease_remaining_seconds')).to.be.within(0.001, 3);
       expect(sampleOf(metrics, 'seqsvr_alloc_lease_renewals_total', '{result="ok"}')).to.be.greaterThan(0);
-      expect(sampleOf(metrics, 'seqsvr_route_version')).to.equal(sampleOf(await storeContext.metrics(), 'seqsvr_route_version'));
+      expect(sampleOf(metrics, 'seqsvr_route_version')).to.equal(
+        sampleOf(await storeContext.metrics(), 'seqsvr_route_version'),
+      );
     });
 
     it('counts what its HTTP gateway answers', async () => {
-      const ask = async (path: string): Promise<unknown> => (await fetch(`http://${allocContext.gatewayAddress}${path}`)).json();
+      const ask = async (path: string): Promise<unknown> =>
+        (await fetch(`http://${allocContext.gatewayAddress}${path}`)).json();
       expect(await ask('/v1/uids/5')).to.deep.equal({ uid: '5', seq: '3', exact: true });
       await ask('/v1/uids/70');
       const metrics = await allocContext.metrics();
       expect(sampleOf(metrics, 'seqsvr_http_requests_total', '{result="2xx"}')).to.equal(1);
       expect(sampleOf(metrics, 'seqsvr_http_requests_total', '{result="4xx"}')).to.equal(1);
-      expect(metrics.get('seqsvr_http_request_duration_seconds')?.samples.get('seqsvr_http_request_duration_seconds_count')).to.equal(2);
+      expect(
+        metrics.get('seqsvr_http_request_duration_seconds')?.samples.get('seqsvr_http_request_duration_seconds_count'),
+      ).to.equal(2);
       expect(sampleOf(metrics, 'seqsvr_http_connections_open')).to.be.greaterThan(0);
       // Its own client gets only what the AllocSvr does not serve at once.
       expect(sampleOf(metrics, 'seqsvr_client_requests_total', '{method="current",code="OK"}')).to.equal(0);
-      expect(sampleOf(metrics, 'seqsvr_client_requests_total', '{method="current",code="INVALID_ARGUMENT"}')).to.equal(1);
+      expect(sampleOf(metrics, 'seqsvr_client_requests_total', '{method="current",code="INVALID_ARGUMENT"}')).to.equal(
+        1,
+      );
       expect(sampleOf(metrics, 'seqsvr_client_monotonicity_violations_total')).to.equal(0);
     });
 
     it('counts calls by method and status, on every port', async () => {
       const grpc = (metrics: ReadonlyMap<string, Shown>, what: string, labels: string): number => {
-        const found = [...(metrics.get(`grpc_server_${what}`)?.samples ?? [])].filter(([sample]) => sample.includes(labels));
+        const found = [...(metrics.get(`grpc_server_${what}`)?.samples ?? [])].filter(([sample]) =>
+          sample.includes(labels),
+        );
         return found.reduce((sum, [, value]) => sum + value, 0);
       };
       const [storePage, allocPage] = [await storeContext.metrics(), await allocContext.metrics()];
       expect(grpc(allocPage, 'handled_total', 'grpc_method="Next",grpc_code="OK"')).to.equal(1);
       expect(grpc(storePage, 'handled_total', 'grpc_method="Register",grpc_code="OK"')).to.equal(1);
-      expect(grpc(storePage, 'started_total', 'grpc_type="server_stream",grpc_service="seqsvr.v1.StoreService",grpc_method="Watch"')).to.be.at.least(
-        1,
+      expect(
+        grpc(
+          storePage,
+          'started_total',
+          'grpc_type="server_stream",grpc_service="seqsvr.v1.StoreService",grpc_method="Watch"',
+        ),
+      ).to.be.at.least(1);
+      const peerMethods = [...(storePage.get('grpc_server_started_total')?.samples.keys() ?? [])].filter((sample) =>
+        sample.includes('PeerService'),
       );
-      const peerMethods = [...(storePage.get('grpc_server_started_total')?.samples.keys() ?? [])].filter((sample) => sample.includes('PeerService'));
       expect(peerMethods.length).to.be.greaterThan(0);
     });
 
     it('is what docs/metrics.md says: every name, with its type and its place, and no other', async () => {
-      const rows = [...readFileSync('docs/metrics.md', 'utf8').matchAll(/^\| `((?:seqsvr|grpc)_\w+)` \| (\w+) \| (\w+) \|/gm)];
+      const rows = [
+        ...readFileSync('docs/metrics.md', 'utf8').matchAll(/^\| `((?:seqsvr|grpc)_\w+)` \| (\w+) \| (\w+) \|/gm),
+      ];
       const told = rows.flatMap(([, name, type, where]) =>
         (where === 'both' ? ['store', 'alloc'] : [where]).map((role) => `${role} ${name} ${type}`),
       );
       const shownBy = async (role: string, context: TestContext): Promise<string[]> =>
-        [...(await context.metrics())].filter(([name]) => /^(seqsvr|grpc)_/.test(name)).map(([name, { type }]) => `${role} ${name} ${type}`);
-      expect(told).to.have.members([...(await shownBy('store', storeContext)), ...(await shownBy('alloc', allocContext))]);
+        [...(await context.metrics())]
+          .filter(([name]) => /^(seqsvr|grpc)_/.test(name))
+          .map(([name, { type }]) => `${role} ${name} ${type}`);
+      expect(told).to.have.members([
+        ...(await shownBy('store', storeContext)),
+        ...(await shownBy('alloc', allocContext)),
+      ]);
     });
 
     it('shows its inside to who is on this machine', async () => {
@@ -229,12 +264,29 @@ describe('a node with an admin port', function () {
         const output = { out: (part: string) => void (text += part), talk: () => undefined };
         const args = { admins: [context.adminAddress], timeoutMs: 5_000, output: 'json' as const, page };
         expect(await debugShow(args, output)).to.equal(0);
-        const { apiVersion, kind, ...body } = JSON.parse(text) as { apiVersion: string; kind: string; nodes: { shown: Record<string, unknown> }[] };
-        expect([apiVersion, mismatches(body, JSON_SHAPES[kind] ?? 'no shape is documented')]).to.deep.equal(['seqsvr/v1', []]);
+        const { apiVersion, kind, ...body } = JSON.parse(text) as {
+          apiVersion: string;
+          kind: string;
+          nodes: { shown: Record<string, unknown> }[];
+        };
+        expect([apiVersion, mismatches(body, JSON_SHAPES[kind] ?? 'no shape is documented')]).to.deep.equal([
+          'seqsvr/v1',
+          [],
+        ]);
         return body.nodes[0]?.shown ?? {};
       };
-      expect(await show(storeContext, 'status')).to.include({ name: 's1', role: 'store', raftRole: 'leader', unassignedCount: 0 });
-      expect(await show(allocContext, 'status')).to.include({ name: 'a1', role: 'alloc', isServing: true, handedOutCount: '3' });
+      expect(await show(storeContext, 'status')).to.include({
+        name: 's1',
+        role: 'store',
+        raftRole: 'leader',
+        unassignedCount: 0,
+      });
+      expect(await show(allocContext, 'status')).to.include({
+        name: 'a1',
+        role: 'alloc',
+        isServing: true,
+        handedOutCount: '3',
+      });
       const raft = await show(storeContext, 'raft');
       expect(raft).to.include({ role: 'leader', leaderId: 1 });
       expect(raft['progress']).to.have.length(1);
@@ -269,12 +321,18 @@ describe('a node with an admin port', function () {
     it('changes its log level, and says a bad one as the node does', async () => {
       let text = '';
       const output = { out: (part: string) => void (text += part), talk: () => undefined };
-      const args = { admins: [storeContext.adminAddress, allocContext.adminAddress], timeoutMs: 5_000, output: 'json' as const };
+      const args = {
+        admins: [storeContext.adminAddress, allocContext.adminAddress],
+        timeoutMs: 5_000,
+        output: 'json' as const,
+      };
       await debugLogLevel({ ...args, level: 'debug', forMs: 60_000 }, output);
       const { apiVersion: _, kind, ...body } = JSON.parse(text) as { apiVersion: string; kind: string };
       expect(mismatches(body, JSON_SHAPES[kind] ?? 'no shape is documented')).to.deep.equal([]);
       expect([storeContext.logThreshold.level, allocContext.logThreshold.level]).to.deep.equal(['debug', 'debug']);
-      const error = await debugLogLevel({ ...args, level: 'loud', forMs: undefined }, output).catch((caught: unknown) => caught);
+      const error = await debugLogLevel({ ...args, level: 'loud', forMs: undefined }, output).catch(
+        (caught: unknown) => caught,
+      );
       expect(SeqError.is(error, 'INVALID_ARGUMENT'), String(error)).to.equal(true);
       expect(String(error)).to.include("level must be one of debug, info, warn, error, got 'loud'");
     });
@@ -284,9 +342,24 @@ describe('a node with an admin port', function () {
         for (const [name, { type, samples }] of await context.metrics()) {
           expect(name.endsWith('_total'), name).to.equal(type === 'counter');
           if (!name.startsWith('seqsvr_')) continue;
-          const labels = [...samples.keys()].flatMap((sample) => [...sample.matchAll(/(\w+)="/g)].map(([, label]) => label));
+          const labels = [...samples.keys()].flatMap((sample) =>
+            [...sample.matchAll(/(\w+)="/g)].map(([, label]) => label),
+          );
           expect(
-            ['version', 'node', 'reason', 'result', 'outcome', 'state', 'kind', 'method', 'code', 'peer', 'stage', 'le'],
+            [
+              'version',
+              'node',
+              'reason',
+              'result',
+              'outcome',
+              'state',
+              'kind',
+              'method',
+              'code',
+              'peer',
+              'stage',
+              'le',
+            ],
             name,
           ).to.include.members([...new Set(labels)]);
         }

@@ -47,7 +47,9 @@ describe('DiskMonitor', () => {
     const watch = new DiskMonitor({ alarms, clock, observe: storeAlarms(alarms, clock), folder: '/data' }, queries);
     for (let round = 0; round < 2; round++) {
       await clock.elapse(DISK_CHECK_EVERY_MS);
-      expect(alarms.disarm(undefined).map(({ kind, what }) => `${kind} ${what}`)).to.match(/^DELETED \/data\/marker was deleted/);
+      expect(alarms.disarm(undefined).map(({ kind, what }) => `${kind} ${what}`)).to.match(
+        /^DELETED \/data\/marker was deleted/,
+      );
     }
     watch.stop();
   });

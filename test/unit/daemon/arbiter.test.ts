@@ -21,9 +21,12 @@ describe('arbiter port', () => {
     const moves = [{ firstSection: toSectionId(0), sectionCount: sections.length, to: set.view().allocs[0]! }];
     const decision = { arbiterTerm: 1, basedOn: set.state.version, moves, cause: 'noOwner', reason: '' } as const;
     await port.assign(decision);
-    for (let section = 1; section < 20_000; section += 2) set.state.setSection(section, { ...sections[section]!, isPinned: true });
+    for (let section = 1; section < 20_000; section += 2)
+      set.state.setSection(section, { ...sections[section]!, isPinned: true });
     await port.assign(decision);
-    const counts = proposed.flatMap((command) => (command.type === 'assign' ? command.runs.map(({ sectionCount }) => sectionCount) : []));
+    const counts = proposed.flatMap((command) =>
+      command.type === 'assign' ? command.runs.map(({ sectionCount }) => sectionCount) : [],
+    );
     expect(counts).to.deep.equal([sections.length, WINDOWS_PER_DECISION_MAX]);
   });
 
@@ -134,7 +137,13 @@ describe('arbiter port', () => {
 
   it('resolves with a refusal, which is a fate too, and rejects when the fate is that the term ended', async () => {
     const { node, port } = join(TestReplica.with(A));
-    const decision = { arbiterTerm: 4, basedOn: port.view()!.version, moves: [], cause: 'operator' as const, reason: 'of a former term' };
+    const decision = {
+      arbiterTerm: 4,
+      basedOn: port.view()!.version,
+      moves: [],
+      cause: 'operator' as const,
+      reason: 'of a former term',
+    };
     expect(await port.assign(decision)).to.match(/decided in term 4/);
     node.failure = new SeqError('UNAVAILABLE', 'lost its leadership');
     const error = await port.assign(decision).then(

@@ -5,7 +5,10 @@ import { configPage } from '../../../src/daemon/admin.js';
 describe('the settings that a node shows below /debug', () => {
   it('come without paths, wherever these stand in the file', () => {
     const tls = 'tls: {cert: /private/a.crt, key: /private/a.key, ca: /private/ca.crt, tokens: /private/tokens}';
-    const config = parseConfig(`role: alloc\nname: a1\nlisten: '127.0.0.1:1'\nstores: ['127.0.0.1:2']\ndataDir: /private/a1\n${tls}\n`, 'a1.yaml');
+    const config = parseConfig(
+      `role: alloc\nname: a1\nlisten: '127.0.0.1:1'\nstores: ['127.0.0.1:2']\ndataDir: /private/a1\n${tls}\n`,
+      'a1.yaml',
+    );
     const text = JSON.stringify(configPage(config));
     expect(text).to.include('"name":"a1"').and.include('"dataDir":"(redacted)"');
     expect(text).not.to.include('private');

@@ -1,6 +1,11 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { MINIMUM_VERSIONS, dependencyFindings, isAtLeast, requireDependencies } from '../../../src/daemon/dependency-floors.js';
+import {
+  MINIMUM_VERSIONS,
+  dependencyFindings,
+  isAtLeast,
+  requireDependencies,
+} from '../../../src/daemon/dependency-floors.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 
 describe('minimum dependency versions', () => {
@@ -14,7 +19,8 @@ describe('minimum dependency versions', () => {
     ['1.14.5-rc.1', '1.14.4', true],
     ['8.0.0', '7.6.3', true],
   ] as const) {
-    it(`say that ${version} is ${is ? '' : 'not '}at least ${least}`, () => expect(isAtLeast(version, least)).to.equal(is));
+    it(`say that ${version} is ${is ? '' : 'not '}at least ${least}`, () =>
+      expect(isAtLeast(version, least)).to.equal(is));
   }
 
   it('are kept by what is installed here, and each is found', () => {
@@ -35,7 +41,10 @@ describe('minimum dependency versions', () => {
   it('refuse to serve with a version below, naming it, the rule and why', () => {
     const findings = dependencyFindings(({ name }) => (name === '@grpc/grpc-js' ? '1.14.3' : undefined));
     expect(() => requireDependencies(findings))
-      .to.throw(RefusedError, '@grpc/grpc-js must be at least 1.14.4, got 1.14.3: a malformed request crashes the server')
+      .to.throw(
+        RefusedError,
+        '@grpc/grpc-js must be at least 1.14.4, got 1.14.3: a malformed request crashes the server',
+      )
       .with.property('message')
       .that.includes('npm ls @grpc/grpc-js');
   });

@@ -2,11 +2,16 @@ import { expect } from 'chai';
 import { diskAdvice, explain } from '../../../src/daemon/exit.js';
 
 describe('advice on a disk error', () => {
-  const ofLevelDb = (text: string): Error => new Error('Database failed to open', { cause: new Error(`IO error: /data/db/000003.log: ${text}`) });
+  const ofLevelDb = (text: string): Error =>
+    new Error('Database failed to open', { cause: new Error(`IO error: /data/db/000003.log: ${text}`) });
 
   for (const [error, cause, cure] of [
     [ofLevelDb('No space left on device'), 'the disk is full (ENOSPC)', 'free some space'],
-    [Object.assign(new Error('write failed'), { code: 'EDQUOT', syscall: 'write' }), 'the disk quota is used up (EDQUOT)', 'free some space'],
+    [
+      Object.assign(new Error('write failed'), { code: 'EDQUOT', syscall: 'write' }),
+      'the disk quota is used up (EDQUOT)',
+      'free some space',
+    ],
     [ofLevelDb('Input/output error'), 'the disk is failing (EIO)', 'seqctl member config'],
     [ofLevelDb('Read-only file system'), 'read-only (EROFS)', 'mount it writable'],
   ] as const) {

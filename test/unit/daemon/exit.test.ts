@@ -16,19 +16,25 @@ describe('exit', () => {
     ['OUT_OF_RANGE', EXIT.failed],
     ['WOULD_LOSE_QUORUM', EXIT.unsafe],
   ] as const;
-  for (const [code, exit] of rows) it(`ends with ${exit} after ${code}`, () => expect(exitCodeOf(new SeqError(code, 'x'))).to.equal(exit));
+  for (const [code, exit] of rows)
+    it(`ends with ${exit} after ${code}`, () => expect(exitCodeOf(new SeqError(code, 'x'))).to.equal(exit));
   it('ends with 5 when it was refused for safety', () => expect(exitCodeOf(new RefusedError('x'))).to.equal(5));
   it('ends with 1 after a bug', () => expect(exitCodeOf(new InvariantError('x'))).to.equal(1));
 
   it('says what, why and what to do', () => {
-    expect(explain(new SeqError('UNAVAILABLE', 'nobody at 127.0.0.1:7070', { definite: true }), { debug: false }).split('\n')).to.deep.equal([
+    expect(
+      explain(new SeqError('UNAVAILABLE', 'nobody at 127.0.0.1:7070', { definite: true }), { debug: false }).split(
+        '\n',
+      ),
+    ).to.deep.equal([
       'error UNAVAILABLE: nobody at 127.0.0.1:7070',
       "is the cluster running? 'seqctl cluster status' shows its health",
     ]);
   });
 
   it('suggests a dev cluster only if no cluster was named and nothing listens', () => {
-    const adviceOn = (message: string, devCommand?: string): string => explain(new SeqError('UNAVAILABLE', message), { debug: false, devCommand });
+    const adviceOn = (message: string, devCommand?: string): string =>
+      explain(new SeqError('UNAVAILABLE', message), { debug: false, devCommand });
     expect(adviceOn('nobody listens at h:1 (connection refused)', 'npm start')).to.include("'npm start' starts one");
     expect(adviceOn('nobody listens at h:1 (connection refused)')).not.to.include('npm start');
     expect(adviceOn('no lease', 'npm start')).not.to.include('npm start');
@@ -58,8 +64,13 @@ describe('exit', () => {
 
   it('speaks of TLS when one side spoke it and the other did not, and of a longer time no more', () => {
     const adviceOn = (words: string): string =>
-      explain(new SeqError('TIMEOUT', 'x', { cause: new SeqError('UNAVAILABLE', words), definite: true }), { debug: false });
-    for (const words of ['SSL routines:ssl3_get_record:wrong version number', 'socket disconnected before secure TLS connection was established'])
+      explain(new SeqError('TIMEOUT', 'x', { cause: new SeqError('UNAVAILABLE', words), definite: true }), {
+        debug: false,
+      });
+    for (const words of [
+      'SSL routines:ssl3_get_record:wrong version number',
+      'socket disconnected before secure TLS connection was established',
+    ])
       expect(adviceOn(words), words).to.include('leave --ca out').and.not.to.include('--timeout');
     for (const words of ['h:1: read ECONNRESET', 'h:1: Protocol error', 'h:1: Failed to connect'])
       expect(adviceOn(words), words).to.include('give --ca, --cert and --key').and.not.to.include('--timeout');

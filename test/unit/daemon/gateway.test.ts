@@ -18,17 +18,24 @@ describe('an AllocSvr with an HTTP gateway', () => {
       context: { clock, random, log, fail: (error: unknown) => expect.fail(String(error)) },
       security: { transport: grpcTransport, callers: undefined },
     };
-    const running = await withGateways({ ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), log }, async ([gateway]) => {
-      address = gateway!.address;
-      return {
-        address: memory.address,
-        backend: { client: gatewayClient({ endpoints: [memory.address] }, host), table: () => memory.table, charge: () => undefined },
-        stop: () => {
-          isStopping = true;
-          return new Promise<void>((resolve) => (handOver = resolve));
-        },
-      };
-    });
+    const running = await withGateways(
+      { ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), log },
+      async ([gateway]) => {
+        address = gateway!.address;
+        return {
+          address: memory.address,
+          backend: {
+            client: gatewayClient({ endpoints: [memory.address] }, host),
+            table: () => memory.table,
+            charge: () => undefined,
+          },
+          stop: () => {
+            isStopping = true;
+            return new Promise<void>((resolve) => (handOver = resolve));
+          },
+        };
+      },
+    );
     const next = () => ask(address, { method: 'POST', path: '/v1/uids/1:next' });
     expect((await ask(address, { path: '/readyz' })).status).to.equal(200);
     const stopped = running.stop();

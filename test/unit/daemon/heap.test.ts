@@ -11,7 +11,10 @@ import { VirtualClock } from '../virtual-clock.js';
 const FRAMES = 30_000;
 const OPS_PER_FRAME = 256;
 const CALLERS = 16;
-/** Times that V8 may mark all of an AllocSvr's heap from its start to the last frame: 1 with Node 20, 5 with Node 24, and 10 or more by V8's own measure. */
+/**
+ * Times that V8 may mark all of an AllocSvr's heap from its start to the last frame: 1 with Node 20, 5 with Node 24,
+ * and 10 or more by V8's own measure.
+ */
 const MARKS_MAX = 7;
 
 describe('the heap of a server', function () {
@@ -47,7 +50,12 @@ describe('the heap of an idle node', function () {
       await clock.elapse(IDLE_CHECK_EVERY_MS);
       return collectedCount;
     };
-    expect([await countAfter(100), await countAfter(30_000), await countAfter(12_001), await countAfter(12_000)]).to.deep.equal([1, 1, 1, 2]);
+    expect([
+      await countAfter(100),
+      await countAfter(30_000),
+      await countAfter(12_001),
+      await countAfter(12_000),
+    ]).to.deep.equal([1, 1, 1, 2]);
     stop();
     expect(await countAfter(0)).to.equal(2);
   });
@@ -74,7 +82,8 @@ async function callFrames(endpoints: readonly string[]): Promise<void> {
   const client = await SeqClient.connect({ endpoints });
   let left = FRAMES;
   const caller = async (): Promise<void> => {
-    while (left-- > 0) await client.nextMany(Array.from({ length: OPS_PER_FRAME }, (_, at) => (left * 1_009 + at * 997) % 1_000_000));
+    while (left-- > 0)
+      await client.nextMany(Array.from({ length: OPS_PER_FRAME }, (_, at) => (left * 1_009 + at * 997) % 1_000_000));
   };
   await Promise.all(Array.from({ length: CALLERS }, caller));
   await client.close();

@@ -1,7 +1,14 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
-import { GROUP_GRACE_MS, type ProcessContext, type ProcessHost, type Running, runProcess, STOP_LIMIT_MS } from '../../../src/daemon/process.js';
+import {
+  GROUP_GRACE_MS,
+  type ProcessContext,
+  type ProcessHost,
+  type Running,
+  runProcess,
+  STOP_LIMIT_MS,
+} from '../../../src/daemon/process.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { SeededRandom } from '../seeded-random.js';
@@ -62,9 +69,23 @@ describe('process life cycle', () => {
       context = given;
       return node;
     };
-    runProcess({ clock, random: new SeededRandom(1), log: silent, logThreshold, host: fake.host, serve, isNeededByOthers }).catch(() => undefined);
+    runProcess({
+      clock,
+      random: new SeededRandom(1),
+      log: silent,
+      logThreshold,
+      host: fake.host,
+      serve,
+      isNeededByOthers,
+    }).catch(() => undefined);
     await settle();
-    return { ...fake, clock, stops: () => stops, finishStop: (error?: Error) => finishStop(error), context: context as ProcessContext };
+    return {
+      ...fake,
+      clock,
+      stops: () => stops,
+      finishStop: (error?: Error) => finishStop(error),
+      context: context as ProcessContext,
+    };
   }
 
   it('tells its supervisor where it serves', async () => {
@@ -165,9 +186,14 @@ describe('process life cycle', () => {
       isServed = true;
       throw new Error('not reached');
     };
-    await runProcess({ clock: new VirtualClock(), random: new SeededRandom(1), log: silent, logThreshold, host: fake.host, serve }).catch(
-      () => undefined,
-    );
+    await runProcess({
+      clock: new VirtualClock(),
+      random: new SeededRandom(1),
+      log: silent,
+      logThreshold,
+      host: fake.host,
+      serve,
+    }).catch(() => undefined);
     expect([fake.exits, isServed]).to.deep.equal([[1], false]);
   });
 
@@ -189,9 +215,14 @@ describe('process life cycle', () => {
     const fake = fakeHost(false);
     const refusal = new SeqError('INVALID_ARGUMENT', 'the geometry differs');
     const serve = async ({ fail }: ProcessContext): Promise<Running> => fail(refusal);
-    await runProcess({ clock: new VirtualClock(), random: new SeededRandom(1), log: silent, logThreshold, host: fake.host, serve }).catch(
-      () => undefined,
-    );
+    await runProcess({
+      clock: new VirtualClock(),
+      random: new SeededRandom(1),
+      log: silent,
+      logThreshold,
+      host: fake.host,
+      serve,
+    }).catch(() => undefined);
     expect(fake.stderr).to.deep.equal(['error INVALID_ARGUMENT: the geometry differs']);
     expect(fake.exits).to.deep.equal([2]);
   });

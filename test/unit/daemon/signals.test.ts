@@ -42,7 +42,12 @@ describe('shutdown signals', () => {
     const reasonAfter = async (...signals: readonly ('SIGHUP' | 'SIGTERM')[]): Promise<string> => {
       let reason = 'none';
       let parent = process.pid;
-      const quit = listenForShutdown({ clock, onSecondSignal: () => undefined, isAtTerminal: false, parentPid: () => parent });
+      const quit = listenForShutdown({
+        clock,
+        onSecondSignal: () => undefined,
+        isAtTerminal: false,
+        parentPid: () => parent,
+      });
       void quit.requested.then((why) => (reason = why));
       try {
         for (const signal of signals) raise(signal);

@@ -22,15 +22,21 @@ describe('seqsvr start with config warnings', () => {
   });
 
   const storeText = (dataDir: string, more = ''): string =>
-    `role: store\nname: a\ncluster: '${'a'.repeat(32)}'\nnodeId: 1\ndataDir: ${dataDir}\nlisten: 127.0.0.1:${ports[0]}\npeerListen: 127.0.0.1:${ports[1]}\n` +
+    `role: store\nname: a\ncluster: '${'a'.repeat(32)}'\nnodeId: 1\ndataDir: ${dataDir}\n` +
+    `listen: 127.0.0.1:${ports[0]}\npeerListen: 127.0.0.1:${ports[1]}\n` +
     `members: [{ id: 1, name: a, peerAddress: '127.0.0.1:${ports[1]}', address: '127.0.0.1:${ports[0]}' }]\n${more}`;
 
   /** Starts a node in `folder` and reads its log until it serves or has ended. */
-  async function start(
-    text: string,
-  ): Promise<{ readonly child: ChildProcess; readonly log: readonly Record<string, unknown>[]; readonly said: string }> {
+  async function start(text: string): Promise<{
+    readonly child: ChildProcess;
+    readonly log: readonly Record<string, unknown>[];
+    readonly said: string;
+  }> {
     writeFileSync(join(folder, 'node.yaml'), text);
-    const child = spawn(process.execPath, [MAIN, 'start', '--config', 'node.yaml'], { cwd: folder, stdio: ['ignore', 'ignore', 'pipe'] });
+    const child = spawn(process.execPath, [MAIN, 'start', '--config', 'node.yaml'], {
+      cwd: folder,
+      stdio: ['ignore', 'ignore', 'pipe'],
+    });
     running.add(child);
     child.once('exit', () => running.delete(child));
     const log: Record<string, unknown>[] = [];
@@ -63,7 +69,9 @@ describe('seqsvr start with config warnings', () => {
   it('starts a new store with the values as written, and logs each warning', async () => {
     const { child, log, said } = await start(storeText('~/a', 'drift: 0.01\nkeepLogEntries: 10.000\n'));
     expect(log.at(-1)?.['event'], said).to.equal('processReady');
-    expect(log.filter(({ event }) => event === 'settingDoubted').map(({ level, at, key }) => [level, at, key])).to.deep.equal([
+    expect(
+      log.filter(({ event }) => event === 'settingDoubted').map(({ level, at, key }) => [level, at, key]),
+    ).to.deep.equal([
       ['warn', 'node.yaml:5', 'dataDir'],
       ['warn', 'node.yaml:9', 'drift'],
       ['warn', 'node.yaml:10', 'keepLogEntries'],

@@ -21,7 +21,14 @@ describe('storeTelemetry', () => {
     ({
       status: () => ({}),
       serverStats: {
-        connections: { openCount: 1, refusedCount: 2, silentCount: 3, wrongProtocolCount: 4, faultyCount: 9, expiredCount: 11 },
+        connections: {
+          openCount: 1,
+          refusedCount: 2,
+          silentCount: 3,
+          wrongProtocolCount: 4,
+          faultyCount: 9,
+          expiredCount: 11,
+        },
         calls: { openCount: 5, refusedCount: 6, unfinishedCount: 7, deniedCount: 8, compressedCount: 10 },
         methods: [],
       },
@@ -37,7 +44,12 @@ describe('storeTelemetry', () => {
           log: { firstIndex: 3, lastIndex: 9, commitIndex: 1, appliedIndex: 1 },
         },
         transport: { counts: { refused: {}, badMessages: 0, dropped: {}, snapshotsRefused: 0 } },
-        state: { table: () => undefined, version: { generation: 0, value: 0 }, cluster: undefined, allocs: [{ state: 'joined' }, { state: 'gone' }] },
+        state: {
+          table: () => undefined,
+          version: { generation: 0, value: 0 },
+          cluster: undefined,
+          allocs: [{ state: 'joined' }, { state: 'gone' }],
+        },
       },
     }) as unknown as StoreServer;
 
@@ -57,7 +69,11 @@ describe('storeTelemetry', () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const shown = async (): Promise<Record<string, number>> => {
       const page = readPage(await telemetry.metrics.render());
-      return Object.fromEntries([...page].filter(([name]) => /^seqsvr_(connections|calls)_/.test(name)).flatMap(([, { samples }]) => [...samples]));
+      return Object.fromEntries(
+        [...page]
+          .filter(([name]) => /^seqsvr_(connections|calls)_/.test(name))
+          .flatMap(([, { samples }]) => [...samples]),
+      );
     };
     const of = (values: readonly number[]): Record<string, number> =>
       Object.fromEntries(
@@ -87,7 +103,9 @@ describe('storeTelemetry', () => {
       return ['seqsvr_store_quarantined', 'seqsvr_connections_open'].map((name) => page.get(name)?.samples.get(name));
     };
     expect(await shown()).to.deep.equal([0, 0]);
-    telemetry.watchQuarantined({ serverStats: { ...serverThat(false).serverStats, connections: { ...NO_SERVER_STATS.connections, openCount: 9 } } });
+    telemetry.watchQuarantined({
+      serverStats: { ...serverThat(false).serverStats, connections: { ...NO_SERVER_STATS.connections, openCount: 9 } },
+    });
     expect(await shown()).to.deep.equal([1, 9]);
     telemetry.watch(serverThat(false));
     expect(await shown()).to.deep.equal([0, 1]);
@@ -95,9 +113,13 @@ describe('storeTelemetry', () => {
 
   it('shows the members, and what only a leader knows of them on the leader alone', async () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
-    const names = ['raft_is_learner', 'raft_members', 'raft_members_active', 'raft_lag_entries_max', 'store_log_entries'].map(
-      (name) => `seqsvr_${name}`,
-    );
+    const names = [
+      'raft_is_learner',
+      'raft_members',
+      'raft_members_active',
+      'raft_lag_entries_max',
+      'store_log_entries',
+    ].map((name) => `seqsvr_${name}`);
     const shown = async (): Promise<(number | undefined)[]> => {
       const page = readPage(await telemetry.metrics.render());
       return names.map((name) => page.get(name)?.samples.get(name));

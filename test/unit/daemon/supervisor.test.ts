@@ -20,8 +20,10 @@ const config = process.argv[4];
 if (readFileSync(config, 'utf8') === 'refuse') { console.error('error: this node refuses'); process.exit(2); }
 process.on('message', ({ type }) => {
   if (type === 'removed') process.exit(5);
-  if (type === 'hang up') { process.removeAllListeners('disconnect'); process.disconnect(); setInterval(() => {}, 1000); }
-  if (type === 'stop') { appendFileSync(process.argv[1] + '.ends', config.split('/').pop() + '\\n'); process.exit(0); } });
+  if (type === 'hang up') { process.removeAllListeners('disconnect'); process.disconnect();
+    setInterval(() => {}, 1000); }
+  if (type === 'stop') { appendFileSync(process.argv[1] + '.ends', config.split('/').pop() + '\\n');
+    process.exit(0); } });
 process.on('disconnect', () => process.exit(1));
 appendFileSync(process.argv[1] + '.runs', [config.split('/').pop(), process.env.SEQSVR_INCARNATION].join(' ') + '\\n');
 process.send({ type: 'ready', address: 'x' });
@@ -118,7 +120,10 @@ describe('supervisor', function () {
     const victim = nodes.serving('alloc')[0]!;
     process.kill(victim.pid, 'SIGKILL');
     await eventsHeard(2);
-    expect(events.map(({ type, child }) => `${child.spec.name} ${type}`)).to.deep.equal(['alloc-1 gone', 'alloc-1 ready']);
+    expect(events.map(({ type, child }) => `${child.spec.name} ${type}`)).to.deep.equal([
+      'alloc-1 gone',
+      'alloc-1 ready',
+    ]);
     expect(events[0]).to.deep.include({ how: 'was killed by SIGKILL', restartInMs: 200 });
     const next = nodes.serving('alloc')[0]!;
     expect(next.spec.name).to.equal('alloc-1');
@@ -165,7 +170,12 @@ describe('supervisor', function () {
 
     it('has no pid when there never was a process', async () => {
       const spec = { name: 'x', role: 'alloc', id: 1, configFile: 'x', logFile: undefined } as const;
-      const child = new Child({ spec, program, incarnation: run('x').incarnation, spawn: (_file, args, how) => spawn('/nowhere/node', args, how) });
+      const child = new Child({
+        spec,
+        program,
+        incarnation: run('x').incarnation,
+        spawn: (_file, args, how) => spawn('/nowhere/node', args, how),
+      });
       expect(await child.exited).to.match(/could not be started/);
       expect(child.pid).to.equal(0);
     });

@@ -28,9 +28,19 @@ import { startGateway } from '../gateway/role.js';
 import { errorOf } from '../rpc/fixture.js';
 
 const validity = { fromMs: Date.now() - 60_000, toMs: Date.now() + 30 * 86_400_000 };
-const roots = { callers: await makeCa({ name: 'callers', validity, random }), peers: await makeCa({ name: 'peers', validity, random }) };
+const roots = {
+  callers: await makeCa({ name: 'callers', validity, random }),
+  peers: await makeCa({ name: 'peers', validity, random }),
+};
 const leaf = (role: Role, name: string, ca: KeyedCertificate = roots.callers): Promise<KeyedCertificate> =>
-  makeLeaf({ ca, principal: { role, name }, hosts: ['127.0.0.1'], isServer: ['store', 'alloc', 'gateway'].includes(role), validity, random });
+  makeLeaf({
+    ca,
+    principal: { role, name },
+    hosts: ['127.0.0.1'],
+    isServer: ['store', 'alloc', 'gateway'].includes(role),
+    validity,
+    random,
+  });
 
 /** All ports of a cluster behind TLS, with roots of their own between the stores. */
 describe('a cluster with TLS', function () {
@@ -64,19 +74,27 @@ describe('a cluster with TLS', function () {
   /** Writes a certificate's files; the lines of a config that name them. */
   async function files(name: string, own: KeyedCertificate, ca: KeyedCertificate, indent: string): Promise<string> {
     const path = (kind: string): string => join(folder, `${name}.${kind}`);
-    await Promise.all([writeFile(path('ca'), ca.cert), writeFile(path('crt'), own.cert), writeFile(path('key'), own.key)]);
+    await Promise.all([
+      writeFile(path('ca'), ca.cert),
+      writeFile(path('crt'), own.cert),
+      writeFile(path('key'), own.key),
+    ]);
     return `${indent}ca: ${path('ca')}\n${indent}cert: ${path('crt')}\n${indent}key: ${path('key')}\n`;
   }
 
   async function store(id: number): Promise<StoreConfig> {
     const members = [1, 2, 3].map(
-      (each) => `  - {id: ${each}, name: s${each}, peerAddress: '127.0.0.1:${peers[each - 1]}', address: '127.0.0.1:${stores[each - 1]}'}`,
+      (each) =>
+        `  - {id: ${each}, name: s${each}, peerAddress: ` +
+        `'127.0.0.1:${peers[each - 1]}', address: '127.0.0.1:${stores[each - 1]}'}`,
     );
     const lines = [
       `role: store\nname: s${id}\ncluster: '${'c'.repeat(32)}'\nnodeId: ${id}\ndataDir: ${join(folder, `s${id}`)}`,
-      `listen: '127.0.0.1:${stores[id - 1]}'\npeerListen: '127.0.0.1:${peers[id - 1]}'\nmembers:\n${members.join('\n')}`,
+      `listen: '127.0.0.1:${stores[id - 1]}'\n` +
+        `peerListen: '127.0.0.1:${peers[id - 1]}'\nmembers:\n${members.join('\n')}`,
       `geometry: {firstUid: 0, lastUid: 99, uidsPerSection: 10}\nlease: 3s\nelection: 100ms\nheartbeat: 20ms`,
-      `tls:\n${await files(`s${id}`, await leaf('store', `s${id}`), roots.callers, '  ')}  peer:\n${await files(`p${id}`, await leaf('store', `s${id}`, roots.peers), roots.peers, '    ')}`,
+      `tls:\n${await files(`s${id}`, await leaf('store', `s${id}`), roots.callers, '  ')}  peer:\n` +
+        (await files(`p${id}`, await leaf('store', `s${id}`, roots.peers), roots.peers, '    ')),
     ];
     return parseConfig(lines.join('\n'), 'store.yaml') as StoreConfig;
   }
@@ -87,7 +105,9 @@ describe('a cluster with TLS', function () {
     [stores, peers] = [ports.slice(0, 3), ports.slice(3, 6)];
     adminPort = ports[6] ?? 0;
     httpPort = ports[8] ?? 0;
-    const text = `role: alloc\nname: a1\nlisten: '127.0.0.1:${ports[7]}'\nstores: ['127.0.0.1:${stores[0]}']\nadminListen: '127.0.0.1:${adminPort}'\n`;
+    const text =
+      `role: alloc\nname: a1\nlisten: '127.0.0.1:${ports[7]}'\n` +
+      `stores: ['127.0.0.1:${stores[0]}']\nadminListen: '127.0.0.1:${adminPort}'\n`;
     const more = `httpListen: '127.0.0.1:${httpPort}'\nlimits: {operationsPerSecond: 20}\n`;
     const configs = await Promise.all([1, 2, 3].map((id) => store(id)));
     running.push(...(await Promise.all(configs.map((config) => serveStore(config, context)))));
@@ -105,7 +125,11 @@ describe('a cluster with TLS', function () {
   });
 
   const connect = (own: KeyedCertificate | undefined): SeqClient =>
-    SeqClient.lazy({ endpoints: [`127.0.0.1:${stores[1]}`], tls: { ca: roots.callers.cert, ...own }, timeoutMs: 15_000 });
+    SeqClient.lazy({
+      endpoints: [`127.0.0.1:${stores[1]}`],
+      tls: { ca: roots.callers.cert, ...own },
+      timeoutMs: 15_000,
+    });
 
   /** Calls with a certificate of whichever root, or without one. */
   async function poolOf(own: KeyedCertificate | undefined): Promise<ChannelPool> {
@@ -120,7 +144,9 @@ describe('a cluster with TLS', function () {
     const pool = await poolOf(own);
     try {
       const channel = pool.to(`127.0.0.1:${port}`);
-      if (!peer) return (await errorOf(channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 3_000 }))).code;
+      if (!peer)
+        return (await errorOf(channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 3_000 })))
+          .code;
       const stream = channel.duplexStream(peerMethods.deliver);
       return await new Promise((resolve) => {
         stream.on('error', (error) => resolve(channel.errorOf(error as Parameters<typeof channel.errorOf>[0]).code));
@@ -140,16 +166,25 @@ describe('a cluster with TLS', function () {
   it('goes on with a client whose certificates are exchanged while it calls', async () => {
     await using client = connect(await leaf('client', 'alice'));
     const before = await client.next(43n);
-    expect(() => client.replaceTls({ ca: roots.callers.cert, cert: 'x', key: 'y' })).to.throw('invalid TLS credentials');
+    expect(() => client.replaceTls({ ca: roots.callers.cert, cert: 'x', key: 'y' })).to.throw(
+      'invalid TLS credentials',
+    );
     expect(() => client.replaceTls({ ca: 7 as unknown as string })).to.throw('tls.ca must be PEM text');
     client.replaceTls({ ca: roots.callers.cert, ...(await leaf('monitor', 'mallory')) });
     // Of a role that may not: what is under way goes on where it began, and another connection has the new certificate.
     expect(await client.next(43n)).to.equal(before + 1n);
-    expect(await errorOf(client.next(43n, { strict: true, timeoutMs: 2_000 }))).to.include({ code: 'PERMISSION_DENIED' });
+    expect(await errorOf(client.next(43n, { strict: true, timeoutMs: 2_000 }))).to.include({
+      code: 'PERMISSION_DENIED',
+    });
   });
 
   it('is seen whole by an operator', async () => {
-    const tls = { ca: join(folder, 'admin.ca'), cert: join(folder, 'admin.crt'), key: join(folder, 'admin.key'), tokenFile: undefined };
+    const tls = {
+      ca: join(folder, 'admin.ca'),
+      cert: join(folder, 'admin.crt'),
+      key: join(folder, 'admin.key'),
+      tokenFile: undefined,
+    };
     const pool = new ChannelPool({ clock, wire: transportOf({ tls }) });
     const { answers } = await inspectCluster([allocAddress], { pool, clock, timeoutMs: 5_000 });
     pool.close();
@@ -163,7 +198,12 @@ describe('a cluster with TLS', function () {
     const [ours, other] = ['c'.repeat(32), 'd'.repeat(32)];
     expect(await liveNodes(addresses, { clusterId: ours, tls: undefined, clock })).to.deep.equal(all);
     // Whom it answers hears which cluster it is, and others are no reason to refuse.
-    const tls = { ca: join(folder, 'admin.ca'), cert: join(folder, 'admin.crt'), key: join(folder, 'admin.key'), tokenFile: undefined };
+    const tls = {
+      ca: join(folder, 'admin.ca'),
+      cert: join(folder, 'admin.crt'),
+      key: join(folder, 'admin.key'),
+      tokenFile: undefined,
+    };
     expect(await liveNodes(addresses, { clusterId: ours, tls, clock })).to.deep.equal(all);
     expect(await liveNodes(addresses, { clusterId: other, tls, clock })).to.deep.equal([]);
   });
@@ -184,7 +224,15 @@ describe('a cluster with TLS', function () {
     const post = (own: KeyedCertificate, path: string, body = ''): Promise<string> =>
       new Promise((resolve, reject) => {
         const headers = body === '' ? {} : { 'content-type': 'application/json' };
-        const options = { host: '127.0.0.1', port: httpPort, path, method: 'POST', headers, ca: roots.callers.cert, ...own };
+        const options = {
+          host: '127.0.0.1',
+          port: httpPort,
+          path,
+          method: 'POST',
+          headers,
+          ca: roots.callers.cert,
+          ...own,
+        };
         const asked = request({ ...options, agent: false }, (response) => {
           let text = '';
           response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk));
@@ -196,7 +244,9 @@ describe('a cluster with TLS', function () {
     // Far more than one caller may take; to the AllocSvr the gateway's own call is nobody's.
     const many = { uids: Array.from({ length: 90 }, (_, uid) => String(uid)) };
     expect(await post(bob, '/v1/uids:nextMany', JSON.stringify(many))).to.match(/^200 .*"uid":"89","seq":"\d+"/);
-    expect(await post(bob, '/v1/uids/42:next')).to.match(/^429 .*client 'bob' may take 20 operations a second.*"retryAfterMs":\d+/);
+    expect(await post(bob, '/v1/uids/42:next')).to.match(
+      /^429 .*client 'bob' may take 20 operations a second.*"retryAfterMs":\d+/,
+    );
     expect(await post(dora, '/v1/uids/42:next')).to.match(/^200 /);
     await using client = connect(bob);
     expect(await errorOf(client.next(42n, { timeoutMs: 1_000 }))).to.include({ code: 'RESOURCE_EXHAUSTED' });
@@ -208,18 +258,29 @@ describe('a cluster with TLS', function () {
     const gateway = await startGateway(`127.0.0.1:${stores[0]}`, { tls }).running;
     running.unshift(gateway);
     const through = async (role: Role): Promise<SeqClient> =>
-      SeqClient.lazy({ endpoints: [gateway.address], tls: { ca: roots.callers.cert, ...(await leaf(role, 'erin')) }, timeoutMs: 15_000 });
+      SeqClient.lazy({
+        endpoints: [gateway.address],
+        tls: { ca: roots.callers.cert, ...(await leaf(role, 'erin')) },
+        timeoutMs: 15_000,
+      });
     await using client = await through('client');
     // At 20 operations a second the second batch would have to wait for 50 s.
     for (let round = 0; round < 2; round++)
-      expect((await client.nextMany(Array(1_000).fill(44n))).filter((item) => typeof item !== 'bigint')).to.deep.equal([]);
+      expect((await client.nextMany(Array(1_000).fill(44n))).filter((item) => typeof item !== 'bigint')).to.deep.equal(
+        [],
+      );
     await using monitor = await through('monitor');
     expect(await errorOf(monitor.next(44n))).to.include({ code: 'PERMISSION_DENIED' });
   });
 
   it('tells who may not operate it so, and not that nobody answers', async () => {
     const pool = await poolOf(await leaf('client', 'alice'));
-    const finder = new StoreFinder({ endpoints: stores.map((port) => `127.0.0.1:${port}`), pool, clock, timeoutMs: 5_000 });
+    const finder = new StoreFinder({
+      endpoints: stores.map((port) => `127.0.0.1:${port}`),
+      pool,
+      clock,
+      timeoutMs: 5_000,
+    });
     expect(await errorOf(finder.search())).to.include({ code: 'PERMISSION_DENIED', definite: true });
     pool.close();
   });
@@ -235,10 +296,16 @@ describe('a cluster with TLS', function () {
         const error = await errorOf(register('a1'));
         expect([error.code, error.message]).to.deep.equal([
           'PERMISSION_DENIED',
-          "the certificate of alloc 'stolen' may not call /seqsvr.v1.StoreService/Register for 'a1': it speaks for 'stolen' and its workers alone",
+          "the certificate of alloc 'stolen' may not call /seqsvr.v1.StoreService/Register for 'a1': " +
+            "it speaks for 'stolen' and its workers alone",
         ]);
         expect(trail).to.have.length(1);
-        expect(trail[0]).to.deep.include({ who: 'stolen', role: 'alloc', method: '/seqsvr.v1.StoreService/Register', outcome: 'PERMISSION_DENIED' });
+        expect(trail[0]).to.deep.include({
+          who: 'stolen',
+          role: 'alloc',
+          method: '/seqsvr.v1.StoreService/Register',
+          outcome: 'PERMISSION_DENIED',
+        });
         // Of another cluster, or not the leader: under its own name it comes that far.
         expect((await errorOf(register('stolen'))).message).to.match(/this is cluster|does not lead/);
       }
@@ -273,8 +340,12 @@ describe('a cluster with TLS', function () {
       pool.close();
       return message;
     };
-    expect(await said(3, 's3')).to.contain("the certificate is of 's2', the peer says that it is 's3', and node 3 is 's3'");
-    expect(await said(3, 's2')).to.contain("the certificate is of 's2', the peer says that it is 's2', and node 3 is 's3'");
+    expect(await said(3, 's3')).to.contain(
+      "the certificate is of 's2', the peer says that it is 's3', and node 3 is 's3'",
+    );
+    expect(await said(3, 's2')).to.contain(
+      "the certificate is of 's2', the peer says that it is 's2', and node 3 is 's3'",
+    );
     expect(await said(2, 's2')).to.contain('a wiped or replaced directory is not the old node');
   });
 
@@ -305,7 +376,9 @@ describe('a cluster with TLS', function () {
     expect(Number(left)).to.be.within(29.99 * 86_400, 30 * 86_400);
     expect(page).to.match(/^seqsvr_certificate_left_seconds\{certificate="listen_roots"\} \d+/m);
     expect(
-      await get('/livez', await leaf('admin', 'x', await makeCa({ name: 'callers', validity, random }))).catch((error: unknown) => String(error)),
+      await get('/livez', await leaf('admin', 'x', await makeCa({ name: 'callers', validity, random }))).catch(
+        (error: unknown) => String(error),
+      ),
     ).to.match(/ECONNRESET|socket hang up/);
   });
 });

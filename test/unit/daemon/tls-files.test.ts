@@ -29,10 +29,17 @@ describe('the certificate files of a node', () => {
   const made = async (days: number): Promise<{ readonly ca: KeyedCertificate; readonly own: KeyedCertificate }> => {
     const validity = { fromMs: clock.wallMs() - DAY_MS, toMs: clock.wallMs() + days * DAY_MS };
     const ca = await makeCa({ name: 'r', validity, random });
-    return { ca, own: await makeLeaf({ ca, principal: { role: 'alloc', name: 'a' }, hosts: [], isServer: true, validity, random }) };
+    return {
+      ca,
+      own: await makeLeaf({ ca, principal: { role: 'alloc', name: 'a' }, hosts: [], isServer: true, validity, random }),
+    };
   };
   const put = ({ ca, own }: Awaited<ReturnType<typeof made>>): void => {
-    for (const [file, text] of [[files.ca, ca.cert] as const, [files.cert, own.cert] as const, [files.key, own.key] as const])
+    for (const [file, text] of [
+      [files.ca, ca.cert] as const,
+      [files.cert, own.cert] as const,
+      [files.key, own.key] as const,
+    ])
       writeFileSync(file, text);
   };
 

@@ -20,7 +20,10 @@ describe('a token file', () => {
   });
 
   it('may have capitals in a hash, commas between the words, and comments', () => {
-    const lines = parseTokens(`${hashOf('one').toUpperCase()},Client,bob\n${hashOf('two')} monitor scraper # of Prometheus\n`, 'tokens');
+    const lines = parseTokens(
+      `${hashOf('one').toUpperCase()},Client,bob\n${hashOf('two')} monitor scraper # of Prometheus\n`,
+      'tokens',
+    );
     expect([lookupIn(lines, 'one'), lookupIn(lines, 'two')]).to.deep.equal([
       { role: 'client', name: 'bob' },
       { role: 'monitor', name: 'scraper' },
@@ -29,14 +32,27 @@ describe('a token file', () => {
 
   it('shows no token that stands in the wrong place', () => {
     const token = 'a0'.repeat(32);
-    for (const text of [`${hashOf('x')} ${token} bob`, `${hashOf('x')} client ${token}`, `${token}x client bob`, `client bob ${token}`])
+    for (const text of [
+      `${hashOf('x')} ${token} bob`,
+      `${hashOf('x')} client ${token}`,
+      `${token}x client bob`,
+      `client bob ${token}`,
+    ])
       expect(() => parseTokens(text, 'tokens')).to.throw(/^tokens:1: (?!.*a0a0)/);
   });
 
   for (const [why, text, rule] of [
-    ['a token in place of its hash', 'secret-token client bob', /^tokens:1: must be the SHA-256 of a token \(64 hex digits\), a role and a name$/],
+    [
+      'a token in place of its hash',
+      'secret-token client bob',
+      /^tokens:1: must be the SHA-256 of a token \(64 hex digits\), a role and a name$/,
+    ],
     ['a word too many', line('x', 'client bob jr'), /^tokens:1: must be/],
-    ['a role that there is not', `\n${line('x', 'root bob')}`, /^tokens:2: the role of a token must be client, admin or monitor, got 'root'/],
+    [
+      'a role that there is not',
+      `\n${line('x', 'root bob')}`,
+      /^tokens:2: the role of a token must be client, admin or monitor, got 'root'/,
+    ],
     ['a role of a node', line('x', 'store s1'), /got 'store'/],
     ['no name', line('x', 'client'), /the name must be 1 to 63/],
     ['too many', line('x').repeat(TOKENS_MAX + 1), /at most 256 tokens, got 257/],

@@ -4,7 +4,13 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { context as contexts, SpanKind, trace } from '@opentelemetry/api';
-import { AlwaysOnSampler, InMemorySpanExporter, NodeTracerProvider, type ReadableSpan, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
+import {
+  AlwaysOnSampler,
+  InMemorySpanExporter,
+  NodeTracerProvider,
+  type ReadableSpan,
+  SimpleSpanProcessor,
+} from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random } from '../../../src/base/random.js';
@@ -24,7 +30,10 @@ import { projectRoot } from '../../project-root.js';
 const UID = 123_456_789n;
 const SPANS_LIMIT_MS = 20_000;
 
-/** A whole cluster in a process with an SDK. Each part looks for one when it is made, so the SDK is there first, and gone for the tests after. */
+/**
+ * A whole cluster in a process with an SDK. Each part looks for one when it is made, so the SDK is there first, and
+ * gone for the tests after.
+ */
 describe('spans', function () {
   this.timeout(30_000);
   const exporter = new InMemorySpanExporter();
@@ -42,8 +51,16 @@ describe('spans', function () {
   let client: SeqClient;
 
   before(async () => {
-    const breaks = { onStart: () => undefined, onEnd: broken, forceFlush: () => Promise.resolve(), shutdown: () => Promise.resolve() };
-    new NodeTracerProvider({ sampler: new AlwaysOnSampler(), spanProcessors: [new SimpleSpanProcessor(exporter), breaks] }).register();
+    const breaks = {
+      onStart: () => undefined,
+      onEnd: broken,
+      forceFlush: () => Promise.resolve(),
+      shutdown: () => Promise.resolve(),
+    };
+    new NodeTracerProvider({
+      sampler: new AlwaysOnSampler(),
+      spanProcessors: [new SimpleSpanProcessor(exporter), breaks],
+    }).register();
     folder = await mkdtemp(join(tmpdir(), 'seqsvr-spans-'));
     const [peer, store, alloc] = await freePorts(3);
     const context: ProcessContext = {
@@ -57,9 +74,12 @@ describe('spans', function () {
       },
     };
     const lines = [
-      `role: store\nname: s1\ncluster: '${'c'.repeat(32)}'\nnodeId: 1\ndataDir: ${join(folder, 's1')}\nlisten: '127.0.0.1:${store}'`,
-      `peerListen: '127.0.0.1:${peer}'\nmembers: [{id: 1, name: s1, peerAddress: '127.0.0.1:${peer}', address: '127.0.0.1:${store}'}]`,
-      `geometry: {firstUid: ${UID}, lastUid: ${UID + 99n}, uidsPerSection: 10}\nlease: 3s\nelection: 100ms\nheartbeat: 20ms\nraiseBy: 1000`,
+      `role: store\nname: s1\ncluster: '${'c'.repeat(32)}'\nnodeId: 1\n` +
+        `dataDir: ${join(folder, 's1')}\nlisten: '127.0.0.1:${store}'`,
+      `peerListen: '127.0.0.1:${peer}'\n` +
+        `members: [{id: 1, name: s1, peerAddress: '127.0.0.1:${peer}', address: '127.0.0.1:${store}'}]`,
+      `geometry: {firstUid: ${UID}, lastUid: ${UID + 99n}, uidsPerSection: 10}\n` +
+        'lease: 3s\nelection: 100ms\nheartbeat: 20ms\nraiseBy: 1000',
     ];
     running.push(await serveStore(parseConfig(lines.join('\n'), 'store.yaml') as StoreConfig, context));
     const allocText = `role: alloc\nname: a1\nlisten: '127.0.0.1:${alloc}'\nstores: ['127.0.0.1:${store}']\n`;
@@ -76,7 +96,10 @@ describe('spans', function () {
   });
 
   /** Runs `calls` within a span of the application, and gives the spans of that trace once `isWhole`. */
-  async function traced(calls: () => Promise<unknown>, isWhole: (spans: readonly ReadableSpan[]) => boolean): Promise<readonly ReadableSpan[]> {
+  async function traced(
+    calls: () => Promise<unknown>,
+    isWhole: (spans: readonly ReadableSpan[]) => boolean,
+  ): Promise<readonly ReadableSpan[]> {
     const traceId = await trace.getTracer('application').startActiveSpan('work', async (span) => {
       await calls();
       span.end();
@@ -106,8 +129,15 @@ describe('spans', function () {
       'store.fsync',
     ]);
     const attempt = spans.find(({ name }) => name === 'client.attempt');
-    expect(attempt?.attributes).to.include({ 'seqsvr.section': 0, 'seqsvr.attempt': 1, 'server.address': running[0]?.address });
-    expect([attempt?.kind, spans.find(({ name }) => name.endsWith('Exchange'))?.kind]).to.deep.equal([SpanKind.CLIENT, SpanKind.SERVER]);
+    expect(attempt?.attributes).to.include({
+      'seqsvr.section': 0,
+      'seqsvr.attempt': 1,
+      'server.address': running[0]?.address,
+    });
+    expect([attempt?.kind, spans.find(({ name }) => name.endsWith('Exchange'))?.kind]).to.deep.equal([
+      SpanKind.CLIENT,
+      SpanKind.SERVER,
+    ]);
   });
 
   it('name a uid by its hash alone', async () => {
@@ -149,7 +179,9 @@ describe('spans', function () {
       for (let time = 0; time < 20 && raisesSeen().length === 0; time += 1) await client.nextRange(UID + 10n, 2_000);
     };
     exporter.reset();
-    const traceIds = new Set((await traced(untilRaised, () => raisesSeen().length > 0)).map((span) => span.spanContext().traceId));
+    const traceIds = new Set(
+      (await traced(untilRaised, () => raisesSeen().length > 0)).map((span) => span.spanContext().traceId),
+    );
     exporter.reset();
     await untilRaised();
     const raises = raisesSeen();
@@ -169,7 +201,10 @@ describe('spans', function () {
     );
     channel.close();
     const server = spans.find(({ kind }) => kind === SpanKind.SERVER);
-    expect([server?.name, server?.attributes['error.type']]).to.deep.equal(['seqsvr.v1.SeqService/Next', 'INVALID_ARGUMENT']);
+    expect([server?.name, server?.attributes['error.type']]).to.deep.equal([
+      'seqsvr.v1.SeqService/Next',
+      'INVALID_ARGUMENT',
+    ]);
   });
 
   it('survive a throwing SDK processor: calls are answered, no store exits, and it is logged once', async () => {
@@ -178,7 +213,13 @@ describe('spans', function () {
     onTracingFailure((error) => told.push(error));
     try {
       await traced(
-        () => Promise.all([client.nextRange(UID + 30n, 5_000), client.nextMany([UID + 1n, UID + 2n]), client.current(UID), client.next(UID + 31n)]),
+        () =>
+          Promise.all([
+            client.nextRange(UID + 30n, 5_000),
+            client.nextMany([UID + 1n, UID + 2n]),
+            client.current(UID),
+            client.next(UID + 31n),
+          ]),
         (spans) => spans.length > 0,
       );
       expect(await client.next(UID)).to.be.a('bigint');
@@ -199,10 +240,15 @@ describe('spans', function () {
       const client = await SeqClient.connect({ endpoints: [server.address] });
       // One root in ten is sampled.
       for (let call = 0; call < 200; call += 1)
-        await trace.getTracer('application').startActiveSpan('work', (span) => client.next(1).finally(() => span.end()));
+        await trace.getTracer('application').startActiveSpan('work', (span) =>
+          client.next(1).finally(() => span.end()));
       await client.close();
       await server.close();`;
-    const out = execFileSync(process.execPath, ['--import', './deploy/tracing.mjs', '--input-type=module', '-e', program], { cwd: projectRoot });
+    const out = execFileSync(
+      process.execPath,
+      ['--import', './deploy/tracing.mjs', '--input-type=module', '-e', program],
+      { cwd: projectRoot },
+    );
     expect(String(out)).to.include("name: 'client.next'");
   });
 });

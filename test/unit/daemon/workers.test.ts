@@ -8,7 +8,11 @@ import { VirtualClock } from '../virtual-clock.js';
 type Ask = Parameters<StoreClient['reportDeath']>;
 
 const { allocId: name, incarnation } = run('a1');
-const CHILD = { spec: { name, role: 'alloc', id: 1, configFile: 'x', logFile: undefined }, incarnation, pid: 7 } as const;
+const CHILD = {
+  spec: { name, role: 'alloc', id: 1, configFile: 'x', logFile: undefined },
+  incarnation,
+  pid: 7,
+} as const;
 
 /** A store that answers each report as `answer` does. */
 function fixture(answer: () => Promise<void>) {
@@ -21,7 +25,11 @@ function fixture(answer: () => Promise<void>) {
     },
     close: () => undefined,
   };
-  return { asked, events, reports: new ExitReporter({ store, clock: new VirtualClock(), observe: (event) => void events.push(event) }) };
+  return {
+    asked,
+    events,
+    reports: new ExitReporter({ store, clock: new VirtualClock(), observe: (event) => void events.push(event) }),
+  };
 }
 
 describe('ExitReporter', () => {
@@ -29,7 +37,11 @@ describe('ExitReporter', () => {
     const { asked, events, reports } = fixture(() => Promise.resolve());
     await reports.report(CHILD, 'was killed by SIGKILL');
     const [who, { timeoutMs }] = asked[0]!;
-    expect(who).to.deep.equal({ allocId: name, incarnation, reason: 'a1 was killed by SIGKILL, as its supervisor saw' });
+    expect(who).to.deep.equal({
+      allocId: name,
+      incarnation,
+      reason: 'a1 was killed by SIGKILL, as its supervisor saw',
+    });
     expect(timeoutMs).to.be.within(4_000, 60_000);
     expect(events).to.deep.equal([{ type: 'deathReported', allocId: name, incarnation, tookMs: 0 }]);
   });

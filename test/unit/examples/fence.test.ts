@@ -24,8 +24,15 @@ describe('examples/fence as a conditional write', () => {
     const item = memoryItem();
     await read(item, RANGE);
     await read(item, { after: 0n, upTo: 5n });
-    const outcomes = [await append(item, ENTRY), await append(item, { seq: 102n, id: 'a' }), await append(item, { seq: 103n, id: 'a' })];
-    expect([outcomes, await read(item, { after: 0n, upTo: 200n })]).to.deep.equal([[false, true, true], [{ seq: 102n, id: 'a' }]]);
+    const outcomes = [
+      await append(item, ENTRY),
+      await append(item, { seq: 102n, id: 'a' }),
+      await append(item, { seq: 103n, id: 'a' }),
+    ];
+    expect([outcomes, await read(item, { after: 0n, upTo: 200n })]).to.deep.equal([
+      [false, true, true],
+      [{ seq: 102n, id: 'a' }],
+    ]);
   });
 
   it('gives up on endless conflicts', async () => {

@@ -32,7 +32,13 @@ describe('a device of examples/inbox-sync', () => {
 
   it('fails the check for a missing, changed, misplaced or wrongly counted message', () => {
     const sent = [a, b].map((each) => ({ ...each, isRead: false }));
-    const devices = [holding(a, b), holding(b), holding(a, { ...b, text: 'c' }), holding({ ...a, place: 3_000n }, b), holding(a, b, receipt)];
+    const devices = [
+      holding(a, b),
+      holding(b),
+      holding(a, { ...b, text: 'c' }),
+      holding({ ...a, place: 3_000n }, b),
+      holding(a, b, receipt),
+    ];
     expect(devices.flatMap((device) => findProblems([device], sent))).to.deep.equal([
       "phone misses number 1, 'a'",
       "phone misses number 2000, 'b'",

@@ -34,9 +34,18 @@ const MAY: Readonly<Record<string, readonly Role[] | 'anyone'>> = {
   advance: ['client', 'alloc', 'admin', 'gateway'],
   nextMany: ['client', 'alloc', 'admin', 'gateway'],
   ...Object.fromEntries(
-    ['nextKey', 'currentKey', 'nextManyKeys', 'advanceKey', 'reserve', 'settle', 'stable', 'reserveKey', 'settleKey', 'stableKey'].map(
-      (name) => [name, ['client', 'alloc', 'admin', 'gateway']] as const,
-    ),
+    [
+      'nextKey',
+      'currentKey',
+      'nextManyKeys',
+      'advanceKey',
+      'reserve',
+      'settle',
+      'stable',
+      'reserveKey',
+      'settleKey',
+      'stableKey',
+    ].map((name) => [name, ['client', 'alloc', 'admin', 'gateway']] as const),
   ),
   reserveMany: ['client', 'alloc', 'admin', 'gateway'],
   settleMany: ['client', 'alloc', 'admin', 'gateway'],
@@ -116,7 +125,9 @@ describe('the HTTP gateway with TLS', () => {
       const asked = request({ host, port, path, method, headers, agent, ca: roots, ...own }, (response) => {
         let text = '';
         response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk));
-        response.once('end', () => resolve({ status: response.statusCode ?? 0, headers: response.headers, text, json: JSON.parse(text) }));
+        response.once('end', () =>
+          resolve({ status: response.statusCode ?? 0, headers: response.headers, text, json: JSON.parse(text) }),
+        );
       });
       asked.once('error', reject);
       asked.end(body);
@@ -128,7 +139,9 @@ describe('the HTTP gateway with TLS', () => {
     const callers: readonly [Role | undefined, KeyedCertificate | undefined][] = [
       [undefined, undefined],
       [undefined, await leaf({ role: 'root' as 'admin', name: 'x' })],
-      ...(await Promise.all(ROLES.map(async (role): Promise<[Role, KeyedCertificate]> => [role, await leaf({ role, name: 'x' })]))),
+      ...(await Promise.all(
+        ROLES.map(async (role): Promise<[Role, KeyedCertificate]> => [role, await leaf({ role, name: 'x' })]),
+      )),
     ];
     expect(ALL_ENDPOINTS.map(({ name }) => name)).to.have.members(Object.keys(MAY));
     for (const [role, own] of callers) {
@@ -136,7 +149,10 @@ describe('the HTTP gateway with TLS', () => {
       const agent = new Agent({ keepAlive: true });
       for (const { name, method, path, example } of ALL_ENDPOINTS) {
         const body = example?.body === undefined ? '' : JSON.stringify(example.body);
-        const { status, headers, json } = await ask({ method, path: path.replace('{uid}', example?.path['uid'] ?? ''), own, body }, agent);
+        const { status, headers, json } = await ask(
+          { method, path: path.replace('{uid}', example?.path['uid'] ?? ''), own, body },
+          agent,
+        );
         const may = MAY[name];
         const wanted = may === 'anyone' ? 200 : role === undefined ? 401 : may?.includes(role) ? 200 : 403;
         expect(status, `${role ?? 'nobody'} asks for ${name}`).to.equal(wanted);
@@ -161,7 +177,11 @@ describe('the HTTP gateway with TLS', () => {
       "monitor 'scraper' may not call /seqsvr.v1.SeqService/Current",
     );
     const unknown = await ask({ token: 'token-of-bo' });
-    expect([unknown.status, unknown.json.error?.['code'], unknown.text.includes('token-of-bo')]).to.deep.equal([401, 'UNAUTHENTICATED', false]);
+    expect([unknown.status, unknown.json.error?.['code'], unknown.text.includes('token-of-bo')]).to.deep.equal([
+      401,
+      'UNAUTHENTICATED',
+      false,
+    ]);
     // A certificate that has a role counts before a token.
     expect((await ask({ token: 'token-of-a-scraper', own: alice })).status).to.equal(200);
   });
@@ -186,7 +206,11 @@ describe('the HTTP gateway with TLS', () => {
 
   for (const [why, making, word] of [
     ['has expired', leaf({ role: 'client', name: 'x' }, { validity: yesterday }), 'CERT_HAS_EXPIRED'],
-    ['is of another root of the same name', leaf({ role: 'admin', name: 'x' }, { by: strangers }), /UNABLE_TO|SIGNATURE/],
+    [
+      'is of another root of the same name',
+      leaf({ role: 'admin', name: 'x' }, { by: strangers }),
+      /UNABLE_TO|SIGNATURE/,
+    ],
   ] as const) {
     it(`cuts a caller whose certificate ${why}, whatever token it shows`, async () => {
       expect(await failure({ own: await making, token: 'token-of-bob' })).to.match(/ECONNRESET|socket hang up/);
@@ -260,7 +284,12 @@ describe('the HTTP gateway with TLS', () => {
     isStopped = true;
     await over;
     while (gateway.stats.openCount > 0) await turn();
-    gateway = await HttpGateway.start({ address: '127.0.0.1:0', clock, observe: () => undefined, onBug: () => undefined });
+    gateway = await HttpGateway.start({
+      address: '127.0.0.1:0',
+      clock,
+      observe: () => undefined,
+      onBug: () => undefined,
+    });
   });
 
   it('answers curl with --cert and --key, and curl with a token', async function () {
@@ -268,7 +297,11 @@ describe('the HTTP gateway with TLS', () => {
     if ((await curl(['--version']).catch(() => undefined)) === undefined) this.skip();
     const folder = await mkdtemp(join(tmpdir(), 'seqsvr-curl-'));
     const file = (name: string): string => join(folder, name);
-    await Promise.all([writeFile(file('ca'), ca.cert), writeFile(file('crt'), alice.cert), writeFile(file('key'), alice.key)]);
+    await Promise.all([
+      writeFile(file('ca'), ca.cert),
+      writeFile(file('crt'), alice.cert),
+      writeFile(file('key'), alice.key),
+    ]);
     const url = `https://${gateway.address}/v1/uids/7:next`;
     const fixed = ['--silent', '--noproxy', '*', '--cacert', file('ca'), '-X', 'POST', url];
     try {

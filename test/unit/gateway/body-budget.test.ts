@@ -5,7 +5,8 @@ import { VirtualClock } from '../virtual-clock.js';
 describe('BodyBudget', () => {
   let clock: VirtualClock;
   let budget: BodyBudget<string>;
-  const acquire = (name: string, sizeBytes: number): Promise<boolean> => budget.acquire(name, { sizeBytes, timeoutMs: 1_000 });
+  const acquire = (name: string, sizeBytes: number): Promise<boolean> =>
+    budget.acquire(name, { sizeBytes, timeoutMs: 1_000 });
 
   beforeEach(async () => {
     clock = new VirtualClock();

@@ -23,7 +23,13 @@ describe('keys and readers over HTTP', () => {
   /** Each gateway has a client of its own, as it does on a node. */
   async function start(limits: Partial<GatewayLimits> = {}): Promise<HttpGateway> {
     const client = SeqClient.lazy({ endpoints: [memory.address] });
-    const server = await HttpGateway.start({ address: '127.0.0.1:0', clock, limits, observe: () => undefined, onBug: (bug) => bugs.push(bug) });
+    const server = await HttpGateway.start({
+      address: '127.0.0.1:0',
+      clock,
+      limits,
+      observe: () => undefined,
+      onBug: (bug) => bugs.push(bug),
+    });
     server.serve({ client, table: () => memory.table, charge: (_caller, cost) => costs.push(cost) });
     opened.push({ server, client });
     return server;
@@ -76,7 +82,11 @@ describe('keys and readers over HTTP', () => {
   it('delivers a settle whose caller has left', async () => {
     const { client } = opened[0]!;
     const { id, seq } = await client.uid(1).reserve();
-    const answer = await forward(client, { type: 'settle', counter: parseUid(1), id, seq }, { signal: AbortSignal.abort() });
+    const answer = await forward(
+      client,
+      { type: 'settle', counter: parseUid(1), id, seq },
+      { signal: AbortSignal.abort() },
+    );
     expect(answer).to.deep.equal({ outcome: 'inTime' });
   });
 
@@ -111,7 +121,14 @@ describe('keys and readers over HTTP', () => {
     await post('keys:advance', { key: 'a', to: '99' });
     await write();
     await post('keys:stable', { key: 'a' });
-    expect(costs.map(({ opCount, numberCount }) => `${opCount}/${numberCount}`)).to.deep.equal(['1/7', '2/2', '1/0', '1/1', '1/0', '1/0']);
+    expect(costs.map(({ opCount, numberCount }) => `${opCount}/${numberCount}`)).to.deep.equal([
+      '1/7',
+      '2/2',
+      '1/0',
+      '1/1',
+      '1/0',
+      '1/0',
+    ]);
   });
 
   for (const [path, name] of [
@@ -120,7 +137,8 @@ describe('keys and readers over HTTP', () => {
   ] as const) {
     it(`holds the stable number below a reservation until another gateway settles it: ${path}`, async () => {
       const other = await start();
-      const call = async (verb: string, body: object, to = gateway) => (await post(`${path}:${verb}`, { ...name, ...body }, to)).json;
+      const call = async (verb: string, body: object, to = gateway) =>
+        (await post(`${path}:${verb}`, { ...name, ...body }, to)).json;
       expect(await call('reserve', { id: 'slow' })).to.include({ id: 'slow', seq: '1' });
       expect(await call('reserve', { id: 'fast' })).to.include({ seq: '2' });
       expect(await call('reserve', { id: 'slow' }), 'a retry').to.include({ seq: '1' });
@@ -135,14 +153,21 @@ describe('keys and readers over HTTP', () => {
 
   it('does not vouch for an unknown id, or for a record under another number', async () => {
     await post('uids/42:reserve', { id: 'a' });
-    for (const body of [{ id: 'b' }, { id: 'a', seq: '9' }]) expect((await post('uids/42:settle', body)).json).to.deep.equal({ outcome: 'unknown' });
+    for (const body of [{ id: 'b' }, { id: 'a', seq: '9' }])
+      expect((await post('uids/42:settle', body)).json).to.deep.equal({ outcome: 'unknown' });
   });
 
   it('leaves out a stable number that the owner does not know', async () => {
     const { client } = opened[0]!;
-    const counter = Object.assign(client.uid(42), { stability: () => Promise.resolve({ latest: 102n, latestStableInMs: 9_799.5 }) });
+    const counter = Object.assign(client.uid(42), {
+      stability: () => Promise.resolve({ latest: 102n, latestStableInMs: 9_799.5 }),
+    });
     client.uid = () => counter;
-    expect((await post('uids/42:stable', { after: '100' })).json).to.deep.equal({ uid: '42', latest: '102', latestStableInMs: 9_800 });
+    expect((await post('uids/42:stable', { after: '100' })).json).to.deep.equal({
+      uid: '42',
+      latest: '102',
+      latestStableInMs: 9_800,
+    });
   });
 
   it('serves writers while more long polls wait than requests may be in flight', async () => {
@@ -172,7 +197,9 @@ describe('keys and readers over HTTP', () => {
 
   it('ends the long poll of a reader that disconnects', async () => {
     const body = JSON.stringify(LONG_POLL);
-    const head = `POST /v1/uids/42:stable HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: ${body.length}`;
+    const head =
+      'POST /v1/uids/42:stable HTTP/1.1\r\nhost: localhost\r\n' +
+      `content-type: application/json\r\ncontent-length: ${body.length}`;
     const reader = new RawConnection(gateway.address, `${head}\r\n\r\n${body}`);
     await untilWaiting(1);
     reader.socket.destroy();

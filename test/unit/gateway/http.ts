@@ -28,7 +28,9 @@ export function ask(address: string, { method = 'GET', path, body, headers = {} 
       response.on('data', (chunk: string) => {
         text += chunk;
       });
-      response.once('end', () => resolve({ status: response.statusCode ?? 0, headers: response.headers, text, json: JSON.parse(text) }));
+      response.once('end', () =>
+        resolve({ status: response.statusCode ?? 0, headers: response.headers, text, json: JSON.parse(text) }),
+      );
     });
     asked.once('error', reject);
     asked.end(isJson ? JSON.stringify(body) : (body ?? ''));

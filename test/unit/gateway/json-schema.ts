@@ -2,7 +2,10 @@ import type { JsonSchema } from '../../../src/gateway/fields.js';
 
 type Named = Readonly<Record<string, JsonSchema>>;
 
-/** What is wrong with `value` by the part of JSON Schema that the gateway uses; an empty list: nothing. Throws for a keyword that it does not know. */
+/**
+ * What is wrong with `value` by the part of JSON Schema that the gateway uses; an empty list: nothing. Throws for a
+ * keyword that it does not know.
+ */
 export function faultsOf(value: unknown, schema: JsonSchema, named: Named, at = '$'): string[] {
   return Object.entries(schema).flatMap(([keyword, rule]) => faultsBy(keyword, rule, { value, schema, named, at }));
 }
@@ -15,7 +18,8 @@ interface Place {
 }
 
 function faultsBy(keyword: string, rule: unknown, { value, schema, named, at }: Place): string[] {
-  const fault = (isFault: boolean): string[] => (isFault ? [`${at}: ${keyword} ${JSON.stringify(rule)}, got ${JSON.stringify(value)}`] : []);
+  const fault = (isFault: boolean): string[] =>
+    isFault ? [`${at}: ${keyword} ${JSON.stringify(rule)}, got ${JSON.stringify(value)}`] : [];
   const keys = typeof value === 'object' && value !== null && !Array.isArray(value) ? Object.keys(value) : [];
   const properties = (schema['properties'] ?? {}) as Named;
   switch (keyword) {
@@ -42,7 +46,9 @@ function faultsBy(keyword: string, rule: unknown, { value, schema, named, at }: 
     case 'maxItems':
       return fault(Array.isArray(value) && value.length > Number(rule));
     case 'items':
-      return Array.isArray(value) ? value.flatMap((item, index) => faultsOf(item, rule as JsonSchema, named, `${at}[${index}]`)) : [];
+      return Array.isArray(value)
+        ? value.flatMap((item, index) => faultsOf(item, rule as JsonSchema, named, `${at}[${index}]`))
+        : [];
     case 'oneOf':
       return fault((rule as JsonSchema[]).filter((one) => faultsOf(value, one, named).length === 0).length !== 1);
     case 'required':
@@ -50,7 +56,9 @@ function faultsBy(keyword: string, rule: unknown, { value, schema, named, at }: 
     case 'additionalProperties':
       return fault(!keys.every((key) => Object.hasOwn(properties, key)));
     case 'properties':
-      return keys.flatMap((key) => faultsOf((value as Record<string, unknown>)[key], properties[key] ?? {}, named, `${at}.${key}`));
+      return keys.flatMap((key) =>
+        faultsOf((value as Record<string, unknown>)[key], properties[key] ?? {}, named, `${at}.${key}`),
+      );
     default:
       throw new Error(`${at}: a schema with the keyword '${keyword}'`);
   }

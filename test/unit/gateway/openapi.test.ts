@@ -42,7 +42,9 @@ describe('the description of the HTTP gateway', () => {
   it('has every route once, each with a name of its own, every value of its path, and schemas that are there', () => {
     const names = ALL_ENDPOINTS.map(({ name }) => name);
     expect(new Set(names).size).to.equal(names.length);
-    const described = Object.entries(OPENAPI.paths).flatMap(([path, methods]) => Object.keys(methods).map((method) => `${method} ${path}`));
+    const described = Object.entries(OPENAPI.paths).flatMap(([path, methods]) =>
+      Object.keys(methods).map((method) => `${method} ${path}`),
+    );
     expect(described).to.have.members(ALL_ENDPOINTS.map(({ method, path }) => `${method.toLowerCase()} ${path}`));
     for (const { path, pathFields } of ALL_ENDPOINTS) {
       expect(
@@ -59,11 +61,16 @@ describe('the description of the HTTP gateway', () => {
     expect(ENDPOINTS.length).to.be.greaterThan(3);
     for (const { method, path, isCall, responseSchema: answers, example } of ENDPOINTS) {
       const asked = path.replaceAll(/\{(\w+)\}/g, (_whole, key: string) => example!.path[key] ?? '');
-      const { status, json } = await ask(gateway.address, { method, path: asked, ...(example!.body === undefined ? {} : { body: example!.body }) });
+      const { status, json } = await ask(gateway.address, {
+        method,
+        path: asked,
+        ...(example!.body === undefined ? {} : { body: example!.body }),
+      });
       expect(status, path).to.equal(200);
       expect(faultsOf(json, ref(answers), SCHEMAS), path).to.deep.equal([]);
       expect(faultsOf(example!.answer, ref(answers), SCHEMAS), path).to.deep.equal([]);
-      // What says something of the cluster differs from cluster to cluster, and the time left and the token from call to call.
+      // What says something of the cluster differs from cluster to cluster, and the time left and the token from call
+      // to call.
       if (isCall) expect(withoutVarying(json)).to.deep.equal(withoutVarying(example!.answer));
     }
   });
@@ -139,16 +146,27 @@ describe('the description of the HTTP gateway', () => {
 
   it('tells which status comes with which code', () => {
     const { description } = OPENAPI.components.responses.Error;
-    expect(description).to.include('- 429 `RESOURCE_EXHAUSTED`').and.to.include('- 409 `OUT_OF_RANGE`').and.not.include('NOT_OWNER');
+    expect(description)
+      .to.include('- 429 `RESOURCE_EXHAUSTED`')
+      .and.to.include('- 409 `OUT_OF_RANGE`')
+      .and.not.include('NOT_OWNER');
   });
 
   describe('in particular', () => {
     it('lets each uid of a nextMany fail alone', async () => {
       memory.setLastSeq(7, 2n ** 63n - 1n);
-      const { status, json } = await ask(gateway.address, { method: 'POST', path: '/v1/uids:nextMany', body: { uids: ['7', '8', '4294967296'] } });
+      const { status, json } = await ask(gateway.address, {
+        method: 'POST',
+        path: '/v1/uids:nextMany',
+        body: { uids: ['7', '8', '4294967296'] },
+      });
       expect(status).to.equal(200);
       expect(faultsOf(json, ref('SequenceList'), SCHEMAS)).to.deep.equal([]);
-      const items = json['items'] as { readonly uid: string; readonly seq?: string; readonly error?: { readonly code: string } }[];
+      const items = json['items'] as {
+        readonly uid: string;
+        readonly seq?: string;
+        readonly error?: { readonly code: string };
+      }[];
       expect(items.map(({ uid, seq, error }) => [uid, seq ?? error?.code])).to.deep.equal([
         ['7', 'OUT_OF_RANGE'],
         ['8', '1'],
@@ -157,7 +175,11 @@ describe('the description of the HTTP gateway', () => {
     });
 
     it('names the place of a uid that is none', async () => {
-      const { json } = await ask(gateway.address, { method: 'POST', path: '/v1/uids:nextMany', body: { uids: ['1', 'x'] } });
+      const { json } = await ask(gateway.address, {
+        method: 'POST',
+        path: '/v1/uids:nextMany',
+        body: { uids: ['1', 'x'] },
+      });
       expect(json.error?.['message']).to.include('uids[1] must be a decimal number').and.to.include("'x'");
       expect(memory.callCounts.nextMany).to.equal(0);
     });
@@ -165,11 +187,17 @@ describe('the description of the HTTP gateway', () => {
     it('tells of routes in pages', async () => {
       const { table } = memory;
       const [run] = table.runs;
-      memory.setTable({ ...table, runs: [1, 2, run!.sectionCount - 3].map((sectionCount) => ({ ...run!, sectionCount })) });
+      memory.setTable({
+        ...table,
+        runs: [1, 2, run!.sectionCount - 3].map((sectionCount) => ({ ...run!, sectionCount })),
+      });
       const page = async (query: string): Promise<readonly unknown[]> => {
         const { json } = await ask(gateway.address, { path: `/v1/routes?${query}` });
         expect(faultsOf(json, ref('RoutingTable'), SCHEMAS)).to.deep.equal([]);
-        return [(json['routes'] as { firstSection: number }[]).map(({ firstSection }) => firstSection), json['nextSection']];
+        return [
+          (json['routes'] as { firstSection: number }[]).map(({ firstSection }) => firstSection),
+          json['nextSection'],
+        ];
       };
       expect(await page('limit=2')).to.deep.equal([[0, 1], 3]);
       expect(await page('limit=2&fromSection=3')).to.deep.equal([[3], undefined]);
@@ -193,7 +221,9 @@ describe('the description of the HTTP gateway', () => {
 });
 
 function withoutVarying(answer: object): unknown {
-  return JSON.parse(JSON.stringify(answer, (key, value: unknown) => (key === 'lastsMs' || key === 'token' ? 0 : value)));
+  return JSON.parse(
+    JSON.stringify(answer, (key, value: unknown) => (key === 'lastsMs' || key === 'token' ? 0 : value)),
+  );
 }
 
 function many(count: number): string[] {

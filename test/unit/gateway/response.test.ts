@@ -21,7 +21,15 @@ describe('the HTTP status of an error', () => {
     expect(errorResponse(error)).to.deep.equal({
       status: 429,
       headers: { 'retry-after': '2' },
-      body: { error: { code: 'RESOURCE_EXHAUSTED', message: 'the queue is full', retryable: true, definite: true, retryAfterMs: 1_001 } },
+      body: {
+        error: {
+          code: 'RESOURCE_EXHAUSTED',
+          message: 'the queue is full',
+          retryable: true,
+          definite: true,
+          retryAfterMs: 1_001,
+        },
+      },
     });
   });
 

@@ -14,7 +14,13 @@ export interface TestGateway {
 
 /** Starts the role `gateway` in this process, with gRPC on a free port. `settings` are further keys of its config. */
 export function startGateway(endpoint: string, settings: object = {}): TestGateway {
-  const text = JSON.stringify({ role: 'gateway', name: 'g1', endpoints: [endpoint], listen: '127.0.0.1:0', ...settings });
+  const text = JSON.stringify({
+    role: 'gateway',
+    name: 'g1',
+    endpoints: [endpoint],
+    listen: '127.0.0.1:0',
+    ...settings,
+  });
   const lines: Record<string, unknown>[] = [];
   const context: ProcessContext = {
     clock,

@@ -32,8 +32,14 @@ describe('HttpGateway', () => {
     return server;
   };
   const post = (path: string, body?: TestRequest['body'], headers?: TestRequest['headers']): Promise<Reply> =>
-    ask(gateway.address, { method: 'POST', path, ...(body === undefined ? {} : { body }), ...(headers === undefined ? {} : { headers }) });
-  const get = (path: string, headers: TestRequest['headers'] = {}): Promise<Reply> => ask(gateway.address, { path, headers });
+    ask(gateway.address, {
+      method: 'POST',
+      path,
+      ...(body === undefined ? {} : { body }),
+      ...(headers === undefined ? {} : { headers }),
+    });
+  const get = (path: string, headers: TestRequest['headers'] = {}): Promise<Reply> =>
+    ask(gateway.address, { path, headers });
 
   /** Checks that the gateway still serves, and that no request or call is left behind. */
   const expectRecovered = async (server: HttpGateway): Promise<void> => {
@@ -41,7 +47,11 @@ describe('HttpGateway', () => {
     server.serve({ client, table: () => memory.table, charge: () => undefined });
     // A small gateway has room for the call only once it has noticed the disconnects.
     await expectIdle(server);
-    await expectIdle(async () => expect((await ask(server.address, { method: 'POST', path: '/v1/uids/77:next' })).status).to.equal(200), server);
+    await expectIdle(
+      async () =>
+        expect((await ask(server.address, { method: 'POST', path: '/v1/uids/77:next' })).status).to.equal(200),
+      server,
+    );
     expect(client.status().inFlightCount).to.equal(0);
   };
 
@@ -66,7 +76,10 @@ describe('HttpGateway', () => {
   it('hands out the next number, whose digits are text', async () => {
     memory.setLastSeq(42, 2n ** 62n);
     const { status, headers, json } = await post('/v1/uids/42:next');
-    expect([status, json]).to.deep.equal([200, { uid: '42', seq: '4611686018427387905', first: '4611686018427387905', last: '4611686018427387905' }]);
+    expect([status, json]).to.deep.equal([
+      200,
+      { uid: '42', seq: '4611686018427387905', first: '4611686018427387905', last: '4611686018427387905' },
+    ]);
     expect(headers).to.include({
       'content-type': 'application/json; charset=utf-8',
       'cache-control': 'no-store',
@@ -76,7 +89,12 @@ describe('HttpGateway', () => {
   });
 
   it('hands out a run of neighbouring numbers, above the floor that the caller has stored', async () => {
-    expect((await post('/v1/uids/7:next', { count: 5 })).json).to.deep.equal({ uid: '7', seq: '5', first: '1', last: '5' });
+    expect((await post('/v1/uids/7:next', { count: 5 })).json).to.deep.equal({
+      uid: '7',
+      seq: '5',
+      first: '1',
+      last: '5',
+    });
     expect((await post('/v1/uids/7:next', { floor: '5', strict: false })).json).to.include({ seq: '6' });
     const above = await post('/v1/uids/7:next?timeout=50ms', { floor: '9' });
     expect(above.status).to.be.oneOf([503, 504]);
@@ -86,7 +104,11 @@ describe('HttpGateway', () => {
   it('shows the last number handed out, and hands none out', async () => {
     await post('/v1/uids/7:next', { count: 3 });
     expect((await get('/v1/uids/7')).json).to.deep.equal({ uid: '7', seq: '3', exact: true });
-    expect((await get('/v1/uids/7?floor=3&strict=true&timeout=2s')).json).to.deep.equal({ uid: '7', seq: '3', exact: true });
+    expect((await get('/v1/uids/7?floor=3&strict=true&timeout=2s')).json).to.deep.equal({
+      uid: '7',
+      seq: '3',
+      exact: true,
+    });
     expect(memory.lastSeqOf(7)).to.equal(3n);
   });
 
@@ -98,7 +120,12 @@ describe('HttpGateway', () => {
     ['a uid that is no number', { path: '/v1/uids/x:next', method: 'POST' }, 400, ['uid', 'decimal', "'x'"]],
     ['a uid without digits', { path: '/v1/uids/:next', method: 'POST' }, 400, ['uid', "''"]],
     ['a negative uid', { path: '/v1/uids/-1' }, 400, ['uid must be in [0, 18446744073709551615]', '-1']],
-    ['a uid of 2^64', { path: '/v1/uids/18446744073709551616' }, 400, ['uid must be in [0, 18446744073709551615]', '18446744073709551616']],
+    [
+      'a uid of 2^64',
+      { path: '/v1/uids/18446744073709551616' },
+      400,
+      ['uid must be in [0, 18446744073709551615]', '18446744073709551616'],
+    ],
     ['a uid outside the cluster', { path: '/v1/uids/1099511627777' }, 400, ['1099511627777']],
     ['count 0', next({ count: 0 }), 400, ['count must be a whole number in [1, 1000000], got 0']],
     ['count 2^32', next({ count: 2 ** 32 }), 400, ['[1, 1000000]', '4294967296']],
@@ -108,10 +135,20 @@ describe('HttpGateway', () => {
     ['a negative floor', next({ floor: '-1' }), 400, ['floor must be in [0, 9223372036854775807]', '-1']],
     ['a floor of 2^63', next({ floor: '9223372036854775808' }), 400, ['9223372036854775807', '9223372036854775808']],
     ['strict that is neither true nor false', next({ strict: 1 }), 400, ['strict must be true or false, got 1']],
-    ['strict of a query that is neither', { path: '/v1/uids/1?strict=1' }, 400, ["strict must be true or false, got '1'"]],
+    [
+      'strict of a query that is neither',
+      { path: '/v1/uids/1?strict=1' },
+      400,
+      ["strict must be true or false, got '1'"],
+    ],
     ['an unknown key', next({ cuont: 5 }), 400, ["the body has an unknown key 'cuont'", 'count, floor, strict']],
     ['a key of every object', next('{"__proto__":{"count":5}}', JSON_TYPE), 400, ["unknown key '__proto__'"]],
-    ['an unknown parameter', { path: '/v1/uids/1?flor=5' }, 400, ["the query has an unknown key 'flor'", 'floor, strict']],
+    [
+      'an unknown parameter',
+      { path: '/v1/uids/1?flor=5' },
+      400,
+      ["the query has an unknown key 'flor'", 'floor, strict'],
+    ],
     ['a parameter of every object', { path: '/v1/uids/1?__proto__=5' }, 400, ["unknown key '__proto__'"]],
     ['a parameter twice', { path: '/v1/uids/1?floor=5&floor=6' }, 400, ["'floor' twice"]],
     ['a body that is no JSON', next('{', JSON_TYPE), 400, ['is not JSON']],
@@ -119,7 +156,12 @@ describe('HttpGateway', () => {
     ['a body that is an array', next('[]', JSON_TYPE), 400, ['must be a JSON object, got an array']],
     ['a body that is null', next('null', JSON_TYPE), 400, ['must be a JSON object, got null']],
     ['a body without a type', next('{"count":5}'), 415, ['application/json', 'none']],
-    ['a form', next('{"count":5}', { 'content-type': 'application/x-www-form-urlencoded' }), 415, ['application/json', 'x-www-form-urlencoded']],
+    [
+      'a form',
+      next('{"count":5}', { 'content-type': 'application/x-www-form-urlencoded' }),
+      415,
+      ['application/json', 'x-www-form-urlencoded'],
+    ],
     ['another charset', next('{}', { 'content-type': 'application/json; charset=latin1' }), 415, ['latin1']],
     ['a compressed body', next('{}', { ...JSON_TYPE, 'content-encoding': 'gzip' }), 415, ['gzip']],
     ['a body that is too long', next(`{"floor":"${'1'.repeat(70_000)}"}`, JSON_TYPE), 413, ['at most 65536 bytes']],
@@ -129,11 +171,26 @@ describe('HttpGateway', () => {
       413,
       ['at most 65536 bytes'],
     ],
-    ['a body where none is taken', { path: '/v1/uids/1', body: '{}', headers: { 'content-length': '2' } }, 400, ['GET /v1/uids/{uid} takes no body']],
+    [
+      'a body where none is taken',
+      { path: '/v1/uids/1', body: '{}', headers: { 'content-length': '2' } },
+      400,
+      ['GET /v1/uids/{uid} takes no body'],
+    ],
     ['a wait without a unit', { path: '/v1/uids/1?timeout=500' }, 400, ['timeout must be 1ms to 30s', "'500'"]],
     ['a wait of nothing', { path: '/v1/uids/1?timeout=0s' }, 400, ['1ms to 30s', "'0s'"]],
-    ['a wait that is too long', { path: '/v1/uids/1', headers: { 'seqsvr-timeout': '31s' } }, 400, ['1ms to 30s', "'31s'"]],
-    ['a wait that is said twice', { path: '/v1/uids/1?timeout=1s', headers: { 'seqsvr-timeout': '1s' } }, 400, ['not with both']],
+    [
+      'a wait that is too long',
+      { path: '/v1/uids/1', headers: { 'seqsvr-timeout': '31s' } },
+      400,
+      ['1ms to 30s', "'31s'"],
+    ],
+    [
+      'a wait that is said twice',
+      { path: '/v1/uids/1?timeout=1s', headers: { 'seqsvr-timeout': '1s' } },
+      400,
+      ['not with both'],
+    ],
     ['another path', { path: '/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'", '/openapi.json']],
     ['a path that goes up', { path: '/v1/uids/../uids/1' }, 404, ['unknown path']],
     ['an encoded path', { path: '/v1/uids/%31' }, 400, ["'%31'"]],
@@ -143,15 +200,34 @@ describe('HttpGateway', () => {
     ['another method', { path: '/v1/uids/1:next' }, 405, ['takes POST', 'GET']],
     ['a method of WebDAV', { path: '/v1/uids/1', method: 'PROPFIND' }, 405, ['takes GET', 'PROPFIND']],
     ['a question of a browser before it asks', { path: '/v1/uids/1:next', method: 'OPTIONS' }, 405, ['takes POST']],
-    ['a page of a browser', { path: '/v1/uids/1:next', method: 'POST', headers: { origin: 'http://evil.example' } }, 403, ['browser', 'evil']],
-    ['a page that only reads', { path: '/v1/uids/1', headers: { 'sec-fetch-site': 'cross-site' } }, 403, ['browser', 'cross-site']],
-    ['a name that was made to point here', { path: '/v1/uids/1', headers: { host: 'evil.example:80' } }, 403, ['localhost', 'evil.example']],
+    [
+      'a page of a browser',
+      { path: '/v1/uids/1:next', method: 'POST', headers: { origin: 'http://evil.example' } },
+      403,
+      ['browser', 'evil'],
+    ],
+    [
+      'a page that only reads',
+      { path: '/v1/uids/1', headers: { 'sec-fetch-site': 'cross-site' } },
+      403,
+      ['browser', 'cross-site'],
+    ],
+    [
+      'a name that was made to point here',
+      { path: '/v1/uids/1', headers: { host: 'evil.example:80' } },
+      403,
+      ['localhost', 'evil.example'],
+    ],
   ];
   for (const [what, question, status, words] of wrong) {
     it(`refuses ${what} with ${status}, naming value and rule`, async () => {
       const reply = await ask(gateway.address, question);
       expect(reply.status, reply.text).to.equal(status);
-      expect(reply.json.error).to.include({ code: status === 403 ? 'PERMISSION_DENIED' : 'INVALID_ARGUMENT', retryable: false, definite: true });
+      expect(reply.json.error).to.include({
+        code: status === 403 ? 'PERMISSION_DENIED' : 'INVALID_ARGUMENT',
+        retryable: false,
+        definite: true,
+      });
       for (const word of words) expect(reply.json.error?.['message']).to.include(word);
       expect(memory.callCounts.next).to.equal(0);
     });
@@ -163,13 +239,22 @@ describe('HttpGateway', () => {
   });
 
   it('answers HEAD as GET, without the body', async () => {
-    const whole = new RawConnection(gateway.address, 'GET /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
-    const head = new RawConnection(gateway.address, 'HEAD /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
+    const whole = new RawConnection(
+      gateway.address,
+      'GET /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n',
+    );
+    const head = new RawConnection(
+      gateway.address,
+      'HEAD /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n',
+    );
     await Promise.all([whole.closed, head.closed]);
     const [headers = '', body = ''] = whole.received.replace(/date: .*\r\n/i, '').split('\r\n\r\n');
     expect([headers.includes('200'), body]).to.deep.equal([true, '{"uid":"7","seq":"0","exact":true}\n']);
     expect(head.received.replace(/date: .*\r\n/i, '')).to.equal(`${headers}\r\n\r\n`);
-    const post = new RawConnection(gateway.address, 'HEAD /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
+    const post = new RawConnection(
+      gateway.address,
+      'HEAD /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n',
+    );
     await post.closed;
     expect(post.received).to.include('HTTP/1.1 405');
   });
@@ -187,7 +272,8 @@ describe('HttpGateway', () => {
     const offer = 'connection: Upgrade, HTTP2-Settings\r\nupgrade: h2c\r\nhttp2-settings: AAMAAABkAAQAAP__\r\n';
     const connection = new RawConnection(
       gateway.address,
-      `POST /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\n${offer}content-type: application/json\r\ncontent-length: 11\r\n\r\n{"count":5}`,
+      'POST /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\n' +
+        `${offer}content-type: application/json\r\ncontent-length: 11\r\n\r\n{"count":5}`,
     );
     await connection.answers();
     connection.socket.destroy();
@@ -197,7 +283,10 @@ describe('HttpGateway', () => {
   describe('with many headers', () => {
     const withHeaders = (count: number): string => {
       const filler = Array.from({ length: count - 3 }, (_, at) => `x-${at}: y\r\n`).join('');
-      return `POST /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\n${filler}content-type: application/json\r\ncontent-length: 13\r\n\r\n{"floor":"9"}`;
+      return (
+        'POST /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\n' +
+        `${filler}content-type: application/json\r\ncontent-length: 13\r\n\r\n{"floor":"9"}`
+      );
     };
 
     it('reads all of them up to the bound: the length of the body, too', async () => {
@@ -207,7 +296,10 @@ describe('HttpGateway', () => {
       connection.socket.destroy();
       expect(connection.received).to.include('HTTP/1.1 200').and.to.include('"seq":"21"');
       // A body that is not read has nothing wrong in it.
-      const wrong = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax).replace('"9"', 'xyz'));
+      const wrong = new RawConnection(
+        gateway.address,
+        withHeaders(GATEWAY_LIMITS.headerCountMax).replace('"9"', 'xyz'),
+      );
       await wrong.answers();
       wrong.socket.destroy();
       expect(wrong.received).to.include('HTTP/1.1 400');
@@ -217,7 +309,9 @@ describe('HttpGateway', () => {
       const connection = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax + 1));
       await connection.answers();
       connection.socket.destroy();
-      expect(connection.received).to.include('HTTP/1.1 431').and.to.include('a request may have at most 64 headers, got 65');
+      expect(connection.received)
+        .to.include('HTTP/1.1 431')
+        .and.to.include('a request may have at most 64 headers, got 65');
       expect(memory.callCounts.next).to.equal(0);
     });
   });
@@ -256,10 +350,20 @@ describe('HttpGateway', () => {
   });
 
   it('answers UNAVAILABLE until its node serves', async () => {
-    const early = await HttpGateway.start({ address: '127.0.0.1:0', clock, observe: () => undefined, onBug: () => undefined });
+    const early = await HttpGateway.start({
+      address: '127.0.0.1:0',
+      clock,
+      observe: () => undefined,
+      onBug: () => undefined,
+    });
     others.push(early);
     const { status, headers, json } = await ask(early.address, { path: '/v1/uids/1' });
-    expect([status, headers['retry-after'], json.error?.['code'], json.error?.['definite']]).to.deep.equal([503, '1', 'UNAVAILABLE', true]);
+    expect([status, headers['retry-after'], json.error?.['code'], json.error?.['definite']]).to.deep.equal([
+      503,
+      '1',
+      'UNAVAILABLE',
+      true,
+    ]);
     early.serve({ client, table: () => memory.table, charge: () => undefined });
     expect((await ask(early.address, { path: '/v1/uids/1' })).status).to.equal(200);
   });
@@ -308,7 +412,9 @@ describe('HttpGateway', () => {
       for (const connection of connections) connection.socket.write(NEXT);
       for (const connection of connections) await connection.answers(2);
       for (const connection of connections) connection.socket.destroy();
-      expect(connections.filter(({ received }) => received.match(/HTTP\/1\.1 200/g)?.length === 2).length).to.equal(5_000);
+      expect(connections.filter(({ received }) => received.match(/HTTP\/1\.1 200/g)?.length === 2).length).to.equal(
+        5_000,
+      );
     });
 
     for (const { what, count, body } of [
@@ -320,7 +426,9 @@ describe('HttpGateway', () => {
         const text = `POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n${body}`;
         const connections = Array.from({ length: count }, () => new RawConnection(gateway.address, text));
         for (const connection of connections) await connection.answers();
-        expect(new Set(connections.map(({ received }) => received.slice(0, 12)))).to.deep.equal(new Set(['HTTP/1.1 200']));
+        expect(new Set(connections.map(({ received }) => received.slice(0, 12)))).to.deep.equal(
+          new Set(['HTTP/1.1 200']),
+        );
       });
     }
 
@@ -361,11 +469,14 @@ describe('HttpGateway', () => {
 
     it('cuts who does not say a word, who trickles headers, and who trickles a body, each with 408', async () => {
       const slow = await start({ limits: { headersMaxMs: 40, requestMaxMs: 60, lateCheckEveryMs: 10 } });
-      const connections = ['', 'POST /v1/uids/1:next HTTP/1.1\r\nx: ', `${NEXT}content-type: application/json\r\ncontent-length: 20\r\n\r\n{`].map(
-        (initialData) => new RawConnection(slow.address, initialData),
-      );
+      const connections = [
+        '',
+        'POST /v1/uids/1:next HTTP/1.1\r\nx: ',
+        `${NEXT}content-type: application/json\r\ncontent-length: 20\r\n\r\n{`,
+      ].map((initialData) => new RawConnection(slow.address, initialData));
       for (const connection of connections) await connection.closed;
-      for (const { received } of connections) expect(received).to.include('HTTP/1.1 408').and.to.include('"code":"TIMEOUT"');
+      for (const { received } of connections)
+        expect(received).to.include('HTTP/1.1 408').and.to.include('"code":"TIMEOUT"');
       expect(slow.stats).to.include({ openCount: 0, lateCount: 3 });
       expect(memory.callCounts.next).to.equal(0);
     });
@@ -421,7 +532,10 @@ describe('HttpGateway', () => {
     });
 
     it('refuses a request whose length is said in two ways: it could hide another (smuggling)', async () => {
-      const connection = new RawConnection(gateway.address, `${NEXT}content-length: 4\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n${NEXT}\r\n`);
+      const connection = new RawConnection(
+        gateway.address,
+        `${NEXT}content-length: 4\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n${NEXT}\r\n`,
+      );
       await connection.closed;
       expect(connection.received).to.include('HTTP/1.1 400');
       expect(memory.callCounts.next).to.equal(0);
@@ -456,7 +570,11 @@ describe('HttpGateway', () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 100 }, times: 2 });
       const connection = new RawConnection(small.address, `${NEXT}\r\n`.repeat(3));
       await connection.answers(3);
-      expect(connection.received.match(/HTTP\/1\.1 \d+/g)).to.deep.equal(['HTTP/1.1 200', 'HTTP/1.1 200', 'HTTP/1.1 429']);
+      expect(connection.received.match(/HTTP\/1\.1 \d+/g)).to.deep.equal([
+        'HTTP/1.1 200',
+        'HTTP/1.1 200',
+        'HTTP/1.1 429',
+      ]);
       expect(connection.received).to.include('retry-after: 1').and.to.include('"retryAfterMs":100');
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
     });
@@ -515,7 +633,10 @@ describe('HttpGateway', () => {
 
     it('releases pipelined requests when their client disconnects', async () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 }, times: 3 });
-      const connection = new RawConnection(gateway.address, `${NEXT}content-type: application/json\r\ncontent-length: 2\r\n\r\n{}`.repeat(3));
+      const connection = new RawConnection(
+        gateway.address,
+        `${NEXT}content-type: application/json\r\ncontent-length: 2\r\n\r\n{}`.repeat(3),
+      );
       while (memory.callCounts.next < 3) await turn();
       connection.socket.destroy();
       await expectRecovered(gateway);
@@ -527,7 +648,10 @@ describe('HttpGateway', () => {
       const json = `${NEXT}content-type: application/json\r\n`;
       const first = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
       while (memory.callCounts.next === 0) await turn();
-      for (const body of ['content-length: 11\r\n\r\n{"count":1}', 'transfer-encoding: chunked\r\n\r\nb\r\n{"count":1}\r\n0\r\n\r\n']) {
+      for (const body of [
+        'content-length: 11\r\n\r\n{"count":1}',
+        'transfer-encoding: chunked\r\n\r\nb\r\n{"count":1}\r\n0\r\n\r\n',
+      ]) {
         const second = new RawConnection(small.address, `${json.replace(':next', ':next?timeout=200ms')}${body}`);
         await second.answers();
         expect(second.received).to.include('HTTP/1.1 429');
@@ -627,7 +751,10 @@ describe('HttpGateway', () => {
     it('cuts what takes too long', async () => {
       const impatient = await start({ limits: { drainMs: 10 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
-      const connection = new RawConnection(impatient.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
+      const connection = new RawConnection(
+        impatient.address,
+        'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n',
+      );
       while (memory.callCounts.next === 0) await turn();
       others.pop();
       await impatient.stop();
@@ -638,7 +765,12 @@ describe('HttpGateway', () => {
 });
 
 function next(body: TestRequest['body'], headers?: TestRequest['headers']): TestRequest {
-  return { method: 'POST', path: '/v1/uids/1:next', ...(body === undefined ? {} : { body }), ...(headers === undefined ? {} : { headers }) };
+  return {
+    method: 'POST',
+    path: '/v1/uids/1:next',
+    ...(body === undefined ? {} : { body }),
+    ...(headers === undefined ? {} : { headers }),
+  };
 }
 
 function turn(): Promise<void> {

@@ -26,7 +26,12 @@ describe('History', () => {
     history.begin(call).failed(new SeqError('TIMEOUT', 'late'));
     history.begin(call).failed(new SeqError('TIMEOUT', 'late', { definite: true }));
     history.begin(call).failed(new Error('anything'));
-    expect(history.operations.map(({ outcome }) => outcome.type)).to.deep.equal(['refused', 'unknown', 'refused', 'unknown']);
+    expect(history.operations.map(({ outcome }) => outcome.type)).to.deep.equal([
+      'refused',
+      'unknown',
+      'refused',
+      'unknown',
+    ]);
   });
 
   it('counts the calls that are still open', () => {

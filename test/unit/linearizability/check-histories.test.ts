@@ -16,7 +16,10 @@ describe('check-histories', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  function check(files: Readonly<Record<string, string>>): { readonly code: number; readonly lines: readonly string[] } {
+  function check(files: Readonly<Record<string, string>>): {
+    readonly code: number;
+    readonly lines: readonly string[];
+  } {
     for (const [name, text] of Object.entries(files)) {
       mkdirSync(dirname(join(folder, name)), { recursive: true });
       writeFileSync(join(folder, name), text);
@@ -26,7 +29,10 @@ describe('check-histories', () => {
   }
 
   function etcd(text: string, expected: string): { readonly code: number; readonly lines: readonly string[] } {
-    return check({ 'expected.tsv': `file\tmodel\texpected\njepsen/a.log\tetcd-cas-register\t${expected}\n`, 'jepsen/a.log': text });
+    return check({
+      'expected.tsv': `file\tmodel\texpected\njepsen/a.log\tetcd-cas-register\t${expected}\n`,
+      'jepsen/a.log': text,
+    });
   }
 
   function keyValue(text: string, expected: string): { readonly code: number; readonly lines: readonly string[] } {
@@ -34,13 +40,19 @@ describe('check-histories', () => {
   }
 
   it('prints a line for each file, then how many verdicts are right', () => {
-    const { code, lines } = etcd(`${WRITE_READ}INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\t3\n`, 'ok');
+    const { code, lines } = etcd(
+      `${WRITE_READ}INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\t3\n`,
+      'ok',
+    );
     expect(lines[0]).to.match(/^ok {3}jepsen\/a\.log ok, [\d.]+ ms$/);
     expect([code, lines.at(-1)]).to.deep.equal([0, 'histories: 1/1 verdicts, 0 unknown']);
   });
 
   it('fails on a verdict that is not the expected one', () => {
-    const { code, lines } = etcd(`${WRITE_READ}INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\tnil\n`, 'ok');
+    const { code, lines } = etcd(
+      `${WRITE_READ}INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\tnil\n`,
+      'ok',
+    );
     expect(lines[0]).to.match(/^FAIL jepsen\/a\.log illegal, expected ok/);
     expect([code, lines.at(-1)]).to.deep.equal([1, 'histories: 0/1 verdicts, 0 unknown']);
   });
@@ -49,7 +61,9 @@ describe('check-histories', () => {
 
   it('leaves a call open after :info, so that it may happen later', () => {
     const open = 'INFO  jepsen.util - 1\t:invoke\t:write\t9\nINFO  jepsen.util - 1\t:info\t:write\t:timed-out\n';
-    const reads = ['3', '9'].map((value) => `INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\t${value}\n`);
+    const reads = ['3', '9'].map(
+      (value) => `INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\t${value}\n`,
+    );
     expect(etcd(open + WRITE_READ + reads.join(''), 'ok').code).to.equal(0);
   });
 
@@ -61,26 +75,41 @@ describe('check-histories', () => {
   });
 
   it('passes over lines that are of no process', () => {
-    expect(etcd(`INFO  jepsen.core - hello\nINFO  jepsen.util - :nemesis\t:info\t:start\tnil\n${WRITE_READ}`, 'ok').code).to.equal(0);
+    expect(
+      etcd(`INFO  jepsen.core - hello\nINFO  jepsen.util - :nemesis\t:info\t:start\tnil\n${WRITE_READ}`, 'ok').code,
+    ).to.equal(0);
   });
 
   it('reads key-value histories, each key by itself', () => {
-    const append = '{:process 1, :type :invoke, :f :append, :key "a", :value "x"}\n{:process 1, :type :ok, :f :append, :key "a", :value "x"}\n';
+    const append =
+      '{:process 1, :type :invoke, :f :append, :key "a", :value "x"}\n' +
+      '{:process 1, :type :ok, :f :append, :key "a", :value "x"}\n';
     const get = (value: string) =>
-      `{:process 2, :type :invoke, :f :get, :key "a", :value nil}\n{:process 2, :type :ok, :f :get, :key "a", :value "${value}"}\n`;
+      '{:process 2, :type :invoke, :f :get, :key "a", :value nil}\n' +
+      `{:process 2, :type :ok, :f :get, :key "a", :value "${value}"}\n`;
     expect(keyValue(append + get('x'), 'ok').code).to.equal(0);
     expect(keyValue(append + get(''), 'illegal').code).to.equal(0);
   });
 
   it('lets a put that is open at the end have happened', () => {
     const open = '{:process 1, :type :invoke, :f :put, :key "a", :value "x"}\n';
-    const get = '{:process 2, :type :invoke, :f :get, :key "a", :value nil}\n{:process 2, :type :ok, :f :get, :key "a", :value "x"}\n';
+    const get =
+      '{:process 2, :type :invoke, :f :get, :key "a", :value nil}\n' +
+      '{:process 2, :type :ok, :f :get, :key "a", :value "x"}\n';
     expect(keyValue(open + get, 'ok').code).to.equal(0);
   });
 
   for (const { name, text, rule } of [
-    { name: 'a return without a call', text: 'INFO  jepsen.util - 0\t:ok\t:write\t3\n', rule: 'line 1: process 0 returns' },
-    { name: 'a call before the last one has ended', text: WRITE_READ.split('\n')[0]!.concat('\n').repeat(2), rule: 'line 2: process 0 invokes' },
+    {
+      name: 'a return without a call',
+      text: 'INFO  jepsen.util - 0\t:ok\t:write\t3\n',
+      rule: 'line 1: process 0 returns',
+    },
+    {
+      name: 'a call before the last one has ended',
+      text: WRITE_READ.split('\n')[0]!.concat('\n').repeat(2),
+      rule: 'line 2: process 0 invokes',
+    },
     {
       name: 'a call that does not exist',
       text: 'INFO  jepsen.util - 0\t:invoke\t:drop\t3\n',
@@ -117,7 +146,10 @@ describe('check-histories', () => {
     writeFileSync(join(folder, 'a.log'), text);
     writeFileSync(join(folder, 'expected.tsv'), 'a.log etcd-cas-register illegal\n');
     const lines: string[] = [];
-    const code = checkHistories(folder, { print: (line) => lines.push(line), limits: { bytesMax: 2 ** 30, stepsMax: 10_000 } });
+    const code = checkHistories(folder, {
+      print: (line) => lines.push(line),
+      limits: { bytesMax: 2 ** 30, stepsMax: 10_000 },
+    });
     expect([code, lines.at(-1)]).to.deep.equal([1, 'histories: 0/1 verdicts, 1 unknown']);
   });
 

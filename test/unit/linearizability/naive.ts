@@ -1,6 +1,9 @@
 import type { Call, Model, State } from '../../linearizability/model.js';
 
-/** The definition, tried out: every order that real time allows, every choice of the unknown ones. Exponential; for a handful of calls. */
+/**
+ * The definition, tried out: every order that real time allows, every choice of the unknown ones. Exponential; for a
+ * handful of calls.
+ */
 export function isLinearizable<S extends State, Input, Output>(
   model: Model<S, Input, Output>,
   calls: readonly Call<Input, Output>[],

@@ -17,18 +17,58 @@ describe('search', () => {
   const rows: readonly { name: string; calls: readonly RegisterCall[]; is: 'ok' | 'illegal' }[] = [
     { name: 'takes an empty history', calls: [], is: 'ok' },
     { name: 'takes a read of what was written before', calls: [write([0, 1], 5), read([2, 3], 5)], is: 'ok' },
-    { name: 'finds a read of what was written over', calls: [write([0, 1], 5), write([2, 3], 6), read([4, 5], 5)], is: 'illegal' },
+    {
+      name: 'finds a read of what was written over',
+      calls: [write([0, 1], 5), write([2, 3], 6), read([4, 5], 5)],
+      is: 'illegal',
+    },
     { name: 'takes a read of nothing at first', calls: [read([0, 1], undefined), write([2, 3], 5)], is: 'ok' },
-    { name: 'takes overlapping calls in either order', calls: [write([0, 9], 5), read([1, 2], undefined), read([3, 4], 5)], is: 'ok' },
-    { name: 'takes two calls that touch at one instant as overlapping', calls: [write([0, 5], 5), read([5, 9], undefined)], is: 'ok' },
-    { name: 'finds a value that came and went', calls: [write([0, 9], 5), read([1, 2], 5), read([3, 4], undefined)], is: 'illegal' },
-    { name: 'lets an unknown write happen late', calls: [unknownWrite(0, 5), read([1, 2], undefined), read([3, 4], 5)], is: 'ok' },
+    {
+      name: 'takes overlapping calls in either order',
+      calls: [write([0, 9], 5), read([1, 2], undefined), read([3, 4], 5)],
+      is: 'ok',
+    },
+    {
+      name: 'takes two calls that touch at one instant as overlapping',
+      calls: [write([0, 5], 5), read([5, 9], undefined)],
+      is: 'ok',
+    },
+    {
+      name: 'finds a value that came and went',
+      calls: [write([0, 9], 5), read([1, 2], 5), read([3, 4], undefined)],
+      is: 'illegal',
+    },
+    {
+      name: 'lets an unknown write happen late',
+      calls: [unknownWrite(0, 5), read([1, 2], undefined), read([3, 4], 5)],
+      is: 'ok',
+    },
     { name: 'lets an unknown write never happen', calls: [unknownWrite(0, 5), read([1, 2], undefined)], is: 'ok' },
-    { name: 'does not let it happen before it was invoked', calls: [read([0, 1], 5), unknownWrite(2, 5)], is: 'illegal' },
-    { name: 'does not let it happen twice', calls: [unknownWrite(0, 5), read([1, 2], 5), write([3, 4], 6), read([5, 6], 5)], is: 'illegal' },
-    { name: 'takes a comparison that failed on another value', calls: [write([0, 1], 5), cas([2, 3], [6, 7], false), read([4, 5], 5)], is: 'ok' },
-    { name: 'finds a comparison that failed on its own value', calls: [write([0, 1], 5), cas([2, 3], [5, 7], false)], is: 'illegal' },
-    { name: 'finds two that both won one value', calls: [write([0, 1], 5), cas([2, 9], [5, 6], true), cas([2, 9], [5, 7], true)], is: 'illegal' },
+    {
+      name: 'does not let it happen before it was invoked',
+      calls: [read([0, 1], 5), unknownWrite(2, 5)],
+      is: 'illegal',
+    },
+    {
+      name: 'does not let it happen twice',
+      calls: [unknownWrite(0, 5), read([1, 2], 5), write([3, 4], 6), read([5, 6], 5)],
+      is: 'illegal',
+    },
+    {
+      name: 'takes a comparison that failed on another value',
+      calls: [write([0, 1], 5), cas([2, 3], [6, 7], false), read([4, 5], 5)],
+      is: 'ok',
+    },
+    {
+      name: 'finds a comparison that failed on its own value',
+      calls: [write([0, 1], 5), cas([2, 3], [5, 7], false)],
+      is: 'illegal',
+    },
+    {
+      name: 'finds two that both won one value',
+      calls: [write([0, 1], 5), cas([2, 9], [5, 6], true), cas([2, 9], [5, 7], true)],
+      is: 'illegal',
+    },
   ];
   for (const { name, calls, is } of rows) it(name, () => expect(search(casRegister, calls).type).to.equal(is));
 
@@ -38,11 +78,17 @@ describe('search', () => {
   });
 
   it('says unknown when its steps run out, never ok', () => {
-    expect(search(casRegister, manyWrites(12), { bytesMax: 2 ** 30, stepsMax: 1_000 })).to.include({ type: 'unknown', limit: 'steps' });
+    expect(search(casRegister, manyWrites(12), { bytesMax: 2 ** 30, stepsMax: 1_000 })).to.include({
+      type: 'unknown',
+      limit: 'steps',
+    });
   });
 
   it('says unknown when its memory is full, never ok', () => {
-    expect(search(casRegister, manyWrites(16), { bytesMax: 200_000, stepsMax: 2 ** 40 })).to.include({ type: 'unknown', limit: 'bytes' });
+    expect(search(casRegister, manyWrites(16), { bytesMax: 200_000, stepsMax: 2 ** 40 })).to.include({
+      type: 'unknown',
+      limit: 'bytes',
+    });
   });
 
   it('goes as deep as a history is long', () => {
@@ -69,7 +115,8 @@ describe('search', () => {
       const { type } = search(sequenceModel(history), callsOf(history));
       const expected = isExplainable(history) ? 'ok' : 'illegal';
       const exact = checkHistory(history).isValid ? 'ok' : 'illegal';
-      if (type !== expected || exact !== expected) expect({ turn, type, exact }).to.deep.equal({ turn, type: expected, exact: expected });
+      if (type !== expected || exact !== expected)
+        expect({ turn, type, exact }).to.deep.equal({ turn, type: expected, exact: expected });
       seen[expected]++;
     }
     expect(Math.min(seen.ok, seen.illegal)).to.be.above(3_000);
@@ -103,7 +150,9 @@ describe('searchEach', () => {
       returnedAt: 100,
     }));
     const calls = [...hard, get('hard', 'a'.repeat(17), 101), get('b', 'x', 102)];
-    expect(searchEach(() => keyValue, calls, { ...options, limits: { bytesMax: 2 ** 28, stepsMax: 50_000 } })).to.nested.include({
+    expect(
+      searchEach(() => keyValue, calls, { ...options, limits: { bytesMax: 2 ** 28, stepsMax: 50_000 } }),
+    ).to.nested.include({
       type: 'illegal',
       'part.key': 'b',
     });
@@ -134,14 +183,20 @@ function randomCalls<Input, Output>(random: SeededRandom, draw: Draw<Input, Outp
   return Array.from({ length: 1 + random.below(6) }, () => {
     const { input, output } = draw(random);
     const invokedAt = random.below(16);
-    return { input, output: random.chance(0.2) ? undefined : output, invokedAt, returnedAt: invokedAt + random.below(6) };
+    return {
+      input,
+      output: random.chance(0.2) ? undefined : output,
+      invokedAt,
+      returnedAt: invokedAt + random.below(6),
+    };
   });
 }
 
 function registerCall(random: SeededRandom): { readonly input: RegisterInput; readonly output: RegisterOutput } {
   const [one, other] = [random.below(2), random.below(2)];
   const kind = random.below(3);
-  if (kind === 0) return { input: { type: 'read' }, output: { type: 'read', value: random.chance(0.3) ? undefined : one } };
+  if (kind === 0)
+    return { input: { type: 'read' }, output: { type: 'read', value: random.chance(0.3) ? undefined : one } };
   if (kind === 1) return { input: { type: 'write', value: one }, output: { type: 'written' } };
   return { input: { type: 'cas', from: one, to: other }, output: { type: 'compared', isDone: random.chance(0.5) } };
 }
@@ -149,7 +204,8 @@ function registerCall(random: SeededRandom): { readonly input: RegisterInput; re
 function keyValueCall(random: SeededRandom): { readonly input: KeyValueInput; readonly output: string } {
   const value = random.pick(['a', 'b']);
   const kind = random.below(6);
-  if (kind < 2) return { input: { type: 'get', key: 'k', value: '' }, output: random.pick(['', 'a', 'b', 'ab', 'ba', 'aa']) };
+  if (kind < 2)
+    return { input: { type: 'get', key: 'k', value: '' }, output: random.pick(['', 'a', 'b', 'ab', 'ba', 'aa']) };
   return { input: { type: kind === 2 ? 'put' : 'append', key: 'k', value }, output: '' };
 }
 

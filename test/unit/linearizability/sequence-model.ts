@@ -2,8 +2,8 @@ import type { Operation } from '../../../src/verify/history.js';
 import type { Call, Model } from '../../linearizability/model.js';
 
 /**
- * The sequence service of check-history.ts as a model: an unknown `next` ends anywhere, so a state is the set of all that the counter may
- * be, as text: `c,h c,h`, sorted. Only ends at a number that somebody was told make a difference.
+ * The sequence service of check-history.ts as a model: an unknown `next` ends anywhere, so a state is the set of all
+ * that the counter may be, as text: `c,h c,h`, sorted. Only ends at a number that somebody was told make a difference.
  */
 export function sequenceModel(operations: readonly Operation[]): Model<string, Operation, Operation['outcome']> {
   const ends = operations.flatMap(({ outcome }) => (outcome.type === 'value' ? [outcome.seq] : []));
@@ -25,7 +25,12 @@ export function callsOf(operations: readonly Operation[]): Call<Operation, Opera
     .filter(({ outcome, call }) => outcome.type !== 'refused' && (call !== 'current' || outcome.type === 'value'))
     .map((operation) => {
       const { outcome, invokedNs, returnedNs } = operation;
-      return { input: operation, output: outcome.type === 'unknown' ? undefined : outcome, invokedAt: invokedNs, returnedAt: returnedNs };
+      return {
+        input: operation,
+        output: outcome.type === 'unknown' ? undefined : outcome,
+        invokedAt: invokedNs,
+        returnedAt: returnedNs,
+      };
     });
 }
 
@@ -37,7 +42,9 @@ interface Counter {
 function afterOne({ c, h }: Counter, { call, count, to = 0n, outcome }: Operation, ends: readonly bigint[]): Counter[] {
   const size = BigInt(count);
   if (outcome.type === 'numbers')
-    return outcome.first > c && outcome.last - outcome.first + 1n === size ? [{ c: outcome.last, h: outcome.last }] : [];
+    return outcome.first > c && outcome.last - outcome.first + 1n === size
+      ? [{ c: outcome.last, h: outcome.last }]
+      : [];
   if (outcome.type === 'value' && call === 'advance') {
     const { seq } = outcome;
     return seq >= to && seq >= c ? [{ c: seq, h: seq === to && to > c ? to : h }] : [];

@@ -6,7 +6,18 @@ describe('address', () => {
   it('takes host:port, IPv6 in brackets, and refuses the rest with the value', () => {
     expect(splitAddress('localhost:7070')).to.deep.equal({ host: 'localhost', port: 7070 });
     expect(splitAddress('[::1]:0')).to.deep.equal({ host: '[::1]', port: 0 });
-    for (const bad of ['', 'localhost', 'localhost:', ':7070', 'a:b', 'a:65536', '::1:7070', 'http://a:1', 'a :1', 'a:-1']) {
+    for (const bad of [
+      '',
+      'localhost',
+      'localhost:',
+      ':7070',
+      'a:b',
+      'a:65536',
+      '::1:7070',
+      'http://a:1',
+      'a :1',
+      'a:-1',
+    ]) {
       expect(() => splitAddress(bad), bad).to.throw(SeqError, `got '${bad}'`);
     }
   });
@@ -23,9 +34,15 @@ describe('address', () => {
 
   it('says what to do when nobody can listen on an address, and keeps what the system said', () => {
     const rows: readonly [string, string][] = [
-      ['listen EADDRINUSE: address already in use', 'cannot listen on h:80: port 80 is in use by another process; stop it or choose another port'],
+      [
+        'listen EADDRINUSE: address already in use',
+        'cannot listen on h:80: port 80 is in use by another process; stop it or choose another port',
+      ],
       ['listen EACCES: permission denied', 'cannot listen on h:80: port 80 needs privileges; choose one above 1023'],
-      ['listen EAFNOSUPPORT: address family not supported', 'cannot listen on h:80: listen EAFNOSUPPORT: address family not supported'],
+      [
+        'listen EAFNOSUPPORT: address family not supported',
+        'cannot listen on h:80: listen EAFNOSUPPORT: address family not supported',
+      ],
     ];
     for (const [said, message] of rows) {
       const cause = new Error(said);
@@ -34,9 +51,16 @@ describe('address', () => {
   });
 
   it('reports an unresolved listen address as retryable', () => {
-    for (const said of ['getaddrinfo ENOTFOUND h', 'getaddrinfo EAI_AGAIN h', 'listen EADDRNOTAVAIL: address not available 10.0.0.1:80']) {
+    for (const said of [
+      'getaddrinfo ENOTFOUND h',
+      'getaddrinfo EAI_AGAIN h',
+      'listen EADDRNOTAVAIL: address not available 10.0.0.1:80',
+    ]) {
       const error = cannotListen('h:80', new Error(said));
-      expect([error.code, error.message.includes('h is not an address of this machine, or not yet')], said).to.deep.equal(['UNAVAILABLE', true]);
+      expect(
+        [error.code, error.message.includes('h is not an address of this machine, or not yet')],
+        said,
+      ).to.deep.equal(['UNAVAILABLE', true]);
     }
   });
 });

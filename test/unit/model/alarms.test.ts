@@ -26,6 +26,8 @@ describe('alarms', () => {
 
   it('have names that are checked', () => {
     expect([parseAlarmKind(''), parseAlarmKind('ORDER')]).to.deep.equal([undefined, 'ORDER']);
-    expect(() => parseAlarmKind('FIRE')).to.throw("an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, got 'FIRE'");
+    expect(() => parseAlarmKind('FIRE')).to.throw(
+      "an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, got 'FIRE'",
+    );
   });
 });

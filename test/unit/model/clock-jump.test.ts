@@ -5,7 +5,11 @@ import { VirtualClock } from '../virtual-clock.js';
 describe('clockJumps', () => {
   const rows: readonly (readonly [string, (clock: VirtualClock) => void, readonly string[]])[] = [
     ['nothing while all clocks move alike', () => {}, []],
-    ['a suspend: the monotonic clock stood still while the others went on', (clock) => clock.suspend(5_000), ['suspend 5000']],
+    [
+      'a suspend: the monotonic clock stood still while the others went on',
+      (clock) => clock.suspend(5_000),
+      ['suspend 5000'],
+    ],
     ['a date that was set forward', (clock) => clock.jumpWall(3_600_000), ['wallForward 3600000']],
     ['a date that was set back', (clock) => clock.jumpWall(-3_600_000), ['wallBack 3600000']],
     [

@@ -25,7 +25,11 @@ describe('geometry', () => {
   it('puts each uid in exactly one section and slot, and neighbours side by side', () => {
     const geometry = { firstUid: 10n, lastUid: 34n, uidsPerSection: 10 };
     const places = Array.from({ length: 25 }, (_, at) => locate(geometry, parseUid(10 + at)));
-    expect(places.map(({ section }) => section)).to.deep.equal([...Array(10).fill(0), ...Array(10).fill(1), ...Array(5).fill(2)]);
+    expect(places.map(({ section }) => section)).to.deep.equal([
+      ...Array(10).fill(0),
+      ...Array(10).fill(1),
+      ...Array(5).fill(2),
+    ]);
     expect(places.map(({ slot }) => slot).slice(8, 12)).to.deep.equal([8, 9, 0, 1]);
     expect(uidCountOf(geometry, toSectionId(2))).to.equal(5);
   });
@@ -67,7 +71,8 @@ describe('geometry', () => {
       [{ lastUid: BigInt(SECTIONS_MAX), uidsPerSection: 1 }, `makes ${SECTIONS_MAX + 1}`],
       [{ lastUid: UID_MAX, uidsPerSection: 10_000_000 }, 'at most'],
     ];
-    for (const [change, message] of rows) expect(() => checkGeometry({ ...good, ...change }), message).to.throw(SeqError, message);
+    for (const [change, message] of rows)
+      expect(() => checkGeometry({ ...good, ...change }), message).to.throw(SeqError, message);
   });
 
   it('tells equal from different', () => {

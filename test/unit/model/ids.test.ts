@@ -1,7 +1,17 @@
 import { expect } from 'chai';
 import { InvariantError } from '../../../src/base/assert.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { parseAllocId, parseCount, parseIncarnation, parseUid, SEQ_MAX, toEpoch, toSectionId, toSeq, UID_MAX } from '../../../src/model/ids.js';
+import {
+  parseAllocId,
+  parseCount,
+  parseIncarnation,
+  parseUid,
+  SEQ_MAX,
+  toEpoch,
+  toSectionId,
+  toSeq,
+  UID_MAX,
+} from '../../../src/model/ids.js';
 
 describe('ids', () => {
   it('takes a uid as a bigint, a safe integer or a decimal string, up to 2^64-1', () => {
@@ -55,12 +65,14 @@ describe('ids', () => {
 
   it('takes names that a file, a metric label and a terminal can carry', () => {
     for (const name of ['a', 'alloc-1', 'A.b_c-9', 'x'.repeat(63)]) expect(parseAllocId(name)).to.equal(name);
-    for (const name of ['', '-a', '.a', 'a b', 'a/b', 'ä', 'x'.repeat(64), 'a\n']) expectInvalid(() => parseAllocId(name), 'alloc id must be');
+    for (const name of ['', '-a', '.a', 'a b', 'a/b', 'ä', 'x'.repeat(64), 'a\n'])
+      expectInvalid(() => parseAllocId(name), 'alloc id must be');
   });
 
   it('takes an incarnation of exactly 32 lower-case hex digits', () => {
     expect(parseIncarnation('0123456789abcdef'.repeat(2))).to.have.length(32);
-    for (const text of ['', 'a'.repeat(31), 'a'.repeat(33), 'A'.repeat(32), 'g'.repeat(32)]) expectInvalid(() => parseIncarnation(text), '32 hex');
+    for (const text of ['', 'a'.repeat(31), 'a'.repeat(33), 'A'.repeat(32), 'g'.repeat(32)])
+      expectInvalid(() => parseIncarnation(text), '32 hex');
   });
 
   it('calls an impossible number of its own making a bug', () => {

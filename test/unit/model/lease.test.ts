@@ -122,7 +122,11 @@ describe('LeaseWait', () => {
   it('outlasts the lease, for any two clocks within the drift bound', () => {
     const random = new SeededRandom(5);
     for (let turn = 0; turn < 20_000; turn++) {
-      const terms = { leaseMs: 50 + random.below(10_000), driftPpm: random.below(200_001), marginMs: random.below(200) };
+      const terms = {
+        leaseMs: 50 + random.below(10_000),
+        driftPpm: random.below(200_001),
+        marginMs: random.below(200),
+      };
       const drift = terms.driftPpm / 1e6;
       const rate = (): number => 1 + (random.below(3) - 1) * drift;
       // The holder counts its lease on its own clock from the send; the arbiter waits on its own, from a later moment.
@@ -167,8 +171,12 @@ describe('lease terms', () => {
   });
 
   it('have defaults that let a lease survive an election of two rounds', () => {
-    const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({ ...DEFAULT_LEASE_TERMS, renewEveryMs: DEFAULT_RENEW_EVERY_MS });
-    // The leader dies with the next renewal on its way; the attempts go on all the while, so that one more is needed at the end.
+    const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({
+      ...DEFAULT_LEASE_TERMS,
+      renewEveryMs: DEFAULT_RENEW_EVERY_MS,
+    });
+    // The leader dies with the next renewal on its way; the attempts go on all the while, so that one more is needed at
+    // the end.
     const worstMs = everyMs + 2 * 2 * DEFAULT_ELECTION_MIN_MS + attemptMs + retryAfterMs;
     expect(worstMs).to.equal(2_550);
     expect(worstMs).to.be.below(DEFAULT_LEASE_TERMS.leaseMs);

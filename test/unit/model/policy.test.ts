@@ -4,7 +4,9 @@ import { DEFAULT_POLICY, parsePolicy } from '../../../src/model/policy.js';
 describe('model/policy', () => {
   it('takes what makes sense, standbys in order and once', () => {
     expect(parsePolicy(DEFAULT_POLICY)).to.deep.equal(DEFAULT_POLICY);
-    expect(parsePolicy({ ...DEFAULT_POLICY, placement: 'primary-standby', standbys: ['b', 'a', 'b'] }).standbys).to.deep.equal(['a', 'b']);
+    expect(
+      parsePolicy({ ...DEFAULT_POLICY, placement: 'primary-standby', standbys: ['b', 'a', 'b'] }).standbys,
+    ).to.deep.equal(['a', 'b']);
   });
 
   const rows: readonly (readonly [string, object, string])[] = [
@@ -15,5 +17,6 @@ describe('model/policy', () => {
     ['no move at a time', { movesInFlightMax: 0 }, 'got 0'],
     ['a share above 100', { silentShareMaxPercent: 101 }, 'got 101'],
   ];
-  for (const [what, change, why] of rows) it(`refuses ${what}`, () => expect(() => parsePolicy({ ...DEFAULT_POLICY, ...change })).to.throw(why));
+  for (const [what, change, why] of rows)
+    it(`refuses ${what}`, () => expect(() => parsePolicy({ ...DEFAULT_POLICY, ...change })).to.throw(why));
 });

@@ -47,9 +47,14 @@ describe('model/routing-delta', () => {
     const random = new SeededRandom(1);
     const [one, two, three] = [tableOf(random, 1), tableOf(random, 2), tableOf(random, 3)];
     expect(patchTable(one, diffTables(two, three)!)).to.equal(undefined);
-    expect(patchTable({ ...two, version: one.version }, diffTables(two, three)!), 'though everything in it would fit').to.equal(undefined);
+    expect(
+      patchTable({ ...two, version: one.version }, diffTables(two, three)!),
+      'though everything in it would fit',
+    ).to.equal(undefined);
     expect(diffTables(three, two), 'never backwards').to.equal(undefined);
-    expect(diffTables(one, { ...two, version: { generation: 6, value: 1 } }), 'not into another generation').to.equal(undefined);
+    expect(diffTables(one, { ...two, version: { generation: 6, value: 1 } }), 'not into another generation').to.equal(
+      undefined,
+    );
   });
 
   it('that does not fit is refused as a whole: an owner that is not there, sections past the end', () => {
@@ -58,8 +63,12 @@ describe('model/routing-delta', () => {
     const delta = diffTables(one, two)!;
     const run = { firstSection: 0 as never, sectionCount: 1, epoch: 1 as Epoch };
     expect(patchTable(one, { ...delta, runs: [{ ...run, alloc: 99 }] })).to.equal(undefined);
-    expect(patchTable(one, { ...delta, runs: [{ ...run, alloc: undefined, sectionCount: SECTIONS + 1 }] })).to.equal(undefined);
-    expect(patchTable(one, { ...delta, runs: [{ ...run, alloc: undefined, firstSection: SECTIONS as never }] })).to.equal(undefined);
+    expect(patchTable(one, { ...delta, runs: [{ ...run, alloc: undefined, sectionCount: SECTIONS + 1 }] })).to.equal(
+      undefined,
+    );
+    expect(
+      patchTable(one, { ...delta, runs: [{ ...run, alloc: undefined, firstSection: SECTIONS as never }] }),
+    ).to.equal(undefined);
   });
 
   it('is made once for each table that callers have, from those that are still known', () => {
@@ -73,7 +82,11 @@ describe('model/routing-delta', () => {
         allocs: [],
         runs: [
           { sectionCount: at + 1, alloc: undefined, epoch: 1 as Epoch },
-          ...Array.from({ length: SECTIONS - at - 1 }, (_1, n) => ({ sectionCount: 1, alloc: undefined, epoch: (2 + at + n) as Epoch })),
+          ...Array.from({ length: SECTIONS - at - 1 }, (_1, n) => ({
+            sectionCount: 1,
+            alloc: undefined,
+            epoch: (2 + at + n) as Epoch,
+          })),
         ],
       };
     });

@@ -8,7 +8,9 @@ describe('RoutingIndex', () => {
   it('finds the owner and the epoch of every section, at each edge of each range', () => {
     const index = new RoutingIndex(tableOf([run(3, 0, 7), run(1, undefined, 2), run(6, 1, 1)]));
     const owners = Array.from({ length: 10 }, (_, section) => index.ownerOf(toSectionId(section)));
-    expect(owners.map(({ alloc, epoch }) => `${alloc?.id ?? '-'}${epoch}`).join(' ')).to.equal('a07 a07 a07 -2 a11 a11 a11 a11 a11 a11');
+    expect(owners.map(({ alloc, epoch }) => `${alloc?.id ?? '-'}${epoch}`).join(' ')).to.equal(
+      'a07 a07 a07 -2 a11 a11 a11 a11 a11 a11',
+    );
   });
 
   it('agrees with a walk over the ranges for random tables', () => {
@@ -28,7 +30,10 @@ describe('RoutingIndex', () => {
 
   it('calls a table that does not cover the set once a bug', () => {
     const table = tableOf([run(3, 0, 1)]);
-    expect(() => new RoutingIndex({ ...table, runs: [run(2, 0, 1)] })).to.throw(InvariantError, 'cover every section once');
+    expect(() => new RoutingIndex({ ...table, runs: [run(2, 0, 1)] })).to.throw(
+      InvariantError,
+      'cover every section once',
+    );
   });
 });
 

@@ -17,7 +17,16 @@ describe('model/sets', () => {
     const sets = parseSetMap(map(set('b', 200n, 299n), set('a', 0n, 99n), set('c', 300n, 2n ** 64n - 1n)));
     expect(sets.sets.map(({ name }) => name)).to.deep.equal(['a', 'b', 'c']);
     const nameOf = (uid: bigint) => setOf(sets, parseUid(uid))?.name;
-    expect([0n, 99n, 100n, 199n, 200n, 299n, 300n, 2n ** 64n - 1n].map(nameOf)).to.deep.equal(['a', 'a', undefined, undefined, 'b', 'b', 'c', 'c']);
+    expect([0n, 99n, 100n, 199n, 200n, 299n, 300n, 2n ** 64n - 1n].map(nameOf)).to.deep.equal([
+      'a',
+      'a',
+      undefined,
+      undefined,
+      'b',
+      'b',
+      'c',
+      'c',
+    ]);
   });
 
   const rows: readonly (readonly [string, SetMap, string])[] = [
@@ -26,7 +35,11 @@ describe('model/sets', () => {
     ['a uid past 2^64-1', map(set('a', 0n, 2n ** 64n)), 'lastUid'],
     ['no set', map(), '1 to'],
     ['the same name twice', map(set('a', 0n, 1n), set('a', 2n, 3n)), 'name'],
-    ['one cluster twice', map(set('a', 0n, 1n), set('b', 2n, 3n, { clusterId: set('a', 0n, 1n).clusterId })), 'clusterId'],
+    [
+      'one cluster twice',
+      map(set('a', 0n, 1n), set('b', 2n, 3n, { clusterId: set('a', 0n, 1n).clusterId })),
+      'clusterId',
+    ],
     ['a home that is no set', { ...map(set('a', 0n, 1n)), home: 'x' }, "'x'"],
     ['a seed that nobody can dial', map(set('a', 0n, 1n, { seeds: ['h'] })), "'h'"],
     ['a set without seeds', map(set('a', 0n, 1n, { seeds: [] })), 'seeds'],

@@ -10,9 +10,9 @@ describe('appendRange', () => {
   };
 
   it('joins neighbours that are alike', () => {
-    expect(lay({ firstSection: 0, sectionCount: 2, owner: 'a' }, { firstSection: 2, sectionCount: 3, owner: 'a' })).to.deep.equal([
-      { firstSection: 0, sectionCount: 5, owner: 'a' },
-    ]);
+    expect(
+      lay({ firstSection: 0, sectionCount: 2, owner: 'a' }, { firstSection: 2, sectionCount: 3, owner: 'a' }),
+    ).to.deep.equal([{ firstSection: 0, sectionCount: 5, owner: 'a' }]);
   });
 
   it('keeps apart what differs or does not touch', () => {

@@ -20,13 +20,23 @@ export interface ClusterOptions {
   readonly saved?: Readonly<Record<NodeId, TestNodeOptions>>;
 }
 
-/** Nodes 1..size and the wires between them. Messages wait in `net` until a test carries them; wires can be cut, one way too. */
+/**
+ * Nodes 1..size and the wires between them. Messages wait in `net` until a test carries them; wires can be cut, one way
+ * too.
+ */
 export class Cluster {
   readonly nodes: readonly TestNode[];
   net: Message[] = [];
   readonly #cut = new Set<string>();
 
-  constructor({ size, learners: learnerCount = 0, joiners = 0, isFounded = joiners > 0, options = {}, saved = {} }: ClusterOptions) {
+  constructor({
+    size,
+    learners: learnerCount = 0,
+    joiners = 0,
+    isFounded = joiners > 0,
+    options = {},
+    saved = {},
+  }: ClusterOptions) {
     const ids = Array.from({ length: size + learnerCount + joiners }, (_, offset) => offset + 1);
     const voters = ids.slice(0, size);
     const learners = ids.slice(size, size + learnerCount);
@@ -45,7 +55,9 @@ export class Cluster {
 
   get leader(): TestNode | undefined {
     // A deposed leader may not know it yet: the highest term counts.
-    return this.nodes.filter(({ core }) => core.role === 'leader').toSorted((one, other) => other.core.term - one.core.term)[0];
+    return this.nodes
+      .filter(({ core }) => core.role === 'leader')
+      .toSorted((one, other) => other.core.term - one.core.term)[0];
   }
 
   cut({ from, to }: { from: NodeId; to: NodeId }): void {
@@ -105,7 +117,8 @@ export class Cluster {
   /** Makes `id` the leader; the others have not heard from one for a while, unless they lead. */
   elect(id: NodeId): TestNode {
     const node = this.node(id);
-    for (const other of this.nodes) if (other.core.role !== 'leader') other.core.electionElapsed = other.core.options.electionTicks;
+    for (const other of this.nodes)
+      if (other.core.role !== 'leader') other.core.electionElapsed = other.core.options.electionTicks;
     node.campaign();
     this.settle();
     if (node.core.role !== 'leader') throw new Error(`node ${id} was meant to lead, it is a ${node.core.role}`);

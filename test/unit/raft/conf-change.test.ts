@@ -14,7 +14,10 @@ import { changeOf, membersOf } from './test-node.js';
 const anyChange: fc.Arbitrary<ConfChange> = fc.record({
   transition: fc.constantFrom('auto', 'implicit', 'explicit'),
   steps: fc.array(
-    fc.record({ type: fc.constantFrom('addVoter', 'addLearner', 'remove', 'update'), nodeId: fc.integer({ min: 0, max: 2 ** 48 - 1 }) }),
+    fc.record({
+      type: fc.constantFrom('addVoter', 'addLearner', 'remove', 'update'),
+      nodeId: fc.integer({ min: 0, max: 2 ** 48 - 1 }),
+    }),
     { maxLength: 5 },
   ),
   context: fc.uint8Array({ maxLength: 20 }),
@@ -60,7 +63,8 @@ describe('a change of members', () => {
         fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
           const change = decodeConfChange(bytes);
           // All-default values have a shorter form.
-          if (change !== undefined && bytes.some((byte) => byte > 0)) expect([...encodeConfChange(change)]).to.deep.equal([...bytes]);
+          if (change !== undefined && bytes.some((byte) => byte > 0))
+            expect([...encodeConfChange(change)]).to.deep.equal([...bytes]);
         }),
         { numRuns: 2_000 },
       );
@@ -91,9 +95,21 @@ describe('a change of members', () => {
   }
 
   it('leads to the same members only when every list is the same', () => {
-    const conf = membersOf({ voters: [1, 2], votersOutgoing: [1, 3], learners: [4], learnersNext: [3], autoLeave: true });
+    const conf = membersOf({
+      voters: [1, 2],
+      votersOutgoing: [1, 3],
+      learners: [4],
+      learnersNext: [3],
+      autoLeave: true,
+    });
     expect(isSameConf(conf, membersOf(conf))).to.equal(true);
-    for (const other of [{ voters: [1] }, { votersOutgoing: [1, 2] }, { learners: [] }, { learnersNext: [1, 3] }, { autoLeave: false }])
+    for (const other of [
+      { voters: [1] },
+      { votersOutgoing: [1, 2] },
+      { learners: [] },
+      { learnersNext: [1, 3] },
+      { autoLeave: false },
+    ])
       expect(isSameConf(conf, membersOf({ ...conf, ...other })), JSON.stringify(other)).to.equal(false);
   });
 });

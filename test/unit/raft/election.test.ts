@@ -7,7 +7,11 @@ import { candidate, type Heard, leading, TestNode } from './test-node.js';
 
 const asLeader = { previousIndex: 0, previousTerm: 0, commitIndex: 0, entries: [] };
 
-function voteFrom(from: number, term: number, last: { lastIndex: number; lastTerm: number } = { lastIndex: 0, lastTerm: 0 }): Heard {
+function voteFrom(
+  from: number,
+  term: number,
+  last: { lastIndex: number; lastTerm: number } = { lastIndex: 0, lastTerm: 0 },
+): Heard {
   return { from, term, type: 'vote', isTransfer: false, ...last };
 }
 
@@ -55,7 +59,12 @@ describe('election', () => {
 
   describe('rounds (Raft 5.2)', () => {
     it('a node starts as a follower', () => {
-      expect(stateOf(new TestNode().core)).to.deep.equal({ role: 'follower', term: 0, votedFor: undefined, leaderId: undefined });
+      expect(stateOf(new TestNode().core)).to.deep.equal({
+        role: 'follower',
+        term: 0,
+        votedFor: undefined,
+        leaderId: undefined,
+      });
     });
 
     it('a leader sends heartbeats to all others at every heartbeat interval', () => {
@@ -72,8 +81,15 @@ describe('election', () => {
     it('a follower whose timeout ends asks for pre-votes about the next term and changes nothing', () => {
       const node = new TestNode({ terms: [1, 2], hardState: { term: 2 } });
       node.timeOut();
-      expect(stateOf(node.core)).to.deep.equal({ role: 'preCandidate', term: 2, votedFor: undefined, leaderId: undefined });
-      expect(node.sent('preVote').map(({ to, term, lastIndex, lastTerm }) => [to, term, lastIndex, lastTerm])).to.deep.equal([
+      expect(stateOf(node.core)).to.deep.equal({
+        role: 'preCandidate',
+        term: 2,
+        votedFor: undefined,
+        leaderId: undefined,
+      });
+      expect(
+        node.sent('preVote').map(({ to, term, lastIndex, lastTerm }) => [to, term, lastIndex, lastTerm]),
+      ).to.deep.equal([
         [2, 3, 2, 2],
         [3, 3, 2, 2],
       ]);
@@ -95,7 +111,9 @@ describe('election', () => {
       node.hear({ from: 3, term: 3, type: 'preVoteReply', granted: true });
       expect(stateOf(node.core)).to.deep.equal({ role: 'candidate', term: 3, votedFor: 1, leaderId: undefined });
       expect(node.disk.hardState).to.deep.include({ term: 3, votedFor: 1 });
-      expect(node.sent('vote').map(({ to, term, lastIndex, lastTerm }) => [to, term, lastIndex, lastTerm])).to.deep.equal([
+      expect(
+        node.sent('vote').map(({ to, term, lastIndex, lastTerm }) => [to, term, lastIndex, lastTerm]),
+      ).to.deep.equal([
         [2, 3, 2, 2],
         [3, 3, 2, 2],
       ]);
@@ -214,7 +232,9 @@ describe('election', () => {
       node.hear({ from: 3, term: 1, type: 'preVoteReply', granted: true });
       expect([node.core.role, node.sent('vote')]).to.deep.equal(['candidate', []]);
       node.persist();
-      expect([node.sent('vote').length, node.disk.hardState.term, node.disk.hardState.votedFor]).to.deep.equal([2, 1, 1]);
+      expect([node.sent('vote').length, node.disk.hardState.term, node.disk.hardState.votedFor]).to.deep.equal([
+        2, 1, 1,
+      ]);
     });
 
     it('a term is not led twice: who won it, crashed and forgot it never leads it again', () => {
@@ -313,7 +333,9 @@ describe('election', () => {
       const random = new SeededRandom(3);
       let conflicts = 0;
       for (let round = 0; round < 1_000; round += 1) {
-        const drawn = [1, 2, 3, 4, 5].map((id) => new TestNode({ id, voters: [1, 2, 3, 4, 5], random }).core.electionTimeoutTicks);
+        const drawn = [1, 2, 3, 4, 5].map(
+          (id) => new TestNode({ id, voters: [1, 2, 3, 4, 5], random }).core.electionTimeoutTicks,
+        );
         const first = Math.min(...drawn);
         if (drawn.filter((ticks) => ticks === first).length > 1) conflicts += 1;
       }
@@ -342,7 +364,10 @@ describe('election', () => {
     });
 
     it('a node with an old log is not elected, and another one is', () => {
-      const cluster = new Cluster({ size: 3, saved: { 1: { terms: [1] }, 2: { terms: [1, 2] }, 3: { terms: [1, 2] } } });
+      const cluster = new Cluster({
+        size: 3,
+        saved: { 1: { terms: [1] }, 2: { terms: [1, 2] }, 3: { terms: [1, 2] } },
+      });
       cluster.node(1).campaign();
       cluster.settle();
       expect(cluster.node(1).core.role).to.equal('follower');

@@ -19,7 +19,11 @@ describe('the figures of the paper', () => {
         // Node 3 is there for the majority: d would not vote for this leader.
         const cluster = new Cluster({
           size: 3,
-          saved: { 1: { terms: leaderLog, hardState: { term: 7 } }, 2: { terms, hardState: { term: 7 } }, 3: { hardState: { term: 7 } } },
+          saved: {
+            1: { terms: leaderLog, hardState: { term: 7 } },
+            2: { terms, hardState: { term: 7 } },
+            3: { hardState: { term: 7 } },
+          },
         });
         const leader = cluster.elect(1);
         cluster.tick(3);
@@ -58,7 +62,15 @@ describe('the figures of the paper', () => {
       // S3 gets entry 2 of term 2, not yet the one of term 4.
       cluster.gather();
       cluster.net = [];
-      cluster.node(3).hear({ from: 1, term: 4, type: 'append', previousIndex: 1, previousTerm: 1, commitIndex: 0, entries: entriesOf([2], 2) });
+      cluster.node(3).hear({
+        from: 1,
+        term: 4,
+        type: 'append',
+        previousIndex: 1,
+        previousTerm: 1,
+        commitIndex: 0,
+        entries: entriesOf([2], 2),
+      });
       for (const reply of cluster.node(3).sent('appendReply')) leader.step(reply);
       leader.hear({ from: 2, term: 4, type: 'appendReply', index: 2, rejected: false, hintIndex: 0, hintTerm: 0 });
       return cluster;
@@ -101,6 +113,12 @@ describe('the figures of the paper', () => {
 
   it('figure 2: a new node has term 0, no vote and an empty log', () => {
     const { core } = new TestNode();
-    expect([core.term, core.votedFor, core.log.lastIndex, core.log.commitIndex, core.log.appliedIndex]).to.deep.equal([0, undefined, 0, 0, 0]);
+    expect([core.term, core.votedFor, core.log.lastIndex, core.log.commitIndex, core.log.appliedIndex]).to.deep.equal([
+      0,
+      undefined,
+      0,
+      0,
+      0,
+    ]);
   });
 });

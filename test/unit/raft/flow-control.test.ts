@@ -4,7 +4,9 @@ import { acknowledge, leading, settled, TestNode, type TestNodeOptions } from '.
 
 /** The appends to node 2 in the outbox: after which index, and the texts. */
 function toTwo(leader: TestNode): readonly (readonly [previousIndex: number, texts: readonly string[]])[] {
-  return leader.sent('append').flatMap(({ to, previousIndex, entries }) => (to === 2 ? [[previousIndex, entries.map(textOf)] as const] : []));
+  return leader
+    .sent('append')
+    .flatMap(({ to, previousIndex, entries }) => (to === 2 ? [[previousIndex, entries.map(textOf)] as const] : []));
 }
 
 function proposeAll(leader: TestNode, texts: string): void {
@@ -60,7 +62,9 @@ describe('flow control', () => {
     it('all appends go out at once, and next runs ahead', () => {
       const leader = settled();
       proposeAll(leader, 'abc');
-      expect([toTwo(leader).length, leader.core.progressOf(2).next, leader.core.progressOf(2).match]).to.deep.equal([3, 5, 1]);
+      expect([toTwo(leader).length, leader.core.progressOf(2).next, leader.core.progressOf(2).match]).to.deep.equal([
+        3, 5, 1,
+      ]);
     });
 
     it('messages that were lost are asked for from match on', () => {
@@ -158,7 +162,12 @@ describe('flow control', () => {
 
     it('tells who passes a proposal on that it was dropped', () => {
       const leader = leading({ maxUncommittedBytes: 20 });
-      const forwarded = { from: 2, term: 0, type: 'propose', entries: [{ type: 'normal', data: bytesOf(command) }] } as const;
+      const forwarded = {
+        from: 2,
+        term: 0,
+        type: 'propose',
+        entries: [{ type: 'normal', data: bytesOf(command) }],
+      } as const;
       const outcomes = [1, 2, 3].map(() => {
         leader.hear(forwarded);
         return leader.stepped;
@@ -188,7 +197,9 @@ describe('flow control', () => {
       node.sent();
       expect(node.propose('a')).to.deep.equal({ type: 'forwarded', to: 1 });
       node.hear({ from: 3, term: 0, type: 'propose', entries: [{ type: 'normal', data: bytesOf('b') }] });
-      expect(node.sent('propose').map(({ from, to, term, entries }) => [from, to, term, textOf(entries[0]!)])).to.deep.equal([
+      expect(
+        node.sent('propose').map(({ from, to, term, entries }) => [from, to, term, textOf(entries[0]!)]),
+      ).to.deep.equal([
         [2, 1, 0, 'a'],
         [3, 1, 0, 'b'],
       ]);

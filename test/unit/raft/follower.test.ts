@@ -12,7 +12,15 @@ interface Appended {
 }
 
 function append({ previous: [previousIndex, previousTerm], terms = [], commit = 0, term = 4 }: Appended): Heard {
-  return { from: 2, term, type: 'append', previousIndex, previousTerm, commitIndex: commit, entries: entriesOf(terms, previousIndex + 1) };
+  return {
+    from: 2,
+    term,
+    type: 'append',
+    previousIndex,
+    previousTerm,
+    commitIndex: commit,
+    entries: entriesOf(terms, previousIndex + 1),
+  };
 }
 
 function heartbeat(): Heard {
@@ -40,8 +48,18 @@ describe('a follower', () => {
       { why: 'accepts at the very beginning', previous: [0, 0], answer: { index: 1, rejected: false } },
       { why: 'accepts at a committed entry', previous: [1, 1], answer: { index: 1, rejected: false } },
       { why: 'accepts at its last entry', previous: [3, 2], answer: { index: 3, rejected: false } },
-      { why: 'rejects another term in that place', previous: [2, 1], answer: { index: 2, rejected: true }, hint: [1, 1] },
-      { why: 'rejects a later term in that place', previous: [3, 3], answer: { index: 3, rejected: true }, hint: [3, 2] },
+      {
+        why: 'rejects another term in that place',
+        previous: [2, 1],
+        answer: { index: 2, rejected: true },
+        hint: [1, 1],
+      },
+      {
+        why: 'rejects a later term in that place',
+        previous: [3, 3],
+        answer: { index: 3, rejected: true },
+        hint: [3, 2],
+      },
       { why: 'rejects what lies past its end', previous: [9, 3], answer: { index: 9, rejected: true }, hint: [3, 2] },
     ];
     for (const { why, previous, answer, hint = [0, 0] } of rows) {
@@ -49,7 +67,15 @@ describe('a follower', () => {
         const node = following({ terms: [1, 2, 2], hardState: { commitIndex: 1 } });
         node.hear(append({ previous }));
         const [reply] = node.sent('appendReply');
-        expect(reply).to.deep.equal({ from: 1, to: 2, term: 4, type: 'appendReply', ...answer, hintIndex: hint[0], hintTerm: hint[1] });
+        expect(reply).to.deep.equal({
+          from: 1,
+          to: 2,
+          term: 4,
+          type: 'appendReply',
+          ...answer,
+          hintIndex: hint[0],
+          hintTerm: hint[1],
+        });
       });
     }
   });
@@ -81,7 +107,15 @@ describe('a follower', () => {
   it('drops an append with a gap', () => {
     const node = following();
     const [first, , third] = entriesOf([4, 4, 4]);
-    node.hear({ from: 2, term: 4, type: 'append', previousIndex: 0, previousTerm: 0, commitIndex: 3, entries: [first!, third!] });
+    node.hear({
+      from: 2,
+      term: 4,
+      type: 'append',
+      previousIndex: 0,
+      previousTerm: 0,
+      commitIndex: 3,
+      entries: [first!, third!],
+    });
     expect([node.terms, node.sent('appendReply')]).to.deep.equal([[], []]);
   });
 
@@ -124,7 +158,11 @@ describe('a follower', () => {
     const node = following();
     node.hear(append({ previous: [0, 0] }));
     node.sent();
-    for (const other of [append({ previous: [0, 0], terms: [4] }), heartbeat(), { ...heartbeat(), ...snapshotMessage() }])
+    for (const other of [
+      append({ previous: [0, 0], terms: [4] }),
+      heartbeat(),
+      { ...heartbeat(), ...snapshotMessage() },
+    ])
       node.hear({ ...other, from: 3 });
     expect([node.core.leaderId, node.terms, node.sent()]).to.deep.equal([2, [], []]);
   });
@@ -158,7 +196,11 @@ describe('a follower', () => {
       node.persist(1);
       expect([node.core.log.hasUnstable, node.appliedTexts]).to.deep.equal([true, ['1@1']]);
       node.persist(1);
-      expect([node.core.log.hasUnstable, node.appliedTexts, node.disk.termAt(2)]).to.deep.equal([false, ['1@1', '2@4'], 4]);
+      expect([node.core.log.hasUnstable, node.appliedTexts, node.disk.termAt(2)]).to.deep.equal([
+        false,
+        ['1@1', '2@4'],
+        4,
+      ]);
     });
 
     it('knows that its entries are written although the term changed while the disk worked', () => {
@@ -175,7 +217,12 @@ describe('a follower', () => {
       const node = following({ terms: [1, 4], hardState: { term: 4, votedFor: 3, commitIndex: 1 } });
       node.restart();
       const { term, votedFor, role, leaderId, log } = node.core;
-      expect({ term, votedFor, role, leaderId }).to.deep.equal({ term: 4, votedFor: 3, role: 'follower', leaderId: undefined });
+      expect({ term, votedFor, role, leaderId }).to.deep.equal({
+        term: 4,
+        votedFor: 3,
+        role: 'follower',
+        leaderId: undefined,
+      });
       expect([log.commitIndex, log.lastIndex]).to.deep.equal([1, 2]);
     });
 

@@ -13,7 +13,12 @@ describe('a follower that is told to forget its leader', () => {
     const node = following();
     node.do((core) => core.forgetLeader());
     const { role, term, leaderId, votedFor } = node.core;
-    expect({ role, term, leaderId, votedFor }).to.deep.equal({ role: 'follower', term: 1, leaderId: undefined, votedFor: undefined });
+    expect({ role, term, leaderId, votedFor }).to.deep.equal({
+      role: 'follower',
+      term: 1,
+      leaderId: undefined,
+      votedFor: undefined,
+    });
   });
 
   it('grants a pre-vote at once, which it refused to answer before', () => {

@@ -24,7 +24,8 @@ describe('Inflights', () => {
   for (const [limit, count, isFull] of bytes) {
     it(`with ${count} messages of 10 bytes is ${isFull ? '' : 'not '}full at a limit of ${limit} bytes`, () => {
       const inflights = new Inflights({ messages: 10, bytes: limit });
-      for (let lastIndex = 1; lastIndex <= count && !inflights.isFull; lastIndex += 1) inflights.add({ lastIndex, bytes: 10 });
+      for (let lastIndex = 1; lastIndex <= count && !inflights.isFull; lastIndex += 1)
+        inflights.add({ lastIndex, bytes: 10 });
       expect([inflights.isFull, inflights.count]).to.deep.equal([isFull, count]);
     });
   }

@@ -14,7 +14,14 @@ export interface RaftView {
 
 export function viewOf(core: RaftState): RaftView {
   const { term, votedFor, leaderId, log } = core;
-  return { term, votedFor, leaderId, lastIndex: log.lastIndex, commitIndex: log.commitIndex, appliedIndex: log.appliedIndex };
+  return {
+    term,
+    votedFor,
+    leaderId,
+    lastIndex: log.lastIndex,
+    commitIndex: log.commitIndex,
+    appliedIndex: log.appliedIndex,
+  };
 }
 
 /** Holds after every step (Raft 5). Tests and the simulator always run it. */
@@ -30,5 +37,6 @@ export function checkInvariants(now: RaftView, before: RaftView | undefined): vo
 
   // Within a term: one vote, one leader (Raft 5.2).
   if (before.votedFor !== undefined) assert(now.votedFor === before.votedFor, 'one vote per term');
-  if (before.leaderId !== undefined && now.leaderId !== undefined) assert(now.leaderId === before.leaderId, 'one leader per term');
+  if (before.leaderId !== undefined && now.leaderId !== undefined)
+    assert(now.leaderId === before.leaderId, 'one leader per term');
 }

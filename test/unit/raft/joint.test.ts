@@ -150,7 +150,10 @@ describe('joint consensus (Raft 6)', () => {
     });
 
     it('is left by a leader that finds it on its disk', () => {
-      const cluster = new Cluster({ size: 3, options: { confState: membersOf({ voters: [1, 2], votersOutgoing: [1, 2, 3], autoLeave: true }) } });
+      const cluster = new Cluster({
+        size: 3,
+        options: { confState: membersOf({ voters: [1, 2], votersOutgoing: [1, 2, 3], autoLeave: true }) },
+      });
       cluster.elect(2);
       cluster.tick(5);
       expect(cluster.node(1).members).to.equal('1 2');
@@ -161,7 +164,10 @@ describe('joint consensus (Raft 6)', () => {
       leader.change('v4 r3');
       leader.do((core) => core.transferLeader(3));
       acknowledge(leader, { from: 2, index: 2 });
-      expect([leader.members, leader.core.log.lastIndex], 'nothing is proposed while leadership is handed over').to.deep.equal(['1 2 4&1 2 3 *', 2]);
+      expect(
+        [leader.members, leader.core.log.lastIndex],
+        'nothing is proposed while leadership is handed over',
+      ).to.deep.equal(['1 2 4&1 2 3 *', 2]);
       leader.tick(10);
       for (const from of [2, 3, 4]) leader.hear({ from, term: 1, type: 'heartbeatReply', readRound: 0 });
       expect(leader.core.transferee).to.equal(undefined);
@@ -180,7 +186,10 @@ describe('joint consensus (Raft 6)', () => {
       leader.propose('a');
       for (const from of [2, 4]) acknowledge(leader, { from, index: 3 });
       acknowledge(leader, { from: 2 });
-      expect([leader.members, leader.entries.filter(({ type }) => type === 'confChange').length]).to.deep.equal(['1 2 4', 2]);
+      expect([leader.members, leader.entries.filter(({ type }) => type === 'confChange').length]).to.deep.equal([
+        '1 2 4',
+        2,
+      ]);
     });
   });
 
@@ -211,6 +220,8 @@ describe('joint consensus (Raft 6)', () => {
     expect([4, 5, 6]).to.include(next.id);
     next.propose('b');
     cluster.tick(3);
-    expect([4, 5, 6].map((id) => cluster.node(id).appliedTexts)).to.deep.equal(Array.from({ length: 3 }, () => ['a', 'b']));
+    expect([4, 5, 6].map((id) => cluster.node(id).appliedTexts)).to.deep.equal(
+      Array.from({ length: 3 }, () => ['a', 'b']),
+    );
   });
 });

@@ -9,7 +9,9 @@ function carriedOf(leader: TestNode): readonly [to: number, previousIndex: numbe
 }
 
 /** A leader of five whose no-op (entry 1) node 2 has acknowledged, so that it is sent a pipeline. */
-function pipelining(options: { maxInflightMessages?: number; maxInflightBytes?: number; maxAppendBytes?: number } = {}): TestNode {
+function pipelining(
+  options: { maxInflightMessages?: number; maxInflightBytes?: number; maxAppendBytes?: number } = {},
+): TestNode {
   const leader = leading({ ...options, voters: [1, 2, 3, 4, 5] });
   acknowledge(leader, { from: 2 });
   leader.sent();
@@ -37,9 +39,13 @@ describe('a leader', () => {
       leader.sent();
       expect(leader.propose('a', 'b')).to.deep.equal({ type: 'accepted', firstIndex: 2, term: 1 });
       expect(
-        leader
-          .sent('append')
-          .map(({ to, term, previousIndex, previousTerm, commitIndex }) => ({ to, term, previousIndex, previousTerm, commitIndex })),
+        leader.sent('append').map(({ to, term, previousIndex, previousTerm, commitIndex }) => ({
+          to,
+          term,
+          previousIndex,
+          previousTerm,
+          commitIndex,
+        })),
       ).to.deep.equal([2, 3].map((to) => ({ to, term: 1, previousIndex: 1, previousTerm: 1, commitIndex: 1 })));
       expect(leader.entries.slice(1).map(textOf)).to.deep.equal(['a', 'b']);
     });
@@ -101,7 +107,9 @@ describe('a leader', () => {
       acknowledge(leader, { from: 2 });
       leader.sent();
       acknowledge(leader, { from: 3 });
-      expect(leader.sent('append').map(({ to, commitIndex, entries }) => [to, commitIndex, entries.length])).to.deep.equal([[3, 2, 0]]);
+      expect(
+        leader.sent('append').map(({ to, commitIndex, entries }) => [to, commitIndex, entries.length]),
+      ).to.deep.equal([[3, 2, 0]]);
     });
 
     it('may commit an entry before writing it, but applies it only afterwards', () => {
@@ -290,7 +298,10 @@ describe('a leader', () => {
 });
 
 /** Lets a real follower answer a real leader (of term 10) until they agree; says at which indexes it was asked. */
-function reconcile(leaderTerms: readonly number[], followerTerms: readonly number[]): { asked: readonly number[]; ends: readonly number[] } {
+function reconcile(
+  leaderTerms: readonly number[],
+  followerTerms: readonly number[],
+): { asked: readonly number[]; ends: readonly number[] } {
   const leader = leading({ terms: leaderTerms, hardState: { term: 9 } });
   const follower = new TestNode({ id: 2, terms: followerTerms });
   const asked: number[] = [];

@@ -66,7 +66,9 @@ describe('a learner (thesis 4.2.1)', () => {
     it(`grants a ${type} in case it was promoted without knowing`, () => {
       const node = new TestNode({ ...MEMBERS, id: 3 });
       node.hear({ from: 2, term: 2, type, lastIndex: 11, lastTerm: 1, isTransfer: false });
-      expect(node.sent().map((message) => [message.type, 'granted' in message && message.granted])).to.deep.equal([[`${type}Reply`, true]]);
+      expect(node.sent().map((message) => [message.type, 'granted' in message && message.granted])).to.deep.equal([
+        [`${type}Reply`, true],
+      ]);
     });
   }
 

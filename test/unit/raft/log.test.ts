@@ -96,16 +96,88 @@ describe('RaftLog', () => {
     };
     // The log is 1, 2, 3 (one entry of each term), committed up to 1.
     const rows: readonly Row[] = [
-      { why: 'refuses: another term at previous', previous: [3, 2], terms: [4], commit: 3, lastNew: undefined, log: [1, 2, 3], committed: 1 },
-      { why: 'refuses: previous is past the end', previous: [4, 3], terms: [4], commit: 3, lastNew: undefined, log: [1, 2, 3], committed: 1 },
-      { why: 'takes nothing and commits', previous: [3, 3], terms: [], commit: 3, lastNew: 3, log: [1, 2, 3], committed: 3 },
-      { why: 'commits no further than the last new entry', previous: [2, 2], terms: [], commit: 3, lastNew: 2, log: [1, 2, 3], committed: 2 },
-      { why: 'never takes a commit back', previous: [3, 3], terms: [], commit: 0, lastNew: 3, log: [1, 2, 3], committed: 1 },
+      {
+        why: 'refuses: another term at previous',
+        previous: [3, 2],
+        terms: [4],
+        commit: 3,
+        lastNew: undefined,
+        log: [1, 2, 3],
+        committed: 1,
+      },
+      {
+        why: 'refuses: previous is past the end',
+        previous: [4, 3],
+        terms: [4],
+        commit: 3,
+        lastNew: undefined,
+        log: [1, 2, 3],
+        committed: 1,
+      },
+      {
+        why: 'takes nothing and commits',
+        previous: [3, 3],
+        terms: [],
+        commit: 3,
+        lastNew: 3,
+        log: [1, 2, 3],
+        committed: 3,
+      },
+      {
+        why: 'commits no further than the last new entry',
+        previous: [2, 2],
+        terms: [],
+        commit: 3,
+        lastNew: 2,
+        log: [1, 2, 3],
+        committed: 2,
+      },
+      {
+        why: 'never takes a commit back',
+        previous: [3, 3],
+        terms: [],
+        commit: 0,
+        lastNew: 3,
+        log: [1, 2, 3],
+        committed: 1,
+      },
       { why: 'appends', previous: [3, 3], terms: [4, 4], commit: 4, lastNew: 5, log: [1, 2, 3, 4, 4], committed: 4 },
-      { why: 'keeps what it has when an overtaken append comes', previous: [1, 1], terms: [2], commit: 1, lastNew: 2, log: [1, 2, 3], committed: 1 },
-      { why: 'replaces from the conflict on', previous: [1, 1], terms: [4, 4, 4], commit: 2, lastNew: 4, log: [1, 4, 4, 4], committed: 2 },
-      { why: 'replaces the end only', previous: [1, 1], terms: [2, 5], commit: 1, lastNew: 3, log: [1, 2, 5], committed: 1 },
-      { why: 'takes everything from the beginning', previous: [0, 0], terms: [1, 2, 3, 4], commit: 4, lastNew: 4, log: [1, 2, 3, 4], committed: 4 },
+      {
+        why: 'keeps what it has when an overtaken append comes',
+        previous: [1, 1],
+        terms: [2],
+        commit: 1,
+        lastNew: 2,
+        log: [1, 2, 3],
+        committed: 1,
+      },
+      {
+        why: 'replaces from the conflict on',
+        previous: [1, 1],
+        terms: [4, 4, 4],
+        commit: 2,
+        lastNew: 4,
+        log: [1, 4, 4, 4],
+        committed: 2,
+      },
+      {
+        why: 'replaces the end only',
+        previous: [1, 1],
+        terms: [2, 5],
+        commit: 1,
+        lastNew: 3,
+        log: [1, 2, 5],
+        committed: 1,
+      },
+      {
+        why: 'takes everything from the beginning',
+        previous: [0, 0],
+        terms: [1, 2, 3, 4],
+        commit: 4,
+        lastNew: 4,
+        log: [1, 2, 3, 4],
+        committed: 4,
+      },
     ];
     for (const where of ['disk', 'memory'] as const) {
       for (const {
@@ -276,7 +348,16 @@ describe('RaftLog', () => {
     it('knows the term of the last compacted entry, but of no earlier one (Raft hazard 16)', () => {
       const { log } = logOf([2, 3], [3], { start: START });
       expect([log.firstIndex, log.lastIndex]).to.deep.equal([4, 6]);
-      expect([0, 1, 2, 3, 4, 5, 6, 7].map((index) => log.termAt(index))).to.deep.equal([undefined, undefined, undefined, 2, 2, 3, 3, undefined]);
+      expect([0, 1, 2, 3, 4, 5, 6, 7].map((index) => log.termAt(index))).to.deep.equal([
+        undefined,
+        undefined,
+        undefined,
+        2,
+        2,
+        3,
+        3,
+        undefined,
+      ]);
     });
 
     it('ends there when nothing follows', () => {
@@ -307,7 +388,12 @@ describe('RaftLog', () => {
 
     it('shows a compaction as soon as the disk does', () => {
       const { log, disk } = logOf([2, 2, 2], [2], { start: START });
-      disk.save({ entries: [], hardState: undefined, applied: { index: 5, confState: disk.confState, writes: [] }, compactTo: undefined });
+      disk.save({
+        entries: [],
+        hardState: undefined,
+        applied: { index: 5, confState: disk.confState, writes: [] },
+        compactTo: undefined,
+      });
       disk.save({ entries: [], hardState: undefined, applied: undefined, compactTo: 5 });
       expect([log.firstIndex, log.termAt(4), log.termAt(5), termsOf(log)]).to.deep.equal([6, undefined, 2, [2, 2]]);
     });
@@ -344,7 +430,12 @@ describe('RaftLog', () => {
     it('takes entries after it', () => {
       const { log } = restored();
       expect(log.accept({ index: 9, term: 5 }, entriesOf([5, 6], 10), 10)).to.equal(11);
-      expect([log.unsaved().map(({ index }) => index), log.commitIndex, log.termAt(9), log.termAt(11)]).to.deep.equal([[10, 11], 10, 5, 6]);
+      expect([log.unsaved().map(({ index }) => index), log.commitIndex, log.termAt(9), log.termAt(11)]).to.deep.equal([
+        [10, 11],
+        10,
+        5,
+        6,
+      ]);
     });
 
     it('applies nothing, and everything after it once it is there', () => {

@@ -155,8 +155,21 @@ describe('a membership change', () => {
 
     /** Its log ends with a change that is committed; the state machine is at entry 1. */
     function lagging(): TestNode {
-      const node = new TestNode({ terms: [1], hardState: { term: 1, commitIndex: 1 }, appliedIndex: 1, isDiskSlow: true });
-      node.hear({ from: 2, term: 1, type: 'append', previousIndex: 1, previousTerm: 1, commitIndex: 3, entries: [change, ...entriesOf([1], 3)] });
+      const node = new TestNode({
+        terms: [1],
+        hardState: { term: 1, commitIndex: 1 },
+        appliedIndex: 1,
+        isDiskSlow: true,
+      });
+      node.hear({
+        from: 2,
+        term: 1,
+        type: 'append',
+        previousIndex: 1,
+        previousTerm: 1,
+        commitIndex: 3,
+        entries: [change, ...entriesOf([1], 3)],
+      });
       return node;
     }
 
@@ -182,7 +195,13 @@ describe('a membership change', () => {
     });
 
     it('looks at everything that is not applied, page by page', () => {
-      const node = new TestNode({ terms: [1], hardState: { term: 1, commitIndex: 1 }, appliedIndex: 1, isDiskSlow: true, maxApplyBytes: 1 });
+      const node = new TestNode({
+        terms: [1],
+        hardState: { term: 1, commitIndex: 1 },
+        appliedIndex: 1,
+        isDiskSlow: true,
+        maxApplyBytes: 1,
+      });
       const entries = [...entriesOf([1, 1, 1], 2), { ...change, index: 5 }];
       node.hear({ from: 2, term: 1, type: 'append', previousIndex: 1, previousTerm: 1, commitIndex: 5, entries });
       node.campaign();
@@ -191,7 +210,15 @@ describe('a membership change', () => {
 
     it('a change that is not committed is no reason: the old members decide', () => {
       const node = new TestNode({ terms: [1], hardState: { term: 1, commitIndex: 1 }, appliedIndex: 1 });
-      node.hear({ from: 2, term: 1, type: 'append', previousIndex: 1, previousTerm: 1, commitIndex: 1, entries: [change] });
+      node.hear({
+        from: 2,
+        term: 1,
+        type: 'append',
+        previousIndex: 1,
+        previousTerm: 1,
+        commitIndex: 1,
+        entries: [change],
+      });
       node.campaign();
       expect(node.core.role).to.equal('preCandidate');
     });
@@ -220,7 +247,9 @@ describe('a membership change', () => {
         leader.change(steps);
         cluster.settle();
         expect(leader.core.role).to.equal('leader');
-        expect([2, 3].map((id) => cluster.node(id).members)).to.deep.equal(steps === 'r1' ? ['2 3', '2 3'] : ['2 3 ~1', '2 3 ~1']);
+        expect([2, 3].map((id) => cluster.node(id).members)).to.deep.equal(
+          steps === 'r1' ? ['2 3', '2 3'] : ['2 3 ~1', '2 3 ~1'],
+        );
       });
     }
 
@@ -257,6 +286,8 @@ describe('a membership change', () => {
   });
 
   it('of an impossible configuration on disk stops the process', () => {
-    expect(() => new TestNode({ confState: membersOf({ voters: [1, 2], learners: [2] }) })).to.throw('valid configuration');
+    expect(() => new TestNode({ confState: membersOf({ voters: [1, 2], learners: [2] }) })).to.throw(
+      'valid configuration',
+    );
   });
 });

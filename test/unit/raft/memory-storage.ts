@@ -47,7 +47,13 @@ export class MemoryStorage implements RaftStorage {
   #gate: Promise<void> | undefined;
   #open: () => void = () => undefined;
 
-  static holding({ terms = [], start = { index: 0, term: 0 }, hardState = {}, appliedIndex, confState }: Saved): MemoryStorage {
+  static holding({
+    terms = [],
+    start = { index: 0, term: 0 },
+    hardState = {},
+    appliedIndex,
+    confState,
+  }: Saved): MemoryStorage {
     const storage = new MemoryStorage();
     const term = Math.max(start.term, ...terms);
     storage.#start = start;
@@ -94,7 +100,8 @@ export class MemoryStorage implements RaftStorage {
   save(batch: StorageBatch): void {
     const { entries, hardState, applied, compactTo } = batch;
     // What was applied BEFORE this batch.
-    if (compactTo !== undefined) assert(compactTo <= this.appliedIndex, 'only what is applied on disk is compacted away');
+    if (compactTo !== undefined)
+      assert(compactTo <= this.appliedIndex, 'only what is applied on disk is compacted away');
     this.#append(entries);
     if (hardState !== undefined) this.hardState = hardState;
     for (const { key, value } of applied?.writes ?? []) {
@@ -178,7 +185,12 @@ export class MemoryStorage implements RaftStorage {
 
 /** Entries 1, 2, ... of these terms. Same place and term, same data: the Log Matching Property holds between logs. */
 export function entriesOf(terms: readonly Term[], firstIndex: Index = 1): readonly Entry[] {
-  return terms.map((term, offset) => ({ index: firstIndex + offset, term, type: 'normal', data: bytesOf(`${firstIndex + offset}@${term}`) }));
+  return terms.map((term, offset) => ({
+    index: firstIndex + offset,
+    term,
+    type: 'normal',
+    data: bytesOf(`${firstIndex + offset}@${term}`),
+  }));
 }
 
 export function bytesOf(text: string): Uint8Array {

@@ -153,7 +153,13 @@ describe('what the Raft paper says, statement by statement', () => {
     expect(
       leader
         .sent('append')
-        .map(({ to, previousIndex, previousTerm, commitIndex, entries }) => [to, previousIndex, previousTerm, commitIndex, entries.map(textOf)]),
+        .map(({ to, previousIndex, previousTerm, commitIndex, entries }) => [
+          to,
+          previousIndex,
+          previousTerm,
+          commitIndex,
+          entries.map(textOf),
+        ]),
     ).to.deep.equal([
       [2, 1, 1, 1, ['a']],
       [3, 1, 1, 1, ['a']],
@@ -195,7 +201,9 @@ describe('what the Raft paper says, statement by statement', () => {
       const leader = leading({ ...PLAIN, terms, hardState: { term: 2 } });
       leader.propose('a');
       acknowledge(leader, { from: 2 });
-      expect(leader.applied.map(({ index, term }) => [index, term])).to.deep.equal([...terms, 3, 3].map((term, offset) => [offset + 1, term]));
+      expect(leader.applied.map(({ index, term }) => [index, term])).to.deep.equal(
+        [...terms, 3, 3].map((term, offset) => [offset + 1, term]),
+      );
     });
   }
 
@@ -256,7 +264,11 @@ describe('what the Raft paper says, statement by statement', () => {
       [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
     ];
     for (const terms of followers) {
-      const saved = { 1: { terms: log, hardState: { term: 7 } }, 2: { terms, hardState: { term: 7 } }, 3: { hardState: { term: 7 } } };
+      const saved = {
+        1: { terms: log, hardState: { term: 7 } },
+        2: { terms, hardState: { term: 7 } },
+        3: { hardState: { term: 7 } },
+      };
       const cluster = new Cluster({ size: 3, options: PLAIN, saved });
       cluster.elect(1);
       cluster.tick(3);

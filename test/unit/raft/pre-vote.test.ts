@@ -22,7 +22,9 @@ describe('PreVote and CheckQuorum', () => {
         node.core.electionTimeoutTicks = 19;
         node.tick(10);
         node.hear({ from: 3, term: 5, type, lastIndex: 9, lastTerm: 4, isTransfer: false });
-        expect(node.sent().map((message) => [message.type, 'granted' in message && message.granted])).to.deep.equal([[`${type}Reply`, true]]);
+        expect(node.sent().map((message) => [message.type, 'granted' in message && message.granted])).to.deep.equal([
+          [`${type}Reply`, true],
+        ]);
       });
 
       it(`a leader does not answer a ${type} of a later term`, () => {
@@ -39,7 +41,9 @@ describe('PreVote and CheckQuorum', () => {
       node.tick(7);
       const before = node.disk.batches.length;
       node.hear({ from: 2, term: 2, type: 'preVote', lastIndex: 0, lastTerm: 0 });
-      expect(node.sent('preVoteReply')).to.deep.equal([{ from: 1, to: 2, term: 2, type: 'preVoteReply', granted: true }]);
+      expect(node.sent('preVoteReply')).to.deep.equal([
+        { from: 1, to: 2, term: 2, type: 'preVoteReply', granted: true },
+      ]);
       expect([node.core.term, node.core.votedFor, node.core.electionElapsed]).to.deep.equal([1, 3, 7]);
       expect(node.disk.batches.slice(before).every(({ hardState }) => hardState === undefined)).to.equal(true);
     });
@@ -76,7 +80,10 @@ describe('PreVote and CheckQuorum', () => {
       node.timeOut();
       node.sent();
       node.hear({ from: 2, term: 2, type: 'preVote', lastIndex: 0, lastTerm: 0 });
-      expect([node.core.leaderId, node.sent('preVoteReply').map(({ granted }) => granted)]).to.deep.equal([undefined, [true]]);
+      expect([node.core.leaderId, node.sent('preVoteReply').map(({ granted }) => granted)]).to.deep.equal([
+        undefined,
+        [true],
+      ]);
     });
 
     it('a majority of refusals sends the pre-candidate back, in its term', () => {

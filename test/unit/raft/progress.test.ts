@@ -3,7 +3,10 @@ import fc from 'fast-check';
 import { Progress } from '../../../src/raft/progress.js';
 
 /** A follower that is known to hold [1, match] and is sent what follows, from `next` on. */
-function replicating({ match, next }: { match: number; next: number }, limits = { messages: 3, bytes: 1_000 }): Progress {
+function replicating(
+  { match, next }: { match: number; next: number },
+  limits = { messages: 3, bytes: 1_000 },
+): Progress {
   const progress = new Progress(match + 1, limits);
   progress.match = match;
   progress.becomeReplicate();
@@ -71,16 +74,86 @@ describe('Progress', () => {
     expect([progress.acknowledged(9), progress.next]).to.deep.equal([true, 10]);
   });
 
-  const rows: readonly { why: string; progress: Progress; rejected: number; hint: number; isNews: boolean; next: number }[] = [
-    { why: 'replicating: stale at match', progress: replicating({ match: 5, next: 10 }), rejected: 5, hint: 5, isNews: false, next: 10 },
-    { why: 'replicating: stale below match', progress: replicating({ match: 5, next: 10 }), rejected: 4, hint: 4, isNews: false, next: 10 },
-    { why: 'replicating: back to match', progress: replicating({ match: 5, next: 10 }), rejected: 9, hint: 9, isNews: true, next: 6 },
-    { why: 'probing: stale, it was about another place', progress: probing({ match: 0, next: 10 }), rejected: 8, hint: 7, isNews: false, next: 10 },
-    { why: 'probing: to the hint', progress: probing({ match: 0, next: 10 }), rejected: 9, hint: 2, isNews: true, next: 3 },
-    { why: 'probing: one back', progress: probing({ match: 0, next: 10 }), rejected: 9, hint: 9, isNews: true, next: 9 },
-    { why: 'probing: a hint beyond what was refused', progress: probing({ match: 0, next: 10 }), rejected: 9, hint: 99, isNews: true, next: 9 },
-    { why: 'probing: not before 1', progress: probing({ match: 0, next: 2 }), rejected: 1, hint: 0, isNews: true, next: 1 },
-    { why: 'probing: not to what it has', progress: probing({ match: 4, next: 10 }), rejected: 9, hint: 1, isNews: true, next: 5 },
+  const rows: readonly {
+    why: string;
+    progress: Progress;
+    rejected: number;
+    hint: number;
+    isNews: boolean;
+    next: number;
+  }[] = [
+    {
+      why: 'replicating: stale at match',
+      progress: replicating({ match: 5, next: 10 }),
+      rejected: 5,
+      hint: 5,
+      isNews: false,
+      next: 10,
+    },
+    {
+      why: 'replicating: stale below match',
+      progress: replicating({ match: 5, next: 10 }),
+      rejected: 4,
+      hint: 4,
+      isNews: false,
+      next: 10,
+    },
+    {
+      why: 'replicating: back to match',
+      progress: replicating({ match: 5, next: 10 }),
+      rejected: 9,
+      hint: 9,
+      isNews: true,
+      next: 6,
+    },
+    {
+      why: 'probing: stale, it was about another place',
+      progress: probing({ match: 0, next: 10 }),
+      rejected: 8,
+      hint: 7,
+      isNews: false,
+      next: 10,
+    },
+    {
+      why: 'probing: to the hint',
+      progress: probing({ match: 0, next: 10 }),
+      rejected: 9,
+      hint: 2,
+      isNews: true,
+      next: 3,
+    },
+    {
+      why: 'probing: one back',
+      progress: probing({ match: 0, next: 10 }),
+      rejected: 9,
+      hint: 9,
+      isNews: true,
+      next: 9,
+    },
+    {
+      why: 'probing: a hint beyond what was refused',
+      progress: probing({ match: 0, next: 10 }),
+      rejected: 9,
+      hint: 99,
+      isNews: true,
+      next: 9,
+    },
+    {
+      why: 'probing: not before 1',
+      progress: probing({ match: 0, next: 2 }),
+      rejected: 1,
+      hint: 0,
+      isNews: true,
+      next: 1,
+    },
+    {
+      why: 'probing: not to what it has',
+      progress: probing({ match: 4, next: 10 }),
+      rejected: 9,
+      hint: 1,
+      isNews: true,
+      next: 5,
+    },
   ];
   for (const { why, progress, rejected, hint, isNews, next } of rows) {
     it(`hears a refusal of ${rejected} (hint ${hint}) when ${why}`, () => {
@@ -94,7 +167,12 @@ describe('Progress', () => {
     progress.sent({ count: 3, bytes: 10 });
     progress.sentCommit = 7;
     progress.becomeProbe();
-    expect([progress.next, progress.inflightCount, progress.isPaused, progress.sentCommit]).to.deep.equal([5, 0, false, 4]);
+    expect([progress.next, progress.inflightCount, progress.isPaused, progress.sentCommit]).to.deep.equal([
+      5,
+      0,
+      false,
+      4,
+    ]);
   });
 
   it('tells a commit index only when the follower can use it', () => {
@@ -124,7 +202,9 @@ describe('Progress', () => {
         next: 21,
         match: 4,
       });
-      expect(() => installing().sent({ count: 1, bytes: 1 })).to.throw('nothing is appended while a snapshot is under way');
+      expect(() => installing().sent({ count: 1, bytes: 1 })).to.throw(
+        'nothing is appended while a snapshot is under way',
+      );
     });
 
     it('asks behind the snapshot as a probe; from match on when it never came', () => {
@@ -151,7 +231,13 @@ describe('Progress', () => {
     copy.acknowledged(9);
     copy.sent({ count: 1, bytes: 1 });
     copy.becomeSnapshot(30);
-    expect([progress.match, progress.next, progress.state, progress.inflightCount, copy.isActive]).to.deep.equal([4, 5, 'replicate', 0, true]);
+    expect([progress.match, progress.next, progress.state, progress.inflightCount, copy.isActive]).to.deep.equal([
+      4,
+      5,
+      'replicate',
+      0,
+      true,
+    ]);
   });
 
   it('has a copy that knows of the snapshot on its way, and probes behind it', () => {
@@ -164,20 +250,24 @@ describe('Progress', () => {
 
   it('always keeps match below next (Raft hazard 20)', () => {
     fc.assert(
-      fc.property(fc.array(fc.tuple(fc.integer({ min: 0, max: 6 }), fc.nat(30), fc.nat(30)), { maxLength: 60 }), (events) => {
-        const progress = new Progress(1, { messages: 3, bytes: 50 });
-        for (const [kind, one, other] of events) {
-          if (kind === 0) progress.acknowledged(one);
-          if (kind === 1) progress.refused(one, other);
-          if (kind === 2) progress.becomeProbe();
-          if (kind === 3) progress.becomeReplicate();
-          if (kind === 4) progress.becomeSnapshot(Math.max(progress.match, one));
-          if (kind === 5 && progress.state !== 'snapshot' && !progress.isFull) progress.sent({ count: one % 4, bytes: other });
-          if (kind === 6) progress.free(one);
-          expect(progress.match).to.be.below(progress.next);
-          expect(progress.inflightCount).to.be.at.most(3);
-        }
-      }),
+      fc.property(
+        fc.array(fc.tuple(fc.integer({ min: 0, max: 6 }), fc.nat(30), fc.nat(30)), { maxLength: 60 }),
+        (events) => {
+          const progress = new Progress(1, { messages: 3, bytes: 50 });
+          for (const [kind, one, other] of events) {
+            if (kind === 0) progress.acknowledged(one);
+            if (kind === 1) progress.refused(one, other);
+            if (kind === 2) progress.becomeProbe();
+            if (kind === 3) progress.becomeReplicate();
+            if (kind === 4) progress.becomeSnapshot(Math.max(progress.match, one));
+            if (kind === 5 && progress.state !== 'snapshot' && !progress.isFull)
+              progress.sent({ count: one % 4, bytes: other });
+            if (kind === 6) progress.free(one);
+            expect(progress.match).to.be.below(progress.next);
+            expect(progress.inflightCount).to.be.at.most(3);
+          }
+        },
+      ),
     );
   });
 });

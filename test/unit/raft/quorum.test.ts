@@ -1,6 +1,14 @@
 import { expect } from 'chai';
 import fc from 'fast-check';
-import { committedIndex, jointCommittedIndex, jointIds, jointVoteResult, majorityOf, voteResult, type VoteResult } from '../../../src/raft/quorum.js';
+import {
+  committedIndex,
+  jointCommittedIndex,
+  jointIds,
+  jointVoteResult,
+  majorityOf,
+  voteResult,
+  type VoteResult,
+} from '../../../src/raft/quorum.js';
 import { SeededRandom } from '../seeded-random.js';
 
 describe('quorum', () => {
@@ -112,18 +120,26 @@ describe('quorum', () => {
 
   describe('beside another way of counting, on any configuration (property)', () => {
     const half = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { maxLength: 9 });
-    const indexes = fc.array(fc.option(fc.integer({ min: 0, max: 20 }), { nil: undefined }), { minLength: 10, maxLength: 10 });
+    const indexes = fc.array(fc.option(fc.integer({ min: 0, max: 20 }), { nil: undefined }), {
+      minLength: 10,
+      maxLength: 10,
+    });
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 10, maxLength: 10 });
 
     it('commits the largest index that a majority of each voter set has reached', () => {
       fc.assert(
         fc.property(half, half, indexes, (incoming, outgoing, known) => {
           const has = (index: number) => (id: number) => (known[id] ?? 0) >= index;
-          const isHeld = (ids: readonly number[], index: number): boolean => ids.length === 0 || ids.filter(has(index)).length * 2 > ids.length;
+          const isHeld = (ids: readonly number[], index: number): boolean =>
+            ids.length === 0 || ids.filter(has(index)).length * 2 > ids.length;
           const expected =
             incoming.length + outgoing.length === 0
               ? Infinity
-              : Math.max(...Array.from({ length: 21 }, (_, index) => index).filter((index) => isHeld(incoming, index) && isHeld(outgoing, index)));
+              : Math.max(
+                  ...Array.from({ length: 21 }, (_, index) => index).filter(
+                    (index) => isHeld(incoming, index) && isHeld(outgoing, index),
+                  ),
+                );
           expect(jointCommittedIndex([incoming, outgoing], (id) => known[id])).to.equal(expected);
         }),
         { numRuns: 3_000 },
@@ -137,7 +153,9 @@ describe('quorum', () => {
             ids.length === 0 || ids.filter((id) => known[id] ?? missing).length * 2 > ids.length;
           const worst = isWon(incoming, false) && isWon(outgoing, false);
           const best = isWon(incoming, true) && isWon(outgoing, true);
-          expect(jointVoteResult([incoming, outgoing], (id) => known[id])).to.equal(worst ? 'won' : best ? 'pending' : 'lost');
+          expect(jointVoteResult([incoming, outgoing], (id) => known[id])).to.equal(
+            worst ? 'won' : best ? 'pending' : 'lost',
+          );
         }),
         { numRuns: 3_000 },
       );

@@ -61,10 +61,12 @@ export class SafetyChecker {
     for (let index = this.committedIndex + 1; index <= log.commitIndex; index += 1) {
       const entry = log.entries(index, index, 0)[0];
       assert(entry !== undefined, `node ${id} committed ${index} and does not have it`);
-      const isHeld = (voter: NodeId): boolean => this.#nodes.some(({ id: other, disk }) => other === voter && holds(disk, entry));
+      const isHeld = (voter: NodeId): boolean =>
+        this.#nodes.some(({ id: other, disk }) => other === voter && holds(disk, entry));
       assert(
         jointVoteResult(voters, isHeld) === 'won',
-        `entry ${index} was committed, but not by a majority of ${textOfVoters(voters)}: on ${jointIds(voters).filter(isHeld).join()}`,
+        `entry ${index} was committed, but not by a majority of ${textOfVoters(voters)}: ` +
+          `on ${jointIds(voters).filter(isHeld).join()}`,
       );
       this.#committed.push({ entry, inTerm: term });
     }
@@ -104,7 +106,11 @@ export class SafetyChecker {
   /** State machine safety: what a leader committed is committed for ever, and nobody commits anything else. */
   #checkCommitted({ id, core: { log } }: TestNode): void {
     assert(log.commitIndex <= this.committedIndex, `node ${id} committed ${log.commitIndex}, and no leader did`);
-    for (let index = Math.max((this.#checkedCommit.get(id) ?? this.#start) + 1, log.firstIndex); index <= log.commitIndex; index += 1) {
+    for (
+      let index = Math.max((this.#checkedCommit.get(id) ?? this.#start) + 1, log.firstIndex);
+      index <= log.commitIndex;
+      index += 1
+    ) {
       assert(log.termAt(index) === this.#knownAt(index)?.term, `committed entry ${index} is another one on node ${id}`);
     }
     this.#checkedCommit.set(id, log.commitIndex);
@@ -117,7 +123,10 @@ export class SafetyChecker {
       const index = this.#start + 1 + position;
       const entry = applied[position];
       const known = this.#knownAt(index);
-      assert(entry !== undefined && known !== undefined && isSame(entry, known), `node ${id} applied something else in place ${index}`);
+      assert(
+        entry !== undefined && known !== undefined && isSame(entry, known),
+        `node ${id} applied something else in place ${index}`,
+      );
     }
     this.#checkedApplied.set(id, { list: applied, count: applied.length });
   }
@@ -128,7 +137,10 @@ export class SafetyChecker {
     if (appliedIndex < this.#start) return;
     const members = textOfConf(appliedConf);
     const known = this.#members.get(appliedIndex);
-    assert(known === undefined || known === members, `node ${id} has the members ${members} at ${appliedIndex}, another one had ${known}`);
+    assert(
+      known === undefined || known === members,
+      `node ${id} has the members ${members} at ${appliedIndex}, another one had ${known}`,
+    );
     this.#members.set(appliedIndex, members);
   }
 
@@ -148,7 +160,10 @@ export class SafetyChecker {
   #checkReads(node: TestNode): void {
     for (const { context, index } of node.reads) {
       const floor = this.#readFloors.get(context);
-      assert(floor !== undefined && index >= floor, `a read asked when ${floor} was committed was confirmed at ${index}`);
+      assert(
+        floor !== undefined && index >= floor,
+        `a read asked when ${floor} was committed was confirmed at ${index}`,
+      );
       this.readsConfirmed += 1;
     }
     node.reads = [];
@@ -165,7 +180,9 @@ function holds(disk: TestNode['disk'], { index, term }: Entry): boolean {
 }
 
 function isSame(one: Entry, other: Entry): boolean {
-  return one.index === other.index && one.term === other.term && one.type === other.type && textOf(one) === textOf(other);
+  return (
+    one.index === other.index && one.term === other.term && one.type === other.type && textOf(one) === textOf(other)
+  );
 }
 
 function textOfVoters([incoming, outgoing]: JointVoters): string {

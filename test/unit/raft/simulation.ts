@@ -94,7 +94,10 @@ export class Simulation {
     }
   }
 
-  /** Everybody is up and hears everybody: a leader comes, a new command is committed, joint is left, and all logs become one. */
+  /**
+   * Everybody is up and hears everybody: a leader comes, a new command is committed, joint is left, and all logs become
+   * one.
+   */
   recover(): void {
     const { nodes } = this.#cluster;
     this.#cluster.heal();
@@ -110,7 +113,9 @@ export class Simulation {
     const { voters, learners } = leader.core.confState;
     const members = [...voters, ...learners].map((id) => this.#cluster.node(id));
     const states = new Set(
-      members.map(({ core, applied, members: conf }) => `${core.log.last.index}@${core.log.last.term} ${applied.length} ${conf}`),
+      members.map(
+        ({ core, applied, members: conf }) => `${core.log.last.index}@${core.log.last.term} ${applied.length} ${conf}`,
+      ),
     );
     assert(states.size === 1, `after everything is healed all logs and members are one: ${[...states].join(', ')}`);
     assert(leader.core.log.appliedIndex === leader.core.log.lastIndex, 'after everything is healed all is applied');
@@ -139,27 +144,35 @@ export class Simulation {
         leader.core.confState.votersOutgoing.length > 0
       )
         continue;
-      assert(this.checker.readsConfirmed > before, `after everything is healed reads are confirmed:\n${this.#describe()}`);
+      assert(
+        this.checker.readsConfirmed > before,
+        `after everything is healed reads are confirmed:\n${this.#describe()}`,
+      );
       return leader;
     }
     if (this.#isStranded) {
       this.strandedCount += 1;
       return undefined;
     }
-    throw new Error(`after everything is healed nothing is committed, or a joint configuration is not left:\n${this.#describe()}`);
+    throw new Error(
+      `after everything is healed nothing is committed, or a joint configuration is not left:\n${this.#describe()}`,
+    );
   }
 
   /**
-   * A leader that has applied its own removal does not lead, and the news that the removal is committed was lost. The others
-   * still count its vote, and its log is longer than theirs. With configurations that count from their application on
-   * (etcd) nobody can be elected then: documented there for two members, and the reason why a leader hands over first.
+   * A leader that has applied its own removal does not lead, and the news that the removal is committed was lost. The
+   * others still count its vote, and its log is longer than theirs. With configurations that count from their
+   * application on (etcd) nobody can be elected then: documented there for two members, and the reason why a leader
+   * hands over first.
    */
   get #isStranded(): boolean {
     const { nodes } = this.#cluster;
     const hasRemoved = nodes.some(({ core, applied }) => applied.length > 0 && !core.isPromotable);
     const mayWin = (candidate: TestNode): boolean =>
       candidate.core.isPromotable &&
-      jointVoteResult(candidate.core.voters, (voter) => this.#cluster.node(voter).core.log.isUpToDate(candidate.core.log.last)) === 'won';
+      jointVoteResult(candidate.core.voters, (voter) =>
+        this.#cluster.node(voter).core.log.isUpToDate(candidate.core.log.last),
+      ) === 'won';
     return hasRemoved && !nodes.some(mayWin);
   }
 
@@ -167,9 +180,14 @@ export class Simulation {
   #describe(): string {
     const lines = this.#cluster.nodes.map(({ id, core, members }) => {
       const { role, term, leaderId, log, progress } = core;
-      const peers = [...progress].map(([peer, { state, match, next, isPaused }]) => `${peer}:${state} ${match}/${next}${isPaused ? ' paused' : ''}`);
+      const peers = [...progress].map(
+        ([peer, { state, match, next, isPaused }]) => `${peer}:${state} ${match}/${next}${isPaused ? ' paused' : ''}`,
+      );
       const place = `log ${log.firstIndex}-${log.lastIndex}, committed ${log.commitIndex}, applied ${log.appliedIndex}`;
-      return `${id} ${role} of term ${term} under ${leaderId}, members ${members}, ${place}${role === 'leader' ? `, ${peers.join(', ')}` : ''}`;
+      return (
+        `${id} ${role} of term ${term} under ${leaderId}, members ${members}, ` +
+        `${place}${role === 'leader' ? `, ${peers.join(', ')}` : ''}`
+      );
     });
     return lines.join('\n');
   }

@@ -1,11 +1,23 @@
 import { expect } from 'chai';
 import type { ConfState, Snapshot } from '../../../src/raft/types.js';
 import { Cluster } from './cluster.js';
-import { acknowledge, type Heard, leading, membersOf, settled, snapshotAt, TestNode, type TestNodeOptions } from './test-node.js';
+import {
+  acknowledge,
+  type Heard,
+  leading,
+  membersOf,
+  settled,
+  snapshotAt,
+  TestNode,
+  type TestNodeOptions,
+} from './test-node.js';
 
 const MEMBERS = membersOf({ voters: [1, 2, 3] });
 
-function install(index: number, { term = 4, confState = MEMBERS }: { term?: number; confState?: ConfState } = {}): Heard {
+function install(
+  index: number,
+  { term = 4, confState = MEMBERS }: { term?: number; confState?: ConfState } = {},
+): Heard {
   return { from: 2, term: 4, type: 'snapshot', snapshot: snapshotAt({ index, term }, confState) };
 }
 
@@ -41,9 +53,16 @@ describe('snapshots (Raft 7)', () => {
       const leader = compacted();
       behind(leader);
       const [message] = leader.sent('snapshot');
-      expect([message!.to, message!.snapshot.index, message!.snapshot.term, message!.snapshot.confState]).to.deep.equal([2, 11, 1, MEMBERS]);
+      expect([message!.to, message!.snapshot.index, message!.snapshot.term, message!.snapshot.confState]).to.deep.equal(
+        [2, 11, 1, MEMBERS],
+      );
       const { state, pendingSnapshot, next, isPaused } = leader.core.progressOf(2);
-      expect({ state, pendingSnapshot, next, isPaused }).to.deep.equal({ state: 'snapshot', pendingSnapshot: 11, next: 12, isPaused: true });
+      expect({ state, pendingSnapshot, next, isPaused }).to.deep.equal({
+        state: 'snapshot',
+        pendingSnapshot: 11,
+        next: 12,
+        isPaused: true,
+      });
       leader.propose('a');
       leader.hear({ from: 2, term: 2, type: 'heartbeatReply', readRound: 0 });
       expect(leader.sent().filter(({ to, type }) => to === 2 && type !== 'heartbeat')).to.deep.equal([]);
@@ -81,7 +100,9 @@ describe('snapshots (Raft 7)', () => {
       acknowledge(leader, { from: 2, index: 11 });
       const { state, match } = leader.core.progressOf(2);
       expect({ state, match }).to.deep.equal({ state: 'replicate', match: 11 });
-      expect(leader.sent('append').map(({ to, previousIndex, entries }) => [to, previousIndex, entries.length])).to.deep.equal([[2, 11, 3]]);
+      expect(
+        leader.sent('append').map(({ to, previousIndex, entries }) => [to, previousIndex, entries.length]),
+      ).to.deep.equal([[2, 11, 3]]);
     });
 
     it('goes on as soon as the log of the follower meets its own, whichever snapshot brought it there', () => {
@@ -151,16 +172,29 @@ describe('snapshots (Raft 7)', () => {
       ]);
       expect([node.sent('appendReply'), node.core.log.appliedIndex]).to.deep.equal([[], 0]);
       node.persist();
-      expect(node.sent('appendReply').map(({ to, index, rejected }) => [to, index, rejected])).to.deep.equal([[2, 11, false]]);
-      expect([node.core.log.appliedIndex, node.disk.firstIndex, node.disk.confState]).to.deep.equal([11, 12, confState]);
+      expect(node.sent('appendReply').map(({ to, index, rejected }) => [to, index, rejected])).to.deep.equal([
+        [2, 11, false],
+      ]);
+      expect([node.core.log.appliedIndex, node.disk.firstIndex, node.disk.confState]).to.deep.equal([
+        11,
+        12,
+        confState,
+      ]);
     });
 
     it('replaces log, state, members, applied index and hard state in one write (Raft hazards 30, 31)', () => {
       const node = following({ terms: [1, 1, 1] });
       node.hear(install(11));
       const [batch] = node.disk.installs;
-      expect(batch).to.deep.include({ index: 11, term: 4, confState: MEMBERS, hardState: { term: 4, votedFor: undefined, commitIndex: 11 } });
-      expect([node.disk.appliedIndex, node.disk.lastIndex, node.disk.hardState.commitIndex]).to.deep.equal([11, 11, 11]);
+      expect(batch).to.deep.include({
+        index: 11,
+        term: 4,
+        confState: MEMBERS,
+        hardState: { term: 4, votedFor: undefined, commitIndex: 11 },
+      });
+      expect([node.disk.appliedIndex, node.disk.lastIndex, node.disk.hardState.commitIndex]).to.deep.equal([
+        11, 11, 11,
+      ]);
     });
 
     it('goes on after it', () => {
@@ -190,7 +224,11 @@ describe('snapshots (Raft 7)', () => {
         commitIndex: 12,
         entries: [{ index: 12, term: 4, type: 'normal', data: Uint8Array.of(97) }],
       });
-      expect([node.core.log.commitIndex, node.appliedTexts, node.core.log.hasApplicable]).to.deep.equal([12, [], false]);
+      expect([node.core.log.commitIndex, node.appliedTexts, node.core.log.hasApplicable]).to.deep.equal([
+        12,
+        [],
+        false,
+      ]);
       node.persist(1);
       expect([node.core.log.appliedIndex, node.appliedTexts]).to.deep.equal([11, []]);
       node.persist();
@@ -239,8 +277,15 @@ describe('snapshots (Raft 7)', () => {
       it(`ignores one that ${why}, and tells how far it is`, () => {
         const node = following({ terms: [1, 1, 1], hardState: { commitIndex: 2 } });
         node.hear(message);
-        expect([node.terms, node.core.log.commitIndex, node.members, node.disk.installs]).to.deep.equal([[1, 1, 1], commitIndex, '1 2 3', []]);
-        expect(node.sent('appendReply').map(({ index, rejected }) => [index, rejected])).to.deep.equal([[commitIndex, false]]);
+        expect([node.terms, node.core.log.commitIndex, node.members, node.disk.installs]).to.deep.equal([
+          [1, 1, 1],
+          commitIndex,
+          '1 2 3',
+          [],
+        ]);
+        expect(node.sent('appendReply').map(({ index, rejected }) => [index, rejected])).to.deep.equal([
+          [commitIndex, false],
+        ]);
       });
     }
 
@@ -252,7 +297,10 @@ describe('snapshots (Raft 7)', () => {
     });
 
     it('takes one although it is a learner, or an outgoing voter', () => {
-      for (const confState of [membersOf({ voters: [2], learners: [1] }), membersOf({ voters: [2], votersOutgoing: [1, 2] })]) {
+      for (const confState of [
+        membersOf({ voters: [2], learners: [1] }),
+        membersOf({ voters: [2], votersOutgoing: [1, 2] }),
+      ]) {
         const node = following();
         node.hear(install(11, { confState }));
         expect(node.core.log.lastIndex).to.equal(11);
@@ -269,7 +317,12 @@ describe('snapshots (Raft 7)', () => {
       const node = new TestNode({ hardState: { term: 3 } });
       node.campaign();
       node.hear(install(11));
-      expect([node.core.role, node.core.leaderId, node.core.term, node.core.log.lastIndex]).to.deep.equal(['follower', 2, 4, 11]);
+      expect([node.core.role, node.core.leaderId, node.core.term, node.core.log.lastIndex]).to.deep.equal([
+        'follower',
+        2,
+        4,
+        11,
+      ]);
     });
 
     it('takes a newer one while an older one is on its way to the disk', () => {
@@ -279,7 +332,11 @@ describe('snapshots (Raft 7)', () => {
       node.persist(1);
       expect([node.core.log.appliedIndex, node.core.log.hasUnstableSnapshot]).to.deep.equal([11, true]);
       node.persist();
-      expect([node.core.log.appliedIndex, node.core.log.hasUnstableSnapshot, node.disk.appliedIndex]).to.deep.equal([20, false, 20]);
+      expect([node.core.log.appliedIndex, node.core.log.hasUnstableSnapshot, node.disk.appliedIndex]).to.deep.equal([
+        20,
+        false,
+        20,
+      ]);
     });
   });
 
@@ -297,7 +354,10 @@ describe('snapshots (Raft 7)', () => {
       cluster.tick(1);
       cluster.heal();
       cluster.tick(5);
-      expect([cluster.node(3).appliedTexts, cluster.node(3).disk.installs.length]).to.deep.equal([['a', 'b', 'c', 'd'], 1]);
+      expect([cluster.node(3).appliedTexts, cluster.node(3).disk.installs.length]).to.deep.equal([
+        ['a', 'b', 'c', 'd'],
+        1,
+      ]);
       expect(cluster.node(3).core.log.last).to.deep.equal(leader.core.log.last);
     });
 
@@ -307,7 +367,11 @@ describe('snapshots (Raft 7)', () => {
       leader.propose('a');
       leader.change('l4');
       cluster.tick(3);
-      expect([cluster.node(4).appliedTexts, cluster.node(4).members, cluster.node(4).disk.installs.length]).to.deep.equal([['a'], '1 2 3 ~4', 1]);
+      expect([
+        cluster.node(4).appliedTexts,
+        cluster.node(4).members,
+        cluster.node(4).disk.installs.length,
+      ]).to.deep.equal([['a'], '1 2 3 ~4', 1]);
     });
 
     it('every snapshot that is lost is followed by another one', () => {

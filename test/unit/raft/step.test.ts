@@ -26,13 +26,20 @@ describe('a message', () => {
       for (const term of [0, 1, 99]) {
         const leader = settled();
         leader.hear({ from: 42, term, ...body });
-        expect([leader.stepped, leader.core.role, leader.core.term, leader.sent()]).to.deep.equal(['unknownPeer', 'leader', 1, []]);
+        expect([leader.stepped, leader.core.role, leader.core.term, leader.sent()]).to.deep.equal([
+          'unknownPeer',
+          'leader',
+          1,
+          [],
+        ]);
       }
     });
   }
 
   it('for another node is a bug of the driver, and stops the process', () => {
-    expect(() => new TestNode().core.step({ from: 2, to: 3, term: 1, type: 'timeoutNow' })).to.throw('a message for this node');
+    expect(() => new TestNode().core.step({ from: 2, to: 3, term: 1, type: 'timeoutNow' })).to.throw(
+      'a message for this node',
+    );
   });
 
   for (const body of CALLS) {
@@ -48,7 +55,11 @@ describe('a message', () => {
     const leader = settled();
     for (const text of ['a', 'b', 'c']) leader.propose(text);
     for (const index of [4, 2, 3, 4, 1]) acknowledge(leader, { from: 2, index });
-    expect([leader.core.progressOf(2).match, leader.core.log.commitIndex, leader.appliedTexts]).to.deep.equal([4, 4, ['a', 'b', 'c']]);
+    expect([leader.core.progressOf(2).match, leader.core.log.commitIndex, leader.appliedTexts]).to.deep.equal([
+      4,
+      4,
+      ['a', 'b', 'c'],
+    ]);
   });
 
   it('with a vote request goes out at once where each Ready is persisted before it is sent (the order of etcd)', () => {

@@ -134,7 +134,9 @@ export class TestNode {
 
   /** Proposes a change, written as `changeOf` reads it. */
   change(steps: string, transition?: Transition): Proposed {
-    return this.do((core) => core.propose([{ type: 'confChange', data: encodeConfChange(changeOf(steps, transition)) }]));
+    return this.do((core) =>
+      core.propose([{ type: 'confChange', data: encodeConfChange(changeOf(steps, transition)) }]),
+    );
   }
 
   readIndex(context: number): boolean {
@@ -180,7 +182,12 @@ export class TestNode {
 
   /** Forgets the log up to `index`, at most what is applied on disk. */
   compact(index: Index = this.disk.appliedIndex): void {
-    this.disk.save({ entries: [], hardState: undefined, applied: undefined, compactTo: Math.min(index, this.disk.appliedIndex) });
+    this.disk.save({
+      entries: [],
+      hardState: undefined,
+      applied: undefined,
+      compactTo: Math.min(index, this.disk.appliedIndex),
+    });
   }
 
   /** Power off and on: what was not persisted is gone, and so is what was not sent. */
@@ -223,7 +230,10 @@ export class TestNode {
     return this.applied.filter(({ type, data }) => type === 'normal' && data.length > 0).map(textOf);
   }
 
-  /** The members, short: '1 2 3', '1 2&1 2 3' when joint, with '~4' for learners, '>3' for those to be, '*' for auto leave. */
+  /**
+   * The members, short: '1 2 3', '1 2&1 2 3' when joint, with '~4' for learners, '>3' for those to be, '*' for auto
+   * leave.
+   */
   get members(): string {
     return textOfConf(this.core.confState);
   }
@@ -248,7 +258,8 @@ export class TestNode {
       const remembered = decodeEntries(data);
       this.#saved = { entries: remembered, count: remembered.length };
     }
-    if (snapshot === undefined || entries.length > 0) this.disk.save({ entries, hardState, applied: undefined, compactTo: undefined });
+    if (snapshot === undefined || entries.length > 0)
+      this.disk.save({ entries, hardState, applied: undefined, compactTo: undefined });
   }
 
   /** Only what is on this disk is applied, so the applied index never points past it. */
@@ -323,13 +334,17 @@ export function candidate(options: TestNodeOptions = {}): TestNode {
   node.campaign();
   const others = votersOf(node).filter((id) => id !== node.id);
   for (const from of others)
-    if (node.core.role === 'preCandidate') node.hear({ from, term: node.core.term + 1, type: 'preVoteReply', granted: true });
+    if (node.core.role === 'preCandidate')
+      node.hear({ from, term: node.core.term + 1, type: 'preVoteReply', granted: true });
   node.sent();
   return node;
 }
 
 /** Says to `leader` that `from` has its log up to `index` on disk. */
-export function acknowledge(leader: TestNode, { from, index = leader.core.log.lastIndex }: { from: NodeId; index?: number }): void {
+export function acknowledge(
+  leader: TestNode,
+  { from, index = leader.core.log.lastIndex }: { from: NodeId; index?: number },
+): void {
   leader.hear({ from, term: leader.core.term, type: 'appendReply', index, rejected: false, hintIndex: 0, hintTerm: 0 });
 }
 
@@ -349,7 +364,12 @@ export function membersOf(lists: Partial<ConfState>): ConfState {
 
 export function textOfConf({ voters, votersOutgoing, learners, learnersNext, autoLeave }: ConfState): string {
   const joint = votersOutgoing.length === 0 ? '' : `&${votersOutgoing.join(' ')}`;
-  return [voters.join(' ') + joint, ...learners.map((id) => `~${id}`), ...learnersNext.map((id) => `>${id}`), ...(autoLeave ? ['*'] : [])].join(' ');
+  return [
+    voters.join(' ') + joint,
+    ...learners.map((id) => `~${id}`),
+    ...learnersNext.map((id) => `>${id}`),
+    ...(autoLeave ? ['*'] : []),
+  ].join(' ');
 }
 
 /** Who votes in either half. */

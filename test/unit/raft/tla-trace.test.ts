@@ -12,7 +12,10 @@ const SOURCES = 'src/raft';
 type Event = TlaLine['event'];
 
 /** A node and the lines of its trace so far; `lines` is emptied by a test to see only what follows. */
-function traced(make: (options: TestNodeOptions) => TestNode, options: TestNodeOptions = {}): { node: TestNode; lines: Event[] } {
+function traced(
+  make: (options: TestNodeOptions) => TestNode,
+  options: TestNodeOptions = {},
+): { node: TestNode; lines: Event[] } {
   const lines: Event[] = [];
   const node = make({
     ...PLAIN,
@@ -35,7 +38,14 @@ describe('the TLA+ trace of etcd', () => {
   it('begins with one InitState that shows what was found on disk, and nothing else', () => {
     const { lines } = traced(fresh, { terms: [1, 2], hardState: { term: 2, votedFor: 3, commitIndex: 1 } });
     expect(lines).to.deep.equal([
-      { name: 'InitState', nid: '1', state: { term: 2, vote: '3', commit: 1 }, role: 'StateFollower', log: 2, conf: [['1', '2', '3'], []] },
+      {
+        name: 'InitState',
+        nid: '1',
+        state: { term: 2, vote: '3', commit: 1 },
+        role: 'StateFollower',
+        log: 2,
+        conf: [['1', '2', '3'], []],
+      },
     ]);
   });
 
@@ -50,7 +60,8 @@ describe('the TLA+ trace of etcd', () => {
   it('is tagged, and is written as JSON with ids as text', () => {
     const node = new TestNode({ confState: membersOf({ voters: [1], votersOutgoing: [1, 2] }) });
     expect(JSON.stringify(tlaLineOf({ name: 'Commit' }, node.core))).to.equal(
-      '{"tag":"trace","event":{"name":"Commit","nid":"1","state":{"term":0,"vote":"0","commit":0},"role":"StateFollower","log":0,"conf":[["1"],["1","2"]]}}',
+      '{"tag":"trace","event":{"name":"Commit","nid":"1","state":{"term":0,"vote":"0","commit":0},' +
+        '"role":"StateFollower","log":0,"conf":[["1"],["1","2"]]}}',
     );
   });
 
@@ -77,7 +88,9 @@ describe('the TLA+ trace of etcd', () => {
       'Commit',
     ]);
     // BecomeLeader and Replicate come before the no-op is in the log.
-    expect(lines.filter(({ name }) => name === 'BecomeLeader' || name === 'Replicate').map(({ log, role }) => [log, role])).to.deep.equal([
+    expect(
+      lines.filter(({ name }) => name === 'BecomeLeader' || name === 'Replicate').map(({ log, role }) => [log, role]),
+    ).to.deep.equal([
       [0, 'StateLeader'],
       [0, 'StateLeader'],
     ]);
@@ -91,9 +104,18 @@ describe('the TLA+ trace of etcd', () => {
     const sent = (type: string) => lines.find(({ msg }) => msg?.type === type && msg.to === '2');
     const ends = { term: 2, from: '1', to: '2', vote: '0', reject: false, rejectHint: 0 };
     expect(sent('MsgApp')!.msg).to.deep.equal({ ...ends, type: 'MsgApp', entries: 1, logTerm: 2, index: 3, commit: 3 });
-    expect(sent('MsgHeartbeat')!.msg).to.deep.equal({ ...ends, type: 'MsgHeartbeat', entries: 0, logTerm: 0, index: 0, commit: 3 });
+    expect(sent('MsgHeartbeat')!.msg).to.deep.equal({
+      ...ends,
+      type: 'MsgHeartbeat',
+      entries: 0,
+      logTerm: 0,
+      index: 0,
+      commit: 3,
+    });
     node.hear({ from: 2, term: 2, type: 'appendReply', index: 4, rejected: true, hintIndex: 2, hintTerm: 1 });
-    expect(lines.find(({ name, msg }) => name === 'ReceiveAppendEntriesResponse' && msg?.from === '2')!.msg).to.deep.equal({
+    expect(
+      lines.find(({ name, msg }) => name === 'ReceiveAppendEntriesResponse' && msg?.from === '2')!.msg,
+    ).to.deep.equal({
       type: 'MsgAppResp',
       term: 2,
       from: '2',
@@ -116,20 +138,35 @@ describe('the TLA+ trace of etcd', () => {
       { match: 1, next: 2 },
       { match: 1, next: 2 },
     ]);
-    expect(lines.filter(({ msg }) => msg?.type === 'MsgAppResp' || msg?.type === 'MsgHeartbeat').every((line) => !('prop' in line))).to.equal(true);
+    expect(
+      lines
+        .filter(({ msg }) => msg?.type === 'MsgAppResp' || msg?.type === 'MsgHeartbeat')
+        .every((line) => !('prop' in line)),
+    ).to.equal(true);
   });
 
   it('tells of a vote request what the log ends with, and of a refusal that it is one', () => {
     const { node, lines } = traced(fresh, { terms: [1, 2] });
     node.hear({ from: 3, term: 3, type: 'vote', lastIndex: 1, lastTerm: 1, isTransfer: false });
     const [request, reply] = lines.filter(({ msg }) => msg !== undefined).map(({ msg }) => msg!);
-    expect([request!.index, request!.logTerm, reply!.type, reply!.reject, reply!.to]).to.deep.equal([1, 1, 'MsgVoteResp', true, '3']);
+    expect([request!.index, request!.logTerm, reply!.type, reply!.reject, reply!.to]).to.deep.equal([
+      1,
+      1,
+      'MsgVoteResp',
+      true,
+      '3',
+    ]);
   });
 
   it('shows a snapshot as an append of everything up to its index', () => {
     const { node, lines } = traced(fresh, { hardState: { term: 1 } });
     lines.length = 0;
-    node.hear({ from: 2, term: 1, type: 'snapshot', snapshot: snapshotAt({ index: 11, term: 1 }, membersOf({ voters: [1, 2] })) });
+    node.hear({
+      from: 2,
+      term: 1,
+      type: 'snapshot',
+      snapshot: snapshotAt({ index: 11, term: 1 }, membersOf({ voters: [1, 2] })),
+    });
     expect(namesOf(lines)).to.deep.equal([
       'ReceiveAppendEntriesRequest MsgSnap 2>1',
       'ApplyConfChange',
@@ -213,11 +250,15 @@ describe('the TLA+ trace of etcd', () => {
     for (const file of (await readdir(SOURCES)).filter((name) => name.endsWith('.ts'))) {
       const lines = (await readFile(join(SOURCES, file), 'utf8')).split('\n');
       calls.push(
-        ...lines.filter((line) => /\btrace\b.*\(/.test(line) && !/^\s*(\*|\/\*|\/\/)|import|=>/.test(line)).map((line) => `${file}: ${line.trim()}`),
+        ...lines
+          .filter((line) => /\btrace\b.*\(/.test(line) && !/^\s*(\*|\/\*|\/\/)|import|=>/.test(line))
+          .map((line) => `${file}: ${line.trim()}`),
       );
     }
     expect(calls.length).to.be.above(9);
-    expect(calls.filter((line) => !line.includes('options.trace?.(') && !line.includes('options.trace !== undefined'))).to.deep.equal([]);
+    expect(
+      calls.filter((line) => !line.includes('options.trace?.(') && !line.includes('options.trace !== undefined')),
+    ).to.deep.equal([]);
     // The language says so: an absent listener's arguments are not evaluated.
     const listener: { trace?: (event: unknown) => void } = {};
     let evaluated = 0;

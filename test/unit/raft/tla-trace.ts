@@ -36,8 +36,8 @@ interface TlaMessage {
 }
 
 /**
- * What that checker is to know of `event`; undefined when it knows no such thing (pre-votes, reads, transfers). Its model
- * has no pre-votes, leases and repeated messages: turn `preVote` and `checkQuorum` off for a trace.
+ * What that checker is to know of `event`; undefined when it knows no such thing (pre-votes, reads, transfers). Its
+ * model has no pre-votes, leases and repeated messages: turn `preVote` and `checkQuorum` off for a trace.
  */
 export function tlaLineOf(event: TraceEvent, core: RaftState): TlaLine | undefined {
   switch (event.name) {
@@ -70,7 +70,12 @@ const ROLES: Readonly<Record<Role, string>> = {
   leader: 'StateLeader',
 };
 
-const ACTIONS = { addVoter: 'AddNewServer', addLearner: 'AddLearner', remove: 'RemoveServer', update: undefined } as const;
+const ACTIONS = {
+  addVoter: 'AddNewServer',
+  addLearner: 'AddLearner',
+  remove: 'RemoveServer',
+  update: undefined,
+} as const;
 
 type Details = Partial<Pick<TlaLine['event'], 'msg' | 'prop'>>;
 
@@ -96,7 +101,10 @@ function messageLine(direction: 'Send' | 'Receive', message: Message, core: Raft
   const [what, msg] = told;
   // What the sender knows of its own log, before it counts this append as sent.
   const own = direction === 'Send' && message.type === 'append' ? core.progress.get(message.from) : undefined;
-  return lineOf(direction + what, core, { msg, ...(own === undefined ? {} : { prop: { match: own.match, next: own.next } }) });
+  return lineOf(direction + what, core, {
+    msg,
+    ...(own === undefined ? {} : { prop: { match: own.match, next: own.next } }),
+  });
 }
 
 /** The name of the event without its direction, and the message in the words of etcd. */
@@ -104,7 +112,10 @@ function toldBy(message: Message): readonly [what: string, msg: TlaMessage] | un
   switch (message.type) {
     case 'append': {
       const { previousIndex: index, previousTerm: logTerm, commitIndex: commit, entries } = message;
-      return ['AppendEntriesRequest', messageOf('MsgApp', message, { index, logTerm, commit, entries: entries.length })];
+      return [
+        'AppendEntriesRequest',
+        messageOf('MsgApp', message, { index, logTerm, commit, entries: entries.length }),
+      ];
     }
     case 'heartbeat':
       return ['AppendEntriesRequest', messageOf('MsgHeartbeat', message, { commit: message.commitIndex })];
@@ -117,7 +128,10 @@ function toldBy(message: Message): readonly [what: string, msg: TlaMessage] | un
     case 'heartbeatReply':
       return ['AppendEntriesResponse', messageOf('MsgHeartbeatResp', message)];
     case 'vote':
-      return ['RequestVoteRequest', messageOf('MsgVote', message, { index: message.lastIndex, logTerm: message.lastTerm })];
+      return [
+        'RequestVoteRequest',
+        messageOf('MsgVote', message, { index: message.lastIndex, logTerm: message.lastTerm }),
+      ];
     case 'voteReply':
       return ['RequestVoteResponse', messageOf('MsgVoteResp', message, { reject: !message.granted })];
     case 'preVote':

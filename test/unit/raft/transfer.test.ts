@@ -49,7 +49,11 @@ describe('leader transfer (thesis 3.10)', () => {
     cluster.tick(1);
     transfer(leader, 3);
     cluster.tick(2);
-    expect([cluster.node(3).core.role, cluster.node(3).disk.installs.length, cluster.node(3).appliedTexts]).to.deep.equal(['leader', 1, ['a', 'b']]);
+    expect([
+      cluster.node(3).core.role,
+      cluster.node(3).disk.installs.length,
+      cluster.node(3).appliedTexts,
+    ]).to.deep.equal(['leader', 1, ['a', 'b']]);
   });
 
   it('goes to a node that does not wait for its timeout, skips the pre-vote and is not refused for the lease', () => {
@@ -89,7 +93,11 @@ describe('leader transfer (thesis 3.10)', () => {
     leader.tick(4);
     expect(leader.core.transferee).to.equal(2);
     leader.tick(1);
-    expect([leader.core.role, leader.core.transferee, leader.propose('b').type]).to.deep.equal(['leader', undefined, 'accepted']);
+    expect([leader.core.role, leader.core.transferee, leader.propose('b').type]).to.deep.equal([
+      'leader',
+      undefined,
+      'accepted',
+    ]);
   });
 
   it('begins its own election timeout: one that ends soon does not cut it short', () => {
@@ -109,7 +117,11 @@ describe('leader transfer (thesis 3.10)', () => {
     it(`to ${why} changes nothing`, () => {
       const leader = settled({ learners: [4] });
       transfer(leader, to);
-      expect([leader.core.transferee, leader.sent(), leader.propose('a').type]).to.deep.equal([undefined, [], 'accepted']);
+      expect([leader.core.transferee, leader.sent(), leader.propose('a').type]).to.deep.equal([
+        undefined,
+        [],
+        'accepted',
+      ]);
     });
   }
 

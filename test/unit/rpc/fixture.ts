@@ -1,14 +1,21 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import {
+  type GetRouteRequest,
+  type GetRouteResponse,
+  RouteServiceService,
+} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { GrpcServer } from '../../../src/rpc/server/server.js';
 import { type CallContext, Handlers } from '../../../src/rpc/server/service.js';
 
 export type Answer = (request: GetRouteRequest, context: CallContext) => GetRouteResponse | Promise<GetRouteResponse>;
 
 /** A real server on loopback with one method, which `answer` answers. Port 0: any. */
-export function startServer(answer: Answer, options: { address?: string; onBug?: (error: unknown) => void } = {}): Promise<GrpcServer> {
+export function startServer(
+  answer: Answer,
+  options: { address?: string; onBug?: (error: unknown) => void } = {},
+): Promise<GrpcServer> {
   const handlers = new Handlers({ clock: systemClock, onBug: options.onBug ?? (() => undefined) });
   const implementation = { getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>(answer) };
   return GrpcServer.start({
@@ -18,7 +25,10 @@ export function startServer(answer: Answer, options: { address?: string; onBug?:
   });
 }
 
-/** A door that a test can wall up: the first `swallowed` connections are accepted and never answered, later ones reach `target`. */
+/**
+ * A door that a test can wall up: the first `swallowed` connections are accepted and never answered, later ones reach
+ * `target`.
+ */
 export class FaultyProxy {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();

@@ -25,7 +25,9 @@ describe('MessageReader', () => {
   it('come out whole and in order however they were cut, and leave nothing behind', () => {
     const random = new SeededRandom(7);
     for (let round = 0; round < 200; round += 1) {
-      const messages = Array.from({ length: 1 + random.below(6) }, () => message(random.below(random.chance(0.5) ? 10 : 5_000)));
+      const messages = Array.from({ length: 1 + random.below(6) }, () =>
+        message(random.below(random.chance(0.5) ? 10 : 5_000)),
+      );
       const bytes = Buffer.concat(messages);
       const one = reader('one');
       const read: Buffer[] = [];
@@ -88,6 +90,8 @@ describe('MessageReader', () => {
   });
 
   it('are refused by their prefix when they are too long', () => {
-    expect(() => reader('one').write(message(0, 4 * MIB + 1))).to.throw('a message has at most 4194304 bytes here, got 4194305');
+    expect(() => reader('one').write(message(0, 4 * MIB + 1))).to.throw(
+      'a message has at most 4194304 bytes here, got 4194305',
+    );
   });
 });

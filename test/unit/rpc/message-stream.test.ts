@@ -10,7 +10,12 @@ import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { exchangeCall } from '../../../src/rpc/codec/exchange.js';
 import { asIs } from '../../../src/rpc/codec/protobuf.js';
 import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
-import { ClientMessages, type MessageStream, serverMessages, UNSENT_MESSAGES_MAX } from '../../../src/rpc/message-stream.js';
+import {
+  ClientMessages,
+  type MessageStream,
+  serverMessages,
+  UNSENT_MESSAGES_MAX,
+} from '../../../src/rpc/message-stream.js';
 import { GrpcServer } from '../../../src/rpc/server/server.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
 
@@ -52,12 +57,17 @@ describe('a message stream', () => {
     grpcCount = 0;
   });
 
-  async function serve(inboxOf = () => new Inbox(), answer = (message: Buffer, stream: MessageStream): unknown => stream.write(message)) {
-    const exchange = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) }).duplex<Buffer, Buffer>((call) => {
-      const inbox = inboxOf();
-      const stream = serverMessages(call, inbox);
-      inbox.on('message', (message) => answer(message, stream)).on('end', () => call.end());
-    });
+  async function serve(
+    inboxOf = () => new Inbox(),
+    answer = (message: Buffer, stream: MessageStream): unknown => stream.write(message),
+  ) {
+    const exchange = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) }).duplex<Buffer, Buffer>(
+      (call) => {
+        const inbox = inboxOf();
+        const stream = serverMessages(call, inbox);
+        inbox.on('message', (message) => answer(message, stream)).on('end', () => call.end());
+      },
+    );
     const server = await GrpcServer.start({
       address: '127.0.0.1:0',
       clock,
@@ -78,7 +88,9 @@ describe('a message stream', () => {
     const channel = new GrpcChannel({ address, clock });
     const call = channel.duplexStream(method);
     const inbox = new Inbox();
-    const code = new Promise((resolve) => call.on('error', () => undefined).on('status', (ended) => resolve(ended.code)));
+    const code = new Promise((resolve) =>
+      call.on('error', () => undefined).on('status', (ended) => resolve(ended.code)),
+    );
     cleanUps.push(
       () => call.cancel(),
       () => channel.close(),
@@ -101,10 +113,12 @@ describe('a message stream', () => {
     const server = await serve();
     const clients = [open(server), open(server), open(server)];
     const scratch = Buffer.alloc(Math.max(...SIZES));
-    const messageOf = (client: number, at: number) => scratch.subarray(0, SIZES[at % SIZES.length]).fill(`${client} ${at};`);
+    const messageOf = (client: number, at: number) =>
+      scratch.subarray(0, SIZES[at % SIZES.length]).fill(`${client} ${at};`);
     for (let at = 0; at < 100; at++) {
       for (const [client, { stream }] of clients.entries()) stream.write(messageOf(client, at));
-      // The first reply comes while grpc-js still holds a backlog. Later the streams are idle before every second write.
+      // The first reply comes while grpc-js still holds a backlog. Later the streams are idle before every second
+      // write.
       if (at === 30) for (const { inbox } of clients) await inbox.received(1);
       if (at > 50 && at % 2 === 1) for (const { inbox } of clients) await inbox.received(at + 1);
     }

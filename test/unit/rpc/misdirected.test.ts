@@ -3,7 +3,11 @@ import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
-import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import {
+  type GetRouteRequest,
+  type GetRouteResponse,
+  RouteServiceService,
+} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type CallTarget, type OwnName, requireTarget, setTarget } from '../../../src/rpc/misdirected.js';
 import { GrpcServer } from '../../../src/rpc/server/server.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
@@ -12,7 +16,11 @@ const OWN = 'a'.repeat(32);
 const FORMER = 'b'.repeat(32);
 const OTHER = 'c'.repeat(32);
 const FOUNDING = 'f'.repeat(32);
-const SELF: OwnName = { cluster: { clusterId: OWN, foundingId: FOUNDING, formerClusterIds: [FORMER] }, isFounded: true, node: 'alloc-1' };
+const SELF: OwnName = {
+  cluster: { clusterId: OWN, foundingId: FOUNDING, formerClusterIds: [FORMER] },
+  isFounded: true,
+  node: 'alloc-1',
+};
 
 describe('a call that names its target', () => {
   const rows: readonly (readonly [string, CallTarget, Partial<OwnName>, string | undefined])[] = [
@@ -21,8 +29,18 @@ describe('a call that names its target', () => {
     ['names a cluster that this one was restored from', { cluster: FORMER }, {}, undefined],
     ['names nobody before the node knows its cluster', {}, { cluster: undefined }, undefined],
     ['names this founding', { founding: { clusterId: OWN, foundingId: FOUNDING } }, {}, undefined],
-    ['names the founding of a cluster that it has left', { cluster: OWN, founding: { clusterId: OTHER, foundingId: OTHER } }, {}, undefined],
-    ['names a cluster that never had a founding id', { founding: { clusterId: OWN } }, { cluster: { clusterId: OWN } }, undefined],
+    [
+      'names the founding of a cluster that it has left',
+      { cluster: OWN, founding: { clusterId: OTHER, foundingId: OTHER } },
+      {},
+      undefined,
+    ],
+    [
+      'names a cluster that never had a founding id',
+      { founding: { clusterId: OWN } },
+      { cluster: { clusterId: OWN } },
+      undefined,
+    ],
     [
       'names the founding that an older seqctl restored',
       { founding: { clusterId: FORMER, foundingId: FOUNDING } },
@@ -36,7 +54,12 @@ describe('a call that names its target', () => {
       'cluster',
     ],
     ['names another founding', { founding: { clusterId: OWN, foundingId: OTHER } }, {}, 'cluster'],
-    ['names another founding of a former cluster', { founding: { clusterId: FORMER, foundingId: OTHER } }, {}, 'cluster'],
+    [
+      'names another founding of a former cluster',
+      { founding: { clusterId: FORMER, foundingId: OTHER } },
+      {},
+      'cluster',
+    ],
     ['names a founding from before founding ids', { founding: { clusterId: OWN } }, {}, 'cluster'],
     ['names another cluster', { cluster: OTHER, node: 'alloc-1' }, {}, 'cluster'],
     ['names a sibling of this node', { cluster: OWN, node: 'alloc-2' }, {}, 'node'],
@@ -66,15 +89,27 @@ describe('a call that names its target', () => {
   it('is told so over the wire, and the next one goes out on a new connection', async () => {
     let node = 'alloc-2';
     const peers = new Set<string>();
-    const handlers = new Handlers({ clock: systemClock, onBug: (error) => expect.fail(String(error)), ownName: () => ({ ...SELF, node }) });
-    const getRoute = handlers.unary<GetRouteRequest, GetRouteResponse>(() => ({ routing: undefined, routingDelta: undefined, sets: undefined }));
+    const handlers = new Handlers({
+      clock: systemClock,
+      onBug: (error) => expect.fail(String(error)),
+      ownName: () => ({ ...SELF, node }),
+    });
+    const getRoute = handlers.unary<GetRouteRequest, GetRouteResponse>(() => ({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+    }));
     const watched: typeof getRoute = (call, answer) => {
       peers.add(call.getPeer());
       getRoute(call, answer);
     };
     const services = [{ definition: RouteServiceService, implementation: { getRoute: watched } }];
     const server = await GrpcServer.start({ address: '127.0.0.1:0', services, clock: systemClock });
-    const channel = new GrpcChannel({ address: server.address, clock: systemClock, target: () => ({ cluster: OWN, node: 'alloc-1' }) });
+    const channel = new GrpcChannel({
+      address: server.address,
+      clock: systemClock,
+      target: () => ({ cluster: OWN, node: 'alloc-1' }),
+    });
     try {
       const call = () => channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
       const error = await call().catch((thrown: unknown) => thrown);

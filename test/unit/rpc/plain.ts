@@ -2,14 +2,26 @@ import protobuf from 'protobufjs';
 import type { SeededRandom } from '../seeded-random.js';
 
 /**
- * A message as plain data that both codecs can be asked for: integers of 64 bits as decimal strings, bytes as hex, every
- * field that is not a message and not in a oneof set, the rest there or left out.
+ * A message as plain data that both codecs can be asked for: integers of 64 bits as decimal strings, bytes as hex,
+ * every field that is not a message and not in a oneof set, the rest there or left out.
  */
 export type Plain = { [field: string]: Value };
 export type Value = string | number | boolean | Plain | Value[];
 
 const DEPTH_MAX = 5;
-const EXTREMES_64 = [0n, 1n, 127n, 128n, 2n ** 31n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 53n + 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n];
+const EXTREMES_64 = [
+  0n,
+  1n,
+  127n,
+  128n,
+  2n ** 31n,
+  2n ** 32n - 1n,
+  2n ** 32n,
+  2n ** 53n + 1n,
+  2n ** 63n - 1n,
+  2n ** 63n,
+  2n ** 64n - 1n,
+];
 const EXTREMES_32 = [0, 1, 127, 128, 2 ** 31 - 1, 2 ** 31, 2 ** 32 - 1];
 const TEXTS = ['', 'a', 'alloc-1', 'ünï-🙂', 'x'.repeat(300)];
 
@@ -35,7 +47,10 @@ export function randomPlain(type: protobuf.Type, random: SeededRandom, depth = 0
   return plain;
 }
 
-/** The oneof that the field is a case of. A field that is `optional` has one of its own, which only says whether it is there. */
+/**
+ * The oneof that the field is a case of. A field that is `optional` has one of its own, which only says whether it is
+ * there.
+ */
 function choiceOf({ partOf, options }: protobuf.Field): protobuf.OneOf | null {
   return options?.['proto3_optional'] === true ? null : partOf;
 }
@@ -73,7 +88,9 @@ export function toGenerated(type: protobuf.Type, plain: Plain): Record<string, u
     const partOf = choiceOf(field);
     const value = plain[name];
     if (partOf === null)
-      message[name] = field.repeated ? (value as Value[]).map((item) => valueToGenerated(field, item)) : valueToGenerated(field, value);
+      message[name] = field.repeated
+        ? (value as Value[]).map((item) => valueToGenerated(field, item))
+        : valueToGenerated(field, value);
     else if (value !== undefined) message[partOf.name] = { $case: name, value: valueToGenerated(field, value) };
     else if (!(partOf.name in message)) message[partOf.name] = undefined;
   }
@@ -94,16 +111,26 @@ export function encodeReference(type: protobuf.Type, plain: Plain): Uint8Array {
 
 /** What protobufjs reads. */
 export function decodeReference(type: protobuf.Type, bytes: Uint8Array): Plain {
-  const read = type.toObject(type.decode(bytes), { longs: String, enums: Number, bytes: String, defaults: true, arrays: true });
+  const read = type.toObject(type.decode(bytes), {
+    longs: String,
+    enums: Number,
+    bytes: String,
+    defaults: true,
+    arrays: true,
+  });
   return fromReference(type, read);
 }
 
 function forReference(type: protobuf.Type, plain: Plain): Plain {
-  return mapFields(type, plain, (field, value) => (field.type === 'bytes' ? Buffer.from(value as string, 'hex').toString('base64') : value));
+  return mapFields(type, plain, (field, value) =>
+    field.type === 'bytes' ? Buffer.from(value as string, 'hex').toString('base64') : value,
+  );
 }
 
 function fromReference(type: protobuf.Type, read: Plain): Plain {
-  return mapFields(type, read, (field, value) => (field.type === 'bytes' ? Buffer.from(value as string, 'base64').toString('hex') : value));
+  return mapFields(type, read, (field, value) =>
+    field.type === 'bytes' ? Buffer.from(value as string, 'base64').toString('hex') : value,
+  );
 }
 
 /** The same message with each scalar changed and null, which is how protobufjs says absent, left out. */

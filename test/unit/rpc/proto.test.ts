@@ -62,7 +62,9 @@ describe('the generated code matches the .proto files', () => {
 
   it('has a module for each file, and nothing that no file asks for', () => {
     expect(files.sort()).to.deep.equal(Object.keys(GENERATED));
-    const named = new Set(objects.map((object) => `${fileOf(object)} ${object.name}${object instanceof protobuf.Service ? 'Service' : ''}`));
+    const named = new Set(
+      objects.map((object) => `${fileOf(object)} ${object.name}${object instanceof protobuf.Service ? 'Service' : ''}`),
+    );
     const made = Object.entries(GENERATED).flatMap(([file, module]) =>
       Object.entries(module).flatMap(([name, value]) =>
         (isCodec(value) && !MAP_ENTRY.test(name)) || name.endsWith('Service') ? [`${file} ${name}`] : [],
@@ -89,7 +91,8 @@ describe('the generated code matches the .proto files', () => {
 
   for (const declared of objects.filter((object) => object instanceof protobuf.Enum)) {
     it(`${declared.fullName.slice(1)} has the declared values`, () => {
-      const name = declared.parent instanceof protobuf.Type ? `${declared.parent.name}_${declared.name}` : declared.name;
+      const name =
+        declared.parent instanceof protobuf.Type ? `${declared.parent.name}_${declared.name}` : declared.name;
       expect(GENERATED[fileOf(declared)]?.[name]).to.deep.equal({ ...declared.values, UNRECOGNIZED: -1 });
     });
   }
@@ -98,28 +101,41 @@ describe('the generated code matches the .proto files', () => {
     it(`${service.fullName.slice(1)} has the declared methods`, () => {
       const definition = GENERATED[fileOf(service)]?.[`${service.name}Service`] as Readonly<Record<string, Method>>;
       const paths = Object.values(definition).map(({ path }) => path);
-      expect(paths).to.have.members(service.methodsArray.map((method) => `/${service.fullName.slice(1)}/${method.name}`));
+      expect(paths).to.have.members(
+        service.methodsArray.map((method) => `/${service.fullName.slice(1)}/${method.name}`),
+      );
       for (const method of service.methodsArray) checkMethod(definition[lowerFirst(method.name)]!, method);
     });
   }
 
   it('documents every field of our own messages', () => {
-    const fields = objects.flatMap((object) => (object instanceof protobuf.Type && fileOf(object).startsWith('seqsvr/') ? object.fieldsArray : []));
-    const silent = fields.filter(({ comment }) => (comment ?? '').trim() === '').map(({ fullName }) => fullName.slice(1));
+    const fields = objects.flatMap((object) =>
+      object instanceof protobuf.Type && fileOf(object).startsWith('seqsvr/') ? object.fieldsArray : [],
+    );
+    const silent = fields
+      .filter(({ comment }) => (comment ?? '').trim() === '')
+      .map(({ fullName }) => fullName.slice(1));
     expect(silent, `${silent.length} of ${fields.length} fields`).to.deep.equal([]);
   });
 
   function checkMethod(made: Method, declared: protobuf.Method): void {
     const random = new SeededRandom(declared.name.length);
-    expect([made.requestStream, made.responseStream]).to.deep.equal([declared.requestStream === true, declared.responseStream === true]);
+    expect([made.requestStream, made.responseStream]).to.deep.equal([
+      declared.requestStream === true,
+      declared.responseStream === true,
+    ]);
     const { resolvedRequestType: request, resolvedResponseType: response } = declared;
     for (let round = 0; round < ROUNDS; round++) {
       const asked = randomPlain(request!, random);
       expect(decodeReference(request!, made.requestSerialize(toGenerated(request!, asked)))).to.deep.equal(asked);
-      expect(made.requestDeserialize(Buffer.from(encodeReference(request!, asked)))).to.deep.equal(toGenerated(request!, asked));
+      expect(made.requestDeserialize(Buffer.from(encodeReference(request!, asked)))).to.deep.equal(
+        toGenerated(request!, asked),
+      );
       const answer = randomPlain(response!, random);
       expect(decodeReference(response!, made.responseSerialize(toGenerated(response!, answer)))).to.deep.equal(answer);
-      expect(made.responseDeserialize(Buffer.from(encodeReference(response!, answer)))).to.deep.equal(toGenerated(response!, answer));
+      expect(made.responseDeserialize(Buffer.from(encodeReference(response!, answer)))).to.deep.equal(
+        toGenerated(response!, answer),
+      );
     }
   }
 
@@ -129,7 +145,10 @@ describe('the generated code matches the .proto files', () => {
 });
 
 function allBelow(namespace: protobuf.NamespaceBase): protobuf.ReflectionObject[] {
-  return namespace.nestedArray.flatMap((object) => [object, ...(object instanceof protobuf.Namespace ? allBelow(object) : [])]);
+  return namespace.nestedArray.flatMap((object) => [
+    object,
+    ...(object instanceof protobuf.Namespace ? allBelow(object) : []),
+  ]);
 }
 
 function isCodec(value: unknown): boolean {

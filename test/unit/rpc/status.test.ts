@@ -17,9 +17,19 @@ describe('status', () => {
   it('carries every code over the wire, with everything the caller needs', () => {
     for (const code of codes) {
       for (const definite of [true, false]) {
-        const sent = new SeqError(code, `why ${code}`, { definite, retryAfterMs: 250, redirect: { id: 'a2', address: '10.0.0.2:7000' } });
+        const sent = new SeqError(code, `why ${code}`, {
+          definite,
+          retryAfterMs: 250,
+          redirect: { id: 'a2', address: '10.0.0.2:7000' },
+        });
         const got = errorFromWire(received(errorToWire(sent)), '10.0.0.1:7000');
-        expect(got).to.include({ code, message: `why ${code}`, definite, retryAfterMs: 250, endpoint: '10.0.0.1:7000' });
+        expect(got).to.include({
+          code,
+          message: `why ${code}`,
+          definite,
+          retryAfterMs: 250,
+          endpoint: '10.0.0.1:7000',
+        });
         expect(got.redirect).to.deep.equal({ id: 'a2', address: '10.0.0.2:7000' });
       }
     }
@@ -74,13 +84,19 @@ describe('status', () => {
 
   it('does not guess what the code of a newer version means', () => {
     const detail = { ...errorToDetail(new SeqError('CLOSED', 'why')), code: 'FROM_THE_FUTURE' };
-    expect(errorFromDetail(detail)).to.include({ code: 'PROTOCOL', message: "unknown error code 'FROM_THE_FUTURE': why" });
+    expect(errorFromDetail(detail)).to.include({
+      code: 'PROTOCOL',
+      message: "unknown error code 'FROM_THE_FUTURE': why",
+    });
     expect(errorFromDetail({ ...detail, code: 'toString' }).code).to.equal('PROTOCOL');
   });
 
   it('says how new the table of the answering node is', () => {
     const error = new SeqError('NOT_OWNER', 'why');
-    expect(errorToDetail(error, { generation: 7, value: 3 }).routingVersion).to.deep.equal({ generation: 7n, value: 3n });
+    expect(errorToDetail(error, { generation: 7, value: 3 }).routingVersion).to.deep.equal({
+      generation: 7n,
+      value: 3n,
+    });
     expect(errorToDetail(error).routingVersion).to.equal(undefined);
   });
 });

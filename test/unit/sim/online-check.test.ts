@@ -11,7 +11,10 @@ function numbers(first: bigint, last = first): Outcome {
   return { type: 'numbers', first, last };
 }
 
-function reportsOf(operations: readonly AnyOperation[], holdsOrder: (operation: AnyOperation) => boolean = () => true): string[] {
+function reportsOf(
+  operations: readonly AnyOperation[],
+  holdsOrder: (operation: AnyOperation) => boolean = () => true,
+): string[] {
   const reports: string[] = [];
   const check = new OnlineCheck({
     report: (kind) => reports.push(kind),
@@ -24,7 +27,9 @@ function reportsOf(operations: readonly AnyOperation[], holdsOrder: (operation: 
 
 describe('the check of answers as they come', () => {
   it('finds nothing in numbers that rise, with gaps, or that overlap in time and come in any order', () => {
-    expect(reportsOf([next(numbers(1n), [1, 2]), next(numbers(5n, 9n), [3, 6]), next(numbers(3n), [2, 7])])).to.deep.equal([]);
+    expect(
+      reportsOf([next(numbers(1n), [1, 2]), next(numbers(5n, 9n), [3, 6]), next(numbers(3n), [2, 7])]),
+    ).to.deep.equal([]);
   });
 
   it('treats the keys of one slot as one counter, which is not that of any uid', () => {
@@ -56,6 +61,8 @@ describe('the check of answers as they come', () => {
 
   it('takes each uid by itself, and nothing from calls without numbers', () => {
     const other = { ...next(numbers(1n), [3, 4]), uid: 2n };
-    expect(reportsOf([next(numbers(9n), [1, 2]), other, next({ type: 'unknown', error: 'TIMEOUT' }, [5, 6])])).to.deep.equal([]);
+    expect(
+      reportsOf([next(numbers(9n), [1, 2]), other, next({ type: 'unknown', error: 'TIMEOUT' }, [5, 6])]),
+    ).to.deep.equal([]);
   });
 });

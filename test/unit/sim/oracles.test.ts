@@ -12,15 +12,34 @@ interface StoreView {
   readonly term?: number;
   readonly stateHash?: string;
   readonly version?: number;
-  readonly sections?: readonly { readonly epoch: number; readonly base: bigint; readonly maxSeq: bigint; readonly owner?: object }[];
+  readonly sections?: readonly {
+    readonly epoch: number;
+    readonly base: bigint;
+    readonly maxSeq: bigint;
+    readonly owner?: object;
+  }[];
 }
 
 const PROCESS = { isAlive: true };
 const SECTION = { epoch: 1, base: 0n, maxSeq: 10n, owner: {} };
 
 function storeHost(view: StoreView): StoreHost {
-  const { name, terms, commitIndex, role = 'follower', term = terms.at(-1) ?? 0, stateHash = `state ${commitIndex}`, version = commitIndex } = view;
-  const log = { firstIndex: 1, lastIndex: terms.length, commitIndex, appliedIndex: commitIndex, termAt: (index: number) => terms[index - 1] };
+  const {
+    name,
+    terms,
+    commitIndex,
+    role = 'follower',
+    term = terms.at(-1) ?? 0,
+    stateHash = `state ${commitIndex}`,
+    version = commitIndex,
+  } = view;
+  const log = {
+    firstIndex: 1,
+    lastIndex: terms.length,
+    commitIndex,
+    appliedIndex: commitIndex,
+    termAt: (index: number) => terms[index - 1],
+  };
   const raft = { id: Number(name.slice(1)), term, role, leaderId: undefined, votedFor: undefined, log };
   const state = { version: { generation: 1, value: version }, sections: view.sections ?? [SECTION] };
   return { name, process: PROCESS, node: { raft, state, stateHash } } as unknown as StoreHost;
@@ -36,7 +55,10 @@ interface AllocView {
 }
 
 function allocHost({ name, leftMs, epoch = 1, maxSeq = 10n, trueMax = 5n, isOpen = true }: AllocView): AllocHost {
-  const node = { leaseLeftMsAt: () => leftMs, opened: [{ section: 0, epoch, maxSeq, highestCeiling: maxSeq, trueMax, sharedMax: trueMax, isOpen }] };
+  const node = {
+    leaseLeftMsAt: () => leftMs,
+    opened: [{ section: 0, epoch, maxSeq, highestCeiling: maxSeq, trueMax, sharedMax: trueMax, isOpen }],
+  };
   return { name, machine: { now: () => ({}) }, node } as unknown as AllocHost;
 }
 
@@ -86,7 +108,9 @@ describe('the checks of a simulated site', () => {
   });
 
   it('report a committed entry that another one took the place of', () => {
-    expect(reportsOf([{ stores: [SOUND] }, { stores: [SOUND, { name: 's2', terms: [1, 2, 2], commitIndex: 3 }] }])).to.deep.equal(['lost']);
+    expect(
+      reportsOf([{ stores: [SOUND] }, { stores: [SOUND, { name: 's2', terms: [1, 2, 2], commitIndex: 3 }] }]),
+    ).to.deep.equal(['lost']);
   });
 
   it('report a commit index that goes back within one run', () => {
@@ -94,7 +118,9 @@ describe('the checks of a simulated site', () => {
   });
 
   it('report replicas that applied the same and hold something else', () => {
-    expect(reportsOf([{ stores: [SOUND, { ...SOUND, name: 's2', stateHash: 'another' }] }])).to.deep.equal(['stateHash']);
+    expect(reportsOf([{ stores: [SOUND, { ...SOUND, name: 's2', stateHash: 'another' }] }])).to.deep.equal([
+      'stateHash',
+    ]);
   });
 
   it('report a routing version, an epoch and a maxSeq that go back', () => {
@@ -109,7 +135,8 @@ describe('the checks of a simulated site', () => {
   });
 
   it('report numbers above the ceiling in memory, and a ceiling above what is committed', () => {
-    const at = (alloc: Partial<AllocView>): ViolationKind[] => reportsOf([{ stores: [SOUND], allocs: [{ name: 'a1', leftMs: 10, ...alloc }] }]);
+    const at = (alloc: Partial<AllocView>): ViolationKind[] =>
+      reportsOf([{ stores: [SOUND], allocs: [{ name: 'a1', leftMs: 10, ...alloc }] }]);
     expect(at({ trueMax: 11n })).to.deep.equal(['ceiling']);
     expect(at({ maxSeq: 11n })).to.deep.equal(['ceiling']);
     expect(at({ epoch: 2 })).to.deep.equal(['ceiling']);

@@ -2,7 +2,8 @@ import { expect } from 'chai';
 import { SimProcess, MachineClock } from '../../sim/process.js';
 import { TimeStandsStill, World } from '../../sim/world.js';
 
-const processOn = (world: World, machine: MachineClock): SimProcess => new SimProcess({ name: 'a1', host: 'a1', world, machine });
+const processOn = (world: World, machine: MachineClock): SimProcess =>
+  new SimProcess({ name: 'a1', host: 'a1', world, machine });
 
 describe('the time of a simulated world', () => {
   it('ends with an error, and not never, when somebody asks again and again for what takes no time', async () => {

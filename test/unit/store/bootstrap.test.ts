@@ -65,7 +65,10 @@ describe('bootstrapper', () => {
     upgraded.reconcile();
     upgraded.check();
     expect(store.state.cluster).not.to.have.any.keys('keySlots', 'writeTimeoutMs');
-    expect(told.map((event) => event.type === 'settingIgnored' && event.setting)).to.deep.equal(['writeTimeout', 'keySlots']);
+    expect(told.map((event) => event.type === 'settingIgnored' && event.setting)).to.deep.equal([
+      'writeTimeout',
+      'keySlots',
+    ]);
     store = new TestReplica();
     bootstrapper({ bootstrap, knownLevelOf: () => 2 }).reconcile();
     expect(store.state.table()).to.deep.include(added);
@@ -82,7 +85,9 @@ describe('bootstrapper', () => {
     members.reconcile();
     await Promise.resolve();
     expect(proposed.map(({ type }) => type)).to.deep.equal(['init']);
-    expect(store.state.members.map(({ id, nodeUuid }) => [id, nodeUuid])).to.deep.equal([1, 2, 3].map((id) => [id, uuidOf(id)]));
+    expect(store.state.members.map(({ id, nodeUuid }) => [id, nodeUuid])).to.deep.equal(
+      [1, 2, 3].map((id) => [id, uuidOf(id)]),
+    );
   });
 
   it('tries again after a proposal that failed, and ends the process for a bug', async () => {
@@ -117,13 +122,21 @@ describe('bootstrapper', () => {
       { identity: { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: uuidOf(9) } },
       'is not the old node',
     ],
-    ['a log of another cluster', { identity: { clusterId: 'd'.repeat(32), nodeId: 1, nodeUuid: uuidOf(1) } }, 'the log is of cluster'],
+    [
+      'a log of another cluster',
+      { identity: { clusterId: 'd'.repeat(32), nodeId: 1, nodeUuid: uuidOf(1) } },
+      'the log is of cluster',
+    ],
     [
       'Raft members that are not those of the table',
       { confState: () => ({ ...EMPTY_CONF_STATE, voters: [1, 2] }) },
       'the members are 1, 2 by the Raft group and 1, 2, 3 by the member table',
     ],
-    ['another geometry', { bootstrap: { ...INIT, geometry: { ...GEOMETRY, lastUid: 799n } } }, 'geometry is fixed at bootstrap'],
+    [
+      'another geometry',
+      { bootstrap: { ...INIT, geometry: { ...GEOMETRY, lastUid: 799n } } },
+      'geometry is fixed at bootstrap',
+    ],
     ['an election that could outlast the committed lease', { electionMaxMs: 1_500 }, 'two election rounds'],
   ];
   for (const [name, change, why] of rows) {

@@ -148,8 +148,12 @@ describe('the level of a cluster', () => {
     keeper.admitAlloc(A, 0);
     const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
     expect(error.code).to.equal('INVALID_ARGUMENT');
-    for (const name of ['store-2 runs 0.1.0', 'store-3 was not heard', 'a1 runs 0.1.0']) expect(error.message).to.include(name);
-    expect(() => keeper.requireLevel(1, 'a pin')).to.throw(SeqError, 'a pin needs level 1 of the cluster, and it is at 0. store-2 runs 0.1.0');
+    for (const name of ['store-2 runs 0.1.0', 'store-3 was not heard', 'a1 runs 0.1.0'])
+      expect(error.message).to.include(name);
+    expect(() => keeper.requireLevel(1, 'a pin')).to.throw(
+      SeqError,
+      'a pin needs level 1 of the cluster, and it is at 0. store-2 runs 0.1.0',
+    );
 
     peers = [peer('store-2', 1), peer('store-3', 1)];
     keeper.admitAlloc(A, 1);

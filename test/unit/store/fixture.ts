@@ -29,7 +29,10 @@ export const MOTIVE = { reason: 'test', atMs: 1_750_000_000_000 };
 
 /** One run of an AllocSvr: `run('a1', 2)` is the second one. */
 export function run(id: string, number = 1): Caller {
-  return { allocId: parseAllocId(id), incarnation: parseIncarnation(`${id}${'0'.repeat(30)}`.slice(0, 31).replaceAll(/[^0-9a-f]/g, '0') + number) };
+  return {
+    allocId: parseAllocId(id),
+    incarnation: parseIncarnation(`${id}${'0'.repeat(30)}`.slice(0, 31).replaceAll(/[^0-9a-f]/g, '0') + number),
+  };
 }
 
 export function section(number: number): SectionId {
@@ -40,8 +43,20 @@ export function raiseOf(number: number, epoch: number, to: bigint): RaiseItem {
   return { section: toSectionId(number), epoch: toEpoch(epoch), to: toSeq(to) };
 }
 
-export function releaseOf(firstSection: number, epoch: number, trueMax: bigint, sectionCount = 1, digest?: string): ReleasedRange {
-  return { firstSection: toSectionId(firstSection), sectionCount, epoch: toEpoch(epoch), trueMax: toSeq(trueMax), ...optional('digest', digest) };
+export function releaseOf(
+  firstSection: number,
+  epoch: number,
+  trueMax: bigint,
+  sectionCount = 1,
+  digest?: string,
+): ReleasedRange {
+  return {
+    firstSection: toSectionId(firstSection),
+    sectionCount,
+    epoch: toEpoch(epoch),
+    trueMax: toSeq(trueMax),
+    ...optional('digest', digest),
+  };
 }
 
 /** One replica and the disk that its writes go to. */
@@ -69,7 +84,12 @@ export class TestReplica {
   }
 
   run(command: Command, term = 1): Result {
-    const result = this.replica.apply({ index: ++this.#index, term, type: 'normal' as const, data: encodeCommand(command) });
+    const result = this.replica.apply({
+      index: ++this.#index,
+      term,
+      type: 'normal' as const,
+      data: encodeCommand(command),
+    });
     for (const { key, value } of this.replica.takeWrites()) {
       if (value === undefined) this.disk.delete(key);
       else this.disk.set(key, value);
@@ -88,11 +108,17 @@ export class TestReplica {
 
   /** The arbiter of term 1 gives sections away, on the version of now. */
   assign(to: Caller, firstSection: number, sectionCount = 1): Result {
-    return this.run({ type: 'assign', ...this.#decision([{ ...to, firstSection: toSectionId(firstSection), sectionCount }]) });
+    return this.run({
+      type: 'assign',
+      ...this.#decision([{ ...to, firstSection: toSectionId(firstSection), sectionCount }]),
+    });
   }
 
   planMove(to: Caller, firstSection: number, sectionCount = 1): Result {
-    return this.run({ type: 'planMove', ...this.#decision([{ ...to, firstSection: toSectionId(firstSection), sectionCount }]) });
+    return this.run({
+      type: 'planMove',
+      ...this.#decision([{ ...to, firstSection: toSectionId(firstSection), sectionCount }]),
+    });
   }
 
   raise(caller: Caller, ...raises: readonly RaiseItem[]): Result {

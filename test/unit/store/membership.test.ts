@@ -10,7 +10,13 @@ import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/
 import { INIT, TestReplica } from './fixture.js';
 
 const LAST = 5_000;
-const initialMember = (id: number) => ({ id, name: `s${id}`, nodeUuid: `${id}`.repeat(32), peerAddress: `s${id}:1`, address: `s${id}:2` });
+const initialMember = (id: number) => ({
+  id,
+  name: `s${id}`,
+  nodeUuid: `${id}`.repeat(32),
+  peerAddress: `s${id}:1`,
+  address: `s${id}:2`,
+});
 const joiningMember = { ...initialMember(4), id: 70_000, isLearner: false, replacesId: undefined };
 
 /** The leader is node 1 of three; whoever is in `silent` does not answer. */
@@ -34,7 +40,14 @@ class Fixture implements GroupPort {
 
   get raft(): RaftCore {
     const log = { lastIndex: LAST, commitIndex: LAST };
-    return { id: 1, role: 'leader', leaderId: 1, confState: this.conf, progress: this.progress, log } as unknown as RaftCore;
+    return {
+      id: 1,
+      role: 'leader',
+      leaderId: 1,
+      confState: this.conf,
+      progress: this.progress,
+      log,
+    } as unknown as RaftCore;
   }
 
   requireLeading(): void {
@@ -50,7 +63,10 @@ class Fixture implements GroupPort {
     return { result: this.store.run(command) };
   }
 
-  add(id: number, { match, isLearner = false, isActive = true }: { match: number; isLearner?: boolean; isActive?: boolean }): void {
+  add(
+    id: number,
+    { match, isLearner = false, isActive = true }: { match: number; isLearner?: boolean; isActive?: boolean },
+  ): void {
     const progress = new Progress(match + 1, { messages: 1, bytes: 0 }, { isLearner });
     progress.match = match;
     progress.isActive = isActive;
@@ -84,7 +100,9 @@ describe('group admin', () => {
 
   it('adds who comes as a learner first', async () => {
     await fixture.admin.add(joiningMember);
-    expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'addLearner', nodeId: joiningMember.id }]]);
+    expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([
+      [{ type: 'addLearner', nodeId: joiningMember.id }],
+    ]);
     expect(fixture.admin.list().at(-1)).to.include({ id: joiningMember.id, role: 'learner', wantsVote: true });
   });
 
@@ -119,14 +137,20 @@ describe('group admin', () => {
     await fixture.admin.add({ ...joiningMember, isLearner: true });
     fixture.learn(LAST - 4_000);
     const error = await refusalOf(fixture.admin.promote('s4'));
-    expect([error.code, error.message]).to.deep.equal(['UNAVAILABLE', 's4 has not caught up: it is 4000 entries behind, and may be 100']);
+    expect([error.code, error.message]).to.deep.equal([
+      'UNAVAILABLE',
+      's4 has not caught up: it is 4000 entries behind, and may be 100',
+    ]);
     expect((await refusalOf(fixture.admin.promote('s2'))).message).to.contain('s2 is a voter');
   });
 
   it('refuses a removal after which too few would answer, with the count', async () => {
     fixture.silence(3);
     const error = await refusalOf(fixture.admin.remove('s2'));
-    expect([error.code, error.message]).to.deep.equal(['WOULD_LOSE_QUORUM', 'without s2 there are 2 voters, of which 2 must answer, and 1 do']);
+    expect([error.code, error.message]).to.deep.equal([
+      'WOULD_LOSE_QUORUM',
+      'without s2 there are 2 voters, of which 2 must answer, and 1 do',
+    ]);
     await fixture.admin.remove('s3');
     expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'remove', nodeId: 3 }]]);
   });
@@ -139,7 +163,11 @@ describe('group admin', () => {
   it('makes one change at a time: while a replacement is under way it says whom it needs', async () => {
     fixture.conf = { ...fixture.conf, votersOutgoing: [1, 2, 3] };
     const error = await refusalOf(fixture.admin.remove('s3'));
-    expect([error.code, error.definite, error.message.includes('nodes 1, 2, 3')]).to.deep.equal(['UNAVAILABLE', true, true]);
+    expect([error.code, error.definite, error.message.includes('nodes 1, 2, 3')]).to.deep.equal([
+      'UNAVAILABLE',
+      true,
+      true,
+    ]);
   });
 
   it('is a leader’s business: another one says so before anything else', async () => {
@@ -154,7 +182,9 @@ describe('group admin', () => {
   });
 
   it('names who there is when it does not know a name, and keeps a member reachable where it moved', async () => {
-    expect((await refusalOf(fixture.admin.remove('s9'))).message).to.equal('no member is called s9; there are s1, s2, s3');
+    expect((await refusalOf(fixture.admin.remove('s9'))).message).to.equal(
+      'no member is called s9; there are s1, s2, s3',
+    );
     await fixture.admin.update('s2', { address: 'new:2' });
     expect(fixture.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });
   });

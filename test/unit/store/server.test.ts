@@ -64,7 +64,13 @@ describe('StoreServer', function () {
     const events: StoreEvent[] = [];
     const server = await start({ observe: (event) => void events.push(event) });
     const { maxSeq, hash } = await use(server, async (channel) => {
-      await eventually(() => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL));
+      await eventually(() =>
+        channel.call(
+          Store.register,
+          { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
+          CALL,
+        ),
+      );
       const windows = await eventually(async () => {
         const { assignment } = await channel.call(
           Store.renew,
@@ -88,11 +94,18 @@ describe('StoreServer', function () {
           isQuiet: undefined,
         },
       ]);
-      const { outcomes } = await channel.call(Store.raise, { ...A, raises: [{ section: 7, epoch: 1n, to: 4_000n, ceilings: [] }] }, CALL);
+      const { outcomes } = await channel.call(
+        Store.raise,
+        { ...A, raises: [{ section: 7, epoch: 1n, to: 4_000n, ceilings: [] }] },
+        CALL,
+      );
       return { maxSeq: outcomes[0]?.maxSeq, hash: await hashOf(channel) };
     });
     expect(maxSeq).to.equal(4_000n);
-    expect(events.find(({ type }) => type === 'sectionsAssigned')).to.include({ cause: 'noOwner', reason: 'sections without an owner' });
+    expect(events.find(({ type }) => type === 'sectionsAssigned')).to.include({
+      cause: 'noOwner',
+      reason: 'sections without an owner',
+    });
     await running.pop()!.stop();
 
     await use(await start(), async (channel) => {
@@ -107,14 +120,22 @@ describe('StoreServer', function () {
     const server = await start();
     await use(server, async (channel) => {
       const register = (caller: typeof A) =>
-        channel.call(Store.register, { ...caller, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL);
+        channel.call(
+          Store.register,
+          { ...caller, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
+          CALL,
+        );
       const successor = run('a1', 2);
       await eventually(() => register(A));
       await register(successor);
       await expectRefusal(channel.call(Store.load, A, CALL), 'NOT_OWNER', 'superseded');
       await expectRefusal(channel.call(Store.raise, { ...A, raises: [] }, CALL), 'NOT_OWNER', 'superseded');
       await expectRefusal(channel.call(Store.drain, A, CALL), 'NOT_OWNER', 'superseded');
-      await expectRefusal(channel.call(AdminServiceService.removeMember, { name: 's1' }, CALL), 'WOULD_LOSE_QUORUM', 'only voter');
+      await expectRefusal(
+        channel.call(AdminServiceService.removeMember, { name: 's1' }, CALL),
+        'WOULD_LOSE_QUORUM',
+        'only voter',
+      );
       await expectIdle(
         () => channel.call(Store.load, successor, CALL),
         () => channel.call(Store.drain, successor, CALL),
@@ -128,8 +149,16 @@ describe('StoreServer', function () {
     const server = await start();
     await expectRefusal(start(), 'INVALID_ARGUMENT', 'is in use by another seqsvr process');
     const elsewhere = { dataDir: folder.in('elsewhere') };
-    await expectRefusal(start({ ...elsewhere, listen: server.address }), 'INVALID_ARGUMENT', 'is in use by another process');
-    await expectRefusal(start({ ...elsewhere, peerListen: server.address }), 'INVALID_ARGUMENT', 'is in use by another process');
+    await expectRefusal(
+      start({ ...elsewhere, listen: server.address }),
+      'INVALID_ARGUMENT',
+      'is in use by another process',
+    );
+    await expectRefusal(
+      start({ ...elsewhere, peerListen: server.address }),
+      'INVALID_ARGUMENT',
+      'is in use by another process',
+    );
     await start(elsewhere);
     await expectIdle(() => use(server, hashOf), server);
   });
@@ -149,7 +178,13 @@ describe('StoreServer', function () {
       },
     });
     await use(server, (channel) =>
-      eventually(() => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL)),
+      eventually(() =>
+        channel.call(
+          Store.register,
+          { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
+          CALL,
+        ),
+      ),
     );
     await running.pop()!.stop();
     expect(stopped).to.include('arbiter');
@@ -157,12 +192,22 @@ describe('StoreServer', function () {
 
   for (const [what, change, why] of [
     ['another cluster id in its log', { clusterId: 'd'.repeat(32) }, 'belongs to cluster'],
-    ['an election that could outlast the committed lease', { electionMinMs: 5_000, heartbeatMs: 100 }, 'a lease must outlast two election rounds'],
+    [
+      'an election that could outlast the committed lease',
+      { electionMinMs: 5_000, heartbeatMs: 100 },
+      'a lease must outlast two election rounds',
+    ],
   ] as const) {
     it(`does not run with ${what}`, async () => {
       const server = await start();
       await use(server, (channel) =>
-        eventually(() => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL)),
+        eventually(() =>
+          channel.call(
+            Store.register,
+            { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
+            CALL,
+          ),
+        ),
       );
       await running.pop()!.stop();
       const refusal = await start(change).then(
@@ -176,12 +221,19 @@ describe('StoreServer', function () {
   it('ends the process when the configured geometry is not the committed one', async () => {
     const server = await start();
     await use(server, (channel) =>
-      eventually(() => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL)),
+      eventually(() =>
+        channel.call(
+          Store.register,
+          { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
+          CALL,
+        ),
+      ),
     );
     await running.pop()!.stop();
     await start({ bootstrap: { geometry: { ...GEOMETRY, lastUid: 799n }, lease: INIT.lease, raiseBy: INIT.raiseBy } });
     expect(fatal.map((error) => (error as Error).message)).to.deep.equal([
-      'geometry is fixed at bootstrap: committed uids 0..699 in sections of 10, configured uids 0..799 in sections of 10',
+      'geometry is fixed at bootstrap: ' +
+        'committed uids 0..699 in sections of 10, configured uids 0..799 in sections of 10',
     ]);
   });
 });

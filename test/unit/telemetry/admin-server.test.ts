@@ -160,7 +160,11 @@ function ask(server: AdminServer, path: string, method = 'GET', body = ''): Prom
   });
 }
 
-async function expectRefusal(starting: Promise<unknown>, why: string, code: ErrorCode = 'INVALID_ARGUMENT'): Promise<void> {
+async function expectRefusal(
+  starting: Promise<unknown>,
+  why: string,
+  code: ErrorCode = 'INVALID_ARGUMENT',
+): Promise<void> {
   const error = await starting.then(
     () => undefined,
     (reason: unknown) => reason,

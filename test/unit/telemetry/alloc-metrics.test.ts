@@ -89,7 +89,10 @@ describe('AllocMetrics', () => {
     alloc.renewalFailed({ leftOutCount: 0 });
     alloc.renewalFailed({ leftOutCount: 6 });
     const name = 'seqsvr_alloc_lease_renewals_total';
-    expect([await valueOf(name, `${name}{result="ok"}`), await valueOf(name, `${name}{result="failed"}`)]).to.deep.equal([2, 8]);
+    expect([
+      await valueOf(name, `${name}{result="ok"}`),
+      await valueOf(name, `${name}{result="failed"}`),
+    ]).to.deep.equal([2, 8]);
   });
 
   it('counts lost leases, jumps of clocks by kind, and lags', async () => {
@@ -100,14 +103,20 @@ describe('AllocMetrics', () => {
     const jumps = 'seqsvr_clock_jump_total';
     expect(await valueOf('seqsvr_alloc_lease_losses_total')).to.equal(1);
     expect(await valueOf('seqsvr_alloc_lags_total')).to.equal(4);
-    expect([await valueOf(jumps, `${jumps}{kind="suspend"}`), await valueOf(jumps, `${jumps}{kind="wallBack"}`)]).to.deep.equal([2, 0]);
+    expect([
+      await valueOf(jumps, `${jumps}{kind="suspend"}`),
+      await valueOf(jumps, `${jumps}{kind="wallBack"}`),
+    ]).to.deep.equal([2, 0]);
   });
 
   it('counts STRICT calls by how their round ended, and measures the rounds', async () => {
     alloc.ownershipConfirmed({ callCount: 40, tookMs: 3 });
     alloc.confirmationFailed({ callCount: 7 });
     const [calls, seconds] = ['seqsvr_alloc_strict_calls_total', 'seqsvr_alloc_strict_round_duration_seconds'];
-    expect([await valueOf(calls, `${calls}{result="ok"}`), await valueOf(calls, `${calls}{result="failed"}`)]).to.deep.equal([40, 7]);
+    expect([
+      await valueOf(calls, `${calls}{result="ok"}`),
+      await valueOf(calls, `${calls}{result="failed"}`),
+    ]).to.deep.equal([40, 7]);
     expect(await valueOf(seconds, `${seconds}_sum`)).to.be.closeTo(0.003, 1e-9);
   });
 
@@ -124,6 +133,9 @@ describe('AllocMetrics', () => {
     alloc.windowEmpty({ leftOutCount: 0 });
     alloc.windowEmpty({ leftOutCount: 41 });
     alloc.floorAboveCurrent({ leftOutCount: 2 });
-    expect([await valueOf('seqsvr_alloc_advance_waits_total'), await valueOf('seqsvr_alloc_floor_alarms_total')]).to.deep.equal([43, 3]);
+    expect([
+      await valueOf('seqsvr_alloc_advance_waits_total'),
+      await valueOf('seqsvr_alloc_floor_alarms_total'),
+    ]).to.deep.equal([43, 3]);
   });
 });

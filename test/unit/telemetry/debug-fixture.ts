@@ -3,7 +3,10 @@ import type { AuditEvent } from '../../../src/rpc/auth/audit.js';
 import { type DebugOptions, Profiler } from '../../../src/telemetry/debug-handler.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 
-/** What an admin port shows below /debug: nothing, unless a test brings pages. `audited` gets what was changed or denied. */
+/**
+ * What an admin port shows below /debug: nothing, unless a test brings pages. `audited` gets what was changed or
+ * denied.
+ */
 export function debugParts({
   pages = {},
   audited = [],

@@ -29,7 +29,14 @@ describe('/debug of an admin port without TLS', function () {
     parts = debugParts({ pages, audited });
     const metrics = { contentType: 'text/plain', render: () => Promise.resolve('') };
     const onBug = (error: unknown): void => void expect.fail(String(error));
-    server = await AdminServer.start({ address: '127.0.0.1:0', clock: systemClock, metrics, checks: [], debug: parts, onBug });
+    server = await AdminServer.start({
+      address: '127.0.0.1:0',
+      clock: systemClock,
+      metrics,
+      checks: [],
+      debug: parts,
+      onBug,
+    });
   });
   afterEach(() => server.close());
 
@@ -40,7 +47,13 @@ describe('/debug of an admin port without TLS', function () {
         let text = '';
         response.setEncoding('utf8');
         response.on('data', (chunk: string) => (text += chunk));
-        response.once('end', () => resolve({ status: response.statusCode ?? 0, text, json: JSON.parse(text === '' ? '{}' : text) as Reply['json'] }));
+        response.once('end', () =>
+          resolve({
+            status: response.statusCode ?? 0,
+            text,
+            json: JSON.parse(text === '' ? '{}' : text) as Reply['json'],
+          }),
+        );
       })
         .once('error', reject)
         .end();
@@ -72,13 +85,23 @@ describe('/debug of an admin port without TLS', function () {
     expect(parts.threshold.isWritten('debug')).to.equal(true);
     parts.threshold.set('info');
     expect(audited).to.have.length(1);
-    expect(audited[0]).to.include({ method: 'PUT /debug/loglevel', who: 'unknown', arguments: 'level=debug&forMs=60000', outcome: 'OK' });
+    expect(audited[0]).to.include({
+      method: 'PUT /debug/loglevel',
+      who: 'unknown',
+      arguments: 'level=debug&forMs=60000',
+      outcome: 'OK',
+    });
   });
 
   it('refuses a level that is none, with the value and the rule, and keeps the one it has', async () => {
     const { status, json } = await ask('/debug/loglevel?level=loud', 'PUT');
-    expect([status, json]).to.deep.equal([400, { code: 'INVALID_ARGUMENT', message: "level must be one of debug, info, warn, error, got 'loud'" }]);
-    expect((await ask('/debug/loglevel?level=debug&forMs=1.5', 'PUT')).json['message']).to.equal("forMs must be a whole number, got '1.5'");
+    expect([status, json]).to.deep.equal([
+      400,
+      { code: 'INVALID_ARGUMENT', message: "level must be one of debug, info, warn, error, got 'loud'" },
+    ]);
+    expect((await ask('/debug/loglevel?level=debug&forMs=1.5', 'PUT')).json['message']).to.equal(
+      "forMs must be a whole number, got '1.5'",
+    );
     expect(parts.threshold.level).to.equal('info');
   });
 
@@ -87,9 +110,14 @@ describe('/debug of an admin port without TLS', function () {
     // The first one has begun once the second is refused.
     let second = await ask('/debug/profile?forMs=1', 'POST');
     while (second.status === 200) second = await ask('/debug/profile?forMs=1', 'POST');
-    expect([second.status, second.json['message']]).to.deep.equal([429, 'a CPU profile is in progress, and only one can run at a time']);
+    expect([second.status, second.json['message']]).to.deep.equal([
+      429,
+      'a CPU profile is in progress, and only one can run at a time',
+    ]);
     expect((await first).json).to.include.keys('nodes', 'samples', 'timeDeltas');
-    expect((await ask('/debug/profile?forMs=60001', 'POST')).json['message']).to.equal('forMs must be in [1, 60000], got 60001');
+    expect((await ask('/debug/profile?forMs=60001', 'POST')).json['message']).to.equal(
+      'forMs must be in [1, 60000], got 60001',
+    );
     expect((await ask('/debug/profile?forMs=1', 'POST')).status).to.equal(200);
   });
 
@@ -102,7 +130,8 @@ describe('/debug of an admin port without TLS', function () {
     // In a process of its own: the heap of all tests takes seconds.
     const script = `
       import { text } from 'node:stream/consumers';
-      const { Profiler } = await import('${pathToFileURL(join(projectRoot, 'dist/src/telemetry/debug-handler.js')).href}');
+      const { Profiler } = await import(
+        '${pathToFileURL(join(projectRoot, 'dist/src/telemetry/debug-handler.js')).href}');
       const { systemClock: clock } = await import('${pathToFileURL(join(projectRoot, 'dist/src/base/clock.js')).href}');
       const profiler = new Profiler({ clock });
       const snapshot = profiler.heapSnapshot({ maxMb: 100 });
@@ -112,7 +141,10 @@ describe('/debug of an admin port without TLS', function () {
       await profiler.cpuProfile(1, new AbortController().signal);
       console.log(JSON.stringify({ refusal, hasNodes: nodes.length > 1000 }));`;
     const said = execFileSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' });
-    expect(JSON.parse(said)).to.deep.equal({ refusal: 'a heap snapshot is in progress, and only one can run at a time', hasNodes: true });
+    expect(JSON.parse(said)).to.deep.equal({
+      refusal: 'a heap snapshot is in progress, and only one can run at a time',
+      hasNodes: true,
+    });
   });
 
   it('is not for pages of a browser that come under another name', async () => {
@@ -124,13 +156,24 @@ describe('/debug of an admin port without TLS', function () {
 
   /** What the desk answers to a look from that address. */
   async function statusFor(remoteAddress: string, identify?: () => Principal | undefined): Promise<number> {
-    const asked = { method: 'GET', url: '/debug/numbers', headers: { host: '10.0.0.1' }, socket: { remoteAddress, remotePort: 1 } };
-    const signal = { aborted: false, reason: undefined, addEventListener: () => undefined, removeEventListener: () => undefined };
+    const asked = {
+      method: 'GET',
+      url: '/debug/numbers',
+      headers: { host: '10.0.0.1' },
+      socket: { remoteAddress, remotePort: 1 },
+    };
+    const signal = {
+      aborted: false,
+      reason: undefined,
+      addEventListener: () => undefined,
+      removeEventListener: () => undefined,
+    };
     return (await new DebugHandler(parts).answer(asked as unknown as IncomingMessage, { identify, signal })).status;
   }
 
   it('is for admins alone where callers have names, from any address; a denied look is written down', async () => {
-    for (const role of ROLES) expect(await statusFor('10.0.0.9', () => ({ role, name: 'x' })), role).to.equal(role === 'admin' ? 200 : 403);
+    for (const role of ROLES)
+      expect(await statusFor('10.0.0.9', () => ({ role, name: 'x' })), role).to.equal(role === 'admin' ? 200 : 403);
     expect(await statusFor('127.0.0.1', () => undefined)).to.equal(401);
     expect(audited.map(({ role, who, outcome }) => `${role} ${who} ${outcome}`)).to.deep.equal([
       ...ROLES.filter((role) => role !== 'admin').map((role) => `${role} x PERMISSION_DENIED`),
@@ -140,8 +183,10 @@ describe('/debug of an admin port without TLS', function () {
 
   it('is for this machine only', async () => {
     const from = (remoteAddress: string): Promise<number> => statusFor(remoteAddress);
-    expect(await Promise.all(['127.0.0.1', '::1', '::ffff:127.0.0.1', '10.0.0.9', '::ffff:10.0.0.9', 'fe80::1', ''].map(from))).to.deep.equal([
-      200, 200, 200, 403, 403, 403, 403,
-    ]);
+    expect(
+      await Promise.all(
+        ['127.0.0.1', '::1', '::ffff:127.0.0.1', '10.0.0.9', '::ffff:10.0.0.9', 'fe80::1', ''].map(from),
+      ),
+    ).to.deep.equal([200, 200, 200, 403, 403, 403, 403]);
   });
 });

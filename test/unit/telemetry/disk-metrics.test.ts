@@ -6,7 +6,9 @@ import { readPage } from './page.js';
 describe('addDiskMetrics', () => {
   const shown = async (metrics: Metrics): Promise<(number | undefined)[]> => {
     const page = readPage(await metrics.render());
-    return ['seqsvr_store_disk_free_bytes', 'seqsvr_store_disk_size_bytes'].map((name) => page.get(name)?.samples.get(name));
+    return ['seqsvr_store_disk_free_bytes', 'seqsvr_store_disk_size_bytes'].map((name) =>
+      page.get(name)?.samples.get(name),
+    );
   };
   const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
   const make = (): Metrics => new Metrics({ version: 'x', hasProcess: false });

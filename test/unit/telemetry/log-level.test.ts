@@ -6,11 +6,9 @@ import { VirtualClock } from '../virtual-clock.js';
 describe('LogThreshold', () => {
   it('lets through its own level and what is more urgent', () => {
     const threshold = new LogThreshold({ level: 'warn', clock: new VirtualClock() });
-    expect((['debug', 'info', 'warn', 'error', 'fatal'] as const).filter((level) => threshold.isWritten(level))).to.deep.equal([
-      'warn',
-      'error',
-      'fatal',
-    ]);
+    expect(
+      (['debug', 'info', 'warn', 'error', 'fatal'] as const).filter((level) => threshold.isWritten(level)),
+    ).to.deep.equal(['warn', 'error', 'fatal']);
   });
 
   it('goes back after the time that it was given, and says how much is left', () => {
@@ -45,6 +43,9 @@ describe('LogThreshold', () => {
   it('knows its levels, and names a value that is none', () => {
     expect(parseLogLevel('debug', 'level')).to.equal('debug');
     for (const value of ['DEBUG', 'fatal', '', undefined, 7])
-      expect(() => parseLogLevel(value, 'level'), String(value)).to.throw(SeqError, 'level must be one of debug, info, warn, error, got');
+      expect(() => parseLogLevel(value, 'level'), String(value)).to.throw(
+        SeqError,
+        'level must be one of debug, info, warn, error, got',
+      );
   });
 });

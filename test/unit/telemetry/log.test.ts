@@ -4,13 +4,19 @@ import { type LogLevel, LogThreshold } from '../../../src/telemetry/log-level.js
 import { createLog, eventLogger } from '../../../src/telemetry/log.js';
 import { VirtualClock } from '../virtual-clock.js';
 
-type Event = { readonly type: 'maxSeqRaised'; readonly maxSeq: bigint } | { readonly type: 'leaseRenewed'; readonly leftMs: number };
+type Event =
+  | { readonly type: 'maxSeqRaised'; readonly maxSeq: bigint }
+  | { readonly type: 'leaseRenewed'; readonly leftMs: number };
 
 describe('log', () => {
   function logInto(level: LogLevel = 'info') {
     const lines: string[] = [];
     const threshold = new LogThreshold({ level, clock: new VirtualClock() });
-    return { lines, threshold, log: createLog({ node: 'alloc-1', threshold, sink: { write: (line) => void lines.push(line) } }) };
+    return {
+      lines,
+      threshold,
+      log: createLog({ node: 'alloc-1', threshold, sink: { write: (line) => void lines.push(line) } }),
+    };
   }
 
   it('writes one line for each event: level, time, node, component, event, its fields, and a sentence', () => {
@@ -19,7 +25,14 @@ describe('log', () => {
     expect(lines).to.have.length(1);
     const { time, ...line } = JSON.parse(lines[0] ?? '');
     expect(time).to.match(/^\d{4}-\d\d-\d\dT/);
-    expect(line).to.deep.equal({ level: 'info', node: 'alloc-1', component: 'alloc', event: 'maxSeqRaised', maxSeq: '5', msg: 'max seq raised' });
+    expect(line).to.deep.equal({
+      level: 'info',
+      node: 'alloc-1',
+      component: 'alloc',
+      event: 'maxSeqRaised',
+      maxSeq: '5',
+      msg: 'max seq raised',
+    });
   });
 
   it('keeps every digit of a bigint, however deep', () => {
@@ -46,7 +59,10 @@ describe('log', () => {
     const { lines, log } = logInto();
     log.write('info', 'x');
     log.component('store').component('arbiter').write('info', 'x');
-    expect(lines.map((line) => [...line.matchAll(/"component":"(\w+)"/g)].map(([, name]) => name))).to.deep.equal([['process'], ['arbiter']]);
+    expect(lines.map((line) => [...line.matchAll(/"component":"(\w+)"/g)].map(([, name]) => name))).to.deep.equal([
+      ['process'],
+      ['arbiter'],
+    ]);
   });
 
   it('writes what its threshold lets through at that moment, in every component that there is', () => {

@@ -8,7 +8,9 @@ describe('Metrics', () => {
 
   it('says which program it is', async () => {
     const shown = readPage(await make().render()).get('seqsvr_build_info');
-    expect([...(shown?.samples ?? [])]).to.deep.equal([[`seqsvr_build_info{version="1.2.3",node="${process.version}"}`, 1]]);
+    expect([...(shown?.samples ?? [])]).to.deep.equal([
+      [`seqsvr_build_info{version="1.2.3",node="${process.version}"}`, 1],
+    ]);
   });
 
   it('keeps a registry of its own: two of them know nothing of each other', async () => {
@@ -64,7 +66,11 @@ describe('Metrics', () => {
 
   it('tells of the process and of Node, under names that keep the rules', async () => {
     const shown = readPage(await make(true).render());
-    expect([...shown.keys()]).to.include.members(['process_cpu_seconds_total', 'process_resident_memory_bytes', 'nodejs_eventloop_lag_p99_seconds']);
+    expect([...shown.keys()]).to.include.members([
+      'process_cpu_seconds_total',
+      'process_resident_memory_bytes',
+      'nodejs_eventloop_lag_p99_seconds',
+    ]);
     for (const [name, { type }] of shown) expect(name.endsWith('_total'), name).to.equal(type === 'counter');
   });
 });

@@ -14,11 +14,16 @@ describe('addCallMetrics', () => {
     next = new MethodStats('/seqsvr.v1.SeqService/Next', { requestStream: false, responseStream: false });
     addCallMetrics(metrics, () => [next]);
   });
-  const samplesOf = async (name: string): Promise<ReadonlyMap<string, number>> => readPage(await metrics.render()).get(name)!.samples;
+  const samplesOf = async (name: string): Promise<ReadonlyMap<string, number>> =>
+    readPage(await metrics.render()).get(name)!.samples;
 
   it('shows a method that was never called, and its OK, but no histogram of nothing', async () => {
-    expect([...(await samplesOf('grpc_server_started_total'))]).to.deep.equal([[`grpc_server_started_total{${labels}}`, 0]]);
-    expect([...(await samplesOf('grpc_server_handled_total'))]).to.deep.equal([[`grpc_server_handled_total{${labels},grpc_code="OK"}`, 0]]);
+    expect([...(await samplesOf('grpc_server_started_total'))]).to.deep.equal([
+      [`grpc_server_started_total{${labels}}`, 0],
+    ]);
+    expect([...(await samplesOf('grpc_server_handled_total'))]).to.deep.equal([
+      [`grpc_server_handled_total{${labels},grpc_code="OK"}`, 0],
+    ]);
     expect((await samplesOf('grpc_server_handling_seconds')).size).to.equal(0);
   });
 
@@ -28,7 +33,10 @@ describe('addCallMetrics', () => {
       next.handled(code, 1);
     }
     next.started();
-    const handled = [...(await samplesOf('grpc_server_handled_total'))].map(([sample, count]) => [/grpc_code="(\w+)"/.exec(sample)?.[1], count]);
+    const handled = [...(await samplesOf('grpc_server_handled_total'))].map(([sample, count]) => [
+      /grpc_code="(\w+)"/.exec(sample)?.[1],
+      count,
+    ]);
     expect(handled).to.deep.equal([
       ['OK', 2],
       ['Canceled', 1],
@@ -41,8 +49,11 @@ describe('addCallMetrics', () => {
   it('adds the buckets up as Prometheus has them, in seconds', async () => {
     for (const tookMs of [0.01, 1, 1.5, 60_000]) next.handled(0, tookMs);
     const samples = await samplesOf('grpc_server_handling_seconds');
-    const bucket = (le: string): number | undefined => samples.get(`grpc_server_handling_seconds_bucket{${labels},le="${le}"}`);
-    expect([bucket('0.00005'), bucket('0.0008'), bucket('0.0016'), bucket('6.5536'), bucket('+Inf')]).to.deep.equal([1, 1, 3, 3, 4]);
+    const bucket = (le: string): number | undefined =>
+      samples.get(`grpc_server_handling_seconds_bucket{${labels},le="${le}"}`);
+    expect([bucket('0.00005'), bucket('0.0008'), bucket('0.0016'), bucket('6.5536'), bucket('+Inf')]).to.deep.equal([
+      1, 1, 3, 3, 4,
+    ]);
     expect(samples.get(`grpc_server_handling_seconds_count{${labels}}`)).to.equal(4);
     expect(samples.get(`grpc_server_handling_seconds_sum{${labels}}`)).to.be.closeTo(60.00251, 1e-9);
   });

@@ -31,7 +31,8 @@ describe('StoreMetrics', () => {
     store = new StoreMetrics(metrics, () => reading);
   });
   const shown = async (name: string): Promise<Shown> => readPage(await metrics.render()).get(name)!;
-  const valueOf = async (name: string, sample = name): Promise<number | undefined> => (await shown(name)).samples.get(sample);
+  const valueOf = async (name: string, sample = name): Promise<number | undefined> =>
+    (await shown(name)).samples.get(sample);
 
   it('shows the node as it is when someone asks', async () => {
     const rows: readonly [string, number][] = [
@@ -52,7 +53,8 @@ describe('StoreMetrics', () => {
     ];
     for (const [name, value] of rows) expect(await valueOf(name), name).to.equal(value);
     reading = { ...READING, isLeader: true, isArbiter: true, isLearner: true };
-    for (const name of ['seqsvr_raft_is_leader', 'seqsvr_raft_is_learner', 'seqsvr_arbiter_active']) expect(await valueOf(name), name).to.equal(1);
+    for (const name of ['seqsvr_raft_is_leader', 'seqsvr_raft_is_learner', 'seqsvr_arbiter_active'])
+      expect(await valueOf(name), name).to.equal(1);
     reading = undefined;
     for (const [name] of rows) expect(await valueOf(name), name).to.equal(0);
   });
@@ -90,7 +92,10 @@ describe('StoreMetrics', () => {
     store.diskStalled();
     store.stateDiffers();
     expect([...(await shown('seqsvr_raft_snapshots_total')).samples.values()]).to.deep.equal([2, 1, 0]);
-    expect([await valueOf('seqsvr_store_disk_stalls_total'), await valueOf('seqsvr_store_state_differs_total')]).to.deep.equal([1, 1]);
+    expect([
+      await valueOf('seqsvr_store_disk_stalls_total'),
+      await valueOf('seqsvr_store_state_differs_total'),
+    ]).to.deep.equal([1, 1]);
   });
 
   it('counts a leader once in its term, whatever else changes in it', async () => {
@@ -114,7 +119,10 @@ describe('StoreMetrics', () => {
     expect(await valueOf(fsync, `${fsync}_sum`)).to.be.closeTo(0.00201, 1e-9);
     expect(await valueOf(fsync, `${fsync}_bucket{le="0.00005"}`)).to.equal(1);
     const batch = 'seqsvr_store_batch_entries';
-    expect([await valueOf(batch, `${batch}_bucket{le="0"}`), await valueOf(batch, `${batch}_bucket{le="4"}`)]).to.deep.equal([1, 2]);
+    expect([
+      await valueOf(batch, `${batch}_bucket{le="0"}`),
+      await valueOf(batch, `${batch}_bucket{le="4"}`),
+    ]).to.deep.equal([1, 2]);
   });
 
   it('counts moved sections by a kind of reason, never by the names in it', async () => {
@@ -138,7 +146,9 @@ describe('StoreMetrics', () => {
   it('has a kind for everything that the arbiter says', () => {
     // Telemetry may not import the arbiter, so this test keeps their tables in step.
     const kinds = Object.values(REASONS).map((reason) => moveLabel({ reason: `${reason}: a1` }));
-    expect(Object.keys(REASONS).map((cause) => moveLabel({ cause, reason: 'draining: the cause wins' }))).to.deep.equal(kinds);
+    expect(Object.keys(REASONS).map((cause) => moveLabel({ cause, reason: 'draining: the cause wins' }))).to.deep.equal(
+      kinds,
+    );
     expect(kinds).to.have.members([
       'reported_dead',
       'lease_over',

@@ -4,7 +4,14 @@ import { SEQ_MAX, toSeq } from '../../../src/model/ids.js';
 import { MemoryNode } from '../../../src/testing/node.js';
 import { VirtualClock } from '../virtual-clock.js';
 
-const TABLE = { version: { generation: 1, value: 1 }, geometry: DEFAULT_GEOMETRY, allocs: [], stores: [], runs: [], writeTimeoutMs: 1_000 };
+const TABLE = {
+  version: { generation: 1, value: 1 },
+  geometry: DEFAULT_GEOMETRY,
+  allocs: [],
+  stores: [],
+  runs: [],
+  writeTimeoutMs: 1_000,
+};
 
 describe('MemoryNode', () => {
   let clock: VirtualClock;

@@ -21,7 +21,10 @@ export function randomHistory(random: SeededRandom): Operation[] {
   });
 }
 
-/** A true service, played at random points within each call; in half of the histories one answer is then changed a little. */
+/**
+ * A true service, played at random points within each call; in half of the histories one answer is then changed a
+ * little.
+ */
 export function playedHistory(random: SeededRandom): Operation[] {
   let last = 0n;
   let handedOut = 0n;
@@ -53,7 +56,8 @@ export function playedHistory(random: SeededRandom): Operation[] {
 }
 
 function moved(outcome: Outcome, by: bigint): Outcome {
-  if (outcome.type === 'numbers' && outcome.first + by >= 1n) return { ...outcome, first: outcome.first + by, last: outcome.last + by };
+  if (outcome.type === 'numbers' && outcome.first + by >= 1n)
+    return { ...outcome, first: outcome.first + by, last: outcome.last + by };
   if (outcome.type === 'value' && outcome.seq + by >= 0n) return { ...outcome, seq: outcome.seq + by };
   return outcome;
 }

@@ -17,7 +17,9 @@ describe('parseHistory', () => {
       unknownAdvance([11, 12], 2n ** 63n - 1n),
       { ...next([13, 14], 1n), uid: 2n ** 64n - 1n },
     ];
-    expect(parseHistory(operations.map((operation) => `${operationToLine(operation)}\n`).join(''), 'h').operations).to.deep.equal(operations);
+    expect(
+      parseHistory(operations.map((operation) => `${operationToLine(operation)}\n`).join(''), 'h').operations,
+    ).to.deep.equal(operations);
   });
 
   it('takes answers that no service may give: the check is to find them', () => {
@@ -26,7 +28,10 @@ describe('parseHistory', () => {
   });
 
   it('keeps faults apart', () => {
-    const { faults, operations } = parseHistory(`{"fault":"kill a","fromNs":3}\n{"fault":"pause b","fromNs":-3,"toNs":4}\n`, 'h');
+    const { faults, operations } = parseHistory(
+      `{"fault":"kill a","fromNs":3}\n{"fault":"pause b","fromNs":-3,"toNs":4}\n`,
+      'h',
+    );
     expect([faults, operations]).to.deep.equal([
       [
         { fault: 'kill a', fromNs: 3 },
@@ -51,7 +56,13 @@ describe('parseHistory', () => {
   });
 
   it('rejects a broken last line that has its line break or its closing brace', () => {
-    for (const last of [`${GOOD.slice(0, -1)},}\n`, `${GOOD.slice(0, -1)},}`, `${GOOD.slice(0, 20)}\n`, GOOD + GOOD, 'done'])
+    for (const last of [
+      `${GOOD.slice(0, -1)},}\n`,
+      `${GOOD.slice(0, -1)},}`,
+      `${GOOD.slice(0, 20)}\n`,
+      GOOD + GOOD,
+      'done',
+    ])
       expect(errorOf(`${GOOD}\n${last}`), last).to.match(/^run\.jsonl:2: a line is one JSON object/);
   });
 
@@ -59,7 +70,9 @@ describe('parseHistory', () => {
     const quoted = GOOD.replaceAll(/:(\d+)/g, ':"$1"');
     expect(quoted).not.to.equal(GOOD);
     expect(parseHistory(quoted, 'h')).to.deep.equal(parseHistory(GOOD, 'h'));
-    expect(errorOf(JSON.stringify({ ...JSON.parse(GOOD), returnedNs: '9007199254740993' }))).to.include("within 2^53, got '9007199254740993'");
+    expect(errorOf(JSON.stringify({ ...JSON.parse(GOOD), returnedNs: '9007199254740993' }))).to.include(
+      "within 2^53, got '9007199254740993'",
+    );
   });
 
   it('refuses any other line that is no JSON', () => {
@@ -81,11 +94,23 @@ describe('parseHistory', () => {
     [{ returnedNs: 0 }, 'returnedNs must be at least 1, got 0'],
     [{ outcome: null }, 'outcome must be an object, got null'],
     [{ outcome: { type: 'lost' } }, "outcome.type of next must be numbers, refused or unknown, got 'lost'"],
-    [{ outcome: { type: 'value', seq: '1', exact: true } }, "outcome.type of next must be numbers, refused or unknown, got 'value'"],
-    [{ outcome: { type: 'numbers', first: 1, last: '1' } }, 'first must be a whole number as text of at most 20 digits, got 1'],
-    [{ outcome: { type: 'numbers', first: '1' } }, 'last must be a whole number as text of at most 20 digits, got undefined'],
+    [
+      { outcome: { type: 'value', seq: '1', exact: true } },
+      "outcome.type of next must be numbers, refused or unknown, got 'value'",
+    ],
+    [
+      { outcome: { type: 'numbers', first: 1, last: '1' } },
+      'first must be a whole number as text of at most 20 digits, got 1',
+    ],
+    [
+      { outcome: { type: 'numbers', first: '1' } },
+      'last must be a whole number as text of at most 20 digits, got undefined',
+    ],
     [{ outcome: { type: 'unknown' } }, 'error must be text, got undefined'],
-    [{ call: 'current', outcome: { type: 'numbers', first: '1', last: '1' } }, 'outcome.type of current must be value, refused or unknown'],
+    [
+      { call: 'current', outcome: { type: 'numbers', first: '1', last: '1' } },
+      'outcome.type of current must be value, refused or unknown',
+    ],
     [{ call: 'current', outcome: { type: 'value', seq: '1' } }, 'exact must be true or false, got undefined'],
     [{ call: 'advance', to: '0', outcome: { type: 'value', seq: '1' } }, 'got 0'],
     [{ call: 'advance', outcome: { type: 'value', seq: '1' } }, 'to must be a whole number as text'],

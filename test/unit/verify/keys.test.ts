@@ -6,7 +6,11 @@ import { advance, current, exact, forKey, next } from './histories.js';
 
 describe('a history with keys', () => {
   it('is read as it was written', () => {
-    const operations = [forKey('007', next([0, 1], 1n)), forKey('a\n"\u{1f600}', advance([2, 3], 5n, 5n)), next([4, 5], 1n)];
+    const operations = [
+      forKey('007', next([0, 1], 1n)),
+      forKey('a\n"\u{1f600}', advance([2, 3], 5n, 5n)),
+      next([4, 5], 1n),
+    ];
     expect(parseHistory(operations.map(operationToLine).join('\n'), 'h').operations).to.deep.equal(operations);
   });
 
@@ -17,11 +21,18 @@ describe('a history with keys', () => {
 
   it('has separate counters for uid 1, key 1, key 01 and each spelling of an accent', () => {
     const first = next([0, 1], 1n);
-    expect(checkHistory([first, ...['1', '01', '\u00e9', 'e\u0301'].map((key) => forKey(key, first))]).violations).to.deep.equal([]);
+    expect(
+      checkHistory([first, ...['1', '01', '\u00e9', 'e\u0301'].map((key) => forKey(key, first))]).violations,
+    ).to.deep.equal([]);
   });
 
   it('may have keys that share a counter', () => {
-    const shared = [forKey('a', next([0, 1], 1n)), forKey('b', next([2, 3], 2n, 3)), forKey('a', current([4, 5], 4n)), forKey('a', next([6, 7], 5n))];
+    const shared = [
+      forKey('a', next([0, 1], 1n)),
+      forKey('b', next([2, 3], 2n, 3)),
+      forKey('a', current([4, 5], 4n)),
+      forKey('a', next([6, 7], 5n)),
+    ];
     expect(checkHistory(shared).violations).to.deep.equal([]);
   });
 
@@ -31,7 +42,11 @@ describe('a history with keys', () => {
   });
 
   it('names the key of a duplicate, and draws that key alone', () => {
-    const operations = [forKey('<b>', next([0, 3], 7n)), forKey('other', next([0, 1], 7n)), forKey('<b>', next([1, 2], 7n))];
+    const operations = [
+      forKey('<b>', next([0, 3], 7n)),
+      forKey('other', next([0, 1], 7n)),
+      forKey('<b>', next([1, 2], 7n)),
+    ];
     const { violations } = checkHistory(operations);
     expect(showViolations(violations)).to.match(/^uniqueness: key "<b>": 7 was handed out twice\n/);
     expect(windowOf(violations[0]!, operations, []).bars).to.have.lengthOf(2);

@@ -6,13 +6,19 @@ describe('orderOf', () => {
   const random = new SeededRandom(7);
   for (const count of [0, 1, 100, 5_000]) {
     it(`sorts ${count} times as a comparison does, equal ones in the order given`, () => {
-      const keys = Float64Array.from({ length: count }, () => (random.chance(0.5) ? random.below(50) - 25 : (random.below(2 ** 53) - 2 ** 52) / 4));
+      const keys = Float64Array.from({ length: count }, () =>
+        random.chance(0.5) ? random.below(50) - 25 : (random.below(2 ** 53) - 2 ** 52) / 4,
+      );
       const expected = [...keys.keys()].sort((one, other) => keys[one]! - keys[other]! || one - other);
       expect([...orderOf(keys)]).to.deep.equal(expected);
     });
     it(`sorts ${count} numbers of 63 bits as a comparison does`, () => {
-      const keys = BigInt64Array.from({ length: count }, () => (random.chance(0.5) ? BigInt(random.below(50)) : random.bits64() >> 1n));
-      const expected = [...keys.keys()].sort((one, other) => (keys[one] === keys[other] ? one - other : keys[one]! < keys[other]! ? -1 : 1));
+      const keys = BigInt64Array.from({ length: count }, () =>
+        random.chance(0.5) ? BigInt(random.below(50)) : random.bits64() >> 1n,
+      );
+      const expected = [...keys.keys()].sort((one, other) =>
+        keys[one] === keys[other] ? one - other : keys[one]! < keys[other]! ? -1 : 1,
+      );
       expect([...orderOf(keys)]).to.deep.equal(expected);
     });
   }

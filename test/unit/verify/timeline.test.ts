@@ -34,7 +34,9 @@ describe('windowOf', () => {
     const { bars, leftOutCount } = windowFor(operations);
     expect(bars).to.have.lengthOf(OPERATIONS_MAX);
     expect(leftOutCount).to.equal(operations.length - OPERATIONS_MAX);
-    expect(bars.filter(({ role }) => role !== undefined).map(({ operation }) => operation.id)).to.deep.equal([0, 2_001]);
+    expect(bars.filter(({ role }) => role !== undefined).map(({ operation }) => operation.id)).to.deep.equal([
+      0, 2_001,
+    ]);
     expect(bars.map(({ operation }) => operation.id)).to.include.members([1, 2, 2_000]);
   });
 
@@ -83,7 +85,12 @@ describe('timelineHtml', () => {
   });
 
   it('says of each bar what was called, what came of it and when', () => {
-    const html = page([next([0, 1_000_000], 5n, 3), unknown([0, 2], 4), refused([1, 2]), next([2_000_000, 3_500_000], 5n)]);
+    const html = page([
+      next([0, 1_000_000], 5n, 3),
+      unknown([0, 2], 4),
+      refused([1, 2]),
+      next([2_000_000, 3_500_000], 5n),
+    ]);
     expect(html).to.include('#0 c: next(1, 3)\nnumbers 5..7\n0.000 ms to 1.000 ms');
     expect(html).to.include('next(1, 4)\nunknown: TIMEOUT').and.to.include('refused: NOT_OWNER');
   });

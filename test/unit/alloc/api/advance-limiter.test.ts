@@ -52,19 +52,25 @@ describe('AdvanceLimiter', () => {
     expect(burn(section)).to.equal(BURST);
     const refusal = refusalOf(() => guard.advance(section, slot(0), BURST + 1n));
     expect(refusal).to.include({ code: 'RESOURCE_EXHAUSTED', definite: true });
-    expect(refusal?.message).to.include(`the uid stands at ${BURST}`).and.to.include('limits.uidLiftPerSecond').and.to.include('raise the limit');
+    expect(refusal?.message)
+      .to.include(`the uid stands at ${BURST}`)
+      .and.to.include('limits.uidLiftPerSecond')
+      .and.to.include('raise the limit');
     expect(refusal?.retryAfterMs).to.be.within(1, 10_000);
     expect(guard.refusedCount).to.equal(2);
     expect(guard.advance(section, slot(0), BURST)).to.equal(BURST);
     await clock.elapse(3_600_000);
     // One more step is let in whole, whatever is left.
-    expect(burn(section) - BURST <= BigInt(DEFAULT_ADVANCE_LIMITS.uidLiftPerSecond) * 3_600n + ADVANCE_MAX).to.equal(true);
+    expect(burn(section) - BURST <= BigInt(DEFAULT_ADVANCE_LIMITS.uidLiftPerSecond) * 3_600n + ADVANCE_MAX).to.equal(
+      true,
+    );
   });
 
   it('holds for a section also when one of its uids is lifted again and again after it was forgotten', () => {
     begin({ uidLiftPerSecond: 1_000, sectionLiftPerSecond: 4_000 });
     const [attacked, other] = [sectionOf(0), sectionOf(1)];
-    const takeOf = (at: number, count: number): string | undefined => refusalOf(() => guard.take(attacked, slot(at), count))?.message;
+    const takeOf = (at: number, count: number): string | undefined =>
+      refusalOf(() => guard.take(attacked, slot(at), count))?.message;
     let why: string | undefined;
     for (let round = 0; why?.startsWith('section 0 stands at') !== true; round++) {
       expect(round, 'the section is never refused').to.be.below(10);
@@ -114,7 +120,9 @@ describe('AdvanceLimiter', () => {
     expect(guard.advance(section, slot(0), 1_005_000n)).to.equal(1_005_000n);
     const advance = refusalOf(() => guard.advance(section, slot(0), 2_005_001n));
     expect(advance).to.include({ code: 'INVALID_ARGUMENT' });
-    expect(advance?.message).to.include('by at most 1000000 at a time (limits.advanceMax): it stands at 1005000, got 2005001');
+    expect(advance?.message).to.include(
+      'by at most 1000000 at a time (limits.advanceMax): it stands at 1005000, got 2005001',
+    );
   });
 
   it('limits only what has a limit', () => {

@@ -4,7 +4,12 @@ import { NextManyRequest, NextManyResponse } from '../../../../src/rpc/gen/seqsv
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { ExchangeFixture } from './exchange-fixture.js';
 
-type Call = { readonly request: NextManyRequest; readonly cancelled: boolean; getDeadline(): number; getPeer(): string };
+type Call = {
+  readonly request: NextManyRequest;
+  readonly cancelled: boolean;
+  getDeadline(): number;
+  getPeer(): string;
+};
 type Unary = (call: Call, callback: (error: unknown, answer?: Buffer) => void) => void;
 
 describe('a batch of many uids', () => {
@@ -18,8 +23,15 @@ describe('a batch of many uids', () => {
     // Nobody has seen a number, but of one uid in the last piece: more than there is.
     const floors = uids.map((_, at) => (at === uidCount - 1 ? 1_000_000n : 0n));
     const answer = new Promise<NextManyResponse>((resolve, reject) => {
-      const request = NextManyRequest.decode(NextManyRequest.encode({ uids, floors, routingVersion: undefined, strict: false }).finish());
-      const call: Call = { request, cancelled: false, getDeadline: () => Number.POSITIVE_INFINITY, getPeer: () => '10.0.0.1:1' };
+      const request = NextManyRequest.decode(
+        NextManyRequest.encode({ uids, floors, routingVersion: undefined, strict: false }).finish(),
+      );
+      const call: Call = {
+        request,
+        cancelled: false,
+        getDeadline: () => Number.POSITIVE_INFINITY,
+        getPeer: () => '10.0.0.1:1',
+      };
       (implementation['nextMany'] as unknown as Unary)(call, (error, bytes) =>
         bytes === undefined ? reject(error) : resolve(NextManyResponse.decode(bytes)),
       );

@@ -39,7 +39,11 @@ export function frameOf(ops: readonly Op[], options: FrameOptions = {}): Buffer 
   const lengthMax = Math.max(1, ops.length);
   const uids = new ColumnBuffer({ width: 8, lengthMax });
   const counts = ops.some(({ count = 1 }) => count !== 1) ? new ColumnBuffer({ width: 4, lengthMax }) : undefined;
-  const floors = { values: new ColumnBuffer({ width: 8, lengthMax }), places: new ColumnBuffer({ width: 4, lengthMax }), length: 0 };
+  const floors = {
+    values: new ColumnBuffer({ width: 8, lengthMax }),
+    places: new ColumnBuffer({ width: 4, lengthMax }),
+    length: 0,
+  };
   for (const [place, { uid, count = 1, floor }] of ops.entries()) {
     putBig(uids, place, uid);
     counts?.put(place, count);
@@ -175,11 +179,29 @@ export class ExchangeFixture {
     const { clock, store } = this;
     const observe = (event: AllocEvent): unknown => this.events.push(event);
     const onFatal = (error: unknown): unknown => this.fatal.push(error as SeqError);
-    const parts = { id: 'a' as AllocId, zone: '', renewEveryMs: 500, store, pull: () => Promise.resolve(), random: new SeededRandom(1) };
+    const parts = {
+      id: 'a' as AllocId,
+      zone: '',
+      renewEveryMs: 500,
+      store,
+      pull: () => Promise.resolve(),
+      random: new SeededRandom(1),
+    };
     this.node = new AllocNode({ ...parts, clock, observe, onFatal, ...optional('limits', advanceLimits) });
     const quotas = limits === undefined ? undefined : callerQuotas(limits);
-    this.service = new AllocService({ node: this.node, clock, version: '', isStrict, quotas, alarms: new ActiveAlarms() });
-    const handlers = new Handlers({ clock, onBug: (error) => this.bugs.push(error), routingVersion: () => this.node.table?.version });
+    this.service = new AllocService({
+      node: this.node,
+      clock,
+      version: '',
+      isStrict,
+      quotas,
+      alarms: new ActiveAlarms(),
+    });
+    const handlers = new Handlers({
+      clock,
+      onBug: (error) => this.bugs.push(error),
+      routingVersion: () => this.node.table?.version,
+    });
     const { implementation } = this.service.services(handlers).find(({ definition }) => 'exchange' in definition) ?? {};
     this.#open = implementation?.['exchange'] as unknown as (stream: unknown) => void;
   }

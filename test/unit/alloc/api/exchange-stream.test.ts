@@ -1,7 +1,11 @@
 import { expect } from 'chai';
 import { FRAMES_PENDING_MAX, COOLDOWN_MS } from '../../../../src/alloc/api/exchange-stream.js';
 import { DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from '../../../../src/alloc/api/limits.js';
-import { PENDING_OPS_MAX, ROOM_PER_FRAME_MIN, SLOW_OPS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
+import {
+  PENDING_OPS_MAX,
+  ROOM_PER_FRAME_MIN,
+  SLOW_OPS_PER_TURN,
+} from '../../../../src/alloc/api/pending-operations.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId } from '../../../../src/model/ids.js';
 import { COUNTED_HEADER } from '../../../../src/rpc/auth/authenticator.js';
@@ -110,7 +114,10 @@ describe('ExchangeStream', () => {
         expect(error.definite).to.equal(true);
         expect(error.routingVersion?.value).to.equal(BigInt(fixture.version.value));
       }
-      expect(reply!.errors.find(({ place }) => place === 7)?.error).to.include({ redirectId: 'b', redirectAddress: 'b:1' });
+      expect(reply!.errors.find(({ place }) => place === 7)?.error).to.include({
+        redirectId: 'b',
+        redirectAddress: 'b:1',
+      });
     });
 
     it('whose floor is above the counter raises the alarm, and no other operation of it fails', () => {
@@ -158,7 +165,10 @@ describe('ExchangeStream', () => {
       fixture.store.assign('a', 3);
       fixture.store.push();
       send([{ uid: 5n }], { routingVersion: before });
-      const routes = stream.replies.map(({ routing, routingDelta }) => [routing !== undefined, routingDelta !== undefined]);
+      const routes = stream.replies.map(({ routing, routingDelta }) => [
+        routing !== undefined,
+        routingDelta !== undefined,
+      ]);
       expect(routes).to.deep.equal([
         [true, false],
         [false, false],
@@ -171,8 +181,17 @@ describe('ExchangeStream', () => {
       fixture.store.assign('a', 3);
       fixture.store.push();
       for (let sent = 0; sent < 2; sent++) send([{ uid: 5n }]);
-      const routes = stream.replies.map(({ routing, routingDelta }) => [routing !== undefined, routingDelta !== undefined]);
-      expect(routes.map(([whole, delta]) => (whole ? 'whole' : delta ? 'delta' : 'none'))).to.deep.equal(['whole', 'none', 'none', 'delta', 'none']);
+      const routes = stream.replies.map(({ routing, routingDelta }) => [
+        routing !== undefined,
+        routingDelta !== undefined,
+      ]);
+      expect(routes.map(([whole, delta]) => (whole ? 'whole' : delta ? 'delta' : 'none'))).to.deep.equal([
+        'whole',
+        'none',
+        'none',
+        'delta',
+        'none',
+      ]);
     });
 
     it('that waits whole brings the table with its first reply, and not with the next', async () => {
@@ -193,7 +212,11 @@ describe('ExchangeStream', () => {
       send([{ uid: 5n }], { id: 2 });
       other.receive(frameOf([{ uid: 6n }]));
       expect(shown(other.replies[0]!)).to.deep.equal({ 0: 1n });
-      expect([stream.replies.map(({ opCount }) => opCount), stream.isPaused, stream.heldCount]).to.deep.equal([[SLOW_OPS_PER_TURN], true, 1]);
+      expect([stream.replies.map(({ opCount }) => opCount), stream.isPaused, stream.heldCount]).to.deep.equal([
+        [SLOW_OPS_PER_TURN],
+        true,
+        1,
+      ]);
       await fixture.clock.settle();
       expect(stream.replies.map(({ id, opCount }) => [id, opCount])).to.deep.equal([
         [1, SLOW_OPS_PER_TURN],
@@ -381,7 +404,10 @@ describe('ExchangeStream', () => {
       fixture.store.push();
       fixture.store.held.add('release');
       const copied = { section: 0 as SectionId, epoch: 1 as Epoch, has: new Map() };
-      await fixture.node.sender.pull({ allocId: 'b' as AllocId, sections: [copied] }, { write: () => Promise.resolve(), isCancelled: () => false });
+      await fixture.node.sender.pull(
+        { allocId: 'b' as AllocId, sections: [copied] },
+        { write: () => Promise.resolve(), isCancelled: () => false },
+      );
       send([{ uid: 5n }, { uid: 1_005n }, { uid: 6n, count: 0 }], { timeoutMs: 5_000 });
       expect(only()).to.deep.equal({ id: 1, 1: 1n });
       fixture.store.deliver('release');
@@ -399,10 +425,14 @@ describe('ExchangeStream', () => {
           await begin({ isStrict });
         }
         fixture.store.held.add('confirm');
-        send([{ uid: 5n }, { uid: 1_005n }, { uid: 5n, count: 0 }, { uid: 9_999n }, { uid: 2_500n }], { strict: !isStrict });
+        send([{ uid: 5n }, { uid: 1_005n }, { uid: 5n, count: 0 }, { uid: 9_999n }, { uid: 2_500n }], {
+          strict: !isStrict,
+        });
         await fixture.clock.settle();
         expect(stream.replies).to.deep.equal([]);
-        expect(fixture.store.confirms.map((sections) => sections.map(({ section }) => section))).to.deep.equal([[0, 1]]);
+        expect(fixture.store.confirms.map((sections) => sections.map(({ section }) => section))).to.deep.equal([
+          [0, 1],
+        ]);
         fixture.store.deliver('confirm');
         await fixture.clock.settle();
         expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 1n, 2: 1n, 3: 'INVALID_ARGUMENT', 4: 'NOT_OWNER' });
@@ -561,13 +591,25 @@ describe('ExchangeStream', () => {
     const whole = wireFrame({ id: 1, uids: [5n] });
     const bad: readonly [string, Uint8Array, string][] = [
       ['no operation', wireFrame({ id: 1 }), 'got 0'],
-      ['more operations than a frame may have', wireFrame({ uids: Array<bigint>(FULL + 1).fill(5n) }), `got ${FULL + 1}`],
+      [
+        'more operations than a frame may have',
+        wireFrame({ uids: Array<bigint>(FULL + 1).fill(5n) }),
+        `got ${FULL + 1}`,
+      ],
       ['counts that are not one for each', wireFrame({ uids: [5n, 6n], counts: [1] }), '2 uids, got 1 counts'],
       ['floors that are not one for each', wireFrame({ uids: [5n], floors: [1n, 2n] }), '1 uids, got 2 floors'],
-      ['places of floors that do not ascend', wireFrame({ uids: [5n, 6n], floors: [1n, 2n], floorPlaces: [1, 0] }), 'got 0 after 1'],
+      [
+        'places of floors that do not ascend',
+        wireFrame({ uids: [5n, 6n], floors: [1n, 2n], floorPlaces: [1, 0] }),
+        'got 0 after 1',
+      ],
       ['bytes that are cut off', whole.subarray(0, whole.length - 3), 'no message'],
       ['bytes that are no message', Buffer.from('GET / HTTP/1.1\r\n'), 'no message'],
-      ['more bytes than any frame needs', Buffer.concat([whole, Buffer.from([0x7a, 0x80, 0x80, 0x08]), Buffer.alloc(128 * 1024)]), '65536 bytes'],
+      [
+        'more bytes than any frame needs',
+        Buffer.concat([whole, Buffer.from([0x7a, 0x80, 0x80, 0x08]), Buffer.alloc(128 * 1024)]),
+        '65536 bytes',
+      ],
     ];
     for (const [what, bytes, rule] of bad) {
       it(`ends with the rule when a frame has ${what}, and no other stream does`, () => {
@@ -706,7 +748,9 @@ describe('ExchangeStream', () => {
         ['client', false],
         ['admin', false],
       ] as const) {
-        const gateway = Object.assign(new FakeStream(), { principal: role === undefined ? undefined : { role, name: 'x' } });
+        const gateway = Object.assign(new FakeStream(), {
+          principal: role === undefined ? undefined : { role, name: 'x' },
+        });
         gateway.metadata.set(COUNTED_HEADER, 'yes');
         fixture.open(gateway).receive(frameOf(repeat({ uid: 5n }, 5), { id: 1 }));
         gateway.receive(frameOf([{ uid: 5n }], { id: 2 }));

@@ -89,8 +89,16 @@ describe('Exchange over gRPC', () => {
 
   it('answers frames, at once and through a raise', async () => {
     const caller = open().read();
-    expect(await caller.request([{ uid: 5n }, { uid: 5n, count: 10 }, { uid: 2_500n }])).to.deep.equal([1n, 2n, 'UNAVAILABLE']);
-    expect(await caller.request([{ uid: 5n, count: 1_000 }, { uid: 5n, count: 0 }, { uid: 6n }])).to.deep.equal([12n, 11n, 1n]);
+    expect(await caller.request([{ uid: 5n }, { uid: 5n, count: 10 }, { uid: 2_500n }])).to.deep.equal([
+      1n,
+      2n,
+      'UNAVAILABLE',
+    ]);
+    expect(await caller.request([{ uid: 5n, count: 1_000 }, { uid: 5n, count: 0 }, { uid: 6n }])).to.deep.equal([
+      12n,
+      11n,
+      1n,
+    ]);
     expect(await caller.request([{ uid: 5n }], { strict: true })).to.deep.equal([1_012n]);
     caller.stream.end();
     expect(await caller.ended).to.equal('well');

@@ -10,7 +10,10 @@ import { ExchangeFixture, frameOf, type Op, shown } from './exchange-fixture.js'
 const GEOMETRIES: readonly [string, Geometry][] = [
   ['from 0', { firstUid: 0n, lastUid: 3_999n, uidsPerSection: 1_000 }],
   ['across 2^32', { firstUid: 2n ** 32n - 1_500n, lastUid: 2n ** 32n + 2_499n, uidsPerSection: 1_000 }],
-  ['above 2^53', { firstUid: 2n ** 53n + 2n ** 32n - 1_001n, lastUid: 2n ** 53n + 2n ** 32n + 2_998n, uidsPerSection: 1_000 }],
+  [
+    'above 2^53',
+    { firstUid: 2n ** 53n + 2n ** 32n - 1_001n, lastUid: 2n ** 53n + 2n ** 32n + 2_998n, uidsPerSection: 1_000 },
+  ],
   ['at the end of all uids', { firstUid: 2n ** 64n - 4_000n, lastUid: 2n ** 64n - 1n, uidsPerSection: 1_000 }],
 ];
 const FRAMES = 150;
@@ -32,8 +35,13 @@ describe('FrameServer', () => {
           const waitingPlaces = expected.flatMap((answer, place) => (answer === 'waits' ? [place] : []));
           expect(waiting.map(({ index }) => index)).to.deep.equal(waitingPlaces);
           server.removePending(waiting.length);
-          const told = Object.fromEntries(expected.flatMap((answer, place) => (answer === 'waits' ? [] : [[place, answer]])));
-          const reply = server.reply.answerCount === 0 ? {} : shown(decodeOpsReply(server.reply.encode({ id: round, opCount: ops.length })));
+          const told = Object.fromEntries(
+            expected.flatMap((answer, place) => (answer === 'waits' ? [] : [[place, answer]])),
+          );
+          const reply =
+            server.reply.answerCount === 0
+              ? {}
+              : shown(decodeOpsReply(server.reply.encode({ id: round, opCount: ops.length })));
           expect(reply).to.deep.equal(told);
           answerCount += Object.values(told).filter((answer) => typeof answer === 'bigint').length;
           expect(fixture.node.handedOutCount).to.equal(twin.node.handedOutCount);
@@ -41,8 +49,14 @@ describe('FrameServer', () => {
         }
         expect(answerCount).to.be.above(FRAMES);
         for (const section of [0, 1]) {
-          const [one, other] = [fixture, twin].map(({ node }) => [...node.opened].find((allocator) => Number(allocator.section) === section));
-          expect([one?.trueMax, one?.callCount, one?.maxSeq]).to.deep.equal([other?.trueMax, other?.callCount, other?.maxSeq]);
+          const [one, other] = [fixture, twin].map(({ node }) =>
+            [...node.opened].find((allocator) => Number(allocator.section) === section),
+          );
+          expect([one?.trueMax, one?.callCount, one?.maxSeq]).to.deep.equal([
+            other?.trueMax,
+            other?.callCount,
+            other?.maxSeq,
+          ]);
         }
         fixture.node.stop();
         twin.node.stop();
@@ -66,7 +80,9 @@ function randomOp(random: SeededRandom, { firstUid, lastUid }: Geometry, base: b
   const uid = random.chance(0.9) ? near : odd < 0n || odd >= 2n ** 64n ? 0n : odd;
   const count = random.chance(0.6) ? 1 : ([0, 2, 7, 40, 120, 1_000_001, 2 ** 32 - 1][random.below(7)] ?? 1);
   if (random.chance(0.6)) return { uid, count };
-  const floor = random.chance(0.3) ? 0n : ([base + 1n, base + 5n, base - 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n][random.below(6)] ?? 0n);
+  const floor = random.chance(0.3)
+    ? 0n
+    : ([base + 1n, base + 5n, base - 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n][random.below(6)] ?? 0n);
   return { uid, count, floor: floor < 0n ? 0n : floor };
 }
 

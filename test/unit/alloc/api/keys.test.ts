@@ -46,8 +46,11 @@ describe('keys on an AllocSvr', () => {
       const ops = keys.map((on) => ({ on }));
       expect(await fixture.frame([{ on: 42n, count: 9 }])).to.deep.equal([1n]);
       expect(await fixture.frame(ops)).to.deep.equal(keys.map(() => 1n));
-      for (const key of keys) expect(await fixture.call('nextKey', { key, count: 2 })).to.include({ first: 2n, last: 3n });
-      expect((await fixture.call('nextManyKeys', { keys })).items.map(({ seq }) => seq)).to.deep.equal(keys.map(() => 4n));
+      for (const key of keys)
+        expect(await fixture.call('nextKey', { key, count: 2 })).to.include({ first: 2n, last: 3n });
+      expect((await fixture.call('nextManyKeys', { keys })).items.map(({ seq }) => seq)).to.deep.equal(
+        keys.map(() => 4n),
+      );
       expect(await fixture.frame(ops)).to.deep.equal(keys.map(() => 5n));
       expect(fixture.service.exchangeStats.keyOpCount).to.equal(4 * keys.length);
     });
@@ -69,11 +72,14 @@ describe('keys on an AllocSvr', () => {
     });
 
     it('are rejected, not repaired, if malformed in a unary call', async () => {
-      expect(await failureOf(fixture.call('nextKey', Buffer.of(0x0a, 1, 0xff)))).to.match(/^INVALID_ARGUMENT.*well-formed UTF-8/);
+      expect(await failureOf(fixture.call('nextKey', Buffer.of(0x0a, 1, 0xff)))).to.match(
+        /^INVALID_ARGUMENT.*well-formed UTF-8/,
+      );
     });
 
     it('are limited in a batch', async () => {
-      const batch = (length: number, key: string) => failureOf(fixture.call('nextManyKeys', { keys: Array.from({ length }, () => key) }));
+      const batch = (length: number, key: string) =>
+        failureOf(fixture.call('nextManyKeys', { keys: Array.from({ length }, () => key) }));
       expect(await batch(10_001, '')).to.contain('at most 10000 keys, got 10001');
       expect(await batch(41_000, '')).to.contain('one of 82000 bytes has more');
       expect(await batch(2_100, 'x'.repeat(500))).to.contain('at most 1048576 bytes');
@@ -110,12 +116,19 @@ describe('keys on an AllocSvr', () => {
       fixture.store.version += 1;
       fixture.store.push();
       fixture.store.heal();
-      expect([await waiting, await fixture.frame([{ on: 'a' }])].flat()).to.deep.equal(['INVALID_ARGUMENT', 'INVALID_ARGUMENT']);
+      expect([await waiting, await fixture.frame([{ on: 'a' }])].flat()).to.deep.equal([
+        'INVALID_ARGUMENT',
+        'INVALID_ARGUMENT',
+      ]);
     });
 
     it('keep their slots: a table with another hash secret is rejected', () => {
       const assignment = fixture.store.assignment();
-      const table = { ...assignment.table, version: { ...fixture.version, value: 99 }, keySlots: { ...KEY_SLOTS, secret: new Uint8Array(16) } };
+      const table = {
+        ...assignment.table,
+        version: { ...fixture.version, value: 99 },
+        keySlots: { ...KEY_SLOTS, secret: new Uint8Array(16) },
+      };
       expect(() => fixture.node.adopt({ ...assignment, table })).to.throw('key slots never change');
     });
   });
@@ -124,10 +137,19 @@ describe('keys on an AllocSvr', () => {
     await start();
     fixture.enableKeys();
     for (const to of [1_000_000n, 5_000_000n, 5_000_000n])
-      await Promise.all([fixture.call('advanceKey', { key: 'a', to, requestedBy: 'x'.repeat(300) }), fixture.clock.elapse(10)]);
+      await Promise.all([
+        fixture.call('advanceKey', { key: 'a', to, requestedBy: 'x'.repeat(300) }),
+        fixture.clock.elapse(10),
+      ]);
     const lines = fixture.events.filter((event) => event.type === 'largeAdvance');
     expect(lines).to.have.length(1);
-    expect(lines[0]).to.include({ counter: 'key a', who: '10.0.0.1:4711', requestedBy: 'x'.repeat(200), before: 1_000_000n, after: 5_000_000n });
+    expect(lines[0]).to.include({
+      counter: 'key a',
+      who: '10.0.0.1:4711',
+      requestedBy: 'x'.repeat(200),
+      before: 1_000_000n,
+      after: 5_000_000n,
+    });
   });
 
   it('count against quotas and the advance limit', async () => {

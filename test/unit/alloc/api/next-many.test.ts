@@ -1,5 +1,10 @@
 import { expect } from 'chai';
-import { BATCH_UIDS_PER_TURN, type BatchItem, serveBatch, serveBatchInTurns } from '../../../../src/alloc/api/pending-operations.js';
+import {
+  BATCH_UIDS_PER_TURN,
+  type BatchItem,
+  serveBatch,
+  serveBatchInTurns,
+} from '../../../../src/alloc/api/pending-operations.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
 import type { CounterLocation } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
@@ -60,11 +65,19 @@ describe('nextMany', () => {
   });
 
   it('answers in the order asked, a number each time a uid repeats', async () => {
-    expect(await run(request(0), request(1), request(0), request(0, 7), request(0))).to.deep.equal([1n, 1n, 2n, 1n, 3n]);
+    expect(await run(request(0), request(1), request(0), request(0, 7), request(0))).to.deep.equal([
+      1n,
+      1n,
+      2n,
+      1n,
+      3n,
+    ]);
   });
 
   it('answers at once when no window is empty', () => {
-    expect(serveBatch<'next'>({ node, clock, requests: [request(0)], context: { deadlineMs: 0, isCancelled: () => false } })).to.be.an('array');
+    expect(
+      serveBatch<'next'>({ node, clock, requests: [request(0)], context: { deadlineMs: 0, isCancelled: () => false } }),
+    ).to.be.an('array');
   });
 
   it('refuses each item by itself', async () => {
@@ -91,23 +104,36 @@ describe('nextMany', () => {
     const workQueue = new FairQueue(clock, { tasksPerTurn: 1 });
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
     // Each uid twice in a piece: no window is empty.
-    const requests = Array.from({ length: 2 * BATCH_UIDS_PER_TURN + 1 }, (_, at) => request(0, at % (BATCH_UIDS_PER_TURN / 2)));
+    const requests = Array.from({ length: 2 * BATCH_UIDS_PER_TURN + 1 }, (_, at) =>
+      request(0, at % (BATCH_UIDS_PER_TURN / 2)),
+    );
     const pending = serveBatchInTurns(inPieces(requests), { node, clock, context, workQueue });
-    const other = serveBatch<'next'>({ node, clock, requests: [request(0)], context }) as readonly { readonly first: bigint }[];
+    const other = serveBatch<'next'>({ node, clock, requests: [request(0)], context }) as readonly {
+      readonly first: bigint;
+    }[];
     expect(other[0]?.first).to.equal(3n);
     await clock.elapse(10);
     const numbers = (await pending).flat().map((item) => (item instanceof SeqError ? item.code : item.first));
     expect(numbers).to.have.length(requests.length);
-    expect([0, 0.5, 1, 1.5, 2].map((piece) => numbers[piece * BATCH_UIDS_PER_TURN])).to.deep.equal([1n, 2n, 4n, 5n, 6n]);
+    expect([0, 0.5, 1, 1.5, 2].map((piece) => numbers[piece * BATCH_UIDS_PER_TURN])).to.deep.equal([
+      1n,
+      2n,
+      4n,
+      5n,
+      6n,
+    ]);
   });
 
   it('leaves the rest of a large batch undone when its caller is gone', async () => {
     let isCancelled = false;
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => isCancelled };
     const requests = Array.from({ length: 3 * BATCH_UIDS_PER_TURN }, (_, at) => request(0, at % BATCH_UIDS_PER_TURN));
-    const pending = serveBatchInTurns(inPieces(requests), { node, clock, context, workQueue: new FairQueue(clock, { tasksPerTurn: 1 }) }).catch(
-      (error: unknown) => error,
-    );
+    const pending = serveBatchInTurns(inPieces(requests), {
+      node,
+      clock,
+      context,
+      workQueue: new FairQueue(clock, { tasksPerTurn: 1 }),
+    }).catch((error: unknown) => error);
     isCancelled = true;
     await clock.elapse(10);
     expect(await pending).to.include({ code: 'ABORTED', definite: false });

@@ -24,7 +24,10 @@ describe('pending operations', () => {
     systemClock.defer(count);
     const answeredIn: number[] = [];
     const waiting: WaitingOp[] = [
-      { index: 0, request: { type: 'next', counter: { section: 0 as SectionId, slot: 0 as Slot }, count: 1, floor: 0n } },
+      {
+        index: 0,
+        request: { type: 'next', counter: { section: 0 as SectionId, slot: 0 as Slot }, count: 1, floor: 0n },
+      },
     ];
     const workQueue = new FairQueue(systemClock, { tasksPerTurn: 1 });
     const flush = (): void => {

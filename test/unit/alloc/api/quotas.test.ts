@@ -26,7 +26,10 @@ describe('Quotas', () => {
     const quota = new Quotas(LIMITS).of('a', 0);
     expect(quota.refusal(1, 0)).to.equal(undefined);
     quota.chargeNumbers(3_000);
-    expect(quota.refusal(1, 0)).to.include({ retryAfterMs: 2_000, message: 'a may take 1000 numbers a second, and has taken more' });
+    expect(quota.refusal(1, 0)).to.include({
+      retryAfterMs: 2_000,
+      message: 'a may take 1000 numbers a second, and has taken more',
+    });
     quota.chargeNumbers(1_000_000_000);
     expect(quota.refusal(1, 0)?.retryAfterMs).to.equal(RETRY_AFTER_MAX_MS);
   });

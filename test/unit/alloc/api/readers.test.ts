@@ -2,7 +2,16 @@ import { expect } from 'chai';
 import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
 import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { UNKNOWN } from '../fake-store.js';
-import { counterOf, failureOf, FakeCall, type FakeWatch, KEY_SLOTS, ServiceFixture, STABLE_AFTER_MS, WRITE_TIMEOUT_MS } from './service-fixture.js';
+import {
+  counterOf,
+  failureOf,
+  FakeCall,
+  type FakeWatch,
+  KEY_SLOTS,
+  ServiceFixture,
+  STABLE_AFTER_MS,
+  WRITE_TIMEOUT_MS,
+} from './service-fixture.js';
 
 describe('readers of an AllocSvr', () => {
   const on = 7n;
@@ -33,7 +42,11 @@ describe('readers of an AllocSvr', () => {
     it('stays below the lowest open reservation', async () => {
       expect(await reserve('a')).to.include({ seq: 1n, lastsMs: WRITE_TIMEOUT_MS });
       await write('b');
-      expect(await fixture.call('stable', { counter, after: 1n })).to.include({ stable: 0n, latest: 2n, latestStableInMs: STABLE_AFTER_MS });
+      expect(await fixture.call('stable', { counter, after: 1n })).to.include({
+        stable: 0n,
+        latest: 2n,
+        latestStableInMs: STABLE_AFTER_MS,
+      });
       expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME, seq: 1n });
       expect(await fixture.call('stable', { counter })).to.include({ stable: 2n, latestStableInMs: 0 });
     });
@@ -42,7 +55,11 @@ describe('readers of an AllocSvr', () => {
       await reserve('a');
       await expectHeld(0n, 1n);
       expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_LATE });
-      expect(fixture.node.stabilityStats).to.deep.include({ openCount: 0, expiredCount: 1, settledCounts: { inTime: 0, late: 1, unknown: 0 } });
+      expect(fixture.node.stabilityStats).to.deep.include({
+        openCount: 0,
+        expiredCount: 1,
+        settledCounts: { inTime: 0, late: 1, unknown: 0 },
+      });
     });
 
     const PLAIN: Record<string, () => Promise<unknown>> = {
@@ -84,7 +101,11 @@ describe('readers of an AllocSvr', () => {
       assign('a', 0);
       expect(fixture.node.stabilityStats).to.include({ openCount: 0, trackedCount: 0 });
       expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_UNKNOWN, seq: 0n });
-      expect(await fixture.call('stable', { counter, after: 1n })).to.include({ stable: undefined, latest: 100n, latestStableInMs: STABLE_AFTER_MS });
+      expect(await fixture.call('stable', { counter, after: 1n })).to.include({
+        stable: undefined,
+        latest: 100n,
+        latestStableInMs: STABLE_AFTER_MS,
+      });
       await expectHeld(undefined, 100n);
       assign('a', 1);
       expect(await stable()).to.equal(100n);
@@ -94,7 +115,8 @@ describe('readers of an AllocSvr', () => {
       await reserve('a');
       fixture.store.failures.set('renew', UNKNOWN);
       await fixture.clock.elapse(3_000);
-      for (const failure of await Promise.all([stable(), settle('a'), reserve('a')].map(failureOf))) expect(failure).to.contain('no valid lease');
+      for (const failure of await Promise.all([stable(), settle('a'), reserve('a')].map(failureOf)))
+        expect(failure).to.contain('no valid lease');
     });
   });
 
@@ -126,7 +148,10 @@ describe('readers of an AllocSvr', () => {
 
     it('belongs to its key, even if another key shares the slot and the id', async () => {
       fixture.enableKeys({ ...KEY_SLOTS, slotCount: 1 });
-      expect(await fixture.frame(['é', 'b'].map((key) => ({ on: key, kind: 'reserve', id: 'x' })))).to.deep.equal(['reserved 1', 'reserved 2']);
+      expect(await fixture.frame(['é', 'b'].map((key) => ({ on: key, kind: 'reserve', id: 'x' })))).to.deep.equal([
+        'reserved 1',
+        'reserved 2',
+      ]);
       await fixture.call('settle', { counter: counterOf('é'), id: 'x' });
       expect(await fixture.frame([{ on: 'b', kind: 'stable' }])).to.deep.equal(['stable 1 of 2']);
     });
@@ -143,10 +168,14 @@ describe('readers of an AllocSvr', () => {
 
     it('is refused with a bad id, count, kind, counter or floor', async () => {
       const bad = [{}, { id: 'x'.repeat(129) }, { id: 'a', count: 2 }];
-      expect(await fixture.frame(bad.map((op) => ({ on, kind: 'reserve', ...op })))).to.deep.equal(bad.map(() => 'INVALID_ARGUMENT'));
+      expect(await fixture.frame(bad.map((op) => ({ on, kind: 'reserve', ...op })))).to.deep.equal(
+        bad.map(() => 'INVALID_ARGUMENT'),
+      );
       expect(await fixture.frame([{ on, count: 0 }], { kinds: [4] })).to.deep.equal(['INVALID_ARGUMENT']);
       expect(await failureOf(fixture.call('reserve', { id: 'a' }))).to.contain('a uid or a key');
-      expect(await failureOf(fixture.call('reserve', { counter, id: 'a', floor: 5n }))).to.contain('the caller has seen 5');
+      expect(await failureOf(fixture.call('reserve', { counter, id: 'a', floor: 5n }))).to.contain(
+        'the caller has seen 5',
+      );
       expect(await reserve('a')).to.include({ seq: 1n });
     });
   });
@@ -154,7 +183,9 @@ describe('readers of an AllocSvr', () => {
   describe('a long poll', () => {
     const poll = (waitMs: number, call?: FakeCall) => {
       const startMs = fixture.clock.nowMs();
-      return fixture.call('stable', { counter, waitMs }, call).then((answer) => [answer.stable, fixture.clock.nowMs() - startMs]);
+      return fixture
+        .call('stable', { counter, waitMs }, call)
+        .then((answer) => [answer.stable, fixture.clock.nowMs() - startMs]);
     };
 
     it('ends in the instant of the settle', async () => {
@@ -167,7 +198,11 @@ describe('readers of an AllocSvr', () => {
 
     it('waits while nothing is known, and answers before its deadline', async () => {
       assign('a', 0);
-      const polls = [poll(70), poll(5_000, Object.assign(new FakeCall(), { deadlineMs: fixture.clock.wallMs() + 400 })), poll(5_000)];
+      const polls = [
+        poll(70),
+        poll(5_000, Object.assign(new FakeCall(), { deadlineMs: fixture.clock.wallMs() + 400 })),
+        poll(5_000),
+      ];
       await fixture.clock.elapse(1_500);
       expect(await Promise.all(polls)).to.deep.equal([
         [undefined, 70],
@@ -267,18 +302,25 @@ describe('readers of an AllocSvr', () => {
     it('is spread out with many others over the write timeout after a takeover', async () => {
       assign('a', 1);
       for (const [batch, length] of [UNSPREAD_WATCHES_MAX, 1_000, 1_000].entries())
-        stream.send({ add: Array.from({ length }, (_, at) => ({ ...watchOf(1_000 + at), watchId: 1_000 * (batch + 1) + at })) });
-      const promisedMs = stream.responses.splice(0).flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs - STABLE_AFTER_MS));
+        stream.send({
+          add: Array.from({ length }, (_, at) => ({ ...watchOf(1_000 + at), watchId: 1_000 * (batch + 1) + at })),
+        });
+      const promisedMs = stream.responses
+        .splice(0)
+        .flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs - STABLE_AFTER_MS));
       expect(Math.max(...promisedMs)).to.be.within(0.9 * WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MS);
       expect((await eventsWithin(1_300)).length).to.be.closeTo(UNSPREAD_WATCHES_MAX, 50);
-      for (let quarter = 0; quarter < 4; quarter++) expect((await eventsWithin(WRITE_TIMEOUT_MS / 4)).length).to.be.closeTo(500, 50);
+      for (let quarter = 0; quarter < 4; quarter++)
+        expect((await eventsWithin(WRITE_TIMEOUT_MS / 4)).length).to.be.closeTo(500, 50);
     });
 
     it('is delayed after a takeover by only a millisecond for each watch that will be woken before it', async () => {
       assign('a', 1);
       stream.send({ add: Array.from({ length: 500 }, (_, at) => ({ ...watchOf(1_500 + at), after: 100n })) });
       stream.send({ add: Array.from({ length: UNSPREAD_WATCHES_MAX + 50 }, (_, at) => watchOf(1_000 + at)) });
-      const promisedMs = stream.responses.splice(0).flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs));
+      const promisedMs = stream.responses
+        .splice(0)
+        .flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs));
       expect(Math.max(...promisedMs)).to.equal(STABLE_AFTER_MS + 50);
       expect(await eventsWithin(STABLE_AFTER_MS + 100)).to.have.length(UNSPREAD_WATCHES_MAX + 50);
     });

@@ -85,7 +85,11 @@ export class ServiceFixture extends ExchangeFixture {
   }
 
   /** Makes a unary call. It rejects with the message `STATUS: details`. */
-  call<Name extends keyof Methods>(name: Name, fields: Partial<RequestOf<Name>> | Buffer, call = new FakeCall()): Promise<ResponseOf<Name>> {
+  call<Name extends keyof Methods>(
+    name: Name,
+    fields: Partial<RequestOf<Name>> | Buffer,
+    call = new FakeCall(),
+  ): Promise<ResponseOf<Name>> {
     const client = wire.SeqServiceService[name] as MethodDefinition<object, unknown>;
     const { method, handle } = this.#methodOf(name);
     call.request = method.requestDeserialize(
@@ -118,8 +122,13 @@ export class ServiceFixture extends ExchangeFixture {
 
   #methodOf(name: string) {
     const handlers = new Handlers({ clock: this.clock, onBug: (error) => this.bugs.push(error) });
-    const { definition, implementation } = this.service.services(handlers).find((service) => 'exchange' in service.definition)!;
-    return { method: definition[name] as MethodDefinition<unknown, unknown>, handle: implementation[name] as (...args: unknown[]) => void };
+    const { definition, implementation } = this.service
+      .services(handlers)
+      .find((service) => 'exchange' in service.definition)!;
+    return {
+      method: definition[name] as MethodDefinition<unknown, unknown>,
+      handle: implementation[name] as (...args: unknown[]) => void,
+    };
   }
 }
 
@@ -161,7 +170,12 @@ export class FakeWatch extends FakeCall {
   }
 
   send(fields: Partial<wire.WatchCountersRequest>): void {
-    const bytes = wire.SeqServiceService.watch.requestSerialize({ add: [], remove: [], routingVersion: undefined, ...fields });
+    const bytes = wire.SeqServiceService.watch.requestSerialize({
+      add: [],
+      remove: [],
+      routingVersion: undefined,
+      ...fields,
+    });
     this.emit('data', this.#method.requestDeserialize(bytes));
   }
 
@@ -173,6 +187,8 @@ export class FakeWatch extends FakeCall {
   /** Removes the responses so far and returns their events as `ID: STABLE of LATEST` or `ID: CODE`. */
   take(): string[] {
     const events = this.responses.splice(0).flatMap((response) => response.events);
-    return events.map(({ watchId, stable, latest, error }) => `${watchId}: ${error?.code ?? `${stable ?? '?'} of ${latest}`}`);
+    return events.map(
+      ({ watchId, stable, latest, error }) => `${watchId}: ${error?.code ?? `${stable ?? '?'} of ${latest}`}`,
+    );
   }
 }

@@ -44,7 +44,9 @@ describe('early readers of an AllocSvr', () => {
     });
 
     it('waits although numbers are open, and while nothing is above its cursor', async () => {
-      expect([await waitedMs({}, () => reserve('d')), await waitedMs({ after: 4n }, () => settle('c'))]).to.deep.equal([200, 200]);
+      expect([await waitedMs({}, () => reserve('d')), await waitedMs({ after: 4n }, () => settle('c'))]).to.deep.equal([
+        200, 200,
+      ]);
     });
 
     it('is the only kind of long poll that a settle behind an open number ends', async () => {
@@ -54,11 +56,18 @@ describe('early readers of an AllocSvr', () => {
 
   describe('an early watch', () => {
     let stream: FakeWatch;
-    const watchOf = (uid: number, early = true) => ({ watchId: uid, counter: counterOf(BigInt(uid)), after: 0n, early });
+    const watchOf = (uid: number, early = true) => ({
+      watchId: uid,
+      counter: counterOf(BigInt(uid)),
+      after: 0n,
+      early,
+    });
     /** Returns the ids of the watches that got a token. */
     const tokensWithin = async (ms: number): Promise<number[]> => {
       await fixture.clock.elapse(ms);
-      return stream.responses.splice(0).flatMap(({ events }) => events.filter(({ token }) => token !== 0n).map(({ watchId }) => watchId));
+      return stream.responses
+        .splice(0)
+        .flatMap(({ events }) => events.filter(({ token }) => token !== 0n).map(({ watchId }) => watchId));
     };
     beforeEach(() => {
       stream = fixture.watch();
@@ -103,7 +112,12 @@ describe('thousands of idle watches', () => {
     stream = fixture.watch();
     for (let first = 0; first < WATCH_COUNT; first += 1_000)
       stream.send({
-        add: Array.from({ length: 1_000 }, (_, at) => ({ watchId: first + at, counter: counterOf(BigInt(at)), after: 0n, early: false })),
+        add: Array.from({ length: 1_000 }, (_, at) => ({
+          watchId: first + at,
+          counter: counterOf(BigInt(at)),
+          after: 0n,
+          early: false,
+        })),
       });
     await fixture.clock.elapse(1_100);
     stream.take();

@@ -17,7 +17,12 @@ class Model {
   maxSeq: bigint;
   trueMax: bigint;
 
-  constructor(options: { readonly uidCount: number; readonly defaultSeq: bigint; readonly trueMax: bigint; readonly maxSeq: bigint }) {
+  constructor(options: {
+    readonly uidCount: number;
+    readonly defaultSeq: bigint;
+    readonly trueMax: bigint;
+    readonly maxSeq: bigint;
+  }) {
     this.uidCount = options.uidCount;
     this.defaultSeq = options.defaultSeq;
     this.trueMax = options.trueMax;
@@ -141,7 +146,10 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
     },
     current: (slot: number): void => {
       const value = model.at(slot);
-      expect(section.current(slot as Slot)).to.deep.equal({ seq: value, exact: value > model.defaultSeq || model.defaultSeq === 0n });
+      expect(section.current(slot as Slot)).to.deep.equal({
+        seq: value,
+        exact: value > model.defaultSeq || model.defaultSeq === 0n,
+      });
     },
     advance: (slot: number): void => {
       const to = model.at(slot) + random.pick([-5n, 0n, 1n, 2n ** 31n, 2n ** 32n, ADVANCE_MAX, ADVANCE_MAX + 1n]);
@@ -150,7 +158,13 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
       note('advance', expected);
     },
     raise: (): void => {
-      const to = random.pick([model.maxSeq - 1n, model.maxSeq + 10_000n, model.trueMax + 2n ** 33n, model.trueMax + 2n ** 54n, SEQ_MAX]);
+      const to = random.pick([
+        model.maxSeq - 1n,
+        model.maxSeq + 10_000n,
+        model.trueMax + 2n ** 33n,
+        model.trueMax + 2n ** 54n,
+        SEQ_MAX,
+      ]);
       const bounded = to > SEQ_MAX ? SEQ_MAX : to;
       section.raiseTo(seq(bounded));
       if (bounded > model.maxSeq) model.maxSeq = bounded;
@@ -170,7 +184,12 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
       const { defaultSeq, trueMax } = model;
       const former = model;
       const installed = random.chance(0.5) ? section : former.pagesToInstall();
-      model = new Model({ uidCount, defaultSeq, trueMax, maxSeq: trueMax + (SEQ_MAX - trueMax > 5_000n ? 5_000n : SEQ_MAX - trueMax) });
+      model = new Model({
+        uidCount,
+        defaultSeq,
+        trueMax,
+        maxSeq: trueMax + (SEQ_MAX - trueMax > 5_000n ? 5_000n : SEQ_MAX - trueMax),
+      });
       for (const [slot, value] of former.values) model.values.set(slot, value);
       for (const page of former.pages) model.pages.add(page);
       section = new SectionCounters({ uidCount, base: seq(trueMax), maxSeq: seq(model.maxSeq), installed });
@@ -183,7 +202,11 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
   for (let step = 0; step < 120; step++) {
     const slot = random.pick(slots);
     steps[random.chance(0.6) ? random.pick(likely) : random.pick(names)](slot);
-    expect([section.trueMax, section.maxSeq, section.residentUidCount]).to.deep.equal([model.trueMax, model.maxSeq, model.values.size]);
+    expect([section.trueMax, section.maxSeq, section.residentUidCount]).to.deep.equal([
+      model.trueMax,
+      model.maxSeq,
+      model.values.size,
+    ]);
   }
   for (const slot of slots) steps.current(slot);
   steps.copy();
@@ -194,7 +217,14 @@ describe('SectionCounters beside a model of bigints', () => {
   it('are the same whatever is done: numbers, limits, pages, hashes and digests, over several owners', () => {
     const outcomes = new Map<string, number>();
     for (let seed = 1; seed <= 150; seed++) live(new SeededRandom(seed), outcomes);
-    const seen = ['next done', 'next undefined', 'next OUT_OF_RANGE', 'takeAtOnce done', 'takeAtOnce left', 'currentAtOnce done'];
+    const seen = [
+      'next done',
+      'next undefined',
+      'next OUT_OF_RANGE',
+      'takeAtOnce done',
+      'takeAtOnce left',
+      'currentAtOnce done',
+    ];
     const kinds = [...seen, 'currentAtOnce left', 'advance done', 'advance undefined', 'advance INVALID_ARGUMENT'];
     for (const kind of kinds) expect(outcomes.get(kind) ?? 0, kind).to.be.above(20);
   });
@@ -215,7 +245,12 @@ describe('SectionCounters beside a model of bigints', () => {
       ] as const) {
         if (value <= edge - 2n) model.write(slot, value);
       }
-      const section = new SectionCounters({ uidCount: 2000, base: seq(edge - 2n), maxSeq: SEQ_MAX, installed: model.pagesToInstall() });
+      const section = new SectionCounters({
+        uidCount: 2000,
+        base: seq(edge - 2n),
+        maxSeq: SEQ_MAX,
+        installed: model.pagesToInstall(),
+      });
       for (let times = 0; times < 4; times++) {
         const expected = model.next(3, 1);
         expect(outcomeOf(() => section.next(3 as Slot, 1))).to.equal(expected);
@@ -236,7 +271,9 @@ describe('SectionCounters beside a model of bigints', () => {
     const section = new SectionCounters({ uidCount: 100, base: seq(0n), maxSeq: seq(1_000n) });
     section.next(99 as Slot, 1);
     section.hot.limit = section.limitUpTo(1_000n);
-    expect([99, 100, 1023, 1024, -1].map((slot) => section.hot.take(slot as Slot, 1, -1))).to.deep.equal([2, -1, -1, -1, -1]);
+    expect([99, 100, 1023, 1024, -1].map((slot) => section.hot.take(slot as Slot, 1, -1))).to.deep.equal([
+      2, -1, -1, -1, -1,
+    ]);
     expect(section.trueMax).to.equal(2n);
   });
 });

@@ -6,7 +6,8 @@ import { SeededRandom } from '../../seeded-random.js';
 
 const seq = (value: bigint): Seq => value as Seq;
 const slot = (value: number): Slot => value as Slot;
-const counters = (base: bigint, maxSeq: bigint, uidCount = 3000) => new SectionCounters({ uidCount, base: seq(base), maxSeq: seq(maxSeq) });
+const counters = (base: bigint, maxSeq: bigint, uidCount = 3000) =>
+  new SectionCounters({ uidCount, base: seq(base), maxSeq: seq(maxSeq) });
 
 describe('SectionCounters', () => {
   it('starts every untouched uid at base and hands out the numbers above it', () => {
@@ -113,7 +114,13 @@ describe('SectionCounters', () => {
   });
 
   describe('at once', () => {
-    const takeAtOnce = ({ hot: near }: SectionCounters, at: Slot, count: number, floor: number, limit: number): number => {
+    const takeAtOnce = (
+      { hot: near }: SectionCounters,
+      at: Slot,
+      count: number,
+      floor: number,
+      limit: number,
+    ): number => {
       near.limit = limit;
       return near.take(at, count, floor);
     };
@@ -140,7 +147,10 @@ describe('SectionCounters', () => {
           expect([fast.trueMax, fast.digest()]).to.deep.equal([slow.trueMax, slow.digest()]);
           const distance = fast.hot.current(at, 0);
           const { seq: told, exact } = slow.current(at);
-          expect(distance >= 0 ? [base + BigInt(distance), true] : [told, exact && told > base]).to.deep.equal([told, distance >= 0]);
+          expect(distance >= 0 ? [base + BigInt(distance), true] : [told, exact && told > base]).to.deep.equal([
+            told,
+            distance >= 0,
+          ]);
         }
         expect(takenCount).to.be.above(100);
       }
@@ -157,7 +167,11 @@ describe('SectionCounters', () => {
       expect(takeAtOnce(section, slot(0), 86, -1, limit), 'past the limit').to.be.below(0);
       expect(takeAtOnce(section, slot(0), 85, 5, limit), 'up to it').to.equal(90);
       expect(section.trueMax).to.equal(100n);
-      expect([section.hot.current(slot(0), 90), section.hot.current(slot(0), 91), section.hot.current(slot(1), -1)]).to.deep.equal([90, -1, -1]);
+      expect([
+        section.hot.current(slot(0), 90),
+        section.hot.current(slot(0), 91),
+        section.hot.current(slot(1), -1),
+      ]).to.deep.equal([90, -1, -1]);
     });
 
     it('takes nothing of a counter that has outgrown 4 bytes', () => {
@@ -174,14 +188,22 @@ describe('SectionCounters', () => {
 
   describe('handed over', () => {
     const installed = (from: SectionCounters): SectionCounters =>
-      new SectionCounters({ uidCount: from.uidCount, base: from.trueMax, maxSeq: (from.trueMax + 1000n) as Seq, installed: from });
+      new SectionCounters({
+        uidCount: from.uidCount,
+        base: from.trueMax,
+        maxSeq: (from.trueMax + 1000n) as Seq,
+        installed: from,
+      });
     /** Counters as a life of their own makes them: small and huge distances, dense and sparse pages. */
     const randomCounters = (random: SeededRandom): SectionCounters => {
       const uidCount = random.pick([1, 7, 1023, 1024, 1025, 3000]);
       const base = random.pick([0n, 1n, 500n, 2n ** 40n, 2n ** 62n]);
       const section = counters(base, SEQ_MAX, uidCount);
       for (let step = random.below(60); step > 0; step--) {
-        section.next(slot(random.below(uidCount)), random.pick([1, 1, 2, 127, 128, 2 ** 31, 2 ** 32, 2 ** 40, 2 ** 52]));
+        section.next(
+          slot(random.below(uidCount)),
+          random.pick([1, 1, 2, 127, 128, 2 ** 31, 2 ** 32, 2 ** 40, 2 ** 52]),
+        );
       }
       return section;
     };
@@ -254,7 +276,9 @@ describe('SectionCounters', () => {
     });
 
     it('refuses a default above base, as a bug', () => {
-      expect(() => new SectionCounters({ uidCount: 1, base: seq(5n), maxSeq: seq(6n), installed: counters(6n, 7n) })).to.throw('at or below base');
+      expect(
+        () => new SectionCounters({ uidCount: 1, base: seq(5n), maxSeq: seq(6n), installed: counters(6n, 7n) }),
+      ).to.throw('at or below base');
     });
   });
 });

@@ -42,8 +42,20 @@ class KeySection {
   crash(installed?: CounterPages): SectionAllocator {
     this.store.assign(OWNER, SECTION);
     const raiser = { due: () => void (this.#isDue = true), active: () => undefined };
-    const options = { section: SECTION, uidCount: KEY_SLOTS.slotsPerSection, isKeySection: true, raiseBy: RAISE_BY, clock: this.clock, raiser };
-    this.allocator = new SectionAllocator({ ...this.committed, ...options, installed, mayHaveCeilings: () => this.level >= 3 });
+    const options = {
+      section: SECTION,
+      uidCount: KEY_SLOTS.slotsPerSection,
+      isKeySection: true,
+      raiseBy: RAISE_BY,
+      clock: this.clock,
+      raiser,
+    };
+    this.allocator = new SectionAllocator({
+      ...this.committed,
+      ...options,
+      installed,
+      mayHaveCeilings: () => this.level >= 3,
+    });
     return this.allocator;
   }
 
@@ -81,7 +93,10 @@ class KeySection {
   }
 
   /** Takes numbers for `seconds`, in ten calls a second for each slot. */
-  serve(slots: readonly number[], { perSecond, seconds }: { readonly perSecond: number; readonly seconds: number }): void {
+  serve(
+    slots: readonly number[],
+    { perSecond, seconds }: { readonly perSecond: number; readonly seconds: number },
+  ): void {
     for (let tenth = 1; tenth <= 10 * seconds; tenth++) {
       for (const slot of slots) this.take(slot, perSecond / 10);
       this.clock.advance(100);
@@ -180,7 +195,10 @@ describe('own ceilings at the owner', () => {
 
   it('stay with the largest keys when more keys run ahead than the section keeps', () => {
     const keys = new KeySection();
-    const values = Array.from({ length: 3 * CEILINGS_PER_SECTION_MAX }, (_, slot) => BigInt(((slot * 101) % 384) + 1) * 10n ** 9n);
+    const values = Array.from(
+      { length: 3 * CEILINGS_PER_SECTION_MAX },
+      (_, slot) => BigInt(((slot * 101) % 384) + 1) * 10n ** 9n,
+    );
     for (const [slot, to] of values.entries()) keys.advance(slot, to);
     keys.crash();
     expect(keys.take(QUIET) / 10n ** 9n).to.equal(BigInt(2 * CEILINGS_PER_SECTION_MAX));

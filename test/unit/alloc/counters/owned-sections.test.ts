@@ -13,7 +13,15 @@ function run(
   options: { base?: bigint; maxSeq?: bigint; leaving?: boolean } & Pick<WindowRange, 'next' | 'handoff'> = {},
 ): WindowRange {
   const { base = 0n, maxSeq = base + 100n, leaving = false, ...more } = options;
-  return { firstSection: firstSection as SectionId, sectionCount, epoch: epoch as Epoch, base: base as Seq, maxSeq: maxSeq as Seq, leaving, ...more };
+  return {
+    firstSection: firstSection as SectionId,
+    sectionCount,
+    epoch: epoch as Epoch,
+    base: base as Seq,
+    maxSeq: maxSeq as Seq,
+    leaving,
+    ...more,
+  };
 }
 
 describe('OwnedSections', () => {
@@ -51,7 +59,9 @@ describe('OwnedSections', () => {
   describe('gives up sections that nobody asked for', () => {
     const leaving = ({ leaving: isLeaving }: WindowRange): boolean => isLeaving;
     const shown = (wanted: (window: WindowRange) => boolean = () => true): unknown[] =>
-      sections.giveUpIdle(wanted).map(({ firstSection, sectionCount, epoch, base }) => [firstSection, sectionCount, epoch, base]);
+      sections
+        .giveUpIdle(wanted)
+        .map(({ firstSection, sectionCount, epoch, base }) => [firstSection, sectionCount, epoch, base]);
 
     it('releases unused sections as ranges, and never reopens them in that epoch', () => {
       sections.adopt([run(0, 10, 1, { base: 5n, leaving: true }), run(20, 5, 2), run(30, 1, 3, { leaving: true })]);
@@ -114,7 +124,11 @@ describe('OwnedSections', () => {
       expect([allocator.hot.take(3 as Slot, 1, -1), allocator.hot.current(3 as Slot, -1)]).to.deep.equal([-1, -1]);
       allocator.raised((allocator.maxSeq + 100n) as Seq);
       allocator.sample();
-      expect([allocator.seal({ handsOff: true }), allocator.digest, allocator.residentUidCount]).to.deep.equal([77n, undefined, 0]);
+      expect([allocator.seal({ handsOff: true }), allocator.digest, allocator.residentUidCount]).to.deep.equal([
+        77n,
+        undefined,
+        0,
+      ]);
     }
   });
 
@@ -196,7 +210,13 @@ describe('OwnedSections', () => {
   it('knows where a planned move takes a section', () => {
     sections.adopt([run(0, 2, 1, { leaving: true, next: 'b' as AllocId }), run(2, 1, 1)]);
     const leaving = (section: number, to: string) => sections.isLeavingTo(section as SectionId, to as AllocId);
-    expect([leaving(0, 'b'), leaving(1, 'b'), leaving(0, 'c'), leaving(2, 'b'), leaving(9, 'b')]).to.deep.equal([true, true, false, false, false]);
+    expect([leaving(0, 'b'), leaving(1, 'b'), leaving(0, 'c'), leaving(2, 'b'), leaving(9, 'b')]).to.deep.equal([
+      true,
+      true,
+      false,
+      false,
+      false,
+    ]);
   });
 
   describe('whose counters are on their way', () => {
@@ -246,6 +266,8 @@ describe('OwnedSections', () => {
   it('treats an epoch that goes back as a broken invariant', () => {
     sections.adopt([run(0, 1, 5)]);
     get(0);
-    expect(() => sections.adopt([run(0, 1, 4)])).to.throw('Within a generation, `epoch` and `routingVersion` never go back');
+    expect(() => sections.adopt([run(0, 1, 4)])).to.throw(
+      'Within a generation, `epoch` and `routingVersion` never go back',
+    );
   });
 });

@@ -135,6 +135,8 @@ describe('the page of counters on the wire', () => {
   });
 
   it('has as many slots as the section leaves it', () => {
-    expect([0, 1, 2, 3].map((number) => slotCountOf({ uidCount: 2500, page: number }))).to.deep.equal([1024, 1024, 452, 0]);
+    expect([0, 1, 2, 3].map((number) => slotCountOf({ uidCount: 2500, page: number }))).to.deep.equal([
+      1024, 1024, 452, 0,
+    ]);
   });
 });

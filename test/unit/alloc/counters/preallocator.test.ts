@@ -1,10 +1,16 @@
 import { expect } from 'chai';
-import { DEFAULT_RAISE_AHEAD_MS, Preallocator, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../../../../src/alloc/counters/preallocator.js';
+import {
+  DEFAULT_RAISE_AHEAD_MS,
+  Preallocator,
+  RAISE_AHEAD_MAX_MS,
+  RAISE_AHEAD_MIN_MS,
+} from '../../../../src/alloc/counters/preallocator.js';
 import { type Seq, SEQ_MAX } from '../../../../src/model/ids.js';
 import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
 
 const seq = (value: bigint | number): Seq => BigInt(value) as Seq;
-const fresh = (raiseBy = 10_000n, aheadMs = DEFAULT_RAISE_AHEAD_MS) => new Preallocator({ raiseBy, aheadMs, trueMax: seq(0), nowMs: 0 });
+const fresh = (raiseBy = 10_000n, aheadMs = DEFAULT_RAISE_AHEAD_MS) =>
+  new Preallocator({ raiseBy, aheadMs, trueMax: seq(0), nowMs: 0 });
 
 /** A steady rate for some seconds, sampled once a second; returns where the counter stands. */
 function run(
@@ -77,13 +83,17 @@ describe('Preallocator', () => {
   it('never raises by less than raiseBy', () => {
     const prealloc = fresh();
     const count = run(prealloc, { perSecond: 1, seconds: 120 });
-    expect(prealloc.target({ trueMax: seq(count), maxSeq: seq(count), needed: seq(0) })).to.equal(BigInt(count) + 10_000n);
+    expect(prealloc.target({ trueMax: seq(count), maxSeq: seq(count), needed: seq(0) })).to.equal(
+      BigInt(count) + 10_000n,
+    );
   });
 
   it('never raises further than the named maximum above the hottest counter', () => {
     const prealloc = fresh();
     const count = run(prealloc, { perSecond: 50_000_000, seconds: 60 });
-    expect(prealloc.target({ trueMax: seq(count), maxSeq: seq(count), needed: seq(0) })).to.equal(BigInt(count) + RAISE_AHEAD_MAX);
+    expect(prealloc.target({ trueMax: seq(count), maxSeq: seq(count), needed: seq(0) })).to.equal(
+      BigInt(count) + RAISE_AHEAD_MAX,
+    );
     expect(prealloc.lowWater).to.equal(RAISE_AHEAD_MAX / 2n);
   });
 

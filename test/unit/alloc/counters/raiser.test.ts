@@ -34,7 +34,8 @@ describe('Raiser', () => {
       raiser,
     });
   };
-  const raised = (raises: readonly RaiseItem[]): RaiseOutcome[] => raises.map(({ to }) => ({ type: 'raised', maxSeq: to }));
+  const raised = (raises: readonly RaiseItem[]): RaiseOutcome[] =>
+    raises.map(({ to }) => ({ type: 'raised', maxSeq: to }));
 
   beforeEach(() => {
     clock = new VirtualClock();
@@ -47,7 +48,9 @@ describe('Raiser', () => {
       random: new SeededRandom(1),
       observe: (event) => events.push(event),
       raise: (raises) =>
-        new Promise((resolve, reject) => requests.push({ raises, answer: (outcomes = raised(raises)) => resolve(outcomes), fail: reject })),
+        new Promise((resolve, reject) =>
+          requests.push({ raises, answer: (outcomes = raised(raises)) => resolve(outcomes), fail: reject }),
+        ),
       onError: (error) => errors.push(error),
       onNotOwner: () => {
         notOwnerCount += 1;

@@ -1,5 +1,9 @@
 import { expect } from 'chai';
-import { type AllocatorOptions, SectionAllocator, WAITERS_PER_SECTION_MAX } from '../../../../src/alloc/counters/section-allocator.js';
+import {
+  type AllocatorOptions,
+  SectionAllocator,
+  WAITERS_PER_SECTION_MAX,
+} from '../../../../src/alloc/counters/section-allocator.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import { VirtualClock } from '../../virtual-clock.js';
@@ -116,7 +120,9 @@ describe('SectionAllocator', () => {
   it('gives up at the deadline of the call, definitely', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
-    const error = allocator.waitForWindow({ slot: slot(0), count: 1, deadlineMs: clock.nowMs() + 50 }).catch((caught: unknown) => caught);
+    const error = allocator
+      .waitForWindow({ slot: slot(0), count: 1, deadlineMs: clock.nowMs() + 50 })
+      .catch((caught: unknown) => caught);
     await clock.elapse(50);
     expect(await error).to.include({ code: 'TIMEOUT', definite: true });
     expect(clock.timerCount).to.equal(0);
@@ -126,7 +132,9 @@ describe('SectionAllocator', () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     for (let index = 0; index < WAITERS_PER_SECTION_MAX; index++) wait(allocator, 'w', 1);
-    const error = await allocator.waitForWindow({ slot: slot(0), count: 1, deadlineMs: clock.nowMs() + 50 }).catch((caught: unknown) => caught);
+    const error = await allocator
+      .waitForWindow({ slot: slot(0), count: 1, deadlineMs: clock.nowMs() + 50 })
+      .catch((caught: unknown) => caught);
     expect(error).to.include({ code: 'RESOURCE_EXHAUSTED', definite: true, retryAfterMs: 50 });
     allocator.raised(1000n as Seq);
     await clock.settle();

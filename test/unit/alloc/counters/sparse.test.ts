@@ -52,13 +52,16 @@ describe('sparse counters', () => {
 
   it('take the slow path only for the first number of a page', () => {
     const section = open({ uidCount: 102_400 });
-    for (let round = 0; round < 2; round++) for (let slot = 0; slot < section.uidCount; slot += 100) take(section, slot, 1);
+    for (let round = 0; round < 2; round++)
+      for (let slot = 0; slot < section.uidCount; slot += 100) take(section, slot, 1);
     expect(section.hot.takenCount).to.equal(2 * 1_024 - 100);
   });
 
   it('never share a digest between formats, in which the same bytes are other counters', () => {
     const counters = { defaultSeq: 0n as Seq, uidCount: 10, hashes: [[0, hashPage(Uint8Array.of(1, 1))] as const] };
-    expect(new Set([KEY_PAGES, UID_PAGES, SPARSE_UID_PAGES].map((format) => digestOf(counters, format))).size).to.equal(3);
+    expect(new Set([KEY_PAGES, UID_PAGES, SPARSE_UID_PAGES].map((format) => digestOf(counters, format))).size).to.equal(
+      3,
+    );
   });
 
   describe('in sparse uid pages', () => {
@@ -67,7 +70,8 @@ describe('sparse counters', () => {
       for (let slot = 400; slot < section.uidCount; slot += 431) take(section, slot, 1);
       return section;
     };
-    const sizesOf = (section: SectionCounters): number[] => [...section.touchedPages()].map((page) => section.copyPage(page).bytes.length);
+    const sizesOf = (section: SectionCounters): number[] =>
+      [...section.touchedPages()].map((page) => section.copyPage(page).bytes.length);
 
     it('take one page of 3 bytes a counter, but only if the cluster level allows it', () => {
       expect(sizesOf(scattered(true))).to.deep.equal([3 * 232]);
@@ -106,12 +110,15 @@ describe('sparse counters', () => {
       const page = { page: 0, bytes: Uint8Array.of(1, 1) };
       const mixed = assemblerOf(false);
       mixed.add({ ...page, page: 1 });
-      for (const assembler of [mixed, assemblerOf(true)]) expect(() => assembler.add({ ...page, isSparse: true })).to.throw('in the wrong format');
+      for (const assembler of [mixed, assemblerOf(true)])
+        expect(() => assembler.add({ ...page, isSparse: true })).to.throw('in the wrong format');
     });
   });
 });
 
-function open(options: Partial<ConstructorParameters<typeof SectionCounters>[0]> & { readonly uidCount: number }): SectionCounters {
+function open(
+  options: Partial<ConstructorParameters<typeof SectionCounters>[0]> & { readonly uidCount: number },
+): SectionCounters {
   const section = new SectionCounters({ base: 0n as Seq, maxSeq: SEQ_MAX, ...options });
   section.hot.limit = section.limitUpTo(SEQ_MAX);
   return section;
@@ -126,7 +133,8 @@ function take(section: SectionCounters, slot: number, count: number): bigint {
 function handOff(from: SectionCounters, mayBeSparse = false): SectionCounters {
   const { uidCount, isKeySection, defaultSeq, trueMax } = from;
   const installed = new CounterAssembler({ section: 0 as SectionId, epoch: 1 as Epoch, uidCount, isKeySection });
-  for (const page of from.touchedPages()) installed.add({ page, bytes: from.copyPage(page).bytes, isSparse: from.isSparse });
+  for (const page of from.touchedPages())
+    installed.add({ page, bytes: from.copyPage(page).bytes, isSparse: from.isSparse });
   installed.end({ epoch: installed.epoch, defaultSeq, trueMax, digest: from.digest() });
   return open({ uidCount, isKeySection, base: trueMax, installed, mayBeSparse: () => mayBeSparse });
 }

@@ -16,8 +16,15 @@ describe('a handoff of many sections', () => {
   let all: number[];
 
   /** Gives all sections to `a`. In those that `isUsed` selects, slot 5 stands at 1 and slot 6 at 3. */
-  async function start(sectionCount: number, { level = 3, isUsed = (section: number): boolean => section >= 0 } = {}): Promise<void> {
-    const geometry = { firstUid: 0n, lastUid: BigInt(sectionCount * UIDS_PER_SECTION - 1), uidsPerSection: UIDS_PER_SECTION };
+  async function start(
+    sectionCount: number,
+    { level = 3, isUsed = (section: number): boolean => section >= 0 } = {},
+  ): Promise<void> {
+    const geometry = {
+      firstUid: 0n,
+      lastUid: BigInt(sectionCount * UIDS_PER_SECTION - 1),
+      uidsPerSection: UIDS_PER_SECTION,
+    };
     fixture = new HandoffFixture(1, { geometry, level });
     [a, b] = [await fixture.start('a', { file: true }), await fixture.start('b', { file: true })];
     all = Array.from({ length: sectionCount }, (_, section) => section);
@@ -28,10 +35,13 @@ describe('a handoff of many sections', () => {
     }
   }
   const moveAll = () => fixture.planMove(fixture.caller(b), ...all);
-  const nextNumbersAt = (alloc: TestAlloc) => [...new Set(all.map((section) => fixture.next(alloc, section, { slot: 5 })))];
+  const nextNumbersAt = (alloc: TestAlloc) => [
+    ...new Set(all.map((section) => fixture.next(alloc, section, { slot: 5 }))),
+  ];
   const eventsOf = <Type extends AllocEvent['type']>({ events }: TestAlloc, wanted: Type) =>
     events.filter((event): event is Extract<AllocEvent, { type: Type }> => event.type === wanted);
-  const unfinishedAt = (alloc: TestAlloc) => eventsOf(alloc, 'handoffUnfinished').map(({ stage, sectionCount }) => [stage, sectionCount]);
+  const unfinishedAt = (alloc: TestAlloc) =>
+    eventsOf(alloc, 'handoffUnfinished').map(({ stage, sectionCount }) => [stage, sectionCount]);
 
   afterEach(() => fixture.expectRecoveryAndStop());
 
@@ -39,7 +49,13 @@ describe('a handoff of many sections', () => {
     await start(2_000);
     moveAll();
     await fixture.clock.elapse(100);
-    expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([32, 128, 512, BATCH_SECTIONS_MAX, 304]);
+    expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([
+      32,
+      128,
+      512,
+      BATCH_SECTIONS_MAX,
+      304,
+    ]);
     expect(nextNumbersAt(b)).to.deep.equal([2n]);
     expect(unfinishedAt(a)).to.deep.equal([]);
   });
@@ -47,13 +63,20 @@ describe('a handoff of many sections', () => {
   it('seals a large pull in smaller batches if its sections have many counters', async () => {
     await start(2 * BATCH_SECTIONS_MIN, { level: 2 });
     // Each page ends with a counter, so it has 1,024 bytes.
-    for (const section of all) for (let page = 1; page <= 40; page++) fixture.next(a, section, { slot: page * 1_024 - 1 });
+    for (const section of all)
+      for (let page = 1; page <= 40; page++) fixture.next(a, section, { slot: page * 1_024 - 1 });
     fixture.faults.isDown = true;
     moveAll();
     const chunks: CounterChunk[] = [];
     const sections = all.map((section) => ({ section: section as SectionId, epoch: 1 as Epoch, has: new Map() }));
-    await a.node.sender.pull({ allocId: b.id, sections }, { write: async (chunk) => void chunks.push(chunk), isCancelled: () => false });
-    expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([BATCH_SECTIONS_MIN, BATCH_SECTIONS_MIN]);
+    await a.node.sender.pull(
+      { allocId: b.id, sections },
+      { write: async (chunk) => void chunks.push(chunk), isCancelled: () => false },
+    );
+    expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([
+      BATCH_SECTIONS_MIN,
+      BATCH_SECTIONS_MIN,
+    ]);
     expect(Math.max(...chunks.map(({ pages }) => pages.length))).to.equal(15);
   });
 
@@ -131,7 +154,8 @@ describe('a handoff of many sections', () => {
   });
 
   describe('whose seals each take longer than a turn', () => {
-    const sealedAt = ({ node }: TestAlloc) => [...node.opened].filter(({ isOpen }) => !isOpen).map(({ section }) => section);
+    const sealedAt = ({ node }: TestAlloc) =>
+      [...node.opened].filter(({ isOpen }) => !isOpen).map(({ section }) => section);
 
     /** Moves all sections, and calls `between` when the first one is sealed and its turn is used up. */
     async function moveSlowly(sectionCount: number, between: () => void): Promise<void> {

@@ -61,11 +61,18 @@ describe('CountersFile', () => {
     expect(await load()).to.deep.equal([]);
     expect(await file.save(all, CLUSTER)).to.equal(readFileSync(path).length);
     const found = await load();
-    expect(found.map(({ section, epoch, trueMax, defaultSeq, digest }) => [section, epoch, trueMax, defaultSeq, digest])).to.deep.equal(
+    expect(
+      found.map(({ section, epoch, trueMax, defaultSeq, digest }) => [section, epoch, trueMax, defaultSeq, digest]),
+    ).to.deep.equal(
       all.map(({ section, epoch, trueMax, defaultSeq, digest }) => [section, epoch, trueMax, defaultSeq, digest]),
     );
     for (const installed of found) {
-      const counters = new SectionCounters({ uidCount: UID_COUNT, base: installed.trueMax, maxSeq: 10_000n as Seq, installed });
+      const counters = new SectionCounters({
+        uidCount: UID_COUNT,
+        base: installed.trueMax,
+        maxSeq: 10_000n as Seq,
+        installed,
+      });
       expect(counters.digest()).to.equal(installed.digest);
     }
   });
@@ -77,7 +84,9 @@ describe('CountersFile', () => {
     await file.save([...all, sealedFrom(10 as SectionId, 3 as Epoch, keys)], CLUSTER);
     const found = await load();
     expect(found.map(({ isKeySection }) => isKeySection)).to.deep.equal([false, false, true]);
-    expect(new SectionCounters({ ...options, base: keys.trueMax, installed: found[2] }).next(49_999 as Slot, 1)).to.equal(11n);
+    expect(
+      new SectionCounters({ ...options, base: keys.trueMax, installed: found[2] }).next(49_999 as Slot, 1),
+    ).to.equal(11n);
   });
 
   it('syncs the file, renames it, then syncs the directory, so a power cut leaves a whole file', async () => {

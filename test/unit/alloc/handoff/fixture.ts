@@ -43,7 +43,13 @@ export interface PullFaults {
   delayMs: number;
 }
 
-const NO_FAULTS: PullFaults = { isDown: false, breakAt: Number.POSITIVE_INFINITY, tamper: undefined, isBrokenAtSeal: false, delayMs: 0 };
+const NO_FAULTS: PullFaults = {
+  isDown: false,
+  breakAt: Number.POSITIVE_INFINITY,
+  tamper: undefined,
+  isBrokenAtSeal: false,
+  delayMs: 0,
+};
 
 /** One AllocSvr, across its incarnations. */
 export interface TestAlloc {
@@ -90,7 +96,16 @@ export class HandoffFixture {
   constructor(seed = 1, { geometry = GEOMETRY, level = 1 } = {}) {
     this.random = new SeededRandom(seed);
     const lease = { leaseMs: 3000, driftPpm: 10_000, marginMs: 100 };
-    this.apply({ type: 'init', clusterId: CLUSTER_ID, generation: 1000, geometry, lease, raiseBy: 100n, members: [], level });
+    this.apply({
+      type: 'init',
+      clusterId: CLUSTER_ID,
+      generation: 1000,
+      geometry,
+      lease,
+      raiseBy: 100n,
+      members: [],
+      level,
+    });
   }
 
   apply(command: Command): Result {
@@ -103,7 +118,8 @@ export class HandoffFixture {
   /** What the newest table means, for everybody who watches. */
   push(): void {
     for (const alloc of this.allocs.values()) {
-      if (alloc.isUp && !this.cutOff.has(alloc.id)) this.#watchers.get(alloc.incarnation)?.onAssignment(this.assignmentOf(alloc));
+      if (alloc.isUp && !this.cutOff.has(alloc.id))
+        this.#watchers.get(alloc.incarnation)?.onAssignment(this.assignmentOf(alloc));
     }
   }
 
@@ -112,7 +128,8 @@ export class HandoffFixture {
     const number = (this.#incarnations[id] ?? 0) + 1;
     this.#incarnations[id] = number;
     const former = this.allocs.get(id);
-    const incarnation = `${Buffer.from(id).toString('hex')}${'0'.repeat(32)}`.slice(0, 28) + String(number).padStart(4, '0');
+    const incarnation =
+      `${Buffer.from(id).toString('hex')}${'0'.repeat(32)}`.slice(0, 28) + String(number).padStart(4, '0');
     const alloc: TestAlloc = former ?? {
       id: id as AllocId,
       node: undefined as unknown as AllocNode,
@@ -156,7 +173,9 @@ export class HandoffFixture {
     const allocs = [...this.allocs.values()];
     const goodCalls = async (): Promise<void> => {
       for (const [section, { owner }] of this.state.sections.entries()) {
-        const alloc = allocs.find(({ isUp, incarnation, node }) => isUp && !node.guard.isDraining && incarnation === owner?.incarnation);
+        const alloc = allocs.find(
+          ({ isUp, incarnation, node }) => isUp && !node.guard.isDraining && incarnation === owner?.incarnation,
+        );
         if (alloc !== undefined) await alloc.node.serve(request(section, 0, 1), this.context());
       }
     };
@@ -172,11 +191,23 @@ export class HandoffFixture {
   }
 
   assign(alloc: Caller, ...sections: number[]): Result {
-    return this.apply({ type: 'assign', arbiterTerm: TERM, basedOn: this.state.version, runs: this.#runs(alloc, sections), ...MOTIVE });
+    return this.apply({
+      type: 'assign',
+      arbiterTerm: TERM,
+      basedOn: this.state.version,
+      runs: this.#runs(alloc, sections),
+      ...MOTIVE,
+    });
   }
 
   planMove(alloc: Caller, ...sections: number[]): Result {
-    return this.apply({ type: 'planMove', arbiterTerm: TERM, basedOn: this.state.version, runs: this.#runs(alloc, sections), ...MOTIVE });
+    return this.apply({
+      type: 'planMove',
+      arbiterTerm: TERM,
+      basedOn: this.state.version,
+      runs: this.#runs(alloc, sections),
+      ...MOTIVE,
+    });
   }
 
   caller(alloc: TestAlloc): Caller {
@@ -244,7 +275,9 @@ export class HandoffFixture {
     };
     const current = (): void => {
       if (!this.state.isCurrent(caller))
-        throw new SeqError('NOT_OWNER', `incarnation ${incarnation} of ${allocId} is a former one`, { superseded: true });
+        throw new SeqError('NOT_OWNER', `incarnation ${incarnation} of ${allocId} is a former one`, {
+          superseded: true,
+        });
     };
     const { lease, raiseBy, geometry } = this.state.cluster!;
     return {
@@ -264,7 +297,9 @@ export class HandoffFixture {
         run('raise', () => {
           const result = done(this.apply({ type: 'raise', ...caller, raises }));
           if (result.type !== 'raises') throw new Error('a raise is answered with raises');
-          return result.outcomes.map((outcome) => (outcome.type === 'raised' ? outcome : { type: 'refused' as const, error: refusalError(outcome) }));
+          return result.outcomes.map((outcome) =>
+            outcome.type === 'raised' ? outcome : { type: 'refused' as const, error: refusalError(outcome) },
+          );
         }),
       release: ({ generation, releases }) => {
         this.asked.push([...releases]);
@@ -279,7 +314,10 @@ export class HandoffFixture {
         run('drain', () => {
           done(this.apply({ type: 'drain', ...caller, ...MOTIVE }));
           const joined = this.state.allocs.filter(({ state }) => state === 'joined').length;
-          return { assignment: this.assignmentOf({ id: allocId, incarnation }), successorCount: this.successorCount ?? joined };
+          return {
+            assignment: this.assignmentOf({ id: allocId, incarnation }),
+            successorCount: this.successorCount ?? joined,
+          };
         }),
       load: () =>
         run('load', () => {
@@ -322,20 +360,30 @@ export class HandoffFixture {
         signal.addEventListener('abort', () => fail(broken()), { once: true });
         const write = async (sent: CounterChunk): Promise<void> => {
           if (this.faults.delayMs > 0) await new Promise<void>((wake) => this.clock.after(this.faults.delayMs, wake));
-          if (!from.isUp || from.incarnation !== incarnation || number++ >= this.faults.breakAt || this.faults.isDown) fail(broken());
+          if (!from.isUp || from.incarnation !== incarnation || number++ >= this.faults.breakAt || this.faults.isDown)
+            fail(broken());
           if (this.faults.isBrokenAtSeal && sent.sealed.length > 0) fail(broken());
           if (isBroken) return;
           const chunk = this.faults.tamper?.(sent) ?? sent;
           try {
             handlers.onPages(chunk.pages);
             handlers.onSealed(
-              chunk.sealed.map(({ section, epoch, defaultSeq, trueMax, digest, holds }) => ({ section, epoch, defaultSeq, trueMax, digest, holds })),
+              chunk.sealed.map(({ section, epoch, defaultSeq, trueMax, digest, holds }) => ({
+                section,
+                epoch,
+                defaultSeq,
+                trueMax,
+                digest,
+                holds,
+              })),
             );
           } catch (error) {
             fail(error);
           }
         };
-        from.node.sender.pull({ allocId: by, sections: wanted }, { write, isCancelled: () => isBroken }).then(resolve, fail);
+        from.node.sender
+          .pull({ allocId: by, sections: wanted }, { write, isCancelled: () => isBroken })
+          .then(resolve, fail);
       });
     };
   }
@@ -349,7 +397,9 @@ export class HandoffFixture {
       },
       load: async ({ clusterId }) => {
         if (alloc.file === undefined) return [];
-        return alloc.file.clusterId === clusterId ? alloc.file.sealed : { refused: `it is of cluster ${alloc.file.clusterId}` };
+        return alloc.file.clusterId === clusterId
+          ? alloc.file.sealed
+          : { refused: `it is of cluster ${alloc.file.clusterId}` };
       },
       remove: async () => {
         alloc.file = undefined;

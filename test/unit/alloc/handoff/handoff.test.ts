@@ -16,11 +16,14 @@ describe('the handoff', () => {
   let b: TestAlloc;
 
   const typesOf = (alloc: TestAlloc): AllocEvent['type'][] => alloc.events.map(({ type }) => type);
-  const give = (alloc: TestAlloc, ...sections: number[]) => expect(fixture.assign(fixture.caller(alloc), ...sections).type).to.equal('decided');
-  const plan = (alloc: TestAlloc, ...sections: number[]) => expect(fixture.planMove(fixture.caller(alloc), ...sections).type).to.equal('decided');
+  const give = (alloc: TestAlloc, ...sections: number[]) =>
+    expect(fixture.assign(fixture.caller(alloc), ...sections).type).to.equal('decided');
+  const plan = (alloc: TestAlloc, ...sections: number[]) =>
+    expect(fixture.planMove(fixture.caller(alloc), ...sections).type).to.equal('decided');
   const takes = (section: number, slot: number, count: number, alloc = a): void =>
     void expect(fixture.next(alloc, section, { slot, count }), `section ${section}, slot ${slot}`).to.be.a('bigint');
-  const readsOf = (alloc: TestAlloc, section: number, ...slots: number[]) => slots.map((slot) => fixture.current(alloc, section, slot));
+  const readsOf = (alloc: TestAlloc, section: number, ...slots: number[]) =>
+    slots.map((slot) => fixture.current(alloc, section, slot));
   const settle = () => fixture.clock.settle();
 
   beforeEach(async () => {
@@ -79,7 +82,9 @@ describe('the handoff', () => {
       takes(1, 0, 2);
       plan(b, 0, 1, 2);
       await settle();
-      expect(fixture.releases.map((runs) => runs.map(({ firstSection, digest }) => [firstSection, digest === undefined]))).to.deep.equal([
+      expect(
+        fixture.releases.map((runs) => runs.map(({ firstSection, digest }) => [firstSection, digest === undefined])),
+      ).to.deep.equal([
         [[2, true]],
         [
           [0, false],
@@ -164,7 +169,10 @@ describe('the handoff', () => {
       fixture.faults.isBrokenAtSeal = true;
       plan(b, 0);
       await settle();
-      const advanced = b.node.serve({ type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to: 20n }, fixture.context());
+      const advanced = b.node.serve(
+        { type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to: 20n },
+        fixture.context(),
+      );
       expect(advanced).to.be.instanceOf(Promise);
       fixture.faults.isBrokenAtSeal = false;
       const [answer] = await Promise.all([advanced, fixture.clock.elapse(3_000)]);
@@ -177,7 +185,10 @@ describe('the handoff', () => {
       fixture.faults.isDown = true;
       const seen: CounterChunk[] = [];
       await a.node.sender.pull(
-        { allocId: 'x' as never, sections: [0, 1].map((section) => ({ section: section as SectionId, epoch: 1 as Epoch, has: new Map() })) },
+        {
+          allocId: 'x' as never,
+          sections: [0, 1].map((section) => ({ section: section as SectionId, epoch: 1 as Epoch, has: new Map() })),
+        },
         { write: async (chunk) => void seen.push(chunk), isCancelled: () => false },
       );
       expect(seen).to.deep.equal([{ pages: [], sealed: [], refused: [0, 1] }]);
@@ -206,7 +217,9 @@ describe('the handoff', () => {
       plan(b, 0);
       await fixture.clock.elapse(3000);
       expect(fixture.asked.length).to.be.greaterThan(3);
-      expect(new Set(fixture.asked.map((runs) => runs.map(({ trueMax, digest }) => `${trueMax} ${digest}`).join())).size).to.equal(1);
+      expect(
+        new Set(fixture.asked.map((runs) => runs.map(({ trueMax, digest }) => `${trueMax} ${digest}`).join())).size,
+      ).to.equal(1);
     });
 
     it('ends the process when the release is refused and the table still names this owner', async () => {
@@ -217,7 +230,9 @@ describe('the handoff', () => {
       plan(b, 0);
       fixture.push();
       await settle();
-      expect(a.fatal.map(({ message }) => message)).to.deep.equal(['the release of section 0 at epoch 1 was refused, but the section is still ours']);
+      expect(a.fatal.map(({ message }) => message)).to.deep.equal([
+        'the release of section 0 at epoch 1 was refused, but the section is still ours',
+      ]);
       expect(await fixture.later(a, 1)).to.equal('UNAVAILABLE');
     });
 
@@ -306,19 +321,35 @@ describe('the handoff', () => {
     const lie = (chunk: CounterChunk): CounterChunk => {
       const bytes = Buffer.from([42, 14]);
       const digest = digestOf({ defaultSeq: 0n as Seq, uidCount: 3000, hashes: [[0, hashPage(bytes)]] });
-      return { ...chunk, pages: chunk.pages.map((page) => ({ ...page, bytes })), sealed: chunk.sealed.map((seal) => ({ ...seal, digest })) };
+      return {
+        ...chunk,
+        pages: chunk.pages.map((page) => ({ ...page, bytes })),
+        sealed: chunk.sealed.map((seal) => ({ ...seal, digest })),
+      };
     };
     const lies: Record<string, (chunk: CounterChunk) => CounterChunk> = {
       'counters that have another digest than the table': lie,
       'a page outside the section': (chunk) => ({ ...chunk, pages: chunk.pages.map((page) => ({ ...page, page: 3 })) }),
-      'a page that is none': (chunk) => ({ ...chunk, pages: chunk.pages.map((page) => ({ ...page, bytes: Buffer.alloc(100) })) }),
-      'a counter above the true maximum': (chunk) => ({ ...chunk, sealed: chunk.sealed.map((seal) => ({ ...seal, trueMax: 41n as Seq })) }),
+      'a page that is none': (chunk) => ({
+        ...chunk,
+        pages: chunk.pages.map((page) => ({ ...page, bytes: Buffer.alloc(100) })),
+      }),
+      'a counter above the true maximum': (chunk) => ({
+        ...chunk,
+        sealed: chunk.sealed.map((seal) => ({ ...seal, trueMax: 41n as Seq })),
+      }),
       'a true maximum above the one that was committed': (chunk) => ({
         ...chunk,
         sealed: chunk.sealed.map((seal) => ({ ...seal, trueMax: 43n as Seq })),
       }),
-      'another default': (chunk) => ({ ...chunk, sealed: chunk.sealed.map((seal) => ({ ...seal, defaultSeq: 1n as Seq })) }),
-      'the end of another epoch': (chunk) => ({ ...chunk, sealed: chunk.sealed.map((seal) => ({ ...seal, epoch: 2 as Epoch })) }),
+      'another default': (chunk) => ({
+        ...chunk,
+        sealed: chunk.sealed.map((seal) => ({ ...seal, defaultSeq: 1n as Seq })),
+      }),
+      'the end of another epoch': (chunk) => ({
+        ...chunk,
+        sealed: chunk.sealed.map((seal) => ({ ...seal, epoch: 2 as Epoch })),
+      }),
       'a page too few': (chunk) => ({ ...chunk, pages: [] }),
       'a section that nobody asked for': (chunk) => ({
         ...chunk,
@@ -335,7 +366,8 @@ describe('the handoff', () => {
         for (let ms = 0; ms < 2 * INSTALL_LIMIT_MS; ms += 50) {
           await fixture.clock.elapse(50);
           const found = fixture.current(b, 0, 1);
-          if (typeof found === 'object' && 'exact' in found) expect(found).to.deep.equal({ seq: 42n, exact: false, epoch: 2 });
+          if (typeof found === 'object' && 'exact' in found)
+            expect(found).to.deep.equal({ seq: 42n, exact: false, epoch: 2 });
         }
         expect(typesOf(b)).to.not.include('handoffInstalled');
       });
@@ -388,7 +420,12 @@ describe('the handoff', () => {
       free();
       for (let version = 50; version < 55; version++) {
         const { table, windows } = fixture.assignmentOf(b);
-        b.node.adopt({ table: { ...table, version: { ...table.version, value: version } }, windows, incoming: [], sets: NO_SETS });
+        b.node.adopt({
+          table: { ...table, version: { ...table.version, value: version } },
+          windows,
+          incoming: [],
+          sets: NO_SETS,
+        });
         await fixture.clock.elapse(100);
       }
       expect(fixture.next(b, 0, { slot: 1 })).to.equal(44n);

@@ -28,14 +28,17 @@ class History {
       expect(taken.has(seq), `No number is handed out twice for a uid: ${seq} of ${uid}`).to.equal(false);
       taken.add(seq);
     }
-    expect(first > floor, `greater than every number that had returned: ${first} after ${floor} of ${uid}`).to.equal(true);
+    expect(first > floor, `greater than every number that had returned: ${first} after ${floor} of ${uid}`).to.equal(
+      true,
+    );
     if (last > this.highest(uid)) this.#highest.set(uid, last);
     this.count += 1;
   }
 
   /** No uid jumped: its numbers are 1, 2, 3 and so on. */
   expectNoGaps(): void {
-    for (const [uid, taken] of this.#taken) expect(BigInt(taken.size), `the numbers of ${uid}`).to.equal(this.highest(uid));
+    for (const [uid, taken] of this.#taken)
+      expect(BigInt(taken.size), `the numbers of ${uid}`).to.equal(this.highest(uid));
   }
 }
 
@@ -78,13 +81,19 @@ class Play {
     const count = random.pick([1, 1, 3, 150]);
     const floor = this.history.highest(uid);
     const alloc = this.#pick();
-    const request = { type: 'next', counter: { section: section as SectionId, slot: slot as Slot }, count, floor: 0n } as const;
+    const request = {
+      type: 'next',
+      counter: { section: section as SectionId, slot: slot as Slot },
+      count,
+      floor: 0n,
+    } as const;
     const ignore = (error: unknown): void => {
       if (!SeqError.is(error)) throw error;
     };
     try {
       const taken = alloc.node.serve(request, this.fixture.context(random.pick([5, 500, 3000])));
-      if (taken instanceof Promise) this.#pending.push(taken.then((later) => this.history.returned(uid, { ...later, floor })).catch(ignore));
+      if (taken instanceof Promise)
+        this.#pending.push(taken.then((later) => this.history.returned(uid, { ...later, floor })).catch(ignore));
       else this.history.returned(uid, { ...taken, floor });
       if (!(taken instanceof Promise) && this.fixture.section(section).epoch === taken.epoch) {
         expect(taken.last <= this.fixture.section(section).maxSeq, 'curSeq <= maxSeq committed by Raft').to.equal(true);
@@ -159,13 +168,18 @@ class Play {
   /** What nobody can serve goes to somebody: the owner released it, or its lease is surely over. */
   #arbitrate(): void {
     const { state, clock, heardAtMs, random } = this.fixture;
-    const living = [...this.fixture.allocs.values()].filter(({ isUp, id, incarnation }) => isUp && state.mayOwn({ allocId: id, incarnation }));
+    const living = [...this.fixture.allocs.values()].filter(
+      ({ isUp, id, incarnation }) => isUp && state.mayOwn({ allocId: id, incarnation }),
+    );
     if (living.length === 0) return;
     for (let section = 0; section < SECTIONS; section++) {
       const { owner } = state.sections[section]!;
       const silentMs =
-        owner === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() - (heardAtMs.get(owner.incarnation) ?? Number.NEGATIVE_INFINITY);
-      if (silentMs >= WAIT_MS && (owner === undefined || random.chance(0.3))) this.fixture.assign(this.fixture.caller(random.pick(living)), section);
+        owner === undefined
+          ? Number.POSITIVE_INFINITY
+          : clock.nowMs() - (heardAtMs.get(owner.incarnation) ?? Number.NEGATIVE_INFINITY);
+      if (silentMs >= WAIT_MS && (owner === undefined || random.chance(0.3)))
+        this.fixture.assign(this.fixture.caller(random.pick(living)), section);
     }
   }
 

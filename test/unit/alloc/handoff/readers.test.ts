@@ -15,7 +15,8 @@ describe('readers of a section that moves', () => {
 
   const counterAt = (slot: number, section = 0) => ({ section: section as SectionId, slot: slot as Slot });
   const stable = ({ node }: TestAlloc, slot: number, section = 0) =>
-    node.tryServe({ type: 'stable', counter: counterAt(slot, section), after: 0n, waitMs: 0 }, fixture.clock.now())!.stable;
+    node.tryServe({ type: 'stable', counter: counterAt(slot, section), after: 0n, waitMs: 0 }, fixture.clock.now())!
+      .stable;
   const reserve = ({ node }: TestAlloc, slot: number) =>
     node.tryServe({ type: 'reserve', counter: counterAt(slot), id: 'w', floor: 0n }, fixture.clock.now());
   const settle = ({ node }: TestAlloc, slot: number) =>
@@ -90,14 +91,22 @@ describe('readers of a section that moves', () => {
 
   it('wait for the write timeout if the sender is of release 0.2.0 and sends no holds', async () => {
     write(a);
-    fixture.faults.tamper = (chunk) => ({ ...chunk, sealed: chunk.sealed.map((sealed) => ({ ...sealed, holds: undefined })) });
+    fixture.faults.tamper = (chunk) => ({
+      ...chunk,
+      sealed: chunk.sealed.map((sealed) => ({ ...sealed, holds: undefined })),
+    });
     await moveTo(b, 0);
     expect(stablesOf(b)).to.deep.equal([undefined, undefined, undefined]);
   });
 
   it('wait for the write timeout if a hold lies outside the counters', async () => {
     write(a);
-    const holds = { grantMs: 0, anyPlainMs: 0, tracked: [{ slot: 3_000 as Slot, stable: 0n, waitMs: 1, id: 'w' }], plain: [] };
+    const holds = {
+      grantMs: 0,
+      anyPlainMs: 0,
+      tracked: [{ slot: 3_000 as Slot, stable: 0n, waitMs: 1, id: 'w' }],
+      plain: [],
+    };
     fixture.faults.tamper = (chunk) => ({ ...chunk, sealed: chunk.sealed.map((sealed) => ({ ...sealed, holds })) });
     await moveTo(b, 0);
     await fixture.clock.elapse(1_000);

@@ -12,7 +12,8 @@ describe('HandoffReceiver', () => {
       random: new SeededRandom(1),
       uidCountOf: () => 1,
       onStreamError: (_, error) => expect.fail(error.message),
-      pull: async (address, wanted) => void pulls.push([address, wanted.length, wanted[0]?.section, wanted.at(-1)?.section]),
+      pull: async (address, wanted) =>
+        void pulls.push([address, wanted.length, wanted[0]?.section, wanted.at(-1)?.section]),
     });
     const range = (from: string, first: number, sectionCount: number) => ({
       firstSection: first as SectionId,

@@ -47,7 +47,8 @@ describe('Releaser', () => {
       },
       load: () => Promise.resolve({} as Assignment),
       onReleased: () => log.push('released'),
-      onRefused: (_assignment, { sealed: refused }) => log.push(`refused ${refused.map(({ section }) => section).join()}`),
+      onRefused: (_assignment, { sealed: refused }) =>
+        log.push(`refused ${refused.map(({ section }) => section).join()}`),
       isGivenUp: () => true,
       onError: () => log.push('error'),
     });
@@ -78,7 +79,9 @@ describe('Releaser', () => {
 
   it('joins neighbouring sections of one epoch and one true maximum', () => {
     const runs = toRanges([sealed(9), sealed(3), sealed(4), sealed(5, 7), sealed(6, 7), sealed(7, 7, 2)]);
-    expect(runs.map(({ firstSection, sectionCount, epoch, trueMax }) => [firstSection, sectionCount, epoch, trueMax])).to.deep.equal([
+    expect(
+      runs.map(({ firstSection, sectionCount, epoch, trueMax }) => [firstSection, sectionCount, epoch, trueMax]),
+    ).to.deep.equal([
       [3, 2, 1, 40n],
       [5, 2, 1, 47n],
       [7, 1, 2, 47n],

@@ -1,6 +1,10 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { ClockMonitor, CLOCK_CHECK_EVERY_MS, CLOCK_CHECK_IDLE_EVERY_MS } from '../../../../src/alloc/lease/serving-guard.js';
+import {
+  ClockMonitor,
+  CLOCK_CHECK_EVERY_MS,
+  CLOCK_CHECK_IDLE_EVERY_MS,
+} from '../../../../src/alloc/lease/serving-guard.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 const MARGIN_MS = 100;

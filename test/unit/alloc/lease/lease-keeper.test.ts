@@ -11,7 +11,10 @@ interface Attempt {
   fail(error?: SeqError): void;
 }
 
-const renewal = (leaseMs: number): Renewal => ({ lease: { leaseMs, driftPpm: 10_000, marginMs: 100 }, assignment: undefined });
+const renewal = (leaseMs: number): Renewal => ({
+  lease: { leaseMs, driftPpm: 10_000, marginMs: 100 },
+  assignment: undefined,
+});
 
 describe('LeaseKeeper', () => {
   let clock: VirtualClock;
@@ -195,7 +198,8 @@ describe('LeaseKeeper', () => {
   });
 
   it('reports one failure in five seconds, and the next one at once after a successful renewal', async () => {
-    const failures = (): number[] => events.flatMap((event) => (event.type === 'renewalFailed' ? [event.leftOutCount] : []));
+    const failures = (): number[] =>
+      events.flatMap((event) => (event.type === 'renewalFailed' ? [event.leftOutCount] : []));
     keeper.start();
     const failFor = async (rounds: number): Promise<void> => {
       for (let round = 0; round < rounds; round++) {
@@ -241,7 +245,9 @@ describe('LeaseKeeper', () => {
       { timeoutMs: 1_000, moveOnAfterMs: 200 },
       { timeoutMs: 1_000, moveOnAfterMs: 50 },
     ]);
-    expect(events.filter(({ type }) => type === 'renewalsSpedUp')).to.deep.equal([{ type: 'renewalsSpedUp', leaseMs: 400, everyMs: 100 }]);
+    expect(events.filter(({ type }) => type === 'renewalsSpedUp')).to.deep.equal([
+      { type: 'renewalsSpedUp', leaseMs: 400, everyMs: 100 },
+    ]);
   });
 
   it('gives each lease the length that its own renewal brought', async () => {
@@ -289,7 +295,10 @@ describe('LeaseKeeper', () => {
   });
 
   it('tells once when the lease was lost, and for how long', async () => {
-    const told = (): string[] => events.flatMap((event) => (event.type.startsWith('leaseL') || event.type === 'leaseRegained' ? [event.type] : []));
+    const told = (): string[] =>
+      events.flatMap((event) =>
+        event.type.startsWith('leaseL') || event.type === 'leaseRegained' ? [event.type] : [],
+      );
     keeper.start();
     attempts[0]!.answer();
     await clock.settle();

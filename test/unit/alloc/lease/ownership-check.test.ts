@@ -1,6 +1,10 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { type SectionEpoch, STRICT_WAITERS_MAX, OwnershipConfirmer } from '../../../../src/alloc/lease/ownership-check.js';
+import {
+  type SectionEpoch,
+  STRICT_WAITERS_MAX,
+  OwnershipConfirmer,
+} from '../../../../src/alloc/lease/ownership-check.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId } from '../../../../src/model/ids.js';
 import type { OwnedSection, StoreCall } from '../../../../src/store/client/client.js';
@@ -25,7 +29,11 @@ describe('OwnershipConfirmer', () => {
   let done: string[];
 
   /** Notes `name: sections that are ours`, or the error, once it is known. */
-  const request = (name: string, claims: readonly SectionEpoch[], { waitMs = 1_000, isCancelled = (): boolean => false } = {}): void => {
+  const request = (
+    name: string,
+    claims: readonly SectionEpoch[],
+    { waitMs = 1_000, isCancelled = (): boolean => false } = {},
+  ): void => {
     strict.confirm(claims, { deadlineMs: clock.nowMs() + waitMs, isCancelled }).then(
       (owned) => done.push(`${name}: ${claims.flatMap((one) => (owned.has(one) ? [one.section] : [])).join(' ')}`),
       (error: SeqError) => done.push(`${name}: ${error.code}${error.definite ? '' : '?'}`),
@@ -106,7 +114,9 @@ describe('OwnershipConfirmer', () => {
   });
 
   it('names a time to come back', async () => {
-    const refused = strict.confirm([claim(1)], { deadlineMs: clock.nowMs() + 1_000, isCancelled: () => false }).catch((error: unknown) => error);
+    const refused = strict
+      .confirm([claim(1)], { deadlineMs: clock.nowMs() + 1_000, isCancelled: () => false })
+      .catch((error: unknown) => error);
     await clock.settle();
     rounds[0]!.fail(new SeqError('UNAVAILABLE', 'no leader'));
     expect(await refused).to.include({ code: 'UNAVAILABLE', definite: true, retryAfterMs: 100 });
@@ -172,7 +182,9 @@ describe('OwnershipConfirmer', () => {
       rounds.at(-1)!.fail(new SeqError('UNAVAILABLE', 'no leader'));
       await clock.elapse(100);
     }
-    expect(events.flatMap((event) => (event.type === 'confirmationFailed' ? [event.callCount] : []))).to.deep.equal([1, 50]);
+    expect(events.flatMap((event) => (event.type === 'confirmationFailed' ? [event.callCount] : []))).to.deep.equal([
+      1, 50,
+    ]);
     expect(errors).to.have.length(60);
   });
 

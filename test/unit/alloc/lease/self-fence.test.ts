@@ -26,7 +26,8 @@ describe('SelfFence', () => {
     disowned = [];
     fence = new SelfFence({
       clock,
-      confirm: (sections) => new Promise((resolve, reject) => asked.push({ sections, answer: (...owned) => resolve(owned), fail: reject })),
+      confirm: (sections) =>
+        new Promise((resolve, reject) => asked.push({ sections, answer: (...owned) => resolve(owned), fail: reject })),
       onError: (error) => errors.push(error),
       onDisowned: ({ section }) => disowned.push(section),
     });
@@ -34,7 +35,9 @@ describe('SelfFence', () => {
 
   it('asks the store, and ends nothing when the section is ours: a lying client takes nothing down', async () => {
     fence.suspect(served(7));
-    expect(asked.map(({ sections }) => sections.map(({ section, epoch }) => [section, epoch]))).to.deep.equal([[[7, 3]]]);
+    expect(asked.map(({ sections }) => sections.map(({ section, epoch }) => [section, epoch]))).to.deep.equal([
+      [[7, 3]],
+    ]);
     asked[0]!.answer(true);
     await clock.settle();
     expect(disowned).to.deep.equal([]);

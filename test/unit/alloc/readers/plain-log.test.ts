@@ -15,7 +15,8 @@ describe('PlainLog', () => {
   });
 
   it('never reports a bucket that is too early, beyond its limits', () => {
-    for (const capacityMax of [1, 8, 1_024]) play({ capacityMax, chainMax: 2 }, (found, last) => expect(found).to.be.at.least(last));
+    for (const capacityMax of [1, 8, 1_024])
+      play({ capacityMax, chainMax: 2 }, (found, last) => expect(found).to.be.at.least(last));
   });
 });
 
@@ -38,7 +39,8 @@ function play(limits: { capacityMax: number; chainMax: number }, compare: (found
       const omitted = log.visit(section, (slot, bucket) => visited.set(slot, visited.get(slot) ?? bucket));
       for (const slot of SLOTS) {
         const last = lasts.get(`${section}/${slot}`) ?? LONG_AGO;
-        for (const found of [log.bucketOf(section, slot), visited.get(slot) ?? omitted]) compare(found, timeline.isExpired(last) ? LONG_AGO : last);
+        for (const found of [log.bucketOf(section, slot), visited.get(slot) ?? omitted])
+          compare(found, timeline.isExpired(last) ? LONG_AGO : last);
       }
     }
   }

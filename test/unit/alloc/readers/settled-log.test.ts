@@ -2,7 +2,13 @@ import { expect } from 'chai';
 import { SettledLog, type Verdict } from '../../../../src/alloc/readers/settled-log.js';
 import { SeededRandom } from '../../seeded-random.js';
 
-const IDS = ['a', 'ab', 'b', 'key\xffa', ...[63, 64, 640].flatMap((length) => [`${'x'.repeat(length)}1`, `${'x'.repeat(length)}2`])];
+const IDS = [
+  'a',
+  'ab',
+  'b',
+  'key\xffa',
+  ...[63, 64, 640].flatMap((length) => [`${'x'.repeat(length)}1`, `${'x'.repeat(length)}2`]),
+];
 const NAMES = [0, 1, 2 ** 40].flatMap((address) => IDS.map((id) => ({ address, id, chain: id.length % 2 })));
 
 describe('SettledLog', () => {
@@ -22,7 +28,9 @@ describe('SettledLog', () => {
         list.unshift({ name: added, verdict });
         for (const name of NAMES) {
           const chain = list.slice(0, limits.capacity).filter((entry) => entry.name.chain === name.chain);
-          expect(log.find(name)).to.deep.equal(chain.slice(0, limits.chainMax).find((entry) => entry.name === name)?.verdict);
+          expect(log.find(name)).to.deep.equal(
+            chain.slice(0, limits.chainMax).find((entry) => entry.name === name)?.verdict,
+          );
         }
       }
     });

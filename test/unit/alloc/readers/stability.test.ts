@@ -33,7 +33,12 @@ describe('StabilityTracker', () => {
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
   });
 
-  for (const limits of [{ openPerCounterMax: 2 }, { openMax: 1 }, { openMax: 0, plainHoldsMax: 0 }, { openMax: 0, plainMax: 1 }]) {
+  for (const limits of [
+    { openPerCounterMax: 2 },
+    { openMax: 1 },
+    { openMax: 0, plainHoldsMax: 0 },
+    { openMax: 0, plainMax: 1 },
+  ]) {
     it(`advances through recurring bursts, with limits of ${JSON.stringify(limits)}`, () => {
       const owner = new Owner(limits);
       for (let burst = 0; burst < 20; burst++) {
@@ -74,11 +79,17 @@ describe('StabilityTracker', () => {
     const [tracker, clock, random] = [new StabilityTracker(), new VirtualClock(), new SeededRandom(1)];
     tracker.timeline.adopt({}, [], clock.now());
     for (let tick = 0; tick < 150; tick++) {
-      for (let count = 0; count < 3_000; count++) tracker.stamp(random.below(256) as SectionId, (1_000 + random.below(200_000)) as Slot);
+      for (let count = 0; count < 3_000; count++)
+        tracker.stamp(random.below(256) as SectionId, (1_000 + random.below(200_000)) as Slot);
       clock.advance(100);
       tracker.tick(clock.now());
     }
-    const source = { section: SECTION, epoch: 1 as Epoch, isLost: false, current: () => ({ seq: 1n as Seq, exact: true }) };
+    const source = {
+      section: SECTION,
+      epoch: 1 as Epoch,
+      isLost: false,
+      current: () => ({ seq: 1n as Seq, exact: true }),
+    };
     const slots = Array.from({ length: 1_000 }, (_, slot) => slot as Slot);
     expect(slots.filter((slot) => tracker.stabilityOf(source, slot, clock.now()).stable !== 1n)).to.deep.equal([]);
   });
@@ -102,7 +113,13 @@ describe('StabilityTracker', () => {
     for (let slot = 0; slot < 9; slot++) owner.reserve(slot, 'a');
     for (let slot = 0; slot < 9; slot++) expect(owner.stable(slot).stable ?? 0n).to.equal(0n);
     expect(owner.stats).to.include({ openCount: 3, droppedCount: 6, trackedCount: 4 });
-    expect([0, 1, 2, 1, 0].map((slot) => owner.settle(slot, 'a'))).to.deep.equal(['inTime', 'inTime', 'inTime', 'inTime', 'unknown']);
+    expect([0, 1, 2, 1, 0].map((slot) => owner.settle(slot, 'a'))).to.deep.equal([
+      'inTime',
+      'inTime',
+      'inTime',
+      'inTime',
+      'unknown',
+    ]);
   });
 
   it('tells apart reservations with the same hash, and bounds their number', () => {
@@ -111,7 +128,8 @@ describe('StabilityTracker', () => {
     for (const id of ids) for (const each of [owner, bounded]) each.reserve(0, id);
     expect(bounded.stats.droppedCount).to.be.within(20, 400);
     ids.sort();
-    for (const inTimeCount of [ids.length, 100]) expect(ids.filter((id) => owner.settle(0, id) === 'inTime')).to.have.length(inTimeCount);
+    for (const inTimeCount of [ids.length, 100])
+      expect(ids.filter((id) => owner.settle(0, id) === 'inTime')).to.have.length(inTimeCount);
     expect(owner.stable(0).stable).to.equal(4_000n);
   });
 
@@ -151,7 +169,13 @@ describe('StabilityTracker', () => {
       owner.settle(0, id, { cancel });
       return owner.signal(0);
     };
-    expect([owner.signal(0), signalAfter('c'), signalAfter('b'), signalAfter('b'), signalAfter('d', true)]).to.deep.equal([0, 1, 2, 2, 2]);
+    expect([
+      owner.signal(0),
+      signalAfter('c'),
+      signalAfter('b'),
+      signalAfter('b'),
+      signalAfter('d', true),
+    ]).to.deep.equal([0, 1, 2, 2, 2]);
     owner.takeOver({ isNewProcess: false });
     expect([owner.signal(0), signalAfter('a'), owner.signal(1)]).to.deep.equal([0, 3, 0]);
   });
@@ -206,7 +230,10 @@ describe('StabilityTracker after a handoff', () => {
     for (const id of ['a', 'b']) owner.reserve(0, id);
     owner.handOff();
     expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
-    expect([owner.settle(0, 'a', { seq: 1n }), owner.settle(0, 'b', { cancel: true })]).to.deep.equal(['unknown', 'late']);
+    expect([owner.settle(0, 'a', { seq: 1n }), owner.settle(0, 'b', { cancel: true })]).to.deep.equal([
+      'unknown',
+      'late',
+    ]);
     expect(owner.stable(0).stable).to.equal(2n);
   });
 
@@ -269,18 +296,29 @@ describe('Timeline', () => {
         // Epoch 0 stands for a section of another owner.
         const epoch = random.chance(0.7) ? section.epoch : random.below(3);
         if (epoch !== 0 && epoch !== section.epoch) section.grant = timeline.current;
-        const merged = epoch !== 0 && sections[index - 1]?.epoch === epoch && random.chance(0.7) ? windows.pop() : undefined;
-        if (epoch !== 0) windows.push({ ...(merged ?? windowOf(index, epoch)), sectionCount: (merged?.sectionCount ?? 0) + 1 });
+        const merged =
+          epoch !== 0 && sections[index - 1]?.epoch === epoch && random.chance(0.7) ? windows.pop() : undefined;
+        if (epoch !== 0)
+          windows.push({ ...(merged ?? windowOf(index, epoch)), sectionCount: (merged?.sectionCount ?? 0) + 1 });
         section.epoch = epoch;
       }
       timeline.adopt(TERMS, windows, now);
-      expect(sections.map((_, index) => timeline.grantOf(index as SectionId))).to.deep.equal(sections.map(({ grant }) => grant));
+      expect(sections.map((_, index) => timeline.grantOf(index as SectionId))).to.deep.equal(
+        sections.map(({ grant }) => grant),
+      );
     }
   });
 });
 
 function windowOf(section: number, epoch: number, base = 1n): WindowRange {
-  return { firstSection: section as SectionId, sectionCount: 1, epoch: epoch as Epoch, base: base as Seq, maxSeq: base as Seq, leaving: false };
+  return {
+    firstSection: section as SectionId,
+    sectionCount: 1,
+    epoch: epoch as Epoch,
+    base: base as Seq,
+    maxSeq: base as Seq,
+    leaving: false,
+  };
 }
 
 /** A tracker with the counters of one section. */
@@ -304,7 +342,11 @@ class Owner {
   }
 
   adopt(): void {
-    this.#tracker.timeline.adopt(this.terms, [windowOf(SECTION, this.#source.epoch, BigInt(this.#source.epoch - 1))], this.clock.now());
+    this.#tracker.timeline.adopt(
+      this.terms,
+      [windowOf(SECTION, this.#source.epoch, BigInt(this.#source.epoch - 1))],
+      this.clock.now(),
+    );
     this.#tracker.forgetLost();
   }
 
@@ -318,7 +360,9 @@ class Owner {
     this.adopt();
   }
 
-  /** Starts the next epoch with the counters and holds of this one. `meanwhile` runs between the seal and the install. */
+  /**
+   * Starts the next epoch with the counters and holds of this one. `meanwhile` runs between the seal and the install.
+   */
   handOff({ isNewProcess = true, meanwhile = (): void => undefined } = {}): void {
     const holds = holdsToWire(this.#tracker.holdsOf(this.#source, this.clock.now()));
     meanwhile();
@@ -368,7 +412,10 @@ class Owner {
   }
 
   #sourceOf(epoch: number) {
-    const current = (slot: Slot) => ({ seq: (this.#seqs.get(slot) ?? this.#base) as Seq, exact: this.#seqs.has(slot) || this.#base === 0n });
+    const current = (slot: Slot) => ({
+      seq: (this.#seqs.get(slot) ?? this.#base) as Seq,
+      exact: this.#seqs.has(slot) || this.#base === 0n,
+    });
     return { section: SECTION, epoch: epoch as Epoch, isLost: false, current };
   }
 }
@@ -400,7 +447,9 @@ class History {
     const random = new SeededRandom(seed);
     this.#seed = seed;
     this.#random = random;
-    this.#owner = new Owner(Object.fromEntries(Object.keys(STABILITY_LIMITS).map((name) => [name, random.pick([1, 3, 1_000, 1_000])])));
+    this.#owner = new Owner(
+      Object.fromEntries(Object.keys(STABILITY_LIMITS).map((name) => [name, random.pick([1, 3, 1_000, 1_000])])),
+    );
     this.#rate = random.pick([1 - DRIFT, 1, 1 + DRIFT]);
     this.#plainShare = random.pick([0, 0.1, 0.6]);
   }
@@ -424,7 +473,8 @@ class History {
     else if (dice < 90) this.#settle();
     else if (dice < 150) this.#read(random.pick(SLOTS));
     else if (dice < 190) this.#pass(random.below(random.pick([20, 200, 900])));
-    else if (dice < 197) owner.handOff({ isNewProcess: random.chance(0.5), meanwhile: () => this.#pass(random.pick([0, 0, 20, 900])) });
+    else if (dice < 197)
+      owner.handOff({ isNewProcess: random.chance(0.5), meanwhile: () => this.#pass(random.pick([0, 0, 20, 900])) });
     else if (dice === 197) owner.takeOver({ isNewProcess: random.chance(0.5) });
     else if (dice === 198) owner.clock.jumpWall(random.pick([-5_000, -300, 5_000]));
     else {
@@ -443,12 +493,23 @@ class History {
   #write(slot: number): void {
     const id = this.#random.chance(this.#plainShare) ? undefined : String(this.#writes.length);
     const { seq, lastsMs } =
-      id === undefined ? { seq: this.#owner.next(slot), lastsMs: this.#owner.terms.writeTimeoutMs } : this.#owner.reserve(slot, id);
-    this.#writes.push({ slot, seq, id, deadlineMs: this.#nowMs + lastsMs / (1 - DRIFT), passedAtMs: Infinity, isSettled: false });
+      id === undefined
+        ? { seq: this.#owner.next(slot), lastsMs: this.#owner.terms.writeTimeoutMs }
+        : this.#owner.reserve(slot, id);
+    this.#writes.push({
+      slot,
+      seq,
+      id,
+      deadlineMs: this.#nowMs + lastsMs / (1 - DRIFT),
+      passedAtMs: Infinity,
+      isSettled: false,
+    });
   }
 
   #settle(): void {
-    const write = this.#writes.filter(({ id, isSettled }) => id !== undefined && !isSettled).at(-1 - this.#random.below(4));
+    const write = this.#writes
+      .filter(({ id, isSettled }) => id !== undefined && !isSettled)
+      .at(-1 - this.#random.below(4));
     if (write === undefined) return;
     write.isSettled = true;
     if (this.#owner.settle(write.slot, write.id!) === 'inTime' && write.passedAtMs <= this.#nowMs)
@@ -460,8 +521,12 @@ class History {
     if (stable > latest) expect.fail(`seed ${this.#seed}: ${stable} is stable before it was handed out`);
     for (const write of this.#writes) {
       if (write.slot !== slot) continue;
-      write.passedAtMs = Math.min(write.passedAtMs, this.#nowMs + (write.seq <= stable ? 0 : latestStableInMs / (1 + DRIFT)));
-      if (!write.isSettled && write.passedAtMs < write.deadlineMs) expect.fail(`seed ${this.#seed}: a reader passes ${write.seq} too early`);
+      write.passedAtMs = Math.min(
+        write.passedAtMs,
+        this.#nowMs + (write.seq <= stable ? 0 : latestStableInMs / (1 + DRIFT)),
+      );
+      if (!write.isSettled && write.passedAtMs < write.deadlineMs)
+        expect.fail(`seed ${this.#seed}: a reader passes ${write.seq} too early`);
       if (write.seq === stable && this.#nowMs < write.deadlineMs) this.#promptCount += 1;
     }
   }

@@ -74,7 +74,9 @@ describe('a load', () => {
   });
 
   it('counts failures by their code, and goes on', async () => {
-    const fixture = new LoadFixture({ ratePerSecond: 100, durationMs: 100 }, (at) => (at % 2 === 0 ? new SeqError('UNAVAILABLE', 'no') : 1));
+    const fixture = new LoadFixture({ ratePerSecond: 100, durationMs: 100 }, (at) =>
+      at % 2 === 0 ? new SeqError('UNAVAILABLE', 'no') : 1,
+    );
     await fixture.run(300);
     expect([...fixture.stats.failures]).to.deep.equal([['UNAVAILABLE', 5]]);
     expect([fixture.stats.latency.count, fixture.stats.failedCount]).to.deep.equal([5, 5]);
@@ -172,7 +174,8 @@ class LoadFixture {
   }
 
   #onReply(callIndex: number, at: number): void {
-    if (this.#underWay.get(callIndex) !== at) this.mistakes.push(`call index ${callIndex} got the answer of call ${at}`);
+    if (this.#underWay.get(callIndex) !== at)
+      this.mistakes.push(`call index ${callIndex} got the answer of call ${at}`);
     this.#underWay.delete(callIndex);
     if (this.refused !== undefined) throw this.refused;
   }

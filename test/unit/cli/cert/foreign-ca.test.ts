@@ -29,9 +29,24 @@ describe('certificates of another PKI', () => {
   const silent = { out: () => undefined, talk: () => undefined };
 
   function make(name: string, { subject = `/CN=${name}`, days = 30, extensions = [], by }: Made = {}): void {
-    const files = ['-keyout', `${name}.key`, '-out', `${name}.crt`, ...(by === undefined ? [] : ['-CA', `${by}.crt`, '-CAkey', `${by}.key`])];
-    const fields = ['-subj', subject, '-days', String(days), ...extensions.flatMap((extension) => ['-addext', extension])];
-    execFileSync('openssl', ['req', '-x509', '-nodes', '-newkey', 'ed25519', ...files, ...fields], { cwd: folder, stdio: 'pipe' });
+    const files = [
+      '-keyout',
+      `${name}.key`,
+      '-out',
+      `${name}.crt`,
+      ...(by === undefined ? [] : ['-CA', `${by}.crt`, '-CAkey', `${by}.key`]),
+    ];
+    const fields = [
+      '-subj',
+      subject,
+      '-days',
+      String(days),
+      ...extensions.flatMap((extension) => ['-addext', extension]),
+    ];
+    execFileSync('openssl', ['req', '-x509', '-nodes', '-newkey', 'ed25519', ...files, ...fields], {
+      cwd: folder,
+      stdio: 'pipe',
+    });
   }
 
   /** Issues a node's certificate with the first CA of `chain`, into a directory that does not exist yet. */
@@ -39,7 +54,17 @@ describe('certificates of another PKI', () => {
     writeFileSync(at('chain.crt'), chain.map((name) => read(`${name}.crt`)).join(''));
     const signer = { caCert: at('chain.crt'), caKey: at(`${chain[0]}.key`) };
     return createLeaf(
-      { role: 'store', name: 's1', hosts: ['s1.example'], isServer: true, days: 5, out: at('out'), output: 'json', ...signer, ...change },
+      {
+        role: 'store',
+        name: 's1',
+        hosts: ['s1.example'],
+        isServer: true,
+        days: 5,
+        out: at('out'),
+        output: 'json',
+        ...signer,
+        ...change,
+      },
       silent,
     );
   }
@@ -48,8 +73,16 @@ describe('certificates of another PKI', () => {
   const refusals: readonly [string, Made, string][] = [
     ['permits other names', { extensions: ['nameConstraints=critical,permitted;DNS:.corp'] }, 'name constraints'],
     ['permits other URIs', { extensions: ['nameConstraints=critical,permitted;URI:.corp'] }, 'name constraints'],
-    ['is for servers only', { extensions: ['extendedKeyUsage=serverAuth'] }, 'as a client certificate: INVALID_PURPOSE'],
-    ['is for clients only', { extensions: ['extendedKeyUsage=clientAuth'] }, 'as a server certificate: INVALID_PURPOSE'],
+    [
+      'is for servers only',
+      { extensions: ['extendedKeyUsage=serverAuth'] },
+      'as a client certificate: INVALID_PURPOSE',
+    ],
+    [
+      'is for clients only',
+      { extensions: ['extendedKeyUsage=clientAuth'] },
+      'as a server certificate: INVALID_PURPOSE',
+    ],
     ['expires first', { days: 2 }, '--days 5 outlasts the CA'],
   ];
   for (const [what, root, words] of refusals) {
@@ -72,8 +105,13 @@ describe('certificates of another PKI', () => {
 
   it('are issued within the constraints, also if the root is not given', async () => {
     make('root');
-    make('issuing', { by: 'root', extensions: ['nameConstraints=critical,permitted;DNS:.example', 'extendedKeyUsage=clientAuth'] });
-    expect((await errorOf(issue(['issuing'], { isServer: false, hosts: ['s1.corp'] }))).message).to.include('name constraints');
+    make('issuing', {
+      by: 'root',
+      extensions: ['nameConstraints=critical,permitted;DNS:.example', 'extendedKeyUsage=clientAuth'],
+    });
+    expect((await errorOf(issue(['issuing'], { isServer: false, hosts: ['s1.corp'] }))).message).to.include(
+      'name constraints',
+    );
     expect(await issue(['issuing'], { role: 'client', isServer: false, hosts: [] })).to.equal(0);
   });
 
@@ -87,8 +125,14 @@ describe('certificates of another PKI', () => {
 
   it('are refused with the cause for a host that no certificate can name', async () => {
     make('root');
-    const causes = { store_1: 'underscore', 's1:7071': 'without a port', 'bücher.example': 'xn--', 's1.example.': 'ends with a letter' };
-    for (const [host, cause] of Object.entries(causes)) expect((await errorOf(issue(['root'], { hosts: [host] }))).message).to.include(cause);
+    const causes = {
+      store_1: 'underscore',
+      's1:7071': 'without a port',
+      'bücher.example': 'xn--',
+      's1.example.': 'ends with a letter',
+    };
+    for (const [host, cause] of Object.entries(causes))
+      expect((await errorOf(issue(['root'], { hosts: [host] }))).message).to.include(cause);
   });
 
   it('are read without a subject by inspect, doctor, a start and a reload', async () => {
@@ -96,14 +140,23 @@ describe('certificates of another PKI', () => {
     const extensions = ['basicConstraints=CA:FALSE', 'subjectAltName=critical,DNS:a1.example,URI:seqsvr://alloc/a1'];
     make('a1', { by: 'root', subject: '/', extensions });
     let json = '';
-    expect(inspectCerts({ files: [at('a1.crt')], warnDays: 1, output: 'json' }, { ...silent, out: (text) => void (json += text) })).to.equal(0);
+    expect(
+      inspectCerts(
+        { files: [at('a1.crt')], warnDays: 1, output: 'json' },
+        { ...silent, out: (text) => void (json += text) },
+      ),
+    ).to.equal(0);
     expect(JSON.parse(json).certificates[0]).to.include({ subject: '', issuer: 'CN=root', role: 'alloc', name: 'a1' });
 
     const files = { ca: read('root.crt'), cert: read('a1.crt'), key: read('a1.key') };
     const setup: TlsSetup = { key: 'tls', files: { ca: '' }, owner: { role: 'alloc', name: 'a1' }, host: 'a1.example' };
-    expect(checkTlsSetup(setup, { ...files, keyMode: 0o600 }, Date.now()).map(({ verdict }) => verdict)).to.deep.equal(['ok']);
+    expect(checkTlsSetup(setup, { ...files, keyMode: 0o600 }, Date.now()).map(({ verdict }) => verdict)).to.deep.equal([
+      'ok',
+    ]);
     expect(await checkHandshake(setup, files)).to.deep.equal([]);
     new TlsIdentity(files).replace(files);
-    expect(usableMaterial({ ca: files.cert }).problems[0]).to.include("no root certificate found: '' is signed by 'CN=root'");
+    expect(usableMaterial({ ca: files.cert }).problems[0]).to.include(
+      "no root certificate found: '' is signed by 'CN=root'",
+    );
   });
 });

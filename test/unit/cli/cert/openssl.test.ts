@@ -21,7 +21,8 @@ describe('certificate interoperability with OpenSSL', () => {
     console.log('      without openssl this is not checked');
     this.skip();
   });
-  const openssl = (...args: readonly string[]): string => execFileSync('openssl', args, { cwd: folder, encoding: 'utf8', stdio: 'pipe' });
+  const openssl = (...args: readonly string[]): string =>
+    execFileSync('openssl', args, { cwd: folder, encoding: 'utf8', stdio: 'pipe' });
   const write = (name: string, text: string): string => {
     writeFileSync(join(folder, name), text);
     return name;
@@ -33,9 +34,19 @@ describe('certificate interoperability with OpenSSL', () => {
     write('root.pem', ca);
     write('leaf.pem', cert);
     for (const purpose of ['sslserver', 'sslclient'])
-      expect(openssl('verify', ...strictness, '-purpose', purpose, '-CAfile', 'root.pem', '-untrusted', 'leaf.pem', 'leaf.pem')).to.equal(
-        'leaf.pem: OK\n',
-      );
+      expect(
+        openssl(
+          'verify',
+          ...strictness,
+          '-purpose',
+          purpose,
+          '-CAfile',
+          'root.pem',
+          '-untrusted',
+          'leaf.pem',
+          'leaf.pem',
+        ),
+      ).to.equal('leaf.pem: OK\n');
     expect(await tryHandshake({ ca, cert, key })).to.deep.equal({ asCaller: undefined, asServer: undefined });
   }
 
@@ -60,18 +71,44 @@ describe('certificate interoperability with OpenSSL', () => {
     ['P-256', ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-subj', '/CN=root']],
     [
       'P-384, with a long name',
-      ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-384', '-subj', '/C=CH/ST=Zürich/O=Acme, Inc. + "Co"/OU=IT/CN=Root CA 1', '-utf8'],
+      [
+        '-newkey',
+        'ec',
+        '-pkeyopt',
+        'ec_paramgen_curve:P-384',
+        '-subj',
+        '/C=CH/ST=Zürich/O=Acme, Inc. + "Co"/OU=IT/CN=Root CA 1',
+        '-utf8',
+      ],
     ],
     ['P-521', ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-521', '-subj', '/O=Acme/CN=root']],
     ['RSA', ['-newkey', 'rsa:2048', '-subj', '/DC=example/DC=acme/CN=root/emailAddress=it@acme.example']],
     ['Ed25519', ['-newkey', 'ed25519', '-subj', '/CN=root']],
     [
       'with a key id that is no hash of the key',
-      ['-newkey', 'ed25519', '-subj', '/CN=root', '-addext', 'subjectKeyIdentifier=00010203', '-addext', 'authorityKeyIdentifier=none'],
+      [
+        '-newkey',
+        'ed25519',
+        '-subj',
+        '/CN=root',
+        '-addext',
+        'subjectKeyIdentifier=00010203',
+        '-addext',
+        'authorityKeyIdentifier=none',
+      ],
     ],
     [
       'RSA, without a key id',
-      ['-newkey', 'rsa:2048', '-subj', '/CN=root', '-addext', 'subjectKeyIdentifier=none', '-addext', 'authorityKeyIdentifier=none'],
+      [
+        '-newkey',
+        'rsa:2048',
+        '-subj',
+        '/CN=root',
+        '-addext',
+        'subjectKeyIdentifier=none',
+        '-addext',
+        'authorityKeyIdentifier=none',
+      ],
     ],
   ];
   for (const [kind, args] of roots) {
@@ -86,7 +123,11 @@ describe('certificate interoperability with OpenSSL', () => {
   it('are valid and include their chain when an intermediate CA has signed them', async () => {
     openssl('req', '-x509', '-nodes', '-days', '30', ...EC, '-subj', '/CN=root', '-keyout', 'ca.key', '-out', 'ca.crt');
     openssl('req', '-nodes', ...EC, '-subj', '/CN=issuing', '-keyout', 'sub.key', '-out', 'sub.csr');
-    write('sub.ext', 'basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\nsubjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n');
+    write(
+      'sub.ext',
+      'basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\n' +
+        'subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n',
+    );
     openssl(
       'x509',
       '-req',
@@ -118,13 +159,29 @@ describe('certificate interoperability with OpenSSL', () => {
     writeFileSync(join(folder, 'wide.crt'), `\uFEFF${read('ca.crt')}`, 'utf16le');
     expect(read('wide.crt')).to.equal(read('ca.crt'));
     openssl('pkcs12', '-export', '-in', 'ca.crt', '-inkey', 'ca.key', '-passout', 'pass:', '-out', 'ca.pfx');
-    expect(() => read('ca.pfx')).to.throw("ca.pfx' is neither PEM nor a certificate or key in DER; convert a .pfx file with 'openssl pkcs12");
+    expect(() => read('ca.pfx')).to.throw(
+      "ca.pfx' is neither PEM nor a certificate or key in DER; convert a .pfx file with 'openssl pkcs12",
+    );
   });
 
   it('are not made with a key that has a passphrase, which the message says', async () => {
-    openssl('req', '-x509', ...EC, '-subj', '/CN=root', '-passout', 'pass:secret', '-keyout', 'ca.key', '-out', 'ca.crt');
+    openssl(
+      'req',
+      '-x509',
+      ...EC,
+      '-subj',
+      '/CN=root',
+      '-passout',
+      'pass:secret',
+      '-keyout',
+      'ca.key',
+      '-out',
+      'ca.crt',
+    );
     openssl('ec', '-in', 'ca.key', '-passin', 'pass:secret', '-aes128', '-passout', 'pass:secret', '-out', 'old.key');
     for (const key of ['ca.key', 'old.key'])
-      expect((await errorOf(leafOf({ cert: read('ca.crt'), key: read(key) }))).message).to.include("the root's key must be PEM: it has a passphrase");
+      expect((await errorOf(leafOf({ cert: read('ca.crt'), key: read(key) }))).message).to.include(
+        "the root's key must be PEM: it has a passphrase",
+      );
   });
 });

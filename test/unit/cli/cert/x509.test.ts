@@ -36,12 +36,18 @@ describe('a generated certificate', () => {
   });
 
   it('lets only a node serve', async () => {
-    expect(new X509Certificate((await leafOf([])).cert).keyUsage).to.deep.equal(['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']);
+    expect(new X509Certificate((await leafOf([])).cert).keyUsage).to.deep.equal([
+      '1.3.6.1.5.5.7.3.1',
+      '1.3.6.1.5.5.7.3.2',
+    ]);
     expect(new X509Certificate((await leafOf([], false)).cert).keyUsage).to.deep.equal(['1.3.6.1.5.5.7.3.2']);
   });
 
   it('has a key of its own and a number of its own', async () => {
-    const [one, other] = [await leafOf([]), await leafOf([])].map(({ cert, key }) => ({ cert: new X509Certificate(cert), key }));
+    const [one, other] = [await leafOf([]), await leafOf([])].map(({ cert, key }) => ({
+      cert: new X509Certificate(cert),
+      key,
+    }));
     expect(one?.cert.serialNumber).to.not.equal(other?.cert.serialNumber);
     expect(one?.cert.publicKey.equals(createPublicKey(one.key))).to.equal(true);
     expect(one?.key).to.not.equal(other?.key);
@@ -50,7 +56,14 @@ describe('a generated certificate', () => {
   it('is signed by nothing but a root, with its own key, for hosts that are some', async () => {
     const leaf = await leafOf([]);
     const of = (signer: typeof ca, host = 'a') =>
-      makeLeaf({ ca: signer, principal: { role: 'client', name: 'c' }, hosts: [host], isServer: false, validity, random });
+      makeLeaf({
+        ca: signer,
+        principal: { role: 'client', name: 'c' },
+        hosts: [host],
+        isServer: false,
+        validity,
+        random,
+      });
     expect((await errorOf(of(leaf))).message).to.include('must be a root or intermediate CA');
     expect((await errorOf(of({ cert: ca.cert, key: leaf.key }))).message).to.include('do not belong together');
     expect((await errorOf(of({ cert: 'x', key: 'y' }))).message).to.include('must be PEM');

@@ -14,7 +14,9 @@ describe('alarms of a node', () => {
     const observe = storeAlarms(board, new VirtualClock());
     observe({ type: 'leaderReady', term: 1 });
     observe({ type: 'stateDiffers', from: 2, index: 77 });
-    expect(told(board)).to.deep.equal(["CORRUPT store 2 holds another state after entry 77: 'seqctl endpoint hash' compares"]);
+    expect(told(board)).to.deep.equal([
+      "CORRUPT store 2 holds another state after entry 77: 'seqctl endpoint hash' compares",
+    ]);
   });
 
   it('come from what an AllocSvr sees: clocks, counters that were not believed, a caller that knows more', () => {
@@ -37,7 +39,12 @@ describe('alarms of a node', () => {
     const none = new Uint8Array();
     const value = { ...StoreStatus.decode(none), quarantine: { reason: 'a hole in the log', sinceUnixMs: 0n } };
     const alarms = [{ kind: 'NOSPACE', what: 'full', sinceUnixMs: 1n, lastUnixMs: 2n }];
-    const status = { ...GetStatusResponse.decode(none), name: 'store-2', role: { $case: 'store' as const, value }, alarms };
+    const status = {
+      ...GetStatusResponse.decode(none),
+      name: 'store-2',
+      role: { $case: 'store' as const, value },
+      alarms,
+    };
     expect(alarmRows(status).map(({ node, alarm, what, last }) => [node, alarm, what, last])).to.deep.equal([
       ['store-2', 'CORRUPT', 'quarantined: a hole in the log', '1970-01-01T00:00:00.000Z'],
       ['store-2', 'NOSPACE', 'full', '1970-01-01T00:00:00.002Z'],

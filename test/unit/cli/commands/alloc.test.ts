@@ -40,7 +40,12 @@ describe('alloc drain waits', () => {
       '',
       'a1 still has 5 sections, and no other AllocSvr is there to take them',
     ],
-    ['and says what holds the arbiter back', [draining, view('b2')], 'paused', 'a1 still has 5 sections, and the arbiter is held back: paused'],
+    [
+      'and says what holds the arbiter back',
+      [draining, view('b2')],
+      'paused',
+      'a1 still has 5 sections, and the arbiter is held back: paused',
+    ],
     [
       'and says that it was undone',
       [view('a1'), view('b2')],
@@ -55,7 +60,9 @@ describe('alloc drain waits', () => {
   }
 
   it('for nobody who is not there, and names those who are', () => {
-    expect(() => drainProgress({ allocs: [view('b2')], heldBackBy: '' }, NAME)).to.throw('no AllocSvr is called a1; there are b2');
+    expect(() => drainProgress({ allocs: [view('b2')], heldBackBy: '' }, NAME)).to.throw(
+      'no AllocSvr is called a1; there are b2',
+    );
   });
 });
 

@@ -39,7 +39,9 @@ describe('seqctl bench', () => {
     const report = await fixture.run((at) => BigInt(at % 50 === 0 ? 1 : at), { uids: 1, callers: 1, durationMs: 400 });
     expect(report).to.include({ callCount: 400, violationCount: 8 });
     expect(report.violations[0]).to.deep.equal({ uid: 100n, seq: 1n, after: 49n });
-    expect(fixture.printed()).to.include('VIOLATED    8 numbers came twice, or were not above').and.to.include('uid 100: 1 after 49');
+    expect(fixture.printed())
+      .to.include('VIOLATED    8 numbers came twice, or were not above')
+      .and.to.include('uid 100: 1 after 49');
   });
 
   it('finds them in calls of many uids too, and above 2^32 and 2^53', async () => {
@@ -50,7 +52,10 @@ describe('seqctl bench', () => {
 
   it('takes calls of one uid that overlap for what they are: their order is free', async () => {
     const fixture = new World({ answerAfterMs: (at) => (at % 2 === 0 ? 1 : 5) });
-    expect(await fixture.run((at) => BigInt(at), { uids: 1, callers: 8 })).to.include({ violationCount: 0, isInterrupted: false });
+    expect(await fixture.run((at) => BigInt(at), { uids: 1, callers: 8 })).to.include({
+      violationCount: 0,
+      isInterrupted: false,
+    });
   });
 
   it('finds one number for two calls, though they overlap', async () => {
@@ -60,10 +65,18 @@ describe('seqctl bench', () => {
   });
 
   it('says how many numbers it took, of many uids at once too, and what failed', async () => {
-    const many = await new World().run((at) => (at % 3 === 2 ? new SeqError('TIMEOUT', 'late') : BigInt(at)), { many: 3, callers: 1 });
+    const many = await new World().run((at) => (at % 3 === 2 ? new SeqError('TIMEOUT', 'late') : BigInt(at)), {
+      many: 3,
+      callers: 1,
+    });
     expect(many.failures).to.deep.equal({ TIMEOUT: many.callCount });
     const failing = await new World().run(() => new SeqError('UNAVAILABLE', 'no'), { rate: 1_000 });
-    expect(failing).to.deep.include({ callCount: 50, failedCount: 50, reachedPerSecond: 0, failures: { UNAVAILABLE: 50 } });
+    expect(failing).to.deep.include({
+      callCount: 50,
+      failedCount: 50,
+      reachedPerSecond: 0,
+      failures: { UNAVAILABLE: 50 },
+    });
     expect(await new World().run((at) => BigInt(at), { rate: 100, many: 3, durationMs: 1_000 })).to.include({
       offeredPerSecond: 300,
       callCount: 100,
@@ -110,7 +123,9 @@ describe('seqctl bench', () => {
   it('takes nothing unless it is meant: nobody there to confirm it', async () => {
     await using server = await MemorySeqServer.start();
     const { streams } = printed();
-    const refused = await bench({ ...ARGS, endpoints: [server.address], isConfirmed: false }, streams).catch((error: Error) => error);
+    const refused = await bench({ ...ARGS, endpoints: [server.address], isConfirmed: false }, streams).catch(
+      (error: Error) => error,
+    );
     expect(String(refused)).to.include('give --yes to proceed');
     expect(server.callCounts.next).to.equal(0);
   });
@@ -131,7 +146,13 @@ describe('seqctl bench', () => {
 });
 
 describe('seqctl check perf', () => {
-  const good = { reachedPerSecond: 20_000, callCount: 9, failedCount: 0, violationCount: 0, latencyMs: { p50: 0.2, p999: 2.9, max: 49 } };
+  const good = {
+    reachedPerSecond: 20_000,
+    callCount: 9,
+    failedCount: 0,
+    violationCount: 0,
+    latencyMs: { p50: 0.2, p999: 2.9, max: 49 },
+  };
 
   for (const [what, change, failing] of [
     ['all that it should', {}, []],
@@ -140,13 +161,19 @@ describe('seqctl check perf', () => {
     ['a long tail', { latencyMs: { p50: 0.1, p999: 3.1, max: 51 } }, ['p99.9', 'slowest']],
     ['failures', { failedCount: 1 }, ['failed']],
     ['numbers that went back', { violationCount: 2 }, ['order']],
-    ['nothing at all', { reachedPerSecond: 0, callCount: 0, latencyMs: { p50: 0, p999: 0, max: 0 } }, ['throughput', 'p50', 'p99.9', 'slowest']],
+    [
+      'nothing at all',
+      { reachedPerSecond: 0, callCount: 0, latencyMs: { p50: 0, p999: 0, max: 0 } },
+      ['throughput', 'p50', 'p99.9', 'slowest'],
+    ],
   ] as const) {
     it(`passes or fails by ${what}`, () => {
       const verdict = evaluatePerf({ ...good, ...change }, parseLoad('m'));
       expect(verdict.checks.filter(({ isPassed }) => !isPassed).map(({ name }) => name)).to.deep.equal(failing);
       expect(verdict.isPassed).to.equal(failing.length === 0);
-      expect(perfText(verdict).trimEnd().split('\n').at(-1)).to.equal(`${failing.length === 0 ? 'PASS' : 'FAIL'}   load m`);
+      expect(perfText(verdict).trimEnd().split('\n').at(-1)).to.equal(
+        `${failing.length === 0 ? 'PASS' : 'FAIL'}   load m`,
+      );
     });
   }
 
@@ -175,7 +202,10 @@ class World {
   readonly #answerAfterMs: (at: number) => number;
   #report: BenchReport | undefined;
 
-  constructor({ isWatched = false, answerAfterMs = (): number => 1 }: { isWatched?: boolean; answerAfterMs?: (at: number) => number } = {}) {
+  constructor({
+    isWatched = false,
+    answerAfterMs = (): number => 1,
+  }: { isWatched?: boolean; answerAfterMs?: (at: number) => number } = {}) {
     ({ streams: this.#voices, talk: this.talk } = printed({ isWatched }));
     this.#answerAfterMs = answerAfterMs;
   }

@@ -3,7 +3,13 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { createCa, createLeaf, inspectCerts, type LeafArgs, certificateRow } from '../../../../src/cli/commands/cert.js';
+import {
+  createCa,
+  createLeaf,
+  inspectCerts,
+  type LeafArgs,
+  certificateRow,
+} from '../../../../src/cli/commands/cert.js';
 import { runProgram } from '../../../../src/cli/program.js';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
 import { errorOf } from '../../rpc/fixture.js';
@@ -14,7 +20,10 @@ describe('seqctl cert', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-cert-'));
   after(() => rmSync(folder, { recursive: true }));
   const said = { out: '', talk: '' };
-  const output = { out: (text: string) => void (said.out += text), talk: (line: string) => void (said.talk += `${line}\n`) };
+  const output = {
+    out: (text: string) => void (said.out += text),
+    talk: (line: string) => void (said.talk += `${line}\n`),
+  };
   beforeEach(() => {
     said.out = '';
     said.talk = '';
@@ -48,9 +57,15 @@ describe('seqctl cert', () => {
     const before = readFileSync(at('a1.key'), 'utf8');
     expect((await errorOf(createLeaf(leaf({}), output))).message).to.match(/^cannot create .*: EEXIST/);
     expect(readFileSync(at('a1.key'), 'utf8')).to.equal(before);
-    expect((await errorOf(createLeaf(leaf({ name: 'long', days: 366 }), output))).message).to.include('--days 366 outlasts the CA');
-    expect((await errorOf(createLeaf(leaf({ name: 'no/name' }), output))).message).to.include('--name must be 1 to 63 of');
-    expect((await errorOf(createLeaf(leaf({ name: 'never', days: 0 }), output))).message).to.include('--days must be in [1, 36500], got 0');
+    expect((await errorOf(createLeaf(leaf({ name: 'long', days: 366 }), output))).message).to.include(
+      '--days 366 outlasts the CA',
+    );
+    expect((await errorOf(createLeaf(leaf({ name: 'no/name' }), output))).message).to.include(
+      '--name must be 1 to 63 of',
+    );
+    expect((await errorOf(createLeaf(leaf({ name: 'never', days: 0 }), output))).message).to.include(
+      '--days must be in [1, 36500], got 0',
+    );
     expect(existsSync(at('long.key'))).to.equal(false);
   });
 
@@ -58,7 +73,9 @@ describe('seqctl cert', () => {
     writeFileSync(at('both.pem'), readFileSync(at('a1.crt'), 'utf8') + readFileSync(at('ca.crt'), 'utf8'));
     expect(inspectCerts({ files: [at('both.pem')], warnDays: 14, output: 'json' }, output)).to.equal(0);
     const { certificates } = JSON.parse(said.out);
-    expect(certificates.map(({ subject, role, isCa, daysLeft }: Record<string, unknown>) => [subject, role, isCa, daysLeft])).to.deep.equal([
+    expect(
+      certificates.map(({ subject, role, isCa, daysLeft }: Record<string, unknown>) => [subject, role, isCa, daysLeft]),
+    ).to.deep.equal([
       ['CN=a1', 'alloc', false, 29],
       ['CN=ours', undefined, true, 364],
     ]);
@@ -80,10 +97,17 @@ describe('seqctl cert', () => {
     const one = new X509Certificate(readFileSync(at('a1.crt')));
     const stateAt = (nowMs: number): string => certificateRow(one, { file: 'x', nowMs, warnDays: 14 }).state;
     const nowMs = Date.now();
-    expect([-1, 0, 17, 31].map((days) => stateAt(nowMs + days * DAY_MS))).to.deep.equal(['not yet', 'good', 'ends soon', 'expired']);
+    expect([-1, 0, 17, 31].map((days) => stateAt(nowMs + days * DAY_MS))).to.deep.equal([
+      'not yet',
+      'good',
+      'ends soon',
+      'expired',
+    ]);
   });
 
   it('refuses a file without a certificate', () => {
-    expect(() => inspectCerts({ files: [at('a1.key')], warnDays: 1, output: 'table' }, output)).to.throw('no PEM certificate found');
+    expect(() => inspectCerts({ files: [at('a1.key')], warnDays: 1, output: 'table' }, output)).to.throw(
+      'no PEM certificate found',
+    );
   });
 });

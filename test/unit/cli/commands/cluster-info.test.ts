@@ -13,13 +13,20 @@ const TABLE = {
 };
 
 function node(name: string, version: string): NodeAnswer {
-  return { address: `${name}:1`, error: '', status: { name, clusterId: 'c', version, pid: 9, uptimeMs: 1n, role: undefined, alarms: [] } };
+  return {
+    address: `${name}:1`,
+    error: '',
+    status: { name, clusterId: 'c', version, pid: 9, uptimeMs: 1n, role: undefined, alarms: [] },
+  };
 }
 
 describe('cluster info', () => {
   it('names each version with the nodes that run it, and leaves out who is silent', () => {
     const silent: NodeAnswer = { address: 'd:1', status: undefined, error: 'no answer' };
-    const info = infoOf({ table: TABLE, answers: [node('b', '0.2.0'), node('a', '0.1.0'), node('c', '0.2.0'), silent] });
+    const info = infoOf({
+      table: TABLE,
+      answers: [node('b', '0.2.0'), node('a', '0.1.0'), node('c', '0.2.0'), silent],
+    });
     expect(info.versions).to.deep.equal([
       { version: '0.1.0', nodes: ['a'] },
       { version: '0.2.0', nodes: ['b', 'c'] },

@@ -16,7 +16,16 @@ const TABLE: RoutingTable = {
 };
 
 function member(one: Pick<StoreMember, 'id' | 'name' | 'address'>, change: Partial<StoreMember> = {}): StoreMember {
-  const rest = { peerAddress: '', nodeUuid: 'u', isActive: true, role: 'voter', lag: 0n, wantsVote: false, replacesId: 0, matchIndex: 100n };
+  const rest = {
+    peerAddress: '',
+    nodeUuid: 'u',
+    isActive: true,
+    role: 'voter',
+    lag: 0n,
+    wantsVote: false,
+    replacesId: 0,
+    matchIndex: 100n,
+  };
   return { ...one, ...rest, ...change };
 }
 
@@ -62,7 +71,11 @@ function alloc(id: number, change: { readonly isServing?: boolean } = {}): NodeA
 }
 
 function answer(address: string, role: NonNullable<NonNullable<NodeAnswer['status']>['role']>): NodeAnswer {
-  return { address, error: '', status: { name: '', clusterId: 'c', version: '0.1.0', pid: 9, uptimeMs: 60_000n, role, alarms: [] } };
+  return {
+    address,
+    error: '',
+    status: { name: '', clusterId: 'c', version: '0.1.0', pid: 9, uptimeMs: 60_000n, role, alarms: [] },
+  };
 }
 
 function silent(address: string): NodeAnswer {
@@ -72,22 +85,49 @@ function silent(address: string): NodeAnswer {
 describe('cluster view', () => {
   const all = [store(1), store(2), store(3), alloc(1), alloc(2)];
   const view = (...answers: NodeAnswer[]): ClusterView => viewOf({ table: TABLE, answers });
-  const without = (address: string): NodeAnswer[] => all.map((one) => (one.address === address ? silent(address) : one));
+  const without = (address: string): NodeAnswer[] =>
+    all.map((one) => (one.address === address ? silent(address) : one));
 
   it('is healthy when everything answers, somebody leads and every section has an owner', () => {
-    expect(view(...all)).to.deep.include({ health: 'healthy', problems: [], clusterId: 'c', routingVersion: { generation: 7n, value: 3n } });
+    expect(view(...all)).to.deep.include({
+      health: 'healthy',
+      problems: [],
+      clusterId: 'c',
+      routingVersion: { generation: 7n, value: 3n },
+    });
   });
 
   it('stays healthy but warns about an absent, draining or drained AllocSvr, not a removed one', () => {
     const seen = (change: Partial<AllocMember>, own: NodeAnswer) => {
-      const allocs = ALLOCS.map((one, at) => ({ ...one, state: 'joined', sectionCount: 0, heardMsAgo: 5n, ...(at === 1 && change) }));
+      const allocs = ALLOCS.map((one, at) => ({
+        ...one,
+        state: 'joined',
+        sectionCount: 0,
+        heardMsAgo: 5n,
+        ...(at === 1 && change),
+      }));
       const { health, nodes, warnings } = view(store(1, { allocs }), store(2), store(3), alloc(1), own);
       return [health, nodes.at(-1)?.condition, ...warnings.map((warning) => warning.split(':')[0])];
     };
     expect(seen({}, alloc(2))).to.deep.equal(['healthy', undefined]);
-    expect(seen({ state: 'gone' }, silent('a:2'))).to.deep.equal(['healthy', 'absent', 'alloc-2 is absent', 'no redundancy']);
-    expect(seen({ state: 'gone' }, alloc(2))).to.deep.equal(['healthy', 'drained', 'alloc-2 is drained', 'no redundancy']);
-    expect(seen({ state: 'draining' }, alloc(2))).to.deep.equal(['healthy', 'draining', 'alloc-2 is draining', 'no redundancy']);
+    expect(seen({ state: 'gone' }, silent('a:2'))).to.deep.equal([
+      'healthy',
+      'absent',
+      'alloc-2 is absent',
+      'no redundancy',
+    ]);
+    expect(seen({ state: 'gone' }, alloc(2))).to.deep.equal([
+      'healthy',
+      'drained',
+      'alloc-2 is drained',
+      'no redundancy',
+    ]);
+    expect(seen({ state: 'draining' }, alloc(2))).to.deep.equal([
+      'healthy',
+      'draining',
+      'alloc-2 is draining',
+      'no redundancy',
+    ]);
     expect(seen({ state: 'gone', isRemoved: true }, silent('a:2'))).to.deep.equal(['healthy', 'removed']);
   });
 
@@ -101,7 +141,9 @@ describe('cluster view', () => {
   });
 
   it('has a line for each store, then each AllocSvr', () => {
-    expect(view(...all).nodes.map(({ name, role, state, term, lag, sections }) => [name, role, state, term, lag, sections])).to.deep.equal([
+    expect(
+      view(...all).nodes.map(({ name, role, state, term, lag, sections }) => [name, role, state, term, lag, sections]),
+    ).to.deep.equal([
       ['store-1', 'store', 'leader', 4n, 0n, undefined],
       ['store-2', 'store', 'follower', 4n, 0n, undefined],
       ['store-3', 'store', 'follower', 4n, 10n, undefined],
@@ -120,7 +162,13 @@ describe('cluster view', () => {
 
   it('is degraded when two AllocSvrs advertise one address, unless one of them has stopped or is gone', () => {
     const viewWith = (state: string) => {
-      const allocs = ALLOCS.map((each, at) => ({ ...each, address: 'a:1', state: at === 0 ? 'joined' : state, sectionCount: 0, heardMsAgo: 5n }));
+      const allocs = ALLOCS.map((each, at) => ({
+        ...each,
+        address: 'a:1',
+        state: at === 0 ? 'joined' : state,
+        sectionCount: 0,
+        heardMsAgo: 5n,
+      }));
       return view(store(1, { allocs }), store(2), store(3), alloc(1));
     };
     expect(viewWith('joined').health).to.equal('degraded');
@@ -136,13 +184,22 @@ describe('cluster view', () => {
   });
 
   it('is degraded when a section has no owner, or an AllocSvr no lease', () => {
-    const { health, problems } = view(store(1, { unassignedCount: 3 }), store(2), store(3), alloc(1), alloc(2, { isServing: false }));
+    const { health, problems } = view(
+      store(1, { unassignedCount: 3 }),
+      store(2),
+      store(3),
+      alloc(1),
+      alloc(2, { isServing: false }),
+    );
     expect(health).to.equal('degraded');
     expect(problems).to.deep.equal(['3 of 42950 sections have no owner', 'alloc-2 holds no lease']);
   });
 
   it('is degraded while the arbiter is paused, and says since when and why', () => {
-    const { health, problems } = view(store(1, { pause: { reason: 'new switch', sinceUnixMs: 1_000n } }), ...all.slice(1));
+    const { health, problems } = view(
+      store(1, { pause: { reason: 'new switch', sinceUnixMs: 1_000n } }),
+      ...all.slice(1),
+    );
     expect(health).to.equal('degraded');
     expect(problems.join()).to.match(/paused since 1970-01-01T00:00:01.* \(new switch\)/);
   });
@@ -164,19 +221,27 @@ describe('cluster view', () => {
     ['sections have no owner', [store(1, { unassignedCount: 3 })], 'seqctl arbiter status'],
     ['sections stay with a dead owner', [store(1, { expiredCount: 3 }), silent('a:1')], 'seqctl arbiter status'],
     ['a store is down', [silent('s:2')], 'seqsvr start --config FILE'],
-    ['no AllocSvr runs', [store(1, { unassignedCount: 3 }), silent('a:1'), silent('a:2')], 'seqsvr start --config FILE'],
+    [
+      'no AllocSvr runs',
+      [store(1, { unassignedCount: 3 }), silent('a:1'), silent('a:2')],
+      'seqsvr start --config FILE',
+    ],
     ['no store leads', [store(1, { raftRole: 'candidate' })], 'seqctl member list -o wide'],
     ['a store has lost its data', [store(2, { nodeUuid: 'v' })], 'seqctl member replace store-2'],
     ['an AllocSvr has no lease', [alloc(1, { isServing: false })], 'seqctl check network'],
   ];
   for (const [what, changed, command] of steps) {
     it(`suggests ${command ?? 'nothing'} when ${what}`, () => {
-      expect(view(...all.map((one) => changed.find(({ address }) => address === one.address) ?? one)).next?.command).to.equal(command);
+      expect(
+        view(...all.map((one) => changed.find(({ address }) => address === one.address) ?? one)).next?.command,
+      ).to.equal(command);
     });
   }
 
   it('is unavailable when no AllocSvr serves', () => {
-    expect(view(store(1), store(2), store(3), silent('a:1'), alloc(2, { isServing: false })).health).to.equal('unavailable');
+    expect(view(store(1), store(2), store(3), silent('a:1'), alloc(2, { isServing: false })).health).to.equal(
+      'unavailable',
+    );
   });
 
   it('is unknown when no store answers while AllocSvrs serve', () => {
@@ -199,7 +264,13 @@ describe('cluster view', () => {
   });
 
   it('believes the higher term when two claim to lead', () => {
-    const { nodes } = view(store(1), store(2, { raftRole: 'leader', term: 5n, lastIndex: 120n }), store(3), alloc(1), alloc(2));
+    const { nodes } = view(
+      store(1),
+      store(2, { raftRole: 'leader', term: 5n, lastIndex: 120n }),
+      store(3),
+      alloc(1),
+      alloc(2),
+    );
     expect(nodes.slice(0, 3).map(({ lag }) => lag)).to.deep.equal([20n, 0n, 30n]);
   });
 
@@ -209,14 +280,25 @@ describe('cluster view', () => {
       [1, 2, 3].map((id) => store(id, { members: [...STORES.map((one) => member(one)), member(fourth, change)] }));
 
     it('shows a learner as one, from the committed list', () => {
-      const { health, nodes } = view(...withFourth({ role: 'learner', matchIndex: 40n }), store(4, { nodeId: 70_000 }), alloc(1), alloc(2));
+      const { health, nodes } = view(
+        ...withFourth({ role: 'learner', matchIndex: 40n }),
+        store(4, { nodeId: 70_000 }),
+        alloc(1),
+        alloc(2),
+      );
       expect(nodes[3]).to.deep.include({ name: 'store-4', state: 'learner', lag: 60n });
       expect(health).to.equal('healthy');
     });
 
     it('is degraded by a quarantined store, and says why; what that one knows is not believed', () => {
       const quarantine = { reason: 'the log has a hole', sinceUnixMs: 5n };
-      const sick = store(2, { quarantine, raftRole: 'quarantined', standing: 'quarantined', members: [], appliedIndex: 0n });
+      const sick = store(2, {
+        quarantine,
+        raftRole: 'quarantined',
+        standing: 'quarantined',
+        members: [],
+        appliedIndex: 0n,
+      });
       const { health, nodes, problems } = view(store(1), sick, store(3), alloc(1), alloc(2));
       expect(health).to.equal('degraded');
       expect(problems).to.deep.equal(['store-2 is quarantined: the log has a hole']);

@@ -12,11 +12,20 @@ const asked: string[] = [];
 const SOURCES: CompletionSources = {
   commands: COMMANDS,
   pathOf,
-  help: (path) => Promise.resolve(path.length === 2 ? '  -n, --count  how many\n      --yes    mean it\n' : '      --help  Show help\n'),
+  help: (path) =>
+    Promise.resolve(
+      path.length === 2 ? '  -n, --count  how many\n      --yes    mean it\n' : '      --help  Show help\n',
+    ),
   names: (kind, flags: ConnectionFlags) => {
     asked.push(`${kind} ${flags.endpoints ?? ''} ${flags.context ?? ''}`.trim());
     return Promise.resolve(
-      { members: ['store-2', 'store-1'], allocs: ['alloc-1'], nodes: ['store-1', 'alloc-1'], sets: ['main'], contexts: ['prod'] }[kind],
+      {
+        members: ['store-2', 'store-1'],
+        allocs: ['alloc-1'],
+        nodes: ['store-1', 'alloc-1'],
+        sets: ['main'],
+        contexts: ['prod'],
+      }[kind],
     );
   },
 };
@@ -56,8 +65,8 @@ describe('completion', () => {
 
   it('has a script with which a real zsh completes what is typed', function () {
     need(this, 'zsh');
-    // A terminal inside zsh: a line is typed, the tab key pressed, and the command that comes of it says what it was given (in two parts,
-    // for the terminal shows what is typed into it, too).
+    // A terminal inside zsh: a line is typed, the tab key pressed, and the command that comes of it says what it was
+    // given (in two parts, for the terminal shows what is typed into it, too).
     const session = `
 zmodload zsh/zpty
 zpty shell 'TERM=dumb zsh -f -i'
@@ -71,7 +80,11 @@ zpty -d shell`;
     try {
       const script = join(folder, '_seqctl');
       writeFileSync(script, completionScript('zsh'));
-      const said = execFileSync('zsh', ['-f', '-c', session], { encoding: 'utf8', timeout: 15_000, env: { ...process.env, SCRIPT: script } });
+      const said = execFileSync('zsh', ['-f', '-c', session], {
+        encoding: 'utf8',
+        timeout: 15_000,
+        env: { ...process.env, SCRIPT: script },
+      });
       // It asked with the three words that stand there.
       expect(said).to.include('RAN member remove store-4');
     } finally {

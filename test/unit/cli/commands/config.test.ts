@@ -7,11 +7,16 @@ import { examineConfig } from '../../../../src/config/config.js';
 import { configJsonSchema, REDACTED, settingsOf } from '../../../../src/config/reference.js';
 import { CONFIG_SCHEMAS } from '../../../../src/config/schema.js';
 
-const ALLOC = "role: alloc\nname: b\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1', '127.0.0.1:5']\ndataDir: /data/b\nrenewEvery: 250ms\n";
+const ALLOC =
+  'role: alloc\nname: b\nlisten: 127.0.0.1:3\n' +
+  "stores: ['127.0.0.1:1', '127.0.0.1:5']\ndataDir: /data/b\nrenewEvery: 250ms\n";
 
 function heard() {
   const said = { out: '', talk: '' };
-  return { said, output: { out: (text: string) => void (said.out += text), talk: (line: string) => void (said.talk += `${line}\n`) } };
+  return {
+    said,
+    output: { out: (text: string) => void (said.out += text), talk: (line: string) => void (said.talk += `${line}\n`) },
+  };
 }
 
 describe('config files', () => {
@@ -60,7 +65,9 @@ describe('config files', () => {
 
   it('rejects an address that cannot work', () => {
     const { said, output } = heard();
-    expect(configCheck({ path: write('address.conf', `${ALLOC}advertise: $HOST:3\n`), output: 'table' }, output)).to.equal(2);
+    expect(
+      configCheck({ path: write('address.conf', `${ALLOC}advertise: $HOST:3\n`), output: 'table' }, output),
+    ).to.equal(2);
     expect(said.talk).to.include('advertise: is used literally').and.not.to.include('warning');
   });
 
@@ -72,7 +79,15 @@ describe('config files', () => {
 
   it('shows every setting with where it comes from: file, environment, default, other keys', () => {
     const shown = heard();
-    configShow({ file: write('show.yaml', ALLOC), output: 'json', isRedacted: false, environment: { SEQSVR_LOG_LEVEL: 'debug' } }, shown.output);
+    configShow(
+      {
+        file: write('show.yaml', ALLOC),
+        output: 'json',
+        isRedacted: false,
+        environment: { SEQSVR_LOG_LEVEL: 'debug' },
+      },
+      shown.output,
+    );
     const { settings } = JSON.parse(shown.said.out);
     const of = (key: string): object => settings.find((setting: { key: string }) => setting.key === key);
     expect(of('renewEvery')).to.deep.equal({ key: 'renewEvery', value: '250ms', origin: 'file', line: 6 });
@@ -90,7 +105,9 @@ describe('config files', () => {
     const named = new Set(settings.map(({ key }) => key.split('.')[0]));
     expect([...named]).to.deep.equal(Object.keys(CONFIG_SCHEMAS.alloc.shape));
     expect(settings.find(({ key }) => key === 'dataDir')?.value).to.equal(REDACTED);
-    expect(settingsOf(config, document, { isRedacted: false }).find(({ key }) => key === 'dataDir')?.value).to.equal('/data/b');
+    expect(settingsOf(config, document, { isRedacted: false }).find(({ key }) => key === 'dataDir')?.value).to.equal(
+      '/data/b',
+    );
   });
 
   it('prints a JSON Schema with every key, the required ones and the defaults', () => {
@@ -102,7 +119,11 @@ describe('config files', () => {
     expect(additionalProperties).to.equal(false);
     expect(properties.drift).to.include({ default: '8.5%' });
     expect(properties.members.items.required).to.deep.equal(['id', 'name', 'peerAddress', 'address']);
-    expect(properties.geometry.properties.uidsPerSection).to.include({ type: 'integer', minimum: 1, maximum: 10_000_000 });
+    expect(properties.geometry.properties.uidsPerSection).to.include({
+      type: 'integer',
+      minimum: 1,
+      maximum: 10_000_000,
+    });
     expect(configJsonSchema(undefined)['oneOf']).to.have.length(3);
   });
 

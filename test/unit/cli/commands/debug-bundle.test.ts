@@ -61,14 +61,27 @@ describe('debug bundle', function () {
     const [caFile, cert, key] = [file('ca', ca.cert), file('crt', own.cert), file('key', own.key)];
     const config = file(
       'tls.yaml',
-      `role: alloc\nname: c\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\ntls: {ca: ${caFile}, cert: ${cert}, key: ${key}}\n`,
+      `role: alloc\nname: c\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\n` +
+        `tls: {ca: ${caFile}, cert: ${cert}, key: ${key}}\n`,
     );
     const out = join(folder, 'tls.tar.gz');
-    const args = { endpoints: ['127.0.0.1:1'], timeoutMs: 100, isTimeoutGiven: true, output: 'json', out, admins: [], configs: [config] } as const;
+    const args = {
+      endpoints: ['127.0.0.1:1'],
+      timeoutMs: 100,
+      isTimeoutGiven: true,
+      output: 'json',
+      out,
+      admins: [],
+      configs: [config],
+    } as const;
     await debugBundle(args, { output: { out: () => undefined, talk: () => undefined }, probes: PROBES });
     const all = execFileSync('tar', ['-xzOf', out], { encoding: 'utf8' });
     expect(all).to.include('tls.cert was issued to alloc b, but this node is alloc c: stores refuse it');
-    expect(all).not.to.include('PRIVATE KEY').and.not.to.include(own.key.split('\n')[1]).and.not.to.include('CERTIFICATE').and.not.to.include(folder);
+    expect(all)
+      .not.to.include('PRIVATE KEY')
+      .and.not.to.include(own.key.split('\n')[1])
+      .and.not.to.include('CERTIFICATE')
+      .and.not.to.include(folder);
   });
 
   it('names what could not be had, takes pages of admin ports, and overwrites nothing', async () => {
@@ -90,7 +103,8 @@ describe('debug bundle', function () {
     try {
       expect(await debugBundle(args, { output, probes: PROBES })).to.equal(0);
       expect(talk).to.include('not collected: nodes.json').and.to.include('configs/1.json');
-      const read = (name: string): string => execFileSync('tar', ['-xzOf', out, `seqsvr-debug/${name}`], { encoding: 'utf8' });
+      const read = (name: string): string =>
+        execFileSync('tar', ['-xzOf', out, `seqsvr-debug/${name}`], { encoding: 'utf8' });
       expect(read(`http/${admin.replace(':', '_')}/metrics.txt`)).to.equal('page /metrics\n');
       expect(read(`http/${admin.replace(':', '_')}/readyz.txt`)).to.equal('page /readyz?verbose\n');
       expect(JSON.parse(read('doctor.json')).findings).to.have.length.greaterThan(3);

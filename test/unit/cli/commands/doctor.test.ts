@@ -37,24 +37,69 @@ describe('doctor', () => {
     ['a disk that hangs', diagnose.checkFsync([], '/d', false), 'fail', 'no write'],
     ['memory in the place of a disk', diagnose.checkFsync([1], '/d', true), 'fail', 'tmpfs'],
     ['clocks that agree', diagnose.checkClocks([instant(0, 1000), instant(100, 1100)]), 'ok', 'agree within 0.00ms'],
-    ['a wall clock that was set back', diagnose.checkClocks([instant(0, 9000), instant(100, 1100)]), 'warn', 'wall clock jumped by -8000ms'],
-    ['a machine that slept', diagnose.checkClocks([instant(0, 0), instant(100, 100, 5100)]), 'warn', 'uptime jumped by 5000ms'],
+    [
+      'a wall clock that was set back',
+      diagnose.checkClocks([instant(0, 9000), instant(100, 1100)]),
+      'warn',
+      'wall clock jumped by -8000ms',
+    ],
+    [
+      'a machine that slept',
+      diagnose.checkClocks([instant(0, 0), instant(100, 100, 5100)]),
+      'warn',
+      'uptime jumped by 5000ms',
+    ],
     ['a clock that NTP keeps', diagnose.checkNtp(true), 'ok', 'synchronized'],
     ['a clock that nobody keeps', diagnose.checkNtp(false), 'warn', 'not synchronized'],
     ['a clock of which nobody knows', diagnose.checkNtp(undefined), 'warn', 'cannot be seen'],
-    ['a lease that covers chrony', diagnose.checkDrift(DEFAULT_LEASE_TERMS, CHRONY, true), 'ok', 'corrects a clock by up to 8.33%'],
-    ['a lease of 0.1.0 beside chrony', diagnose.checkDrift(FORMER, CHRONY, true), 'warn', 'off by at most 1%; chrony on this machine'],
-    ['a lease of 0.1.0 in a container', diagnose.checkDrift(FORMER, undefined, true), 'warn', 'chrony, which may keep this clock'],
-    ['a lease of 0.1.0 beside ntpd', diagnose.checkDrift(FORMER, { name: 'ntpd', slewMaxPpm: 1_000 }, true), 'ok', 'up to 0.1%'],
+    [
+      'a lease that covers chrony',
+      diagnose.checkDrift(DEFAULT_LEASE_TERMS, CHRONY, true),
+      'ok',
+      'corrects a clock by up to 8.33%',
+    ],
+    [
+      'a lease of 0.1.0 beside chrony',
+      diagnose.checkDrift(FORMER, CHRONY, true),
+      'warn',
+      'off by at most 1%; chrony on this machine',
+    ],
+    [
+      'a lease of 0.1.0 in a container',
+      diagnose.checkDrift(FORMER, undefined, true),
+      'warn',
+      'chrony, which may keep this clock',
+    ],
+    [
+      'a lease of 0.1.0 beside ntpd',
+      diagnose.checkDrift(FORMER, { name: 'ntpd', slewMaxPpm: 1_000 }, true),
+      'ok',
+      'up to 0.1%',
+    ],
     ['enough files', diagnose.checkOpenFiles(4096), 'ok', '4096'],
     ['too few files', diagnose.checkOpenFiles(1024), 'warn', '1024'],
     ['room', checkDiskSpace(ROOM, '/d'), 'ok', 'MiB are free'],
     ['little room', checkDiskSpace({ freeBytes: 2 ** 29, sizeBytes: 2 ** 40 }, '/d'), 'warn', '512 of'],
     ['no room', checkDiskSpace({ freeBytes: 2 ** 20, sizeBytes: 2 ** 40 }, '/d'), 'fail', '1 of'],
     ['a renewal that fits', diagnose.checkLeaseTiming(parseConfig(ALLOC, 'a')), 'ok', '300ms x 4 = 1200ms'],
-    ['a renewal that is too slow', diagnose.checkLeaseTiming(parseConfig(`${ALLOC}renewEvery: 1s\n`, 'a')), 'warn', '4000ms'],
-    ['a node that answers', diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 1, version: '1' }, '1', true), 'ok', '1.00ms'],
-    ['a node far away', diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 80, version: '1' }, '1', true), 'warn', '80ms'],
+    [
+      'a renewal that is too slow',
+      diagnose.checkLeaseTiming(parseConfig(`${ALLOC}renewEvery: 1s\n`, 'a')),
+      'warn',
+      '4000ms',
+    ],
+    [
+      'a node that answers',
+      diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 1, version: '1' }, '1', true),
+      'ok',
+      '1.00ms',
+    ],
+    [
+      'a node far away',
+      diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 80, version: '1' }, '1', true),
+      'warn',
+      '80ms',
+    ],
     [
       'a node of another version',
       diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 1, version: '2' }, '1', true),
@@ -101,8 +146,12 @@ describe('doctor', () => {
   });
 
   it('reads the soft limit of open files', () => {
-    expect(softLimitIn('Max open files            1024                 1048576              files     \n')).to.equal(1024);
-    expect(softLimitIn('Max open files            unlimited            unlimited            files     \n')).to.equal(Number.POSITIVE_INFINITY);
+    expect(softLimitIn('Max open files            1024                 1048576              files     \n')).to.equal(
+      1024,
+    );
+    expect(softLimitIn('Max open files            unlimited            unlimited            files     \n')).to.equal(
+      Number.POSITIVE_INFINITY,
+    );
     expect(softLimitIn('')).to.equal(undefined);
   });
 
@@ -143,7 +192,9 @@ describe('doctor', () => {
       const file = join(folder, 'good.yaml');
       writeFileSync(file, ALLOC);
       const verdicts = async (config: string | undefined) =>
-        (await examine({ ...none, parts: ['network'], config, endpoints: ['127.0.0.1:1'] }, PROBES)).map(({ verdict }) => verdict);
+        (await examine({ ...none, parts: ['network'], config, endpoints: ['127.0.0.1:1'] }, PROBES)).map(
+          ({ verdict }) => verdict,
+        );
       expect([await verdicts(file), await verdicts(undefined)]).to.deep.equal([['warn'], ['fail']]);
     });
   });

@@ -45,7 +45,11 @@ function alloc(isServing: boolean, clusterId = 'c'): NodeAnswer {
 }
 
 function answer(role: NonNullable<NodeAnswer['status']>['role'], clusterId = 'c'): NodeAnswer {
-  return { address: 'h:1', error: '', status: { name: 'n', clusterId, version: '0.1.0', pid: 9, uptimeMs: 60_000n, role, alarms: [] } };
+  return {
+    address: 'h:1',
+    error: '',
+    status: { name: 'n', clusterId, version: '0.1.0', pid: 9, uptimeMs: 60_000n, role, alarms: [] },
+  };
 }
 
 describe('endpoint view', () => {
@@ -53,7 +57,12 @@ describe('endpoint view', () => {
     ['a store that knows a leader', store(), 'healthy', /^$/],
     ['a store that knows none', store({ leaderId: 0 }), 'degraded', /no leader/],
     ['a store that has much to apply', store({ appliedIndex: 99n }), 'degraded', /apply 1001 committed/],
-    ['a quarantined store', store({ quarantine: { reason: 'torn', sinceUnixMs: 1n }, standing: 'quarantined' }), 'unavailable', /quarantined: torn/],
+    [
+      'a quarantined store',
+      store({ quarantine: { reason: 'torn', sinceUnixMs: 1n }, standing: 'quarantined' }),
+      'unavailable',
+      /quarantined: torn/,
+    ],
     ['a store that waits to be added', store({ standing: 'joining', leaderId: 0 }), 'unavailable', /member add/],
     ['a store that was removed', store({ standing: 'removed' }), 'unavailable', /removed/],
     ['an AllocSvr with a lease', alloc(true), 'healthy', /^$/],
@@ -66,8 +75,18 @@ describe('endpoint view', () => {
       'unavailable',
       /ECONNREFUSED/,
     ],
-    ['who is silent', { address: 'h:1', status: undefined, error: 'no answer', code: 'TIMEOUT' }, 'unknown', /no answer/],
-    ['who does not let us ask', { address: 'h:1', status: undefined, error: 'denied', code: 'PERMISSION_DENIED' }, 'unknown', /denied/],
+    [
+      'who is silent',
+      { address: 'h:1', status: undefined, error: 'no answer', code: 'TIMEOUT' },
+      'unknown',
+      /no answer/,
+    ],
+    [
+      'who does not let us ask',
+      { address: 'h:1', status: undefined, error: 'denied', code: 'PERMISSION_DENIED' },
+      'unknown',
+      /denied/,
+    ],
   ];
   for (const [what, said, health, reason] of rows) {
     it(`calls ${what} ${health}`, () => {
@@ -78,8 +97,19 @@ describe('endpoint view', () => {
   }
 
   it('shows how long the log is, and what a store is rather than its Raft role when it takes no part', () => {
-    expect(endpointRow(store(), 0)).to.include({ logEntries: 1_000n, state: 'follower', dataBytes: 3_500_000n, diskFreeBytes: 9_000_000n });
-    expect(endpointRow(store({ dataBytes: 0n, diskFreeBytes: 0n }), 0), 'an earlier version').not.to.have.any.keys('dataBytes', 'diskFreeBytes');
-    expect(endpointRow(store({ firstIndex: 0n, standing: 'quarantined' }), 0)).to.include({ logEntries: 0n, state: 'quarantined' });
+    expect(endpointRow(store(), 0)).to.include({
+      logEntries: 1_000n,
+      state: 'follower',
+      dataBytes: 3_500_000n,
+      diskFreeBytes: 9_000_000n,
+    });
+    expect(endpointRow(store({ dataBytes: 0n, diskFreeBytes: 0n }), 0), 'an earlier version').not.to.have.any.keys(
+      'dataBytes',
+      'diskFreeBytes',
+    );
+    expect(endpointRow(store({ firstIndex: 0n, standing: 'quarantined' }), 0)).to.include({
+      logEntries: 0n,
+      state: 'quarantined',
+    });
   });
 });

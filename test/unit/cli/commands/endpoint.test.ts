@@ -7,7 +7,15 @@ function seen(name: string, appliedIndex: bigint, stateHash: string, change: Par
   const store = { appliedIndex, stateHash, ...change } as StoreStatus;
   return {
     address: `${name}:1`,
-    status: { name, clusterId: 'c', version: '', pid: 1, uptimeMs: 1n, role: { $case: 'store', value: store }, alarms: [] },
+    status: {
+      name,
+      clusterId: 'c',
+      version: '',
+      pid: 1,
+      uptimeMs: 1n,
+      role: { $case: 'store', value: store },
+      alarms: [],
+    },
     store,
   };
 }
@@ -25,7 +33,10 @@ describe('comparison of state digests', () => {
 
   it('says nothing of stores at different indexes until they were seen at one, in whichever look', () => {
     expect(verdicts([seen('a', 5n, 'x'), seen('b', 6n, 'y')])).to.deep.equal(['a alone -', 'b alone -']);
-    expect(verdicts([seen('a', 5n, 'x'), seen('b', 6n, 'y')], [seen('a', 6n, 'y'), seen('b', 7n, 'z')])).to.deep.equal(['a same 6', 'b same 6']);
+    expect(verdicts([seen('a', 5n, 'x'), seen('b', 6n, 'y')], [seen('a', 6n, 'y'), seen('b', 7n, 'z')])).to.deep.equal([
+      'a same 6',
+      'b same 6',
+    ]);
   });
 
   it('finds two digests at one index, also when they agreed before', () => {
@@ -36,6 +47,8 @@ describe('comparison of state digests', () => {
   });
 
   it('leaves out who has applied nothing, and who is quarantined', () => {
-    expect(verdicts([seen('a', 0n, ''), seen('b', 5n, 'x', { quarantine: { reason: 'r', sinceUnixMs: 1n } })])).to.deep.equal([]);
+    expect(
+      verdicts([seen('a', 0n, ''), seen('b', 5n, 'x', { quarantine: { reason: 'r', sinceUnixMs: 1n } })]),
+    ).to.deep.equal([]);
   });
 });

@@ -80,21 +80,34 @@ describe('init', () => {
   const rows: readonly [string, Partial<InitOptions>, string][] = [
     ['two stores', { stores: parseNamed('--peers', 'a=h:1,b=h:2') }, '--peers must name 1, 3 or 5 stores, got 2'],
     ['a name twice', { stores: parseNamed('--peers', 'a=h:1,b=h:2,a=h:3') }, 'a name of its own, got a twice'],
-    ['ports that meet', { stores: parseNamed('--peers', 'a=h:1,b=h:11,c=h:30') }, 'addresses of its own, got h:11 twice'],
+    [
+      'ports that meet',
+      { stores: parseNamed('--peers', 'a=h:1,b=h:11,c=h:30') },
+      'addresses of its own, got h:11 twice',
+    ],
     ['a port past the last', { stores: parseNamed('--peers', 'a=h:65530') }, 'past 65535'],
     ['open ports that nobody asked for', { insecure: false }, 'others can reach 10.0.0.1:7071'],
   ];
-  for (const [what, change, words] of rows) it(`refuses ${what}`, () => expect(() => initFiles({ ...OPTIONS, ...change })).to.throw(words));
+  for (const [what, change, words] of rows)
+    it(`refuses ${what}`, () => expect(() => initFiles({ ...OPTIONS, ...change })).to.throw(words));
 
   it('refuses what is not NAME=HOST:PORT', () => {
-    for (const text of ['h:1', 'a=h', 'a=h:0', 'a b=h:1', '=h:1', 'a=h:1,']) expect(() => parseNamed('--peers', text), text).to.throw();
+    for (const text of ['h:1', 'a=h', 'a=h:0', 'a b=h:1', '=h:1', 'a=h:1,'])
+      expect(() => parseNamed('--peers', text), text).to.throw();
   });
 
   describe('on disk', () => {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-init-'));
     after(() => rmSync(folder, { recursive: true }));
     const to = { output: { out: () => undefined, talk: () => undefined }, random: systemRandom, clock: systemClock };
-    const args = { ...OPTIONS, isTls: false, tlsDir: undefined, out: join(folder, 'nodes'), isDryRun: false, output: 'json' } as const;
+    const args = {
+      ...OPTIONS,
+      isTls: false,
+      tlsDir: undefined,
+      out: join(folder, 'nodes'),
+      isDryRun: false,
+      output: 'json',
+    } as const;
 
     it('writes nothing on a dry run', async () => {
       expect(await init({ ...args, isDryRun: true }, to)).to.equal(0);
@@ -123,7 +136,9 @@ describe('init', () => {
         for (const files of [tls, tls?.peer]) {
           if (files === undefined) continue;
           const identity = new TlsIdentity(readTls(files));
-          const [own, root] = [identity.material.cert ?? '', identity.material.ca].map((pem) => new X509Certificate(pem));
+          const [own, root] = [identity.material.cert ?? '', identity.material.ca].map(
+            (pem) => new X509Certificate(pem),
+          );
           expect(principalOfAltNames(own?.subjectAltName)).to.deep.equal({ role, name });
           expect(root && own?.verify(root.publicKey)).to.equal(true);
           expect(own?.checkIP(`10.0.0.${' abc'.indexOf(name.slice(-1))}`)).to.be.a('string');
@@ -131,10 +146,13 @@ describe('init', () => {
         }
         expect(tls?.peer === undefined).to.equal(role === 'alloc');
       }
-      const expiryOf = (name: string): string => new X509Certificate(readFileSync(join(out, 'tls', name, `${name}.crt`))).validTo;
+      const expiryOf = (name: string): string =>
+        new X509Certificate(readFileSync(join(out, 'tls', name, `${name}.crt`))).validTo;
       expect(expiryOf('admin')).to.equal(expiryOf('a'));
       const caCert = join(out, 'tls/roots/callers/ca.crt');
-      expect((['client', 'admin', 'monitor'] as const).map((role) => defaultDays({ role, caCert }, systemClock))).to.deep.equal([90, 365, 365]);
+      expect(
+        (['client', 'admin', 'monitor'] as const).map((role) => defaultDays({ role, caCert }, systemClock)),
+      ).to.deep.equal([90, 365, 365]);
       const roots = ['callers', 'peers'].map((name) => readFileSync(join(out, 'tls/roots', name, 'ca.crt'), 'utf8'));
       expect(roots[0]).not.to.equal(roots[1]);
       expect(await failureOf(init({ ...args, out, isTls: true, insecure: false }, to)))

@@ -4,9 +4,14 @@ import { parseEnableFlags, reportOf, reportText } from '../../../../src/cli/comm
 describe('seqctl keys', () => {
   it('takes slots and a bump within their ranges', () => {
     expect(parseEnableFlags({})).to.deep.equal({ slotCount: 0, bump: 0n });
-    expect(parseEnableFlags({ slots: '2147483648', bump: '9007199254740993' })).to.deep.equal({ slotCount: 2 ** 31, bump: 2n ** 53n + 1n });
-    for (const slots of ['0', '-1', '1e6', '2147483649']) expect(() => parseEnableFlags({ slots })).to.throw('--slots must be');
-    for (const bump of ['0', 'auto', String(2n ** 62n + 1n)]) expect(() => parseEnableFlags({ bump })).to.throw('--bump must be');
+    expect(parseEnableFlags({ slots: '2147483648', bump: '9007199254740993' })).to.deep.equal({
+      slotCount: 2 ** 31,
+      bump: 2n ** 53n + 1n,
+    });
+    for (const slots of ['0', '-1', '1e6', '2147483649'])
+      expect(() => parseEnableFlags({ slots })).to.throw('--slots must be');
+    for (const bump of ['0', 'auto', String(2n ** 62n + 1n)])
+      expect(() => parseEnableFlags({ bump })).to.throw('--bump must be');
   });
 
   it('tells a set without keys what to do', () => {

@@ -36,7 +36,13 @@ describe('leader transfer --dry-run', () => {
 
   it('refuses a learner, who is silent and who is no member, with the names that can', () => {
     for (const name of ['store-4', 'store-5', 'store-9'])
-      expect(() => words(name)).to.throw(SeqError, `${name} cannot lead now; active voters besides store-1: store-2, store-3`);
-    expect(() => transferText({ members: [member(1)], leaderId: 1 }, '')).to.throw(SeqError, 'nobody else can lead now');
+      expect(() => words(name)).to.throw(
+        SeqError,
+        `${name} cannot lead now; active voters besides store-1: store-2, store-3`,
+      );
+    expect(() => transferText({ members: [member(1)], leaderId: 1 }, '')).to.throw(
+      SeqError,
+      'nobody else can lead now',
+    );
   });
 });

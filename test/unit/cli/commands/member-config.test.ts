@@ -1,6 +1,13 @@
 import { expect } from 'chai';
 import { adminAddressOf } from '../../../../src/cli/admin-client.js';
-import { initFiles, type JoinedCluster, joiningConfig, type JoiningStore, parseNamed, storeConfigOf } from '../../../../src/cli/commands/init.js';
+import {
+  initFiles,
+  type JoinedCluster,
+  joiningConfig,
+  type JoiningStore,
+  parseNamed,
+  storeConfigOf,
+} from '../../../../src/cli/commands/init.js';
 
 const clusterId = '0123456789abcdef0123456789abcdef';
 const stores = parseNamed('--peers', 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071');
@@ -14,17 +21,31 @@ const CLUSTER: JoinedCluster = {
 describe('member config', () => {
   const files = initFiles({ stores, allocs: [], clusterId, dataRoot: '/data', insecure: false, tlsRoot: '/tls' });
   const template = { file: 'a.yaml', text: `${files[0]!.text}\nheartbeat: 50ms\n` };
-  const configOf = (store: JoiningStore, cluster = CLUSTER) => storeConfigOf({ file: 'new.yaml', text: joiningConfig(store, cluster) });
+  const configOf = (store: JoiningStore, cluster = CLUSTER) =>
+    storeConfigOf({ file: 'new.yaml', text: joiningConfig(store, cluster) });
 
   it("needs only a member's name, and takes the rest from the cluster", () => {
     const config = configOf({ name: 'b' }, { ...CLUSTER, hasTls: false });
-    expect(config).to.deep.include({ join: true, nodeId: undefined, cluster: clusterId, geometry: CLUSTER.geometry, insecure: true });
-    expect(config).to.include({ advertise: '10.0.0.2:7071', peerAdvertise: '10.0.0.2:9000', adminListen: '0.0.0.0:7171' });
+    expect(config).to.deep.include({
+      join: true,
+      nodeId: undefined,
+      cluster: clusterId,
+      geometry: CLUSTER.geometry,
+      insecure: true,
+    });
+    expect(config).to.include({
+      advertise: '10.0.0.2:7071',
+      peerAdvertise: '10.0.0.2:9000',
+      adminListen: '0.0.0.0:7171',
+    });
     expect(config.members.map(({ name }) => name)).to.deep.equal(['a', 'c']);
   });
 
   it('never turns TLS off for a cluster that uses it', () => {
-    expect(configOf({ name: 'b' })).to.nested.include({ insecure: false, 'tls.peer.key': '/etc/seqsvr/tls/b/peers/b.key' });
+    expect(configOf({ name: 'b' })).to.nested.include({
+      insecure: false,
+      'tls.peer.key': '/etc/seqsvr/tls/b/peers/b.key',
+    });
   });
 
   it("copies another store's settings, but not its identity, addresses or paths", () => {
@@ -39,14 +60,21 @@ describe('member config', () => {
   });
 
   it('takes the addresses of a store that a recovery dropped from its old file', () => {
-    const config = configOf({ name: 'a', template, dataDir: '/new' }, { ...CLUSTER, members: CLUSTER.members.slice(2) });
+    const config = configOf(
+      { name: 'a', template, dataDir: '/new' },
+      { ...CLUSTER, members: CLUSTER.members.slice(2) },
+    );
     expect(config).to.include({ advertise: '10.0.0.1:7071', peerAdvertise: '10.0.0.1:7081', dataDir: '/new' });
   });
 
   it('rejects a new store without an address, and the file of an AllocSvr or of another cluster', () => {
     expect(() => configOf({ name: 'd' })).to.throw("give the new store's ADDR");
-    expect(() => configOf({ name: 'b', template: { file: 'x', text: files[3]!.text } })).to.throw('must be the config of a store');
-    expect(() => configOf({ name: 'b', template }, { ...CLUSTER, clusterId: 'f'.repeat(32) })).to.throw(`got one of ${clusterId}`);
+    expect(() => configOf({ name: 'b', template: { file: 'x', text: files[3]!.text } })).to.throw(
+      'must be the config of a store',
+    );
+    expect(() => configOf({ name: 'b', template }, { ...CLUSTER, clusterId: 'f'.repeat(32) })).to.throw(
+      `got one of ${clusterId}`,
+    );
   });
 });
 

@@ -23,7 +23,12 @@ describe('policy set', () => {
     ['takes a share with or without its sign', DEFAULT_POLICY, { silentShare: '30%' }, { silentShareMaxPercent: 30 }],
     ['takes a share as a number', DEFAULT_POLICY, { silentShare: '30' }, { silentShareMaxPercent: 30 }],
     ['names standbys', DEFAULT_POLICY, { placement: 'primary-standby', standby: 'b2, a1' }, { standbys: ['a1', 'b2'] }],
-    ['lets the standbys go with the placement that has them', STANDBY, { placement: 'balanced' }, { placement: 'balanced', standbys: [] }],
+    [
+      'lets the standbys go with the placement that has them',
+      STANDBY,
+      { placement: 'balanced' },
+      { placement: 'balanced', standbys: [] },
+    ],
     ['keeps a pause', { ...DEFAULT_POLICY, isPaused: true }, { moves: '1' }, { isPaused: true }],
   ];
   for (const [what, before, flags, after] of rows) {
@@ -47,7 +52,9 @@ describe('policy set', () => {
   }
 
   it('is told in one line', () => {
-    expect(policyText(DEFAULT_POLICY)).to.equal('placement balanced, not paused, at most 256 sections on their way, brake above 50% silent');
+    expect(policyText(DEFAULT_POLICY)).to.equal(
+      'placement balanced, not paused, at most 256 sections on their way, brake above 50% silent',
+    );
     expect(policyText({ ...STANDBY, isPaused: true, silentShareMaxPercent: 100 })).to.equal(
       'placement primary-standby (standby: c3), PAUSED, at most 256 sections on their way, no brake',
     );
@@ -56,8 +63,14 @@ describe('policy set', () => {
 
 describe('lease set', () => {
   it('keeps what is not named', () => {
-    expect(changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, lease: '5s' })).to.deep.equal({ ...DEFAULT_LEASE_TERMS, leaseMs: 5000 });
-    expect(changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, drift: '2%', margin: '200ms' })).to.include({ driftPpm: 20_000, marginMs: 200 });
+    expect(changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, lease: '5s' })).to.deep.equal({
+      ...DEFAULT_LEASE_TERMS,
+      leaseMs: 5000,
+    });
+    expect(changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, drift: '2%', margin: '200ms' })).to.include({
+      driftPpm: 20_000,
+      marginMs: 200,
+    });
   });
 
   it('refuses what no lease can be, and a duration without a unit', () => {
@@ -78,14 +91,24 @@ describe('lease set --write-timeout', () => {
     const timing = (writeTimeoutMs: number) => ({ lease: { ...DEFAULT_LEASE_TERMS, waitMs: 3_184 }, writeTimeoutMs });
     const lowered = plannedTiming(timing(10_000), timing(1_000));
     expect(lowered.lowering).to.deep.equal({ fromMs: 10_000, leftMs: 3_184 + 11_958 });
-    expect([5_000, 10_000].map((ms) => plannedTiming(lowered, timing(ms)).lowering?.fromMs)).to.deep.equal([10_000, undefined]);
+    expect([5_000, 10_000].map((ms) => plannedTiming(lowered, timing(ms)).lowering?.fromMs)).to.deep.equal([
+      10_000,
+      undefined,
+    ]);
   });
 
   it('shows the plain numbers of each AllocSvr, and says when it cannot', () => {
     const inspection = (uptimeMs: bigint, plainCount: bigint) => {
       const status = { uptimeMs, knownLevel: 3, version: '0.2.0', role: { $case: 'alloc', value: { plainCount } } };
-      const answers = [{ address: 'a', status }, { address: 'b', status: { ...status, knownLevel: 2 } }, { address: 'c' }];
-      return { table: { allocs: answers.map(({ address }) => ({ id: address, address })) }, answers } as unknown as Inspection;
+      const answers = [
+        { address: 'a', status },
+        { address: 'b', status: { ...status, knownLevel: 2 } },
+        { address: 'c' },
+      ];
+      return {
+        table: { allocs: answers.map(({ address }) => ({ id: address, address })) },
+        answers,
+      } as unknown as Inspection;
     };
     expect(plainTrafficOf(inspection(60_000n, 10n), inspection(60_500n, 17n))).to.deep.equal([
       'a: 7 plain numbers in the last 500ms, and 17 since its start 1m0s ago',

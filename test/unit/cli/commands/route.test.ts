@@ -1,5 +1,11 @@
 import { expect } from 'chai';
-import { explainFromTable, explainText, type Explanation, type LeaderDetails, leaderDetails } from '../../../../src/cli/commands/route.js';
+import {
+  explainFromTable,
+  explainText,
+  type Explanation,
+  type LeaderDetails,
+  leaderDetails,
+} from '../../../../src/cli/commands/route.js';
 import { parseAllocId, parseUid, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import { GetArbiterResponse, ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
@@ -61,7 +67,8 @@ describe('route explain', () => {
       [
         'uid 22 is slot 2 of section 2 (uids 20..24)',
         'alloc-1 at a:1 serves it in epoch 5, by routing version 7.3',
-        'its numbers of this epoch lie above 90; up to 190 may be handed out before the next raise, 7 are left after that',
+        'its numbers of this epoch lie above 90; ' +
+          'up to 190 may be handed out before the next raise, 7 are left after that',
         'a crash now would make it continue above 190, the ceiling of its section: a jump of 40',
         'alloc-1 is joined, heard 40ms ago; nobody else may serve the section for 3000ms from now',
         'no move is planned\n',
@@ -84,13 +91,22 @@ describe('route explain', () => {
     };
     const sections = { ...ListSectionsResponse.decode(new Uint8Array()), sections: [view] };
     const known = { sections, arbiter: GetArbiterResponse.decode(new Uint8Array()), geometry: TABLE.geometry };
-    expect(leaderDetails({ section: 3, slot: 1, current: 8_000n }, known)).to.include({ hasOwnCeiling: true, jump: 1_000n });
+    expect(leaderDetails({ section: 3, slot: 1, current: 8_000n }, known)).to.include({
+      hasOwnCeiling: true,
+      jump: 1_000n,
+    });
     expect(leaderDetails({ section: 3, slot: 2, current: 30n }, known)).to.include({ hasOwnCeiling: false, jump: 70n });
   });
 
   it('says why nobody serves a section, and what is planned', () => {
-    const text = explain('3', { section: { ...SECTION, alloc: '', next: 'alloc-1' }, owner: undefined, heldBackBy: 'it is paused' });
-    expect(text).to.include('nobody serves it, by routing version 7.3').and.to.include('the arbiter does not give it away: it is paused');
+    const text = explain('3', {
+      section: { ...SECTION, alloc: '', next: 'alloc-1' },
+      owner: undefined,
+      heldBackBy: 'it is paused',
+    });
+    expect(text)
+      .to.include('nobody serves it, by routing version 7.3')
+      .and.to.include('the arbiter does not give it away: it is paused');
     expect(text).to.include('a planned move takes it to alloc-1');
   });
 

@@ -5,7 +5,9 @@ import { StoreSession } from '../../../../src/cli/session.js';
 import type { StoreFinder } from '../../../../src/cli/store-finder.js';
 import type { Streams } from '../../../../src/cli/terminal.js';
 
-/** Waits for a uid section and a key section to reach b. One state, such as `a>b a`, holds for a second; the last stays. */
+/**
+ * Waits for a uid section and a key section to reach b. One state, such as `a>b a`, holds for a second; the last stays.
+ */
 function outcomeOf(states: readonly string[]): Promise<string> {
   const finder = {
     leftMs: 60_000,
@@ -19,7 +21,9 @@ function outcomeOf(states: readonly string[]): Promise<string> {
     },
   };
   const session = new StoreSession(finder as unknown as StoreFinder, { terminal: { isWatched: false } } as Streams);
-  return untilMoved(session, [{ firstSection: 0, lastSection: 1, sectionCount: 2, from: 'a', to: 'b', reason: '' }]).then(() => 'done', messageOf);
+  return untilMoved(session, [
+    { firstSection: 0, lastSection: 1, sectionCount: 2, from: 'a', to: 'b', reason: '' },
+  ]).then(() => 'done', messageOf);
 }
 
 describe('waiting for moves', () => {

@@ -10,7 +10,10 @@ import { VirtualClock } from '../../virtual-clock.js';
 /** What is seen at each look: a number, or why none. */
 type Poll = bigint | SeqError;
 
-async function follow(looks: readonly Poll[], { count, format = 'table' }: { readonly count?: number; readonly format?: Format } = {}) {
+async function follow(
+  looks: readonly Poll[],
+  { count, format = 'table' }: { readonly count?: number; readonly format?: Format } = {},
+) {
   const clock = new VirtualClock();
   const left = [...looks];
   const data: string[] = [];
@@ -21,7 +24,11 @@ async function follow(looks: readonly Poll[], { count, format = 'table' }: { rea
     if (poll === undefined) throw new Error('it looked once too often');
     return typeof poll === 'bigint' ? Promise.resolve({ seq: poll, exact: true }) : Promise.reject(poll);
   };
-  const running = tail({ uid: 42n }, { current, clock, output }, { everyMs: 100, count, endMs: clock.nowMs() + looks.length * 100, format });
+  const running = tail(
+    { uid: 42n },
+    { current, clock, output },
+    { everyMs: 100, count, endMs: clock.nowMs() + looks.length * 100, format },
+  );
   let code: number | Error | undefined;
   running.then(
     (value) => (code = value),
@@ -59,7 +66,13 @@ describe('seq tail', () => {
   it('writes a JSON object a line and a YAML document each', async () => {
     const { data } = await follow([5n, 6n], { format: 'json' });
     expect(data.map((line) => line.split('\n').length)).to.deep.equal([2, 2]);
-    expect(JSON.parse(data[1] ?? '')).to.include({ apiVersion: 'seqsvr/v1', kind: 'CurrentSequence', uid: '42', seq: '6', exact: true });
+    expect(JSON.parse(data[1] ?? '')).to.include({
+      apiVersion: 'seqsvr/v1',
+      kind: 'CurrentSequence',
+      uid: '42',
+      seq: '6',
+      exact: true,
+    });
     expect((await follow([5n], { format: 'yaml' })).data[0]).to.match(/^---\napiVersion: seqsvr\/v1\n/);
   });
 });
@@ -68,18 +81,32 @@ describe('--key', () => {
   it('stays text, whatever it looks like', async function () {
     this.timeout(20_000);
     await using server = await MemorySeqServer.start();
-    for (const flags of [...['007', '7', '1e3', 'true', 'help', 'tail', '"a"', ' a'].map((key) => ['--key', key]), ['--key=-x']]) {
+    for (const flags of [
+      ...['007', '7', '1e3', 'true', 'help', 'tail', '"a"', ' a'].map((key) => ['--key', key]),
+      ['--key=-x'],
+    ]) {
       let printed = '';
       const output = { out: (text: string) => void (printed += text), talk: (line: string) => expect.fail(line) };
-      await runProgram(['seq', 'next', '--endpoints', server.address, '-o', 'json', ...flags], { name: 'seqctl', output });
-      expect(JSON.parse(printed)).to.deep.equal({ apiVersion: 'seqsvr/v1', kind: 'Sequence', key: flags[1] ?? '-x', seq: '1' });
+      await runProgram(['seq', 'next', '--endpoints', server.address, '-o', 'json', ...flags], {
+        name: 'seqctl',
+        output,
+      });
+      expect(JSON.parse(printed)).to.deep.equal({
+        apiVersion: 'seqsvr/v1',
+        kind: 'Sequence',
+        key: flags[1] ?? '-x',
+        seq: '1',
+      });
     }
   });
 
   it('is the TLS key file beside a uid, and the counter without one', () => {
     const tls = { ca: 'ca.crt', cert: 'ada.crt', key: 'ada.key', tokenFile: undefined };
     expect(parseCounterArgs({ ...tls, uid: '42' })).to.deep.include({ counter: { uid: 42n }, tls });
-    expect(parseCounterArgs({ ...tls, key: '42', 'tls-key': 'ada.key' })).to.deep.include({ counter: { key: '42' }, tls });
+    expect(parseCounterArgs({ ...tls, key: '42', 'tls-key': 'ada.key' })).to.deep.include({
+      counter: { key: '42' },
+      tls,
+    });
   });
 
   for (const [flags, rule] of [
@@ -101,7 +128,9 @@ describe('seq stable while the owner does not know', () => {
   it('reports the latest number only once its time has passed', async () => {
     const clock = new VirtualClock();
     const seen: bigint[] = [];
-    void untilKnown(unknown, { after: 100n, endMs: Number.POSITIVE_INFINITY, clock, output }).then(({ stable }) => seen.push(stable));
+    void untilKnown(unknown, { after: 100n, endMs: Number.POSITIVE_INFINITY, clock, output }).then(({ stable }) =>
+      seen.push(stable),
+    );
     await clock.elapse(9_799);
     expect(seen).to.deep.equal([]);
     await clock.elapse(1);
@@ -110,7 +139,9 @@ describe('seq stable while the owner does not know', () => {
 
   it('fails at once if that is after the timeout', async () => {
     const clock = new VirtualClock();
-    const failure = await untilKnown(unknown, { after: 0n, endMs: clock.nowMs() + 9_799, clock, output }).catch((error: unknown) => error);
+    const failure = await untilKnown(unknown, { after: 0n, endMs: clock.nowMs() + 9_799, clock, output }).catch(
+      (error: unknown) => error,
+    );
     expect([SeqError.is(failure, 'TIMEOUT'), clock.timerCount]).to.deep.equal([true, 0]);
   });
 });

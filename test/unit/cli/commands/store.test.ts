@@ -40,8 +40,14 @@ describe('store recover', () => {
   async function node(clusterId: string): Promise<string> {
     const handlers = new Handlers({ clock: systemClock, onBug: () => undefined });
     const implementation = {
-      getStatus: handlers.unary<GetStatusRequest, GetStatusResponse>(() => ({ ...GetStatusResponse.decode(NOTHING), name: 'b', clusterId })),
-      disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>(() => DisarmAlarmsResponse.decode(NOTHING)),
+      getStatus: handlers.unary<GetStatusRequest, GetStatusResponse>(() => ({
+        ...GetStatusResponse.decode(NOTHING),
+        name: 'b',
+        clusterId,
+      })),
+      disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>(() =>
+        DisarmAlarmsResponse.decode(NOTHING),
+      ),
     };
     const server = await GrpcServer.start({
       address: '127.0.0.1:0',
@@ -55,11 +61,21 @@ describe('store recover', () => {
   async function recover(other: string): Promise<number> {
     const config = join(folder, 'a.yaml');
     const members = ['127.0.0.1:1', other, '127.0.0.1:2'].map(
-      (address, at) => `  - {id: ${at + 1}, name: ${'abc'[at]}, peerAddress: '127.0.0.1:${at + 11}', address: '${address}'}`,
+      (address, at) =>
+        `  - {id: ${at + 1}, name: ${'abc'[at]}, peerAddress: '127.0.0.1:${at + 11}', address: '${address}'}`,
     );
-    const own = `role: store\nname: a\ncluster: '${CLUSTER}'\nnodeId: 1\ndataDir: ${folder}\nlisten: '127.0.0.1:1'\npeerListen: '127.0.0.1:11'`;
+    const own =
+      `role: store\nname: a\ncluster: '${CLUSTER}'\nnodeId: 1\n` +
+      `dataDir: ${folder}\nlisten: '127.0.0.1:1'\npeerListen: '127.0.0.1:11'`;
     writeFileSync(config, `${own}\nmembers:\n${members.join('\n')}\n`);
-    const args = { config, isForced: true, bump: undefined, confirm: CLUSTER, isDryRun: false, output: 'json' } as const;
+    const args = {
+      config,
+      isForced: true,
+      bump: undefined,
+      confirm: CLUSTER,
+      isDryRun: false,
+      output: 'json',
+    } as const;
     return storeRecover(args, streams, () => Promise.resolve({ isDone: true }));
   }
 

@@ -12,13 +12,18 @@ describe('seqctl verify', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  async function verify(text: string | Buffer, ...flags: string[]): Promise<{ readonly code: number; readonly out: string; readonly talk: string }> {
+  async function verify(
+    text: string | Buffer,
+    ...flags: string[]
+  ): Promise<{ readonly code: number; readonly out: string; readonly talk: string }> {
     const history = join(folder, 'h.jsonl');
     writeFileSync(history, text);
     return run('--history', history, ...flags);
   }
 
-  async function run(...args: string[]): Promise<{ readonly code: number; readonly out: string; readonly talk: string }> {
+  async function run(
+    ...args: string[]
+  ): Promise<{ readonly code: number; readonly out: string; readonly talk: string }> {
     let out = '';
     let talk = '';
     const { runProgram } = await import('../../../../src/cli/program.js');
@@ -26,12 +31,17 @@ describe('seqctl verify', () => {
     return { code: await runProgram(['verify', ...args], { name: 'seqctl', output }), out, talk };
   }
 
-  const lines = (operations: readonly Operation[]) => operations.map((operation) => `${operationToLine(operation)}\n`).join('');
+  const lines = (operations: readonly Operation[]) =>
+    operations.map((operation) => `${operationToLine(operation)}\n`).join('');
   const good = lines([next([0, 1], 1n), unknown([2, 3]), { ...next([4, 5], 1n), uid: 2n }]);
   const bad = lines([next([0, 1], 5n), next([2, 3], 5n)]);
 
   it('ends with 0 and says what it checked', async () => {
-    expect(await verify(good)).to.deep.equal({ code: 0, out: 'OK: operations 3, uids 2, answered 2, unknown outcomes 1\n', talk: '' });
+    expect(await verify(good)).to.deep.equal({
+      code: 0,
+      out: 'OK: operations 3, uids 2, answered 2, unknown outcomes 1\n',
+      talk: '',
+    });
   });
 
   for (const [how, bytes] of [
@@ -56,7 +66,9 @@ describe('seqctl verify', () => {
 
   it('says the same to a program', async () => {
     const { code, out } = await verify(bad, '-o', 'json');
-    const { violations, ...rest } = JSON.parse(out) as { readonly violations: readonly { readonly kind: string; readonly uid: string }[] };
+    const { violations, ...rest } = JSON.parse(out) as {
+      readonly violations: readonly { readonly kind: string; readonly uid: string }[];
+    };
     expect(code).to.equal(1);
     expect(rest).to.deep.include({ kind: 'Verification', verdict: 'VIOLATED', operationCount: 2 });
     expect(violations.map(({ kind, uid }) => [kind, uid])).to.deep.equal([
@@ -82,7 +94,9 @@ describe('seqctl verify', () => {
   it('refuses what is no history with file, line, value and rule', async () => {
     const { code, talk } = await verify(`${good}{"call":"take"}\n`);
     expect(code).to.equal(2);
-    expect(talk).to.match(/^error INVALID_ARGUMENT: .*h\.jsonl:4: call must be one of next, current, advance, got 'take'/);
+    expect(talk).to.match(
+      /^error INVALID_ARGUMENT: .*h\.jsonl:4: call must be one of next, current, advance, got 'take'/,
+    );
   });
 
   it('refuses a file with nothing to check, and one that is not there', async () => {

@@ -106,7 +106,9 @@ describe('data of a dev cluster', function () {
     const data = join(root, 'new');
     try {
       expect(await refusedStart('--data', data, '--port', port)).to.include(`port ${port} is in use`);
-      expect(await refusedStart('--data', data, '--port', port, '--stores', '2')).to.include('--stores must be 1, 3 or 5, got 2');
+      expect(await refusedStart('--data', data, '--port', port, '--stores', '2')).to.include(
+        '--stores must be 1, 3 or 5, got 2',
+      );
       expect(await refusedStart('--data', data, '--port', port, '--allocs', '0')).to.include('--allocs must be');
       expect(readdirSync(root)).to.deep.equal([]);
       writeFileSync(join(root, 'pid'), JSON.stringify({ pid: process.ppid, startedAt: '', children: [] }));

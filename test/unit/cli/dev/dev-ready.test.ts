@@ -11,8 +11,16 @@ const TOLD = [
 ];
 
 function table(...owners: (number | undefined)[]): RoutingTable {
-  const runs: SectionRange[] = owners.map((alloc) => ({ sectionCount: 42_950 / owners.length, alloc, epoch: toEpoch(1) }));
-  const allocs = ['alloc-1', 'alloc-2', 'alloc-9'].map((id, index) => ({ id: parseAllocId(id), address: `a:${index + 1}`, zone: '' }));
+  const runs: SectionRange[] = owners.map((alloc) => ({
+    sectionCount: 42_950 / owners.length,
+    alloc,
+    epoch: toEpoch(1),
+  }));
+  const allocs = ['alloc-1', 'alloc-2', 'alloc-9'].map((id, index) => ({
+    id: parseAllocId(id),
+    address: `a:${index + 1}`,
+    zone: '',
+  }));
   return { version: { generation: 1, value: 1 }, geometry: DEFAULT_GEOMETRY, allocs, stores: [], runs };
 }
 
@@ -28,7 +36,11 @@ function answer(address: string, isServing: boolean): NodeAnswer {
     residentUidCount: 0n,
     sections: [],
   };
-  return { address, error: '', status: { name: '', clusterId: '', version: '', pid: 1, uptimeMs: 1n, role: { $case: 'alloc', value }, alarms: [] } };
+  return {
+    address,
+    error: '',
+    status: { name: '', clusterId: '', version: '', pid: 1, uptimeMs: 1n, role: { $case: 'alloc', value }, alarms: [] },
+  };
 }
 
 describe('dev cluster is ready', () => {
@@ -39,7 +51,9 @@ describe('dev cluster is ready', () => {
   });
 
   it('also when one of them owns nothing yet', () => {
-    expect(whyNotServing({ table: table(0), answers: [answer('a:1', true), answer('a:2', false)] }, TOLD)).to.equal(undefined);
+    expect(whyNotServing({ table: table(0), answers: [answer('a:1', true), answer('a:2', false)] }, TOLD)).to.equal(
+      undefined,
+    );
   });
 
   it('not while a section has no owner', () => {
@@ -51,7 +65,9 @@ describe('dev cluster is ready', () => {
   });
 
   it('not while an owner has no lease, or does not answer', () => {
-    expect(whyNotServing({ table: table(0, 1), answers: [answer('a:1', true), answer('a:2', false)] }, TOLD)).to.include('alloc-2');
+    expect(
+      whyNotServing({ table: table(0, 1), answers: [answer('a:1', true), answer('a:2', false)] }, TOLD),
+    ).to.include('alloc-2');
     expect(whyNotServing({ table: table(0, 1), answers: [answer('a:2', true)] }, TOLD)).to.include('alloc-1');
   });
 });

@@ -66,7 +66,8 @@ describe('the data folder of a running dev cluster', () => {
       watch.stop();
       pidFile.setChildren([1, 2]);
       pidFile.release();
-      if (others !== undefined) expect(readFileSync(join(data, 'pid'), 'utf8'), 'what belongs to the other one stays').to.equal(others);
+      if (others !== undefined)
+        expect(readFileSync(join(data, 'pid'), 'utf8'), 'what belongs to the other one stays').to.equal(others);
     }
   });
 });

@@ -30,9 +30,13 @@ describe('seqsvr dev', function () {
 
   async function start(): Promise<{ process: ChildProcess; text: () => string; pids: Map<string, number> }> {
     let text = '';
-    const process = spawn(globalThis.process.execPath, [MAIN, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '2'], {
-      stdio: ['ignore', 'pipe', 'pipe'],
-    });
+    const process = spawn(
+      globalThis.process.execPath,
+      [MAIN, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '2'],
+      {
+        stdio: ['ignore', 'pipe', 'pipe'],
+      },
+    );
     started.push(process);
     process.stdout?.on('data', (chunk) => (text += String(chunk)));
     process.stderr?.on('data', (chunk) => (text += String(chunk)));
@@ -44,12 +48,24 @@ describe('seqsvr dev', function () {
 
   function run(...args: string[]): Promise<{ code: number; out: string; talk: string }> {
     return new Promise((done) => {
-      const child = execFile(process.execPath, [MAIN, ...args], (_error, out, talk) => done({ code: child.exitCode ?? -1, out, talk }));
+      const child = execFile(process.execPath, [MAIN, ...args], (_error, out, talk) =>
+        done({ code: child.exitCode ?? -1, out, talk }),
+      );
     });
   }
 
   async function next(): Promise<bigint> {
-    const { out, talk } = await run('seq', 'next', '42', '-o', 'json', '--endpoints', `127.0.0.1:${port}`, '--timeout', '15s');
+    const { out, talk } = await run(
+      'seq',
+      'next',
+      '42',
+      '-o',
+      'json',
+      '--endpoints',
+      `127.0.0.1:${port}`,
+      '--timeout',
+      '15s',
+    );
     expect(out, talk).to.include('"uid": "42"');
     return BigInt(JSON.parse(out).seq);
   }
@@ -62,14 +78,17 @@ describe('seqsvr dev', function () {
     const [, httpAddress] = /HTTP is at (\S+)/.exec(first.text()) ?? [];
     // The door takes turns, so one of the two is answered by who does not own the uid.
     for (const seq of [one + 2n, one + 3n]) {
-      const answer = await (await fetch(`http://${httpAddress}/v1/uids/42:next`, { method: 'POST', headers: { connection: 'close' } })).json();
+      const answer = await (
+        await fetch(`http://${httpAddress}/v1/uids/42:next`, { method: 'POST', headers: { connection: 'close' } })
+      ).json();
       expect(answer).to.deep.include({ uid: '42', seq: String(seq) });
     }
 
     // As when the terminal is closed of whoever started it under nohup.
     first.process.kill('SIGHUP');
     // A log rotation may signal every process.
-    for (const pid of [first.process.pid as number, ...first.pids.values()]) for (const signal of ['SIGUSR1', 'SIGUSR2']) process.kill(pid, signal);
+    for (const pid of [first.process.pid as number, ...first.pids.values()])
+      for (const signal of ['SIGUSR1', 'SIGUSR2']) process.kill(pid, signal);
     const twin = await run('dev', '--data', data);
     expect([twin.code, twin.talk]).to.deep.include(2);
     expect(twin.talk).to.include(`pid ${first.process.pid}`);

@@ -1,6 +1,14 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { checkPort, checkStores, configOf, layOut, newRecord, parseRecord, portCandidatesOf } from '../../../../src/cli/dev/layout.js';
+import {
+  checkPort,
+  checkStores,
+  configOf,
+  layOut,
+  newRecord,
+  parseRecord,
+  portCandidatesOf,
+} from '../../../../src/cli/dev/layout.js';
 import { type AllocConfig, parseConfig, type StoreConfig } from '../../../../src/config/config.js';
 
 const CLUSTER_ID = 'f'.repeat(32);
@@ -8,12 +16,20 @@ const RECORD = newRecord({ clusterId: CLUSTER_ID, stores: 3 });
 
 describe('dev layout', () => {
   it('names every process, stores first', () => {
-    expect(layOut({ stores: 3, allocs: 2 }).map(({ name }) => name)).to.deep.equal(['store-1', 'store-2', 'store-3', 'alloc-1', 'alloc-2']);
+    expect(layOut({ stores: 3, allocs: 2 }).map(({ name }) => name)).to.deep.equal([
+      'store-1',
+      'store-2',
+      'store-3',
+      'alloc-1',
+      'alloc-2',
+    ]);
   });
 
   it('offers each listener its remembered port, then the usual one, then others, and any at last', () => {
     const slots = portCandidatesOf(layOut({ stores: 1, allocs: 1 }), { ports: { 'store-1': 9000 }, basePort: 7070 });
-    expect(slots.map(({ listener, candidates }) => [listener, ...candidates.slice(0, 3), candidates.at(-1)])).to.deep.equal([
+    expect(
+      slots.map(({ listener, candidates }) => [listener, ...candidates.slice(0, 3), candidates.at(-1)]),
+    ).to.deep.equal([
       ['store-1', 9000, 7071, 7170, 0],
       ['store-1-peer', 7081, 7170, 7171, 0],
       ['alloc-1', 7091, 7170, 7171, 0],
@@ -25,7 +41,9 @@ describe('dev layout', () => {
   });
 
   it('gives no two listeners the same usual port, at the largest sizes', () => {
-    const usual = portCandidatesOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(({ candidates }) => candidates[0]);
+    const usual = portCandidatesOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(
+      ({ candidates }) => candidates[0],
+    );
     expect(new Set(usual).size).to.equal(5 + 5 + 16 + 16 + 3);
     expect(usual).not.to.include(7070);
   });
@@ -38,9 +56,14 @@ describe('dev layout', () => {
   it('writes configs that a node accepts, with one list of members for all stores', () => {
     const nodes = layOut({ stores: 3, allocs: 1 });
     const ports = Object.fromEntries(
-      portCandidatesOf(nodes, { ports: {}, basePort: 7070 }).map(({ listener, candidates }) => [listener, candidates[0] ?? 0]),
+      portCandidatesOf(nodes, { ports: {}, basePort: 7070 }).map(({ listener, candidates }) => [
+        listener,
+        candidates[0] ?? 0,
+      ]),
     );
-    const configs = nodes.map((node) => parseConfig(configOf(node, { record: RECORD, nodes, ports, dataDir: `/data/${node.name}` }), node.name));
+    const configs = nodes.map((node) =>
+      parseConfig(configOf(node, { record: RECORD, nodes, ports, dataDir: `/data/${node.name}` }), node.name),
+    );
     const stores = configs.slice(0, 3) as StoreConfig[];
     expect(stores.map(({ nodeId, dataDir, cluster }) => [nodeId, dataDir, cluster])).to.deep.equal([
       [1, '/data/store-1', CLUSTER_ID],
@@ -67,18 +90,24 @@ describe('dev layout', () => {
   }
 
   it('keeps the number of stores that the data was made with, and says so', () => {
-    expect(() => checkStores(RECORD, 5)).to.throw(SeqError, 'made with --stores 3 and a restart cannot change the Raft membership');
+    expect(() => checkStores(RECORD, 5)).to.throw(
+      SeqError,
+      'made with --stores 3 and a restart cannot change the Raft membership',
+    );
     expect(() => checkStores(RECORD, 3)).not.to.throw();
     expect(() => checkStores(RECORD, undefined)).not.to.throw();
   });
 
   for (const stores of [0, 2, 7, 1.5, Number.NaN]) {
-    it(`refuses ${stores} stores`, () => expect(() => newRecord({ clusterId: CLUSTER_ID, stores })).to.throw(SeqError, `1, 3 or 5, got ${stores}`));
+    it(`refuses ${stores} stores`, () =>
+      expect(() => newRecord({ clusterId: CLUSTER_ID, stores })).to.throw(SeqError, `1, 3 or 5, got ${stores}`));
   }
   for (const port of [-1, 65_536, 1.5, Number.NaN]) {
-    it(`refuses port ${port}`, () => expect(() => checkPort(port)).to.throw(SeqError, `--port must be a whole number in [0, 65535], got ${port}`));
+    it(`refuses port ${port}`, () =>
+      expect(() => checkPort(port)).to.throw(SeqError, `--port must be a whole number in [0, 65535], got ${port}`));
   }
   for (const allocs of [0, -1, 17, 2.5, Number.NaN]) {
-    it(`refuses ${allocs} AllocSvrs`, () => expect(() => layOut({ stores: 3, allocs })).to.throw(SeqError, `[1, 16], got ${allocs}`));
+    it(`refuses ${allocs} AllocSvrs`, () =>
+      expect(() => layOut({ stores: 3, allocs })).to.throw(SeqError, `[1, 16], got ${allocs}`));
   }
 });

@@ -48,7 +48,8 @@ describe('pid file', function () {
 
   it('refuses a second holder in the same process', () => {
     PidFile.acquire(path);
-    if (identityOf(process.pid).startedAt !== '') expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
+    if (identityOf(process.pid).startedAt !== '')
+      expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
   });
 
   it('takes over from a dead process and tells of the children it left', async () => {

@@ -6,7 +6,10 @@ import { VirtualClock } from '../../virtual-clock.js';
 
 describe("the console's load", () => {
   /** The nth call returns 10 n, unless `replies` has another value for it. A round is 8 calls and 25 ms. */
-  function start(replies: Readonly<Record<number, bigint | SeqError>> = {}): { load: CheckedLoad; clock: VirtualClock } {
+  function start(replies: Readonly<Record<number, bigint | SeqError>> = {}): {
+    load: CheckedLoad;
+    clock: VirtualClock;
+  } {
     const clock = new VirtualClock();
     let count = 0;
     const next = async (): Promise<bigint> => {

@@ -58,7 +58,8 @@ describe('TcpProxy', () => {
     const free = await anyFreePort();
     const { port } = await backend('b');
     const proxy = await open(() => [free, free, port]);
-    for (let turn = 0; turn < 3; turn += 1) expect(await ask(proxy, 'x'.repeat(1000))).to.equal(`b:${'x'.repeat(1000)}`);
+    for (let turn = 0; turn < 3; turn += 1)
+      expect(await ask(proxy, 'x'.repeat(1000))).to.equal(`b:${'x'.repeat(1000)}`);
   });
 
   it('asks anew for each connection who serves', async () => {

@@ -23,9 +23,19 @@ describe('findTimeDaemon', () => {
   });
 
   const rows: readonly [string, string, number, Readonly<Record<string, string>>][] = [
-    ['chrony as Debian installs it', 'chronyd', CHRONY_SLEW_PPM, { 'etc/chrony/chrony.conf': 'pool 2.debian.pool.ntp.org iburst\nmakestep 1 3\n' }],
+    [
+      'chrony as Debian installs it',
+      'chronyd',
+      CHRONY_SLEW_PPM,
+      { 'etc/chrony/chrony.conf': 'pool 2.debian.pool.ntp.org iburst\nmakestep 1 3\n' },
+    ],
     ['chrony without a file that can be read', 'chronyd', CHRONY_SLEW_PPM, {}],
-    ['chrony that was slowed down', 'chronyd', 500, { 'etc/chrony.conf': '# maxslewrate 9\nmaxslewrate 4\n  MaxSlewRate 500\n' }],
+    [
+      'chrony that was slowed down',
+      'chronyd',
+      500,
+      { 'etc/chrony.conf': '# maxslewrate 9\nmaxslewrate 4\n  MaxSlewRate 500\n' },
+    ],
     [
       'chrony with files in a folder, of which the last one counts',
       'chronyd',
@@ -43,11 +53,26 @@ describe('findTimeDaemon', () => {
       7,
       { 'srv/mine.conf': 'maxslewrate 7', 'proc/40/cmdline': 'chronyd\0-f\0/srv/mine.conf\0' },
     ],
-    ['chrony whose files include one another for ever', 'chronyd', CHRONY_SLEW_PPM, { 'etc/chrony.conf': 'include /etc/chrony.conf' }],
+    [
+      'chrony whose files include one another for ever',
+      'chronyd',
+      CHRONY_SLEW_PPM,
+      { 'etc/chrony.conf': 'include /etc/chrony.conf' },
+    ],
     ['ntpd', 'ntpd', 1_000, { 'etc/ntp.conf': 'server a iburst\n' }],
-    ['ntpd that asks more often', 'ntpd', 2_500, { 'etc/ntpsec/ntp.conf': 'server a minpoll 4 maxpoll 6\n# server b minpoll 3\n' }],
+    [
+      'ntpd that asks more often',
+      'ntpd',
+      2_500,
+      { 'etc/ntpsec/ntp.conf': 'server a minpoll 4 maxpoll 6\n# server b minpoll 3\n' },
+    ],
     ['timesyncd', 'systemd-timesyn', 50_500, {}],
-    ['timesyncd that asks more often', 'systemd-timesyn', 100_500, { 'etc/systemd/timesyncd.conf.d/x.conf': '[Time]\nPollIntervalMinSec=16\n' }],
+    [
+      'timesyncd that asks more often',
+      'systemd-timesyn',
+      100_500,
+      { 'etc/systemd/timesyncd.conf.d/x.conf': '[Time]\nPollIntervalMinSec=16\n' },
+    ],
     [
       'timesyncd that asks less often',
       'systemd-timesyn',

@@ -22,7 +22,13 @@ describe('the TLS checks of doctor', () => {
     expect(checkTlsSetup(USE, GOOD, nowMs)).to.deep.equal([
       { check: 'tls', verdict: 'ok', what: 'tls: seqsvr://alloc/a1, days left: 90; 1 root', todo: '' },
     ]);
-    expect(checkTlsSetup({ ...USE, key: '' }, { ca: root.cert, cert: undefined, key: undefined, keyMode: undefined }, nowMs)[0]).to.include({
+    expect(
+      checkTlsSetup(
+        { ...USE, key: '' },
+        { ca: root.cert, cert: undefined, key: undefined, keyMode: undefined },
+        nowMs,
+      )[0],
+    ).to.include({
       verdict: 'ok',
       what: 'the files of this command: no certificate of its own; 1 root',
     });
@@ -34,13 +40,33 @@ describe('the TLS checks of doctor', () => {
     ['a certificate that ends soon', made(lasting(13)), 'warn', 'days left: 13'],
     ['one that has ended', made(lasting(-0.5)), 'fail', 'tls.cert: a1 is valid from '],
     ['a root that ends soon', { ca: root.cert + older.cert }, 'warn', 'tls.ca: CN=older expires on '],
-    ['the key of another one', { key: ca.key }, 'fail', 'tls.key is not the key of tls.cert: it belongs to another certificate'],
+    [
+      'the key of another one',
+      { key: ca.key },
+      'fail',
+      'tls.key is not the key of tls.cert: it belongs to another certificate',
+    ],
     ['a key that is none', { key: 'x' }, 'fail', 'tls.key: no PEM private key found'],
     ['a root that did not sign it', { ca: strangers.cert }, 'fail', 'it does not chain to any root in tls.ca'],
-    ['the certificate of another node', made({}, 'a2'), 'fail', 'tls.cert was issued to alloc a2, but this node is alloc a1: stores refuse it'],
-    ['one that names nobody', leaf({ role: 'root' as 'admin', name: 'a1' }, { by: root }), 'fail', 'has no URI seqsvr://ROLE/NAME'],
+    [
+      'the certificate of another node',
+      made({}, 'a2'),
+      'fail',
+      'tls.cert was issued to alloc a2, but this node is alloc a1: stores refuse it',
+    ],
+    [
+      'one that names nobody',
+      leaf({ role: 'root' as 'admin', name: 'a1' }, { by: root }),
+      'fail',
+      'has no URI seqsvr://ROLE/NAME',
+    ],
     ['one for other hosts', made({ hosts: ['10.0.0.1', 'a1.example'] }), 'fail', 'tls.cert does not name 127.0.0.1'],
-    ['a key that everybody reads', { keyMode: 0o100644 }, 'fail', 'every user on this machine can read or modify tls.key'],
+    [
+      'a key that everybody reads',
+      { keyMode: 0o100644 },
+      'fail',
+      'every user on this machine can read or modify tls.key',
+    ],
     ['a file without a certificate', { ca: 'x' }, 'fail', 'tls.ca: no PEM certificate found'],
   ];
   for (const [what, change, verdict, words] of rows) {
@@ -58,8 +84,11 @@ describe('the TLS checks of doctor', () => {
   });
 
   it('follows the certificates between a node and its root, in whichever order', () => {
-    // A root that may sign no other root signs none; one that is given as between its own leaf and itself is passed over.
-    expect(checkTlsSetup(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal('ok');
+    // A root that may sign no other root signs none; one that is given as between its own leaf and itself is passed
+    // over.
+    expect(checkTlsSetup(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal(
+      'ok',
+    );
   });
 
   it('looks at all files of a config, and names keys of the config and never paths', async () => {
@@ -72,10 +101,15 @@ describe('the TLS checks of doctor', () => {
     try {
       const [caFile, cert, key] = [write('ca', root.cert), write('crt', own.cert), write('key', own.key, 0o644)];
       const textOf = (keyFile: string): string =>
-        `role: alloc\nname: a1\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\ntls: {ca: ${caFile}, cert: ${cert}, key: ${keyFile}}\n`;
+        `role: alloc\nname: a1\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\n` +
+        `tls: {ca: ${caFile}, cert: ${cert}, key: ${keyFile}}\n`;
       const probes = { clock: systemClock } as Probes;
-      const look = async (config: string) => examine({ parts: ['tls'], config, folder: undefined, endpoints: [] }, probes);
-      const found = [...(await look(write('a.yaml', textOf(key)))), ...(await look(write('b.yaml', textOf(join(folder, 'none')))))];
+      const look = async (config: string) =>
+        examine({ parts: ['tls'], config, folder: undefined, endpoints: [] }, probes);
+      const found = [
+        ...(await look(write('a.yaml', textOf(key)))),
+        ...(await look(write('b.yaml', textOf(join(folder, 'none'))))),
+      ];
       expect(found.map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
         'fail every user on this machine can read or modify tls.key',
         'fail tls.key cannot be read: ENOENT',

@@ -57,7 +57,11 @@ describe('seqctl import', () => {
   it('reads all files and all commands that are named, and the largest number of each uid counts', async () => {
     const [one, other] = [fileOf('uid,seq\n42,5000\n600,900\n'), fileOf('last_seq;user\n950;600\n7;7\n')];
     await lifted(['--file', one, '--file', other], { 7: 7n, 42: 5_000n, 600: 950n });
-    await lifted(['--command', `cat ${one}`, '--command', 'echo 600,960; echo 8,80'], { 8: 80n, 42: 5_000n, 600: 960n });
+    await lifted(['--command', `cat ${one}`, '--command', 'echo 600,960; echo 8,80'], {
+      8: 80n,
+      42: 5_000n,
+      600: 960n,
+    });
     await refused(['--file', one, '--file', fileOf('uid,seq\n')], 'there is no counter in');
     const outside = fileOf('uid,seq\n4,5\n5000000000,1\n');
     await refused(['--file', one, '--file', outside], `${outside}:3: uid must be in`);
@@ -94,14 +98,20 @@ describe('seqctl import', () => {
     const rows = Array.from({ length: 3_000 }, (_, at) => `${at},${at + 1}`);
     await refused(['--file', fileOf(`${rows.join('\n')}\n7,x\n`)], ':3001: a number handed out must be');
     await refused(['--file', fileOf(`${rows.join('\n')}\n${LAST_UID + 1n},7\n`)], ':3001: uid must be in');
-    await refused(['--file', fileOf('1,9223372036854775807'), '--margin', '1'], ':1: uid 1: 9223372036854775807 and a margin of 1 exceed');
+    await refused(
+      ['--file', fileOf('1,9223372036854775807'), '--margin', '1'],
+      ':1: uid 1: 9223372036854775807 and a margin of 1 exceed',
+    );
   });
 
   it('compares with what a source has counted meanwhile, and with all that it had before', async () => {
     const file = fileOf('1,10\n2,20\n');
     // Its second reading has one uid less, and one that went on.
     const ran = await run('--command', `cat ${file}; printf '2,25\\n' > ${file}`, '--yes', '-o', 'json');
-    expect([ran.code, JSON.parse(ran.out).behind], ran.told).to.deep.equal([1, [{ uid: '2', source: '25', current: '20' }]]);
+    expect([ran.code, JSON.parse(ran.out).behind], ran.told).to.deep.equal([
+      1,
+      [{ uid: '2', source: '25', current: '20' }],
+    ]);
     expect(JSON.parse(ran.out).uidCount).to.equal(2);
     const emptied = await run('--command', `cat ${file}; : > ${file}`, '--yes');
     expect([emptied.code, emptied.told], 'a proof over nothing').to.satisfy(
@@ -122,7 +132,19 @@ describe('seqctl import', () => {
       const ran = await runWith([...args, '--yes']);
       expect([ran.code, ran.told.includes(why)], ran.told).to.deep.equal([2, true]);
     }
-    const again = await runWith(['--from', 'csv', '--from', 'csv', '--file', file, '--margin', '1', '--margin', '5', '--yes']);
+    const again = await runWith([
+      '--from',
+      'csv',
+      '--from',
+      'csv',
+      '--file',
+      file,
+      '--margin',
+      '1',
+      '--margin',
+      '5',
+      '--yes',
+    ]);
     expect([again.code, (await client.current(1)).seq], again.told).to.deep.equal([0, 15n]);
   });
 
@@ -130,9 +152,20 @@ describe('seqctl import', () => {
     const file = fileOf('biz_tag,max_id\n42,5000\norder,9000000000\n');
     await refused(['--file', file], 'add --keys');
     const before = await run('--keys', '--file', file, '--shadow');
-    expect([before.code, before.out.includes("key 'order': 9000000000 in the source, 0 in seqsvr")]).to.deep.equal([1, true]);
-    expect(JSON.parse((await run('--keys', '--file', file, '--yes', '-o', 'json')).out)).to.include({ uidCount: 0, keyCount: 2, behindCount: 0 });
-    expect([...(await client.nextManyKeys(['42', 'order'])), await client.next(42)]).to.deep.equal([5_001n, 9_000_000_001n, 1n]);
+    expect([before.code, before.out.includes("key 'order': 9000000000 in the source, 0 in seqsvr")]).to.deep.equal([
+      1,
+      true,
+    ]);
+    expect(JSON.parse((await run('--keys', '--file', file, '--yes', '-o', 'json')).out)).to.include({
+      uidCount: 0,
+      keyCount: 2,
+      behindCount: 0,
+    });
+    expect([...(await client.nextManyKeys(['42', 'order'])), await client.next(42)]).to.deep.equal([
+      5_001n,
+      9_000_000_001n,
+      1n,
+    ]);
   });
 
   it('prints the columns, the merged rows and the highest number of the source in every mode', async () => {
@@ -164,8 +197,12 @@ describe('seqctl import', () => {
 
   async function lifted(args: readonly string[], comes: Readonly<Record<string, bigint>>): Promise<void> {
     const ran = await run(...args, '--yes', '-o', 'json');
-    expect([ran.code, ran.code === 0 && JSON.parse(ran.out).uidCount], ran.told).to.deep.equal([0, Object.keys(comes).length]);
-    for (const [uid, seq] of Object.entries(comes)) expect((await client.current(BigInt(uid))).seq, `uid ${uid}`).to.equal(seq);
+    expect([ran.code, ran.code === 0 && JSON.parse(ran.out).uidCount], ran.told).to.deep.equal([
+      0,
+      Object.keys(comes).length,
+    ]);
+    for (const [uid, seq] of Object.entries(comes))
+      expect((await client.current(BigInt(uid))).seq, `uid ${uid}`).to.equal(seq);
   }
 
   /** Beforehand and in earnest, with the same words, and nothing is lifted. */
@@ -188,11 +225,17 @@ describe('seqctl import', () => {
     return runWith(['--from', 'csv', ...args]);
   }
 
-  async function runWith(args: readonly string[]): Promise<{ readonly code: number; readonly out: string; readonly told: string }> {
+  async function runWith(
+    args: readonly string[],
+  ): Promise<{ readonly code: number; readonly out: string; readonly told: string }> {
     const [out, told]: [string[], string[]] = [[], []];
     const output = { out: (text: string) => void out.push(text), talk: (line: string) => void told.push(`${line}\n`) };
     const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
-    const code = await runProgram(['import', ...args, '--endpoints', server.address], { name: 'seqctl', output, terminal });
+    const code = await runProgram(['import', ...args, '--endpoints', server.address], {
+      name: 'seqctl',
+      output,
+      terminal,
+    });
     return { code, out: out.join(''), told: told.join('') };
   }
 

@@ -5,58 +5,93 @@ import { SourceCounters } from '../../../../src/cli/import/counters.js';
 import { type KeyOrigin, pairsOf, type TableInput } from '../../../../src/cli/import/tables.js';
 
 /** A table, and its keys or a part of the error. */
-const TABLES: readonly (readonly [text: string | Buffer, expected: readonly string[] | string, origin?: KeyOrigin])[] = [
-  ['007,5\n7,5\n1e3,5\n', ['007', '7', '1e3']],
-  ['biz_tag\tmax_id\tstep\norder\t5\t1000\n', ['order']],
-  ['id,biz_type,begin_id,max_id,step\n1,order,1,5,100\n', ['order']],
-  ['id,slug,seq\n1,acme,5\n', ['acme']],
-  ['seq,id\n5,acme\n', ['acme']],
-  ['key,seq\nauth0|42,5\n" a ",5\n"NULL",5\n"a,""b""",5\nApp\\Order, 5\n', ['auth0|42', ' a ', 'NULL', 'a,"b"', 'App\\Order']],
-  ['App\\\\name\t5\na\\tb\t5\n"q"\t5\n', ['App\\name', 'a\tb', '"q"'], 'database'],
-  ['App\\Order\t5\n', 'has a backslash that is not escaped', 'database'],
-  ['App\\\\Order\t5\n', 'may be quoted or escaped'],
-  ['"q"\t5\n', 'may be quoted or escaped'],
-  ['auth0|42,0\n', 'which is the separator?'],
-  ['a,5\nb ,5\n', "list:2: the key 'b ' begins or ends with white space"],
-  ['"a\r\nb",5\n', 'has a line break'],
-  ['NULL\t5\n', 'is how databases print NULL', 'database'],
-  [',5\n', 'list:1: a key must have 1 to 512 bytes'],
-  [Buffer.from('caf\xe9,5\n', 'latin1'), 'is it in another encoding?'],
-  ['a,b\nx,5\n', 'name them key and seq'],
-
-  ['id,name,current_value\n1,order,5\n', ['order']],
-  ['id,biz_tag,name,max_id\n17,order,Orders,5\n', ['order']],
-  ['user_id,nickname,last_seq\nu-1,Ada,5\n', ['u-1']],
-  ['name,next_val,cache,updated_by\norder,5,20,ada\n', ['order']],
-  ['id,seq,expected_rows\nacme,5,1\n', ['acme']],
-  ['id,topic,last_seq\n1,News,5\n', 'which column is the key'],
-  ['_id,seq,__v\norder,5,0\n', 'which column is the key'],
-  ['name,count,shard\norder,5,1\n', 'which column is the key'],
-  ['id,name,seq\n4f1c-9a,Ada,5\n', "give --columns=-,key,seq for 'name', or --columns=key,-,seq for 'id'"],
-  ['id,email,seq\n42,ada@example.com,5\n', 'two columns may be the key'],
-  ['id,user_id,seq\n4f1c-9a,u-1,5\n', 'two columns may be the key'],
-  ['name,owner,seq\norder,ada,5\n', 'two columns may be the key'],
-  ['handle,name,seq\nada,Ada,5\n', 'two columns may be the key'],
-  ['imei,name,seq\n490154203237518,Ada,5\n', 'two columns may be the key'],
-  ['customer,series,last_no\nacme,INV-A,5\n', 'two columns may be the key'],
-  ['seq,name,current\n1,order,5\n', 'two columns may be the number'],
-  ['uuid,title,seq\n4f1c-9a,General,5\n', ['4f1c-9a']],
-  ['doc_id,customer,seq\n17,acme,5\n', 'two columns may be the key'],
-
-  ['1541815603606036480,5\n1541815603606030000,5\n', ['1541815603606036480', '1541815603606030000']],
+const TABLES: readonly (readonly [text: string | Buffer, expected: readonly string[] | string, origin?: KeyOrigin])[] =
   [
-    "/page?id=3,5\nO'Brien,5\n2026-03-01,5\nSÃO,5\n订单,5\na\ufeffb,5\n1.2.0,5\n",
-    ['/page?id=3', "O'Brien", '2026-03-01', 'SÃO', '订单', 'a\ufeffb', '1.2.0'],
-  ],
-  ['"biz_tag"\t"max_id"\n"order"\t"5"\n', 'list:2: the key \'"order"\' is in quotes, like every key', 'database'],
-  ['order\t5\n"a,b"\t5\n', 'may be quoted or escaped', 'database'],
-];
+    ['007,5\n7,5\n1e3,5\n', ['007', '7', '1e3']],
+    ['biz_tag\tmax_id\tstep\norder\t5\t1000\n', ['order']],
+    ['id,biz_type,begin_id,max_id,step\n1,order,1,5,100\n', ['order']],
+    ['id,slug,seq\n1,acme,5\n', ['acme']],
+    ['seq,id\n5,acme\n', ['acme']],
+    [
+      'key,seq\nauth0|42,5\n" a ",5\n"NULL",5\n"a,""b""",5\nApp\\Order, 5\n',
+      ['auth0|42', ' a ', 'NULL', 'a,"b"', 'App\\Order'],
+    ],
+    ['App\\\\name\t5\na\\tb\t5\n"q"\t5\n', ['App\\name', 'a\tb', '"q"'], 'database'],
+    ['App\\Order\t5\n', 'has a backslash that is not escaped', 'database'],
+    ['App\\\\Order\t5\n', 'may be quoted or escaped'],
+    ['"q"\t5\n', 'may be quoted or escaped'],
+    ['auth0|42,0\n', 'which is the separator?'],
+    ['a,5\nb ,5\n', "list:2: the key 'b ' begins or ends with white space"],
+    ['"a\r\nb",5\n', 'has a line break'],
+    ['NULL\t5\n', 'is how databases print NULL', 'database'],
+    [',5\n', 'list:1: a key must have 1 to 512 bytes'],
+    [Buffer.from('caf\xe9,5\n', 'latin1'), 'is it in another encoding?'],
+    ['a,b\nx,5\n', 'name them key and seq'],
+
+    ['id,name,current_value\n1,order,5\n', ['order']],
+    ['id,biz_tag,name,max_id\n17,order,Orders,5\n', ['order']],
+    ['user_id,nickname,last_seq\nu-1,Ada,5\n', ['u-1']],
+    ['name,next_val,cache,updated_by\norder,5,20,ada\n', ['order']],
+    ['id,seq,expected_rows\nacme,5,1\n', ['acme']],
+    ['id,topic,last_seq\n1,News,5\n', 'which column is the key'],
+    ['_id,seq,__v\norder,5,0\n', 'which column is the key'],
+    ['name,count,shard\norder,5,1\n', 'which column is the key'],
+    ['id,name,seq\n4f1c-9a,Ada,5\n', "give --columns=-,key,seq for 'name', or --columns=key,-,seq for 'id'"],
+    ['id,email,seq\n42,ada@example.com,5\n', 'two columns may be the key'],
+    ['id,user_id,seq\n4f1c-9a,u-1,5\n', 'two columns may be the key'],
+    ['name,owner,seq\norder,ada,5\n', 'two columns may be the key'],
+    ['handle,name,seq\nada,Ada,5\n', 'two columns may be the key'],
+    ['imei,name,seq\n490154203237518,Ada,5\n', 'two columns may be the key'],
+    ['customer,series,last_no\nacme,INV-A,5\n', 'two columns may be the key'],
+    ['seq,name,current\n1,order,5\n', 'two columns may be the number'],
+    ['uuid,title,seq\n4f1c-9a,General,5\n', ['4f1c-9a']],
+    ['doc_id,customer,seq\n17,acme,5\n', 'two columns may be the key'],
+
+    ['1541815603606036480,5\n1541815603606030000,5\n', ['1541815603606036480', '1541815603606030000']],
+    [
+      "/page?id=3,5\nO'Brien,5\n2026-03-01,5\nSÃO,5\n订单,5\na\ufeffb,5\n1.2.0,5\n",
+      ['/page?id=3', "O'Brien", '2026-03-01', 'SÃO', '订单', 'a\ufeffb', '1.2.0'],
+    ],
+    ['"biz_tag"\t"max_id"\n"order"\t"5"\n', 'list:2: the key \'"order"\' is in quotes, like every key', 'database'],
+    ['order\t5\n"a,b"\t5\n', 'may be quoted or escaped', 'database'],
+  ];
 
 const DAMAGED_KEYS = [
-  ['1.54182E+18', '1,54182E+18', '1E+18', '1.54182E18', '13800138000.0', '13,800,138,000', '1541815603606030000', '1541815603606036500'],
+  [
+    '1.54182E+18',
+    '1,54182E+18',
+    '1E+18',
+    '1.54182E18',
+    '13800138000.0',
+    '13,800,138,000',
+    '1541815603606030000',
+    '1541815603606036500',
+  ],
   ['1-Mar', 'Mar-26', '3/1/2026', '01.03.2026', '3月1日', 'TRUE', '#NAME?', '#N/A', '="0071"'],
-  ["'order'", "'0071", "b'order'", 'ObjectId(65f1)', '\\x6f72', '??', 'room/?', 'M?ller', 'cafÃ©', 'è®¢å\u008d•', 'order\u200b', 'a-long-na...'],
-  ['2026/3/1', '2026-03-01 00:00:00', '12:30:00 AM', '\t0071', '\\u8ba2', 'A&amp;B', 'caf√©', '138001380001234000000000'],
+  [
+    "'order'",
+    "'0071",
+    "b'order'",
+    'ObjectId(65f1)',
+    '\\x6f72',
+    '??',
+    'room/?',
+    'M?ller',
+    'cafÃ©',
+    'è®¢å\u008d•',
+    'order\u200b',
+    'a-long-na...',
+  ],
+  [
+    '2026/3/1',
+    '2026-03-01 00:00:00',
+    '12:30:00 AM',
+    '\t0071',
+    '\\u8ba2',
+    'A&amp;B',
+    'caf√©',
+    '138001380001234000000000',
+  ],
 ].flat();
 
 describe('a table of keys', () => {
@@ -66,8 +101,12 @@ describe('a table of keys', () => {
       const pairs = await Readable.from(pairsOf({ chunks: Readable.from([text]), name: 'list', keys: origin }))
         .toArray()
         .catch((error: unknown) => error);
-      if (typeof expected === 'string') expect(pairs).to.be.instanceOf(SeqError).with.property('message').that.includes(expected);
-      else expect((pairs as { key: string; seq: bigint }[]).map(({ key, seq }) => [key, seq])).to.deep.equal(expected.map((key) => [key, 5n]));
+      if (typeof expected === 'string')
+        expect(pairs).to.be.instanceOf(SeqError).with.property('message').that.includes(expected);
+      else
+        expect((pairs as { key: string; seq: bigint }[]).map(({ key, seq }) => [key, seq])).to.deep.equal(
+          expected.map((key) => [key, 5n]),
+        );
     });
   }
 
@@ -84,15 +123,20 @@ describe('a table of keys', () => {
 
   it('does not skip a first row without a number as if it were a header', async () => {
     for (const number of ['NULL', '', 'N/A', '#REF!', '500 pcs', '-'])
-      expect((await read(`order,${number}\nrefund,5\n`, { columns: ['key', 'seq'] })).error, number).to.include('list:1: a number handed out');
+      expect((await read(`order,${number}\nrefund,5\n`, { columns: ['key', 'seq'] })).error, number).to.include(
+        'list:1: a number handed out',
+      );
   });
 
   it('reads the columns that --columns names, even if the header is ambiguous', async () => {
-    expect((await read('name,owner,seq\norder,ada,5\n', { columns: ['key', '-', 'seq'] })).keys).to.deep.equal(['order']);
+    expect((await read('name,owner,seq\norder,ada,5\n', { columns: ['key', '-', 'seq'] })).keys).to.deep.equal([
+      'order',
+    ]);
   });
 
   it('warns of a title, a row of totals and a result of 1,000 rows', async () => {
-    const rows = (count: number, rest = ''): string => Array.from({ length: count }, (_, at) => `k${at},5${rest}\n`).join('');
+    const rows = (count: number, rest = ''): string =>
+      Array.from({ length: count }, (_, at) => `k${at},5${rest}\n`).join('');
     for (const [text, warning] of [
       ['Report\nkey,seq\na,5\n', "list:1: skipped the title 'Report'"],
       ['a,5\nTotal,5\n', "list:2: 'Total' looks like a row of totals"],
@@ -100,7 +144,8 @@ describe('a table of keys', () => {
       [rows(1_000), 'list:1000: the result has exactly 1000 rows'],
     ] as const)
       expect((await read(text)).warnings.join('\n')).to.include(warning);
-    for (const text of [rows(2), rows(999), `key,seq,expected_rows\n${rows(1_000, ',1000')}`]) expect((await read(text)).warnings).to.deep.equal([]);
+    for (const text of [rows(2), rows(999), `key,seq,expected_rows\n${rows(1_000, ',1000')}`])
+      expect((await read(text)).warnings).to.deep.equal([]);
   });
 
   it('keeps the largest number of each key while it grows', () => {

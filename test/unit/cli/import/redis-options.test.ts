@@ -3,7 +3,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { parseRedis, REDIS_PASSWORD_VARIABLE, type RedisFlags, redisName } from '../../../../src/cli/import/redis-options.js';
+import {
+  parseRedis,
+  REDIS_PASSWORD_VARIABLE,
+  type RedisFlags,
+  redisName,
+} from '../../../../src/cli/import/redis-options.js';
 
 describe('parseRedis', () => {
   const password = process.env[REDIS_PASSWORD_VARIABLE];

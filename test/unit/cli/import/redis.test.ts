@@ -9,7 +9,10 @@ type Script = Readonly<Record<string, Reply | (() => Reply)>>;
 
 const STANDALONE = { 'HELLO 2': ['server', 'redis', 'mode', 'standalone', 'role', 'master'] };
 const SCAN = 'scan 0 MATCH seq:* COUNT 2000';
-const GONE: Script = { 'HELLO 2': ['mode', 'standalone', 'role', 'replica'], 'info replication': 'role:slave\r\nmaster_link_status:down\r\n' };
+const GONE: Script = {
+  'HELLO 2': ['mode', 'standalone', 'role', 'replica'],
+  'info replication': 'role:slave\r\nmaster_link_status:down\r\n',
+};
 
 /** What a real one does is tried in test/jepsen/import.test.ts; here are the states that it is seldom in. */
 describe('an import from Redis', () => {
@@ -48,7 +51,10 @@ describe('an import from Redis', () => {
       ...STANDALONE,
       'auth alice geheim': 'OK',
       'select 3': 'OK',
-      'scan 0 MATCH s\\[1\\]:* COUNT 2000': ['9', ['s[1]:7', 's[1]:note', 's[1]:8', 's[1]:list', 's[1]:7:lock', 's[1]:version']],
+      'scan 0 MATCH s\\[1\\]:* COUNT 2000': [
+        '9',
+        ['s[1]:7', 's[1]:note', 's[1]:8', 's[1]:list', 's[1]:7:lock', 's[1]:version'],
+      ],
       'get s[1]:7': '55',
       'get s[1]:note': 'hello',
       'get s[1]:8': null,
@@ -63,8 +69,16 @@ describe('an import from Redis', () => {
 
   it('takes the text after the prefix as a key, if its value is a number', async () => {
     const names = ['seq:007', 'seq:{7}:inbox', 'seq:note', 'seq:version'];
-    script = { ...STANDALONE, [SCAN]: ['0', names], 'get seq:007': '5', 'get seq:{7}:inbox': '6', 'get seq:note': 'hello' };
-    expect(await imported({ hasKeys: true, except: ['version'] })).to.equal("'007':5 '{7}:inbox':6, not seq:version seq:note");
+    script = {
+      ...STANDALONE,
+      [SCAN]: ['0', names],
+      'get seq:007': '5',
+      'get seq:{7}:inbox': '6',
+      'get seq:note': 'hello',
+    };
+    expect(await imported({ hasKeys: true, except: ['version'] })).to.equal(
+      "'007':5 '{7}:inbox':6, not seq:version seq:note",
+    );
   });
 
   it('does not take a name that is not UTF-8 for a deleted key', async () => {
@@ -73,13 +87,27 @@ describe('an import from Redis', () => {
   });
 
   it('reads only the start of each value', async () => {
-    script = { ...STANDALONE, [SCAN]: ['0', ['seq:a', 'seq:page']], 'getrange seq:a 0 127': '5', 'getrange seq:page 0 127': '<html>' };
+    script = {
+      ...STANDALONE,
+      [SCAN]: ['0', ['seq:a', 'seq:page']],
+      'getrange seq:a 0 127': '5',
+      'getrange seq:page 0 127': '<html>',
+    };
     expect(await imported({ hasKeys: true })).to.equal("'a':5, not seq:page");
   });
 
   it('skips a value that may be a counter only if --except names it', async () => {
     const other = new Error('WRONGTYPE');
-    const numbers = ['500.5', ' 500', '"500"', '500\n', 'i:500;', '["java.lang.Long",500]', '{"seq":500}', '\0\0\0\0\0\0\u0001t'];
+    const numbers = [
+      '500.5',
+      ' 500',
+      '"500"',
+      '500\n',
+      'i:500;',
+      '["java.lang.Long",500]',
+      '{"seq":500}',
+      '\0\0\0\0\0\0\u0001t',
+    ];
     const cases: readonly (readonly [hasKeys: boolean, value: Reply, type?: Reply])[] = [
       ...numbers.map((value) => [true, value] as const),
       [false, '500'],
@@ -88,21 +116,35 @@ describe('an import from Redis', () => {
       [true, other, new Error('NOPERM')],
     ];
     for (const [hasKeys, value, type = 'string'] of cases) {
-      script = { ...STANDALONE, [SCAN]: ['0', ['seq:7:inbox']], 'getrange seq:7:inbox 0 127': value, 'type seq:7:inbox': type };
-      expect(await imported({ hasKeys }), String(value)).to.match(/^INVALID_ARGUMENT redis key 'seq:7:inbox' .* --except '7:inbox'/);
+      script = {
+        ...STANDALONE,
+        [SCAN]: ['0', ['seq:7:inbox']],
+        'getrange seq:7:inbox 0 127': value,
+        'type seq:7:inbox': type,
+      };
+      expect(await imported({ hasKeys }), String(value)).to.match(
+        /^INVALID_ARGUMENT redis key 'seq:7:inbox' .* --except '7:inbox'/,
+      );
       expect(await imported({ hasKeys, except: ['*:inbox'] })).to.equal(', not seq:7:inbox');
     }
   });
 
   it('does not skip counters whose prefix was not given', async () => {
-    script = { ...STANDALONE, 'scan 0 MATCH * COUNT 2000': ['0', ['7', 'hits', 'seq:8']], 'get 7': '5', 'get seq:8': '6' };
+    script = {
+      ...STANDALONE,
+      'scan 0 MATCH * COUNT 2000': ['0', ['7', 'hits', 'seq:8']],
+      'get 7': '5',
+      'get seq:8': '6',
+    };
     expect(await imported({ prefix: '' })).to.include("redis key 'seq:8' holds the number '6'");
   });
 
   it('sends the host name to a TLS server, but never an address', async () => {
     for (const host of ['localhost', '127.0.0.1']) {
       const greetings: Buffer[] = [];
-      const listener = createServer((socket) => socket.once('data', (bytes) => (greetings.push(bytes), socket.destroy())));
+      const listener = createServer((socket) =>
+        socket.once('data', (bytes) => (greetings.push(bytes), socket.destroy())),
+      );
       await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve));
       await imported({ host, port: (listener.address() as AddressInfo).port, tls: {} });
       listener.close();
@@ -114,7 +156,11 @@ describe('an import from Redis', () => {
   });
 
   it('works with Redis 6.0, whose HELLO needs an argument and, in early releases, a permission', async () => {
-    const redis60 = { HELLO: new Error("ERR wrong number of arguments for 'hello' command"), [SCAN]: ['0', ['seq:1']], 'get seq:1': '5' };
+    const redis60 = {
+      HELLO: new Error("ERR wrong number of arguments for 'hello' command"),
+      [SCAN]: ['0', ['seq:1']],
+      'get seq:1': '5',
+    };
     script = { ...redis60, ...STANDALONE };
     expect(await imported()).to.equal('1:5');
     script = { ...redis60, 'HELLO 2': new Error('NOPERM'), info: 'redis_mode:standalone\r\nrole:master\r\n' };
@@ -122,7 +168,11 @@ describe('an import from Redis', () => {
   });
 
   it('asks a Redis that knows no HELLO for its INFO', async () => {
-    script = { info: 'redis_version:5.0.7\r\nredis_mode:standalone\r\nrole:master\r\n', [SCAN]: ['0', ['seq:1']], 'get seq:1': '5' };
+    script = {
+      info: 'redis_version:5.0.7\r\nredis_mode:standalone\r\nrole:master\r\n',
+      [SCAN]: ['0', ['seq:1']],
+      'get seq:1': '5',
+    };
     expect(await imported()).to.equal('1:5');
     script = { info: 'redis_mode:sentinel\r\n' };
     expect(await imported()).to.contain('is a Sentinel: give the address of the master');
@@ -130,7 +180,10 @@ describe('an import from Redis', () => {
 
   it('is refused for all that may be a counter and is not read', async () => {
     for (const [change, why] of [
-      [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': 'x' }, "INVALID_ARGUMENT redis key 'seq:7': a number handed out must be"],
+      [
+        { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': 'x' },
+        "INVALID_ARGUMENT redis key 'seq:7': a number handed out must be",
+      ],
       [
         { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('WRONGTYPE') },
         "INVALID_ARGUMENT redis key 'seq:7' holds a list, a hash or another type instead of a number",
@@ -139,7 +192,10 @@ describe('an import from Redis', () => {
         { ...STANDALONE, [SCAN]: ['0', ['seq:al']], 'get seq:al': '5' },
         "INVALID_ARGUMENT redis key 'seq:al' holds the number '5', and 'al' is not a uid",
       ],
-      [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('NOPERM no') }, 'INVALID_ARGUMENT redis at 127.0.0.1'],
+      [
+        { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('NOPERM no') },
+        'INVALID_ARGUMENT redis at 127.0.0.1',
+      ],
       [{ ...STANDALONE, [SCAN]: new Error('NOAUTH no') }, "answered 'NOAUTH no'"],
       [{ ...STANDALONE, [SCAN]: new Error('LOADING wait') }, 'UNAVAILABLE redis at 127.0.0.1'],
       [{ ...STANDALONE, [SCAN]: 'hang up' }, 'UNAVAILABLE redis at 127.0.0.1'],
@@ -159,7 +215,8 @@ describe('an import from Redis', () => {
 
   it('needs every slot of a Redis Cluster to have a master, and none to move', async () => {
     const { port } = server.address() as AddressInfo;
-    const nodes = (slots: string) => `a1 :${port}@1 myself,master - 0 0 1 connected ${slots}\nb2 h:2@1 slave a1 0 0 1 connected\n`;
+    const nodes = (slots: string) =>
+      `a1 :${port}@1 myself,master - 0 0 1 connected ${slots}\nb2 h:2@1 slave a1 0 0 1 connected\n`;
     const cluster = {
       'HELLO 2': ['mode', 'cluster', 'role', 'master'],
       // A node that never met another does not know its own address.
@@ -192,7 +249,9 @@ describe('an import from Redis', () => {
     await new Promise<void>((resolve) => closed.listen(0, '127.0.0.1', resolve));
     const { port } = closed.address() as AddressInfo;
     await new Promise((resolve) => closed.close(resolve));
-    expect(await imported({ port })).to.equal(`UNAVAILABLE redis at 127.0.0.1:${port}: connect ECONNREFUSED 127.0.0.1:${port}`);
+    expect(await imported({ port })).to.equal(
+      `UNAVAILABLE redis at 127.0.0.1:${port}: connect ECONNREFUSED 127.0.0.1:${port}`,
+    );
   });
 
   /** What came: `uid:number`, and the keys that were passed over; or the refusal. */
@@ -201,7 +260,15 @@ describe('an import from Redis', () => {
     const login = { database: 0, username: undefined, password: undefined, tls: undefined };
     const ignored: string[] = [];
     const pairs: string[] = [];
-    const source = { host: '127.0.0.1', port, ...login, prefix: 'seq:', except: [], onIgnored: (key: string) => ignored.push(key), ...change };
+    const source = {
+      host: '127.0.0.1',
+      port,
+      ...login,
+      prefix: 'seq:',
+      except: [],
+      onIgnored: (key: string) => ignored.push(key),
+      ...change,
+    };
     try {
       for await (const { uid, key, seq } of redisPairs(source)) pairs.push(`${uid ?? `'${key}'`}:${seq}`);
     } catch (error) {

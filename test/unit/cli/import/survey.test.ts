@@ -52,7 +52,10 @@ describe('the forecast of an import', () => {
   });
 
   it('keeps the highest counters of a long source', () => {
-    const counters = Array.from({ length: 100 }, (_, at) => ({ uid: toUid(BigInt(at % 10)), seq: BigInt(1 + ((at * 37) % 100)) }));
+    const counters = Array.from({ length: 100 }, (_, at) => ({
+      uid: toUid(BigInt(at % 10)),
+      seq: BigInt(1 + ((at * 37) % 100)),
+    }));
     expect(
       topsOf({ counters, margin: 5n }, { table: TABLE, level: 3 })
         .get(0)

@@ -37,11 +37,19 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['a uid and the id of its row', 'id,uid\n1,42\n', { refused: WHICH }],
   ['one column', 'uid\n42\n', { refused: WHICH }],
   ['a title', 'Counters of May,\n,\nuid,seq\n42,5000\n', '42:5000'],
-  ['a title with another separator and a lone quote', 'Counters, 19" rack\nExported;2026-05-01\n\nuid;seq\n42;5000\n43;7000\n', TWO],
+  [
+    'a title with another separator and a lone quote',
+    'Counters, 19" rack\nExported;2026-05-01\n\nuid;seq\n42;5000\n43;7000\n',
+    TWO,
+  ],
   ['a bad row below a title', 'sep=;\nCounters\nuid;seq\n42;x\n', { refused: 'list:4: a number handed out' }],
   ['a counter above the header', '42,5000\nuid,seq\n43,7000\n', { refused: 'list:2: a uid must be' }],
   ['an error message above the header', 'ERROR:  no such table\nuid,seq\n43,7000\n', { refused: `list:1: ${WHICH}` }],
-  ['a row of totals', 'uid,seq\n42,5000\nTotal,5000\n', { refused: "list:3: 'Total' is not a uid: remove the row of totals" }],
+  [
+    'a row of totals',
+    'uid,seq\n42,5000\nTotal,5000\n',
+    { refused: "list:3: 'Total' is not a uid: remove the row of totals" },
+  ],
 
   ['a row id, a known name and text', 'id,user_id,name,last_seq\n17,42,Ada,5000\n18,43,Bo,7000\n', TWO],
   ['an empty name', 'user_id,name,last_seq\n42,,5000\n43,Bo,7000\n', TWO],
@@ -50,41 +58,67 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   [
     'an id and an unknown column of numbers',
     'id,kunde,seq\n1,42,5000\n',
-    { refused: "list:1: two columns may be the uid: give --columns=uid,-,seq for 'id', or --columns=-,uid,seq for 'kunde'" },
+    {
+      refused:
+        "list:1: two columns may be the uid: give --columns=uid,-,seq for 'id', or --columns=-,uid,seq for 'kunde'",
+    },
   ],
   ['an id and its owner', 'id,owner_id,seq\n42,7,5000\n', { refused: 'two columns may be the uid' }],
   ['a known and an unknown id', 'order_id,user_id,seq\n42,7,5000\n', { refused: 'two columns may be the uid' }],
   ['seq and a maximum', 'uid,seq,max_seq\n42,17,5000\n', { refused: 'two columns may be the number' }],
   ['a value and its limit', 'uid,value,max_value\n42,5000,999999\n', { refused: 'two columns may be the number' }],
-  ['a value and an unknown column of numbers', 'uid,value,reserved\n42,17,5000\n', { refused: 'two columns may be the number' }],
+  [
+    'a value and an unknown column of numbers',
+    'uid,value,reserved\n42,17,5000\n',
+    { refused: 'two columns may be the number' },
+  ],
   ['a version and an unknown column', 'uid,version,shard\n42,5000,3\n', { refused: WHICH }],
   ['a count under another name', 'uid,message_count\n42,17\n', { refused: WHICH }],
 
   ['as many rows as expected', 'uid,seq,expected_rows\n42,5000,2\n43,7000,2\n', TWO],
   ['two complete results', 'uid,seq,expected_rows\n42,5000,1\nuid,seq,expected_rows\n43,7000,1\n', TWO],
-  ['fewer rows than expected', 'uid,seq,expected_rows\n42,5000,2\n', { refused: "list:2: the result ends after 1 rows, but expected_rows is '2'" }],
+  [
+    'fewer rows than expected',
+    'uid,seq,expected_rows\n42,5000,2\n',
+    { refused: "list:2: the result ends after 1 rows, but expected_rows is '2'" },
+  ],
   [
     'a short result before a complete one',
     'uid,seq,expected_rows\n42,5000,2\nuid,seq,expected_rows\n43,7000,1\n',
     { refused: 'list:2: the result ends' },
   ],
-  ['a last row that is cut inside its number', 'uid,seq,expected_rows\n42,5000,2\n43,70', { refused: 'list:3: the result ends' }],
-  ['a name that would end the suggested SQL string', "name,seq\nx' OR 'a,5\n", { refused: "SELECT CASE name WHEN 'NAME' THEN 1" }],
+  [
+    'a last row that is cut inside its number',
+    'uid,seq,expected_rows\n42,5000,2\n43,70',
+    { refused: 'list:3: the result ends' },
+  ],
+  [
+    'a name that would end the suggested SQL string',
+    "name,seq\nx' OR 'a,5\n",
+    { refused: "SELECT CASE name WHEN 'NAME' THEN 1" },
+  ],
 
   [
     "Leaf's table",
-    'biz_tag\tmax_id\tstep\tdescription\tupdate_time\n42\t5000\t1000\t"new\t2024-01-01 00:00:00\n43\t7000\t2000\tNULL\t2024-01-01 00:00:00\n',
+    'biz_tag\tmax_id\tstep\tdescription\tupdate_time\n' +
+      '42\t5000\t1000\t"new\t2024-01-01 00:00:00\n43\t7000\t2000\tNULL\t2024-01-01 00:00:00\n',
     TWO,
   ],
   ["Leaf's table without names", '42\t5000\t1000\tnew\t2024-01-01\n', { refused: 'list:1: 5 columns and no names' }],
   ["TinyID's table", `${TINYID}1\t42\t1\t5000\t1000\t1\t0\t2018-07-21 23:52:58\t2018-07-22 23:19:27\t3\n`, '42:5000'],
-  ["TinyID's table without names", '1\t42\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n', { refused: 'list:1: 10 columns and no names' }],
+  [
+    "TinyID's table without names",
+    '1\t42\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n',
+    { refused: 'list:1: 10 columns and no names' },
+  ],
   [
     'names of counters',
     `${TINYID}1\torder\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n`,
     {
       refused:
-        "list:2: a uid must be a whole number in [0, 2^64), got 'order': add --keys to import text as keys, or let the query give each name its uid, such as SELECT CASE biz_type WHEN 'order' THEN 1 END AS uid, max_id AS seq",
+        "list:2: a uid must be a whole number in [0, 2^64), got 'order': " +
+        'add --keys to import text as keys, or let the query give each name its uid, ' +
+        "such as SELECT CASE biz_type WHEN 'order' THEN 1 END AS uid, max_id AS seq",
     },
   ],
   [
@@ -94,7 +128,11 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ],
   ['segments without names', '0\t3000\t1000\n1\t9000\t1000\n', '0:3000 1:9000'],
   ['three columns without names', '1,42,5000\n2,43,7000\n', { refused: 'list:1: 3 columns and no names' }],
-  ['three columns that only begin as segments', '1,5000,1000\n2,43,1000\n', { refused: 'list:2: 3 columns and no names' }],
+  [
+    'three columns that only begin as segments',
+    '1,5000,1000\n2,43,1000\n',
+    { refused: 'list:2: 3 columns and no names' },
+  ],
   ['one row of three columns', '1,5000,1000\n', { refused: 'list:1: 3 columns and no names' }],
 
   [
@@ -109,7 +147,11 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ],
   ['a blank before the first uid', '" 42",5000\n43,7000\n', TWO],
   ['an apostrophe before the first uid', "'42,5000\n43,7000\n", { refused: 'list:1: a uid must be' }],
-  ['a text before the first number', 'alice,5000\n43,7000\n', { refused: "list:1: a uid must be a whole number in [0, 2^64), got 'alice'" }],
+  [
+    'a text before the first number',
+    'alice,5000\n43,7000\n',
+    { refused: "list:1: a uid must be a whole number in [0, 2^64), got 'alice'" },
+  ],
   ['the names again, where files were joined', 'uid,seq\n42,5000\n\ufeffuid,seq\n43,7000\n', TWO],
   ['other names in the middle', 'uid,seq\n42,5000\nseq,uid\n7000,43\n', { refused: 'list:3: a uid must be' }],
 
@@ -126,7 +168,11 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['UTF-16', Buffer.from('\ufeffuid\tseq\r\n42\t5000\r\n43\t7000\r\n', 'utf16le'), TWO],
   ['UTF-16 in the other order', Buffer.from('\ufeffuid,seq\n42,5000\n43,7000\n', 'utf16le').swap16(), TWO],
   ['UTF-16 without a mark', Buffer.from('42,5000\n43,7000\n', 'utf16le'), TWO],
-  ['a quote that never ends', 'uid,seq,note\n42,5000,"a\n43,7000,b\n', { refused: 'the quotes of this row do not match' }],
+  [
+    'a quote that never ends',
+    'uid,seq,note\n42,5000,"a\n43,7000,b\n',
+    { refused: 'the quotes of this row do not match' },
+  ],
   ['a table drawn for people', ' uid | seq  \n-----+------\n  42 | 5000\n', { refused: 'list:2: a uid must be' }],
 
   ['thousands', '42\t1,234,567\n43\t2.345.678\n44\t3 456\n', '42:1234567 43:2345678 44:3456'],
@@ -136,7 +182,11 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     'uid,seq\n42,1,234,567\n',
     { refused: 'list:2: 4 fields, and the first row has 2: does a number have commas in it?' },
   ],
-  ['thousands that are fields, behind an empty one', 'uid,seq,note\n43,7000,\n42,1,234,\n', { refused: 'list:3: 4 fields, and the first row has 3' }],
+  [
+    'thousands that are fields, behind an empty one',
+    'uid,seq,note\n43,7000,\n42,1,234,\n',
+    { refused: 'list:3: 4 fields, and the first row has 3' },
+  ],
   ['whole numbers with a point', '42.0,5000.0\n43.0,7000.00\n', TWO],
   ['exponents with all digits', '4.2E+01,5.000e3\n43,7.000E+03\n', TWO],
   ['an exponent that was rounded', '42\t1,00E+18\n', { refused: "got '1,00E+18': a spreadsheet has rounded it" }],
@@ -144,10 +194,18 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['a negative uid', '-1,5\n', { refused: "list:1: a uid must be a whole number in [0, 2^64), got '-1'" }],
   ['a uid too large', '18446744073709551616,1\n', { refused: 'list:1: a uid must be' }],
   ['a number too large', '1,9223372036854775808\n', { refused: 'list:1: a number handed out must be' }],
-  ['no number', '42,5000\n43\n', { refused: "list:2: a number handed out must be a whole number in [0, 2^63), got ''" }],
+  [
+    'no number',
+    '42,5000\n43\n',
+    { refused: "list:2: a number handed out must be a whole number in [0, 2^63), got ''" },
+  ],
   ['a row without end', `42,${'1'.repeat(2_000_000)}`, { refused: 'a row has more than 1048576 characters' }],
 
-  ['a row of separators without end', `uid,seq\n${','.repeat(2_000_000)}`, { refused: 'list:2: a row has more than 1048576 characters' }],
+  [
+    'a row of separators without end',
+    `uid,seq\n${','.repeat(2_000_000)}`,
+    { refused: 'list:2: a row has more than 1048576 characters' },
+  ],
 
   [
     'a workbook',
@@ -163,7 +221,11 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['a compressed table', Buffer.from('1f8b0800', 'hex'), { refused: 'list is compressed' }],
   ['a web page named .xls', '<html><table><tr><td>42</td></tr></table>', { refused: 'list is HTML or XML' }],
   ['JSON', '[{"uid":42,"seq":5000}]', { refused: 'list is JSON' }],
-  ['other bytes', Buffer.from('SQLite format 3\0\u0010\0\u001b[31m,', 'latin1'), { refused: "'SQLite format 3\\u{0}\\u{10}\\u{0}\\u{1b}[31m'" }],
+  [
+    'other bytes',
+    Buffer.from('SQLite format 3\0\u0010\0\u001b[31m,', 'latin1'),
+    { refused: "'SQLite format 3\\u{0}\\u{10}\\u{0}\\u{1b}[31m'" },
+  ],
   ['nothing', '', ''],
 ];
 
@@ -182,13 +244,21 @@ describe('a table of uids and numbers', () => {
 
   it('has the columns that the user says, with other names above them or none', async () => {
     for (const text of ['7,42,5000,x\n8,43,7000,x\n', 'a,b,c,d\n7,42,5000,x\n8,43,7000,x\n'])
-      expect(await drain(pairsOf({ chunks: cut(Buffer.from(text), 5), name: 'list', columns: ['id', 'uid', 'seq', '-'] })), text).to.equal(TWO);
-    expect(await drain(pairsOf({ chunks: cut(Buffer.from('1,2\n'), 5), name: 'list', columns: ['x', 'y'] }))).to.contain(`--columns: ${WHICH}`);
+      expect(
+        await drain(pairsOf({ chunks: cut(Buffer.from(text), 5), name: 'list', columns: ['id', 'uid', 'seq', '-'] })),
+        text,
+      ).to.equal(TWO);
+    expect(
+      await drain(pairsOf({ chunks: cut(Buffer.from('1,2\n'), 5), name: 'list', columns: ['x', 'y'] })),
+    ).to.contain(`--columns: ${WHICH}`);
   });
 
   it('says in which line each pair was, behind fields of several lines, too', async () => {
     const lines: number[] = [];
-    for await (const { line } of pairsOf({ chunks: cut(Buffer.from('uid,seq,note\r\n1,2,"a\r\nb"\r\n\r\n3,4,\r\n'), 4), name: 'list' }))
+    for await (const { line } of pairsOf({
+      chunks: cut(Buffer.from('uid,seq,note\r\n1,2,"a\r\nb"\r\n\r\n3,4,\r\n'), 4),
+      name: 'list',
+    }))
       lines.push(line);
     expect(lines).to.deep.equal([2, 5]);
   });
@@ -202,14 +272,26 @@ describe('pairs that a command prints', () => {
       ['echo 7,70; kill -9 $$', 'SIGKILL'],
       ['echo 7,70,2; exit 3', 'exit code 3'],
     ] as const)
-      expect(await drain(printed(command))).to.contain(`INVALID_ARGUMENT the command ended with ${how}, so counters may be missing`);
+      expect(await drain(printed(command))).to.contain(
+        `INVALID_ARGUMENT the command ended with ${how}, so counters may be missing`,
+      );
   });
 
   it('are rejected if a step, a part of a pipeline or an SQL statement fails', async () => {
-    for (const command of ['(echo 7,70; exit 3) | cat', '(exit 3); echo 7,70', 'for n in 3 0; do (echo 7,70; exit $n); done'])
+    for (const command of [
+      '(echo 7,70; exit 3) | cat',
+      '(exit 3); echo 7,70',
+      'for n in 3 0; do (echo 7,70; exit $n); done',
+    ])
       expect(await drain(printed(command)), command).to.contain('the command ended with exit code 3');
-    for (const error of ['ERROR:  no table', 'psql:a.sql:2: ERROR:  no table', 'ERROR 1146 (42S02) at line 1: no table'])
-      expect(await drain(printed(`echo 7,70; echo '${error}' >&2`)), error).to.contain(`the command reported '${error}'`);
+    for (const error of [
+      'ERROR:  no table',
+      'psql:a.sql:2: ERROR:  no table',
+      'ERROR 1146 (42S02) at line 1: no table',
+    ])
+      expect(await drain(printed(`echo 7,70; echo '${error}' >&2`)), error).to.contain(
+        `the command reported '${error}'`,
+      );
   });
 
   it('are the same as /bin/sh prints', async () => {

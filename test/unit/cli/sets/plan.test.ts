@@ -1,5 +1,11 @@
 import { expect } from 'chai';
-import { findSetProblems, planSetAdd, type SetAddInput, type SetAnswer, type SetReport } from '../../../../src/cli/sets/plan.js';
+import {
+  findSetProblems,
+  planSetAdd,
+  type SetAddInput,
+  type SetAnswer,
+  type SetReport,
+} from '../../../../src/cli/sets/plan.js';
 import { NO_FOUNDING_ID, NO_SETS, type SetEntry, type SetMap } from '../../../../src/model/sets.js';
 
 const idOf = (digit: string): string => digit.repeat(32);
@@ -38,10 +44,25 @@ const NEW_WEST: SetEntry = { ...WEST, clusterId: idOf('2'), formerClusterIds: [W
 
 function reportOf(entry: SetEntry, map: SetMap, more: Partial<SetReport> = {}): SetReport {
   const { clusterId, formerClusterIds = [], firstUid, lastUid, seeds } = entry;
-  return { clusterId, lineage: formerClusterIds, firstUid, lastUid, stores: seeds, map, level: 3, isRehearsal: false, servesKeys: false, ...more };
+  return {
+    clusterId,
+    lineage: formerClusterIds,
+    firstUid,
+    lastUid,
+    stores: seeds,
+    map,
+    level: 3,
+    isRehearsal: false,
+    servesKeys: false,
+    ...more,
+  };
 }
 
-const answerOf = (entry: SetEntry, report: SetReport | undefined): SetAnswer => ({ entry, report, error: report ? '' : 'no endpoint answers' });
+const answerOf = (entry: SetEntry, report: SetReport | undefined): SetAnswer => ({
+  entry,
+  report,
+  error: report ? '' : 'no endpoint answers',
+});
 const unconfirmed = ({ isConfirmed: _isConfirmed, foundingId: _foundingId, ...entry }: SetEntry): SetEntry => entry;
 
 /** Plans `set add` for an entry. By default the set has no map, and the command goes to a home set that has MAP. */
@@ -63,7 +84,11 @@ function plan(entry: SetEntry, more: Partial<SetAddInput> = {}) {
 
 describe('planSetAdd', () => {
   it('creates the map, with both entries confirmed', () => {
-    expect(plan(WEST, { home: reportOf(HOME, NO_SETS) })).to.deep.equal({ type: 'commit', map: mapOf(1, HOME, WEST), known: undefined });
+    expect(plan(WEST, { home: reportOf(HOME, NO_SETS) })).to.deep.equal({
+      type: 'commit',
+      map: mapOf(1, HOME, WEST),
+      known: undefined,
+    });
   });
 
   it('adds to an existing map and ignores --home', () => {
@@ -71,19 +96,29 @@ describe('planSetAdd', () => {
   });
 
   it('only copies when it is repeated', () => {
-    expect(plan({ ...WEST, seeds: ['w2:1', 'w1:1'] }, { added: reportOf(WEST, MAP) })).to.deep.equal({ type: 'copyOnly', map: MAP, known: WEST });
+    expect(plan({ ...WEST, seeds: ['w2:1', 'w1:1'] }, { added: reportOf(WEST, MAP) })).to.deep.equal({
+      type: 'copyOnly',
+      map: MAP,
+      known: WEST,
+    });
   });
 
   it('changes the seeds of a member and of the home set', () => {
     expect(plan({ ...WEST, seeds: ['w9:1'] }).map).to.deep.equal(mapOf(5, HOME, { ...WEST, seeds: ['w9:1'] }));
-    expect(plan({ ...HOME, seeds: ['m9:1'] }, { added: reportOf(HOME, MAP) }).map).to.deep.equal(mapOf(5, { ...HOME, seeds: ['m9:1'] }, WEST));
+    expect(plan({ ...HOME, seeds: ['m9:1'] }, { added: reportOf(HOME, MAP) }).map).to.deep.equal(
+      mapOf(5, { ...HOME, seeds: ['m9:1'] }, WEST),
+    );
   });
 
   it('confirms the old entries whose sets answer as expected, and no others', () => {
     const old = mapOf(4, ...[HOME, WEST, EAST].map(unconfirmed));
     const stranger = reportOf({ ...EAST, clusterId: idOf('9') }, old);
     const home = reportOf(HOME, old);
-    const { map } = plan(HOME, { home, added: home, answers: [answerOf(WEST, reportOf(WEST, old)), answerOf(EAST, stranger)] });
+    const { map } = plan(HOME, {
+      home,
+      added: home,
+      answers: [answerOf(WEST, reportOf(WEST, old)), answerOf(EAST, stranger)],
+    });
     expect(map).to.deep.equal(mapOf(5, HOME, WEST, unconfirmed(EAST)));
   });
 
@@ -95,12 +130,18 @@ describe('planSetAdd', () => {
   });
 
   it('does not commit again for a member that is too old to store confirmations', () => {
-    expect(plan(WEST, { added: reportOf(WEST, mapOf(4, unconfirmed(HOME), unconfirmed(WEST)), { level: 2 }) }).type).to.equal('copyOnly');
+    expect(
+      plan(WEST, { added: reportOf(WEST, mapOf(4, unconfirmed(HOME), unconfirmed(WEST)), { level: 2 }) }).type,
+    ).to.equal('copyOnly');
   });
 
   it('links a restored member, with or without a map of its own', () => {
     for (const own of [NO_SETS, mapOf(4, HOME, NEW_WEST)])
-      expect(plan(NEW_WEST, { added: reportOf(NEW_WEST, own) })).to.deep.equal({ type: 'commit', map: mapOf(5, HOME, NEW_WEST), known: WEST });
+      expect(plan(NEW_WEST, { added: reportOf(NEW_WEST, own) })).to.deep.equal({
+        type: 'commit',
+        map: mapOf(5, HOME, NEW_WEST),
+        known: WEST,
+      });
   });
 
   const homeMaps: readonly (readonly [string, SetMap])[] = [
@@ -144,12 +185,16 @@ describe('planSetAdd', () => {
     const added = reportOf(WEST, NO_SETS, { foundingId: idOf('6') });
     expect(() => plan(WEST, { home, added })).to.throw('founded anew');
     expect(plan(HOME, { home, added: home, answers: [answerOf(home.map.sets[1]!, added)] }).type).to.equal('copyOnly');
-    expect(plan(WEST, { home, added, replaces: WEST.clusterId }).map).to.deep.equal(mapOf(5, HOME, { ...WEST, foundingId: idOf('6') }));
+    expect(plan(WEST, { home, added, replaces: WEST.clusterId }).map).to.deep.equal(
+      mapOf(5, HOME, { ...WEST, foundingId: idOf('6') }),
+    );
   });
 
   it('never links a rehearsal, even with --replaces', () => {
     const rehearsal = { isRehearsal: true, lineage: [] };
-    expect(() => plan(NEW_WEST, { added: reportOf(NEW_WEST, NO_SETS, rehearsal), replaces: WEST.clusterId })).to.throw('is a rehearsal');
+    expect(() => plan(NEW_WEST, { added: reportOf(NEW_WEST, NO_SETS, rehearsal), replaces: WEST.clusterId })).to.throw(
+      'is a rehearsal',
+    );
     expect(() => plan(EAST, { home: reportOf(NEW_HOME, NO_SETS, rehearsal) })).to.throw('is a rehearsal');
   });
 
@@ -162,11 +207,31 @@ describe('planSetAdd', () => {
     ['another range under a name that is taken', { ...EAST, name: 'west' }, {}, 'set west is 100..199'],
     ['another cluster with the same name and range', { ...WEST, clusterId: idOf('9') }, {}, 'cannot prove'],
     ['the predecessor of a linked set', WEST, { home: reportOf(HOME, mapOf(5, HOME, NEW_WEST)) }, 'cannot prove'],
-    ['a cluster that the map has under another name', { ...EAST, clusterId: WEST.clusterId }, {}, 'every clusterId must be there once'],
-    ['the home set as its own first member', { ...HOME, name: 'west' }, { home: reportOf(HOME, NO_SETS) }, '--endpoints names the home set'],
+    [
+      'a cluster that the map has under another name',
+      { ...EAST, clusterId: WEST.clusterId },
+      {},
+      'every clusterId must be there once',
+    ],
+    [
+      'the home set as its own first member',
+      { ...HOME, name: 'west' },
+      { home: reportOf(HOME, NO_SETS) },
+      '--endpoints names the home set',
+    ],
     ['the name of the home set', { ...WEST, name: 'main' }, { home: reportOf(HOME, NO_SETS) }, 'name of the home set'],
-    ['a member of another map', WEST, { added: reportOf(WEST, { version: 2, home: 'east', sets: [WEST, EAST] }) }, 'another map already'],
-    ['a member of another home set with the same range', WEST, { added: reportOf(WEST, mapOf(2, NEW_HOME, WEST)) }, 'cannot prove'],
+    [
+      'a member of another map',
+      WEST,
+      { added: reportOf(WEST, { version: 2, home: 'east', sets: [WEST, EAST] }) },
+      'another map already',
+    ],
+    [
+      'a member of another home set with the same range',
+      WEST,
+      { added: reportOf(WEST, mapOf(2, NEW_HOME, WEST)) },
+      'cannot prove',
+    ],
   ];
   for (const [what, entry, more, message] of refusals) {
     it(`refuses ${what}`, () => {
@@ -188,8 +253,13 @@ describe('findSetProblems', () => {
   });
 
   it('calls a set that was founded anew unsafe', () => {
-    expect(findSetProblems(own, [answerOf(WEST, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))])[0]?.isUnsafe, 'a set of 0.2.0').to.equal(true);
-    const [found] = findSetProblems(own, [answerOf({ ...WEST, foundingId: idOf('5') }, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))]);
+    expect(
+      findSetProblems(own, [answerOf(WEST, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))])[0]?.isUnsafe,
+      'a set of 0.2.0',
+    ).to.equal(true);
+    const [found] = findSetProblems(own, [
+      answerOf({ ...WEST, foundingId: idOf('5') }, reportOf(WEST, NO_SETS, { foundingId: idOf('6') })),
+    ]);
     expect(found).to.include({ set: 'west', isUnsafe: true });
   });
 

@@ -36,7 +36,9 @@ describe('the age of a backup', () => {
         const code = await snapshotList({ folder: folder.path, maxAgeMs: DAY_MS, output: 'table' }, output);
         return { code, said: said.join('') };
       };
-      await writeSnapshot(folder.in(backupName(nowMs + 300 * DAY_MS)), usedCluster(), { takenAtMs: nowMs + 300 * DAY_MS });
+      await writeSnapshot(folder.in(backupName(nowMs + 300 * DAY_MS)), usedCluster(), {
+        takenAtMs: nowMs + 300 * DAY_MS,
+      });
       const ahead = await list();
       expect(ahead.code).to.equal(4);
       expect(ahead.said).to.include('was ahead').and.to.include('no good snapshot whose age is known');
@@ -66,7 +68,11 @@ describe('a schedule that begins in an empty folder', () => {
     const connection = { endpoints: [], timeoutMs: 1, isTimeoutGiven: false, output: 'table' } as const;
     const args = { ...connection, folder: folder.path, everyMs: 1_000, keep: 3, isOnce: false, metricsFile: undefined };
     const streams = { output: { out: () => undefined, talk: () => undefined }, terminal: processTerminal };
-    const ended = snapshotSchedule(args, streams, { clock, takeBackup, listen: () => ({ requested, dispose: () => undefined }) }).then(
+    const ended = snapshotSchedule(args, streams, {
+      clock,
+      takeBackup,
+      listen: () => ({ requested, dispose: () => undefined }),
+    }).then(
       () => attemptCount,
       (error: unknown) => error,
     );

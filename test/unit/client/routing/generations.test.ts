@@ -17,19 +17,28 @@ describe('the versions and epochs that a client remembers', () => {
   const receive = (table: RoutingTable): void => validator.applyRouting('a:1', { routing: tableToWire(table) });
   const isAccepted = (epoch: number): boolean => {
     const operation = { idLow: 1, idHigh: 0, floorLow: 0, floorHigh: 0, count: 1, returnedBefore: 0 };
-    return validator.validate({ ...operation, low: 9, high: 0, lastLow: 9, lastHigh: 0, isExact: true, epoch }) === undefined;
+    return (
+      validator.validate({ ...operation, low: 9, high: 0, lastLow: 9, lastHigh: 0, isExact: true, epoch }) === undefined
+    );
   };
 
   beforeEach(() => {
     cache = new RoutingCache(OWN);
     const ignore = (): void => undefined;
-    validator = new ReplyValidator({ cache, events: { onTable: ignore, onSets: ignore, onOutcome: ignore }, onMoved: ignore });
+    validator = new ReplyValidator({
+      cache,
+      events: { onTable: ignore, onSets: ignore, onOutcome: ignore },
+      onMoved: ignore,
+    });
     receive({ ...tableOf(5, ['a:1'], GENERATION), clusterId: OWN });
     expect([isAccepted(5), isAccepted(4)]).to.deep.equal([true, false]);
   });
 
   it('ignore the version in the error of another cluster', () => {
-    validator.recordFailure('a:1', misdirected('cluster', 'another cluster').with({ seenVersion: { generation: 99, value: 1 } }));
+    validator.recordFailure(
+      'a:1',
+      misdirected('cluster', 'another cluster').with({ seenVersion: { generation: 99, value: 1 } }),
+    );
     expect(validator.versions(true).heardVersion).to.deep.equal(NO_VERSION);
     expect(isAccepted(4)).to.equal(false);
   });

@@ -25,7 +25,12 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
     'another cluster that is older': { ...tableOf(1, ['a:1'], 1), clusterId: OTHER },
     'another cluster that is newer': { ...tableOf(1, ['a:1'], 99), clusterId: OTHER },
     'a new founding under the same id': { ...own, version: { generation: 99, value: 1 }, foundingId: OTHER },
-    'a restore of a new founding': { ...tableOf(1, ['a:1'], 99), clusterId: THIRD, formerClusterIds: [OWN], foundingId: OTHER },
+    'a restore of a new founding': {
+      ...tableOf(1, ['a:1'], 99),
+      clusterId: THIRD,
+      formerClusterIds: [OWN],
+      foundingId: OTHER,
+    },
     'a node of 0.1.0': tableOf(1, ['a:1'], 99),
   })) {
     it(`discards numbers that arrive with the table of ${what}`, async () => {
@@ -55,8 +60,15 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
   it('takes no set map that arrives without the table of its own cluster', async () => {
     cluster.script = [{ seq: 1n, epoch: 5n }];
     await cluster.after(cluster.client.next(7), 100);
-    const sets = setMapToWire({ version: 9, home: 'x', sets: [{ name: 'x', firstUid: 500n, lastUid: 599n, seeds: ['x:1'], clusterId: OTHER }] });
-    cluster.route = ({ routingVersion }) => ({ sets, routing: routingVersion === undefined ? tableToWire(tableOf(1, ['a:1'], 1)) : undefined });
+    const sets = setMapToWire({
+      version: 9,
+      home: 'x',
+      sets: [{ name: 'x', firstUid: 500n, lastUid: 599n, seeds: ['x:1'], clusterId: OTHER }],
+    });
+    cluster.route = ({ routingVersion }) => ({
+      sets,
+      routing: routingVersion === undefined ? tableToWire(tableOf(1, ['a:1'], 1)) : undefined,
+    });
     expect(await cluster.after(cluster.client.next(555), 1_000)).to.include({ code: 'INVALID_ARGUMENT' });
     expect(cluster.client.status().sets.map(({ name }) => name)).to.not.include('x');
   });
@@ -73,7 +85,12 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
   });
 
   it('asks for the whole table until the node has sent it, and again on a new stream', async () => {
-    cluster.script = [{ seq: 1n, epoch: 5n, routing: own }, { seq: 2n, epoch: 5n }, 'lost', { seq: 4n, epoch: 5n, routing: own }];
+    cluster.script = [
+      { seq: 1n, epoch: 5n, routing: own },
+      { seq: 2n, epoch: 5n },
+      'lost',
+      { seq: 4n, epoch: 5n, routing: own },
+    ];
     for (const seq of [1n, 2n, 4n]) expect(await cluster.after(cluster.client.next(7), 2_000)).to.equal(seq);
     expect(cluster.ops.map(({ frame }) => frame.routingVersion?.value ?? 0n)).to.deep.equal([0n, 5n, 5n, 0n]);
   });
@@ -97,14 +114,23 @@ describe('a client with a set map', () => {
     for (const one of open.splice(0).reverse()) await one.close();
   });
 
-  async function startSet(firstUid: bigint, clusterId: string, generation = 1, formerClusterIds: string[] = []): Promise<MemorySeqServer> {
+  async function startSet(
+    firstUid: bigint,
+    clusterId: string,
+    generation = 1,
+    formerClusterIds: string[] = [],
+  ): Promise<MemorySeqServer> {
     const server = await MemorySeqServer.start({ firstUid, lastUid: firstUid + 999n });
     server.setTable({ ...server.table, version: { generation, value: 1 }, clusterId, formerClusterIds });
     open.push(server);
     return server;
   }
 
-  function mapOf(version: number, entries: readonly (readonly [MemorySeqServer, string])[], isConfirmed = true): SetMap {
+  function mapOf(
+    version: number,
+    entries: readonly (readonly [MemorySeqServer, string])[],
+    isConfirmed = true,
+  ): SetMap {
     const sets = entries.map(([{ address, table }, clusterId], at) => {
       const { firstUid, lastUid } = table.geometry;
       return { name: `set-${at}`, firstUid, lastUid, seeds: [address], clusterId, isConfirmed };
@@ -113,7 +139,11 @@ describe('a client with a set map', () => {
   }
 
   async function connect({ address }: MemorySeqServer): Promise<SeqClient> {
-    const client = await SeqClient.connect({ endpoints: [address], clock: new SkippingClock(), retry: { baseMs: 1, maxMs: 5 } });
+    const client = await SeqClient.connect({
+      endpoints: [address],
+      clock: new SkippingClock(),
+      retry: { baseMs: 1, maxMs: 5 },
+    });
     open.push(client);
     return client;
   }
@@ -124,7 +154,9 @@ describe('a client with a set map', () => {
     home.setSets(mapOf(1, entries, false));
     expect(await (await connect(home)).next(1_005n)).to.equal(1n);
     home.setSets(mapOf(2, entries));
-    expect(await (await connect(home)).next(1_005n).catch((error: unknown) => error)).to.include({ code: 'UNAVAILABLE' });
+    expect(await (await connect(home)).next(1_005n).catch((error: unknown) => error)).to.include({
+      code: 'UNAVAILABLE',
+    });
     expect(stranger.lastSeqOf(1_005n)).to.equal(1n);
   });
 
@@ -154,7 +186,11 @@ describe('a client with a set map', () => {
   });
 
   it('follows a confirmed entry to a cluster that is no successor of the one it knew', async () => {
-    const [home, former, next] = [await startSet(0n, OWN), await startSet(1_000n, OTHER, 9), await startSet(1_000n, THIRD, 2)];
+    const [home, former, next] = [
+      await startSet(0n, OWN),
+      await startSet(1_000n, OTHER, 9),
+      await startSet(1_000n, THIRD, 2),
+    ];
     home.setSets(
       mapOf(1, [
         [home, OWN],
@@ -175,7 +211,11 @@ describe('a client with a set map', () => {
   });
 
   it('learns from another set where its own set was restored', async () => {
-    const [home, west, restored] = [await startSet(0n, OWN), await startSet(1_000n, OTHER), await startSet(0n, THIRD, 2, [OWN])];
+    const [home, west, restored] = [
+      await startSet(0n, OWN),
+      await startSet(1_000n, OTHER),
+      await startSet(0n, THIRD, 2, [OWN]),
+    ];
     home.setSets(
       mapOf(1, [
         [home, OWN],
@@ -205,6 +245,8 @@ describe('a client with a set map', () => {
         [west, OTHER],
       ]),
     );
-    expect(await Promise.all(Array.from({ length: 20 }, (_, at) => client.next(1_000 + at)))).to.deep.equal(Array(20).fill(1n));
+    expect(await Promise.all(Array.from({ length: 20 }, (_, at) => client.next(1_000 + at)))).to.deep.equal(
+      Array(20).fill(1n),
+    );
   });
 });

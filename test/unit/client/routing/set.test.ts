@@ -22,7 +22,9 @@ describe('client, with several sets', function () {
   /** Sets of 1,000 uids side by side; every one of them tells the map, or only those that are asked to. */
   async function startSets(count: number, tellers = count): Promise<MemorySeqServer[]> {
     const servers = await Promise.all(
-      Array.from({ length: count }, (_, at) => MemorySeqServer.start({ firstUid: BigInt(at) * SET_SIZE, lastUid: BigInt(at + 1) * SET_SIZE - 1n })),
+      Array.from({ length: count }, (_, at) =>
+        MemorySeqServer.start({ firstUid: BigInt(at) * SET_SIZE, lastUid: BigInt(at + 1) * SET_SIZE - 1n }),
+      ),
     );
     for (const server of servers.slice(0, tellers)) server.setSets(mapOf(servers));
     open.push(...servers);
@@ -50,7 +52,9 @@ describe('client, with several sets', function () {
     const servers = await startSets(3);
     for (const [at, seed] of servers.entries()) {
       const client = await connect(seed.address);
-      expect(await Promise.all([5n, 1_005n, 2_005n].map((uid) => client.next(uid)))).to.deep.equal(Array(3).fill(BigInt(at + 1)));
+      expect(await Promise.all([5n, 1_005n, 2_005n].map((uid) => client.next(uid)))).to.deep.equal(
+        Array(3).fill(BigInt(at + 1)),
+      );
       expect(client.status().sets.map(({ name }) => name)).to.deep.equal(['set-0', 'set-1', 'set-2']);
     }
     expect(servers.map((server, at) => server.lastSeqOf(BigInt(at) * SET_SIZE + 5n))).to.deep.equal([3n, 3n, 3n]);
@@ -60,7 +64,10 @@ describe('client, with several sets', function () {
     const servers = await startSets(2);
     for (let turn = 0; turn < 5; turn += 1) {
       const client = await connect(...servers.map(({ address }) => address));
-      expect(await Promise.all([client.next(7n), client.next(1_007n)])).to.deep.equal([BigInt(turn + 1), BigInt(turn + 1)]);
+      expect(await Promise.all([client.next(7n), client.next(1_007n)])).to.deep.equal([
+        BigInt(turn + 1),
+        BigInt(turn + 1),
+      ]);
     }
   });
 
@@ -102,7 +109,13 @@ describe('client, with several sets', function () {
     const servers = await startSets(3);
     const client = await connect(servers[1]!.address);
     const items = await client.nextMany([2_001n, 1n, 9_999n, 1_001n, 2_001n]);
-    expect(items.map((item) => (item instanceof SeqError ? item.code : item))).to.deep.equal([1n, 1n, 'INVALID_ARGUMENT', 1n, 2n]);
+    expect(items.map((item) => (item instanceof SeqError ? item.code : item))).to.deep.equal([
+      1n,
+      1n,
+      'INVALID_ARGUMENT',
+      1n,
+      2n,
+    ]);
     await expectIdle(() => client.next(1n), client, clock);
   });
 
@@ -111,7 +124,9 @@ describe('client, with several sets', function () {
     const client = await connect(servers[0]!.address);
     await client.next(1_001n);
     await servers[1]!.close();
-    const dead = Array.from({ length: 1_000 }, () => client.next(1_001n, { timeoutMs: 1_500 }).then(String, (error: SeqError) => error.code));
+    const dead = Array.from({ length: 1_000 }, () =>
+      client.next(1_001n, { timeoutMs: 1_500 }).then(String, (error: SeqError) => error.code),
+    );
     const alive = await Promise.all(Array.from({ length: 200 }, () => client.next(1n)));
     expect(new Set(alive).size).to.equal(200);
     const mixed = await client.nextMany([2n, 1_002n, 3n], { timeoutMs: 500 });
@@ -123,11 +138,11 @@ describe('client, with several sets', function () {
   it('advances a counter, forward only, and sends strict when it is asked to', async () => {
     const [server] = (await startSets(1)) as [MemorySeqServer];
     const client = await connect(server.address);
-    expect([await client.advance(5n, 100n), await client.advance(5n, 50n), await client.next(5n, { strict: true })]).to.deep.equal([
-      100n,
-      100n,
-      101n,
-    ]);
+    expect([
+      await client.advance(5n, 100n),
+      await client.advance(5n, 50n),
+      await client.next(5n, { strict: true }),
+    ]).to.deep.equal([100n, 100n, 101n]);
     for (const to of [0n, 2n ** 63n, 5 as never]) {
       const error = await client.advance(5n, to).then(
         () => undefined,

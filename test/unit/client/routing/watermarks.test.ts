@@ -23,13 +23,17 @@ describe('HighWatermarks', () => {
     const watermarks = new HighWatermarks();
     watermarks.recordSeq(5, 0, 9, 0);
     watermarks.recordSeq(5, 1, 4, 0);
-    expect([floorOf(watermarks, 5, 0), floorOf(watermarks, 5, 1), floorOf(watermarks, 5, 2)].map(([low]) => low)).to.include.members([4, 0]);
+    expect(
+      [floorOf(watermarks, 5, 0), floorOf(watermarks, 5, 1), floorOf(watermarks, 5, 2)].map(([low]) => low),
+    ).to.include.members([4, 0]);
     expect(floorOf(watermarks, 5, 1)).to.deep.equal([4, 0]);
   });
 
   it('grows with what it is told, and forgets nothing of it on the way', () => {
     const watermarks = new HighWatermarks();
-    const known = (): number => Array.from({ length: 2_000 }, (_, uid) => floorOf(watermarks, uid)).filter(([low], uid) => low === uid + 1).length;
+    const known = (): number =>
+      Array.from({ length: 2_000 }, (_, uid) => floorOf(watermarks, uid)).filter(([low], uid) => low === uid + 1)
+        .length;
     for (let uid = 0; uid < 2_000; uid++) watermarks.recordSeq(uid, 0, uid + 1, 0);
     const before = known();
     expect(before).to.be.above(1_500);
@@ -49,7 +53,14 @@ describe('HighWatermarks', () => {
   it('takes no epoch that is over, in each section by itself', () => {
     const watermarks = new HighWatermarks();
     const check = (section: number, epoch: number) => watermarks.recordEpoch(section as SectionId, epoch);
-    expect([check(1, 3), check(1, 3), check(1, 2), check(2, 1), check(1, 4), check(1, 3)]).to.deep.equal([true, true, false, true, true, false]);
+    expect([check(1, 3), check(1, 3), check(1, 2), check(2, 1), check(1, 4), check(1, 3)]).to.deep.equal([
+      true,
+      true,
+      false,
+      true,
+      true,
+      false,
+    ]);
   });
 
   it('remembers the epochs of low sections after the first answer for a higher one', () => {

@@ -14,7 +14,11 @@ import { fakeChannels, type FakeStream } from '../fake-stream.js';
 import { tableOf } from '../tables.js';
 
 const OPTIONS = { timeoutMs: 100 };
-const SCOPE: AttemptScope = { stopError: undefined, signal: new Canceller(), attempt: () => ({ ...OPTIONS, signal: new Canceller() }) };
+const SCOPE: AttemptScope = {
+  stopError: undefined,
+  signal: new Canceller(),
+  attempt: () => ({ ...OPTIONS, signal: new Canceller() }),
+};
 const UID = parseUid(5);
 
 describe('client/attempt', () => {
@@ -24,7 +28,10 @@ describe('client/attempt', () => {
     fixture.cache.apply(tableOf(3, ['a:1']));
     // Another uid: the same number twice for one would not be believed.
     await fixture.attempts.run('a:1', { target: parseUid(6) }, rangeOp(1), SCOPE);
-    expect(fixture.requests.map((request) => request.routingVersion)).to.deep.equal([undefined, { generation: 7n, value: 3n }]);
+    expect(fixture.requests.map((request) => request.routingVersion)).to.deep.equal([
+      undefined,
+      { generation: 7n, value: 3n },
+    ]);
   });
 
   for (const { title, reply } of [
@@ -44,14 +51,26 @@ describe('client/attempt', () => {
 
   it('refuses a nextMany answer with another number of items', async () => {
     const error = await outcome(
-      new Fixture({ seqs: [1n] }).attempts.nextMany('a:1', [UID, UID], SCOPE).then(([item]) => Promise.reject(item as SeqError)),
+      new Fixture({ seqs: [1n] }).attempts
+        .nextMany('a:1', [UID, UID], SCOPE)
+        .then(([item]) => Promise.reject(item as SeqError)),
     );
     expect(error?.message).to.include('1 answers for a frame of 2');
   });
 
   it('turns the errors of items into SeqErrors that know who was asked', async () => {
-    const detail = { code: 'NOT_OWNER', definite: true, retryAfterMs: 0, redirectId: 'b', redirectAddress: 'b:1', message: 'moved' };
-    const [one, two] = await new Fixture({ seqs: [9n, 0n], errors: [{ places: [1], error: detail }] }).attempts.nextMany('a:1', [UID, UID], SCOPE);
+    const detail = {
+      code: 'NOT_OWNER',
+      definite: true,
+      retryAfterMs: 0,
+      redirectId: 'b',
+      redirectAddress: 'b:1',
+      message: 'moved',
+    };
+    const [one, two] = await new Fixture({
+      seqs: [9n, 0n],
+      errors: [{ places: [1], error: detail }],
+    }).attempts.nextMany('a:1', [UID, UID], SCOPE);
     expect(one).to.equal(9n);
     expect(two).to.include({ code: 'NOT_OWNER', endpoint: 'a:1', attempts: 1 });
     expect((two as SeqError).redirect).to.deep.equal({ id: 'b', address: 'b:1' });
@@ -59,7 +78,9 @@ describe('client/attempt', () => {
 
   it('drops a redirect that nobody can dial', async () => {
     for (const address of ['nonsense', 'b:0', 'b:99999', '']) {
-      const error = await outcome(failing('NOT_OWNER', { redirect: { id: 'b', address } }).run('a:1', { target: UID }, rangeOp(1), SCOPE));
+      const error = await outcome(
+        failing('NOT_OWNER', { redirect: { id: 'b', address } }).run('a:1', { target: UID }, rangeOp(1), SCOPE),
+      );
       expect(error).to.include({ code: 'NOT_OWNER', redirect: undefined });
     }
   });
@@ -96,8 +117,14 @@ describe('client/attempt', () => {
     { title: 'runs that do not cover the set', table: { ...tableToWire(tableOf(2, ['b:1'])), runs: [] } },
     { title: 'an address that nobody can dial', table: tableToWire(tableOf(2, ['b'])) },
     { title: 'no version', table: { ...tableToWire(tableOf(2, ['b:1'])), version: undefined } },
-    { title: 'an AllocSvr without a name', table: { ...tableToWire(tableOf(2, ['b:1'])), allocs: [{ id: '', address: 'b:1', zone: '' }] } },
-    { title: 'a set that cannot be', table: { ...tableToWire(tableOf(2, ['b:1'])), geometry: { firstUid: 5n, lastUid: 1n, uidsPerSection: 1 } } },
+    {
+      title: 'an AllocSvr without a name',
+      table: { ...tableToWire(tableOf(2, ['b:1'])), allocs: [{ id: '', address: 'b:1', zone: '' }] },
+    },
+    {
+      title: 'a set that cannot be',
+      table: { ...tableToWire(tableOf(2, ['b:1'])), geometry: { firstUid: 5n, lastUid: 1n, uidsPerSection: 1 } },
+    },
   ]) {
     it(`drops a table with ${title}: an error of GetRoute, none of a call`, async () => {
       const fixture = new Fixture({ seqs: [1n], routing: table });
@@ -111,7 +138,10 @@ describe('client/attempt', () => {
 
   it('does not take "yours is as new" for an answer while it has no table', async () => {
     const fixture = new Fixture({});
-    expect(await outcome(fixture.attempts.getRoute('a:1', OPTIONS))).to.include({ code: 'UNAVAILABLE', definite: true });
+    expect(await outcome(fixture.attempts.getRoute('a:1', OPTIONS))).to.include({
+      code: 'UNAVAILABLE',
+      definite: true,
+    });
     fixture.cache.apply(tableOf(1, ['a:1']));
     expect(await outcome(fixture.attempts.getRoute('a:1', OPTIONS))).to.equal(undefined);
     await fixture.idle();
@@ -161,10 +191,19 @@ describe('client/attempt, watermarks', () => {
     fixture.reply = { seqs: [2n ** 33n + 3n], epoch: 4n };
     await withFloor(5n);
     fixture.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
-    expect(await outcome(withFloor(2n ** 33n + 4n)), 'at the floor').to.include({ code: 'UNAVAILABLE', definite: false });
+    expect(await outcome(withFloor(2n ** 33n + 4n)), 'at the floor').to.include({
+      code: 'UNAVAILABLE',
+      definite: false,
+    });
     fixture.reply = { seqs: [7n], epoch: 4n };
     await fixture.attempts.run('a:1', { target: OTHER, floor: 7n }, CURRENT, SCOPE);
-    expect(fixture.requests.map(({ floors }) => floors)).to.deep.equal([[], [2n ** 33n + 1n], [2n ** 33n + 2n], [2n ** 33n + 4n], [7n]]);
+    expect(fixture.requests.map(({ floors }) => floors)).to.deep.equal([
+      [],
+      [2n ** 33n + 1n],
+      [2n ** 33n + 2n],
+      [2n ** 33n + 4n],
+      [7n],
+    ]);
     fixture.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
     expect((await next()).first, 'a floor that a caller named is not what was seen').to.equal(2n ** 33n + 4n);
     await fixture.idle();
@@ -234,7 +273,8 @@ class Fixture {
       cache: this.cache,
       clock: this.clock,
       events: {
-        onTable: ({ version }, previous) => this.tables.push(`${previous.generation}.${previous.value} -> ${version.generation}.${version.value}`),
+        onTable: ({ version }, previous) =>
+          this.tables.push(`${previous.generation}.${previous.value} -> ${version.generation}.${version.value}`),
         onSets: () => undefined,
         onOutcome: (_, error) => this.outcomes.push(error?.code),
       },
@@ -255,7 +295,12 @@ class Fixture {
     const { reply } = this;
     if (!(reply instanceof SeqError)) stream.reply({ id: frame.id, ...reply });
     else if (!reply.definite) stream.break(reply);
-    else stream.reply({ id: frame.id, seqs: frame.uids.map(() => 0n), errors: [{ places: [], error: errorToDetail(reply) }] });
+    else
+      stream.reply({
+        id: frame.id,
+        seqs: frame.uids.map(() => 0n),
+        errors: [{ places: [], error: errorToDetail(reply) }],
+      });
   }
 }
 

@@ -15,7 +15,8 @@ describe('a frame that is validated as a whole', () => {
   it('settles its operations as it would one by one, whatever a faulty server answers', async () => {
     const [whole, oneByOne] = [await historyOf({}), await historyOf({ acceptAll: () => false })];
     expect(whole).to.deep.equal(oneByOne);
-    for (const kind of ['answered', 'PROTOCOL', 'not above', 'in epoch', 'violation']) expect(whole.join()).to.include(kind);
+    for (const kind of ['answered', 'PROTOCOL', 'not above', 'in epoch', 'violation'])
+      expect(whole.join()).to.include(kind);
   });
 });
 
@@ -30,7 +31,12 @@ async function historyOf(overrides: Partial<AnswerValidator>): Promise<string[]>
     uidCount: 4,
     onViolation: ({ uid, seq, earlier }) => violations.push(`violation ${uid} ${seq} ${earlier.seq}`),
   });
-  const validator = new ReplyValidator({ cache, orderChecker, events: { onTable: ignore, onSets: ignore, onOutcome: ignore }, onMoved: ignore });
+  const validator = new ReplyValidator({
+    cache,
+    orderChecker,
+    events: { onTable: ignore, onSets: ignore, onOutcome: ignore },
+    onMoved: ignore,
+  });
   let server: FakeStream | undefined;
   const channels = fakeChannels((opened) => (server = opened));
   const stream = new OperationStream({

@@ -139,7 +139,11 @@ describe('OperationStream', () => {
       await fixture.turn();
     }
     expect(fixture.sizes.at(-1)).to.equal(1);
-    expect([many.results[0], many.results[OPS_PER_FRAME_MAX], many.results[2 * OPS_PER_FRAME_MAX]]).to.deep.equal(['1', '5001', '10001']);
+    expect([many.results[0], many.results[OPS_PER_FRAME_MAX], many.results[2 * OPS_PER_FRAME_MAX]]).to.deep.equal([
+      '1',
+      '5001',
+      '10001',
+    ]);
   });
 
   it('takes the answers of a frame in parts, each for its own place', async () => {
@@ -149,7 +153,12 @@ describe('OperationStream', () => {
     expect([one?.results, two?.results, three?.results]).to.deep.equal([[], ['7'], []]);
     await fixture.turn();
     const detail = errorToDetail(new SeqError('OUT_OF_RANGE', 'at its end'));
-    fixture.stream.reply({ id: fixture.idOf(0), places: [0, 2], seqs: [0n, 9n], errors: [{ places: [0], error: detail }] });
+    fixture.stream.reply({
+      id: fixture.idOf(0),
+      places: [0, 2],
+      seqs: [0n, 9n],
+      errors: [{ places: [0], error: detail }],
+    });
     expect([one?.results, three?.results]).to.deep.equal([['OUT_OF_RANGE'], ['9']]);
     await fixture.idle();
   });
@@ -298,7 +307,11 @@ describe('OperationStream', () => {
     await fixture.turn();
     await fixture.clock.elapse(101);
     fixture.answer(0, 6n);
-    expect([late.results, other?.results, fixture.stream.isCancelled]).to.deep.equal([['TIMEOUT indefinite'], ['8'], false]);
+    expect([late.results, other?.results, fixture.stream.isCancelled]).to.deep.equal([
+      ['TIMEOUT indefinite'],
+      ['8'],
+      false,
+    ]);
     await fixture.idle();
   });
 
@@ -332,7 +345,11 @@ describe('OperationStream', () => {
     const inLine = new TestOps(1, 0, 100);
     fixture.sender.send(inLine);
     await fixture.clock.elapse(101);
-    expect([late.results, other?.results, inLine.results]).to.deep.equal([['TIMEOUT indefinite'], [], ['TIMEOUT definite']]);
+    expect([late.results, other?.results, inLine.results]).to.deep.equal([
+      ['TIMEOUT indefinite'],
+      [],
+      ['TIMEOUT definite'],
+    ]);
     fixture.stream.reply({ id: fixture.idOf(0), places: [1], seqs: [8n] });
     expect([late.results.length, other?.results]).to.deep.equal([1, ['8']]);
     await fixture.idle();
@@ -450,7 +467,13 @@ class Fixture {
       undefined,
       (sentMs) => this.unanswered.push(sentMs),
     );
-    this.sender = new OperationStream({ channel: () => channels.to('a:1'), clock: this.clock, handler: HANDLER, scheduler, strict });
+    this.sender = new OperationStream({
+      channel: () => channels.to('a:1'),
+      clock: this.clock,
+      handler: HANDLER,
+      scheduler,
+      strict,
+    });
   }
 
   get stream(): FakeStream {
@@ -553,7 +576,10 @@ class TestOps implements Ops {
   }
 
   failed(index: number, error: SeqError): void {
-    this.#record(index, error.code === 'OUT_OF_RANGE' ? error.code : `${error.code} ${error.definite ? '' : 'in'}definite`);
+    this.#record(
+      index,
+      error.code === 'OUT_OF_RANGE' ? error.code : `${error.code} ${error.definite ? '' : 'in'}definite`,
+    );
   }
 
   #record(index: number, what: string): void {

@@ -44,8 +44,16 @@ describe('the role gateway', function () {
     return proxy;
   }
 
-  function clientOf(nodes: readonly { readonly address: string }[], options: Partial<SeqClientOptions> = {}): SeqClient {
-    const client = SeqClient.lazy({ endpoints: nodes.map(({ address }) => address), timeoutMs: LIMIT_MS, onWarning: () => undefined, ...options });
+  function clientOf(
+    nodes: readonly { readonly address: string }[],
+    options: Partial<SeqClientOptions> = {},
+  ): SeqClient {
+    const client = SeqClient.lazy({
+      endpoints: nodes.map(({ address }) => address),
+      timeoutMs: LIMIT_MS,
+      onWarning: () => undefined,
+      ...options,
+    });
     cleanUps.push(() => client.close());
     return client;
   }
@@ -55,7 +63,11 @@ describe('the role gateway', function () {
     const pool = new ChannelPool({ clock });
     pool.setCluster(cluster);
     cleanUps.push(() => pool.close());
-    return <Request, Response>(method: MethodDefinition<Request, Response>, fields: Partial<Request>, timeoutMs = LIMIT_MS): Promise<Response> =>
+    return <Request, Response>(
+      method: MethodDefinition<Request, Response>,
+      fields: Partial<Request>,
+      timeoutMs = LIMIT_MS,
+    ): Promise<Response> =>
       pool.to(address).call(method, { ...method.requestDeserialize(NO_BYTES), ...fields }, { timeoutMs });
   }
 
@@ -106,8 +118,16 @@ describe('the role gateway', function () {
   });
 
   it('serves all sets and their keys through one address', async () => {
-    const sets = [await memoryOf('a', { lastUid: 999n }), await memoryOf('b', { firstUid: 2n ** 60n, lastUid: 2n ** 60n + 999n })];
-    const entries = sets.map(({ table, address }, at) => ({ name: `s${at}`, ...table.geometry, seeds: [address], clusterId: table.clusterId! }));
+    const sets = [
+      await memoryOf('a', { lastUid: 999n }),
+      await memoryOf('b', { firstUid: 2n ** 60n, lastUid: 2n ** 60n + 999n }),
+    ];
+    const entries = sets.map(({ table, address }, at) => ({
+      name: `s${at}`,
+      ...table.geometry,
+      seeds: [address],
+      clusterId: table.clusterId!,
+    }));
     for (const set of sets) set.setSets({ version: 1, home: 's1', sets: entries });
     const gateway = await gatewayTo(sets[0]!, { advertise: '127.0.0.1:1' });
     const client = clientOf([await forwardedPort(gateway)]);
@@ -124,8 +144,20 @@ describe('the role gateway', function () {
     store.leaseMs = 600_000;
     store.assign('a', 0, 1, 2, 3);
     const storeServer = await serveStore({ store, clock });
-    const options = { id: 'a', listen: '127.0.0.1:0', zone: '', stores: [storeServer.address], renewEveryMs: 1_000, clock, random };
-    const alloc = await AllocServer.start({ ...options, observe: () => undefined, onFatal: (error) => expect.fail(String(error)) });
+    const options = {
+      id: 'a',
+      listen: '127.0.0.1:0',
+      zone: '',
+      stores: [storeServer.address],
+      renewEveryMs: 1_000,
+      clock,
+      random,
+    };
+    const alloc = await AllocServer.start({
+      ...options,
+      observe: () => undefined,
+      onFatal: (error) => expect.fail(String(error)),
+    });
     cleanUps.push(() => [alloc.cut(), storeServer.cut()]);
     store.addresses.set('a', alloc.address);
     store.version += 1;
@@ -155,7 +187,11 @@ describe('the role gateway', function () {
     const call = stubOf(await gatewayTo(await memoryOf()));
     const claim = { counter: { $case: 'key', value: 'ada' }, id: 'a' } as const;
     await call(Seq.reserve, claim);
-    expect(await call(Seq.settle, claim)).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME, seq: 1n, epoch: 1n });
+    expect(await call(Seq.settle, claim)).to.include({
+      outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME,
+      seq: 1n,
+      epoch: 1n,
+    });
   });
 
   it('waits for the cluster that its config names, and reports itself ready only then', async () => {
@@ -185,12 +221,17 @@ describe('the role gateway', function () {
     balancer.cut();
     expect((await errorOf(client.next(1))).message).to.include('not the cluster that this client began with');
     // A call that has not fetched a table first is stopped only by the gateway.
-    expect(await errorOf(stubOf(balancer, 'a'.repeat(32))(Seq.next, { uid: 1n }))).to.include({ misdirected: 'cluster' });
+    expect(await errorOf(stubOf(balancer, 'a'.repeat(32))(Seq.next, { uid: 1n }))).to.include({
+      misdirected: 'cluster',
+    });
     expect(foreign.lastSeqOf(1n)).to.equal(0n);
   });
 
   it('charges one quota for all protocols', async () => {
-    const { running, lines } = startGateway((await memoryOf()).address, { httpListen: '127.0.0.1:0', limits: { numbersPerSecond: 1 } });
+    const { running, lines } = startGateway((await memoryOf()).address, {
+      httpListen: '127.0.0.1:0',
+      limits: { numbersPerSecond: 1 },
+    });
     const gateway = await running;
     cleanUps.push(() => void gateway.stop());
     await clientOf([gateway]).nextRange(1, 1_000);
@@ -212,6 +253,8 @@ describe('the role gateway', function () {
     const { address } = await gatewayTo(await memoryOf());
     const pool = new ChannelPool({ clock });
     cleanUps.push(() => pool.close());
-    expect((await errorOf(fetchTable([address], { pool, clock, timeoutMs: LIMIT_MS }))).message).to.include(`${address} is a gateway`);
+    expect((await errorOf(fetchTable([address], { pool, clock, timeoutMs: LIMIT_MS }))).message).to.include(
+      `${address} is a gateway`,
+    );
   });
 });

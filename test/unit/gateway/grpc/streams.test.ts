@@ -14,14 +14,23 @@ import { FakeStream, frameOf, shown } from '../../alloc/api/exchange-fixture.js'
 import { counterOf, FakeWatch } from '../../alloc/api/service-fixture.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
-const numberOf = (seq: bigint): Outcome => ({ type: 'allocation', first: toSeq(seq), last: toSeq(seq), epoch: toEpoch(1) });
+const numberOf = (seq: bigint): Outcome => ({
+  type: 'allocation',
+  first: toSeq(seq),
+  last: toSeq(seq),
+  epoch: toEpoch(1),
+});
 
 describe("a gateway's streams", () => {
   let clock: VirtualClock;
   let shared: { readonly clock: VirtualClock; readonly handlers: Handlers; readonly onClosed: () => void };
   beforeEach(() => {
     clock = new VirtualClock();
-    shared = { clock, handlers: new Handlers({ clock, onBug: (error) => expect.fail(String(error)) }), onClosed: () => undefined };
+    shared = {
+      clock,
+      handlers: new Handlers({ clock, onBug: (error) => expect.fail(String(error)) }),
+      onClosed: () => undefined,
+    };
   });
 
   describe('Exchange', () => {
@@ -72,7 +81,11 @@ describe("a gateway's streams", () => {
 
     it('rejects a reservation id that is not UTF-8, which would equal another', async () => {
       await using client = SeqClient.lazy({ endpoints: ['127.0.0.1:1'], onWarning: () => undefined });
-      const outcome = await relay(client, { type: 'reserve', counter: parseUid(1), id: '\xfe', floor: 0n }, { timeoutMs: 1 });
+      const outcome = await relay(
+        client,
+        { type: 'reserve', counter: parseUid(1), id: '\xfe', floor: 0n },
+        { timeoutMs: 1 },
+      );
       expect(outcome).to.include({ code: 'INVALID_ARGUMENT' });
     });
   });
@@ -81,9 +94,11 @@ describe("a gateway's streams", () => {
     let stream: FakeWatch;
     let subscribers: Set<Subscriber>;
     let isReady: boolean;
-    const add = (uid: bigint) => stream.send({ add: [{ watchId: 1, counter: counterOf(uid), after: 0n, early: false }] });
+    const add = (uid: bigint) =>
+      stream.send({ add: [{ watchId: 1, counter: counterOf(uid), after: 0n, early: false }] });
     const tell = (latest: bigint, stable?: bigint) => {
-      for (const { onStability } of subscribers) onStability({ latest, latestStableInMs: 0, ...(stable === undefined ? {} : { stable }) });
+      for (const { onStability } of subscribers)
+        onStability({ latest, latestStableInMs: 0, ...(stable === undefined ? {} : { stable }) });
     };
     beforeEach(() => {
       [stream, subscribers, isReady] = [new FakeWatch(SEQ_SERVICE.watch as never), new Set(), true];

@@ -48,15 +48,23 @@ describe('the Redis port with TLS', () => {
       throw new SeqError('RESOURCE_EXHAUSTED', 'over the quota');
     };
     const identity = new TlsIdentity({ ca: ca.cert, ...own });
-    const security = { identity, isCertificateRequired: true, authenticator: new Authenticator((token) => tokens.get(token)) };
+    const security = {
+      identity,
+      isCertificateRequired: true,
+      authenticator: new Authenticator((token) => tokens.get(token)),
+    };
     const { gateway } = await start({ charge }, { clock, security });
     const dial = (certificate = {}) =>
-      new RespClient(connect({ host: '127.0.0.1', port: Number(gateway.address.split(':')[1]), ca: ca.cert, ...certificate }));
+      new RespClient(
+        connect({ host: '127.0.0.1', port: Number(gateway.address.split(':')[1]), ca: ca.cert, ...certificate }),
+      );
     return { clock, tokens, charged, dial };
   }
 
   const prefixesOf = async (redis: RespClient, commands: readonly string[]): Promise<string[]> =>
-    (await Promise.all(redis.pipeline(commands))).map((reply) => (typeof reply === 'string' ? reply.replace(/ .*/, '') : 'a list'));
+    (await Promise.all(redis.pipeline(commands))).map((reply) =>
+      typeof reply === 'string' ? reply.replace(/ .*/, '') : 'a list',
+    );
 
   for (const [who, greeting, certificate, prefix, caller] of [
     ['no credentials', 'PING', {}, '-NOAUTH', undefined],
@@ -69,7 +77,9 @@ describe('the Redis port with TLS', () => {
       const { charged, dial } = await startSecure();
       const [, ...prefixes] = await prefixesOf(dial(certificate), [greeting, ...CALLS.map(([command]) => command)]);
       expect(prefixes).to.deep.equal(CALLS.map(() => prefix));
-      expect(charged).to.deep.equal(caller === undefined ? [] : CALLS.map(([, opCount, numberCount]) => [caller, { opCount, numberCount }]));
+      expect(charged).to.deep.equal(
+        caller === undefined ? [] : CALLS.map(([, opCount, numberCount]) => [caller, { opCount, numberCount }]),
+      );
     });
   }
 
@@ -77,7 +87,14 @@ describe('the Redis port with TLS', () => {
     const redis = (await startSecure()).dial();
     expect(await redis.say('AUTH secret')).to.match(/^-WRONGPASS (?!.*secret)/);
     const commands = ['HELLO 3 AUTH default secret', 'INCR a', 'AUTH token-of-bob', 'INCR a', 'RESET', 'INCR a'];
-    expect(await prefixesOf(redis, commands)).to.deep.equal(['-WRONGPASS', '-NOAUTH', 'OK', '-TRYAGAIN', 'RESET', '-NOAUTH']);
+    expect(await prefixesOf(redis, commands)).to.deep.equal([
+      '-WRONGPASS',
+      '-NOAUTH',
+      'OK',
+      '-TRYAGAIN',
+      'RESET',
+      '-NOAUTH',
+    ]);
   });
 
   it('stops serving an open connection whose token was revoked', async () => {

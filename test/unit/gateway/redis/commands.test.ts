@@ -23,7 +23,9 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['SEQ.CURRENT key a', ['1000005', 'upperBound']],
   ],
   'rejects a count that is not in [1, 1000000], and takes no number': [
-    ...['0', '-1', '1.5', '1e3', '1000001', '+1', ''].map((count): Line => [`INCRBY b ${count}`, /^-ERR INVALID_ARGUMENT: .* in \[1, 1000000\]/]),
+    ...['0', '-1', '1.5', '1e3', '1000001', '+1', ''].map(
+      (count): Line => [`INCRBY b ${count}`, /^-ERR INVALID_ARGUMENT: .* in \[1, 1000000\]/],
+    ),
     ['INCR b', 1n],
   ],
   'names the syntax of a command that is used wrongly': [
@@ -80,7 +82,16 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['MULTI', 'OK'],
     ['MULTI', /nested/],
     ...['INCR g', 'SEQ.ADVANCE KEY g 10', 'INCRBY g 0', 'INCR g'].map((line): Line => [line, 'QUEUED']),
-    ['EXEC', [1n, '10', "-ERR INVALID_ARGUMENT: a sequence only moves forward, so a count must be a whole number in [1, 1000000], got '0'", 11n]],
+    [
+      'EXEC',
+      [
+        1n,
+        '10',
+        '-ERR INVALID_ARGUMENT: a sequence only moves forward, ' +
+          "so a count must be a whole number in [1, 1000000], got '0'",
+        11n,
+      ],
+    ],
     ['MULTI', 'OK'],
     ['EXEC', []],
   ],
@@ -141,7 +152,11 @@ describe('the commands of the Redis port', () => {
     const own = await SERVERS['an AllocSvr']!();
     const take = (laterMs: number) => {
       const { monoMs, wallMs, uptimeMs } = systemClock.now();
-      return own.local?.takeKey(key, 1, { monoMs: monoMs + laterMs, wallMs: wallMs + laterMs, uptimeMs: uptimeMs + laterMs });
+      return own.local?.takeKey(key, 1, {
+        monoMs: monoMs + laterMs,
+        wallMs: wallMs + laterMs,
+        uptimeMs: uptimeMs + laterMs,
+      });
     };
     const opener = SeqClient.lazy({ endpoints: [own.address], timeoutMs: 15_000 });
     try {

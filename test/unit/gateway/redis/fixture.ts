@@ -21,16 +21,25 @@ export function redisFixture() {
   const connect = ({ address }: RedisGateway): RespClient => clients[clients.push(new RespClient(address)) - 1]!;
 
   async function start(backend: Partial<Backend> | undefined, options: Partial<RedisGatewayOptions> = {}) {
-    const gateway = await RedisGateway.start({ address: '127.0.0.1:0', clock: systemClock, onBug: (error) => bugs.push(error), ...options });
+    const gateway = await RedisGateway.start({
+      address: '127.0.0.1:0',
+      clock: systemClock,
+      onBug: (error) => bugs.push(error),
+      ...options,
+    });
     gateways.push(gateway);
-    if (backend !== undefined) gateway.serve({ table: () => undefined, charge: () => undefined, ...backend } as Backend);
+    if (backend !== undefined)
+      gateway.serve({ table: () => undefined, charge: () => undefined, ...backend } as Backend);
     return { gateway, connect: () => connect(gateway) };
   }
 
   return { start };
 }
 
-/** Lets the event loop turn until the condition holds. It gives up in the end, so that a failed test does not keep its process. */
+/**
+ * Lets the event loop turn until the condition holds. It gives up in the end, so that a failed test does not keep its
+ * process.
+ */
 export async function until(condition: () => boolean): Promise<void> {
   const deadlineMs = systemClock.nowMs() + WAIT_MAX_MS;
   while (!condition()) {
@@ -59,11 +68,13 @@ export function manualBackend(): { readonly backend: Partial<Backend>; readonly 
         const finish = (): void => resolve(values.set(name, change(values.get(name) ?? 0n)).get(name)!);
         requests.push({ what, timeoutMs, finish, fail });
       });
-    const take = (count: number, options: object) => forward(`next ${name} ${count}`, options, (value) => value + BigInt(count));
+    const take = (count: number, options: object) =>
+      forward(`next ${name} ${count}`, options, (value) => value + BigInt(count));
     return {
       next: (options: object) => take(1, options),
       nextRange: async (count: number, options: object) => ({ last: await take(count, options) }),
-      advance: (to: bigint, options: object) => forward(`advance ${name} ${to}`, options, (value) => (to > value ? to : value)),
+      advance: (to: bigint, options: object) =>
+        forward(`advance ${name} ${to}`, options, (value) => (to > value ? to : value)),
     };
   };
   return { backend: { client: { key } as unknown as Backend['client'] }, requests };

@@ -10,7 +10,8 @@ function parse(...chunks: readonly (Buffer | string)[]): (readonly string[] | st
   try {
     for (const chunk of chunks) {
       parser.push(Buffer.from(chunk));
-      for (let form = parser.next(); form !== undefined; form = parser.next()) found.push(form === 'command' ? wordsOf(parser) : form);
+      for (let form = parser.next(); form !== undefined; form = parser.next())
+        found.push(form === 'command' ? wordsOf(parser) : form);
     }
   } catch (error) {
     if (!SeqError.is(error, 'PROTOCOL')) throw error;
@@ -19,13 +20,20 @@ function parse(...chunks: readonly (Buffer | string)[]): (readonly string[] | st
   return found;
 }
 
-const wordsOf = (parser: CommandParser): string[] => Array.from({ length: parser.count }, (_word, at) => parser.text(at));
+const wordsOf = (parser: CommandParser): string[] =>
+  Array.from({ length: parser.count }, (_word, at) => parser.text(at));
 
 describe('CommandParser', () => {
   it('returns the same commands wherever the input is cut', () => {
-    const input = Buffer.concat([encode('INCR', 'a\r\nb'), Buffer.from('\r\nping\r\n*0\r\n'), encode('ECHO', ''), encode('X', 'y'.repeat(12))]);
+    const input = Buffer.concat([
+      encode('INCR', 'a\r\nb'),
+      Buffer.from('\r\nping\r\n*0\r\n'),
+      encode('ECHO', ''),
+      encode('X', 'y'.repeat(12)),
+    ]);
     const wanted = [['INCR', 'a\r\nb'], 'inlinePing', ['ECHO', ''], ['X', 'y'.repeat(12)]];
-    for (let cut = 0; cut <= input.length; cut++) expect(parse(input.subarray(0, cut), input.subarray(cut)), `cut at ${cut}`).to.deep.equal(wanted);
+    for (let cut = 0; cut <= input.length; cut++)
+      expect(parse(input.subarray(0, cut), input.subarray(cut)), `cut at ${cut}`).to.deep.equal(wanted);
     expect(parse(...[...input].map((byte) => Buffer.of(byte)))).to.deep.equal(wanted);
   });
 

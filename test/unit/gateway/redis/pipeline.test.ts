@@ -25,7 +25,16 @@ describe('the pipeline of a Redis connection', () => {
 
   it('keeps one request in flight for each key, and merges the increments that wait', async () => {
     const { client, taken } = await startManual();
-    const replies = client.pipeline(['INCR a', 'INCR b', 'INCR a', 'PING', 'INCRBY a 5', 'SEQ.ADVANCE KEY a 100', 'INCR a', 'SEQ.NEXT KEY a']);
+    const replies = client.pipeline([
+      'INCR a',
+      'INCR b',
+      'INCR a',
+      'PING',
+      'INCRBY a 5',
+      'SEQ.ADVANCE KEY a 100',
+      'INCR a',
+      'SEQ.NEXT KEY a',
+    ]);
     for (const wanted of [['next a 1', 'next b 1'], ['next a 6'], ['advance a 100'], ['next a 2']]) {
       const requests = await taken(wanted.length);
       expect(whatOf(requests)).to.deep.equal(wanted);
@@ -47,7 +56,10 @@ describe('the pipeline of a Redis connection', () => {
 
   it('does not let a command overtake a forwarded one when its own node becomes the owner', async () => {
     let isOwner = false;
-    const local = { takeKey: () => (isOwner ? 77 : undefined), tryServe: () => (isOwner ? { last: 77n } : undefined) } as unknown as Local;
+    const local = {
+      takeKey: () => (isOwner ? 77 : undefined),
+      tryServe: () => (isOwner ? { last: 77n } : undefined),
+    } as unknown as Local;
     const { gateway, client, taken } = await startManual({ local });
     const replies = client.pipeline(['INCR a']);
     const [first] = await taken(1);
@@ -166,15 +178,26 @@ describe('the pipeline of a Redis connection', () => {
       client.socket.write(encode('ECHO', BIG, BIG).subarray(0, 500 * KIB));
       await until(() => gateway.underWay['heldBytes'] === 500 * KIB - REDIS_LIMITS.freeBytesPerConnection);
       const other = connect();
-      expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 120 * KIB)))).to.match(/^-TRYAGAIN RESOURCE_EXHAUSTED: a command may take/);
+      expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 120 * KIB)))).to.match(
+        /^-TRYAGAIN RESOURCE_EXHAUSTED: a command may take/,
+      );
       await other.closed;
       expect(await connect().say('ECHO small')).to.equal('small');
     });
 
     it('discards a MULTI that outgrows its memory', async () => {
       const { client, requests } = await startManual({}, { limits: LIMITS });
-      const replies = await Promise.all(client.pipeline(['MULTI', 'INCR a', `ECHO ${BIG}`, `ECHO ${BIG}`, 'INCR a', 'EXEC']));
-      expect(replies.map((reply) => (reply as string).split(' ')[0])).to.deep.equal(['OK', 'QUEUED', 'QUEUED', '-TRYAGAIN', 'QUEUED', '-EXECABORT']);
+      const replies = await Promise.all(
+        client.pipeline(['MULTI', 'INCR a', `ECHO ${BIG}`, `ECHO ${BIG}`, 'INCR a', 'EXEC']),
+      );
+      expect(replies.map((reply) => (reply as string).split(' ')[0])).to.deep.equal([
+        'OK',
+        'QUEUED',
+        'QUEUED',
+        '-TRYAGAIN',
+        'QUEUED',
+        '-EXECABORT',
+      ]);
       expect(requests).to.deep.equal([]);
     });
   });

@@ -22,7 +22,8 @@ describe('writers and readers on the Redis port', () => {
   });
 
   const open = async (): Promise<RespClient> => (await start({ client }, { limits: { holdMs: 15_000 } })).connect();
-  const reserve = async (redis: RespClient, names: string) => (await redis.say(`SEQ.RESERVE ${names}`)) as [string, ...string[]];
+  const reserve = async (redis: RespClient, names: string) =>
+    (await redis.say(`SEQ.RESERVE ${names}`)) as [string, ...string[]];
   const withClient = async (fake: object) => start({ client: fake as Backend['client'] });
 
   it('reserves many counters at once, and settles them at another gateway', async () => {
@@ -49,9 +50,14 @@ describe('writers and readers on the Redis port', () => {
   });
 
   it("judges each counter alone, and by the writer's time if its owner gives no verdict", async () => {
-    const settleOf = (outcome: string) => () => (outcome === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve(outcome));
+    const settleOf = (outcome: string) => () =>
+      outcome === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve(outcome);
     const redis = (await withClient({ key: (outcome: string) => ({ settle: settleOf(outcome) }) })).connect();
-    const ticket = formatTicket({ id: 'x', lastsMs: 1_000, seqs: new Map(['inTime', 'late', 'unknown', 'down'].map((key) => [key, 1n])) });
+    const ticket = formatTicket({
+      id: 'x',
+      lastsMs: 1_000,
+      seqs: new Map(['inTime', 'late', 'unknown', 'down'].map((key) => [key, 1n])),
+    });
     expect(await redis.say(`SEQ.SETTLE ${ticket} 999`)).to.deep.equal(['late']);
     expect(await redis.say(`SEQ.SETTLE ${ticket} 1000`)).to.deep.equal(['late', 'unknown', 'down']);
   });
@@ -67,9 +73,13 @@ describe('writers and readers on the Redis port', () => {
     const cancels: unknown[] = [];
     let grant: ((reserved: object) => void) | undefined;
     const key = () => ({
-      settle: (id: string, { seq, cancel }: { seq: bigint; cancel: boolean }) => Promise.resolve(cancels.push([id, seq, cancel])),
+      settle: (id: string, { seq, cancel }: { seq: bigint; cancel: boolean }) =>
+        Promise.resolve(cancels.push([id, seq, cancel])),
     });
-    const { gateway, connect } = await withClient({ key, reserveMany: () => new Promise((resolve) => (grant = resolve)) });
+    const { gateway, connect } = await withClient({
+      key,
+      reserveMany: () => new Promise((resolve) => (grant = resolve)),
+    });
     const redis = connect();
     void redis.say('SEQ.RESERVE KEY d');
     await until(() => grant !== undefined);
@@ -112,7 +122,9 @@ describe('writers and readers on the Redis port', () => {
   it('ends a blocking read when its client disconnects, and answers it when the gateway stops', async () => {
     const { gateway, connect } = await start({ client });
     const [leaving, staying] = [connect(), connect()];
-    const replies = [leaving, staying].flatMap((redis, at) => redis.pipeline([`SEQ.STABLE BLOCK 60000 UID ${10 + at} 0`, 'PING']));
+    const replies = [leaving, staying].flatMap((redis, at) =>
+      redis.pipeline([`SEQ.STABLE BLOCK 60000 UID ${10 + at} 0`, 'PING']),
+    );
     const waitingCount = (): number => client.underWay['subscriptions'] ?? -1;
     await until(() => waitingCount() === 2);
     expect(gateway.stats.commandCount).to.equal(2);

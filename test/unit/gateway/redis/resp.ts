@@ -15,7 +15,10 @@ export function encode(...words: readonly Word[]): Buffer {
   ]);
 }
 
-/** Decodes the reply at `at`, and returns it with its end. Returns `undefined` if it is incomplete; throws if it is malformed. */
+/**
+ * Decodes the reply at `at`, and returns it with its end. Returns `undefined` if it is incomplete; throws if it is
+ * malformed.
+ */
 export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefined {
   const lineEnd = bytes.indexOf('\r\n', at);
   if (lineEnd < 0) return undefined;
@@ -26,7 +29,9 @@ export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefi
   if (type === ':') return [BigInt(line), end];
   if (type === '_' || (type === '$' && line === '-1')) return [null, end];
   if (type === '$')
-    return bytes.length < end + Number(line) + 2 ? undefined : [bytes.toString('utf8', end, end + Number(line)), end + Number(line) + 2];
+    return bytes.length < end + Number(line) + 2
+      ? undefined
+      : [bytes.toString('utf8', end, end + Number(line)), end + Number(line) + 2];
   if (type !== '*' && type !== '%') throw new Error(`a reply begins with '${type}${line}'`);
   const items: Value[] = [];
   while (items.length < Number(line) * (type === '%' ? 2 : 1)) {
@@ -36,7 +41,10 @@ export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefi
     end = item[1];
   }
   if (type === '*') return [items, end];
-  return [Object.fromEntries(items.flatMap((key, index) => (index % 2 === 0 ? [[key as string, items[index + 1]!]] : []))), end];
+  return [
+    Object.fromEntries(items.flatMap((key, index) => (index % 2 === 0 ? [[key as string, items[index + 1]!]] : []))),
+    end,
+  ];
 }
 
 /** A small client that pipelines. An error reply is a value, and so is the end of the connection. */
@@ -47,7 +55,8 @@ export class RespClient {
   #received = Buffer.alloc(0);
 
   constructor(to: string | Socket) {
-    this.socket = typeof to === 'string' ? connect({ host: '127.0.0.1', port: Number(to.split(':')[1]), noDelay: true }) : to;
+    this.socket =
+      typeof to === 'string' ? connect({ host: '127.0.0.1', port: Number(to.split(':')[1]), noDelay: true }) : to;
     this.socket.on('error', () => undefined).on('data', (chunk: Buffer) => this.#onData(chunk));
     this.closed = new Promise((resolve) => this.socket.once('close', () => resolve()));
     void this.closed.then(() => this.#waiting.splice(0).map((resolve) => resolve(new ReplyError('closed'))));

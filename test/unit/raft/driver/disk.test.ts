@@ -11,12 +11,15 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     leader.storage.hold();
     const outcome = watch(leader.driver.propose(bytesOf('a')));
     await fixture.clock.elapse(ELECTION_MS - TICK_MS);
-    expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal(['leader', []]);
+    expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal([
+      'leader',
+      [],
+    ]);
     await fixture.clock.elapse(TICK_MS * 3);
     expect(fixture.leader!.id).to.not.equal(leader.id);
-    expect(leader.events.flatMap((event) => (event.type === 'diskStalled' ? [[event.forMs, event.isLeader]] : []))).to.deep.equal([
-      [ELECTION_MS, true],
-    ]);
+    expect(
+      leader.events.flatMap((event) => (event.type === 'diskStalled' ? [[event.forMs, event.isLeader]] : [])),
+    ).to.deep.equal([[ELECTION_MS, true]]);
     expect([fixture.leader!.machine.commands, leader.driver.core.leaderId]).to.deep.equal([['a'], fixture.leader!.id]);
     expect(codeOf(outcome.error), 'it was committed, and not applied here').to.equal('UNAVAILABLE unknown');
     await fixture.expectRecovery();
@@ -73,7 +76,9 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     follower.storage.hold();
     const outcome = watch(leader.driver.propose(bytesOf('a')));
     await fixture.clock.elapse(ELECTION_MS * 3);
-    expect(follower.events.flatMap((event) => (event.type === 'diskStalled' ? [event.isLeader] : []))).to.deep.equal([false]);
+    expect(follower.events.flatMap((event) => (event.type === 'diskStalled' ? [event.isLeader] : []))).to.deep.equal([
+      false,
+    ]);
     expect([outcome.value?.result, leader.driver.core.role, leader.driver.core.term]).to.deep.equal(['A', 'leader', 1]);
     follower.storage.release();
     await fixture.clock.elapse(TICK_MS * 3);
@@ -100,7 +105,10 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     await fixture.clock.elapse(ELECTION_MS * 5);
-    expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal(['leader', []]);
+    expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal([
+      'leader',
+      [],
+    ]);
   });
 
   it('does not block the quorum check, so an isolated leader steps down', async () => {

@@ -12,7 +12,9 @@ describe('RaftDriver', () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       await fixture.clock.elapse(TICK_MS * 5);
-      expect(leader.events.filter(({ type }) => type === 'leaderReady')).to.deep.equal([{ type: 'leaderReady', term: 1 }]);
+      expect(leader.events.filter(({ type }) => type === 'leaderReady')).to.deep.equal([
+        { type: 'leaderReady', term: 1 },
+      ]);
       expect(fixture.nodes.filter(({ driver }) => driver.isReadyLeader)).to.deep.equal([leader]);
     });
 
@@ -35,7 +37,9 @@ describe('RaftDriver', () => {
     it('tells of every change of role', async () => {
       const fixture = new DriverFixture(1);
       const leader = await fixture.begin();
-      const roles = leader.events.flatMap((event) => (event.type === 'roleChanged' ? [`${event.role} ${event.term} ${event.leaderId}`] : []));
+      const roles = leader.events.flatMap((event) =>
+        event.type === 'roleChanged' ? [`${event.role} ${event.term} ${event.leaderId}`] : [],
+      );
       expect(roles).to.deep.equal(['preCandidate 0 undefined', 'candidate 1 undefined', 'leader 1 1']);
     });
   });
@@ -79,7 +83,9 @@ describe('RaftDriver', () => {
       const { driver } = await fixture.begin();
       for (const text of ['a', 'b', 'c']) void driver.propose(bytesOf(text));
       await fixture.clock.settle();
-      const carrying = fixture.sent.flatMap((message) => (message.type === 'append' && message.entries.length > 0 ? [message.entries.length] : []));
+      const carrying = fixture.sent.flatMap((message) =>
+        message.type === 'append' && message.entries.length > 0 ? [message.entries.length] : [],
+      );
       expect(carrying).to.deep.equal([3, 3]);
     });
   });
@@ -249,7 +255,10 @@ describe('RaftDriver', () => {
       expect(follower.fatal.map(String)).to.deep.equal(['Error: no space left']);
       expect(fixture.sent.filter(({ from, type }) => from === follower.id && type === 'appendReply')).to.deep.equal([]);
       expect(outcome.value?.result, 'the other two go on').to.equal('A');
-      expect([follower.machine.commands, follower.storage.begun]).to.deep.equal([[], follower.storage.batches.length + 1]);
+      expect([follower.machine.commands, follower.storage.begun]).to.deep.equal([
+        [],
+        follower.storage.batches.length + 1,
+      ]);
       fixture.restartFailed();
       await fixture.expectRecovery();
     });
@@ -292,7 +301,8 @@ describe('RaftDriver', () => {
     await fixture.clock.elapse(TICK_MS / 2);
     const before = [fixture.clock.timerCount, storage.begun] as const;
     // The leader knows entries that this node has acknowledged and does not have.
-    for (let time = 0; time < 2; time += 1) driver.receive({ from: leader.id, to: id, term: 1, type: 'heartbeat', commitIndex: 99, readRound: 0 });
+    for (let time = 0; time < 2; time += 1)
+      driver.receive({ from: leader.id, to: id, term: 1, type: 'heartbeat', commitIndex: 99, readRound: 0 });
     await fixture.clock.elapse(TICK_MS * 5.5);
     await driver.stop();
     expect(fatal).to.have.length(1);
@@ -306,20 +316,30 @@ describe('RaftDriver', () => {
     it('handles waiting messages first, and skips the missed ticks', async () => {
       const held: (() => void)[] = [];
       let isHolding = false;
-      const fixture = new DriverFixture(3, { clockOf: (clock) => holdable(clock, (fire) => isHolding && held.push(fire) > 0) });
+      const fixture = new DriverFixture(3, {
+        clockOf: (clock) => holdable(clock, (fire) => isHolding && held.push(fire) > 0),
+      });
       const leader = await fixture.begin();
       const follower = fixture.nodes.find((node) => node !== leader)!;
       const { core } = follower.driver;
       await fixture.clock.elapse(TICK_MS * 3);
 
-      // The process of everybody stands still for ten election timeouts; then the timers run before the sockets are read.
+      // The process of everybody stands still for ten election timeouts; then the timers run before the sockets are
+      // read.
       isHolding = true;
       const before = core.electionElapsed;
       fixture.clock.stall(TICK_MS * 100);
       fixture.clock.advance(0);
       expect(core.electionElapsed).to.equal(before);
       expect(follower.events.filter(({ type }) => type === 'lateTick')).to.have.length(1);
-      follower.driver.receive({ from: leader.id, to: follower.id, term: 1, type: 'heartbeat', commitIndex: 1, readRound: 0 });
+      follower.driver.receive({
+        from: leader.id,
+        to: follower.id,
+        term: 1,
+        type: 'heartbeat',
+        commitIndex: 1,
+        readRound: 0,
+      });
       isHolding = false;
       for (const fire of held) fire();
       expect([core.role, core.electionElapsed]).to.deep.equal(['follower', 1]);
@@ -355,7 +375,12 @@ describe('RaftDriver', () => {
       ]);
       storage.release();
       await fixture.clock.settle();
-      expect([stopped.isDone, storage.lastIndex, storage.appliedIndex, fixture.clock.timerCount]).to.deep.equal([true, 3, 2, 0]);
+      expect([stopped.isDone, storage.lastIndex, storage.appliedIndex, fixture.clock.timerCount]).to.deep.equal([
+        true,
+        3,
+        2,
+        0,
+      ]);
     });
 
     it('takes nothing in after it', async () => {
@@ -382,7 +407,11 @@ describe('RaftDriver', () => {
     await fixture.clock.elapse(TICK_MS * 20);
     const outcome = watch(second.driver.propose(bytesOf('c')));
     await fixture.clock.settle();
-    expect([outcome.value?.result, outcome.value?.index, second.machine.commands]).to.deep.equal(['C', 5, ['a', 'b', 'c']]);
+    expect([outcome.value?.result, outcome.value?.index, second.machine.commands]).to.deep.equal([
+      'C',
+      5,
+      ['a', 'b', 'c'],
+    ]);
     expect(second.driver.core.term).to.equal(2);
   });
 

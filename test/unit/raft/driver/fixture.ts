@@ -27,7 +27,9 @@ export class Journal implements StateMachine<string> {
 
   applyConfChange(entry: Entry, { context }: ConfChange): { result: string; isAccepted: boolean } {
     const text = textOf({ data: context });
-    return text === 'no' ? { result: 'REFUSED', isAccepted: false } : { result: this.#remember(entry, `change ${text}`.trim()), isAccepted: true };
+    return text === 'no'
+      ? { result: 'REFUSED', isAccepted: false }
+      : { result: this.#remember(entry, `change ${text}`.trim()), isAccepted: true };
   }
 
   takeWrites(): readonly StateWrite[] {
@@ -91,9 +93,15 @@ export class DriverFixture {
     this.#options = options;
     const { joiners = 0 } = options;
     const ids = Array.from({ length: size + joiners }, (_, offset) => offset + 1);
-    const members = { confState: membersOf({ voters: ids.slice(0, size) }), ...(joiners > 0 ? { start: { index: 1, term: 1 } } : {}) };
+    const members = {
+      confState: membersOf({ voters: ids.slice(0, size) }),
+      ...(joiners > 0 ? { start: { index: 1, term: 1 } } : {}),
+    };
     this.nodes = ids.map((id) =>
-      this.#newNode(id, id > size ? MemoryStorage.holding({ confState: EMPTY_CONF_STATE }) : MemoryStorage.holding(members)),
+      this.#newNode(
+        id,
+        id > size ? MemoryStorage.holding({ confState: EMPTY_CONF_STATE }) : MemoryStorage.holding(members),
+      ),
     );
   }
 
@@ -203,7 +211,8 @@ export class DriverFixture {
   #deliver(message: Message): void {
     this.sent.push(message);
     const isLost = this.#isolated.has(message.from) || this.#isolated.has(message.to) || this.isLost(message);
-    if (message.type === 'snapshot') this.clock.defer(() => this.node(message.from).driver.reportSnapshot(message.to, !isLost));
+    if (message.type === 'snapshot')
+      this.clock.defer(() => this.node(message.from).driver.reportSnapshot(message.to, !isLost));
     if (isLost) return;
     this.clock.defer(() => this.node(message.to)?.driver.receive(message));
   }

@@ -12,7 +12,10 @@ describe('RaftDriver, limits', () => {
     await fixture.clock.settle();
     const refused = watch(driver.propose(bytesOf('b')));
     await fixture.clock.settle();
-    expect([codeOf(refused.error), (refused.error as SeqError).retryAfterMs]).to.deep.equal(['RESOURCE_EXHAUSTED definite', 50]);
+    expect([codeOf(refused.error), (refused.error as SeqError).retryAfterMs]).to.deep.equal([
+      'RESOURCE_EXHAUSTED definite',
+      50,
+    ]);
     storage.release();
     await fixture.clock.settle();
     expect(outcomes.every(({ value }) => value?.result === 'A')).to.equal(true);

@@ -5,7 +5,10 @@ import { bytesOf } from '../memory-storage.js';
 import { changeOf, textOfConf } from '../test-node.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
-function change(steps: string, { context = steps, transition }: { context?: string; transition?: Transition } = {}): ConfChange {
+function change(
+  steps: string,
+  { context = steps, transition }: { context?: string; transition?: Transition } = {},
+): ConfChange {
   return { ...changeOf(steps, transition), context: bytesOf(context) };
 }
 
@@ -22,9 +25,11 @@ describe('RaftDriver, changes of members', () => {
     expect(outcome.value).to.deep.equal({ index: 2, term: 1, result: 'CHANGE L4' });
     expect(membersOf(fixture)).to.deep.equal(['1 2 3 ~4', '1 2 3 ~4', '1 2 3 ~4']);
     for (const { events } of fixture.nodes)
-      expect(events.flatMap((event) => (event.type === 'confChanged' ? [`${event.index} ${textOfConf(event.confState)}`] : []))).to.deep.equal([
-        '2 1 2 3 ~4',
-      ]);
+      expect(
+        events.flatMap((event) =>
+          event.type === 'confChanged' ? [`${event.index} ${textOfConf(event.confState)}`] : [],
+        ),
+      ).to.deep.equal(['2 1 2 3 ~4']);
   });
 
   it('are persisted with the commit index, so that a restarted node counts the present voters', async () => {
@@ -37,7 +42,9 @@ describe('RaftDriver, changes of members', () => {
     void leader.driver.changeMembers(change('l4'));
     await fixture.clock.elapse(TICK_MS * 2);
     expect(savedIndexes()).to.deep.equal([3, 3, 3]);
-    const states = fixture.nodes.map(({ storage }) => `${storage.hardState.commitIndex} ${textOfConf(storage.confState)}`);
+    const states = fixture.nodes.map(
+      ({ storage }) => `${storage.hardState.commitIndex} ${textOfConf(storage.confState)}`,
+    );
     expect(states).to.deep.equal(['3 1 2 3 ~4', '3 1 2 3 ~4', '3 1 2 3 ~4']);
   });
 
@@ -47,7 +54,11 @@ describe('RaftDriver, changes of members', () => {
     const one = watch(leader.driver.changeMembers(change('l4')));
     const other = watch(leader.driver.changeMembers(change('l5')));
     await fixture.clock.elapse(TICK_MS);
-    expect([one.value?.result, codeOf(other.error), (other.error as SeqError).retryAfterMs]).to.deep.equal(['CHANGE L4', 'UNAVAILABLE definite', 50]);
+    expect([one.value?.result, codeOf(other.error), (other.error as SeqError).retryAfterMs]).to.deep.equal([
+      'CHANGE L4',
+      'UNAVAILABLE definite',
+      50,
+    ]);
     expect(leader.machine.commands).to.deep.equal(['change l4']);
     const again = watch(leader.driver.changeMembers(change('l5')));
     await fixture.clock.elapse(TICK_MS);
@@ -92,7 +103,10 @@ describe('RaftDriver, changes of members', () => {
     expect(membersOf(fixture)[0]).to.equal('1 2&1 2 3 >3');
     void leader.driver.changeMembers(change('', { context: 'no' }));
     await fixture.clock.elapse(TICK_MS * 2);
-    expect([membersOf(fixture), fixture.nodes.flatMap(({ fatal }) => fatal)]).to.deep.equal([['1 2 ~3', '1 2 ~3', '1 2 ~3'], []]);
+    expect([membersOf(fixture), fixture.nodes.flatMap(({ fatal }) => fatal)]).to.deep.equal([
+      ['1 2 ~3', '1 2 ~3', '1 2 ~3'],
+      [],
+    ]);
   });
 
   it('through a joint configuration resolve when they count, and joint is left by itself', async () => {
@@ -102,7 +116,10 @@ describe('RaftDriver, changes of members', () => {
     const outcome = watch(leader.driver.changeMembers(change(`v4 r${gone}`)));
     await fixture.clock.elapse(TICK_MS * 5);
     const left = [1, 2, 3, 4].filter((id) => id !== gone);
-    expect([outcome.isDone, left.map((id) => membersOf(fixture)[id - 1])]).to.deep.equal([true, left.map(() => left.join(' '))]);
+    expect([outcome.isDone, left.map((id) => membersOf(fixture)[id - 1])]).to.deep.equal([
+      true,
+      left.map(() => left.join(' ')),
+    ]);
     const after = watch(leader.driver.propose(bytesOf('a')));
     await fixture.clock.elapse(TICK_MS * 2);
     expect([after.value?.result, fixture.node(4).machine.commands.at(-1)]).to.deep.equal(['A', 'a']);
@@ -152,7 +169,11 @@ describe('RaftDriver, handing leadership over', () => {
     const next = fixture.followerOf(leader);
     leader.driver.transferLeader(next.id);
     await fixture.clock.elapse(TICK_MS);
-    expect([next.driver.isReadyLeader, leader.driver.core.leaderId, next.driver.core.term]).to.deep.equal([true, next.id, 2]);
+    expect([next.driver.isReadyLeader, leader.driver.core.leaderId, next.driver.core.term]).to.deep.equal([
+      true,
+      next.id,
+      2,
+    ]);
   });
 
   it('refuses proposals meanwhile: certainly not in the log, with a time to try again', async () => {
@@ -162,11 +183,11 @@ describe('RaftDriver, handing leadership over', () => {
     leader.driver.transferLeader(fixture.followerOf(leader).id);
     const outcome = watch(leader.driver.propose(bytesOf('a')));
     await fixture.clock.settle();
-    expect([codeOf(outcome.error), (outcome.error as SeqError).retryAfterMs, leader.driver.core.log.lastIndex]).to.deep.equal([
-      'UNAVAILABLE definite',
-      50,
-      1,
-    ]);
+    expect([
+      codeOf(outcome.error),
+      (outcome.error as SeqError).retryAfterMs,
+      leader.driver.core.log.lastIndex,
+    ]).to.deep.equal(['UNAVAILABLE definite', 50, 1]);
     await fixture.clock.elapse(TICK_MS * 11);
     const again = watch(leader.driver.propose(bytesOf('a')));
     await fixture.clock.settle();

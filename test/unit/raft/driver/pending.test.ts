@@ -23,7 +23,11 @@ describe('PendingReads', () => {
     }) as unknown as RaftCore;
 
   beforeEach(() => {
-    reads = new PendingReads({ random: new SeededRandom(1), clock: new VirtualClock(), stats: new DriverStats({ heartbeatMs: 100 }) });
+    reads = new PendingReads({
+      random: new SeededRandom(1),
+      clock: new VirtualClock(),
+      stats: new DriverStats({ heartbeatMs: 100 }),
+    });
     contexts = [];
   });
 

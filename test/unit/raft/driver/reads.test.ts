@@ -84,7 +84,10 @@ describe('RaftDriver, reads on any node', () => {
     const { driver } = fixture.followerOf(leader);
     const reads = Array.from({ length: 50 }, () => watch(driver.readIndex()));
     await fixture.clock.settle();
-    expect([reads.every(({ value }) => value === 1), fixture.sent.filter(({ type }) => type === 'readIndex').length]).to.deep.equal([true, 1]);
+    expect([
+      reads.every(({ value }) => value === 1),
+      fixture.sent.filter(({ type }) => type === 'readIndex').length,
+    ]).to.deep.equal([true, 1]);
   });
 
   for (const lost of ['readIndex', 'readIndexReply'] as const) {

@@ -35,7 +35,8 @@ async function holdAtSnapshot(fixture: DriverFixture, away: DriverNode): Promise
     return false;
   };
   fixture.heal();
-  for (let tick = 0; tick < 40 && !away.driver.core.log.hasUnstableSnapshot; tick += 1) await fixture.clock.elapse(TICK_MS);
+  for (let tick = 0; tick < 40 && !away.driver.core.log.hasUnstableSnapshot; tick += 1)
+    await fixture.clock.elapse(TICK_MS);
   expect(away.driver.core.log.hasUnstableSnapshot).to.equal(true);
   fixture.isLost = () => false;
 }
@@ -55,7 +56,10 @@ describe('RaftDriver, snapshots', () => {
     expect([outcome.value?.result, away.machine.commands.at(-1)]).to.deep.equal(['AFTER', 'after']);
     await away.driver.stop();
     const again = fixture.reopen(away);
-    expect([again.machine.commands.at(-1), again.driver.core.log.lastIndex]).to.deep.equal(['after', away.driver.core.log.lastIndex]);
+    expect([again.machine.commands.at(-1), again.driver.core.log.lastIndex]).to.deep.equal([
+      'after',
+      away.driver.core.log.lastIndex,
+    ]);
   });
 
   it('that cannot be read are not taken: the node says so and stays as it is', async () => {
@@ -74,10 +78,17 @@ describe('RaftDriver, snapshots', () => {
   it('are acknowledged only once they are on disk, and nothing is applied meanwhile', async () => {
     const { fixture, away } = await withOneAway();
     await holdAtSnapshot(fixture, away);
-    expect([away.storage.installs, away.machine.commands.length < 30, away.driver.core.log.hasUnstableSnapshot]).to.deep.equal([[], true, true]);
+    expect([
+      away.storage.installs,
+      away.machine.commands.length < 30,
+      away.driver.core.log.hasUnstableSnapshot,
+    ]).to.deep.equal([[], true, true]);
     const { index } = away.driver.core.log.last;
     expect(
-      fixture.sent.some((message) => message.from === away.id && message.type === 'appendReply' && !message.rejected && message.index >= index),
+      fixture.sent.some(
+        (message) =>
+          message.from === away.id && message.type === 'appendReply' && !message.rejected && message.index >= index,
+      ),
     ).to.equal(false);
     away.storage.release();
     await fixture.clock.elapse(TICK_MS * 5);
@@ -125,10 +136,17 @@ describe('RaftDriver, snapshots', () => {
     const fixture = new DriverFixture(3, { joiners: 1 });
     const leader = await fixture.begin();
     await proposeMany(fixture, leader, 3);
-    void leader.driver.changeMembers({ transition: 'auto', steps: [{ type: 'addLearner', nodeId: 4 }], context: bytesOf('4') });
+    void leader.driver.changeMembers({
+      transition: 'auto',
+      steps: [{ type: 'addLearner', nodeId: 4 }],
+      context: bytesOf('4'),
+    });
     await fixture.clock.elapse(TICK_MS * 5);
     const joiner = fixture.node(4);
-    expect([joiner.storage.installs.length, joiner.machine.commands]).to.deep.equal([1, ['c0', 'c1', 'c2', 'change 4']]);
+    expect([joiner.storage.installs.length, joiner.machine.commands]).to.deep.equal([
+      1,
+      ['c0', 'c1', 'c2', 'change 4'],
+    ]);
   });
 });
 

@@ -20,7 +20,9 @@ describe('Ticker', () => {
   });
 
   /** A node that sleeps through the ticks that only count. `hear` is how its driver takes a message in. */
-  function sleeper(options: { readonly seed?: number; readonly voters?: readonly number[]; readonly hasTimeouts?: () => boolean } = {}) {
+  function sleeper(
+    options: { readonly seed?: number; readonly voters?: readonly number[]; readonly hasTimeouts?: () => boolean } = {},
+  ) {
     const { seed = 1, voters = [1, 2, 3], hasTimeouts = () => false } = options;
     const node = new TestNode({ ...LIMITS, voters, random: new SeededRandom(seed) });
     const ticker = new Ticker({

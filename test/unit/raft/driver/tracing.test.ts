@@ -1,5 +1,10 @@
 import { context, trace } from '@opentelemetry/api';
-import { AlwaysOnSampler, InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
+import {
+  AlwaysOnSampler,
+  InMemorySpanExporter,
+  NodeTracerProvider,
+  SimpleSpanProcessor,
+} from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
 import { ProposalSpans } from '../../../../src/raft/driver/tracing.js';
 import { bytesOf } from '../memory-storage.js';
@@ -8,7 +13,10 @@ import { DriverFixture } from './fixture.js';
 describe('ProposalSpans', () => {
   const exporter = new InMemorySpanExporter();
   before(() => {
-    new NodeTracerProvider({ sampler: new AlwaysOnSampler(), spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+    new NodeTracerProvider({
+      sampler: new AlwaysOnSampler(),
+      spanProcessors: [new SimpleSpanProcessor(exporter)],
+    }).register();
   });
   beforeEach(() => exporter.reset());
   after(() => {
@@ -21,7 +29,10 @@ describe('ProposalSpans', () => {
     const proposal = exporter.getFinishedSpans().find(({ name }) => name === 'raft.propose');
     return exporter
       .getFinishedSpans()
-      .filter(({ parentSpanContext }) => proposal !== undefined && parentSpanContext?.spanId === proposal.spanContext().spanId)
+      .filter(
+        ({ parentSpanContext }) =>
+          proposal !== undefined && parentSpanContext?.spanId === proposal.spanContext().spanId,
+      )
       .map(({ name, attributes }) => `${name} ${String(attributes['seqsvr.node_id'] ?? '')}`.trim())
       .sort();
   }
@@ -47,14 +58,28 @@ describe('ProposalSpans', () => {
 
   it('of appends end with the answer that has them, and as failed with one of a later term', async () => {
     const spans = ProposalSpans.find() as ProposalSpans;
-    const commands = [1, 2, 3].map((index) => ({ index, term: 1, type: 'normal' as const, data: bytesOf(`c${index}`) }));
+    const commands = [1, 2, 3].map((index) => ({
+      index,
+      term: 1,
+      type: 'normal' as const,
+      data: bytesOf(`c${index}`),
+    }));
     const answer = { type: 'appendReply', from: 2, to: 1, hintIndex: 0, hintTerm: 0 } as const;
     await trace.getTracer('test').startActiveSpan('work', async () => {
       let commit: () => void = () => undefined;
       const committed = new Promise<void>((resolve) => (commit = resolve));
       const results = commands.map(({ data }) => spans.trace(data, () => committed));
       for (const entry of commands)
-        spans.sent({ type: 'append', from: 1, to: 2, term: 1, previousIndex: entry.index - 1, previousTerm: 1, commitIndex: 0, entries: [entry] });
+        spans.sent({
+          type: 'append',
+          from: 1,
+          to: 2,
+          term: 1,
+          previousIndex: entry.index - 1,
+          previousTerm: 1,
+          commitIndex: 0,
+          entries: [entry],
+        });
       spans.answered({ ...answer, term: 1, index: 0, rejected: true });
       expect(ended()).to.deep.equal([]);
       spans.answered({ ...answer, term: 1, index: 2, rejected: false });

@@ -48,17 +48,33 @@ class Desk {
 }
 
 function work(parts: Partial<AppendWork> = {}): AppendWork {
-  return { entries: [], hardState: undefined, snapshot: undefined, mustSync: true, replies: [], ack: undefined, ...parts };
+  return {
+    entries: [],
+    hardState: undefined,
+    snapshot: undefined,
+    mustSync: true,
+    replies: [],
+    ack: undefined,
+    ...parts,
+  };
 }
 
 function appending(terms: readonly number[], firstIndex: number): AppendWork {
   return work({ entries: entriesOf(terms, firstIndex) });
 }
 
-function installing(index: number, { commitIndex = index, terms = [] }: { commitIndex?: number; terms?: readonly number[] } = {}): AppendWork {
+function installing(
+  index: number,
+  { commitIndex = index, terms = [] }: { commitIndex?: number; terms?: readonly number[] } = {},
+): AppendWork {
   const snapshot = snapshotAt({ index, term: 4 }, MEMBERS);
   const hardState = { term: 4, votedFor: undefined, commitIndex };
-  return work({ snapshot, hardState, entries: entriesOf(terms, index + 1), ack: { term: 4, last: undefined, snapshot } });
+  return work({
+    snapshot,
+    hardState,
+    entries: entriesOf(terms, index + 1),
+    ack: { term: 4, last: undefined, snapshot },
+  });
 }
 
 function hard(commitIndex: number, mustSync: boolean): AppendWork {
@@ -78,7 +94,10 @@ describe('Writer', () => {
     expect([desk.storage.begun, desk.written]).to.deep.equal([1, []]);
     desk.storage.release();
     await desk.clock.settle();
-    expect(desk.storage.batches.map(({ entries }) => entries.map(({ index }) => index))).to.deep.equal([[1], [2, 3, 4]]);
+    expect(desk.storage.batches.map(({ entries }) => entries.map(({ index }) => index))).to.deep.equal([
+      [1],
+      [2, 3, 4],
+    ]);
     expect(desk.written).to.deep.equal([[works[0]], [works[1], works[2]]]);
   });
 
@@ -99,7 +118,9 @@ describe('Writer', () => {
       const empty = work({ mustSync: false, hardState: { term: 1, votedFor: 1, commitIndex: 2 } });
       const reply = work({
         ...empty,
-        replies: [{ type: 'appendReply', from: 1, to: 2, term: 1, index: 3, rejected: false, hintIndex: 0, hintTerm: 0 }],
+        replies: [
+          { type: 'appendReply', from: 1, to: 2, term: 1, index: 3, rejected: false, hintIndex: 0, hintTerm: 0 },
+        ],
       });
       desk.writer.push(reply);
       desk.writer.kick();
@@ -126,15 +147,27 @@ describe('Writer', () => {
   describe('joins appends', () => {
     const rows: readonly { why: string; works: readonly AppendWork[]; log: readonly string[] }[] = [
       { why: 'one after the other', works: [appending([1], 3), appending([1], 4)], log: ['1@1', '2@1', '3@1', '4@1'] },
-      { why: 'one replaces the end of another', works: [appending([1, 1, 1], 3), appending([2], 4)], log: ['1@1', '2@1', '3@1', '4@2'] },
-      { why: 'one replaces another', works: [appending([1, 1], 3), appending([2, 2], 3)], log: ['1@1', '2@1', '3@2', '4@2'] },
+      {
+        why: 'one replaces the end of another',
+        works: [appending([1, 1, 1], 3), appending([2], 4)],
+        log: ['1@1', '2@1', '3@1', '4@2'],
+      },
+      {
+        why: 'one replaces another',
+        works: [appending([1, 1], 3), appending([2, 2], 3)],
+        log: ['1@1', '2@1', '3@2', '4@2'],
+      },
       { why: 'one begins before another', works: [appending([1, 1], 3), appending([2], 2)], log: ['1@1', '2@2'] },
       {
         why: 'again and again',
         works: [appending([1, 1], 3), appending([2], 4), appending([3, 3], 2), appending([4], 3)],
         log: ['1@1', '2@3', '3@4'],
       },
-      { why: 'with one that has none in between', works: [appending([1], 3), hard(0, true), appending([1], 4)], log: ['1@1', '2@1', '3@1', '4@1'] },
+      {
+        why: 'with one that has none in between',
+        works: [appending([1], 3), hard(0, true), appending([1], 4)],
+        log: ['1@1', '2@1', '3@1', '4@1'],
+      },
     ];
     for (const { why, works, log } of rows) {
       it(why, async () => {
@@ -238,14 +271,24 @@ describe('Writer', () => {
       const works = [appending([1], 3), installing(11), appending([4], 12)];
       await desk.writeTogether(...works);
       expect(desk.written.slice(1)).to.deep.equal(works.map((each) => [each]));
-      expect([desk.storage.firstIndex, desk.storage.lastIndex, desk.storage.termAt(11), desk.storage.termAt(12)]).to.deep.equal([12, 12, 4, 4]);
+      expect([
+        desk.storage.firstIndex,
+        desk.storage.lastIndex,
+        desk.storage.termAt(11),
+        desk.storage.termAt(12),
+      ]).to.deep.equal([12, 12, 4, 4]);
     });
 
     it('installs log, members, applied index and hard state at once, with a commit index that it covers', async () => {
       const desk = new Desk([1, 1]);
       await desk.writeTogether(installing(11, { commitIndex: 13 }));
       const { state, ...rest } = desk.storage.installs[0]!;
-      expect(rest).to.deep.equal({ index: 11, term: 4, confState: MEMBERS, hardState: { term: 4, votedFor: undefined, commitIndex: 11 } });
+      expect(rest).to.deep.equal({
+        index: 11,
+        term: 4,
+        confState: MEMBERS,
+        hardState: { term: 4, votedFor: undefined, commitIndex: 11 },
+      });
       expect([...state.keys()]).to.deep.equal(['all']);
     });
 
@@ -259,7 +302,11 @@ describe('Writer', () => {
       const desk = new Desk([1, 1]);
       desk.apply(2, 'old');
       await desk.writeTogether(installing(11));
-      expect([desk.storage.appliedIndex, desk.writer.savedAppliedIndex, desk.storage.batches.slice(1)]).to.deep.equal([11, 11, []]);
+      expect([desk.storage.appliedIndex, desk.writer.savedAppliedIndex, desk.storage.batches.slice(1)]).to.deep.equal([
+        11,
+        11,
+        [],
+      ]);
     });
 
     it('takes a compaction that waits with it', async () => {
@@ -271,7 +318,11 @@ describe('Writer', () => {
       desk.writer.compact(2);
       desk.storage.release();
       await desk.clock.settle();
-      expect([desk.storage.batches.map(({ compactTo }) => compactTo), desk.storage.firstIndex, desk.errors]).to.deep.equal([[undefined], 12, []]);
+      expect([
+        desk.storage.batches.map(({ compactTo }) => compactTo),
+        desk.storage.firstIndex,
+        desk.errors,
+      ]).to.deep.equal([[undefined], 12, []]);
     });
 
     it('that fails is fatal, and nothing is acknowledged', async () => {
@@ -280,7 +331,11 @@ describe('Writer', () => {
       desk.writer.push(installing(11));
       desk.writer.kick();
       await desk.clock.settle();
-      expect([desk.errors.map(String), desk.written, desk.storage.lastIndex]).to.deep.equal([['Error: disk full'], [], 1]);
+      expect([desk.errors.map(String), desk.written, desk.storage.lastIndex]).to.deep.equal([
+        ['Error: disk full'],
+        [],
+        1,
+      ]);
     });
 
     it('whose commit index is below it is a bug, and stops the process', async () => {

@@ -39,28 +39,36 @@ describe('access rules', () => {
     for (const method of methods) {
       const short = method.replace(/^\/.*\.(\w+\/\w+)$/, '$1');
       for (const role of ROLES) {
-        expect(verdict(method, { name: 'x', role }), `${role} calls ${short}`).to.equal(MAY[role].test(short) ? 'ok' : 'PERMISSION_DENIED');
+        expect(verdict(method, { name: 'x', role }), `${role} calls ${short}`).to.equal(
+          MAY[role].test(short) ? 'ok' : 'PERMISSION_DENIED',
+        );
       }
     }
   });
 
   it('lets nobody without a name do more than ask whether a server is well', () => {
-    for (const method of methods) expect(verdict(method, undefined), method).to.equal(method.includes('Health/') ? 'ok' : 'UNAUTHENTICATED');
+    for (const method of methods)
+      expect(verdict(method, undefined), method).to.equal(method.includes('Health/') ? 'ok' : 'UNAUTHENTICATED');
   });
 
   it('shows metrics to who operates or watches, and what is below /debug to who operates alone', () => {
-    const allowed = (ask: typeof authorizeRead): Role[] => ROLES.filter((role) => codeOf(() => ask('/page', { name: 'x', role })) === 'ok');
+    const allowed = (ask: typeof authorizeRead): Role[] =>
+      ROLES.filter((role) => codeOf(() => ask('/page', { name: 'x', role })) === 'ok');
     expect([allowed(authorizeRead), allowed(authorizeDebug)]).to.deep.equal([['admin', 'monitor'], ['admin']]);
-    for (const ask of [authorizeRead, authorizeDebug]) expect(codeOf(() => ask('/page', undefined))).to.equal('UNAUTHENTICATED');
+    for (const ask of [authorizeRead, authorizeDebug])
+      expect(codeOf(() => ask('/page', undefined))).to.equal('UNAUTHENTICATED');
   });
 
   it('denies everybody a method that has no rule', () => {
-    for (const role of ROLES) expect(verdict('/seqsvr.v1.SeqService/Brandnew', { name: 'x', role })).to.equal('PERMISSION_DENIED');
+    for (const role of ROLES)
+      expect(verdict('/seqsvr.v1.SeqService/Brandnew', { name: 'x', role })).to.equal('PERMISSION_DENIED');
   });
 
   it('lets an AllocSvr ask for itself alone, whatever of the StoreSvrs and of its neighbours it asks', () => {
     const forItself = methods.filter((method) => ACCESS.get(method)?.isSelfOnly === true);
-    expect(forItself.sort()).to.deep.equal(methods.filter((method) => /(StoreService|HandoffService)\//.test(method)).sort());
+    expect(forItself.sort()).to.deep.equal(
+      methods.filter((method) => /(StoreService|HandoffService)\//.test(method)).sort(),
+    );
   });
 
   for (const [name, allocId, isAllowed] of [
@@ -77,7 +85,8 @@ describe('access rules', () => {
     ['a1', '', false],
   ] as const) {
     it(`${isAllowed ? 'takes' : 'does not take'} the certificate of '${name}' for AllocSvr '${allocId}'`, () => {
-      const ask = (): void => authorizeRequest('/seqsvr.v1.StoreService/Register', { role: 'alloc', name }, { allocId });
+      const ask = (): void =>
+        authorizeRequest('/seqsvr.v1.StoreService/Register', { role: 'alloc', name }, { allocId });
       if (isAllowed) ask();
       else expect(ask).to.throw(SeqError).with.property('code', 'PERMISSION_DENIED');
     });
@@ -86,7 +95,16 @@ describe('access rules', () => {
   it('writes every change that an operator makes to the audit trail, and nothing that every client does', () => {
     const audited = methods.filter((method) => ACCESS.get(method)?.isAudited);
     expect(audited.map((method) => method.replace(/.*\//, '')).sort()).to.deep.equal(
-      ['AddMember', 'PromoteMember', 'RemoveMember', 'UpdateMember', 'TransferLeader', 'Rejoin', 'DisarmAlarms', 'SaveSnapshot']
+      [
+        'AddMember',
+        'PromoteMember',
+        'RemoveMember',
+        'UpdateMember',
+        'TransferLeader',
+        'Rejoin',
+        'DisarmAlarms',
+        'SaveSnapshot',
+      ]
         .concat([
           'MoveSections',
           'Rebalance',
@@ -117,7 +135,9 @@ describe('access rules', () => {
 describe('the principal in a certificate', () => {
   for (const role of ROLES) {
     it(`reads ${role} from its URI`, () => {
-      expect(principalOfAltNames(`DNS:a.example, URI:${uriOf({ role, name: 'a-1' })}, IP Address:127.0.0.1`)).to.deep.equal({ role, name: 'a-1' });
+      expect(
+        principalOfAltNames(`DNS:a.example, URI:${uriOf({ role, name: 'a-1' })}, IP Address:127.0.0.1`),
+      ).to.deep.equal({ role, name: 'a-1' });
     });
   }
 
@@ -156,11 +176,17 @@ function codeOf(ask: () => void): string {
 /** From the code that is generated from the .proto files: a service that somebody adds is in it. */
 async function methodsOfAllServices(): Promise<string[]> {
   const folder = new URL('../../../../src/rpc/gen/', import.meta.url);
-  const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((file) => /(?<!\.d)\.[jt]s$/.test(file));
-  const modules = await Promise.all(files.map((file) => import(new URL(file, folder).href) as Promise<Record<string, unknown>>));
+  const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((file) =>
+    /(?<!\.d)\.[jt]s$/.test(file),
+  );
+  const modules = await Promise.all(
+    files.map((file) => import(new URL(file, folder).href) as Promise<Record<string, unknown>>),
+  );
   return modules.flatMap((module) =>
     Object.entries(module)
       .filter(([name]) => name.endsWith('Service'))
-      .flatMap(([, service]) => Object.values(service as Record<string, { readonly path: string }>).map(({ path }) => path)),
+      .flatMap(([, service]) =>
+        Object.values(service as Record<string, { readonly path: string }>).map(({ path }) => path),
+      ),
   );
 }

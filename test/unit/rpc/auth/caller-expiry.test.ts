@@ -6,7 +6,9 @@ const DAY_MS = 86_400_000;
 describe("the expiry of callers' certificates", () => {
   let authenticator: Authenticator;
   const connect = (caller: string, day: number): unknown =>
-    authenticator.identify({ certificate: { subjectaltname: `URI:seqsvr://${caller}`, valid_to: new Date(day * DAY_MS).toUTCString() } });
+    authenticator.identify({
+      certificate: { subjectaltname: `URI:seqsvr://${caller}`, valid_to: new Date(day * DAY_MS).toUTCString() },
+    });
 
   beforeEach(() => {
     authenticator = new Authenticator();

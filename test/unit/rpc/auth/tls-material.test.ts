@@ -5,7 +5,8 @@ import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
 import { ca, leaf, strangers } from '../certificates.js';
 
 const [one, two] = [ca.cert, strangers.cert];
-const subjectsOf = (pem: string): string[] => readCertificates(pem).certificates.map(({ certificate }) => certificate.serialNumber);
+const subjectsOf = (pem: string): string[] =>
+  readCertificates(pem).certificates.map(({ certificate }) => certificate.serialNumber);
 const indented = (pem: string, by: string): string => pem.replaceAll(/^(?=.)/gm, by);
 /** Where the second one begins. */
 const second = one.split('\n').length;
@@ -29,7 +30,8 @@ describe('a PEM text', () => {
     it(`is read ${how}, into what OpenSSL reads`, () => {
       expect(readCertificates(pem).problems).to.deep.equal([]);
       expect(subjectsOf(pem)).to.deep.equal(subjectsOf(one + two));
-      for (const { text } of readCertificates(pem).certificates) expect(new X509Certificate(text).raw.length).to.be.above(100);
+      for (const { text } of readCertificates(pem).certificates)
+        expect(new X509Certificate(text).raw.length).to.be.above(100);
     });
   }
 
@@ -76,11 +78,17 @@ describe('the files of one side of TLS', () => {
   it('may have the chain in any order, and sorts it from the leaf to the root', () => {
     const { material } = usableMaterial({ ca: one, cert: one + own.cert, key: own.key });
     expect(material.cert).to.equal(own.cert + one);
-    expect(usableMaterial({ ca: one, cert: own.cert + two + one, key: own.key }).material.cert).to.equal(own.cert + two + one);
+    expect(usableMaterial({ ca: one, cert: own.cert + two + one, key: own.key }).material.cert).to.equal(
+      own.cert + two + one,
+    );
   });
 
   it('may have a key among other blocks', () => {
-    const { material } = usableMaterial({ ca: one, cert: own.cert, key: `${own.cert}Bag Attributes: none\n${own.key}` });
+    const { material } = usableMaterial({
+      ca: one,
+      cert: own.cert,
+      key: `${own.cert}Bag Attributes: none\n${own.key}`,
+    });
     expect(material.key).to.equal(own.key);
   });
 

@@ -56,7 +56,9 @@ describe('a gRPC port with TLS', () => {
       services: [
         {
           definition: RouteServiceService,
-          implementation: { getRoute: handlers.unary((_request, { quotaKey: payer }) => (payers.push(payer), answered)) },
+          implementation: {
+            getRoute: handlers.unary((_request, { quotaKey: payer }) => (payers.push(payer), answered)),
+          },
         },
         { definition: AdminServiceService, implementation: { transferLeader: handlers.unary(() => ({})) } },
       ],
@@ -65,9 +67,17 @@ describe('a gRPC port with TLS', () => {
     return server;
   }
 
-  function dial(address: string, own: KeyedCertificate | undefined, options: { readonly roots?: string; readonly token?: string } = {}): GrpcChannel {
+  function dial(
+    address: string,
+    own: KeyedCertificate | undefined,
+    options: { readonly roots?: string; readonly token?: string } = {},
+  ): GrpcChannel {
     const material = { ca: options.roots ?? ca.cert, ...own };
-    const channel = new GrpcChannel({ address, clock: systemClock, security: { identity: new TlsIdentity(material), token: options.token } });
+    const channel = new GrpcChannel({
+      address,
+      clock: systemClock,
+      security: { identity: new TlsIdentity(material), token: options.token },
+    });
     toEnd.push(() => channel.close());
     return channel;
   }
@@ -75,7 +85,8 @@ describe('a gRPC port with TLS', () => {
   // A server gives a call up by its own clock, which some tests move by the grace period.
   const route = (channel: GrpcChannel) =>
     channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 3 * LISTENER_LIMITS.expiryGraceMs });
-  const transfer = (channel: GrpcChannel) => channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 2_000 });
+  const transfer = (channel: GrpcChannel) =>
+    channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 2_000 });
 
   it('answers who has a certificate of the root, by address and by name', async () => {
     const { address } = await serve();
@@ -100,7 +111,11 @@ describe('a gRPC port with TLS', () => {
       leaf({ role: 'client', name: 'x' }, { validity: { fromMs: nowMs + DAY_MS, toMs: nowMs + 2 * DAY_MS } }),
       'CERT_NOT_YET_VALID',
     ],
-    ['is of another root of the same name', leaf({ role: 'admin', name: 'x' }, { by: strangers }), /UNABLE_TO|SIGNATURE/],
+    [
+      'is of another root of the same name',
+      leaf({ role: 'admin', name: 'x' }, { by: strangers }),
+      /UNABLE_TO|SIGNATURE/,
+    ],
     ['is none', undefined, 'NO_CERTIFICATE'],
   ] as const) {
     it(`cuts a caller whose certificate ${why}`, async () => {
@@ -122,7 +137,9 @@ describe('a gRPC port with TLS', () => {
     await route(dial(address, undefined, { token: TOKEN }));
     expect((await errorOf(transfer(dial(address, undefined, { token: TOKEN })))).code).to.equal('PERMISSION_DENIED');
     for (const token of ['seqsvr-token-of-bo', undefined]) {
-      expect((await errorOf(route(dial(address, undefined, token === undefined ? {} : { token })))).code).to.equal('UNAUTHENTICATED');
+      expect((await errorOf(route(dial(address, undefined, token === undefined ? {} : { token })))).code).to.equal(
+        'UNAUTHENTICATED',
+      );
     }
   });
 
@@ -147,7 +164,14 @@ describe('a gRPC port with TLS', () => {
   it('speaks TLS 1.2 and 1.3, nothing older, and HTTP/2 only', async () => {
     const { address } = await serve();
     const handshake = async (options: ConnectionOptions): Promise<string | null> => {
-      const socket = connect({ port: Number(address.split(':')[1]), host: '127.0.0.1', ca: ca.cert, ...client, ALPNProtocols: ['h2'], ...options });
+      const socket = connect({
+        port: Number(address.split(':')[1]),
+        host: '127.0.0.1',
+        ca: ca.cert,
+        ...client,
+        ALPNProtocols: ['h2'],
+        ...options,
+      });
       toEnd.push(() => socket.destroy());
       await once(socket, 'secureConnect');
       return socket.getProtocol();
@@ -156,8 +180,12 @@ describe('a gRPC port with TLS', () => {
     expect(await handshake({ maxVersion: 'TLSv1.2' })).to.equal('TLSv1.2');
     // Security level 0, for OpenSSL itself would not speak it otherwise, and the server were not asked.
     const old = { minVersion: 'TLSv1.1', maxVersion: 'TLSv1.1', ciphers: 'DEFAULT@SECLEVEL=0' } as const;
-    expect(await handshake(old).catch((error: unknown) => String(error))).to.match(/alert protocol version|ECONNRESET/i);
-    expect(await handshake({ ALPNProtocols: ['http/1.1'] }).catch((error: unknown) => String(error))).to.match(/no application protocol|ECONNRESET/i);
+    expect(await handshake(old).catch((error: unknown) => String(error))).to.match(
+      /alert protocol version|ECONNRESET/i,
+    );
+    expect(await handshake({ ALPNProtocols: ['http/1.1'] }).catch((error: unknown) => String(error))).to.match(
+      /no application protocol|ECONNRESET/i,
+    );
   });
 
   it('cuts who speaks plain HTTP/2', async () => {
@@ -181,7 +209,10 @@ describe('a gRPC port with TLS', () => {
   for (const [how, joined] of [
     ['one after the other', (one: string, other: string) => one + other],
     ['joined without a line end between them', (one: string, other: string) => one.trimEnd() + other.trimEnd()],
-    ['indented, with line ends of Windows', (one: string, other: string) => (one + other).replaceAll(/^(?=.)/gm, '    ').replaceAll('\n', '\r\n')],
+    [
+      'indented, with line ends of Windows',
+      (one: string, other: string) => (one + other).replaceAll(/^(?=.)/gm, '    ').replaceAll('\n', '\r\n'),
+    ],
   ] as const) {
     it(`lets callers of two roots in while they are exchanged, when these are ${how}`, async () => {
       const { address } = await serve();
@@ -223,7 +254,9 @@ describe('a gRPC port with TLS', () => {
       ['the server', 1, 3],
     ] as const) {
       it(`when the certificate of ${whose} has expired`, async () => {
-        const lasting = (halves: number) => ({ validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + halves * HALF_DAY_MS } });
+        const lasting = (halves: number) => ({
+          validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + halves * HALF_DAY_MS },
+        });
         server = await serve({ clock, own: await leaf({ role: 'alloc', name: 'a1' }, lasting(ownHalves)) });
         const channel = dial(server.address, await leaf({ role: 'client', name: 'x' }, lasting(callersHalves)));
         await route(channel);
@@ -290,13 +323,15 @@ describe('a gRPC port with TLS', () => {
   it('does not hold it against a connection that its caller asks for what they may not do', async () => {
     const { address } = await serve();
     const channel = dial(address, client);
-    for (let asked = 0; asked < FAULTS_MAX + 10; asked++) expect((await errorOf(transfer(channel))).code).to.equal('PERMISSION_DENIED');
+    for (let asked = 0; asked < FAULTS_MAX + 10; asked++)
+      expect((await errorOf(transfer(channel))).code).to.equal('PERMISSION_DENIED');
     await route(channel);
   });
 
   it('audits every change with its caller, address, subject and outcome, including denied ones', async () => {
     const { address } = await serve({ isCertificateRequired: false });
-    const ask = (channel: GrpcChannel, name: string) => channel.call(AdminServiceService.transferLeader, { name }, { timeoutMs: 2_000 });
+    const ask = (channel: GrpcChannel, name: string) =>
+      channel.call(AdminServiceService.transferLeader, { name }, { timeoutMs: 2_000 });
     await ask(dial(address, await leaf({ role: 'admin', name: 'carol' })), 's2');
     await errorOf(ask(dial(address, client), 's3'));
     await errorOf(ask(dial(address, undefined), 's4'));
@@ -326,7 +361,9 @@ describe('a gRPC port with TLS', () => {
 
   it('keeps what it has when the new certificate is none', async () => {
     const { address } = await serve();
-    expect(() => identity.replace({ ca: ca.cert, cert: alloc.cert, key: client.key })).to.throw('invalid TLS credentials');
+    expect(() => identity.replace({ ca: ca.cert, cert: alloc.cert, key: client.key })).to.throw(
+      'invalid TLS credentials',
+    );
     expect(() => identity.replace({ ca: 'x', ...alloc })).to.throw('the CA file contains no certificate');
     await route(dial(address, client));
   });

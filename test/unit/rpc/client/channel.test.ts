@@ -125,7 +125,11 @@ describe('Channel', function () {
   it('cuts no call when it drops a stuck connection: neither one that waits there nor one on the wire', async () => {
     const answers: (() => void)[] = [];
     const server = await serve(
-      () => new Promise((resolve) => void answers.push(() => resolve({ routing: undefined, routingDelta: undefined, sets: undefined }))),
+      () =>
+        new Promise(
+          (resolve) =>
+            void answers.push(() => resolve({ routing: undefined, routingDelta: undefined, sets: undefined })),
+        ),
     );
     const next = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
@@ -180,7 +184,11 @@ describe('Channel', function () {
     expect(error).to.include({ code: 'UNAVAILABLE', definite: false });
     expect(tookMs).to.be.below(4_000);
     await serve(() => ({}), first.address);
-    expect(await untilAnswered(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await untilAnswered(channel)).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+    });
     await expectIdle(() => get(channel), channel);
   });
 
@@ -189,7 +197,11 @@ describe('Channel', function () {
     const server = await serve(() => (isSilent ? new Promise<never>(() => undefined) : {}));
     const channel = channelTo(server.address);
     const reason = new Error('the user left');
-    expect(await errorOf(get(channel, { signal: AbortSignal.abort(reason) }))).to.include({ code: 'ABORTED', definite: true, cause: reason });
+    expect(await errorOf(get(channel, { signal: AbortSignal.abort(reason) }))).to.include({
+      code: 'ABORTED',
+      definite: true,
+      cause: reason,
+    });
     const abort = new AbortController();
     const call = errorOf(get(channel, { signal: abort.signal }));
     setImmediate(() => abort.abort(reason));
@@ -236,7 +248,11 @@ describe('Channel', function () {
 });
 
 function get(channel: Channel, options: { timeoutMs?: number; signal?: AbortSignal } = {}) {
-  return channel.call(RouteServiceService.getRoute, { routingVersion: undefined, setsVersion: 0n }, { timeoutMs: 10_000, ...options });
+  return channel.call(
+    RouteServiceService.getRoute,
+    { routingVersion: undefined, setsVersion: 0n },
+    { timeoutMs: 10_000, ...options },
+  );
 }
 
 async function until(isTrue: () => boolean): Promise<void> {

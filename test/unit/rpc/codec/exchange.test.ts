@@ -47,11 +47,14 @@ describe('Exchange codec', () => {
     for (let count = 0; count < 2 * MESSAGES; count++) {
       const isFrame = random.chance(0.5);
       const bytes = isFrame ? encodeOpsFrame(randomFrame(random).byHand) : encodeOpsReply(randomReply(random).byHand);
-      for (let left = 1 + random.below(2); left > 0; left--) bytes[random.below(Math.min(bytes.length, 40))] = random.below(256);
+      for (let left = 1 + random.below(2); left > 0; left--)
+        bytes[random.below(Math.min(bytes.length, 40))] = random.below(256);
       const byHand = outcome(() => (isFrame ? shownFrame(decodeOpsFrame(bytes)) : shownReply(decodeOpsReply(bytes))));
       if (byHand instanceof SeqError) continue;
       takenCount += 1;
-      expect(byHand).to.deep.equal(isFrame ? shownPlainFrame(wire.OpsFrame.decode(bytes)) : shownPlainReply(wire.OpsReply.decode(bytes)));
+      expect(byHand).to.deep.equal(
+        isFrame ? shownPlainFrame(wire.OpsFrame.decode(bytes)) : shownPlainReply(wire.OpsReply.decode(bytes)),
+      );
     }
     expect(takenCount).to.be.above(MESSAGES / 10);
   });
@@ -78,20 +81,68 @@ describe('Exchange codec', () => {
 
   const FRAMES: readonly [string, Partial<wire.OpsFrame>, string][] = [
     ['no operation', { uids: [] }, `a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got 0`],
-    ['too many', { uids: ones(OPS_PER_FRAME_MAX + 1) }, `a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got ${OPS_PER_FRAME_MAX + 1}`],
-    ['too few counts', { uids: ones(3), counts: [1] }, 'a frame has a count for each uid or none at all: 3 uids, got 1 counts'],
-    ['too many floors', { uids: ones(1), floors: ones(2) }, 'a frame has a floor for each uid, or says for which: 1 uids, got 2 floors'],
-    ['a floor for no place', { uids: ones(2), floors: ones(2), floorPlaces: [1] }, 'a frame has a place for each floor: 2 floors, got 1 places'],
-    ['places and no floor', { uids: ones(1), floorPlaces: [0] }, 'a frame has a place for each floor: 0 floors, got 1 places'],
-    ['two floors for a place', { uids: ones(2), floors: ones(2), floorPlaces: [1, 1] }, 'places of floors ascend, below 2: got 1 after 1'],
-    ['a floor beyond its end', { uids: ones(2), floors: ones(1), floorPlaces: [2] }, 'places of floors ascend, below 2: got 2 after -1'],
-    ['uids beside keys', { uids: ones(1), keys: Buffer.from('a'), keyEnds: [1] }, 'a frame has uids or keys, never both'],
+    [
+      'too many',
+      { uids: ones(OPS_PER_FRAME_MAX + 1) },
+      `a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got ${OPS_PER_FRAME_MAX + 1}`,
+    ],
+    [
+      'too few counts',
+      { uids: ones(3), counts: [1] },
+      'a frame has a count for each uid or none at all: 3 uids, got 1 counts',
+    ],
+    [
+      'too many floors',
+      { uids: ones(1), floors: ones(2) },
+      'a frame has a floor for each uid, or says for which: 1 uids, got 2 floors',
+    ],
+    [
+      'a floor for no place',
+      { uids: ones(2), floors: ones(2), floorPlaces: [1] },
+      'a frame has a place for each floor: 2 floors, got 1 places',
+    ],
+    [
+      'places and no floor',
+      { uids: ones(1), floorPlaces: [0] },
+      'a frame has a place for each floor: 0 floors, got 1 places',
+    ],
+    [
+      'two floors for a place',
+      { uids: ones(2), floors: ones(2), floorPlaces: [1, 1] },
+      'places of floors ascend, below 2: got 1 after 1',
+    ],
+    [
+      'a floor beyond its end',
+      { uids: ones(2), floors: ones(1), floorPlaces: [2] },
+      'places of floors ascend, below 2: got 2 after -1',
+    ],
+    [
+      'uids beside keys',
+      { uids: ones(1), keys: Buffer.from('a'), keyEnds: [1] },
+      'a frame has uids or keys, never both',
+    ],
     ['keys without ends', { uids: ones(1), keys: Buffer.from('a') }, 'operations, got 0'],
-    ['a key beyond its bytes', { keys: Buffer.from('a'), keyEnds: [2] }, 'the last of key_ends is the number of bytes, 1: got 2'],
-    ['a key that ends before it begins', { keys: Buffer.from('ab'), keyEnds: [3, 2] }, 'key_ends never decreases: got 2 after 3'],
-    ['too much text', { keys: Buffer.alloc(30_001), keyEnds: [30_001] }, 'at most 30000 bytes of keys and reservation ids, got 30001'],
+    [
+      'a key beyond its bytes',
+      { keys: Buffer.from('a'), keyEnds: [2] },
+      'the last of key_ends is the number of bytes, 1: got 2',
+    ],
+    [
+      'a key that ends before it begins',
+      { keys: Buffer.from('ab'), keyEnds: [3, 2] },
+      'key_ends never decreases: got 2 after 3',
+    ],
+    [
+      'too much text',
+      { keys: Buffer.alloc(30_001), keyEnds: [30_001] },
+      'at most 30000 bytes of keys and reservation ids, got 30001',
+    ],
     ['too few kinds', { uids: ones(2), kinds: [1] }, '2 operations, got 1 kinds'],
-    ['too few ids', { uids: ones(2), reservationIds: Buffer.from('a'), reservationIdEnds: [1] }, 'reservation_id_ends has a value for each'],
+    [
+      'too few ids',
+      { uids: ones(2), reservationIds: Buffer.from('a'), reservationIdEnds: [1] },
+      'reservation_id_ends has a value for each',
+    ],
   ];
   for (const [name, parts, message] of FRAMES) {
     it(`refuses a frame with ${name}`, () => {
@@ -115,7 +166,14 @@ describe('Exchange codec', () => {
     const error = { ...NO_DETAIL, code: 'UNAVAILABLE', message: 'm'.repeat(500) };
     const errors = Array.from({ length: OPS_PER_FRAME_MAX }, (_, place) => ({ place, error }));
     const none = { places: undefined, epochs: undefined, inexact: [], routing: undefined, routingDelta: undefined };
-    const bytes = encodeOpsReply({ ...none, id: 1, epoch: 0, opCount: OPS_PER_FRAME_MAX, seqs: bigBuffer(ones(OPS_PER_FRAME_MAX)), errors });
+    const bytes = encodeOpsReply({
+      ...none,
+      id: 1,
+      epoch: 0,
+      opCount: OPS_PER_FRAME_MAX,
+      seqs: bigBuffer(ones(OPS_PER_FRAME_MAX)),
+      errors,
+    });
     expect(bytes.length).to.be.below(OPS_PER_FRAME_MAX * 8 + 600);
     expect(decodeOpsReply(bytes).errors).to.deep.equal(errors);
   });
@@ -129,15 +187,23 @@ describe('Exchange codec', () => {
   });
 
   it('refuses a reply whose details do not cover its results', () => {
-    const bytes = Buffer.from(wire.OpsReply.encode({ ...EMPTY_REPLY, seqs: [1n], kinds: [5], durationsMs: [0] }).finish());
+    const bytes = Buffer.from(
+      wire.OpsReply.encode({ ...EMPTY_REPLY, seqs: [1n], kinds: [5], durationsMs: [0] }).finish(),
+    );
     expect(() => decodeOpsReply(bytes)).to.throw(SeqError, '1 kinds, 1 durations and 0 stable numbers');
   });
 
   it('refuses a version or an epoch beyond 2^53', () => {
     const frame = { ...EMPTY_FRAME, uids: [1n], routingVersion: { generation: 2n ** 53n, value: 1n } };
-    expect(() => decodeOpsFrame(Buffer.from(wire.OpsFrame.encode(frame).finish()))).to.throw(SeqError, 'generation must be at most 2^53-1');
+    expect(() => decodeOpsFrame(Buffer.from(wire.OpsFrame.encode(frame).finish()))).to.throw(
+      SeqError,
+      'generation must be at most 2^53-1',
+    );
     const reply = { ...EMPTY_REPLY, seqs: [1n], epoch: 2n ** 53n };
-    expect(() => decodeOpsReply(Buffer.from(wire.OpsReply.encode(reply).finish()))).to.throw(SeqError, 'epoch must be at most 2^53-1');
+    expect(() => decodeOpsReply(Buffer.from(wire.OpsReply.encode(reply).finish()))).to.throw(
+      SeqError,
+      'epoch must be at most 2^53-1',
+    );
   });
 });
 
@@ -218,7 +284,10 @@ function randomFrame(random: SeededRandom) {
     heardVersion,
     uids: bigBuffer(uids),
     counts: counts.length === 0 ? undefined : smallBuffer(counts),
-    floors: floors.length === 0 ? undefined : { values: bigBuffer(floors), places: smallBuffer(places), length: floors.length },
+    floors:
+      floors.length === 0
+        ? undefined
+        : { values: bigBuffer(floors), places: smallBuffer(places), length: floors.length },
   };
   const floorPlaces = places.length === opCount ? [] : places;
   const versions = { routingVersion: wireVersion(routingVersion), heardVersion: wireVersion(heardVersion) };
@@ -264,12 +333,18 @@ function randomReply(random: SeededRandom) {
     routingVersion: undefined,
     message: 'no',
   };
-  const failed = random.chance(0.3) ? Array.from({ length: 1 + random.below(opCount) }, (_, at) => places[at] ?? at) : [];
+  const failed = random.chance(0.3)
+    ? Array.from({ length: 1 + random.below(opCount) }, (_, at) => places[at] ?? at)
+    : [];
   const head = { id: random.pick(UINT32S), inexact, routing: undefined, routingDelta: undefined };
   const epoch = random.pick([0, 1, 2 ** 40]);
   const other = { ...detail, message: 'no, either' };
   const detailCount = random.chance(0.2) ? opCount : 0;
-  const [kinds, durationsMs, stables] = [randomSmalls(random, detailCount), randomSmalls(random, detailCount), randomBigs(random, detailCount)];
+  const [kinds, durationsMs, stables] = [
+    randomSmalls(random, detailCount),
+    randomSmalls(random, detailCount),
+    randomBigs(random, detailCount),
+  ];
   const tokens = random.chance(0.5) ? randomBigs(random, detailCount) : [];
   const byHand = {
     ...head,
@@ -293,7 +368,10 @@ function randomReply(random: SeededRandom) {
     const its = failed.filter((_, at) => at % 2 === first);
     return its.length === 0 ? [] : [{ places: its.length === opCount ? [] : its, error }];
   });
-  return { byHand, plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs, kinds, durationsMs, stables, tokens } };
+  return {
+    byHand,
+    plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs, kinds, durationsMs, stables, tokens },
+  };
 }
 
 function randomBigs(random: SeededRandom, count: number): bigint[] {
@@ -314,7 +392,8 @@ function wireVersion(version: Version) {
 
 function bigBuffer(values: readonly bigint[]): ColumnBuffer {
   const buffer = new ColumnBuffer({ width: 8, lengthMax: values.length });
-  for (const [index, value] of values.entries()) buffer.put(index, Number(value % 2n ** 32n), Number(value / 2n ** 32n));
+  for (const [index, value] of values.entries())
+    buffer.put(index, Number(value % 2n ** 32n), Number(value / 2n ** 32n));
   return buffer;
 }
 
@@ -326,7 +405,8 @@ function smallBuffer(values: readonly number[]): ColumnBuffer {
 
 function bigs(column: Column): bigint[] {
   return Array.from({ length: column.length }, (_, index) => {
-    if (column.big(index) !== BigInt(column.high(index)) * 2n ** 32n + BigInt(column.low(index))) expect.fail(`the parts of value ${index} differ`);
+    if (column.big(index) !== BigInt(column.high(index)) * 2n ** 32n + BigInt(column.low(index)))
+      expect.fail(`the parts of value ${index} differ`);
     return column.big(index);
   });
 }
@@ -335,10 +415,23 @@ function smalls(column: Column): number[] {
   return Array.from({ length: column.length }, (_, index) => column.low(index));
 }
 
-function shownFrame({ uids, counts, floors, opCount, keys, kinds, reservationIds, settleSeqs, cancels, ...head }: OpsFrame) {
+function shownFrame({
+  uids,
+  counts,
+  floors,
+  opCount,
+  keys,
+  kinds,
+  reservationIds,
+  settleSeqs,
+  cancels,
+  ...head
+}: OpsFrame) {
   expect(opCount).to.equal((keys?.ends ?? uids).length);
   const shown = floors && ones(opCount).map((_, place) => floors.bigFor(place));
-  const texts = [keys, reservationIds].flatMap((column) => (column === undefined ? ['', []] : [column.bytes.toString('hex'), smalls(column.ends)]));
+  const texts = [keys, reservationIds].flatMap((column) =>
+    column === undefined ? ['', []] : [column.bytes.toString('hex'), smalls(column.ends)],
+  );
   return {
     ...head,
     texts,
@@ -376,19 +469,37 @@ function shownReply({ seqs, places, epochs, opCount, details, ...head }: OpsRepl
   expect(opCount).to.equal(seqs.length);
   return {
     ...head,
-    details: details && [smalls(details.kinds), smalls(details.durationsMs), bigs(details.stables), details.tokens ? bigs(details.tokens) : []],
+    details: details && [
+      smalls(details.kinds),
+      smalls(details.durationsMs),
+      bigs(details.stables),
+      details.tokens ? bigs(details.tokens) : [],
+    ],
     seqs: bigs(seqs),
     places: places && smalls(places),
     epochs: epochs && bigs(epochs),
   };
 }
 
-function shownPlainReply({ seqs, places, epochs, epoch, errors, kinds, durationsMs, stables, tokens, ...rest }: wire.OpsReply) {
+function shownPlainReply({
+  seqs,
+  places,
+  epochs,
+  epoch,
+  errors,
+  kinds,
+  durationsMs,
+  stables,
+  tokens,
+  ...rest
+}: wire.OpsReply) {
   const all = places.length === 0 ? seqs.map((_, at) => at) : places;
   return {
     ...rest,
     details: kinds.length === 0 ? undefined : [kinds, durationsMs, stables, tokens],
-    errors: errors.flatMap(({ places: its, error }) => (its.length === 0 ? all : its).map((place) => ({ place, error }))),
+    errors: errors.flatMap(({ places: its, error }) =>
+      (its.length === 0 ? all : its).map((place) => ({ place, error })),
+    ),
     epoch: Number(epoch),
     seqs,
     places: places.length === 0 ? undefined : places,

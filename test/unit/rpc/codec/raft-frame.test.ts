@@ -19,7 +19,9 @@ describe('raft frame', () => {
 
   it('copies the data of entries out of the frame', () => {
     const entries = [{ index: 7, term: 4, type: 'normal' as const, data: Buffer.from('seven') }];
-    const bytes = encodeDeliverFrame([{ from: 1, to: 2, term: 9, type: 'append', previousIndex: 6, previousTerm: 4, commitIndex: 3, entries }]);
+    const bytes = encodeDeliverFrame([
+      { from: 1, to: 2, term: 9, type: 'append', previousIndex: 6, previousTerm: 4, commitIndex: 3, entries },
+    ]);
     const [message] = decoded(bytes);
     bytes.fill(0);
     expect(message).to.have.deep.nested.property('entries[0].data', Buffer.from('seven'));
@@ -42,7 +44,14 @@ function steadyMessage(random: SeededRandom): FramedMessage {
     case 1:
       return { ...envelope, type: 'heartbeatReply', readRound: random.chance(0.1) ? Number.MAX_SAFE_INTEGER : size() };
     case 2:
-      return { ...envelope, type: 'appendReply', index: size(), rejected: random.chance(0.5), hintIndex: size(), hintTerm: size() };
+      return {
+        ...envelope,
+        type: 'appendReply',
+        index: size(),
+        rejected: random.chance(0.5),
+        hintIndex: size(),
+        hintTerm: size(),
+      };
     default: {
       const previousIndex = size();
       const previousTerm = previousIndex === 0 ? 0 : 1 + random.below(Math.min(term, 2 ** 31));
@@ -58,11 +67,19 @@ function steadyMessage(random: SeededRandom): FramedMessage {
   }
 }
 
-function entriesOf(random: SeededRandom, place: { readonly previousIndex: number; readonly previousTerm: number; readonly term: number }) {
+function entriesOf(
+  random: SeededRandom,
+  place: { readonly previousIndex: number; readonly previousTerm: number; readonly term: number },
+) {
   let { previousTerm: term } = place;
   return Array.from({ length: random.below(6) }, (_, offset) => {
     if (term === 0 || random.chance(0.2)) term = Math.min(place.term, term + 1 + random.below(100));
     const type: EntryType = random.chance(0.2) ? 'confChange' : 'normal';
-    return { index: place.previousIndex + 1 + offset, term, type, data: Buffer.alloc(random.pick([0, 1, 20, 127, 128, 300]), random.below(256)) };
+    return {
+      index: place.previousIndex + 1 + offset,
+      term,
+      type,
+      data: Buffer.alloc(random.pick([0, 1, 20, 127, 128, 300]), random.below(256)),
+    };
   });
 }

@@ -59,27 +59,61 @@ describe('raft codec', () => {
   }
 
   it('sends neighbours of one term and type as one run, and neither index nor term with each', () => {
-    const entries = Array.from({ length: 256 }, (_, at) => ({ index: at + 1, term: 7, type: 'normal' as const, data: text('12345678') }));
-    const { body } = raftToWire({ ...envelope, type: 'append', previousIndex: 0, previousTerm: 0, commitIndex: 0, entries });
-    expect(body?.$case === 'append' && body.value.runs.map(({ term, data }) => [term, data.length])).to.deep.equal([[7n, 256]]);
+    const entries = Array.from({ length: 256 }, (_, at) => ({
+      index: at + 1,
+      term: 7,
+      type: 'normal' as const,
+      data: text('12345678'),
+    }));
+    const { body } = raftToWire({
+      ...envelope,
+      type: 'append',
+      previousIndex: 0,
+      previousTerm: 0,
+      commitIndex: 0,
+      entries,
+    });
+    expect(body?.$case === 'append' && body.value.runs.map(({ term, data }) => [term, data.length])).to.deep.equal([
+      [7n, 256],
+    ]);
   });
 
   const base = { from: 1, to: 2, term: 9n };
-  const run = (change: Partial<wire.EntryRun> = {}): wire.EntryRun => ({ term: 9n, type: 0, data: [Buffer.from('x')], ...change });
+  const run = (change: Partial<wire.EntryRun> = {}): wire.EntryRun => ({
+    term: 9n,
+    type: 0,
+    data: [Buffer.from('x')],
+    ...change,
+  });
   const appendOf = (...runs: readonly wire.EntryRun[]): wire.RaftMessage => ({
     ...base,
     body: { $case: 'append', value: { previousIndex: 6n, previousTerm: 8n, commitIndex: 0n, runs: [...runs] } },
   });
   const unknownType = 7 as wire.EntryType;
-  const heartbeat: wire.RaftMessage = { ...base, body: { $case: 'heartbeat', value: { commitIndex: 0n, readRound: 0n } } };
+  const heartbeat: wire.RaftMessage = {
+    ...base,
+    body: { $case: 'heartbeat', value: { commitIndex: 0n, readRound: 0n } },
+  };
   const broken: readonly (readonly [string, wire.RaftMessage, string])[] = [
     ['without a sender', { ...heartbeat, from: 0 }, 'without a sender'],
     ['without a receiver', { ...heartbeat, to: 0 }, 'or a receiver'],
     ['without a body', { ...base, body: undefined }, 'that this version does not know'],
-    ['of a term that the disk has no room for', { ...heartbeat, term: 2n ** 47n + 1n }, 'term must be at most 2^47, got 140737488355329'],
+    [
+      'of a term that the disk has no room for',
+      { ...heartbeat, term: 2n ** 47n + 1n },
+      'term must be at most 2^47, got 140737488355329',
+    ],
     ['of term 0 that has one', { ...heartbeat, term: 0n }, 'a message heartbeat with term 0'],
-    ['of a term that has none', { ...base, body: { $case: 'readIndex', value: { context: 1n } } }, 'a message readIndex with term 9'],
-    ['that grants a pre-vote in term 0', { ...base, term: 0n, body: { $case: 'preVoteReply', value: { granted: true } } }, 'with term 0'],
+    [
+      'of a term that has none',
+      { ...base, body: { $case: 'readIndex', value: { context: 1n } } },
+      'a message readIndex with term 9',
+    ],
+    [
+      'that grants a pre-vote in term 0',
+      { ...base, term: 0n, body: { $case: 'preVoteReply', value: { granted: true } } },
+      'with term 0',
+    ],
     [
       'with a pre-vote for a transfer',
       { ...base, body: { $case: 'preVote', value: { lastIndex: 1n, lastTerm: 1n, isTransfer: true } } },
@@ -102,20 +136,46 @@ describe('raft codec', () => {
     ],
     ['with a run of no entries', appendOf(run({ data: [] })), 'a range without entries'],
     ['with an entry of term 0', appendOf(run({ term: 0n })), 'an entry of term 0'],
-    ['with terms that go back', appendOf(run({ term: 9n }), run({ term: 8n })), 'an entry of term 8 after one of term 9'],
-    ['with terms that go back behind the previous entry', appendOf(run({ term: 7n })), 'an entry of term 7 after one of term 8'],
+    [
+      'with terms that go back',
+      appendOf(run({ term: 9n }), run({ term: 8n })),
+      'an entry of term 8 after one of term 9',
+    ],
+    [
+      'with terms that go back behind the previous entry',
+      appendOf(run({ term: 7n })),
+      'an entry of term 7 after one of term 8',
+    ],
     ['with an entry of a later term', appendOf(run({ term: 10n })), 'from a leader of term 9'],
     ['with an entry of an unknown type', appendOf(run({ type: unknownType })), 'entry type 7 is not known'],
     [
       'with a proposal of an unknown type',
-      { ...base, term: 0n, body: { $case: 'propose', value: { proposals: [{ type: unknownType, data: Buffer.alloc(0) }] } } },
+      {
+        ...base,
+        term: 0n,
+        body: { $case: 'propose', value: { proposals: [{ type: unknownType, data: Buffer.alloc(0) }] } },
+      },
       'entry type 7',
     ],
-    ['that proposes nothing', { ...base, term: 0n, body: { $case: 'propose', value: { proposals: [] } } }, 'a propose without a proposal'],
-    ['that names node 0 as the next leader', { ...base, body: { $case: 'transferLeader', value: { transferee: 0 } } }, 'a transfer to node 0'],
+    [
+      'that proposes nothing',
+      { ...base, term: 0n, body: { $case: 'propose', value: { proposals: [] } } },
+      'a propose without a proposal',
+    ],
+    [
+      'that names node 0 as the next leader',
+      { ...base, body: { $case: 'transferLeader', value: { transferee: 0 } } },
+      'a transfer to node 0',
+    ],
     [
       'with entries that the disk has no room for',
-      { ...base, body: { $case: 'append', value: { previousIndex: 2n ** 47n + 1n, previousTerm: 8n, commitIndex: 0n, runs: [run()] } } },
+      {
+        ...base,
+        body: {
+          $case: 'append',
+          value: { previousIndex: 2n ** 47n + 1n, previousTerm: 8n, commitIndex: 0n, runs: [run()] },
+        },
+      },
       'previous index must be at most 2^47',
     ],
   ];
@@ -154,7 +214,11 @@ describe('snapshot codec', () => {
     ['with a learner that votes', { confState: { ...conf, learners: [2] } }, 'node 2 is a voter and a learner'],
     ['with a next learner that does not leave', { confState: { ...conf, learnersNext: [1] } }, 'is no outgoing voter'],
     ['that leaves what is not joint', { confState: { ...conf, votersOutgoing: [], learnersNext: [] } }, 'is not joint'],
-    ['with more members than there can be', { confState: { ...conf, learners: Array.from({ length: 1_001 }, (_, at) => at + 10) } }, 'at most 1000'],
+    [
+      'with more members than there can be',
+      { confState: { ...conf, learners: Array.from({ length: 1_001 }, (_, at) => at + 10) } },
+      'at most 1000',
+    ],
   ];
   for (const [name, change, why] of broken) {
     it(`refuses an offer ${name}`, () => refuses(() => offerFromWire({ ...good, ...change }), why));
@@ -164,7 +228,10 @@ describe('snapshot codec', () => {
 /** Buffers and other byte arrays are the same to a reader. */
 function plain(message: FramedMessage | undefined): unknown {
   if (message?.type !== 'append' && message?.type !== 'propose') return message;
-  return { ...message, entries: message.entries.map((entry) => ({ ...entry, data: Buffer.from(entry.data).toString('hex') })) };
+  return {
+    ...message,
+    entries: message.entries.map((entry) => ({ ...entry, data: Buffer.from(entry.data).toString('hex') })),
+  };
 }
 
 function refuses(act: () => unknown, why: string): void {

@@ -38,7 +38,8 @@ describe('table codec', () => {
         return runs;
       },
     });
-    for (let asked = 0; asked < 5; asked++) expect(sent({ routing: watched, routingDelta: undefined, sets: undefined }).routing).to.deep.equal(TABLE);
+    for (let asked = 0; asked < 5; asked++)
+      expect(sent({ routing: watched, routingDelta: undefined, sets: undefined }).routing).to.deep.equal(TABLE);
     expect(readCount).to.equal(1);
   });
 });

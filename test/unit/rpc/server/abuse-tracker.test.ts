@@ -1,5 +1,11 @@
 import { expect } from 'chai';
-import { ADDRESSES_MAX, AbuseTracker, ALLOW_AGAIN_BELOW, FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
+import {
+  ADDRESSES_MAX,
+  AbuseTracker,
+  ALLOW_AGAIN_BELOW,
+  FAULT_DECAY_PER_SECOND,
+  FAULTS_MAX,
+} from '../../../../src/rpc/server/abuse-tracker.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 describe('AbuseTracker', () => {
@@ -36,6 +42,10 @@ describe('AbuseTracker', () => {
 
   it('remembers a bounded number of addresses, and forgets the first', () => {
     for (let address = 0; address <= ADDRESSES_MAX; address += 1) tracker.penalize(String(address), FAULTS_MAX);
-    expect([tracker.isAllowed('0'), tracker.isAllowed('1'), tracker.isAllowed(String(ADDRESSES_MAX))]).to.deep.equal([true, false, false]);
+    expect([tracker.isAllowed('0'), tracker.isAllowed('1'), tracker.isAllowed(String(ADDRESSES_MAX))]).to.deep.equal([
+      true,
+      false,
+      false,
+    ]);
   });
 });

@@ -1,7 +1,12 @@
 import type { ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { CallLimiter, CALLS_PER_ADDRESS_MAX, CALLS_PER_CROWD_MAX, REQUEST_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
+import {
+  CallLimiter,
+  CALLS_PER_ADDRESS_MAX,
+  CALLS_PER_CROWD_MAX,
+  REQUEST_MAX_MS,
+} from '../../../../src/rpc/server/call-limiter.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
@@ -59,7 +64,9 @@ describe('CallLimiter', () => {
 
   it('limits long polls separately from other calls', () => {
     const limiter = limiterOf(new VirtualClock(), () => expect.fail('no call violates the protocol'));
-    const polls = Array.from({ length: CALLS_PER_ADDRESS_MAX + 1 }, () => begun(limiter, new FakeCall('10.0.0.1'), SeqServiceService.stable));
+    const polls = Array.from({ length: CALLS_PER_ADDRESS_MAX + 1 }, () =>
+      begun(limiter, new FakeCall('10.0.0.1'), SeqServiceService.stable),
+    );
     expect(polls.findIndex(({ status }) => status !== undefined)).to.equal(CALLS_PER_ADDRESS_MAX);
     expect(begun(limiter, new FakeCall('10.0.0.1')).status).to.equal(undefined);
     limiter.close();
@@ -67,7 +74,8 @@ describe('CallLimiter', () => {
 
   it('gives each of thousands of connections from one address its stream, and still leaves room for others', () => {
     const limiter = limiterOf(new VirtualClock(), () => expect.fail('nobody is to blame'));
-    const come = (remotePort: number): FakeCall => begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { remotePort }));
+    const come = (remotePort: number): FakeCall =>
+      begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { remotePort }));
     const calls = Array.from({ length: CALLS_PER_CROWD_MAX + 1 }, (_, at) => come(at + 1));
     expect(calls.findIndex(({ status }) => status !== undefined)).to.equal(CALLS_PER_CROWD_MAX);
     expect(begun(limiter, new FakeCall('10.0.0.2')).status).to.equal(undefined);
@@ -81,7 +89,11 @@ describe('CallLimiter', () => {
   it('ends a stream without a whole first message if the internals of grpc-js are unavailable', async () => {
     const clock = new VirtualClock();
     const limiter = limiterOf(clock, () => undefined, true);
-    const slow = begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { hasRequest: false }), SeqServiceService.watch);
+    const slow = begun(
+      limiter,
+      Object.assign(new FakeCall('10.0.0.1'), { hasRequest: false }),
+      SeqServiceService.watch,
+    );
     await clock.elapse(REQUEST_MAX_MS + 1_000);
     expect(slow.status).to.include({ code: 8 });
     limiter.close();
@@ -114,9 +126,18 @@ function limiterOf(clock: VirtualClock, penalize: () => void, isPublicApiOnly = 
   });
 }
 
-function begun(limiter: CallLimiter, call: FakeCall, method: Parameters<CallLimiter['interceptor']>[0] = RouteServiceService.getRoute): FakeCall {
+function begun(
+  limiter: CallLimiter,
+  call: FakeCall,
+  method: Parameters<CallLimiter['interceptor']>[0] = RouteServiceService.getRoute,
+): FakeCall {
   const gated = limiter.interceptor(method, call as never);
   const nothing = (): void => undefined;
-  gated.start({ onReceiveMetadata: nothing, onReceiveMessage: nothing, onReceiveHalfClose: nothing, onCancel: nothing });
+  gated.start({
+    onReceiveMetadata: nothing,
+    onReceiveMessage: nothing,
+    onReceiveHalfClose: nothing,
+    onCancel: nothing,
+  });
   return call;
 }

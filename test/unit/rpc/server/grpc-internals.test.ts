@@ -33,8 +33,12 @@ const moved = (name: string) => (owner: Record<string, unknown>) => {
 describe('the internals of grpc-js', () => {
   it('are all there in the tested version, which is the one that package.json asks for and the lockfile has', () => {
     expect(hasInternals()).to.equal(true);
-    const asked = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { dependencies: Record<string, string> };
-    const installed = JSON.parse(readFileSync(join(projectRoot, 'node_modules/@grpc/grpc-js/package.json'), 'utf8')) as { version: string };
+    const asked = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as {
+      dependencies: Record<string, string>;
+    };
+    const installed = JSON.parse(
+      readFileSync(join(projectRoot, 'node_modules/@grpc/grpc-js/package.json'), 'utf8'),
+    ) as { version: string };
     expect([asked.dependencies['@grpc/grpc-js'], installed.version]).to.deep.equal([GRPC_TESTED, GRPC_TESTED]);
   });
 

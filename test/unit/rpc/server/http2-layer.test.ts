@@ -3,7 +3,12 @@ import { constants, type Http2Server, type ServerHttp2Session } from 'node:http2
 import { expect } from 'chai';
 import { FairQueue } from '../../../../src/base/scheduler.js';
 import { LONG_POLL_PATHS } from '../../../../src/rpc/server/call-limiter.js';
-import { ADDED_CALLS_MAX, ADDED_CALLS_REVIEW_MS, CALLS_PER_CONNECTION_MAX, limitConcurrentCalls } from '../../../../src/rpc/server/http2-layer.js';
+import {
+  ADDED_CALLS_MAX,
+  ADDED_CALLS_REVIEW_MS,
+  CALLS_PER_CONNECTION_MAX,
+  limitConcurrentCalls,
+} from '../../../../src/rpc/server/http2-layer.js';
 import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
@@ -51,7 +56,12 @@ describe('limitConcurrentCalls', () => {
     const addedByAddress = new Map<string, number>();
     const [first, second] = [new FakeSession(), new FakeSession()];
     for (const session of [first, second]) {
-      limitConcurrentCalls(session as unknown as ServerHttp2Session, { clock, from: '10.0.0.1', addedByAddress, isCrowded: false });
+      limitConcurrentCalls(session as unknown as ServerHttp2Session, {
+        clock,
+        from: '10.0.0.1',
+        addedByAddress,
+        isCrowded: false,
+      });
       session.pollUntilFull();
     }
     const addedAfterReview = (): number[] => {
@@ -85,7 +95,12 @@ describe('guardStreams', () => {
       clock.stall(BEGIN_MS);
     });
     const queue = new FairQueue(clock, { msPerTurn: CALLS_TURN_MS });
-    guardStreams(server as Http2Server, { clock, queue, tryServe: () => false, onStreamReset: (end) => takenBack.push(end) });
+    guardStreams(server as Http2Server, {
+      clock,
+      queue,
+      tryServe: () => false,
+      onStreamReset: (end) => takenBack.push(end),
+    });
   });
 
   const come = (count: number, address?: string): FakeCall[] =>

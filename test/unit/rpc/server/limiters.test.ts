@@ -18,11 +18,22 @@ import {
   CONTROL_FRAMES_PER_TURN_MAX,
   HEADER_FIELDS_MAX,
 } from '../../../../src/rpc/server/http2-layer.js';
-import { FULL_CONNECTIONS_PER_ADDRESS_MAX, HEADERS_MAX_BYTES, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/http2-layer.js';
+import {
+  FULL_CONNECTIONS_PER_ADDRESS_MAX,
+  HEADERS_MAX_BYTES,
+  REDUCED_CALLS_MAX,
+} from '../../../../src/rpc/server/http2-layer.js';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
-import { callHeaders, FLAGS, frame, headerFrames, PREFACE as PREFACE_BYTES, TYPES } from '../../../security/raw-http2.js';
+import {
+  callHeaders,
+  FLAGS,
+  frame,
+  headerFrames,
+  PREFACE as PREFACE_BYTES,
+  TYPES,
+} from '../../../security/raw-http2.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
@@ -48,7 +59,10 @@ describe('limiters of a gRPC server', () => {
       }),
     };
     // These calls never end.
-    const waiting = { stable: handlers.unary(() => new Promise(() => undefined)), watch: (stream: Readable) => void stream.resume() };
+    const waiting = {
+      stable: handlers.unary(() => new Promise(() => undefined)),
+      watch: (stream: Readable) => void stream.resume(),
+    };
     const services = [
       { definition: RouteServiceService, implementation },
       { definition: SeqServiceService, implementation: waiting },
@@ -186,7 +200,8 @@ describe('limiters of a gRPC server', () => {
       await until(() => connections().openCount === otherCount);
       const session = await http2();
       await until(() => session.remoteSettings.maxConcurrentStreams === (otherCount === 0 ? 100 : REDUCED_CALLS_MAX));
-      for (let opened = 0; opened < count; opened++) halfCall(session, SeqServiceService[method].path).end(Buffer.alloc(5));
+      for (let opened = 0; opened < count; opened++)
+        halfCall(session, SeqServiceService[method].path).end(Buffer.alloc(5));
       const [trailers] = await once(halfCall(session).end(Buffer.alloc(5)).resume(), 'trailers');
       expect(trailers).to.include({ 'grpc-status': '0' });
       expect(server.stats.calls).to.include({ openCount: count, refusedCount: 0, unfinishedCount: 0 });
@@ -218,7 +233,11 @@ describe('limiters of a gRPC server', () => {
     expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
     expect(decodeURI(headers['grpc-message'] ?? '')).to.equal(`the request did not arrive within ${REQUEST_MAX_MS} ms`);
     await until(() => server.stats.calls.openCount === 0);
-    expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[Number(RESOURCE_EXHAUSTED), 1]], tookMs: REQUEST_MAX_MS });
+    expect(countedOf('GetRoute')).to.deep.equal({
+      startedCount: 1,
+      handled: [[Number(RESOURCE_EXHAUSTED), 1]],
+      tookMs: REQUEST_MAX_MS,
+    });
   });
 
   it('keeps a stream open that has sent nothing yet, but not one with half a first message', async () => {
@@ -235,7 +254,9 @@ describe('limiters of a gRPC server', () => {
   it('lowers the limit of a connection after its long polls have ended, and raises it again', async () => {
     const session = await http2();
     for (let round = 0; round < 2; round++) {
-      const polls = Array.from({ length: 2 * CALLS_PER_CONNECTION_MAX }, () => halfCall(session, SeqServiceService.stable.path).end(Buffer.alloc(5)));
+      const polls = Array.from({ length: 2 * CALLS_PER_CONNECTION_MAX }, () =>
+        halfCall(session, SeqServiceService.stable.path).end(Buffer.alloc(5)),
+      );
       await until(() => server.stats.calls.openCount === polls.length && server.underWay['unfinishedRequests'] === 0);
       for (const poll of polls) poll.close(constants.NGHTTP2_CANCEL);
       await until(() => server.stats.calls.openCount === 0);
@@ -282,7 +303,8 @@ describe('limiters of a gRPC server', () => {
       const first = halfCall(await http2());
       const answer = statusOf(first);
       first.write(part);
-      for (let heldBytes = part.length; heldBytes <= RECEIVE_BUDGET_BYTES; heldBytes += part.length) halfCall(await http2()).write(part);
+      for (let heldBytes = part.length; heldBytes <= RECEIVE_BUDGET_BYTES; heldBytes += part.length)
+        halfCall(await http2()).write(part);
       expect(await answer).to.equal(RESOURCE_EXHAUSTED);
       const channel = new GrpcChannel({ address: server.address, clock: systemClock });
       await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
@@ -389,7 +411,9 @@ describe('limiters of a gRPC server', () => {
   it('blames nobody for a request that is refused, however often', async () => {
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
     for (let count = 0; count <= FAULTS_MAX; count += 1) {
-      const refused = await channel.call(RouteServiceService.getRoute, { setsVersion: 666n }, { timeoutMs: 5_000 }).catch((error: unknown) => error);
+      const refused = await channel
+        .call(RouteServiceService.getRoute, { setsVersion: 666n }, { timeoutMs: 5_000 })
+        .catch((error: unknown) => error);
       expect(refused).to.include({ code: 'INVALID_ARGUMENT' });
     }
     expect(connections().faultyCount).to.equal(0);
@@ -423,7 +447,9 @@ describe('limiters of a gRPC server', () => {
     // Node's own client ends its stream before it takes it back.
     const socket = await dial();
     const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
-    socket.write(Buffer.concat([GREETING, frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload })]));
+    socket.write(
+      Buffer.concat([GREETING, frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload })]),
+    );
     await until(() => server.stats.calls.openCount === 1);
     socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.of(0, 0, 0, constants.NGHTTP2_CANCEL) }));
     await until(() => server.stats.calls.openCount === 0);
@@ -433,7 +459,8 @@ describe('limiters of a gRPC server', () => {
 
   it('counts what is answered by its method', async () => {
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
-    for (let round = 0; round < 3; round += 1) await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
+    for (let round = 0; round < 3; round += 1)
+      await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
     channel.close();
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 3, handled: [[0, 3]], tookMs: 0 });
   });

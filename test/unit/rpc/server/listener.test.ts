@@ -50,7 +50,10 @@ for (const port of PORTS) {
     function startWithTls(options: Partial<Options> = {}): Promise<void> {
       identity = new TlsIdentity({ ca: ca.cert, ...own });
       const onRefused = (reason: string): void => void refusals.push(reason);
-      return start({ security: { identity, onRefused, isCertificateRequired: true, authenticator: new Authenticator(undefined) }, ...options });
+      return start({
+        security: { identity, onRefused, isCertificateRequired: true, authenticator: new Authenticator(undefined) },
+        ...options,
+      });
     }
 
     /** Opens a connection that sends nothing. */
@@ -76,7 +79,13 @@ for (const port of PORTS) {
     /** Connects with a certificate that `by` has signed, and accepts only a server under `trusts`. */
     async function tlsCaller({ by = ca, trusts = ca, validity = today } = {}) {
       const certificate = await leaf({ role: port.role, name: 'caller' }, { by, validity });
-      const socket = connectTls({ socket: await dial(), host: LOCAL, ca: trusts.cert, ALPNProtocols: [port.alpn], ...certificate });
+      const socket = connectTls({
+        socket: await dial(),
+        host: LOCAL,
+        ca: trusts.cert,
+        ALPNProtocols: [port.alpn],
+        ...certificate,
+      });
       sockets.push(socket.on('error', () => undefined));
       await once(socket, 'secureConnect');
       return callerOn(socket);
@@ -232,7 +241,10 @@ for (const port of PORTS) {
         // Connections are accepted in order, so this call proves that the others were.
         expect(await (await tlsCaller()).call()).to.equal(true);
         const closed = server.close();
-        const socket = connectTls({ socket: early, host: LOCAL, ca: ca.cert, ...certificate }).on('error', () => undefined);
+        const socket = connectTls({ socket: early, host: LOCAL, ca: ca.cert, ...certificate }).on(
+          'error',
+          () => undefined,
+        );
         expect(await callerOn(socket).call()).to.equal(true);
         clock.advance(GRACE_MS);
         await Promise.all([closed, closeOf(silent)]);

@@ -39,7 +39,10 @@ export const PORTS: readonly Port[] = [
     role: 'client',
     start(options, work) {
       const getRoute = new Handlers({ clock: options.clock, onBug }).unary(() => work().then(() => ({})));
-      return GrpcServer.start({ ...options, services: [{ definition: RouteServiceService, implementation: { getRoute } }] });
+      return GrpcServer.start({
+        ...options,
+        services: [{ definition: RouteServiceService, implementation: { getRoute } }],
+      });
     },
     callerOn: (socket) => grpcCaller(socket, RouteServiceService.getRoute.path),
   },
@@ -48,7 +51,8 @@ export const PORTS: readonly Port[] = [
     alpn: 'h2',
     role: 'store',
     start(options, work) {
-      const deliver = (stream: FrameStream): void => void stream.once('data', () => void work().then(() => stream.end()));
+      const deliver = (stream: FrameStream): void =>
+        void stream.once('data', () => void work().then(() => stream.end()));
       return GrpcServer.start({ ...options, services: [peerServiceOf({ deliver })] });
     },
     callerOn: (socket) => grpcCaller(socket, peerMethods.deliver.path),
@@ -78,7 +82,8 @@ export const PORTS: readonly Port[] = [
       gateway.serve({ client, table: () => undefined, charge: () => undefined });
       return { address: gateway.address, close: () => gateway.stop() };
     },
-    callerOn: (socket) => textCaller(socket, { request: '*3\r\n$11\r\nSEQ.CURRENT\r\n$3\r\nUID\r\n$1\r\n1\r\n', success: '*2' }),
+    callerOn: (socket) =>
+      textCaller(socket, { request: '*3\r\n$11\r\nSEQ.CURRENT\r\n$3\r\nUID\r\n$1\r\n1\r\n', success: '*2' }),
   },
   {
     name: 'the admin port',
@@ -97,8 +102,14 @@ function grpcCaller(socket: Socket, path: string): () => Promise<boolean> {
   return () =>
     new Promise((resolve) => {
       if (session.closed || session.destroyed) return resolve(false);
-      const stream = session.request({ ':method': 'POST', ':path': path, 'content-type': 'application/grpc', te: 'trailers' });
-      const onHeaders = (headers: Record<string, unknown>): void => void (headers['grpc-status'] === '0' && resolve(true));
+      const stream = session.request({
+        ':method': 'POST',
+        ':path': path,
+        'content-type': 'application/grpc',
+        te: 'trailers',
+      });
+      const onHeaders = (headers: Record<string, unknown>): void =>
+        void (headers['grpc-status'] === '0' && resolve(true));
       stream.on('response', onHeaders).on('trailers', onHeaders);
       stream.on('error', () => resolve(false)).on('close', () => resolve(false));
       stream.resume().end(Buffer.alloc(5));
@@ -109,12 +120,17 @@ function httpCaller(socket: Socket, path: string): () => Promise<boolean> {
   return textCaller(socket, { request: `GET ${path} HTTP/1.1\r\nhost: localhost\r\n\r\n`, success: 'HTTP/1.1 200' });
 }
 
-function textCaller(socket: Socket, { request, success }: { readonly request: string; readonly success: string }): () => Promise<boolean> {
+function textCaller(
+  socket: Socket,
+  { request, success }: { readonly request: string; readonly success: string },
+): () => Promise<boolean> {
   socket.resume();
   return () =>
     new Promise((resolve) => {
       if (socket.destroyed) return resolve(false);
-      socket.once('data', (chunk: Buffer) => resolve(chunk.toString().startsWith(success))).once('close', () => resolve(false));
+      socket
+        .once('data', (chunk: Buffer) => resolve(chunk.toString().startsWith(success)))
+        .once('close', () => resolve(false));
       socket.write(request);
     });
 }

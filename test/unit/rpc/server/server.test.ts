@@ -3,7 +3,10 @@ import { type ClientHttp2Stream, connect } from 'node:http2';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js';
-import { HealthCheckResponse_ServingStatus as Serving, HealthService } from '../../../../src/rpc/gen/grpc/health/v1/health.js';
+import {
+  HealthCheckResponse_ServingStatus as Serving,
+  HealthService,
+} from '../../../../src/rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Health, type HealthSource } from '../../../../src/rpc/server/health.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
@@ -118,7 +121,13 @@ describe('Health', () => {
     for (const isServing of [true, true, false, true]) health.set(isServing);
     health.close();
     await ended;
-    expect(seen).to.deep.equal([Serving.NOT_SERVING, Serving.SERVING, Serving.NOT_SERVING, Serving.SERVING, Serving.NOT_SERVING]);
+    expect(seen).to.deep.equal([
+      Serving.NOT_SERVING,
+      Serving.SERVING,
+      Serving.NOT_SERVING,
+      Serving.SERVING,
+      Serving.NOT_SERVING,
+    ]);
   });
 
   it('asks its source when somebody wants to know, and again and again only while somebody watches', async () => {
@@ -172,7 +181,13 @@ describe('Health', () => {
   function watchRaw(address: string, headers: Readonly<Record<string, string>> = {}): ClientHttp2Stream {
     const session = connect(`http://${address}`);
     toEnd.push(() => session.destroy());
-    const call = { ':method': 'POST', ':path': HealthService.watch.path, 'content-type': 'application/grpc', te: 'trailers', ...headers };
+    const call = {
+      ':method': 'POST',
+      ':path': HealthService.watch.path,
+      'content-type': 'application/grpc',
+      te: 'trailers',
+      ...headers,
+    };
     const stream = session.request(call);
     stream.end(Buffer.alloc(5));
     return stream;
@@ -209,9 +224,11 @@ describe('Health', () => {
     expect([watch?.startedCount, watch?.codeCounts[1]]).to.deep.equal([1, 0]);
     stream.cancel();
     while (server.stats.calls.openCount > 0) await new Promise((resolve) => setImmediate(resolve));
-    expect([watch?.startedCount, [...(watch?.codeCounts ?? [])].reduce((sum, count) => sum + count, 0), watch?.codeCounts[1]]).to.deep.equal([
-      1, 1, 1,
-    ]);
+    expect([
+      watch?.startedCount,
+      [...(watch?.codeCounts ?? [])].reduce((sum, count) => sum + count, 0),
+      watch?.codeCounts[1],
+    ]).to.deep.equal([1, 1, 1]);
     health.set(true);
   });
 });
@@ -219,7 +236,11 @@ describe('Health', () => {
 async function startHealth(source?: HealthSource) {
   const health = new Health(['seqsvr.v1.SeqService'], source);
   const handlers = new Handlers({ clock: systemClock, onBug: () => undefined });
-  const server = await GrpcServer.start({ address: '127.0.0.1:0', services: [health.service(handlers)], clock: systemClock });
+  const server = await GrpcServer.start({
+    address: '127.0.0.1:0',
+    services: [health.service(handlers)],
+    clock: systemClock,
+  });
   toEnd.push(() => server.cut());
   return { server, health, channel: channelTo(server.address) };
 }
@@ -241,7 +262,11 @@ async function check(channel: Channel, service: string): Promise<Serving> {
 }
 
 function getRoute(channel: Channel, timeoutMs: number, signal?: AbortSignal) {
-  return channel.call(RouteServiceService.getRoute, { routingVersion: undefined, setsVersion: 0n }, { timeoutMs, signal });
+  return channel.call(
+    RouteServiceService.getRoute,
+    { routingVersion: undefined, setsVersion: 0n },
+    { timeoutMs, signal },
+  );
 }
 
 describe('quietGrpc', () => {

@@ -12,7 +12,13 @@ describe('sumServerStats', () => {
       faultyCount: 8 * unit,
       expiredCount: 11 * unit,
     },
-    calls: { openCount: 5 * unit, refusedCount: 6 * unit, unfinishedCount: 7 * unit, compressedCount: 9 * unit, deniedCount: 10 * unit },
+    calls: {
+      openCount: 5 * unit,
+      refusedCount: 6 * unit,
+      unfinishedCount: 7 * unit,
+      compressedCount: 9 * unit,
+      deniedCount: 10 * unit,
+    },
     methods: [calledOnce('/a.B/C'), calledOnce(`/a.B/Of${unit}`)],
   });
 

@@ -30,7 +30,9 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     clock = new VirtualClock();
     answer = ({ setsVersion }) => ({ ...EMPTY, sets: { version: setsVersion, home: '', sets: [] } });
     const handlers = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) });
-    const implementation = { getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>((request, context) => answer(request, context)) };
+    const implementation = {
+      getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>((request, context) => answer(request, context)),
+    };
     const services = [{ definition: RouteServiceService, implementation }];
     server = await GrpcServer.start({ address: '127.0.0.1:0', services, clock, maxRequestBytes: REQUEST_BYTES_MAX });
     session = connect(`http://${server.address}`).on('error', () => undefined);
@@ -50,7 +52,9 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
   async function outcomeOf(stream: ClientHttp2Stream): Promise<Outcome> {
     const chunks: Buffer[] = [];
     let trailers: Record<string, unknown> = {};
-    stream.on('data', (chunk: Buffer) => chunks.push(chunk)).on('trailers', (found: Record<string, unknown>) => (trailers = found));
+    stream
+      .on('data', (chunk: Buffer) => chunks.push(chunk))
+      .on('trailers', (found: Record<string, unknown>) => (trailers = found));
     const end = once(stream, 'end');
     const [headers] = (await once(stream, 'response')) as [Record<string, unknown>];
     await end;

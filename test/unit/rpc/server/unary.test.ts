@@ -4,7 +4,11 @@ import { connect as dial } from 'node:net';
 import { type Metadata, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import {
+  type GetRouteRequest,
+  type GetRouteResponse,
+  RouteServiceService,
+} from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
 import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary.js';
@@ -33,7 +37,11 @@ describe('UnaryFastPath', () => {
       metadata = call.metadata;
       handle(call, callback);
     };
-    server = await GrpcServer.start({ address: '127.0.0.1:0', services: [{ definition: RouteServiceService, implementation: { getRoute } }], clock });
+    server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      services: [{ definition: RouteServiceService, implementation: { getRoute } }],
+      clock,
+    });
     session = connect(`http://${server.address}`).on('error', () => undefined);
   });
 
@@ -48,7 +56,9 @@ describe('UnaryFastPath', () => {
   }
 
   /** The status of a call, wherever it stands. */
-  async function statusOf(stream: ClientHttp2Stream): Promise<{ code: number; details: string; trailers: Record<string, unknown> }> {
+  async function statusOf(
+    stream: ClientHttp2Stream,
+  ): Promise<{ code: number; details: string; trailers: Record<string, unknown> }> {
     let trailers: Record<string, unknown> = {};
     const take = (found: Record<string, unknown>): void => {
       if ('grpc-status' in found) trailers = found;
@@ -67,7 +77,8 @@ describe('UnaryFastPath', () => {
   const until = async (condition: () => boolean): Promise<void> => {
     while (!condition()) await new Promise((resolve) => setImmediate(resolve));
   };
-  const countOf = (code: status): number | undefined => server.stats.methods.find(({ method }) => method === 'GetRoute')?.codeCounts[code];
+  const countOf = (code: status): number | undefined =>
+    server.stats.methods.find(({ method }) => method === 'GetRoute')?.codeCounts[code];
 
   it('ends the stream of a refused call whose caller never ends it', async () => {
     const stream = begin();
@@ -86,7 +97,12 @@ describe('UnaryFastPath', () => {
     const socket = dial(Number(server.address.split(':')[1]), '127.0.0.1');
     const headers = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload: callHeaders(PATH) });
     socket.write(
-      Buffer.concat([PREFACE, frame({ type: TYPES.settings }), headers, frame({ type: TYPES.data, stream: 1, payload: Buffer.alloc(11) })]),
+      Buffer.concat([
+        PREFACE,
+        frame({ type: TYPES.settings }),
+        headers,
+        frame({ type: TYPES.data, stream: 1, payload: Buffer.alloc(11) }),
+      ]),
     );
     await until(() => countOf(status.UNIMPLEMENTED) === 1);
     const more = frame({ type: TYPES.data, stream: 1, payload: Buffer.alloc(16_000) });
@@ -94,7 +110,11 @@ describe('UnaryFastPath', () => {
       await new Promise((resolve) => socket.write(more, resolve));
     }
     const next = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 3, payload: callHeaders(PATH) });
-    socket.resume().write(Buffer.concat([next, frame({ type: TYPES.data, flags: FLAGS.endStream, stream: 3, payload: EMPTY_REQUEST })]));
+    socket
+      .resume()
+      .write(
+        Buffer.concat([next, frame({ type: TYPES.data, flags: FLAGS.endStream, stream: 3, payload: EMPTY_REQUEST })]),
+      );
     await until(() => countOf(status.OK) === 1);
     socket.destroy();
   });
@@ -144,7 +164,14 @@ describe('UnaryFastPath', () => {
     };
     const socket = dial(Number(server.address.split(':')[1]), '127.0.0.1').resume();
     const headers = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload: callHeaders(PATH) });
-    socket.write(Buffer.concat([PREFACE, frame({ type: TYPES.settings }), headers, frame({ type: TYPES.data, stream: 1, payload: EMPTY_REQUEST })]));
+    socket.write(
+      Buffer.concat([
+        PREFACE,
+        frame({ type: TYPES.settings }),
+        headers,
+        frame({ type: TYPES.data, stream: 1, payload: EMPTY_REQUEST }),
+      ]),
+    );
     await until(() => server.stats.calls.openCount === 1);
     socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.alloc(4) }));
     await until(() => server.stats.calls.openCount === 0);
@@ -173,7 +200,12 @@ describe('UnaryFastPath', () => {
   });
 
   it('gives its handler the metadata as gRPC has it: names in any case, binary values decoded', async () => {
-    await statusOf(ask({ 'x-name': 'one', 'x-trace-bin': `${Buffer.of(1, 2).toString('base64')},${Buffer.of(3).toString('base64')}` }));
+    await statusOf(
+      ask({
+        'x-name': 'one',
+        'x-trace-bin': `${Buffer.of(1, 2).toString('base64')},${Buffer.of(3).toString('base64')}`,
+      }),
+    );
     expect(metadata?.get('X-Name')).to.deep.equal(['one']);
     expect(metadata?.get('x-trace-bin')).to.deep.equal([Buffer.of(1, 2), Buffer.of(3)]);
     expect(metadata?.get('x-none')).to.deep.equal([]);

@@ -10,7 +10,9 @@ import type { StoreState } from '../../../../src/store/state/state.js';
 import { run, TestReplica } from '../fixture.js';
 
 export const [A, B] = [run('a1'), run('b2')];
-const NOT_LEADER = new SeqError('NOT_LEADER', 's1 does not lead, s2 does', { redirect: { id: 's2', address: 's2:7100' } });
+const NOT_LEADER = new SeqError('NOT_LEADER', 's1 does not lead, s2 does', {
+  redirect: { id: 's2', address: 's2:7100' },
+});
 
 /** A leader without Raft: what is proposed is applied at once. */
 export class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'confirmLeadership' | 'propose'> {

@@ -19,7 +19,14 @@ const CALL = { timeoutMs: 5_000 };
 const ELECTION_MAX_MS = 1_000;
 const UNCONFIRMED = { isConfirmed: false, formerClusterIds: [], foundingId: '' };
 const HOME = { ...UNCONFIRMED, name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['s1:1'], clusterId: CLUSTER_ID };
-const WEST = { ...UNCONFIRMED, name: 'west', firstUid: 700n, lastUid: 799n, seeds: ['w1:1'], clusterId: 'd'.repeat(32) };
+const WEST = {
+  ...UNCONFIRMED,
+  name: 'west',
+  firstUid: 700n,
+  lastUid: 799n,
+  seeds: ['w1:1'],
+  clusterId: 'd'.repeat(32),
+};
 
 describe('PlacementService', () => {
   let node: StubNode;
@@ -34,8 +41,20 @@ describe('PlacementService', () => {
     const handlers = new Handlers({ clock: systemClock, onBug: (error) => expect.fail(String(error)) });
     const authority = { heardMsAgo: (incarnation: string) => (incarnation === A.incarnation ? 12.3 : undefined) };
     routes = new RouteHistory();
-    const parts = { node: node as unknown as StoreNode, authority, placement, routes, handlers, clock: systemClock, electionMaxMs: ELECTION_MAX_MS };
-    server = await GrpcServer.start({ address: '127.0.0.1:0', services: [placementService(parts)], clock: systemClock });
+    const parts = {
+      node: node as unknown as StoreNode,
+      authority,
+      placement,
+      routes,
+      handlers,
+      clock: systemClock,
+      electionMaxMs: ELECTION_MAX_MS,
+    };
+    server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      services: [placementService(parts)],
+      clock: systemClock,
+    });
     channel = new GrpcChannel({ address: server.address, clock: systemClock });
   });
 
@@ -52,10 +71,16 @@ describe('PlacementService', () => {
   });
 
   const wirePolicy = (change: object = {}) => ({ ...DEFAULT_POLICY, standbys: [] as string[], ...change });
-  const setPolicy = (change: object = {}, reason = 'why') => channel.call(Placement.setPolicy, { policy: wirePolicy(change), reason }, CALL);
+  const setPolicy = (change: object = {}, reason = 'why') =>
+    channel.call(Placement.setPolicy, { policy: wirePolicy(change), reason }, CALL);
   const setLease = (leaseMs: number) =>
-    channel.call(Placement.setLease, { lease: { leaseMs, driftPpm: 10_000, marginMs: 100, waitMs: 0 }, reason: 'why' }, CALL);
-  const drain = (allocId: string, isOver = false) => channel.call(Placement.drainAlloc, { allocId, isOver, reason: 'why' }, CALL);
+    channel.call(
+      Placement.setLease,
+      { lease: { leaseMs, driftPpm: 10_000, marginMs: 100, waitMs: 0 }, reason: 'why' },
+      CALL,
+    );
+  const drain = (allocId: string, isOver = false) =>
+    channel.call(Placement.drainAlloc, { allocId, isOver, reason: 'why' }, CALL);
   const remove = (allocId: string) => channel.call(Placement.removeAlloc, { allocId, reason: 'why' }, CALL);
   const move = (isDryRun: boolean, reason = '') =>
     channel.call(Placement.moveSections, { firstSection: 3, sectionCount: 2, toAllocId: 'b2', isDryRun, reason }, CALL);
@@ -76,7 +101,9 @@ describe('PlacementService', () => {
     return error as SeqError;
   }
 
-  const B_GETS: readonly PlannedMove[] = [{ firstSection: toSectionId(3), sectionCount: 2, toAllocId: B.allocId, reason: 'operator' }];
+  const B_GETS: readonly PlannedMove[] = [
+    { firstSection: toSectionId(3), sectionCount: 2, toAllocId: B.allocId, reason: 'operator' },
+  ];
 
   it('answers no query before a quorum has confirmed that it still leads', async () => {
     node.isDeposed = true;
@@ -122,9 +149,17 @@ describe('PlacementService', () => {
     placement.blockedBy = 'paused by an operator';
     placement.moves = B_GETS;
     const answer = await channel.call(Placement.getArbiter, {}, CALL);
-    expect(answer).to.deep.include({ term: 1n, heldBackBy: 'paused by an operator', unassignedCount: 65, movingCount: 0, policy: wirePolicy() });
+    expect(answer).to.deep.include({
+      term: 1n,
+      heldBackBy: 'paused by an operator',
+      unassignedCount: 65,
+      movingCount: 0,
+      policy: wirePolicy(),
+    });
     expect(answer.lease).to.deep.include({ leaseMs: 2600, waitMs: 3184 });
-    expect(answer.plan).to.deep.equal([{ firstSection: 3, sectionCount: 2, fromAllocId: 'a1', toAllocId: 'b2', reason: 'operator' }]);
+    expect(answer.plan).to.deep.equal([
+      { firstSection: 3, sectionCount: 2, fromAllocId: 'a1', toAllocId: 'b2', reason: 'operator' },
+    ]);
     const common = { zone: '', state: 'joined', waitLeftMs: 1234, callsPerSecond: 7 };
     expect(answer.allocs).to.deep.equal([
       { id: 'a1', address: 'a1:7000', incarnation: A.incarnation, sectionCount: 5, heardMsAgo: 12n, ...common },
@@ -145,7 +180,9 @@ describe('PlacementService', () => {
     node.store.register(run('c3'));
     note();
     const { steps } = await channel.call(Placement.getRouteHistory, { limit: 0 }, CALL);
-    expect(steps.map(({ version, sectionCount, reason }) => [version!.value - first, sectionCount, reason])).to.deep.equal([
+    expect(
+      steps.map(({ version, sectionCount, reason }) => [version!.value - first, sectionCount, reason]),
+    ).to.deep.equal([
       [1n, 70, 'test'],
       [2n, 0, 'test'],
       [3n, 1, 'handed over by their owner'],
@@ -172,7 +209,13 @@ describe('PlacementService', () => {
       node.store.planMove(B, 4);
       const { sections, geometry, version } = await channel.call(Placement.listSections, { allocId: '' }, CALL);
       expect(
-        sections.map(({ firstSection, sectionCount, allocId, maxSeq, nextAllocId }) => [firstSection, sectionCount, allocId, maxSeq, nextAllocId]),
+        sections.map(({ firstSection, sectionCount, allocId, maxSeq, nextAllocId }) => [
+          firstSection,
+          sectionCount,
+          allocId,
+          maxSeq,
+          nextAllocId,
+        ]),
       ).to.deep.equal([
         [0, 2, 'a1', 100n, ''],
         [2, 1, 'a1', 500n, ''],
@@ -183,14 +226,18 @@ describe('PlacementService', () => {
       expect([geometry?.uidsPerSection, version?.value]).to.deep.equal([10, BigInt(node.state.version.value)]);
       const own = await channel.call(Placement.listSections, { allocId: 'b2' }, CALL);
       expect(own.sections.map(({ firstSection }) => firstSection)).to.deep.equal([5]);
-      expect((await refusal(channel.call(Placement.listSections, { allocId: 'c3' }, CALL))).message).to.include("there is no AllocSvr 'c3'");
+      expect((await refusal(channel.call(Placement.listSections, { allocId: 'c3' }, CALL))).message).to.include(
+        "there is no AllocSvr 'c3'",
+      );
     });
 
     it('are moved by the arbiter, which hears who wanted it, and shown with their present owner', async () => {
       node.store.assign(A, 0, 70);
       placement.moves = B_GETS;
       const { moves } = await move(false, 'to cool down');
-      expect(moves).to.deep.equal([{ firstSection: 3, sectionCount: 2, fromAllocId: 'a1', toAllocId: 'b2', reason: 'operator' }]);
+      expect(moves).to.deep.equal([
+        { firstSection: 3, sectionCount: 2, fromAllocId: 'a1', toAllocId: 'b2', reason: 'operator' },
+      ]);
       const run = { firstSection: 3, sectionCount: 2 };
       expect(placement.asked).to.deep.equal([[run, parseAllocId('b2'), { isDryRun: false, reason: 'to cool down' }]]);
     });
@@ -236,7 +283,11 @@ describe('PlacementService', () => {
 
     const wrong: readonly [string, object, string][] = [
       ['a placement that is none', { placement: 'random' }, "got 'random'"],
-      ['a standby that is not there', { placement: 'primary-standby', standbys: ['c3'] }, 'standby c3 is not registered'],
+      [
+        'a standby that is not there',
+        { placement: 'primary-standby', standbys: ['c3'] },
+        'standby c3 is not registered',
+      ],
       ['standbys of a balanced one', { standbys: ['b2'] }, 'other placements allow none'],
       ['no moves at all', { movesInFlightMax: 0 }, 'movesInFlightMax must be a whole number in [1,'],
       ['a share above all', { silentShareMaxPercent: 101 }, 'got 101'],
@@ -347,27 +398,37 @@ describe('PlacementService', () => {
   });
 
   describe('keys', () => {
-    const enable = (change: object = {}) => channel.call(Placement.enableKeys, { slotCount: 64, bump: 0n, reason: 'why', ...change }, CALL);
+    const enable = (change: object = {}) =>
+      channel.call(Placement.enableKeys, { slotCount: 64, bump: 0n, reason: 'why', ...change }, CALL);
 
     it('are enabled once, with a random secret, and a repeat changes nothing', async () => {
-      const replies = [await enable({ isDryRun: true }), await enable(), await enable(), await enable({ slotCount: 0 })];
+      const replies = [
+        await enable({ isDryRun: true }),
+        await enable(),
+        await enable(),
+        await enable({ slotCount: 0 }),
+      ];
       expect(replies.map(({ isNew }) => isNew)).to.deep.equal([true, true, false, false]);
       expect(new Set(node.state.cluster?.keySlots?.secret).size).to.be.above(4);
-      for (const change of [{ slotCount: 65 }, { bump: 1n }]) expect((await refusal(enable(change))).message).to.include('never change');
+      for (const change of [{ slotCount: 65 }, { bump: 1n }])
+        expect((await refusal(enable(change))).message).to.include('never change');
     });
 
     it('put nothing into the log below their cluster level', async () => {
       node.state.setLevel(1);
       const { hash } = node.store.replica;
       await refusal(enable());
-      await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '', allowLower: false }, CALL));
+      await refusal(
+        channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '', allowLower: false }, CALL),
+      );
       await refusal(channel.call(Placement.recordImport, { spans: [] }, CALL));
       await channel.call(Placement.retireKeys, { reason: '' }, CALL);
       expect(node.store.replica.hash).to.equal(hash);
     });
 
     it("lower the write timeout only with the operator's word and at level 3, and report the progress", async () => {
-      const lower = (allowLower: boolean) => channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 1_000, reason: '', allowLower }, CALL);
+      const lower = (allowLower: boolean) =>
+        channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 1_000, reason: '', allowLower }, CALL);
       node.state.setLevel(2);
       const { hash } = node.store.replica;
       expect((await refusal(lower(true))).code).to.equal('INVALID_ARGUMENT');
@@ -382,7 +443,11 @@ describe('PlacementService', () => {
       for (const change of [{ slotCount: 2 ** 32 - 1 }, { bump: 2n ** 63n }])
         expect((await refusal(enable(change))).code).to.equal('INVALID_ARGUMENT');
       expect(
-        (await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 0, reason: '', allowLower: false }, CALL))).message,
+        (
+          await refusal(
+            channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 0, reason: '', allowLower: false }, CALL),
+          )
+        ).message,
       ).to.include('100ms to 1h');
     });
 
@@ -397,11 +462,20 @@ describe('PlacementService', () => {
       await enable();
       const { sections, keys } = await channel.call(Placement.listSections, { allocId: '' }, CALL);
       expect(
-        [sections, keys!.sections].map((list) => list.map(({ firstSection, sectionCount }) => `${firstSection}+${sectionCount}`).join()),
+        [sections, keys!.sections].map((list) =>
+          list.map(({ firstSection, sectionCount }) => `${firstSection}+${sectionCount}`).join(),
+        ),
       ).to.deep.equal(['0+70', '70+4']);
-      placement.moves = [69, 70].map((first) => ({ firstSection: toSectionId(first), sectionCount: 1, toAllocId: B.allocId, reason: '' }));
+      placement.moves = [69, 70].map((first) => ({
+        firstSection: toSectionId(first),
+        sectionCount: 1,
+        toAllocId: B.allocId,
+        reason: '',
+      }));
       expect((await channel.call(Placement.rebalance, { isDryRun: true, reason: '' }, CALL)).moves).to.have.length(1);
-      expect((await channel.call(Placement.rebalance, { isDryRun: true, reason: '', listsKeys: true }, CALL)).moves).to.have.length(2);
+      expect(
+        (await channel.call(Placement.rebalance, { isDryRun: true, reason: '', listsKeys: true }, CALL)).moves,
+      ).to.have.length(2);
     });
   });
 });

@@ -22,7 +22,9 @@ function tableOf(value: number, owners: Owners, { generation = 5, ids = IDS } = 
 }
 
 const given = (owners: Owners, first: number, count: number, alloc: number | undefined): Owners =>
-  owners.map((owner, section) => (section >= first && section < first + count ? { alloc, epoch: owner.epoch + 1 } : owner));
+  owners.map((owner, section) =>
+    section >= first && section < first + count ? { alloc, epoch: owner.epoch + 1 } : owner,
+  );
 const version = (value: number, generation = 5) => ({ generation, value });
 
 describe('the history of routes', () => {
@@ -42,11 +44,19 @@ describe('the history of routes', () => {
         const told = history
           .diff(version(from + 1), version(to + 1))
           .flatMap(({ firstSection, sectionCount, ...change }) =>
-            Array.from({ length: sectionCount }, (_, offset) => [firstSection + offset, change.from, change.fromEpoch, change.to, change.toEpoch]),
+            Array.from({ length: sectionCount }, (_, offset) => [
+              firstSection + offset,
+              change.from,
+              change.fromEpoch,
+              change.to,
+              change.toEpoch,
+            ]),
           );
         const seen = owners.flatMap((_, section) => {
           const [before, after] = [older.ownerOf(section as never), newer.ownerOf(section as never)];
-          return before.epoch === after.epoch ? [] : [[section, before.alloc?.id, before.epoch, after.alloc?.id, after.epoch]];
+          return before.epoch === after.epoch
+            ? []
+            : [[section, before.alloc?.id, before.epoch, after.alloc?.id, after.epoch]];
         });
         expect(told, `${from + 1} to ${to + 1}`).to.deep.equal(seen);
       }
@@ -59,7 +69,9 @@ describe('the history of routes', () => {
     history.note(tableOf(2, given(NOBODY, 4, 6, 0), { ids: ['a', 'c'] as AllocId[] }), 7);
     const [step] = history.steps;
     expect(step).to.deep.include({ atMs: 7, came: ['c'], gone: ['b'] });
-    expect(step?.changes).to.deep.equal([{ firstSection: 4, sectionCount: 6, from: undefined, fromEpoch: 0, to: 'a', toEpoch: 1 }]);
+    expect(step?.changes).to.deep.equal([
+      { firstSection: 4, sectionCount: 6, from: undefined, fromEpoch: 0, to: 'a', toEpoch: 1 },
+    ]);
   });
 
   it('compares by runs, so that a million sections that changed owners a thousand times are cheap', () => {
@@ -67,7 +79,10 @@ describe('the history of routes', () => {
     const sectionCount = 1_000_000;
     const geometry = { firstUid: 0n, lastUid: BigInt(sectionCount - 1), uidsPerSection: 1 };
     for (let value = 0; value <= STEPS_MAX; value += 1)
-      history.note({ ...tableOf(value + 1, NOBODY), geometry, runs: [{ sectionCount, alloc: value % 2, epoch: value as Epoch }] }, value);
+      history.note(
+        { ...tableOf(value + 1, NOBODY), geometry, runs: [{ sectionCount, alloc: value % 2, epoch: value as Epoch }] },
+        value,
+      );
     const change = { firstSection: 0, sectionCount, from: 'a', fromEpoch: 0, to: 'a', toEpoch: STEPS_MAX };
     expect(history.diff(version(1), version(STEPS_MAX + 1))).to.deep.equal([change]);
   });
@@ -77,7 +92,9 @@ describe('the history of routes', () => {
     for (let value = 1; value <= STEPS_MAX + 3; value += 1) history.note(tableOf(value, NOBODY), value);
     expect(history.steps).to.have.length(STEPS_MAX);
     expect(history.diff(version(3), version(STEPS_MAX + 3))).to.deep.equal([]);
-    expect(() => history.diff(version(2), version(9))).to.throw(`version 5.2 is too old: the leading store remembers 5.3 to 5.${STEPS_MAX + 3}`);
+    expect(() => history.diff(version(2), version(9))).to.throw(
+      `version 5.2 is too old: the leading store remembers 5.3 to 5.${STEPS_MAX + 3}`,
+    );
     expect(() => history.diff(version(9), version(STEPS_MAX + 4))).to.throw('is not known');
     expect(() => history.diff(version(9), version(8))).to.throw('must be the older one, got 5.9 and 5.8');
   });
@@ -102,6 +119,8 @@ describe('the history of routes', () => {
     expect(history.steps).to.have.length(1);
     history.note(tableOf(1, NOBODY, { generation: 6 }), 4);
     expect(history.steps).to.deep.equal([]);
-    expect(() => history.diff(version(5), version(1, 6))).to.throw('version 5.5 is too old: the leading store remembers 6.1 to 6.1');
+    expect(() => history.diff(version(5), version(1, 6))).to.throw(
+      'version 5.5 is too old: the leading store remembers 6.1 to 6.1',
+    );
   });
 });

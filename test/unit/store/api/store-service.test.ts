@@ -24,7 +24,9 @@ import { CLUSTER_ID, GENERATION, GEOMETRY, INIT, run, TestReplica } from '../fix
 const A = run('a1');
 const LATER_A = run('a1', 2);
 const CALL = { timeoutMs: 5_000 };
-const NOT_LEADER = new SeqError('NOT_LEADER', 's1 does not lead, s2 does', { redirect: { id: 's2', address: 's2:7100' } });
+const NOT_LEADER = new SeqError('NOT_LEADER', 's1 does not lead, s2 does', {
+  redirect: { id: 's2', address: 's2:7100' },
+});
 
 /** A StoreSvr without Raft: what is proposed is applied at once, and a test can act in the middle of a confirmation. */
 class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'propose' | 'confirmLeadership'> {
@@ -94,10 +96,20 @@ describe('StoreService', () => {
     node.store.register(A);
     authority = new StubAuthority();
     const storeNode = node as unknown as StoreNode;
-    watchers = new Watchers({ assignmentOf: (caller) => assignmentOf(storeNode, caller), version: () => node.state.version });
+    watchers = new Watchers({
+      assignmentOf: (caller) => assignmentOf(storeNode, caller),
+      version: () => node.state.version,
+    });
     const bugs = (error: unknown): void => expect.fail(String(error));
-    const handlers = new Handlers({ clock: systemClock, onBug: bugs, routingVersion: () => node.state.cluster?.version });
-    const services = [storeService({ node: storeNode, authority, watchers, handlers, clock: systemClock }), storeRouteService(storeNode, handlers)];
+    const handlers = new Handlers({
+      clock: systemClock,
+      onBug: bugs,
+      routingVersion: () => node.state.cluster?.version,
+    });
+    const services = [
+      storeService({ node: storeNode, authority, watchers, handlers, clock: systemClock }),
+      storeRouteService(storeNode, handlers),
+    ];
     server = await GrpcServer.start({ address: '127.0.0.1:0', services, clock: systemClock });
     channel = new GrpcChannel({ address: server.address, clock: systemClock });
   });
@@ -115,8 +127,10 @@ describe('StoreService', () => {
     }
   });
 
-  const renew = (ask: object = {}) => channel.call(Store.renew, { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, ...ask }, CALL);
-  const register = (ask: object = {}) => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', ...ask }, CALL);
+  const renew = (ask: object = {}) =>
+    channel.call(Store.renew, { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, ...ask }, CALL);
+  const register = (ask: object = {}) =>
+    channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', ...ask }, CALL);
   const raise = (raises: readonly { section: number; epoch: bigint; to: bigint }[], ask: object = {}) =>
     channel.call(Store.raise, { ...A, raises: raises.map((raise) => ({ ceilings: [], ...raise })), ...ask }, CALL);
   const release = (run0: object = {}, ask: object = {}) =>
@@ -228,9 +242,14 @@ describe('StoreService', () => {
     });
 
     it('is refused for another cluster, a former run, and what nobody could dial', async () => {
-      const stray = await expectError(register({ clusterId: 'd'.repeat(32) }), 'UNAVAILABLE', `this is cluster ${CLUSTER_ID}`);
+      const stray = await expectError(
+        register({ clusterId: 'd'.repeat(32) }),
+        'UNAVAILABLE',
+        `this is cluster ${CLUSTER_ID}`,
+      );
       expect(stray.misdirected, 'as good as no answer').to.equal('cluster');
-      for (const address of ['', 'a1', 'a1:x', 'a1:99999']) await expectError(register({ address }), 'INVALID_ARGUMENT', 'host:port');
+      for (const address of ['', 'a1', 'a1:x', 'a1:99999'])
+        await expectError(register({ address }), 'INVALID_ARGUMENT', 'host:port');
       await expectError(register({ allocId: '../a1' }), 'INVALID_ARGUMENT', 'alloc id');
       expect(node.proposed).to.deep.equal([]);
       await register(LATER_A);
@@ -269,7 +288,11 @@ describe('StoreService', () => {
 
     it('is refused when it is too long or has impossible numbers: they never reach the log', async () => {
       const good = { section: 0, epoch: 1n, to: 500n };
-      await expectError(raise(Array.from({ length: 10_001 }, () => good)), 'INVALID_ARGUMENT', 'at most 10000 raises, got 10001');
+      await expectError(
+        raise(Array.from({ length: 10_001 }, () => good)),
+        'INVALID_ARGUMENT',
+        'at most 10000 raises, got 10001',
+      );
       await expectError(raise([{ ...good, to: 2n ** 63n }]), 'PROTOCOL', '2^63-1, got 9223372036854775808');
       await expectError(raise([{ ...good, epoch: 2n ** 53n }]), 'PROTOCOL', 'epoch');
       expect(node.proposed).to.deep.equal([]);
@@ -279,7 +302,8 @@ describe('StoreService', () => {
   describe('release and drain', () => {
     it('counts an AllocSvr that a new leader has not heard yet as a successor, until its wait is over', async () => {
       node.store.register(run('b2'));
-      const successorCount = async (): Promise<number> => (await channel.call(Store.drain, { ...A }, CALL)).successorCount;
+      const successorCount = async (): Promise<number> =>
+        (await channel.call(Store.drain, { ...A }, CALL)).successorCount;
       authority.leftMs = 1;
       expect(await successorCount()).to.equal(1);
       authority.leftMs = 0;
@@ -305,7 +329,9 @@ describe('StoreService', () => {
       expect(await release()).to.deep.equal({ releasedCount: 1, refusedCount: 0 });
       expect(await release()).to.deep.equal({ releasedCount: 0, refusedCount: 1 });
       const { assignment } = await channel.call(Store.drain, A, CALL);
-      expect(assignment?.windows.map(({ firstSection, sectionCount }) => [firstSection, sectionCount])).to.deep.equal([[1, 1]]);
+      expect(assignment?.windows.map(({ firstSection, sectionCount }) => [firstSection, sectionCount])).to.deep.equal([
+        [1, 1],
+      ]);
       expect(node.state.mayOwn(A)).to.equal(false);
     });
 

@@ -41,7 +41,10 @@ describe('watchers', () => {
   it('are told what they do not know yet as soon as they watch, and nothing when they know it', () => {
     expect(watch('a1').written.map(nameIn)).to.deep.equal(['a1@1']);
     expect(watch('a2', version).written).to.deep.equal([]);
-    expect(watch('a3', { generation: 4, value: 99 }).written.map(nameIn), 'a table of a former generation').to.deep.equal(['a3@1']);
+    expect(
+      watch('a3', { generation: 4, value: 99 }).written.map(nameIn),
+      'a table of a former generation',
+    ).to.deep.equal(['a3@1']);
   });
 
   it('get each new version once, each with its own windows', () => {

@@ -37,7 +37,12 @@ describe('AssignmentCache', () => {
   }
   function expectCurrent({ table, windows }: Assignment): void {
     const textOf = (ranges: readonly WindowRange[]): string =>
-      ranges.map((range) => `${range.firstSection}+${range.sectionCount} ${range.epoch} ${range.next} ${range.handoff?.fromAddress}`).join('\n');
+      ranges
+        .map(
+          (range) =>
+            `${range.firstSection}+${range.sectionCount} ${range.epoch} ${range.next} ${range.handoff?.fromAddress}`,
+        )
+        .join('\n');
     expect(table.version).to.deep.equal(set.state.version);
     expect(textOf(windows) === textOf(set.state.windowsOf(b)), 'the windows are those of the store').to.equal(true);
   }
@@ -64,7 +69,11 @@ describe('AssignmentCache', () => {
 
   it('receives only the changed blocks, not raises, and keeps the other windows as they were', async () => {
     const before = await refresh();
-    set.apply({ type: 'raise', ...b, raises: [{ section: toSectionId(3_000), epoch: toEpoch(2), to: 50_000n as Seq }] });
+    set.apply({
+      type: 'raise',
+      ...b,
+      raises: [{ section: toSectionId(3_000), epoch: toEpoch(2), to: 50_000n as Seq }],
+    });
     handOff(b, a, 10, 5);
     const reply = replyTo(cache.query);
     const after = cache.complete(reply) as Assignment;
@@ -126,6 +135,7 @@ describe('AssignmentCache', () => {
 
   it('rejects a page whose windows or blocks do not fit', () => {
     const reply = replyTo({ since: undefined, firstBlock: 17 });
-    for (const blocks of [[], [17, 20]]) expect(() => cache.complete({ ...reply, page: { ...reply.page!, blocks } })).to.throw(/block/);
+    for (const blocks of [[], [17, 20]])
+      expect(() => cache.complete({ ...reply, page: { ...reply.page!, blocks } })).to.throw(/block/);
   });
 });

@@ -55,7 +55,8 @@ describe('StoreClient', () => {
       () => expect.fail('it was not refused'),
       (error: SeqError) => error,
     );
-  const toLeader = (address: string): SeqError => new SeqError('NOT_LEADER', 'not me', { redirect: { id: '2', address } });
+  const toLeader = (address: string): SeqError =>
+    new SeqError('NOT_LEADER', 'not me', { redirect: { id: '2', address } });
   const noLeader = new SeqError('NOT_LEADER', 'nobody leads');
   /** Ends all refusals and expects a good call, with nothing left in flight. */
   const expectRecovery = (): Promise<void> => {
@@ -86,13 +87,21 @@ describe('StoreClient', () => {
     });
     const renewal = await client.renewOnce({ ...ME, routingVersion: undefined }, call);
     expect(renewal.assignment).to.deep.equal(store.assignment());
-    expect((await client.renewOnce({ ...ME, routingVersion: store.assignment().table.version }, call)).assignment).to.equal(undefined);
+    expect(
+      (await client.renewOnce({ ...ME, routingVersion: store.assignment().table.version }, call)).assignment,
+    ).to.equal(undefined);
     expect(await client.load(ME, call)).to.deep.equal(store.assignment());
-    const [raised, refused] = await client.raise({ ...ME, raises: [RAISE.raises[0]!, { ...RAISE.raises[0]!, epoch: 9 as Epoch }] }, call);
+    const [raised, refused] = await client.raise(
+      { ...ME, raises: [RAISE.raises[0]!, { ...RAISE.raises[0]!, epoch: 9 as Epoch }] },
+      call,
+    );
     expect(raised).to.deep.equal({ type: 'raised', maxSeq: 500n });
     expect(refused?.type === 'refused' && refused.error.code).to.equal('NOT_OWNER');
     const releases = [{ firstSection: 0 as SectionId, sectionCount: 1, epoch: 1 as Epoch, trueMax: 3n as Seq }];
-    expect(await client.release({ ...ME, generation: 1000, releases }, call)).to.deep.include({ releasedCount: 1, refusedCount: 0 });
+    expect(await client.release({ ...ME, generation: 1000, releases }, call)).to.deep.include({
+      releasedCount: 1,
+      refusedCount: 0,
+    });
   });
 
   it('follows a redirect and remembers where it led', async () => {
@@ -118,7 +127,10 @@ describe('StoreClient', () => {
     connectTo([leader.address], { onStores: (known: unknown) => told.push(known) });
     await client.register(REGISTER, { timeoutMs: 1000 });
     const pushed: Assignment[] = [];
-    client.watch({ ...ME, routingVersion: undefined }, { onAssignment: (assignment) => pushed.push(assignment), onEnd: () => undefined });
+    client.watch(
+      { ...ME, routingVersion: undefined },
+      { onAssignment: (assignment) => pushed.push(assignment), onEnd: () => undefined },
+    );
     store.stores = [{ id: 1, name: 's1', address: leader.address }];
     while (pushed.length === 0) {
       store.push();
@@ -140,7 +152,11 @@ describe('StoreClient', () => {
     const one = await node();
     const two = await node(toLeader(one.address));
     refusals[0] = toLeader(two.address);
-    client = new StoreClient({ endpoints: [one.address, two.address], clock, random: { ...systemRandom, below: (below) => below - 1 } });
+    client = new StoreClient({
+      endpoints: [one.address, two.address],
+      clock,
+      random: { ...systemRandom, below: (below) => below - 1 },
+    });
     cleanups.unshift(() => client.close());
     const error = await errorOf(client.load(ME, { timeoutMs: 400 }));
     expect(error.code).to.equal('UNAVAILABLE');
@@ -226,7 +242,8 @@ describe('StoreClient', () => {
         };
       },
     };
-    const renew = () => client.renewOnce({ ...ME, routingVersion: undefined }, { timeoutMs: 1_000, moveOnAfterMs: MOVE_ON_MS });
+    const renew = () =>
+      client.renewOnce({ ...ME, routingVersion: undefined }, { timeoutMs: 1_000, moveOnAfterMs: MOVE_ON_MS });
 
     beforeEach(() => {
       patienceEnds = [];

@@ -7,7 +7,14 @@ import { VirtualClock } from '../../virtual-clock.js';
 describe('CallBudget', () => {
   let clock: VirtualClock;
   const budget = (call: StoreCall = { timeoutMs: 10_000 }) =>
-    new CallBudget({ what: 'raise', clock, random: new SeededRandom(1), call, attemptTimeoutMs: 250, triesPerRound: 4 });
+    new CallBudget({
+      what: 'raise',
+      clock,
+      random: new SeededRandom(1),
+      call,
+      attemptTimeoutMs: 250,
+      triesPerRound: 4,
+    });
   const notLeader = new SeqError('NOT_LEADER', 'not me');
   const timeout = new SeqError('TIMEOUT', 'no answer');
 

@@ -13,7 +13,18 @@ import { Handlers } from '../../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../../src/store/peer/transport.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
-import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, PeerFixture, snapshotOf, uuidOf } from './fixture.js';
+import {
+  append,
+  bytesOf,
+  CLUSTER_ID,
+  heartbeat,
+  helloFrame,
+  helloOf,
+  messagesFrame,
+  PeerFixture,
+  snapshotOf,
+  uuidOf,
+} from './fixture.js';
 
 const ROUNDS = 5_000;
 
@@ -23,13 +34,16 @@ type Harm = (frames: readonly Buffer[], random: SeededRandom) => readonly Buffer
 const HARMS: Readonly<Record<string, Harm>> = {
   flipped: (frames, random) => changed(frames, random, (bytes) => flippedBit(bytes, random)),
   truncated: (frames, random) => changed(frames, random, (bytes) => bytes.subarray(0, random.below(bytes.length))),
-  lengthened: (frames, random) => changed(frames, random, (bytes) => Buffer.concat([bytes, noise(random, 1 + random.below(40))])),
+  lengthened: (frames, random) =>
+    changed(frames, random, (bytes) => Buffer.concat([bytes, noise(random, 1 + random.below(40))])),
   noise: (frames, random) => changed(frames, random, () => noise(random, random.below(400))),
   joined: (frames, random) => changed(frames, random, (bytes) => Buffer.concat([bytes, random.pick(frames)])),
   // The checksum is right: a program that is wrong, or somebody who means harm.
   forged: (frames, random) => changed(frames, random, (bytes) => resealed(flippedBit(bytes, random))),
   forgedNoise: (frames, random) =>
-    changed(frames, random, () => resealed(Buffer.concat([noise(random, random.below(200)), Buffer.from([125, 0, 0, 0, 0])]))),
+    changed(frames, random, () =>
+      resealed(Buffer.concat([noise(random, random.below(200)), Buffer.from([125, 0, 0, 0, 0])])),
+    ),
   repeated: (frames, random) => {
     const at = random.below(frames.length);
     return [...frames.slice(0, at + 1), ...frames.slice(at)];
@@ -104,8 +118,15 @@ describe('bytes from peers that are not as they were sent', function () {
     const { received, transport, bugs, feed, clock } = inbound();
     const harmed = new Map<string, number>();
     for (let round = 0; round < ROUNDS; round += 1) {
-      const sent = Array.from({ length: 4 }, (_, at) => (at % 2 === 0 ? heartbeat(1, 2, round + 1) : append(1, 2, noise(random, 30), at + 1)));
-      const frames = [helloFrame(), messagesFrame(...sent.slice(0, 2)), messagesFrame(sent[2]!), messagesFrame(sent[3]!)];
+      const sent = Array.from({ length: 4 }, (_, at) =>
+        at % 2 === 0 ? heartbeat(1, 2, round + 1) : append(1, 2, noise(random, 30), at + 1),
+      );
+      const frames = [
+        helloFrame(),
+        messagesFrame(...sent.slice(0, 2)),
+        messagesFrame(sent[2]!),
+        messagesFrame(sent[3]!),
+      ];
       const name = random.pick(Object.keys(HARMS));
       const before = transport.counts;
       feed('deliver', HARMS[name]!(frames, random));
@@ -117,7 +138,8 @@ describe('bytes from peers that are not as they were sent', function () {
         else expect(wasSent.has(show(message)), `${name}: ${show(message)}`).to.equal(true);
       }
       const refusals = sum(after.refused) - sum(before.refused) + after.badMessages - before.badMessages;
-      if (!['repeated', 'reordered', 'dropped', ...FORGERIES].includes(name)) expect(refusals, `${name} is counted`).to.be.greaterThan(0);
+      if (!['repeated', 'reordered', 'dropped', ...FORGERIES].includes(name))
+        expect(refusals, `${name} is counted`).to.be.greaterThan(0);
       harmed.set(name, (harmed.get(name) ?? 0) + refusals);
     }
     expect(bugs).to.deep.equal([]);
@@ -140,7 +162,10 @@ describe('bytes from peers that are not as they were sent', function () {
       const name = random.pick(Object.keys(HARMS).filter((harm) => !FORGERIES.includes(harm)));
       const frames = snapshotFrames(snapshot, random);
       // Sometimes the stream is well and ends early, so that the next one goes on in the middle.
-      feed('installSnapshot', random.chance(0.3) ? frames.slice(0, random.below(frames.length + 1)) : HARMS[name]!(frames, random));
+      feed(
+        'installSnapshot',
+        random.chance(0.3) ? frames.slice(0, random.below(frames.length + 1)) : HARMS[name]!(frames, random),
+      );
       for (const message of received.splice(0)) {
         if (message.type !== 'snapshot') throw new Error(`a ${message.type} came out of a snapshot`);
         const same = snapshots.find(({ index }) => index === message.snapshot.index);
@@ -164,7 +189,10 @@ describe('bytes from peers that are not as they were sent', function () {
       // From an address of its own, for one that breaks HTTP/2 again and again is kept out.
       const socket = connect({ port, host: '127.0.0.1', localAddress: '127.0.0.2' }).on('error', () => undefined);
       // Noise, and noise behind the beginning of an HTTP/2 connection.
-      const bytes = round % 2 === 0 ? noise(random, 500) : Buffer.concat([Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'), noise(random, 500)]);
+      const bytes =
+        round % 2 === 0
+          ? noise(random, 500)
+          : Buffer.concat([Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'), noise(random, 500)]);
       // Cut by this side once all is out: half of a frame is no reason for the other one to hang up.
       socket.end(bytes, () => socket.destroy());
       await new Promise((resolve) => void socket.on('close', resolve));
@@ -214,9 +242,19 @@ describe('bytes from peers that are not as they were sent', function () {
   });
 });
 
-function snapshotFrames({ index, term, confState, data }: ReturnType<typeof snapshotOf>, random: SeededRandom): readonly Buffer[] {
+function snapshotFrames(
+  { index, term, confState, data }: ReturnType<typeof snapshotOf>,
+  random: SeededRandom,
+): readonly Buffer[] {
   const sha256 = createHash('sha256').update(data).digest();
-  const offer = { term: 7, at: { index, term }, confState, totalBytes: data.length, sha256, transferId: random.id128() };
+  const offer = {
+    term: 7,
+    at: { index, term },
+    confState,
+    totalBytes: data.length,
+    sha256,
+    transferId: random.id128(),
+  };
   const hello = snapshotRequest.encode({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
   const chunks: Buffer[] = [];
   for (let offset = 0; offset < data.length; offset += 400) {
@@ -226,7 +264,11 @@ function snapshotFrames({ index, term, confState, data }: ReturnType<typeof snap
   return [hello, snapshotRequest.encode({ frame: { $case: 'offer', value: offerToWire(offer) } }), ...chunks];
 }
 
-function changed(frames: readonly Buffer[], random: SeededRandom, change: (bytes: Buffer) => Buffer): readonly Buffer[] {
+function changed(
+  frames: readonly Buffer[],
+  random: SeededRandom,
+  change: (bytes: Buffer) => Buffer,
+): readonly Buffer[] {
   const at = random.below(frames.length);
   return frames.map((bytes, index) => (index === at ? change(bytes) : bytes));
 }
@@ -250,23 +292,27 @@ function resealed(bytes: Buffer): Buffer {
 
 /** What the core relies on without asking again. */
 function checkWellFormed(message: Message): void {
-  for (const value of Object.values(message)) if (typeof value === 'number') expect(Number.isSafeInteger(value) && value >= 0).to.equal(true);
+  for (const value of Object.values(message))
+    if (typeof value === 'number') expect(Number.isSafeInteger(value) && value >= 0).to.equal(true);
   expect(message.from > 0 && message.to > 0).to.equal(true);
   if (message.type !== 'append') return;
   let [index, term] = [message.previousIndex, message.previousTerm];
   for (const entry of message.entries) {
-    expect([entry.index, entry.term >= term, entry.term <= message.term, ['normal', 'confChange'].includes(entry.type)]).to.deep.equal([
-      index + 1,
-      true,
-      true,
-      true,
-    ]);
+    expect([
+      entry.index,
+      entry.term >= term,
+      entry.term <= message.term,
+      ['normal', 'confChange'].includes(entry.type),
+    ]).to.deep.equal([index + 1, true, true, true]);
     [index, term] = [entry.index, entry.term];
   }
 }
 
 function show(message: Message): string {
-  const entries = 'entries' in message ? message.entries.map((entry) => ({ ...entry, data: Buffer.from(entry.data).toString('hex') })) : undefined;
+  const entries =
+    'entries' in message
+      ? message.entries.map((entry) => ({ ...entry, data: Buffer.from(entry.data).toString('hex') }))
+      : undefined;
   return inspect({ ...message, entries }, { sorted: true, depth: 5, breakLength: Infinity });
 }
 

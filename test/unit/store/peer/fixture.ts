@@ -54,7 +54,8 @@ export const helloOf = (change: Partial<Hello> = {}): Hello => ({
   ...change,
 });
 
-export const helloFrame = (change: Partial<Hello> = {}): Buffer => deliverRequest.encode({ frame: { $case: 'hello', value: helloOf(change) } });
+export const helloFrame = (change: Partial<Hello> = {}): Buffer =>
+  deliverRequest.encode({ frame: { $case: 'hello', value: helloOf(change) } });
 
 export const messagesFrame = (...sent: readonly FramedMessage[]): Buffer =>
   deliverRequest.encode({ frame: { $case: 'messages', value: { messages: sent.map(raftToWire) } } });
@@ -96,7 +97,11 @@ export class Peer {
   onSnapshotFrame: (frame: number, stream: number) => void = () => undefined;
   #server: GrpcServer | undefined;
 
-  constructor(id: number, memberIds: readonly number[] = [1, 2, 3], { uuid = uuidOf(id), peerAddress = '127.0.0.1:1', knownLevel = 1 } = {}) {
+  constructor(
+    id: number,
+    memberIds: readonly number[] = [1, 2, 3],
+    { uuid = uuidOf(id), peerAddress = '127.0.0.1:1', knownLevel = 1 } = {},
+  ) {
     this.id = id;
     this.members = memberIds.map((other) => ({ id: other, peerAddress: '127.0.0.1:1', nodeUuid: undefined }));
     const countQuery = (): void => void (this.queryCount += 1);
@@ -131,7 +136,12 @@ export class Peer {
   async listen(address = '127.0.0.1:0'): Promise<string> {
     const handlers = new Handlers({ clock: systemClock, onBug: (error) => expect.fail(String(error)) });
     const service = this.#watched(this.transport.service(handlers));
-    this.#server = await GrpcServer.start({ address, services: [service], clock: systemClock, maxRequestBytes: 16 * 1024 * 1024 });
+    this.#server = await GrpcServer.start({
+      address,
+      services: [service],
+      clock: systemClock,
+      maxRequestBytes: 16 * 1024 * 1024,
+    });
     return this.#server.address;
   }
 

@@ -48,7 +48,9 @@ describe('Handshake', () => {
     const handshake = memberWith(UUID_OF_2, 1);
     const decision = handshake.validateHello(hello());
     expect(decision).to.deep.include({ type: 'refused', reason: 'oldProgram' });
-    expect(decision.type === 'refused' && decision.error.message).to.include('the cluster has risen to level 1, and s2 runs 0.1.0');
+    expect(decision.type === 'refused' && decision.error.message).to.include(
+      'the cluster has risen to level 1, and s2 runs 0.1.0',
+    );
     expect(judged(handshake, { knownLevel: 1 })).to.equal('accepted');
     expect(judged(memberWith(UUID_OF_2, 0))).to.equal('accepted');
   });
@@ -88,7 +90,9 @@ describe("a peer's member table", () => {
   });
 
   it('is rejected if it is too long or has an invalid member', () => {
-    const invalid = [{ id: 0 }, { nodeUuid: '' }, { peerAddress: '' }, { name: 'n'.repeat(257) }].map((change) => [{ ...added, ...change }]);
+    const invalid = [{ id: 0 }, { nodeUuid: '' }, { peerAddress: '' }, { name: 'n'.repeat(257) }].map((change) => [
+      { ...added, ...change },
+    ]);
     for (const members of [...invalid, Array.from({ length: 65 }, () => added)])
       expect(() => memberWith(UUID_OF_2).learn(tableAt(6, members))).to.throw('a member table must have');
   });

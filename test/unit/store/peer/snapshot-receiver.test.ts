@@ -26,15 +26,25 @@ describe('SnapshotReceiver', () => {
   beforeEach(() => {
     clock = new VirtualClock();
     received = [];
-    receiver = new SnapshotReceiver({ nodeId: 2, receive: (message) => received.push(message), bytesMax: 2_500, clock, observe: () => undefined });
+    receiver = new SnapshotReceiver({
+      nodeId: 2,
+      receive: (message) => received.push(message),
+      bytesMax: 2_500,
+      clock,
+      observe: () => undefined,
+    });
   });
 
-  const take = (from: number, at: number, to: number): Progress => receiver.take(from, { offsetBytes: BigInt(at), data: DATA.subarray(at, to) });
+  const take = (from: number, at: number, to: number): Progress =>
+    receiver.take(from, { offsetBytes: BigInt(at), data: DATA.subarray(at, to) });
 
   it('hands over what is whole, with the term of the newest offer', () => {
     expect(receiver.open(1, offerOf())).to.deep.equal({ receivedBytes: 0, isComplete: false });
     expect(take(1, 0, 600)).to.deep.equal({ receivedBytes: 600, isComplete: false });
-    expect(receiver.open(1, offerOf({ term: 8, transferId: 'b'.repeat(32) }))).to.deep.equal({ receivedBytes: 600, isComplete: false });
+    expect(receiver.open(1, offerOf({ term: 8, transferId: 'b'.repeat(32) }))).to.deep.equal({
+      receivedBytes: 600,
+      isComplete: false,
+    });
     expect(received).to.deep.equal([]);
     expect(take(1, 600, 1_000)).to.deep.equal({ receivedBytes: 1_000, isComplete: true });
     const snapshot = { index: 90, term: 4, confState: snapshotOf(DATA).confState, data: DATA };

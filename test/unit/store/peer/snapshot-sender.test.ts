@@ -57,7 +57,11 @@ describe('snapshots between peers', function () {
     expect(two.received.length).to.equal(1);
     const { snapshot, ...envelope } = two.received[0] as MessageOf<'snapshot'>;
     expect(envelope).to.deep.equal({ type: 'snapshot', from: 1, to: 2, term: 7 });
-    expect([snapshot.index, snapshot.term, snapshot.confState]).to.deep.equal([sent.snapshot.index, sent.snapshot.term, sent.snapshot.confState]);
+    expect([snapshot.index, snapshot.term, snapshot.confState]).to.deep.equal([
+      sent.snapshot.index,
+      sent.snapshot.term,
+      sent.snapshot.confState,
+    ]);
     expect(Buffer.compare(snapshot.data, sent.snapshot.data)).to.equal(0);
   }
 
@@ -68,7 +72,9 @@ describe('snapshots between peers', function () {
     await until(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, true]]);
     expectWhole(two);
-    expect(two.eventsOf('snapshotReceived')).to.deep.equal([{ type: 'snapshotReceived', peerId: 1, index: 90, totalBytes: DATA.length }]);
+    expect(two.eventsOf('snapshotReceived')).to.deep.equal([
+      { type: 'snapshotReceived', peerId: 1, index: 90, totalBytes: DATA.length },
+    ]);
     expect(one.eventsOf('snapshotSent').map(({ attemptCount }) => attemptCount)).to.deep.equal([1]);
   });
 
@@ -147,7 +153,8 @@ describe('snapshots between peers', function () {
   it('give way to a newer one', async () => {
     const { one, two, door } = await pair();
     two.onSnapshotFrame = (count) => {
-      if (count === 4 && one.eventsOf('snapshotSending').length === 1) one.transport.send(message(DATA.slice(0, 700_000), 95));
+      if (count === 4 && one.eventsOf('snapshotSending').length === 1)
+        one.transport.send(message(DATA.slice(0, 700_000), 95));
     };
     one.transport.send(message());
     await until(() => one.snapshotsSent.length > 0);
@@ -214,10 +221,15 @@ describe('snapshots between peers', function () {
       sha256: createHash('sha256').update(DATA).digest(),
       transferId: 'a'.repeat(32),
     };
-    const helloFrame = snapshotRequest.encode({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
+    const helloFrame = snapshotRequest.encode({
+      frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) },
+    });
     const offerFrame = (change: Partial<Offer> = {}): Buffer =>
       snapshotRequest.encode({ frame: { $case: 'offer', value: offerToWire({ ...offer, ...change }) } });
-    const chunkFrame = (at: number, data = Buffer.from(DATA.subarray(at * CHUNK_BYTES_MAX, (at + 1) * CHUNK_BYTES_MAX))): Buffer =>
+    const chunkFrame = (
+      at: number,
+      data = Buffer.from(DATA.subarray(at * CHUNK_BYTES_MAX, (at + 1) * CHUNK_BYTES_MAX)),
+    ): Buffer =>
       snapshotRequest.encode({ frame: { $case: 'chunk', value: { offsetBytes: BigInt(at * CHUNK_BYTES_MAX), data } } });
     const flipped = (bytes: Buffer, at: number) => {
       const copy = Buffer.from(bytes);
@@ -228,21 +240,45 @@ describe('snapshots between peers', function () {
     const wrongData = flipped(Buffer.from(DATA.subarray(0, CHUNK_BYTES_MAX)), 100_000);
 
     const rows: readonly (readonly [string, readonly Buffer[], string])[] = [
-      ['a chunk with a flipped byte', [helloFrame, offerFrame(), ...chunks(2), flipped(chunkFrame(2), 200_000)], 'with checksum'],
+      [
+        'a chunk with a flipped byte',
+        [helloFrame, offerFrame(), ...chunks(2), flipped(chunkFrame(2), 200_000)],
+        'with checksum',
+      ],
       [
         'a byte that was flipped before it was sent',
         [helloFrame, offerFrame(), chunkFrame(0, wrongData), ...chunks(5).slice(1)],
         'does not have the sha256',
       ],
       ['half a frame', [helloFrame, offerFrame(), chunkFrame(0).subarray(0, 1_000)], 'checksum'],
-      ['a chunk that comes twice', [helloFrame, offerFrame(), chunkFrame(0), chunkFrame(0)], 'a chunk at byte 0, the next one is at 262144'],
+      [
+        'a chunk that comes twice',
+        [helloFrame, offerFrame(), chunkFrame(0), chunkFrame(0)],
+        'a chunk at byte 0, the next one is at 262144',
+      ],
       ['a chunk too early', [helloFrame, offerFrame(), chunkFrame(1)], 'a chunk at byte 262144, the next one is at 0'],
       ['a chunk before the offer', [helloFrame, chunkFrame(0)], 'the second frame, and only the second, is an offer'],
-      ['a second offer', [helloFrame, offerFrame(), offerFrame()], 'the second frame, and only the second, is an offer'],
+      [
+        'a second offer',
+        [helloFrame, offerFrame(), offerFrame()],
+        'the second frame, and only the second, is an offer',
+      ],
       ['an empty chunk', [helloFrame, offerFrame(), chunkFrame(0, Buffer.alloc(0))], '1 to 262144 bytes, got 0'],
-      ['a chunk too large', [helloFrame, offerFrame(), chunkFrame(0, Buffer.alloc(262_145))], '1 to 262144 bytes, got 262145'],
-      ['more than was offered', [helloFrame, offerFrame({ totalBytes: 10 }), chunkFrame(0)], 'a chunk up to byte 262144 of a snapshot of 10'],
-      ['a snapshot too large', [helloFrame, offerFrame({ totalBytes: 2 ** 40 })], `at most ${512 * 1024 * 1024} are taken`],
+      [
+        'a chunk too large',
+        [helloFrame, offerFrame(), chunkFrame(0, Buffer.alloc(262_145))],
+        '1 to 262144 bytes, got 262145',
+      ],
+      [
+        'more than was offered',
+        [helloFrame, offerFrame({ totalBytes: 10 }), chunkFrame(0)],
+        'a chunk up to byte 262144 of a snapshot of 10',
+      ],
+      [
+        'a snapshot too large',
+        [helloFrame, offerFrame({ totalBytes: 2 ** 40 })],
+        `at most ${512 * 1024 * 1024} are taken`,
+      ],
     ];
     for (const [name, frames, why] of rows) {
       it(`refuses ${name}, counts it, and forgets what had come`, async () => {
@@ -254,7 +290,9 @@ describe('snapshots between peers', function () {
         const [error] = (await once(stream, 'error')) as [Error];
         expect(error.message).to.contain(why);
         expect(two.received).to.deep.equal([]);
-        expect(two.eventsOf('snapshotRefused').map((event) => [event.peerId, event.count, event.why.includes(why)])).to.deep.equal([[1, 1, true]]);
+        expect(
+          two.eventsOf('snapshotRefused').map((event) => [event.peerId, event.count, event.why.includes(why)]),
+        ).to.deep.equal([[1, 1, true]]);
         expect(two.transport.counts.snapshotsRefused).to.equal(1);
         await expectIdle(two.transport);
         expect(await receivedBytesOf(address), 'it begins anew').to.equal(0n);

@@ -26,8 +26,12 @@ describe('PeerStats', () => {
 
   it('remembers 256 things, so that made-up ids cost no memory', () => {
     const eventsOf: number[] = [];
-    const stats = new PeerStats({ clock: new VirtualClock(), observe: (event) => event.type === 'peerRefused' && eventsOf.push(event.nodeId) });
-    for (const nodeId of [1, ...Array.from({ length: 256 }, (_, at) => at + 2), 1, 257]) stats.refused(nodeId, 'unknownMember', '');
+    const stats = new PeerStats({
+      clock: new VirtualClock(),
+      observe: (event) => event.type === 'peerRefused' && eventsOf.push(event.nodeId),
+    });
+    for (const nodeId of [1, ...Array.from({ length: 256 }, (_, at) => at + 2), 1, 257])
+      stats.refused(nodeId, 'unknownMember', '');
     expect(eventsOf.length).to.equal(258);
     expect(eventsOf.at(-1), 'forgotten, so it is news; the newest is not').to.equal(1);
   });

@@ -6,7 +6,18 @@ import { raftToWire } from '../../../../src/rpc/codec/raft.js';
 import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { expectIdle } from '../../idle.js';
 import { FaultyProxy } from '../../rpc/fixture.js';
-import { append, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, nameOf, PeerFixture, until, uuidOf } from './fixture.js';
+import {
+  append,
+  CLUSTER_ID,
+  heartbeat,
+  helloFrame,
+  helloOf,
+  messagesFrame,
+  nameOf,
+  PeerFixture,
+  until,
+  uuidOf,
+} from './fixture.js';
 
 describe('peer transport', function () {
   this.timeout(20_000);
@@ -39,7 +50,15 @@ describe('peer transport', function () {
       const [answer] = (await once(stream, 'data')) as [Buffer];
       expect(deliverResponse.verifyAndDecode(answer).answer).to.deep.equal({
         $case: 'hello',
-        value: helloOf({ nodeId: 2, nodeUuid: uuidOf(2), toNodeId: 1, toNodeUuid: uuidOf(1), name: nameOf(2), knownLevel: 1, sharesMembers: true }),
+        value: helloOf({
+          nodeId: 2,
+          nodeUuid: uuidOf(2),
+          toNodeId: 1,
+          toNodeUuid: uuidOf(1),
+          name: nameOf(2),
+          knownLevel: 1,
+          sharesMembers: true,
+        }),
       });
       stream.write(messagesFrame(heartbeat(1, 2)));
       await until(() => two.received.length === 1);
@@ -49,7 +68,12 @@ describe('peer transport', function () {
     const rows: readonly (readonly [string, Partial<Hello>, string, string])[] = [
       ['another cluster', { clusterId: 'd'.repeat(32) }, 'otherCluster', `this node is of cluster ${CLUSTER_ID}`],
       ['one who looks for another node', { toNodeId: 3 }, 'otherNode', 'this is node 2, the peer looks for node 3'],
-      ['one who looks for the directory that was here before', { toNodeUuid: 'e'.repeat(32) }, 'otherNode', 'the peer looks for eee'],
+      [
+        'one who looks for the directory that was here before',
+        { toNodeUuid: 'e'.repeat(32) },
+        'otherNode',
+        'the peer looks for eee',
+      ],
       ['one who is no member', { nodeId: 9 }, 'unknownMember', 'node 9 is no member'],
       ['one who says that it is this very node', { nodeId: 2 }, 'unknownMember', 'node 2 is not the member'],
       [
@@ -58,10 +82,25 @@ describe('peer transport', function () {
         'wireVersion',
         'versions 1 to 1 of the peer protocol, this node 2 to 2',
       ],
-      ['a version of the wire that is to come', { wireVersion: 9, oldestWireVersion: 3 }, 'wireVersion', 'versions 3 to 9'],
-      ['a data directory that is not the known one', { nodeUuid: 'e'.repeat(32) }, 'wrongUuid', 'a wiped or replaced directory is not the old node'],
+      [
+        'a version of the wire that is to come',
+        { wireVersion: 9, oldestWireVersion: 3 },
+        'wireVersion',
+        'versions 3 to 9',
+      ],
+      [
+        'a data directory that is not the known one',
+        { nodeUuid: 'e'.repeat(32) },
+        'wrongUuid',
+        'a wiped or replaced directory is not the old node',
+      ],
       ['a hello of no lane', { lane: Lane.LANE_UNSPECIFIED }, 'badFrame', 'lane 0'],
-      ['a snapshot on the way of messages', { lane: Lane.LANE_SNAPSHOT }, 'badFrame', 'lane 3 belongs to the other method'],
+      [
+        'a snapshot on the way of messages',
+        { lane: Lane.LANE_SNAPSHOT },
+        'badFrame',
+        'lane 3 belongs to the other method',
+      ],
       ['a uuid that is none', { nodeUuid: 'x' }, 'badFrame', 'has invalid fields'],
     ];
     for (const [name, change, reason, why] of rows) {
@@ -74,7 +113,9 @@ describe('peer transport', function () {
         const [error] = (await once(stream, 'error')) as [Error];
         expect(error.message).to.contain(why);
         expect(two.received).to.deep.equal([]);
-        const eventsOf = two.eventsOf('peerRefused').map((event) => [event.reason, event.count, event.why.includes(why)]);
+        const eventsOf = two
+          .eventsOf('peerRefused')
+          .map((event) => [event.reason, event.count, event.why.includes(why)]);
         expect(eventsOf, 'once for a stream, whatever it goes on to say').to.deep.equal([[reason, 1, true]]);
         expect(two.transport.counts.refused).to.include({ [reason]: 1 });
       });
@@ -114,12 +155,18 @@ describe('peer transport', function () {
       const two = fixture.peer(2);
       const address = await two.listen();
       const empty = deliverRequest.encode({});
-      for (const frames of [[messagesFrame(heartbeat(1, 2))], [empty], [helloFrame(), helloFrame(), messagesFrame(heartbeat(1, 2))]]) {
+      for (const frames of [
+        [messagesFrame(heartbeat(1, 2))],
+        [empty],
+        [helloFrame(), helloFrame(), messagesFrame(heartbeat(1, 2))],
+      ]) {
         const stream = fixture.rawStreamTo(address);
         stream.on('data', () => undefined);
         for (const frame of frames) stream.write(frame);
         const [error] = (await once(stream, 'error')) as [Error];
-        expect(error.message).to.match(/the first frame, and only the first, is a hello|a frame that this version does not know/);
+        expect(error.message).to.match(
+          /the first frame, and only the first, is a hello|a frame that this version does not know/,
+        );
       }
       expect(two.received).to.deep.equal([]);
     });
@@ -145,7 +192,11 @@ describe('peer transport', function () {
       const stream = fixture.rawStreamTo(await two.listen());
       stream.on('data', () => undefined);
       stream.write(helloFrame());
-      const bad = [raftToWire(heartbeat(3, 2)), raftToWire(heartbeat(1, 3)), { from: 1, to: 2, term: 1n, body: undefined }];
+      const bad = [
+        raftToWire(heartbeat(3, 2)),
+        raftToWire(heartbeat(1, 3)),
+        { from: 1, to: 2, term: 1n, body: undefined },
+      ];
       const value = { messages: [...bad, raftToWire(heartbeat(1, 2, 7))] };
       stream.write(deliverRequest.encode({ frame: { $case: 'messages', value } }));
       stream.write(messagesFrame(heartbeat(1, 2, 8)));
@@ -154,14 +205,20 @@ describe('peer transport', function () {
         [1, 7],
         [1, 8],
       ]);
-      expect(two.eventsOf('badMessage').map(({ why }) => why)).to.deep.equal(['node 1 sent a message in the name of node 3']);
+      expect(two.eventsOf('badMessage').map(({ why }) => why)).to.deep.equal([
+        'node 1 sent a message in the name of node 3',
+      ]);
       expect(two.transport.counts.badMessages).to.equal(3);
     });
 
     it('hears a member only on its newest stream of a lane', async () => {
       const two = fixture.peer(2);
       const address = await two.listen();
-      const [first, second, other] = [fixture.rawStreamTo(address), fixture.rawStreamTo(address), fixture.rawStreamTo(address)];
+      const [first, second, other] = [
+        fixture.rawStreamTo(address),
+        fixture.rawStreamTo(address),
+        fixture.rawStreamTo(address),
+      ];
       first.write(helloFrame());
       await once(first, 'data');
       other.write(helloFrame({ lane: Lane.LANE_APPEND }));
@@ -187,11 +244,13 @@ describe('peer transport', function () {
       await until(() => two.received.length === 50 && one.received.length === 1);
       expect(one.received).to.deep.equal([vote]);
       for (const [at, message] of two.received.entries()) {
-        expect(message.type === 'append' && [message.previousIndex, message.entries[0]!.data.length, message.entries[0]!.data.at(-1)]).to.deep.equal([
-          at,
-          50_000,
-          at,
-        ]);
+        expect(
+          message.type === 'append' && [
+            message.previousIndex,
+            message.entries[0]!.data.length,
+            message.entries[0]!.data.at(-1),
+          ],
+        ).to.deep.equal([at, 50_000, at]);
       }
     });
 
@@ -201,14 +260,18 @@ describe('peer transport', function () {
       one.transport.send(append(1, 2, new Uint8Array(5 * 1024 * 1024), 9));
       await until(() => two.received.length === 9 || one.eventsOf('peerDown').length > 0);
       expect(one.eventsOf('peerDown')).to.deep.equal([]);
-      expect(two.received.map((message) => message.type === 'append' && message.previousIndex)).to.deep.equal([0, 1, 2, 3, 4, 5, 6, 7, 8]);
+      expect(two.received.map((message) => message.type === 'append' && message.previousIndex)).to.deep.equal([
+        0, 1, 2, 3, 4, 5, 6, 7, 8,
+      ]);
     });
 
     it('drops a message that no frame can hold, says so, and carries on', async () => {
       const [one, two] = await fixture.pair();
       one.transport.send(append(1, 2, new Uint8Array(9 * 1024 * 1024)));
       await until(() => one.unreachable.length === 1);
-      expect(one.eventsOf('peerDropped')).to.deep.equal([{ type: 'peerDropped', peerId: 2, lane: Lane.LANE_APPEND, why: 'tooLarge', count: 1 }]);
+      expect(one.eventsOf('peerDropped')).to.deep.equal([
+        { type: 'peerDropped', peerId: 2, lane: Lane.LANE_APPEND, why: 'tooLarge', count: 1 },
+      ]);
       one.transport.send(append(1, 2));
       await until(() => two.received.length === 1);
     });
@@ -317,7 +380,10 @@ describe('peer transport', function () {
       await until(() => one.eventsOf('peerUp').length === 4);
       expect(one.transport.underWay).to.include({ peerBytes: 0 });
       one.transport.send(append(1, 2, undefined, 7));
-      await expectIdle(() => until(() => two.received.some((message) => message.type === 'append' && message.previousIndex === 6)), one.transport);
+      await expectIdle(
+        () => until(() => two.received.some((message) => message.type === 'append' && message.previousIndex === 6)),
+        one.transport,
+      );
     });
 
     it('for an id that nobody has, and a snapshot for it has failed', async () => {

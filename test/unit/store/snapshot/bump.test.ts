@@ -2,7 +2,12 @@ import { expect } from 'chai';
 import { Preallocator } from '../../../../src/alloc/counters/preallocator.js';
 import type { Seq } from '../../../../src/model/ids.js';
 import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
-import { generationAfter, type BumpInput, recoveryBump, safeBump } from '../../../../src/store/snapshot/restart-state.js';
+import {
+  generationAfter,
+  type BumpInput,
+  recoveryBump,
+  safeBump,
+} from '../../../../src/store/snapshot/restart-state.js';
 
 const HOUR_MS = 3_600_000;
 const FOUNDED_S = 1_700_000_000;
@@ -57,9 +62,10 @@ describe('the bump of a restore', () => {
   });
 
   it('of a cluster that was founded in the very second is one window', () => {
-    expect(safeBump({ ...past, growth: undefined, maxSeq: 10_000n, takenAtMs: FOUNDED_S * 1000, nowMs: FOUNDED_S * 1000 })?.bump).to.equal(
-      RAISE_AHEAD_MAX,
-    );
+    expect(
+      safeBump({ ...past, growth: undefined, maxSeq: 10_000n, takenAtMs: FOUNDED_S * 1000, nowMs: FOUNDED_S * 1000 })
+        ?.bump,
+    ).to.equal(RAISE_AHEAD_MAX);
   });
 });
 
@@ -67,7 +73,8 @@ describe('the bump of a forced recovery', () => {
   it('is above what a hundred raises of the busiest section open, or of one where raiseBy is more', () => {
     // One raise that this node does not know of is enough: at 200,000 numbers a second it opens ten million.
     const busy = new Preallocator({ raiseBy: 10_000n, aheadMs: 60_000, trueMax: 0n as Seq, nowMs: 0 });
-    for (let second = 1; second <= 60; second++) busy.sample({ trueMax: BigInt(second * 200_000) as Seq, nowMs: second * 1_000 });
+    for (let second = 1; second <= 60; second++)
+      busy.sample({ trueMax: BigInt(second * 200_000) as Seq, nowMs: second * 1_000 });
     const known = 12_000_000n as Seq;
     const missed = (busy.target({ trueMax: known, maxSeq: known, needed: known }) ?? known) - known;
     expect(Number(missed)).to.equal(10_000_000);

@@ -28,7 +28,12 @@ describe('a snapshot file', () => {
     await writeSnapshot(file, store);
     const found = await readSnapshotFile(file);
     const { data, totalBytes, sha256, ...title } = titleOf(store);
-    expect(found.header).to.deep.equal({ ...title, dataBytes: totalBytes, dataSha256: sha256.toString('hex'), writtenBy: 'test' });
+    expect(found.header).to.deep.equal({
+      ...title,
+      dataBytes: totalBytes,
+      dataSha256: sha256.toString('hex'),
+      writtenBy: 'test',
+    });
     expect(Buffer.from(found.data).equals(data)).to.equal(true);
     const { state } = stateOf(found, file);
     expect(dump(state)).to.deep.equal(dump(store.state));
@@ -57,7 +62,9 @@ describe('a snapshot file', () => {
       () => undefined,
       (cause: unknown) => cause,
     );
-    expect(SeqError.is(error, 'INVALID_ARGUMENT') && error.message).to.contain('has format 3, this program reads 1 and 2');
+    expect(SeqError.is(error, 'INVALID_ARGUMENT') && error.message).to.contain(
+      'has format 3, this program reads 1 and 2',
+    );
   });
 
   it('of level 0 has the format that 0.1.0 reads, and later ones say their level', async () => {
@@ -65,7 +72,10 @@ describe('a snapshot file', () => {
     const { header } = await readSnapshotFile(file);
     expect([readFileSync(file).readUInt32BE(8), header.level]).to.deep.equal([2, NEWEST_LEVEL]);
     await writeSnapshot(file, usedCluster(), { level: 0 });
-    expect([readFileSync(file).readUInt32BE(8), (await readSnapshotFile(file)).header.level]).to.deep.equal([1, undefined]);
+    expect([readFileSync(file).readUInt32BE(8), (await readSnapshotFile(file)).header.level]).to.deep.equal([
+      1,
+      undefined,
+    ]);
     await writeSnapshot(file, usedCluster(), { level: 7 });
     const error = await readSnapshotFile(file).catch((caught: unknown) => caught);
     expect(error).to.be.instanceOf(UnknownLevelError);

@@ -15,7 +15,10 @@ export function usedCluster(): TestReplica {
   return store;
 }
 
-export function titleOf(store: TestReplica, change: Partial<SnapshotMetadata> = {}): SnapshotMetadata & { readonly data: Uint8Array } {
+export function titleOf(
+  store: TestReplica,
+  change: Partial<SnapshotMetadata> = {},
+): SnapshotMetadata & { readonly data: Uint8Array } {
   const data = store.replica.snapshot();
   return {
     clusterId: CLUSTER_ID,
@@ -34,7 +37,11 @@ export function titleOf(store: TestReplica, change: Partial<SnapshotMetadata> = 
 }
 
 /** Writes the state of `store` as a snapshot file, in chunks of 100 bytes. */
-export async function writeSnapshot(path: string, store: TestReplica, change: Partial<SnapshotMetadata> = {}): Promise<SnapshotHeader['index']> {
+export async function writeSnapshot(
+  path: string,
+  store: TestReplica,
+  change: Partial<SnapshotMetadata> = {},
+): Promise<SnapshotHeader['index']> {
   const { data, ...title } = titleOf(store, change);
   const writer = await SnapshotWriter.begin(path, title, { writtenBy: 'test', random: systemRandom });
   for (let at = 0; at < data.length; at += 100) await writer.add(data.subarray(at, at + 100));

@@ -69,7 +69,11 @@ describe('a data directory becomes another node', () => {
   });
 
   async function openNext(): Promise<OpenedStorage> {
-    const dataDir = await openDataDir(path, { clusterId: NODE.clusterId, nodeId: undefined, random: new SeededRandom(3) });
+    const dataDir = await openDataDir(path, {
+      clusterId: NODE.clusterId,
+      nodeId: undefined,
+      random: new SeededRandom(3),
+    });
     expect(dataDir.identity).to.deep.equal(NEXT);
     return DiskStorage.open(dataDir, BEGIN, fail);
   }

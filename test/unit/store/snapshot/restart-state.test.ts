@@ -35,7 +35,11 @@ describe('forced recovery', () => {
       handoff: undefined,
       isPinned: false,
     });
-    expect(state.sections[2], 'somebody may have had a number of it since').to.include({ epoch: 1, base: 1_000_000n, maxSeq: 1_000_000n });
+    expect(state.sections[2], 'somebody may have had a number of it since').to.include({
+      epoch: 1,
+      base: 1_000_000n,
+      maxSeq: 1_000_000n,
+    });
   });
 
   it('takes a higher generation, and leaves one member', () => {
@@ -55,7 +59,10 @@ describe('forced recovery', () => {
   });
 
   it('refuses a generation that does not grow, a section without room, and a cluster that never was', () => {
-    expect(() => recoverState(used().state, { ...recovery, generation: GENERATION })).to.throw(SeqError, 'must be above');
+    expect(() => recoverState(used().state, { ...recovery, generation: GENERATION })).to.throw(
+      SeqError,
+      'must be above',
+    );
     expect(() => recoverState(used().state, { ...recovery, bump: SEQ_MAX })).to.throw(SeqError, 'would pass');
     expect(() => recoverState(new TestReplica().state, recovery)).to.throw(SeqError, 'never founded');
   });
@@ -63,7 +70,13 @@ describe('forced recovery', () => {
 
 describe('the state that a restore begins with', () => {
   const members = [1, 2, 3].map((id) => ({ ...member, id, name: `n${id}`, nodeUuid: String(id + 3).repeat(32) }));
-  const restoration = { generation: GENERATION + 5, bump: 500n, clusterId: 'd'.repeat(32), members, isRehearsal: false };
+  const restoration = {
+    generation: GENERATION + 5,
+    bump: 500n,
+    clusterId: 'd'.repeat(32),
+    members,
+    isRehearsal: false,
+  };
 
   it('is that of another cluster, with members that may have the ids of the old ones', () => {
     const store = new TestReplica();
@@ -74,7 +87,9 @@ describe('the state that a restore begins with', () => {
     const { state } = store;
     expect(state.cluster).to.include({ clusterId: 'd'.repeat(32) });
     expect(state.version).to.deep.equal({ generation: GENERATION + 5, value: 1 });
-    expect(state.members.map(({ id, nodeUuid }) => [id, nodeUuid])).to.deep.equal(members.map(({ id, nodeUuid }) => [id, nodeUuid]));
+    expect(state.members.map(({ id, nodeUuid }) => [id, nodeUuid])).to.deep.equal(
+      members.map(({ id, nodeUuid }) => [id, nodeUuid]),
+    );
     expect(state.removed).to.deep.equal([]);
     expect(state.sections[1]).to.deep.include({ owner: undefined, epoch: 2, base: 600n, maxSeq: 600n });
     expect(state.isCurrent(A)).to.equal(false);
@@ -83,31 +98,65 @@ describe('the state that a restore begins with', () => {
   it('proves whose successor it is, through several restores, and a rehearsal proves nothing', () => {
     const store = new TestReplica();
     store.run({ ...INIT, level: 0, members: [founder] });
-    expect([store.state.table()?.clusterId, store.state.table()?.formerClusterIds]).to.deep.equal([INIT.clusterId, undefined]);
+    expect([store.state.table()?.clusterId, store.state.table()?.formerClusterIds]).to.deep.equal([
+      INIT.clusterId,
+      undefined,
+    ]);
     restoreState(store.state, restoration);
     expect(store.state.table()?.formerClusterIds).to.deep.equal([INIT.clusterId]);
     restoreState(store.state, { ...restoration, clusterId: 'e'.repeat(32), generation: GENERATION + 6 });
     expect(store.state.table()?.formerClusterIds).to.deep.equal(['d'.repeat(32), INIT.clusterId]);
     const records = new Map(store.state.keys().map((key) => [key, recordOf(store.state, key).value!]));
     expect(stateFrom(records).lineage).to.deep.equal(store.state.lineage);
-    restoreState(store.state, { ...restoration, clusterId: 'f'.repeat(32), generation: GENERATION + 7, isRehearsal: true });
+    restoreState(store.state, {
+      ...restoration,
+      clusterId: 'f'.repeat(32),
+      generation: GENERATION + 7,
+      isRehearsal: true,
+    });
     expect(store.state.lineage).to.deep.equal([]);
   });
 
-  const own = { name: 'main', firstUid: 0n, lastUid: 699n, seeds: [founder.address, 'balancer:1'], clusterId: INIT.clusterId, isConfirmed: true };
-  const other = { name: 'west', firstUid: 700n, lastUid: 999n, seeds: ['w:1'], clusterId: 'b'.repeat(32), isConfirmed: true };
+  const own = {
+    name: 'main',
+    firstUid: 0n,
+    lastUid: 699n,
+    seeds: [founder.address, 'balancer:1'],
+    clusterId: INIT.clusterId,
+    isConfirmed: true,
+  };
+  const other = {
+    name: 'west',
+    firstUid: 700n,
+    lastUid: 999n,
+    seeds: ['w:1'],
+    clusterId: 'b'.repeat(32),
+    isConfirmed: true,
+  };
 
   function withMap(): StoreState {
     const store = new TestReplica();
     store.run({ ...INIT, members: [founder] });
-    store.run({ type: 'setSets', basedOn: 0, isCopy: false, sets: { version: 1, home: 'main', sets: [own, other] }, reason: '', atMs: 0 });
+    store.run({
+      type: 'setSets',
+      basedOn: 0,
+      isCopy: false,
+      sets: { version: 1, home: 'main', sets: [own, other] },
+      reason: '',
+      atMs: 0,
+    });
     return store.state;
   }
 
   it('has the new id, the lineage and the new stores in its own entry of the set map', () => {
     const state = withMap();
     restoreState(state, { ...restoration, members: [{ ...member, address: 'new:1' }] });
-    const restored = { ...own, clusterId: restoration.clusterId, formerClusterIds: [INIT.clusterId], seeds: ['new:1', 'balancer:1'] };
+    const restored = {
+      ...own,
+      clusterId: restoration.clusterId,
+      formerClusterIds: [INIT.clusterId],
+      seeds: ['new:1', 'balancer:1'],
+    };
     expect(state.cluster?.sets.sets).to.deep.equal([restored, other]);
   });
 

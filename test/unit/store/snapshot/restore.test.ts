@@ -25,7 +25,12 @@ describe('restoreStores', () => {
 
   it('makes a data directory for every founder, all with the same state at the same place of the log', async () => {
     const report = await restoreStores(options());
-    expect(report).to.deep.include({ clusterId: CLUSTER, oldGeneration: GENERATION, newGeneration: GENERATION + 100, sectionsLifted: 70 });
+    expect(report).to.deep.include({
+      clusterId: CLUSTER,
+      oldGeneration: GENERATION,
+      newGeneration: GENERATION + 100,
+      sectionsLifted: 70,
+    });
     expect(report.dataDirs).to.deep.equal(['n1', 'n2', 'n3'].map((name) => folder.in('new', name)));
     const hashes = new Set<string>();
     for (const [at, path] of report.dataDirs.entries()) {
@@ -36,8 +41,13 @@ describe('restoreStores', () => {
       const { state, hash } = new Replica(opened.state, () => undefined);
       hashes.add(hash);
       checkMembers(state, opened.confState);
-      expect([opened.appliedIndex, opened.hardState]).to.deep.equal([43, { term: 8, votedFor: undefined, commitIndex: 43 }]);
-      expect(state.member(at + 1)?.nodeUuid, 'the cluster knows this very directory').to.equal(dataDir.identity.nodeUuid);
+      expect([opened.appliedIndex, opened.hardState]).to.deep.equal([
+        43,
+        { term: 8, votedFor: undefined, commitIndex: 43 },
+      ]);
+      expect(state.member(at + 1)?.nodeUuid, 'the cluster knows this very directory').to.equal(
+        dataDir.identity.nodeUuid,
+      );
       expect(state.sections[1]).to.deep.include({ owner: undefined, epoch: 2, base: 1_005_000n, maxSeq: 1_005_000n });
       expect(state.sections[69]).to.deep.include({ epoch: 1, base: 1_000_000n, maxSeq: 1_000_000n });
       expect(state.audit.at(-1)).to.deep.include({ kind: 'restore', sectionCount: 70 });
@@ -55,7 +65,9 @@ describe('restoreStores', () => {
   it('says that a volume of its own is none to be made anew', async function () {
     // A mount that every Linux has; what is in it is not looked at.
     if (process.platform !== 'linux') this.skip();
-    expect(await errorOf(restoreStores(options({ folder: '/proc' })))).to.match(/is a volume of its own: choose a new folder in it/);
+    expect(await errorOf(restoreStores(options({ folder: '/proc' })))).to.match(
+      /is a volume of its own: choose a new folder in it/,
+    );
   });
 
   it('leaves nothing behind when it fails', async () => {

@@ -1,6 +1,13 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { backupName, backupsIn, verifyBackup, newestGood, nextBackupPath, prune } from '../../../../src/store/snapshot/retention.js';
+import {
+  backupName,
+  backupsIn,
+  verifyBackup,
+  newestGood,
+  nextBackupPath,
+  prune,
+} from '../../../../src/store/snapshot/retention.js';
 import { TestFolder } from '../storage/disk.js';
 import { TAKEN_AT_MS, usedCluster, writeSnapshot } from './fixture.js';
 
@@ -16,14 +23,17 @@ describe('a folder of backups', () => {
   afterEach(() => folder.remove());
 
   it('has names that sort as time went', () => {
-    const names = [0, 1, 999, 1_000, 10 * HOUR_MS, 400 * 24 * HOUR_MS].map((laterMs) => backupName(TAKEN_AT_MS + laterMs));
+    const names = [0, 1, 999, 1_000, 10 * HOUR_MS, 400 * 24 * HOUR_MS].map((laterMs) =>
+      backupName(TAKEN_AT_MS + laterMs),
+    );
     expect([...names].sort()).to.deep.equal(names);
     expect(names[0]).to.equal('20251009T085320000Z.snap');
   });
 
   it('lists the backups, newest first, and nothing else that lies there', async () => {
     const paths = await backupsAt(0, 2, 1);
-    for (const name of ['notes.txt', `.20251009T085320000Z.snap.${'a'.repeat(32)}.partial`, 'mine.snap']) writeFileSync(folder.in(name), '');
+    for (const name of ['notes.txt', `.20251009T085320000Z.snap.${'a'.repeat(32)}.partial`, 'mine.snap'])
+      writeFileSync(folder.in(name), '');
     expect(await backupsIn(folder.path)).to.deep.equal([paths[1], paths[2], paths[0]]);
   });
 
@@ -36,7 +46,9 @@ describe('a folder of backups', () => {
 
   it('removes what a schedule that was killed has left half written, but not what one may be writing', async () => {
     const paths = await backupsAt(0, 1, 2);
-    const partials = [0, 1, 3].map((hour) => folder.in(`.${backupName(TAKEN_AT_MS + hour * HOUR_MS)}.${'a'.repeat(32)}.partial`));
+    const partials = [0, 1, 3].map((hour) =>
+      folder.in(`.${backupName(TAKEN_AT_MS + hour * HOUR_MS)}.${'a'.repeat(32)}.partial`),
+    );
     for (const path of partials) writeFileSync(path, 'x');
     expect(await prune(folder.path, 4), 'fewer than that are there').to.deep.equal([]);
     expect(partials.map((path) => existsSync(path))).to.deep.equal([true, true, true]);
@@ -65,7 +77,10 @@ describe('a folder of backups', () => {
       await prune(folder.path, 2);
       expect((await newestGood(folder.path))?.path).to.equal(path);
     }
-    expect(await backupsIn(folder.path), 'and those of the wrong time go as they grow old').to.deep.equal([made[2], made[1]]);
+    expect(await backupsIn(folder.path), 'and those of the wrong time go as they grow old').to.deep.equal([
+      made[2],
+      made[1],
+    ]);
     expect(made[0]).to.equal(ahead[1]?.replace('000Z.snap', '001Z.snap'));
   });
 

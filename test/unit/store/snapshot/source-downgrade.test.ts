@@ -6,7 +6,12 @@ import { Replica } from '../../../../src/store/state/replica.js';
 import { MOTIVE, type TestReplica } from '../fixture.js';
 import { usedCluster } from './fixture.js';
 
-const ENABLE_KEYS: Command = { type: 'enableKeys', keySlots: makeKeySlots(70 * 16, Buffer.alloc(16, 7)), bump: 0n, ...MOTIVE };
+const ENABLE_KEYS: Command = {
+  type: 'enableKeys',
+  keySlots: makeKeySlots(70 * 16, Buffer.alloc(16, 7)),
+  bump: 0n,
+  ...MOTIVE,
+};
 const CASES: readonly (readonly [what: string, change: (store: TestReplica) => unknown, level: number])[] = [
   ['only uids', () => undefined, 0],
   ['key slots', (store) => store.run(ENABLE_KEYS), 2],

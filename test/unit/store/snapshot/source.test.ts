@@ -42,7 +42,9 @@ describe('SnapshotSource', () => {
       term: 3,
       totalBytes: BYTES,
     });
-    expect(Buffer.concat(rest.map(({ part }) => (part?.$case === 'data' ? part.value : Buffer.alloc(0)))).equals(data)).to.equal(true);
+    expect(
+      Buffer.concat(rest.map(({ part }) => (part?.$case === 'data' ? part.value : Buffer.alloc(0)))).equals(data),
+    ).to.equal(true);
     expect(reader.isEnded).to.equal(true);
     expect(events).to.deep.equal([{ type: 'backupSent', index: 9, totalBytes: BYTES, takenAtMs: clock.wallMs() }]);
   });
@@ -65,7 +67,10 @@ describe('SnapshotSource', () => {
 
   it('serves one reader at a time, and the next once that one has gone away', async () => {
     const first = await begin({ hasRoom: false });
-    expect(() => source.send(new TestStream(true), () => undefined, NEWEST_LEVEL)).to.throw(SeqError, 'another snapshot is being read');
+    expect(() => source.send(new TestStream(true), () => undefined, NEWEST_LEVEL)).to.throw(
+      SeqError,
+      'another snapshot is being read',
+    );
     first.tell('cancelled');
     expect((await begin()).isEnded).to.equal(true);
   });

@@ -25,9 +25,15 @@ describe('own ceilings in the store', () => {
     store.assign(A, 0, 73);
   };
   const raise = (slot: number, ceiling: bigint, { section = KEYS, caller = A, epoch = 1 } = {}) =>
-    store.raise(caller, { ...raiseOf(section, epoch, 0n), ceilings: [{ slot: slot as Slot, ceiling: toSeq(ceiling) }] });
+    store.raise(caller, {
+      ...raiseOf(section, epoch, 0n),
+      ceilings: [{ slot: slot as Slot, ceiling: toSeq(ceiling) }],
+    });
   const shown = (section = store.section(KEYS)): string =>
-    [`(${section.base}, ${section.maxSeq}]`, ...(section.ceilings ?? []).map(({ slot, ceiling }) => `${slot}:${ceiling}`)].join(' ');
+    [
+      `(${section.base}, ${section.maxSeq}]`,
+      ...(section.ceilings ?? []).map(({ slot, ceiling }) => `${slot}:${ceiling}`),
+    ].join(' ');
 
   beforeEach(() => found(3));
 
@@ -89,18 +95,17 @@ describe('own ceilings in the store', () => {
     raise(1, 9_000n);
     raise(1, 9_000n, { section: KEYS + 1 });
     store.assign(B, KEYS - 1, 4);
-    expect(store.state.windowsOf(B).map(({ sectionCount, ceilings = [] }) => `${sectionCount}/${ceilings.length}`)).to.deep.equal([
-      '1/0',
-      '1/1',
-      '1/1',
-      '1/0',
-    ]);
+    expect(
+      store.state.windowsOf(B).map(({ sectionCount, ceilings = [] }) => `${sectionCount}/${ceilings.length}`),
+    ).to.deep.equal(['1/0', '1/1', '1/1', '1/0']);
   });
 
   it('are withheld with their window from a caller that does not state cluster level 3', () => {
     raise(1, 9_000n);
     const sectionsOf = (query?: { knownLevel?: number }) =>
-      assignmentOf(store, A, query && { since: undefined, firstBlock: 0, ...query })?.windows.map(({ firstSection }) => firstSection);
+      assignmentOf(store, A, query && { since: undefined, firstBlock: 0, ...query })?.windows.map(
+        ({ firstSection }) => firstSection,
+      );
     for (const query of [undefined, {}, { knownLevel: 2 }]) expect(sectionsOf(query)).to.deep.equal([0, KEYS + 1]);
     expect(sectionsOf({ knownLevel: 3 })).to.deep.equal([0, KEYS, KEYS + 1]);
   });
@@ -123,7 +128,8 @@ describe('own ceilings in the store', () => {
 
   it('show the growth of a busy key beside an idle larger one, but not that of an import', () => {
     const meter = new GrowthMeter();
-    const sample = (minute: number): void => meter.sample(store.state.sections, minute * SAMPLE_EVERY_MS, store.state.imports);
+    const sample = (minute: number): void =>
+      meter.sample(store.state.sections, minute * SAMPLE_EVERY_MS, store.state.imports);
     sample(0);
     raise(1, 10n ** 12n);
     store.run({ type: 'recordImport', spans: [{ section: KEYS, slot: 1, from: 100n, to: 10n ** 12n }] });
@@ -136,7 +142,11 @@ describe('own ceilings in the store', () => {
     raise(1, 9_000n);
     raise(2, 9_000n, { section: KEYS + 1 });
     const { state } = store;
-    const { data } = downgradeSnapshot(store.replica.snapshot(), { cluster: state.cluster!, lineage: [], block: (number) => state.block(number) });
+    const { data } = downgradeSnapshot(store.replica.snapshot(), {
+      cluster: state.cluster!,
+      lineage: [],
+      block: (number) => state.block(number),
+    });
     const read = new Replica(new Map(), () => undefined);
     read.restore(read.parseSnapshot(data)!);
     expect(read.state.sections.slice(KEYS).map(shown)).to.deep.equal(['(0, 9000]', '(0, 9000]', '(0, 100]']);

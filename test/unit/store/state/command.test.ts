@@ -24,7 +24,11 @@ const decision = {
   runs: fc.array(fc.record({ ...caller, firstSection: index, sectionCount: index }), { maxLength: 5 }),
 };
 const geometry = fc
-  .tuple(fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }), fc.integer({ min: 1, max: 1_000_000 }), fc.integer({ min: 1, max: 10_000_000 }))
+  .tuple(
+    fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }),
+    fc.integer({ min: 1, max: 1_000_000 }),
+    fc.integer({ min: 1, max: 10_000_000 }),
+  )
   .map(([firstUid, sections, uidsPerSection]) => {
     const lastUid = firstUid + BigInt(sections) * BigInt(uidsPerSection) - 1n;
     return { firstUid, lastUid: lastUid > 2n ** 64n - 1n ? 2n ** 64n - 1n : lastUid, uidsPerSection };
@@ -75,10 +79,21 @@ const anyCommand = fc.oneof(
   fc.record({ type: fc.constant('setPolicy'), policy, ...motive }),
   fc.record({ type: fc.constant('setLease'), lease, ...motive }),
   fc.record({ type: fc.constantFrom('settleWait', 'settleWriteTimeout'), arbiterTerm: safe, leaseNumber: safe }),
-  fc.record({ type: fc.constantFrom('raiseWriteTimeout', 'lowerWriteTimeout'), writeTimeoutMs: fc.integer({ min: 100, max: 3_600_000 }), ...motive }),
+  fc.record({
+    type: fc.constantFrom('raiseWriteTimeout', 'lowerWriteTimeout'),
+    writeTimeoutMs: fc.integer({ min: 100, max: 3_600_000 }),
+    ...motive,
+  }),
   fc.record({ type: fc.constant('setSets'), basedOn: safe, isCopy: fc.boolean(), sets, ...motive }),
-  fc.record({ type: fc.constant('recordImport'), spans: fc.array(fc.record({ section: index, from: seq, to: seq }), { maxLength: 5 }) }),
-  fc.record({ type: fc.constant('raise'), ...caller, raises: fc.array(fc.record({ section: index, epoch: safe, to: seq }), { maxLength: 5 }) }),
+  fc.record({
+    type: fc.constant('recordImport'),
+    spans: fc.array(fc.record({ section: index, from: seq, to: seq }), { maxLength: 5 }),
+  }),
+  fc.record({
+    type: fc.constant('raise'),
+    ...caller,
+    raises: fc.array(fc.record({ section: index, epoch: safe, to: seq }), { maxLength: 5 }),
+  }),
   fc.record({
     type: fc.constant('release'),
     ...caller,
@@ -106,7 +121,9 @@ describe('command', () => {
   it('makes the same bytes each time: a proposal that is repeated is the same entry', () => {
     fc.assert(
       fc.property(anyCommand, (command) => {
-        expect(Buffer.compare(encodeCommand(command), encodeCommand(decodeCommand(encodeCommand(command))))).to.equal(0);
+        expect(Buffer.compare(encodeCommand(command), encodeCommand(decodeCommand(encodeCommand(command))))).to.equal(
+          0,
+        );
       }),
     );
   });
@@ -136,7 +153,8 @@ describe('command', () => {
       reason: 'why',
       atMs: 1,
     });
-    for (let length = 0; length < bytes.length; length += 1) expect(() => decodeCommand(bytes.slice(0, length)), `${length} bytes`).to.throw();
+    for (let length = 0; length < bytes.length; length += 1)
+      expect(() => decodeCommand(bytes.slice(0, length)), `${length} bytes`).to.throw();
   });
 
   it('throws, or reads something well-formed, on garbage', () => {
@@ -162,7 +180,10 @@ describe('command', () => {
     ],
     [
       'a bootstrap without a geometry',
-      { $case: 'init', value: { ...INIT, lease: LEASE_WIRE, members: [], keySlots: undefined, generation: 1n, geometry: undefined } },
+      {
+        $case: 'init',
+        value: { ...INIT, lease: LEASE_WIRE, members: [], keySlots: undefined, generation: 1n, geometry: undefined },
+      },
       'geometry',
     ],
     [
@@ -170,12 +191,21 @@ describe('command', () => {
       { $case: 'init', value: { ...INIT, members: [], keySlots: undefined, generation: 1n, lease: undefined } },
       'lease',
     ],
-    ['a seq past 2^63-1', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 1n, to: 2n ** 63n, ceilings: [] }] } }, '2^63-1'],
-    ['an epoch past 2^53', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 2n ** 53n, to: 1n, ceilings: [] }] } }, 'epoch'],
+    [
+      'a seq past 2^63-1',
+      { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 1n, to: 2n ** 63n, ceilings: [] }] } },
+      '2^63-1',
+    ],
+    [
+      'an epoch past 2^53',
+      { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 2n ** 53n, to: 1n, ceilings: [] }] } },
+      'epoch',
+    ],
     ['a caller without a name', { $case: 'raise', value: { ...run('a1'), allocId: '', raises: [] } }, 'alloc id'],
   ];
   for (const [name, command, why] of rows) {
-    it(`refuses ${name}`, () => expect(() => decodeCommand(CommandMessage.encode({ command }).finish())).to.throw(SeqError, why));
+    it(`refuses ${name}`, () =>
+      expect(() => decodeCommand(CommandMessage.encode({ command }).finish())).to.throw(SeqError, why));
   }
 });
 

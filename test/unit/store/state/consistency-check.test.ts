@@ -24,8 +24,13 @@ describe('checkpoints', () => {
 
   it('are forgotten when they are many, oldest first', () => {
     const checkpoints = new Checkpoints();
-    for (let place = 1; place <= 65; place += 1) checkpoints.add(place * CHECKPOINT_EVERY, { before: 'x', after: `${place}` });
-    expect([checkpoints.at(100), checkpoints.at(200), checkpoints.latest]).to.deep.equal([undefined, '2', at(6_500, '65')]);
+    for (let place = 1; place <= 65; place += 1)
+      checkpoints.add(place * CHECKPOINT_EVERY, { before: 'x', after: `${place}` });
+    expect([checkpoints.at(100), checkpoints.at(200), checkpoints.latest]).to.deep.equal([
+      undefined,
+      '2',
+      at(6_500, '65'),
+    ]);
   });
 });
 

@@ -5,7 +5,13 @@ import { recoverState, restoreState } from '../../../../src/store/snapshot/resta
 import { GENERATION, INIT, TestReplica } from '../fixture.js';
 
 describe('the founding id of a cluster', () => {
-  const memberOf = (digit: string) => ({ id: 1, name: 's1', nodeUuid: digit.repeat(32), peerAddress: 's1:1', address: 's1:2' });
+  const memberOf = (digit: string) => ({
+    id: 1,
+    name: 's1',
+    nodeUuid: digit.repeat(32),
+    peerAddress: 's1:1',
+    address: 's1:2',
+  });
   const idOf = ({ state }: TestReplica) => tableFromWire(tableToWire(state.table()!)).foundingId;
 
   function founded(digit: string, level = FOUNDING_LEVEL): TestReplica {
@@ -29,7 +35,13 @@ describe('the founding id of a cluster', () => {
     const before = idOf(store);
     recoverState(store.state, { generation: GENERATION + 1, bump: 1n, member: { ...memberOf('2'), id: 70_000 } });
     expect(idOf(store)).to.equal(before);
-    restoreState(store.state, { generation: GENERATION + 2, bump: 1n, clusterId: 'd'.repeat(32), members: [memberOf('3')], isRehearsal: false });
+    restoreState(store.state, {
+      generation: GENERATION + 2,
+      bump: 1n,
+      clusterId: 'd'.repeat(32),
+      members: [memberOf('3')],
+      isRehearsal: false,
+    });
     expect(idOf(store)).to.equal(before);
   });
 

@@ -31,7 +31,9 @@ describe('state machine: hand-off', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 3);
     store.planMove(B, 1, 2);
-    expect(store.state.incomingOf(B)).to.deep.equal([{ firstSection: 1, sectionCount: 2, epoch: 1, from: A.allocId, fromAddress: 'a1:7000' }]);
+    expect(store.state.incomingOf(B)).to.deep.equal([
+      { firstSection: 1, sectionCount: 2, epoch: 1, from: A.allocId, fromAddress: 'a1:7000' },
+    ]);
     expect(store.state.incomingOf(A)).to.deep.equal([]);
     expect(store.state.windowsOf(A).map(({ firstSection, next }) => [firstSection, next])).to.deep.equal([
       [0, undefined],
@@ -43,7 +45,11 @@ describe('state machine: hand-off', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.release(A, releaseOf(0, 1, 37n, 1, DIGEST));
-    expect(store.state.ownedRanges()[0]).to.include({ ownerIncarnation: undefined, counterHolder: A.allocId, sectionCount: 1 });
+    expect(store.state.ownedRanges()[0]).to.include({
+      ownerIncarnation: undefined,
+      counterHolder: A.allocId,
+      sectionCount: 1,
+    });
     store.assign(B, 0);
     expect(handoffIn(store)).to.include({ epoch: 1, digest: DIGEST });
   });
@@ -75,7 +81,12 @@ describe('state machine: hand-off', () => {
       bump: 1000n,
       member: { id: 1, name: 's1', nodeUuid: 'e'.repeat(32), peerAddress: 'p:1', address: 'h:1' },
     });
-    expect(store.section(0)).to.deep.include({ owner: undefined, epoch: toEpoch(2), base: toSeq(1037n), handoff: undefined });
+    expect(store.section(0)).to.deep.include({
+      owner: undefined,
+      epoch: toEpoch(2),
+      base: toSeq(1037n),
+      handoff: undefined,
+    });
   });
 
   it('keeps a quiet section apart from its neighbour, over a restart but not over a forced recovery', () => {
@@ -103,7 +114,10 @@ describe('state machine: hand-off', () => {
     store.planMove(B, 0);
     store.release(A, releaseOf(0, 1, 37n, 1, DIGEST));
     const before = dump(store.state);
-    expect(store.release(A, releaseOf(0, 1, 37n, 1, 'cd'.repeat(32)))).to.deep.include({ releasedCount: 0, refusedCount: 1 });
+    expect(store.release(A, releaseOf(0, 1, 37n, 1, 'cd'.repeat(32)))).to.deep.include({
+      releasedCount: 0,
+      refusedCount: 1,
+    });
     expect(dump(store.state)).to.deep.equal(before);
   });
 });
@@ -112,7 +126,9 @@ describe('state machine: incarnations that ended', () => {
   it('rejects every command of an incarnation reported dead, including register', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
-    expect(store.run({ type: 'reportDeath', ...A, reason: 'killed by SIGKILL', atMs: 1 })).to.deep.equal({ type: 'done' });
+    expect(store.run({ type: 'reportDeath', ...A, reason: 'killed by SIGKILL', atMs: 1 })).to.deep.equal({
+      type: 'done',
+    });
     expect(store.state.alloc(A.allocId)).to.deep.include({ state: 'gone', dead: [A.incarnation] });
     expect(store.raise(A, raiseOf(0, 1, 150n))).to.have.nested.property('outcomes[0].code', 'NOT_OWNER');
     expect(store.register(A)).to.include({ type: 'refused', code: 'NOT_OWNER' });
@@ -125,7 +141,11 @@ describe('state machine: incarnations that ended', () => {
     const store = TestReplica.with(A);
     store.register(LATER_A);
     store.run({ type: 'reportDeath', ...A, reason: 'exit 1', atMs: 1 });
-    expect(store.state.alloc(A.allocId)).to.deep.include({ state: 'joined', incarnation: LATER_A.incarnation, dead: [A.incarnation] });
+    expect(store.state.alloc(A.allocId)).to.deep.include({
+      state: 'joined',
+      incarnation: LATER_A.incarnation,
+      dead: [A.incarnation],
+    });
     const third = run('a1', 3);
     store.run({ type: 'reportDeath', ...third, reason: 'exit 1', atMs: 1 });
     expect(store.register(third)).to.include({ type: 'refused' });
@@ -141,7 +161,9 @@ describe('state machine: incarnations that ended', () => {
     store.assign(B, 0);
     store.run({ type: 'removeAlloc', allocId: A.allocId, reason: '', atMs: 1 });
     expect(store.state.alloc(A.allocId)).to.equal(undefined);
-    expect(store.run({ type: 'removeAlloc', allocId: A.allocId, reason: '', atMs: 1 })).to.include({ code: 'INVALID_ARGUMENT' });
+    expect(store.run({ type: 'removeAlloc', allocId: A.allocId, reason: '', atMs: 1 })).to.include({
+      code: 'INVALID_ARGUMENT',
+    });
   });
 
   it('lets a draining one have sections again', () => {

@@ -51,7 +51,10 @@ describe('the record of imports', () => {
     const { state } = imported();
     const restoration = { generation: GENERATION + 1, clusterId: 'd'.repeat(32), members: [], isRehearsal: false };
     restoreState(state, { ...restoration, bump: 1_000n, importedPercent: 50 });
-    expect(state.sections.slice(0, 2).map(({ base }) => base)).to.deep.equal([IMPORTED + 1_200n + (IMPORTED - 700n) / 2n, 1_100n]);
+    expect(state.sections.slice(0, 2).map(({ base }) => base)).to.deep.equal([
+      IMPORTED + 1_200n + (IMPORTED - 700n) / 2n,
+      1_100n,
+    ]);
     expect(highestTraffic(state)).to.equal(1_900n);
   });
 });

@@ -7,7 +7,12 @@ import { deltaFromWire, deltaToWire, tableFromWire, tableToWire } from '../../..
 import { RoutingDelta, RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
 import { expiredCountOf, pauseOf } from '../../../../src/store/api/admin-service.js';
 import { RouteHistory } from '../../../../src/store/api/route-history.js';
-import { isRecovered, mayHaveLostEntries, recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
+import {
+  isRecovered,
+  mayHaveLostEntries,
+  recoverState,
+  restoreState,
+} from '../../../../src/store/snapshot/restart-state.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import { AUDIT_MAX } from '../../../../src/store/state/state.js';
 import { CLUSTER_ID, dump, GENERATION, INIT, MOTIVE, run, show, TestReplica } from '../fixture.js';
@@ -18,7 +23,13 @@ const SLOTS = makeKeySlots(70 * 16, Buffer.alloc(16, 7));
 const ENABLE = { type: 'enableKeys', keySlots: SLOTS, bump: 0n, ...MOTIVE } as const;
 const RETIRE = { type: 'retireKeys', ...MOTIVE } as const;
 const RESTART = { generation: GENERATION + 1, bump: 5_000n };
-const memberOf = (id: number) => ({ id, name: `s${id}`, nodeUuid: String(id).padStart(32, '0'), peerAddress: 's:2', address: 's:1' });
+const memberOf = (id: number) => ({
+  id,
+  name: `s${id}`,
+  nodeUuid: String(id).padStart(32, '0'),
+  peerAddress: 's:2',
+  address: 's:1',
+});
 const timeout = (writeTimeoutMs: number): Command => ({ type: 'raiseWriteTimeout', writeTimeoutMs, ...MOTIVE });
 const recover = ({ state }: TestReplica) => recoverState(state, { ...RESTART, member: memberOf(70_000) });
 const restore = ({ state }: TestReplica) =>
@@ -27,12 +38,19 @@ const restore = ({ state }: TestReplica) =>
 function joinMap(home: 'own' | 'other'): Command {
   const own = { name: 'own', firstUid: 0n, lastUid: 699n, seeds: ['s:1'], clusterId: CLUSTER_ID };
   const other = { name: 'other', firstUid: 700n, lastUid: 799n, seeds: ['o:1'], clusterId: 'd'.repeat(32) };
-  return { type: 'setSets', basedOn: 0, isCopy: home === 'other', sets: { version: 1, home, sets: [own, other] }, ...MOTIVE };
+  return {
+    type: 'setSets',
+    basedOn: 0,
+    isCopy: home === 'other',
+    sets: { version: 1, home, sets: [own, other] },
+    ...MOTIVE,
+  };
 }
 
 function storeAfter(commands: readonly Command[], level = 2): TestReplica {
   const store = new TestReplica();
-  for (const command of [{ ...INIT, level, members: [memberOf(1)] }, ...commands]) expect(store.run(command).type).to.equal('done');
+  for (const command of [{ ...INIT, level, members: [memberOf(1)] }, ...commands])
+    expect(store.run(command).type).to.equal('done');
   for (const caller of [A, B]) store.register(caller);
   return store;
 }
@@ -58,7 +76,11 @@ describe('committed key slots', () => {
   });
 
   it('never change', () => {
-    expectRefused(storeAfter([ENABLE]), { ...ENABLE, keySlots: { ...SLOTS, secret: new Uint8Array(16) } }, 'never change');
+    expectRefused(
+      storeAfter([ENABLE]),
+      { ...ENABLE, keySlots: { ...SLOTS, secret: new Uint8Array(16) } },
+      'never change',
+    );
   });
 
   it('need cluster level 2, like the write timeout', () => {
@@ -72,7 +94,10 @@ describe('committed key slots', () => {
       restart(store);
       store.replica.restore(store.replica.parseSnapshot(store.replica.snapshot())!);
       expect(store.state.table()).to.deep.include({ keySlots: SLOTS, writeTimeoutMs: 20_000 });
-      expect([70, 139].map((section) => show(store.section(section)))).to.deep.equal(['nobody e2 (5100, 5100]', 'nobody e1 (5000, 5000]']);
+      expect([70, 139].map((section) => show(store.section(section)))).to.deep.equal([
+        'nobody e2 (5100, 5100]',
+        'nobody e1 (5000, 5000]',
+      ]);
     }
   });
 
@@ -108,8 +133,18 @@ describe('the committed write timeout', () => {
 describe('a routing table with key slots', () => {
   it('is sent whole, as a new version, when its slots or write terms change', () => {
     const store = storeAfter([]);
-    const setLease = (change: object): Command => ({ type: 'setLease', lease: { ...INIT.lease, ...change }, ...MOTIVE });
-    for (const command of [ENABLE, timeout(20_000), setLease({ driftPpm: 0 }), setLease({ driftPpm: 0, marginMs: 0 }), RETIRE]) {
+    const setLease = (change: object): Command => ({
+      type: 'setLease',
+      lease: { ...INIT.lease, ...change },
+      ...MOTIVE,
+    });
+    for (const command of [
+      ENABLE,
+      timeout(20_000),
+      setLease({ driftPpm: 0 }),
+      setLease({ driftPpm: 0, marginMs: 0 }),
+      RETIRE,
+    ]) {
       const before = store.state.table()!;
       store.run(command);
       const after = store.state.table()!;
@@ -158,7 +193,8 @@ describe('a routing table with key slots', () => {
 
 describe('the traces of a restore or a recovery', () => {
   const flood = (store: TestReplica): void => {
-    for (let count = 0; count <= AUDIT_MAX; count += 1) store.run({ type: 'setPolicy', policy: DEFAULT_POLICY, ...MOTIVE });
+    for (let count = 0; count <= AUDIT_MAX; count += 1)
+      store.run({ type: 'setPolicy', policy: DEFAULT_POLICY, ...MOTIVE });
   };
 
   it('are found before the first decision, and after the audit trail has wrapped', () => {
@@ -177,7 +213,11 @@ describe('the traces of a restore or a recovery', () => {
     const [crashed, aged] = [storeAfter([]), storeAfter([])];
     for (const owner of [A, B]) crashed.assign(owner, 0, 70);
     flood(aged);
-    expect([mayHaveLostEntries(crashed.state), mayHaveLostEntries(aged.state), isRecovered(crashed.state)]).to.deep.equal([false, false, false]);
+    expect([
+      mayHaveLostEntries(crashed.state),
+      mayHaveLostEntries(aged.state),
+      isRecovered(crashed.state),
+    ]).to.deep.equal([false, false, false]);
     recover(crashed);
     expect(isRecovered(crashed.state)).to.equal(true);
   });
@@ -187,7 +227,12 @@ describe('the conditions in the status of a store', () => {
   it('name the pause that is in force, not a later change of the policy', () => {
     const store = storeAfter([]);
     const pauses = ['pause: old', 'resume', 'pause: cabling', 'placement balanced'].map((what, atMs) => {
-      store.run({ type: 'setPolicy', policy: { ...DEFAULT_POLICY, isPaused: what !== 'resume' }, reason: `operator: ${what}`, atMs });
+      store.run({
+        type: 'setPolicy',
+        policy: { ...DEFAULT_POLICY, isPaused: what !== 'resume' },
+        reason: `operator: ${what}`,
+        atMs,
+      });
       return pauseOf(store.state)?.sinceUnixMs;
     });
     expect(pauses).to.deep.equal([0n, undefined, 2n, 2n]);
@@ -196,7 +241,12 @@ describe('the conditions in the status of a store', () => {
   it('count unowned and expired sections apart, and tell since when some have no owner', () => {
     const store = storeAfter([]);
     const routes = new RouteHistory();
-    const steps = [() => store.assign(A, 0, 30), () => store.assign(B, 30, 40), () => store.register(run('a1', 2)), () => store.assign(B, 0, 1)];
+    const steps = [
+      () => store.assign(A, 0, 30),
+      () => store.assign(B, 30, 40),
+      () => store.register(run('a1', 2)),
+      () => store.assign(B, 0, 1),
+    ];
     const seen = steps.map((step, atMs) => {
       step();
       routes.note(store.state.table()!, atMs);

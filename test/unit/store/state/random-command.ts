@@ -34,10 +34,23 @@ export function randomCommand(seed: number, state: StoreState, term: number): Co
       return { ...INIT, raiseBy: 7n };
     case 'member': {
       const id = 1 + random.below(3);
-      return { type: 'member', id, name: `s${id}`, nodeUuid: String(random.below(2)).repeat(32), peerAddress: 'p:1', address: 'h:1' };
+      return {
+        type: 'member',
+        id,
+        name: `s${id}`,
+        nodeUuid: String(random.below(2)).repeat(32),
+        peerAddress: 'p:1',
+        address: 'h:1',
+      };
     }
     case 'pin':
-      return { type: 'pin', firstSection: anySection(random, state).id, sectionCount: 1 + random.below(4), isPinned: random.chance(0.7), ...MOTIVE };
+      return {
+        type: 'pin',
+        firstSection: anySection(random, state).id,
+        sectionCount: 1 + random.below(4),
+        isPinned: random.chance(0.7),
+        ...MOTIVE,
+      };
     case 'register':
       return { type: 'register', ...caller(), address: `h:${random.below(3)}`, zone: random.pick(['', 'z1']) };
     case 'drain':
@@ -55,7 +68,11 @@ export function randomCommand(seed: number, state: StoreState, term: number): Co
     case 'raise': {
       const raises = Array.from({ length: 1 + random.below(4) }, () => {
         const { id, section } = anySection(random, state);
-        return { section: id, epoch: nearly(random, section.epoch), to: (section.maxSeq + BigInt(random.below(300))) as Seq };
+        return {
+          section: id,
+          epoch: nearly(random, section.epoch),
+          to: (section.maxSeq + BigInt(random.below(300))) as Seq,
+        };
       });
       return { type: 'raise', ...ownerOf(random, state, raises[0]!.section, caller), raises };
     }
@@ -82,7 +99,8 @@ export function randomCommand(seed: number, state: StoreState, term: number): Co
 function decision(random: SeededRandom, state: StoreState, term: number) {
   const runs = Array.from({ length: 1 + random.below(3) }, (): AssignedRange => {
     const alloc = state.allocs.length === 0 ? undefined : random.pick(state.allocs);
-    const to = alloc === undefined || random.chance(0.05) ? run('a1', 9) : { allocId: alloc.id, incarnation: alloc.incarnation };
+    const to =
+      alloc === undefined || random.chance(0.05) ? run('a1', 9) : { allocId: alloc.id, incarnation: alloc.incarnation };
     const firstSection = random.below(state.sections.length) as SectionId;
     return { ...to, firstSection, sectionCount: 1 + random.below(Math.min(40, state.sections.length - firstSection)) };
   });
@@ -97,7 +115,9 @@ function decision(random: SeededRandom, state: StoreState, term: number) {
 
 function anySection(random: SeededRandom, state: StoreState): { readonly id: SectionId; readonly section: Section } {
   const owned = state.sections.flatMap(({ owner }, id) => (owner === undefined ? [] : [id]));
-  const id = (owned.length > 0 && random.chance(0.9) ? random.pick(owned) : random.below(state.sections.length)) as SectionId;
+  const id = (
+    owned.length > 0 && random.chance(0.9) ? random.pick(owned) : random.below(state.sections.length)
+  ) as SectionId;
   return { id, section: state.sections[id]! };
 }
 

@@ -31,15 +31,30 @@ describe('records of the state', () => {
     store.replica.takeWrites();
     const before = new Map(store.disk);
     store.raise(A, raiseOf(0, 1, 5_000n));
-    expect([...store.disk].flatMap(([key, value]) => (before.get(key) === value ? [] : [key]))).to.have.members(['block/000000', 'hash']);
+    expect([...store.disk].flatMap(([key, value]) => (before.get(key) === value ? [] : [key]))).to.have.members([
+      'block/000000',
+      'hash',
+    ]);
   });
 
   const rows: readonly (readonly [string, (records: Map<string, Uint8Array>) => unknown, string])[] = [
     ['the cluster is missing', (records) => records.delete('cluster'), 'no cluster'],
     ['a key is of an unknown kind', (records) => records.set('later/1', new Uint8Array()), 'unknown kind: later/1'],
-    ['a record is cut short', (records) => records.set('block/000000', records.get('block/000000')!.slice(0, -1)), 'cannot be read'],
-    ['the cluster has no version', (records) => records.set('cluster', records.get('cluster')!.slice(0, 34)), 'no version'],
-    ['a block speaks of more sections than there are', (records) => records.set('block/000001', records.get('block/000000')!), 'cannot be read'],
+    [
+      'a record is cut short',
+      (records) => records.set('block/000000', records.get('block/000000')!.slice(0, -1)),
+      'cannot be read',
+    ],
+    [
+      'the cluster has no version',
+      (records) => records.set('cluster', records.get('cluster')!.slice(0, 34)),
+      'no version',
+    ],
+    [
+      'a block speaks of more sections than there are',
+      (records) => records.set('block/000001', records.get('block/000000')!),
+      'cannot be read',
+    ],
     [
       'a section that never had an owner has numbers',
       (records) => records.set('block/000000', block({ epoch: 0n, maxSeq: 100n })),
@@ -72,7 +87,14 @@ function block(record: Partial<SectionRecord>): Uint8Array {
 
 function rich(): TestReplica {
   const store = TestReplica.with(A, B, run('a3'));
-  store.run({ type: 'member', id: 2, name: 's2', nodeUuid: '2'.repeat(32), peerAddress: 's2:7200', address: 's2:7100' });
+  store.run({
+    type: 'member',
+    id: 2,
+    name: 's2',
+    nodeUuid: '2'.repeat(32),
+    peerAddress: 's2:7200',
+    address: 's2:7100',
+  });
   store.assign(A, 0, 70);
   store.raise(A, raiseOf(3, 1, 900n), raiseOf(69, 1, 2n ** 40n));
   store.planMove(B, 60, 8);

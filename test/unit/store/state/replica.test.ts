@@ -71,7 +71,12 @@ describe('replica', () => {
   it('hands each write out once, whatever was applied since', () => {
     const replica = new Replica(new Map(), () => undefined);
     replica.apply({ index: 1, term: 1, type: 'normal' as const, data: encodeCommand(INIT) });
-    replica.apply({ index: 2, term: 1, type: 'normal' as const, data: encodeCommand({ type: 'register', ...A, address: 'h:1', zone: '' }) });
+    replica.apply({
+      index: 2,
+      term: 1,
+      type: 'normal' as const,
+      data: encodeCommand({ type: 'register', ...A, address: 'h:1', zone: '' }),
+    });
     expect(replica.takeWrites().map(({ key }) => key)).to.have.members(['cluster', 'level', 'hash', 'alloc/a1']);
     expect(replica.takeWrites()).to.deep.equal([]);
   });
@@ -81,7 +86,9 @@ describe('replica', () => {
     const replica = new Replica(new Map(), (applied) => told.push(applied));
     replica.apply({ index: 1, term: 1, type: 'normal' as const, data: encodeCommand(INIT) });
     replica.apply({ index: 2, term: 1, type: 'normal' as const, data: encodeCommand(INIT) });
-    expect(told.map((applied) => applied.type === 'command' && [applied.command.type, applied.result.type])).to.deep.equal([
+    expect(
+      told.map((applied) => applied.type === 'command' && [applied.command.type, applied.result.type]),
+    ).to.deep.equal([
       ['init', 'done'],
       ['init', 'refused'],
     ]);
@@ -90,10 +97,14 @@ describe('replica', () => {
   it('throws at an entry that it cannot read, and changes nothing: the node must halt', () => {
     const store = TestReplica.with(A);
     const { hash } = store.replica;
-    expect(() => store.replica.apply({ index: 9, term: 1, type: 'normal' as const, data: Uint8Array.from([0xc2, 0x3e, 0x02, 0x08, 0x01]) })).to.throw(
-      SeqError,
-      'does not know',
-    );
+    expect(() =>
+      store.replica.apply({
+        index: 9,
+        term: 1,
+        type: 'normal' as const,
+        data: Uint8Array.from([0xc2, 0x3e, 0x02, 0x08, 0x01]),
+      }),
+    ).to.throw(SeqError, 'does not know');
     expect([store.replica.hash, store.replica.takeWrites()]).to.deep.equal([hash, []]);
   });
 
@@ -113,7 +124,12 @@ describe('replica', () => {
       other.replica.restore(records!);
       expect(dump(other.state)).to.deep.equal(dump(one.state));
       expect(other.replica.hash).to.equal(one.replica.hash);
-      const entry = { index: 900, term: 1, type: 'normal' as const, data: encodeCommand({ type: 'drain', ...A, ...MOTIVE }) };
+      const entry = {
+        index: 900,
+        term: 1,
+        type: 'normal' as const,
+        data: encodeCommand({ type: 'drain', ...A, ...MOTIVE }),
+      };
       for (const each of [one, other]) each.replica.apply(entry);
       expect(other.replica.hash).to.equal(one.replica.hash);
     });

@@ -12,7 +12,11 @@ function randomSection(random: SeededRandom): Section {
   const owner = random.pick([undefined, run('a1'), run('another-alloc'), run('a1', 2)]);
   const base = toSeq(random.pick([0n, 1n, 128n, SEQ_MAX - 1n]));
   const maxSeq = toSeq(base + random.pick([0n, 1n]));
-  const handoff = random.pick([undefined, undefined, { epoch: toEpoch(299), digest: 'ab'.repeat(32), from: run('a2').allocId }]);
+  const handoff = random.pick([
+    undefined,
+    undefined,
+    { epoch: toEpoch(299), digest: 'ab'.repeat(32), from: run('a2').allocId },
+  ]);
   const next = random.pick([undefined, undefined, run('a2')]);
   return { owner, epoch: toEpoch(random.pick([0, 1, 300])), base, maxSeq, next, handoff, isPinned: random.chance(0.3) };
 }

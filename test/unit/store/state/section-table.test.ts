@@ -8,7 +8,15 @@ import { SECTIONS_PER_BLOCK, StoreState } from '../../../../src/store/state/stat
 import { run, TestReplica } from '../fixture.js';
 
 const [A, B] = [run('a1'), run('a2')];
-const PLAIN: Section = { owner: A, epoch: toEpoch(2), base: toSeq(1n), maxSeq: toSeq(5n), next: undefined, handoff: undefined, isPinned: false };
+const PLAIN: Section = {
+  owner: A,
+  epoch: toEpoch(2),
+  base: toSeq(1n),
+  maxSeq: toSeq(5n),
+  next: undefined,
+  handoff: undefined,
+  isPinned: false,
+};
 /** Each variant differs from the first in one field. */
 const VARIANTS: readonly Partial<Section>[] = [
   {},
@@ -29,7 +37,10 @@ const scripts = fc.constantFrom(1, 31, 32, 33, 64, 65, 200).chain((size) => {
     .tuple(fc.nat(size - 1), fc.oneof(fc.nat(2), fc.nat(size)))
     .map(([firstSection, extra]) => ({ firstSection, sectionCount: Math.min(1 + extra, size - firstSection) }));
   const value = fc.constantFrom(...VARIANTS).map((variant): Section => ({ ...PLAIN, ...variant }));
-  return fc.record({ size: fc.constant(size), steps: fc.array(fc.record({ range, value, query: range }), { maxLength: 20, size: 'max' }) });
+  return fc.record({
+    size: fc.constant(size),
+    steps: fc.array(fc.record({ range, value, query: range }), { maxLength: 20, size: 'max' }),
+  });
 });
 
 describe('SectionTable', function () {
@@ -59,15 +70,22 @@ describe('SectionTable', function () {
     fc.assert(
       fc.property(scripts, ({ size, steps }) => {
         const state = new StoreState();
-        state.setCluster({ ...cluster, geometry: { firstUid: 0n, lastUid: BigInt(size * 10 - 1), uidsPerSection: 10 } });
+        state.setCluster({
+          ...cluster,
+          geometry: { firstUid: 0n, lastUid: BigInt(size * 10 - 1), uidsPerSection: 10 },
+        });
         state.takeTouched();
         for (const { range, value } of steps) {
           state.setSections(range, value);
           const blocks = new Set(
-            Array.from({ length: range.sectionCount }, (_, offset) => Math.floor((range.firstSection + offset) / SECTIONS_PER_BLOCK)),
+            Array.from({ length: range.sectionCount }, (_, offset) =>
+              Math.floor((range.firstSection + offset) / SECTIONS_PER_BLOCK),
+            ),
           );
           // Copies bypass the encoder's caches.
-          const records = [...blocks].map((block) => encodeBlock(state.block(block).map((section) => ({ ...section }))));
+          const records = [...blocks].map((block) =>
+            encodeBlock(state.block(block).map((section) => ({ ...section }))),
+          );
           expect(state.takeTouched().map((key) => recordOf(state, key).value)).to.deep.equal(records);
         }
         const epochs = walk(state.sections.map(({ epoch }) => epoch));
@@ -75,8 +93,12 @@ describe('SectionTable', function () {
           epochs.map(({ sectionCount, value }) => [sectionCount, value]),
         );
         const owned = walk(state.sections.map((section) => section.owner === A && { ...section, isPinned: false }));
-        expect(state.windowsOf(A).map(({ firstSection, sectionCount, maxSeq }) => [firstSection, sectionCount, maxSeq])).to.deep.equal(
-          owned.flatMap(({ firstSection, sectionCount, value }) => (value ? [[firstSection, sectionCount, value.maxSeq]] : [])),
+        expect(
+          state.windowsOf(A).map(({ firstSection, sectionCount, maxSeq }) => [firstSection, sectionCount, maxSeq]),
+        ).to.deep.equal(
+          owned.flatMap(({ firstSection, sectionCount, value }) =>
+            value ? [[firstSection, sectionCount, value.maxSeq]] : [],
+          ),
         );
       }),
       { numRuns: 40 },

@@ -9,7 +9,14 @@ import { CLUSTER_ID, dump, INIT, MOTIVE, releaseOf, run, TestReplica } from '../
 const A = run('a1');
 const B = run('b2');
 const OWN = { name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['h:1'], clusterId: CLUSTER_ID, isConfirmed: true };
-const OTHER = { name: 'more', firstUid: 700n, lastUid: 999n, seeds: ['i:1'], clusterId: 'd'.repeat(32), isConfirmed: true };
+const OTHER = {
+  name: 'more',
+  firstUid: 700n,
+  lastUid: 999n,
+  seeds: ['i:1'],
+  clusterId: 'd'.repeat(32),
+  isConfirmed: true,
+};
 
 function restarted(store: TestReplica): TestReplica {
   const before = dump(store.state);
@@ -55,14 +62,19 @@ describe('state machine: the audit trail', () => {
 
 describe('state machine: the lease', () => {
   const lease = (leaseMs: number) => ({ ...DEFAULT_LEASE_TERMS, leaseMs });
-  const set = (store: TestReplica, leaseMs: number) => store.run({ type: 'setLease', lease: lease(leaseMs), ...MOTIVE });
+  const set = (store: TestReplica, leaseMs: number) =>
+    store.run({ type: 'setLease', lease: lease(leaseMs), ...MOTIVE });
   const settle = (store: TestReplica, arbiterTerm: number, leaseNumber: number, term = arbiterTerm) =>
     store.run({ type: 'settleWait', arbiterTerm, leaseNumber }, term);
 
   it('raised counts at once, and so does the wait for it', () => {
     const store = TestReplica.with(A);
     set(store, 9_000);
-    expect(store.state.cluster).to.deep.include({ lease: lease(9_000), waitMs: waitMsOf(lease(9_000)), leaseNumber: 1 });
+    expect(store.state.cluster).to.deep.include({
+      lease: lease(9_000),
+      waitMs: waitMsOf(lease(9_000)),
+      leaseNumber: 1,
+    });
     restarted(store);
   });
 
@@ -94,7 +106,15 @@ describe('state machine: policy and audit', () => {
     store.run({ type: 'setPolicy', policy, reason: 'maintenance', atMs: 5 }, 7);
     store.assign(A, 0, 3);
     expect(store.state.cluster?.policy).to.deep.equal(policy);
-    expect(store.state.audit.map(({ number, kind, term, reason, sectionCount }) => [number, kind, term, reason, sectionCount])).to.deep.equal([
+    expect(
+      store.state.audit.map(({ number, kind, term, reason, sectionCount }) => [
+        number,
+        kind,
+        term,
+        reason,
+        sectionCount,
+      ]),
+    ).to.deep.equal([
       [1, 'setPolicy', 7, 'maintenance', 0],
       [2, 'assign', 1, 'test', 3],
     ]);
@@ -106,7 +126,12 @@ describe('state machine: policy and audit', () => {
     for (let count = 0; count < AUDIT_MAX + 3; count += 1)
       store.run({ type: 'setPolicy', policy: DEFAULT_POLICY, reason: 'x'.repeat(1_000), atMs: 1 });
     const { audit } = store.state;
-    expect([audit.length, audit[0]?.number, audit.at(-1)?.number, audit[0]?.reason.length]).to.deep.equal([AUDIT_MAX, 4, AUDIT_MAX + 3, 300]);
+    expect([audit.length, audit[0]?.number, audit.at(-1)?.number, audit[0]?.reason.length]).to.deep.equal([
+      AUDIT_MAX,
+      4,
+      AUDIT_MAX + 3,
+      300,
+    ]);
     restarted(store);
   });
 });
@@ -114,7 +139,8 @@ describe('state machine: policy and audit', () => {
 describe('state machine: pins', () => {
   const pin = (store: TestReplica, firstSection: number, sectionCount = 1, isPinned = true) =>
     store.run({ type: 'pin', firstSection: toSectionId(firstSection), sectionCount, isPinned, ...MOTIVE });
-  const pinned = (store: TestReplica): number[] => store.state.sections.flatMap(({ isPinned }, section) => (isPinned ? [section] : []));
+  const pinned = (store: TestReplica): number[] =>
+    store.state.sections.flatMap(({ isPinned }, section) => (isPinned ? [section] : []));
 
   it('stay with their sections whoever owns them, and through a restart', () => {
     const store = TestReplica.with(A, B);
@@ -187,7 +213,13 @@ describe('state machine: the set map', () => {
     expect(store.state.cluster?.sets).to.deep.equal(map(5, OWN, OTHER));
   });
 
-  const plain = ({ name, firstUid, lastUid, seeds, clusterId }: SetEntry): SetEntry => ({ name, firstUid, lastUid, seeds, clusterId });
+  const plain = ({ name, firstUid, lastUid, seeds, clusterId }: SetEntry): SetEntry => ({
+    name,
+    firstUid,
+    lastUid,
+    seeds,
+    clusterId,
+  });
   const successor = { ...OTHER, clusterId: 'e'.repeat(32), formerClusterIds: [OTHER.clusterId] };
 
   it('passes an entry to a successor, and lets a restored home set skip versions', () => {

@@ -27,14 +27,22 @@ describe('state machine, whatever the log says', function () {
           if (result.type === 'refused') expect(dump(store.state)).to.deep.equal(before);
           checkStep(before, store.state, { command, result });
           windows.check(before.sections, store.state.sections, command.type);
-          for (const caller of [run('a1'), run('a2'), run('a3')]) expect(servedBy(store.state, caller)).to.deep.equal(ownedBy(store.state, caller));
+          for (const caller of [run('a1'), run('a2'), run('a3')])
+            expect(servedBy(store.state, caller)).to.deep.equal(ownedBy(store.state, caller));
         }
       }),
       // One seed for all, so that what must have been seen below was seen. Others: change it.
       { numRuns: 80, seed: 20_261_122 },
     );
     // Without these the property would say little.
-    for (const seen of ['assign decided', 'assign refused', 'planMove decided', 'raise raises', 'release released', 'register refused'])
+    for (const seen of [
+      'assign decided',
+      'assign refused',
+      'planMove decided',
+      'raise raises',
+      'release released',
+      'register refused',
+    ])
       expect(told.get(seen), seen).to.be.greaterThan(5);
   });
 
@@ -46,7 +54,10 @@ describe('state machine, whatever the log says', function () {
     store.assign(b, 0, 2);
     const { maxSeq } = store.section(0);
     store.raise(b, raiseOf(1, 2, maxSeq));
-    expect([store.section(0), store.section(1)].map(show)).to.deep.equal([`a2 e2 (1000, ${maxSeq}]`, `a2 e2 (${store.section(1).base}, ${maxSeq}]`]);
+    expect([store.section(0), store.section(1)].map(show)).to.deep.equal([
+      `a2 e2 (1000, ${maxSeq}]`,
+      `a2 e2 (${store.section(1).base}, ${maxSeq}]`,
+    ]);
     expect(store.section(1).base).to.not.equal(store.section(0).base);
     expect(servedBy(store.state, b)).to.deep.equal(ownedBy(store.state, b));
   });
@@ -73,11 +84,13 @@ describe('state machine, whatever the log says', function () {
 
 /** What the owner is told, section by section. */
 function servedBy(state: StoreState, caller: Caller) {
-  return state.windowsOf(caller).flatMap(({ firstSection, sectionCount, epoch, base, maxSeq, leaving, next, handoff }) =>
-    Array.from({ length: sectionCount }, (_, at) => {
-      return { section: firstSection + at, epoch, base, maxSeq, leaving, next, sealedAs: handoff?.digest };
-    }),
-  );
+  return state
+    .windowsOf(caller)
+    .flatMap(({ firstSection, sectionCount, epoch, base, maxSeq, leaving, next, handoff }) =>
+      Array.from({ length: sectionCount }, (_, at) => {
+        return { section: firstSection + at, epoch, base, maxSeq, leaving, next, sealedAs: handoff?.digest };
+      }),
+    );
 }
 
 /** What the sections themselves say. */
@@ -105,11 +118,15 @@ function checkStep(
     if (was === after) return;
     expect(after.base <= after.maxSeq, 'base <= maxSeq').to.equal(true);
     expect(after.epoch, 'epochs never go back').to.be.at.least(was.epoch);
-    if (command.type !== 'release') expect(after.maxSeq >= was.maxSeq, 'maxSeq goes back in release only').to.equal(true);
+    if (command.type !== 'release')
+      expect(after.maxSeq >= was.maxSeq, 'maxSeq goes back in release only').to.equal(true);
     expect(after.base >= was.base, 'base never goes back').to.equal(true);
     if (after.handoff !== undefined)
-      expect(after.handoff.epoch, 'what an epoch left behind is for the next one alone').to.equal(after.epoch - (after.owner === undefined ? 0 : 1));
-    const hasNewOwner = after.owner?.allocId !== was.owner?.allocId || after.owner?.incarnation !== was.owner?.incarnation;
+      expect(after.handoff.epoch, 'what an epoch left behind is for the next one alone').to.equal(
+        after.epoch - (after.owner === undefined ? 0 : 1),
+      );
+    const hasNewOwner =
+      after.owner?.allocId !== was.owner?.allocId || after.owner?.incarnation !== was.owner?.incarnation;
     if (hasNewOwner) expect(command.type, 'only assign and release change an owner').to.match(/^(assign|release)$/);
     if (after.epoch !== was.epoch || hasNewOwner) {
       expect(version.value, 'a change that clients see has a version').to.be.greaterThan(before.cluster!.version.value);
@@ -128,10 +145,13 @@ class Windows {
   check(before: readonly Section[], after: readonly Section[], type: Command['type']): void {
     after.forEach((now, section) => {
       const was = before[section]!;
-      const isReleased = type === 'release' && was.owner !== undefined && (now.owner === undefined || now.epoch !== was.epoch);
+      const isReleased =
+        type === 'release' && was.owner !== undefined && (now.owner === undefined || now.epoch !== was.epoch);
       const top = isReleased ? now.base : (this.#tops.get(section) ?? 0n);
       if (now.epoch !== was.epoch)
-        expect(now.base >= top, `section ${section}: epoch ${now.epoch} begins above ${top}, at ${now.base}`).to.equal(true);
+        expect(now.base >= top, `section ${section}: epoch ${now.epoch} begins above ${top}, at ${now.base}`).to.equal(
+          true,
+        );
       this.#tops.set(section, now.maxSeq > top ? now.maxSeq : top);
     });
   }

@@ -6,7 +6,14 @@ import { dump, GENERATION, INIT, MOTIVE, raiseOf, releaseOf, run, section, show,
 const A = run('a1');
 const B = run('a2');
 const LATER_A = run('a1', 2);
-const MEMBER = { type: 'member', id: 1, name: 's1', nodeUuid: '1'.repeat(32), peerAddress: 's1:7200', address: 's1:7100' } as const;
+const MEMBER = {
+  type: 'member',
+  id: 1,
+  name: 's1',
+  nodeUuid: '1'.repeat(32),
+  peerAddress: 's1:7200',
+  address: 's1:7100',
+} as const;
 
 describe('state machine: init', () => {
   it('makes the sections: without an owner, in epoch 0, with nothing handed out', () => {
@@ -29,7 +36,12 @@ describe('state machine: init', () => {
     ];
     for (const command of commands) expectRefused(store, () => store.run(command), 'UNAVAILABLE', 'not initialised');
     store.run(INIT);
-    expectRefused(store, () => store.run({ ...INIT, clusterId: 'd'.repeat(32) }), 'INVALID_ARGUMENT', 'already initialised');
+    expectRefused(
+      store,
+      () => store.run({ ...INIT, clusterId: 'd'.repeat(32) }),
+      'INVALID_ARGUMENT',
+      'already initialised',
+    );
   });
 });
 
@@ -44,7 +56,12 @@ describe('state machine: member', () => {
   it('keeps a node id for the directory that founded it, and brings nobody: a wiped directory is another node', () => {
     const store = founded();
     expectRefused(store, () => store.run({ ...MEMBER, nodeUuid: '2'.repeat(32) }), 'PERMISSION_DENIED', '1'.repeat(32));
-    expectRefused(store, () => store.run({ ...MEMBER, id: 2, nodeUuid: '2'.repeat(32) }), 'INVALID_ARGUMENT', 'there is no member 2');
+    expectRefused(
+      store,
+      () => store.run({ ...MEMBER, id: 2, nodeUuid: '2'.repeat(32) }),
+      'INVALID_ARGUMENT',
+      'there is no member 2',
+    );
   });
 
   it('takes a new address of the same directory, with a new version, and a repeat without one', () => {
@@ -101,7 +118,8 @@ describe('state machine: assign', () => {
 
   it('is rejected unless the arbiter decided in the term of the entry', () => {
     const store = TestReplica.with(A);
-    for (const term of [1, 3]) expectRefused(store, () => store.run(decision(store, 'assign', 2), term), 'UNAVAILABLE', `of term ${term}`);
+    for (const term of [1, 3])
+      expectRefused(store, () => store.run(decision(store, 'assign', 2), term), 'UNAVAILABLE', `of term ${term}`);
     expect(store.run(decision(store, 'assign', 2), 2).type).to.equal('decided');
   });
 
@@ -124,7 +142,13 @@ describe('state machine: assign', () => {
       { ...A, firstSection: section(1), sectionCount: 1 },
       { ...run('a3'), firstSection: section(1), sectionCount: 1 },
     ];
-    for (const wrong of bad) expectRefused(store, () => store.run({ ...decision(store, 'assign', 1), runs: [good, wrong] }), 'INVALID_ARGUMENT', '');
+    for (const wrong of bad)
+      expectRefused(
+        store,
+        () => store.run({ ...decision(store, 'assign', 1), runs: [good, wrong] }),
+        'INVALID_ARGUMENT',
+        '',
+      );
   });
 
   it('forgets a planned move of the section', () => {
@@ -141,15 +165,23 @@ describe('state machine: raise', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 2);
     store.assign(B, 1);
-    const result = store.raise(A, raiseOf(0, 1, 150n), raiseOf(1, 1, 150n), raiseOf(0, 0, 160n), raiseOf(0, 2, 160n), raiseOf(70, 1, 5n));
-    expect(result.type === 'raises' && result.outcomes.map((outcome) => (outcome.type === 'raised' ? outcome.maxSeq : outcome.code))).to.deep.equal([
-      150n,
-      'NOT_OWNER',
-      'NOT_OWNER',
-      'NOT_OWNER',
-      'INVALID_ARGUMENT',
+    const result = store.raise(
+      A,
+      raiseOf(0, 1, 150n),
+      raiseOf(1, 1, 150n),
+      raiseOf(0, 0, 160n),
+      raiseOf(0, 2, 160n),
+      raiseOf(70, 1, 5n),
+    );
+    expect(
+      result.type === 'raises' &&
+        result.outcomes.map((outcome) => (outcome.type === 'raised' ? outcome.maxSeq : outcome.code)),
+    ).to.deep.equal([150n, 'NOT_OWNER', 'NOT_OWNER', 'NOT_OWNER', 'INVALID_ARGUMENT']);
+    expect([0, 1, 2].map((number) => show(store.section(number)))).to.deep.equal([
+      'a1 e1 (0, 150]',
+      'a2 e2 (100, 200]',
+      'nobody e0 (0, 0]',
     ]);
-    expect([0, 1, 2].map((number) => show(store.section(number)))).to.deep.equal(['a1 e1 (0, 150]', 'a2 e2 (100, 200]', 'nobody e0 (0, 0]']);
     expectNothingRaised(store, () => store.raise({ ...A, allocId: B.allocId }, raiseOf(0, 1, 900n)), 'NOT_OWNER', '');
   });
 
@@ -157,7 +189,10 @@ describe('state machine: raise', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     for (const to of [300n, 300n, 200n]) {
-      expect(store.raise(A, raiseOf(0, 1, to))).to.deep.equal({ type: 'raises', outcomes: [{ type: 'raised', maxSeq: 300n }] });
+      expect(store.raise(A, raiseOf(0, 1, to))).to.deep.equal({
+        type: 'raises',
+        outcomes: [{ type: 'raised', maxSeq: 300n }],
+      });
     }
   });
 
@@ -172,7 +207,12 @@ describe('state machine: raise', () => {
   it('lifts by at most 2^40, so that one wrong request does not burn the number space', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
-    expectNothingRaised(store, () => store.raise(A, raiseOf(0, 1, 101n + 2n ** 40n)), 'INVALID_ARGUMENT', 'at most 1099511627776');
+    expectNothingRaised(
+      store,
+      () => store.raise(A, raiseOf(0, 1, 101n + 2n ** 40n)),
+      'INVALID_ARGUMENT',
+      'at most 1099511627776',
+    );
     store.raise(A, raiseOf(0, 1, 100n + 2n ** 40n));
     expect(store.section(0).maxSeq).to.equal(100n + 2n ** 40n);
   });
@@ -227,7 +267,11 @@ describe('state machine: release', () => {
   it('ends the epoch and lowers maxSeq to the highest number handed out', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
-    expect(store.release(A, releaseOf(0, 1, 37n))).to.deep.equal({ type: 'released', releasedCount: 1, refusedCount: 0 });
+    expect(store.release(A, releaseOf(0, 1, 37n))).to.deep.equal({
+      type: 'released',
+      releasedCount: 1,
+      refusedCount: 0,
+    });
     expect(show(store.section(0))).to.equal('nobody e1 (37, 37]');
     expectNothingRaised(store, () => store.raise(A, raiseOf(0, 1, 500n)), 'NOT_OWNER', 'nobody');
     store.assign(A, 0);
@@ -261,7 +305,10 @@ describe('state machine: release', () => {
       const store = TestReplica.with(A, B);
       store.assign(B, 0);
       store.assign(A, 0);
-      expect(store.release(A, releaseOf(0, 2, trueMax)), String(trueMax)).to.deep.include({ releasedCount: count, refusedCount: 1 - count });
+      expect(store.release(A, releaseOf(0, 2, trueMax)), String(trueMax)).to.deep.include({
+        releasedCount: count,
+        refusedCount: 1 - count,
+      });
       expect(show(store.section(0))).to.equal(count === 1 ? `nobody e2 (${trueMax}, ${trueMax}]` : 'a1 e2 (100, 200]');
     }
   });
@@ -279,7 +326,8 @@ describe('state machine: release', () => {
       () => store.release(A, releaseOf(1, 0, 0n)),
       () => store.release(A, releaseOf(69, 2, 150n, 2)),
     ];
-    for (const act of late) expectNoChange(store, () => expect(act()).to.deep.include({ type: 'released', releasedCount: 0 }));
+    for (const act of late)
+      expectNoChange(store, () => expect(act()).to.deep.include({ type: 'released', releasedCount: 0 }));
     store.release(A, releaseOf(0, 2, 150n));
     expectNoChange(store, () => expect(store.release(A, releaseOf(0, 2, 150n))).to.deep.include({ refusedCount: 1 }));
   });
@@ -295,8 +343,16 @@ describe('state machine: release', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 3);
     store.raise(A, raiseOf(1, 1, 500n));
-    expect(store.release(A, releaseOf(0, 1, 300n, 3))).to.deep.equal({ type: 'released', releasedCount: 1, refusedCount: 2 });
-    expect([0, 1, 2].map((number) => show(store.section(number)))).to.deep.equal(['a1 e1 (0, 100]', 'nobody e1 (300, 300]', 'a1 e1 (0, 100]']);
+    expect(store.release(A, releaseOf(0, 1, 300n, 3))).to.deep.equal({
+      type: 'released',
+      releasedCount: 1,
+      refusedCount: 2,
+    });
+    expect([0, 1, 2].map((number) => show(store.section(number)))).to.deep.equal([
+      'a1 e1 (0, 100]',
+      'nobody e1 (300, 300]',
+      'a1 e1 (0, 100]',
+    ]);
   });
 });
 
@@ -308,7 +364,10 @@ describe('state machine: drain', () => {
     expect(store.state.alloc(A.allocId)?.state).to.equal('draining');
     for (const type of ['assign', 'planMove'] as const)
       expectRefused(store, () => store.run(decision(store, type, 1)), 'INVALID_ARGUMENT', 'draining');
-    expect(store.raise(A, raiseOf(0, 1, 150n))).to.deep.equal({ type: 'raises', outcomes: [{ type: 'raised', maxSeq: 150n }] });
+    expect(store.raise(A, raiseOf(0, 1, 150n))).to.deep.equal({
+      type: 'raises',
+      outcomes: [{ type: 'raised', maxSeq: 150n }],
+    });
     expect(store.release(A, releaseOf(0, 1, 20n))).to.deep.include({ releasedCount: 1 });
   });
 
@@ -340,8 +399,18 @@ describe('state machine: drain', () => {
   });
 });
 
-function decision(store: TestReplica, type: 'assign' | 'planMove', arbiterTerm: number): Extract<Command, { type: 'assign' | 'planMove' }> {
-  return { type, arbiterTerm, basedOn: store.state.version, runs: [{ ...A, firstSection: section(0), sectionCount: 1 }], ...MOTIVE };
+function decision(
+  store: TestReplica,
+  type: 'assign' | 'planMove',
+  arbiterTerm: number,
+): Extract<Command, { type: 'assign' | 'planMove' }> {
+  return {
+    type,
+    arbiterTerm,
+    basedOn: store.state.version,
+    runs: [{ ...A, firstSection: section(0), sectionCount: 1 }],
+    ...MOTIVE,
+  };
 }
 
 function expectNoChange(store: TestReplica, act: () => void): void {
@@ -361,7 +430,12 @@ function expectRefused(store: TestReplica, act: () => unknown, code: string, why
   });
 }
 
-function expectNothingRaised(store: TestReplica, act: () => ReturnType<TestReplica['raise']>, code: string, why: string): void {
+function expectNothingRaised(
+  store: TestReplica,
+  act: () => ReturnType<TestReplica['raise']>,
+  code: string,
+  why: string,
+): void {
   expectNoChange(store, () => {
     const result = act();
     const [outcome] = result.type === 'raises' ? result.outcomes : [];

@@ -13,11 +13,16 @@ const TERM = 4;
 const MEMBER = { id: 1, name: 's1', nodeUuid: '1'.repeat(32), peerAddress: 's:2', address: 's:1' };
 const raise = (writeTimeoutMs: number): Command => ({ type: 'raiseWriteTimeout', writeTimeoutMs, ...MOTIVE });
 const lower = (writeTimeoutMs: number): Command => ({ type: 'lowerWriteTimeout', writeTimeoutMs, ...MOTIVE });
-const settle = (leaseNumber: number, arbiterTerm = TERM): Command => ({ type: 'settleWriteTimeout', arbiterTerm, leaseNumber });
+const settle = (leaseNumber: number, arbiterTerm = TERM): Command => ({
+  type: 'settleWriteTimeout',
+  arbiterTerm,
+  leaseNumber,
+});
 
 function storeAfter(commands: readonly Command[], level = 3): TestReplica {
   const store = new TestReplica();
-  for (const command of [{ ...INIT, level, members: [MEMBER] }, ...commands]) expect(store.run(command, TERM).type).to.equal('done');
+  for (const command of [{ ...INIT, level, members: [MEMBER] }, ...commands])
+    expect(store.run(command, TERM).type).to.equal('done');
   return store;
 }
 
@@ -42,7 +47,8 @@ describe('lowering the write timeout', () => {
     ['ends at the value of a small raise', [lower(1_000), raise(5_000), settle(1)], [5_000, 5_000]],
     ['is cancelled by a large raise', [lower(1_000), raise(20_000)], [20_000, 20_000]],
   ];
-  for (const [what, commands, times] of ROWS) it(what, () => expect(timesOf(storeAfter(commands).state)).to.deep.equal(times));
+  for (const [what, commands, times] of ROWS)
+    it(what, () => expect(timesOf(storeAfter(commands).state)).to.deep.equal(times));
 
   const REFUSED: readonly (readonly [string, readonly Command[], Command, number?])[] = [
     ['below cluster level 3', [], lower(1_000), 2],
@@ -66,16 +72,29 @@ describe('lowering the write timeout', () => {
     for (const command of [lower(1_000), raise(2_000), settle(1)]) {
       const before = store.state.table()!;
       store.run(command, TERM);
-      expect([store.state.version.value, diffTables(before, store.state.table()!)]).to.deep.equal([before.version.value + 1, undefined]);
+      expect([store.state.version.value, diffTables(before, store.state.table()!)]).to.deep.equal([
+        before.version.value + 1,
+        undefined,
+      ]);
     }
   });
 
   it('continues after a restore, and is left out of a snapshot for an older seqctl', () => {
     const { replica, state } = storeAfter([lower(1_000)]);
     const restored = stateOf(replica.snapshot());
-    restoreState(restored, { generation: GENERATION + 1, bump: 5n, clusterId: 'e'.repeat(32), members: [MEMBER], isRehearsal: false });
+    restoreState(restored, {
+      generation: GENERATION + 1,
+      bump: 5n,
+      clusterId: 'e'.repeat(32),
+      members: [MEMBER],
+      isRehearsal: false,
+    });
     expect(timesOf(restored)).to.deep.equal([1_000, 10_000]);
-    const { data } = downgradeSnapshot(replica.snapshot(), { cluster: state.cluster!, lineage: [], block: (number) => state.block(number) });
+    const { data } = downgradeSnapshot(replica.snapshot(), {
+      cluster: state.cluster!,
+      lineage: [],
+      block: (number) => state.block(number),
+    });
     expect(timesOf(stateOf(data))).to.deep.equal([10_000, 10_000]);
   });
 });

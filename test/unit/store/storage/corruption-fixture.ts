@@ -86,7 +86,11 @@ export class CorruptionFixture {
     return tally;
   }
 
-  async #try({ what, files }: Corruption, tally: Tally, { opener, path }: { readonly opener: Opener; readonly path: string }): Promise<void> {
+  async #try(
+    { what, files }: Corruption,
+    tally: Tally,
+    { opener, path }: { readonly opener: Opener; readonly path: string },
+  ): Promise<void> {
     restore(path, new Map([...this.image, ...files]));
     const found = await opener.open(path);
     if (found === undefined) tally.crashed += 1;
@@ -103,7 +107,10 @@ async function imageOf(directory: string): Promise<Image> {
 
 /** `isRedundant`: what was damaged is there twice. */
 export function tell({ detected, crashed, harmless, silent }: Tally, what: string, { isRedundant = false } = {}): void {
-  console.log(`      ${what}: ${detected} detected, ${crashed} ended the process, ${harmless} harmless, ${silent.length} silent losses`);
+  console.log(
+    `      ${what}: ${detected} detected, ${crashed} ended the process, ` +
+      `${harmless} harmless, ${silent.length} silent losses`,
+  );
   expect(silent).to.deep.equal([]);
   // How many are harmless depends on what LevelDB has tidied up by then, so there is no finer number to expect.
   if (!isRedundant) expect(detected + crashed, 'a sweep that hits nothing shows nothing').to.be.greaterThan(0);
@@ -127,12 +134,16 @@ function restore(path: string, files: ReadonlyMap<string, Uint8Array | undefined
   }
 }
 
-/** Everything acknowledged, and the state of some applied index: it may be an earlier one, for the log can repeat the rest. */
+/**
+ * Everything acknowledged, and the state of some applied index: it may be an earlier one, for the log can repeat the
+ * rest.
+ */
 function isWhole(found: WholeContent, history: readonly WholeContent[]): boolean {
   const last = history.at(-1)!;
   const same = (one: unknown, other: unknown): boolean => JSON.stringify(one) === JSON.stringify(other);
   const isStateTrue = history.some(
-    (then) => then.appliedIndex === found.appliedIndex && same(then.state, found.state) && same(then.members, found.members),
+    (then) =>
+      then.appliedIndex === found.appliedIndex && same(then.state, found.state) && same(then.members, found.members),
   );
   // What was compacted away may be back: it is a part of the same log.
   return same(found.log.slice(-last.log.length), last.log) && found.vote === last.vote && isStateTrue;
@@ -142,7 +153,10 @@ const TURNS = 48;
 /** A snapshot takes the place of everything in this turn. */
 const INSTALL_AT = 9;
 
-/** A small database with everything in it: tables and a log, several terms, votes, a snapshot, compactions, state that came with and without entries. */
+/**
+ * A small database with everything in it: tables and a log, several terms, votes, a snapshot, compactions, state that
+ * came with and without entries.
+ */
 async function fill(directory: string, onClosed: () => Promise<void>): Promise<readonly WholeContent[]> {
   const history: WholeContent[] = [];
   let opened = await openAt(directory);
@@ -159,7 +173,15 @@ async function fill(directory: string, onClosed: () => Promise<void>): Promise<r
     else await storage.write(batchOf(storage, turn, state));
     const stateBytes = new Map([...state].map(([key, value]) => [key, bytesOf(value)]));
     const appliedIndex = appliedIn(turn);
-    history.push(wholeContentOf({ storage, hardState: hardStateOf(turn), appliedIndex, confState: membersIn(turn), state: stateBytes }));
+    history.push(
+      wholeContentOf({
+        storage,
+        hardState: hardStateOf(turn),
+        appliedIndex,
+        confState: membersIn(turn),
+        state: stateBytes,
+      }),
+    );
   }
   await opened.storage.close();
   return history;
@@ -192,12 +214,21 @@ async function install(storage: DiskStorage, turn: number, state: Map<string, st
 
 function batchOf(storage: DiskStorage, turn: number, state: Map<string, string>): StorageBatch {
   const value = `${'v'.repeat(150)}${turn}`;
-  const writes = [put(`block/${turn % 7}`, value), ...(turn % 9 === 8 ? [{ key: `block/${turn % 3}`, value: undefined }] : [])];
+  const writes = [
+    put(`block/${turn % 7}`, value),
+    ...(turn % 9 === 8 ? [{ key: `block/${turn % 3}`, value: undefined }] : []),
+  ];
   state.set(`block/${turn % 7}`, value);
   if (turn % 9 === 8) state.delete(`block/${turn % 3}`);
   // Every fifth turn brings no entries, only a hard state and what was applied.
   const { term } = hardStateOf(turn);
   const entries = turn % 5 === 4 ? [] : entriesOf([term, term], storage.lastIndex + 1);
   const compactTo = turn % 8 === 7 ? appliedIn(turn - 1) - 2 : undefined;
-  return { ...NOTHING, entries, hardState: hardStateOf(turn), applied: { index: appliedIn(turn), confState: membersIn(turn), writes }, compactTo };
+  return {
+    ...NOTHING,
+    entries,
+    hardState: hardStateOf(turn),
+    applied: { index: appliedIn(turn), confState: membersIn(turn), writes },
+    compactTo,
+  };
 }

@@ -36,7 +36,9 @@ describe('a corrupt data directory', function () {
   for (const { name, files } of KINDS) {
     it(`with one flipped bit in ${name} is rejected or loses no acknowledged write`, async () => {
       const random = new SeededRandom(7);
-      const bits = fixture.filesLike(files).flatMap((file) => Array.from({ length: fixture.bytesOf(file).length * 8 }, (_, bit) => ({ file, bit })));
+      const bits = fixture
+        .filesLike(files)
+        .flatMap((file) => Array.from({ length: fixture.bytesOf(file).length * 8 }, (_, bit) => ({ file, bit })));
       expect(bits.length).to.be.greaterThan(0);
       const chosen =
         bits.length > 1.5 * FLIPS
@@ -64,7 +66,10 @@ describe('a corrupt data directory', function () {
     const isOfDatabase = ([name]: readonly [string, unknown]): boolean => name.startsWith('db/');
     const damages = fixture.earlier.map((image, age): Corruption => {
       const gone = [...fixture.image].filter(isOfDatabase).map(([name]) => [name, undefined] as const);
-      return { what: `database of life ${age}`, files: new Map<string, Uint8Array | undefined>([...gone, ...[...image].filter(isOfDatabase)]) };
+      return {
+        what: `database of life ${age}`,
+        files: new Map<string, Uint8Array | undefined>([...gone, ...[...image].filter(isOfDatabase)]),
+      };
     });
     const tally = await fixture.sweep(damages);
     tell(tally, `${damages.length} old copies of the database`);
@@ -73,7 +78,10 @@ describe('a corrupt data directory', function () {
 
   it('with an old copy of its marker shows all that was acknowledged: the marker may lag', async () => {
     const tally = await fixture.sweep(
-      fixture.earlier.map((image, age) => ({ what: `marker of life ${age}`, files: new Map([['marker', image.get('marker')]]) })),
+      fixture.earlier.map((image, age) => ({
+        what: `marker of life ${age}`,
+        files: new Map([['marker', image.get('marker')]]),
+      })),
     );
     expect(tally).to.deep.equal({ detected: 0, crashed: 0, harmless: fixture.earlier.length, silent: [] });
   });
@@ -84,7 +92,10 @@ describe('a corrupt data directory', function () {
       const { length } = fixture.bytesOf(name);
       const lengths = [0, 1, length - 1, length >> 1, ...Array.from({ length: 36 }, () => random.below(length))];
       return lengths.map(
-        (kept): Corruption => ({ what: `${name} cut to ${kept} bytes`, files: new Map([[name, fixture.bytesOf(name).subarray(0, kept)]]) }),
+        (kept): Corruption => ({
+          what: `${name} cut to ${kept} bytes`,
+          files: new Map([[name, fixture.bytesOf(name).subarray(0, kept)]]),
+        }),
       );
     });
     tell(await fixture.sweep(damages), `${damages.length} truncated files`);
@@ -105,7 +116,9 @@ describe('a corrupt data directory', function () {
 
   it('with any one file gone is refused', async () => {
     const names = [...fixture.image.keys()];
-    const tally = await fixture.sweep(names.map((name) => ({ what: `${name} gone`, files: new Map([[name, undefined]]) })));
+    const tally = await fixture.sweep(
+      names.map((name) => ({ what: `${name} gone`, files: new Map([[name, undefined]]) })),
+    );
     tell(tally, `${names.length} files gone, one at a time`);
     // What a compaction has left behind is no part of the database any more.
     expect(tally.detected + tally.crashed).to.be.at.least(6);

@@ -62,7 +62,9 @@ describe('a disk that fails once', function () {
         expect(disk.isFailed, where).to.equal(true);
         const content = await found(join(folder, 'data'));
         // All that was acknowledged, or the call under way on top of it, whole.
-        const isThere = [done, done + 1].some((count) => contents[count] !== undefined && isSame(content, contents[count]));
+        const isThere = [done, done + 1].some(
+          (count) => contents[count] !== undefined && isSame(content, contents[count]),
+        );
         tally.runs += 1;
         tally.acknowledged += done;
         if (!isThere) tally.lost += 1;
@@ -70,19 +72,26 @@ describe('a disk that fails once', function () {
         expect([isThere, hasEnded], `${where}, after ${done} calls`).to.deep.equal([true, true]);
       }
       const { runs, acknowledged, lost, notEnded } = tally;
-      console.log(`      ${failure} ${code}: ${runs} runs, ${acknowledged} acknowledged writes, ${lost} runs lost one, ${notEnded} went on`);
+      console.log(
+        `      ${failure} ${code}: ` +
+          `${runs} runs, ${acknowledged} acknowledged writes, ${lost} runs lost one, ${notEnded} went on`,
+      );
       expect([runs, lost, notEnded]).to.deep.equal([PLACES, 0, 0]);
     });
   }
 });
 
 /** A node from the making of its directory to its end, at the latest after all calls. */
-async function live(folder: string, how: { readonly failAt: number; readonly failure: Failure; readonly code: string }): Promise<Life> {
+async function live(
+  folder: string,
+  how: { readonly failAt: number; readonly failure: Failure; readonly code: string },
+): Promise<Life> {
   const path = join(folder, 'data');
   await rm(path, { recursive: true, force: true });
   const told: unknown[] = [];
   const disk = await FailingDisk.start({ ...how, spare: join(folder, 'spare') });
-  const open = async (): Promise<OpenedStorage> => DiskStorage.open(await openDataDir(path, NODE), BEGIN, (error) => told.push(error));
+  const open = async (): Promise<OpenedStorage> =>
+    DiskStorage.open(await openDataDir(path, NODE), BEGIN, (error) => told.push(error));
   let done = 0;
   let hasEnded = false;
   let opened: OpenedStorage | undefined;

@@ -25,7 +25,11 @@ describe('data directory', function () {
 
   it('is made where there is none, with an identity of its own', async () => {
     const made = await openDataDir(path, { ...NODE, random: new SeededRandom(5) });
-    expect([await made.isNew(), made.identity.clusterId, made.identity.nodeId]).to.deep.equal([true, NODE.clusterId, 1]);
+    expect([await made.isNew(), made.identity.clusterId, made.identity.nodeId]).to.deep.equal([
+      true,
+      NODE.clusterId,
+      1,
+    ]);
     expect(made.identity.nodeUuid).to.match(/^[0-9a-f]{32}$/);
     expect(await readdir(path)).to.deep.equal(['identity.json']);
     const other = await openDataDir(folder.in('other'), { ...NODE, random: new SeededRandom(6) });
@@ -43,8 +47,16 @@ describe('data directory', function () {
 
   it('refuses another cluster and another node, with both values', async () => {
     await openDataDir(path, NODE);
-    await expectError(openDataDir(path, { ...NODE, clusterId: 'd'.repeat(32) }), 'INVALID_ARGUMENT', `belongs to cluster ${'c'.repeat(32)}`);
-    await expectError(openDataDir(path, { ...NODE, nodeId: 2 }), 'INVALID_ARGUMENT', 'belongs to node 1, this is node 2');
+    await expectError(
+      openDataDir(path, { ...NODE, clusterId: 'd'.repeat(32) }),
+      'INVALID_ARGUMENT',
+      `belongs to cluster ${'c'.repeat(32)}`,
+    );
+    await expectError(
+      openDataDir(path, { ...NODE, nodeId: 2 }),
+      'INVALID_ARGUMENT',
+      'belongs to node 1, this is node 2',
+    );
   });
 
   it('of a joiner draws an id that no founder has, keeps it, and is found by one who asks for none', async () => {
@@ -54,12 +66,20 @@ describe('data directory', function () {
       const place = folder.in(`joiner-${seed}`);
       const made = await openDataDir(place, { ...joining, random: new SeededRandom(seed) });
       expect(made.identity.nodeId).to.be.within(65_536, 2 ** 31 - 1);
-      expect((await openDataDir(place, { ...joining, random: new SeededRandom(seed + 1) })).identity).to.deep.equal(made.identity);
+      expect((await openDataDir(place, { ...joining, random: new SeededRandom(seed + 1) })).identity).to.deep.equal(
+        made.identity,
+      );
       ids.add(made.identity.nodeId);
     }
     expect(ids.size).to.equal(30);
-    const lowest = await openDataDir(folder.in('lowest'), { ...joining, random: { below: () => 0, id128: () => 'a'.repeat(32) } });
-    const highest = await openDataDir(folder.in('highest'), { ...joining, random: { below: (below) => below - 1, id128: () => 'b'.repeat(32) } });
+    const lowest = await openDataDir(folder.in('lowest'), {
+      ...joining,
+      random: { below: () => 0, id128: () => 'a'.repeat(32) },
+    });
+    const highest = await openDataDir(folder.in('highest'), {
+      ...joining,
+      random: { below: (below) => below - 1, id128: () => 'b'.repeat(32) },
+    });
     expect([lowest.identity.nodeId, highest.identity.nodeId]).to.deep.equal([65_536, 2 ** 31 - 1]);
   });
 
@@ -115,7 +135,13 @@ describe('data directory', function () {
       }
       if (left === 'marker') await writeFile(markerPath, 'half a mark');
       const opened = await openAt(path);
-      expect(contentOf(opened), left).to.deep.equal({ log: [], vote: '0 none', appliedIndex: 0, members: '', state: [] });
+      expect(contentOf(opened), left).to.deep.equal({
+        log: [],
+        vote: '0 none',
+        appliedIndex: 0,
+        members: '',
+        state: [],
+      });
       await opened.storage.write({
         ...NOTHING,
         entries: entriesOf([1]),
@@ -160,7 +186,9 @@ describe('data directory', function () {
     const names = await readdir(`${path}/db`);
     await writeFile(`${path}/db/CURRENT`, 'MANIFEST-0000');
     expect(await errorOf(DiskStorage.open(paused, BEGIN, fail))).to.be.instanceOf(CorruptionError);
-    expect(await readdir(`${path}/db`)).to.include.members(names.filter((name) => /^MANIFEST|\.log$|\.ldb$/.test(name)));
+    expect(await readdir(`${path}/db`)).to.include.members(
+      names.filter((name) => /^MANIFEST|\.log$|\.ldb$/.test(name)),
+    );
   });
 
   it('opens what another start made of a leftover that cannot be opened, and does not clear it away', async () => {
@@ -198,7 +226,13 @@ describe('data directory', function () {
         if (damage === undefined) await rm(file.replace(good, path));
         else await rewrite(file.replace(good, path), damage);
         const opened = await openAt(path);
-        expect(contentOf(opened), file).to.deep.equal({ log: [], vote: '0 none', appliedIndex: 0, members: '', state: [] });
+        expect(contentOf(opened), file).to.deep.equal({
+          log: [],
+          vote: '0 none',
+          appliedIndex: 0,
+          members: '',
+          state: [],
+        });
         await opened.storage.close();
       }
     }
@@ -227,7 +261,8 @@ describe('data directory', function () {
     const dataDir = await openDataDir(path, NODE);
     const { identity } = dataDir;
     const file = `${path}/identity.json`;
-    for (const beside of [`${file}.${identity.nodeUuid}`, `${file}.${identity.nodeUuid}.creating`]) await link(file, beside);
+    for (const beside of [`${file}.${identity.nodeUuid}`, `${file}.${identity.nodeUuid}.creating`])
+      await link(file, beside);
     const before = await stat(file);
     await dataDir.ready();
     expect((await stat(file)).ino, 'overwritten in place').to.not.equal(before.ino);
@@ -242,7 +277,9 @@ describe('data directory', function () {
 
   it('gets one identity, however many make it at the same time', async () => {
     const outcomes = await Promise.allSettled(Array.from({ length: 20 }, () => openDataDir(path, NODE)));
-    const uuids = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value.identity.nodeUuid] : []));
+    const uuids = outcomes.flatMap((outcome) =>
+      outcome.status === 'fulfilled' ? [outcome.value.identity.nodeUuid] : [],
+    );
     expect(new Set(uuids).size).to.equal(1);
     expect((await openDataDir(path, NODE)).identity.nodeUuid).to.equal(uuids[0]);
   });
@@ -254,7 +291,8 @@ describe('data directory', function () {
       const opened = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []));
       expect(opened.length).to.equal(1);
       for (const outcome of outcomes)
-        if (outcome.status === 'rejected') expect(SeqError.is(outcome.reason, 'INVALID_ARGUMENT'), String(outcome.reason)).to.equal(true);
+        if (outcome.status === 'rejected')
+          expect(SeqError.is(outcome.reason, 'INVALID_ARGUMENT'), String(outcome.reason)).to.equal(true);
       await opened[0]!.storage.write({ ...NOTHING, entries: entriesOf([1, 1]) });
       await opened[0]!.storage.close();
       const again = await openAt(place);
@@ -267,7 +305,11 @@ describe('data directory', function () {
     await openDataDir(path, NODE);
     const file = `${path}/identity.json`;
     await writeFile(file, (await readFile(file, 'utf8')).replace('"format": 1', '"format": 2'));
-    await expectError(openDataDir(path, NODE), 'INVALID_ARGUMENT', 'has format 2, this program reads 1: start the newer one');
+    await expectError(
+      openDataDir(path, NODE),
+      'INVALID_ARGUMENT',
+      'has format 2, this program reads 1: start the newer one',
+    );
   });
 
   for (const [name, damage] of [
@@ -306,7 +348,11 @@ async function startVoteAndEnd(path: string): Promise<void> {
 }
 
 /** A start that is paused, while `act` runs, before or after the `ask`-th time it asks whether it makes or opens. */
-function pausedAt(dataDir: DataDir, { ask, when }: { ask: number; when: 'before' | 'after' }, act: () => Promise<void>): DataDir {
+function pausedAt(
+  dataDir: DataDir,
+  { ask, when }: { ask: number; when: 'before' | 'after' },
+  act: () => Promise<void>,
+): DataDir {
   let asked = 0;
   const isNew = async (): Promise<boolean> => {
     asked += 1;

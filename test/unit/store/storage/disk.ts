@@ -13,7 +13,9 @@ export const NOTHING: StorageBatch = { entries: [], hardState: undefined, applie
 /** An empty log that begins at 1. */
 export const BEGIN: InitMode = { type: 'joining' };
 
-/** Opens the data directory of node 1, or makes it. A failure in the background fails the test unless it is expected. */
+/**
+ * Opens the data directory of node 1, or makes it. A failure in the background fails the test unless it is expected.
+ */
 export async function openAt(directory: string, onFatal: (error: unknown) => void = fail): Promise<OpenedStorage> {
   return DiskStorage.open(await openDataDir(directory, NODE), BEGIN, onFatal);
 }
@@ -70,7 +72,9 @@ export function put(key: string, value: string): StateWrite {
 /** What an opened storage says, as plain values. */
 export function contentOf({ storage, hardState, appliedIndex, confState, state }: OpenedStorage) {
   return {
-    log: storage.entries(storage.firstIndex, storage.lastIndex, 1e9).map((entry) => `${entry.index}@${entry.term} ${textOf(entry)}`),
+    log: storage
+      .entries(storage.firstIndex, storage.lastIndex, 1e9)
+      .map((entry) => `${entry.index}@${entry.term} ${textOf(entry)}`),
     vote: `${hardState.term} ${hardState.votedFor ?? 'none'}`,
     appliedIndex,
     members: confState.voters.join(),

@@ -7,8 +7,8 @@ export type Failure = 'before' | 'after' | 'short';
 type Method = (...args: unknown[]) => Promise<unknown>;
 
 /**
- * Stands between the store and the disk in this process: counts every write and every sync, of LevelDB and of files, and
- * makes one of them fail. A write of LevelDB that is synced is a write and a sync in one.
+ * Stands between the store and the disk in this process: counts every write and every sync, of LevelDB and of files,
+ * and makes one of them fail. A write of LevelDB that is synced is a write and a sync in one.
  */
 export class FailingDisk {
   /** Writes and syncs so far, the failed one included. */
@@ -19,7 +19,11 @@ export class FailingDisk {
   readonly #error: Error;
   readonly #restores: (() => void)[] = [];
 
-  private constructor({ failAt, failure, code }: { readonly failAt: number; readonly failure: Failure; readonly code: string }) {
+  private constructor({
+    failAt,
+    failure,
+    code,
+  }: { readonly failAt: number; readonly failure: Failure; readonly code: string }) {
     this.#failAt = failAt;
     this.#failure = failure;
     this.#error = Object.assign(new Error(`${code}: on purpose`), { code, syscall: 'write' });
@@ -50,7 +54,8 @@ export class FailingDisk {
 
   #stand(target: Record<string, Method>, name: string): void {
     const original = target[name]!;
-    const act = (self: unknown, args: unknown[]): Promise<unknown> => this.#act(name, args, (taken) => original.apply(self, taken));
+    const act = (self: unknown, args: unknown[]): Promise<unknown> =>
+      this.#act(name, args, (taken) => original.apply(self, taken));
     target[name] = function (this: unknown, ...args: unknown[]): Promise<unknown> {
       return act(this, args);
     };
@@ -63,7 +68,8 @@ export class FailingDisk {
     this.isFailed = true;
     if (this.#failure === 'after') await original(args);
     // A disk that is full takes a part and calls it a success.
-    if (this.#failure === 'short' && name === 'write') return original([args[0], args[1], Number(args[2]) >> 1, args[3]]);
+    if (this.#failure === 'short' && name === 'write')
+      return original([args[0], args[1], Number(args[2]) >> 1, args[3]]);
     throw this.#error;
   }
 }

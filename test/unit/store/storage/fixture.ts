@@ -112,7 +112,9 @@ export async function spyOnDisk(
 }
 
 function spyOnChainedBatches(tell: (options: unknown) => unknown): () => void {
-  const { ChainedBatch } = createRequire(import.meta.url)('classic-level/chained-batch.js') as { ChainedBatch: { prototype: object } };
+  const { ChainedBatch } = createRequire(import.meta.url)('classic-level/chained-batch.js') as {
+    ChainedBatch: { prototype: object };
+  };
   return spy(ChainedBatch.prototype, '_write', ([options]) => tell(options));
 }
 
@@ -128,7 +130,11 @@ function spy(target: object, method: string, tell: (args: readonly unknown[]) =>
   return () => void (methods[method] = original);
 }
 
-export async function expectError(act: Promise<unknown>, type: new (...args: never[]) => Error, message: string): Promise<void> {
+export async function expectError(
+  act: Promise<unknown>,
+  type: new (...args: never[]) => Error,
+  message: string,
+): Promise<void> {
   const error = await errorOf(act);
   expect(error).to.be.instanceOf(type);
   expect((error as Error).message).to.contain(message);

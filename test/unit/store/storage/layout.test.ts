@@ -2,9 +2,15 @@ import { expect } from 'chai';
 import fc from 'fast-check';
 import { EMPTY_DIGEST, StateDigest } from '../../../../src/store/storage/layout.js';
 
-const writes = fc.array(fc.record({ key: fc.string({ maxLength: 3 }), value: fc.option(fc.uint8Array({ maxLength: 3 }), { nil: undefined }) }), {
-  maxLength: 30,
-});
+const writes = fc.array(
+  fc.record({
+    key: fc.string({ maxLength: 3 }),
+    value: fc.option(fc.uint8Array({ maxLength: 3 }), { nil: undefined }),
+  }),
+  {
+    maxLength: 30,
+  },
+);
 
 describe('state digest', () => {
   it('depends on the records alone, and not on the way to them', () => {

@@ -15,15 +15,24 @@ const entry = fc.record({
 describe('chunk', () => {
   it('brings its entries back as they were, and the hash that the next one names', () => {
     fc.assert(
-      fc.property(fc.array(entry, { minLength: 1, maxLength: 20 }), fc.integer({ min: 1, max: 2 ** 48 - 100 }), (parts, firstIndex) => {
-        const entries = parts.map(({ term, type, data }, offset) => ({ index: firstIndex + offset, term, type, data }));
-        const before = encodeChunk(entriesOf([1]), CHAIN_START).hash;
-        const { bytes, hash } = encodeChunk(entries, before);
-        const chunk = decodeChunk(bytes, firstIndex);
-        expect(chunk.entries).to.deep.equal(entries);
-        expect(Buffer.compare(chunk.hash, hash)).to.equal(0);
-        expect(Buffer.compare(chunk.previousHash, before)).to.equal(0);
-      }),
+      fc.property(
+        fc.array(entry, { minLength: 1, maxLength: 20 }),
+        fc.integer({ min: 1, max: 2 ** 48 - 100 }),
+        (parts, firstIndex) => {
+          const entries = parts.map(({ term, type, data }, offset) => ({
+            index: firstIndex + offset,
+            term,
+            type,
+            data,
+          }));
+          const before = encodeChunk(entriesOf([1]), CHAIN_START).hash;
+          const { bytes, hash } = encodeChunk(entries, before);
+          const chunk = decodeChunk(bytes, firstIndex);
+          expect(chunk.entries).to.deep.equal(entries);
+          expect(Buffer.compare(chunk.hash, hash)).to.equal(0);
+          expect(Buffer.compare(chunk.previousHash, before)).to.equal(0);
+        },
+      ),
     );
   });
 

@@ -11,8 +11,17 @@ describe('log of chunks', () => {
   it('takes chunks that follow each other, and finds the hash at each end', () => {
     const { chunks, log } = written([entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2, 2], 4)]);
     const loaded = load(chunks);
-    expect([loaded.lastIndex, [1, 2, 3, 4, 5, 6].map((index) => loaded.entryAt(index)?.term)]).to.deep.equal([5, [1, 1, 1, 2, 2, undefined]]);
-    expect([1, 2, 3, 4, 5].map((index) => loaded.hashAt(index) !== undefined)).to.deep.equal([false, true, true, false, true]);
+    expect([loaded.lastIndex, [1, 2, 3, 4, 5, 6].map((index) => loaded.entryAt(index)?.term)]).to.deep.equal([
+      5,
+      [1, 1, 1, 2, 2, undefined],
+    ]);
+    expect([1, 2, 3, 4, 5].map((index) => loaded.hashAt(index) !== undefined)).to.deep.equal([
+      false,
+      true,
+      true,
+      false,
+      true,
+    ]);
     expect(loaded.lastHash).to.deep.equal(log.lastHash);
   });
 
@@ -32,19 +41,25 @@ describe('log of chunks', () => {
       CorruptionError,
       'chunk 4 does not follow',
     );
-    expect(() => load(new Map([...chunks, [4, other.chunks.get(4)!]])), 'it does not follow').to.throw(CorruptionError, 'chunk 4 does not follow');
-    expect(() => load(new Map([...chunks, [3, chunks.get(4)!]])), 'exchanged').to.throw(CorruptionError, 'says it begins at 4');
+    expect(() => load(new Map([...chunks, [4, other.chunks.get(4)!]])), 'it does not follow').to.throw(
+      CorruptionError,
+      'chunk 4 does not follow',
+    );
+    expect(() => load(new Map([...chunks, [3, chunks.get(4)!]])), 'exchanged').to.throw(
+      CorruptionError,
+      'says it begins at 4',
+    );
   });
 
   it('writes what a conflict leaves of a chunk again, in one chunk with what is new', () => {
     const { chunks, log } = written([entriesOf([1, 1, 1]), entriesOf([1], 4)]);
     const change = log.prepare(entriesOf([2, 2], 3));
-    expect([change.keptTo, change.added.firstIndex, change.added.lastIndex, change.removed.map(({ firstIndex }) => firstIndex)]).to.deep.equal([
-      2,
-      1,
-      4,
-      [1, 4],
-    ]);
+    expect([
+      change.keptTo,
+      change.added.firstIndex,
+      change.added.lastIndex,
+      change.removed.map(({ firstIndex }) => firstIndex),
+    ]).to.deep.equal([2, 1, 4, [1, 4]]);
     commit(log, chunks, change);
     expect([1, 2, 3, 4, 5].map((index) => load(chunks).entryAt(index)?.term)).to.deep.equal([1, 1, 2, 2, undefined]);
   });
@@ -56,8 +71,15 @@ describe('log of chunks', () => {
   });
 
   it('reads old chunks from the disk when they no longer fit in memory, cut by a conflict or not', () => {
-    const large = (index: number, term: number): Entry => ({ index, term, type: 'normal' as const, data: new Uint8Array(MiB).fill(index) });
-    const { chunks, log, reads } = written(Array.from({ length: 45 }, (_, at) => [large(2 * at + 1, 1), large(2 * at + 2, 1)]));
+    const large = (index: number, term: number): Entry => ({
+      index,
+      term,
+      type: 'normal' as const,
+      data: new Uint8Array(MiB).fill(index),
+    });
+    const { chunks, log, reads } = written(
+      Array.from({ length: 45 }, (_, at) => [large(2 * at + 1, 1), large(2 * at + 2, 1)]),
+    );
     expect([log.entryAt(90)?.data[0], log.entryAt(30)?.data[0], reads.length]).to.deep.equal([90, 30, 0]);
     expect([log.entryAt(3)?.data[0], reads]).to.deep.equal([3, [3]]);
     // The conflict lies in what is no longer in memory: half of chunk 9 stays.
@@ -69,14 +91,21 @@ describe('log of chunks', () => {
   });
 
   it('decodes an old chunk once for consecutive reads, and never returns replaced entries', () => {
-    const large = (index: number, term: number): Entry => ({ index, term, type: 'normal' as const, data: new Uint8Array(MiB / 2).fill(index) });
+    const large = (index: number, term: number): Entry => ({
+      index,
+      term,
+      type: 'normal' as const,
+      data: new Uint8Array(MiB / 2).fill(index),
+    });
     const appends = Array.from({ length: 45 }, (_, at) => [1, 2, 3, 4].map((offset) => large(4 * at + offset, 1)));
     const { chunks, log, reads } = written(appends);
     expect([1, 2, 3, 4, 5, 6, 7, 8].map((index) => log.entryAt(index)?.index)).to.deep.equal([1, 2, 3, 4, 5, 6, 7, 8]);
     expect(reads).to.deep.equal([1, 5]);
-    // Entry 8 is the last one that stays, in a new chunk with the same first index; what follows pushes it out of memory.
+    // Entry 8 is the last one that stays, in a new chunk with the same first index; what follows pushes it out of
+    // memory.
     commit(log, chunks, log.prepare([large(8, 2), ...Array.from({ length: 3 }, (_, at) => large(9 + at, 2))]));
-    for (let first = 12; first < 180; first += 4) commit(log, chunks, log.prepare([0, 1, 2, 3].map((offset) => large(first + offset, 3))));
+    for (let first = 12; first < 180; first += 4)
+      commit(log, chunks, log.prepare([0, 1, 2, 3].map((offset) => large(first + offset, 3))));
     reads.length = 0;
     expect([7, 8, 9].map((index) => log.entryAt(index)?.term)).to.deep.equal([1, 2, 2]);
     expect(reads).to.deep.equal([5]);
@@ -99,12 +128,9 @@ describe('log of chunks', () => {
         const [hash, term] = [log.hashAt(firstIndex - 1), log.entryAt(firstIndex - 1)?.term ?? 0];
         expect(compact(log, chunks, to), `to ${to}`).to.deep.equal(removed);
         for (const one of [log, load(chunks, log)]) {
-          expect([one.firstIndex, one.lastIndex, one.termAt(firstIndex - 1), one.termAt(firstIndex - 2)]).to.deep.equal([
-            firstIndex,
-            6,
-            term,
-            undefined,
-          ]);
+          expect([one.firstIndex, one.lastIndex, one.termAt(firstIndex - 1), one.termAt(firstIndex - 2)]).to.deep.equal(
+            [firstIndex, 6, term, undefined],
+          );
           if (firstIndex > 1) expect(one.hashAt(firstIndex - 1)).to.deep.equal(hash);
           expect(one.entryAt(firstIndex - 1)).to.equal(undefined);
         }
@@ -126,9 +152,15 @@ describe('log of chunks', () => {
       const { log, chunks } = written(appends);
       const old = new Map(chunks);
       compact(log, chunks, 3);
-      expect(() => load(new Map([...chunks, [3, old.get(3)!]]), log)).to.throw(CorruptionError, 'begins at 4, but there is a chunk 3');
+      expect(() => load(new Map([...chunks, [3, old.get(3)!]]), log)).to.throw(
+        CorruptionError,
+        'begins at 4, but there is a chunk 3',
+      );
       const start = { firstIndex: 4, termBefore: 1, hashBefore: new Uint8Array(16) };
-      expect(() => new ChunkedLog(() => undefined, start).load(4, old.get(4)!)).to.throw(CorruptionError, 'chunk 4 does not follow');
+      expect(() => new ChunkedLog(() => undefined, start).load(4, old.get(4)!)).to.throw(
+        CorruptionError,
+        'chunk 4 does not follow',
+      );
     });
 
     it('finds every entry of thousands of chunks while the front goes', () => {
@@ -139,7 +171,9 @@ describe('log of chunks', () => {
       }
       expect([log.firstIndex, log.lastIndex, log.chunks.length, chunks.size]).to.deep.equal([5_901, 6_000, 100, 100]);
       for (let index = 5_901; index <= 6_000; index += 1) expect(log.entryAt(index)?.index).to.equal(index);
-      expect([log.hashAt(5_900), log.hashAt(5_950), log.hashAt(6_000)].every((hash) => hash !== undefined)).to.equal(true);
+      expect([log.hashAt(5_900), log.hashAt(5_950), log.hashAt(6_000)].every((hash) => hash !== undefined)).to.equal(
+        true,
+      );
       expect([log.hashAt(5_899), log.hashAt(6_001)]).to.deep.equal([undefined, undefined]);
     });
 
@@ -154,7 +188,13 @@ describe('log of chunks', () => {
       const start = { firstIndex: 4, termBefore: 7, hashBefore: new Uint8Array(16).fill(3) };
       log.restart(start);
       chunks.clear();
-      expect([log.firstIndex, log.lastIndex, log.termAt(3), log.entryAt(4), log.lastHash]).to.deep.equal([4, 3, 7, undefined, start.hashBefore]);
+      expect([log.firstIndex, log.lastIndex, log.termAt(3), log.entryAt(4), log.lastHash]).to.deep.equal([
+        4,
+        3,
+        7,
+        undefined,
+        start.hashBefore,
+      ]);
       commit(log, chunks, log.prepare(entriesOf([8], 4)));
       expect(load(chunks, undefined, start).termAt(4)).to.equal(8);
     });
@@ -163,7 +203,11 @@ describe('log of chunks', () => {
 
 type Chunks = Map<number, Uint8Array>;
 
-function written(appends: readonly (readonly Entry[])[]): { readonly log: ChunkedLog; readonly chunks: Chunks; readonly reads: number[] } {
+function written(appends: readonly (readonly Entry[])[]): {
+  readonly log: ChunkedLog;
+  readonly chunks: Chunks;
+  readonly reads: number[];
+} {
   const chunks: Chunks = new Map();
   const reads: number[] = [];
   const log = new ChunkedLog((firstIndex) => {

@@ -110,7 +110,8 @@ describe('marker', () => {
 
 async function fill(path: string, count: number): Promise<void> {
   const marker = await Marker.create(path);
-  for (let lastIndex = 1; lastIndex <= count; lastIndex += 1) await marker.write({ term: 1, votedFor: 2, lastIndex, lastHash: HASH });
+  for (let lastIndex = 1; lastIndex <= count; lastIndex += 1)
+    await marker.write({ term: 1, votedFor: 2, lastIndex, lastHash: HASH });
   await marker.close();
 }
 

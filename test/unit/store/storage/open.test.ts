@@ -9,7 +9,13 @@ import { LevelRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { LEVEL_KEY } from '../../../../src/store/state/state.js';
 import { findDeletedFile, findIdentity, openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { encodeApplied, encodeHardState, encodeIdentity, encodeOwner, encodeStart } from '../../../../src/store/storage/layout.js';
+import {
+  encodeApplied,
+  encodeHardState,
+  encodeIdentity,
+  encodeOwner,
+  encodeStart,
+} from '../../../../src/store/storage/layout.js';
 import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
@@ -56,14 +62,14 @@ describe('the start of a log on disk', function () {
       for (const again of [begin, { type: 'joining' } as const]) {
         const found = await DiskStorage.open(await openDataDir(path, NODE), again, fail);
         const { storage, hardState, appliedIndex, confState, state } = found;
-        expect([storage.firstIndex, storage.lastIndex, storage.termAt(1), storage.termAt(0), appliedIndex, state.size]).to.deep.equal([
-          2,
-          1,
-          1,
-          undefined,
-          1,
-          0,
-        ]);
+        expect([
+          storage.firstIndex,
+          storage.lastIndex,
+          storage.termAt(1),
+          storage.termAt(0),
+          appliedIndex,
+          state.size,
+        ]).to.deep.equal([2, 1, 1, undefined, 1, 0]);
         expect(hardState).to.deep.equal({ term: 1, votedFor: undefined, commitIndex: 1 });
         expect(confState).to.deep.equal({ ...EMPTY_CONF_STATE, voters: [1, 2, 3, 20] });
         await storage.close();
@@ -81,7 +87,13 @@ describe('the start of a log on disk', function () {
       await founder.storage.write({ ...NOTHING, entries: entriesOf([1], 2) });
       await founder.storage.close();
       await fixture.tamper((db) =>
-        db.batch([{ type: 'put', key: 'start', value: encodeStart({ firstIndex: 2, termBefore: 1, hashBefore: new Uint8Array(16) }) }]),
+        db.batch([
+          {
+            type: 'put',
+            key: 'start',
+            value: encodeStart({ firstIndex: 2, termBefore: 1, hashBefore: new Uint8Array(16) }),
+          },
+        ]),
       );
       await expectError(openAt(path), CorruptionError, 'log chunk 2 does not follow the one before it');
     });
@@ -179,7 +191,10 @@ describe('the start of a log on disk', function () {
         const markers: Buffer[] = [await readFile(folder.in('data', 'marker'))];
         await copyTo(path, folder.in('before'));
         const { storage } = await fixture.opened();
-        const { steps, restore } = await spyOnDisk(folder.in('spare'), async () => void markers.push(await readFile(folder.in('data', 'marker'))));
+        const { steps, restore } = await spyOnDisk(
+          folder.in('spare'),
+          async () => void markers.push(await readFile(folder.in('data', 'marker'))),
+        );
         try {
           await storage.install(install(index, 2));
         } finally {
@@ -190,7 +205,13 @@ describe('the start of a log on disk', function () {
         await fixture.close();
         const now = contentOf(await fixture.opened());
         await fixture.close();
-        expect(now).to.deep.equal({ log: [], vote: '3 none', appliedIndex: index, members: '1,2', state: ['key/3=new'] });
+        expect(now).to.deep.equal({
+          log: [],
+          vote: '3 none',
+          appliedIndex: index,
+          members: '1,2',
+          state: ['key/3=new'],
+        });
         await copyTo(path, folder.in('after'));
         const at = steps.findIndex((step) => step.startsWith('batch'));
         const writesBefore = steps.slice(0, at).filter((step) => step === 'marker written').length;
@@ -239,7 +260,10 @@ describe('the start of a log on disk', function () {
 
   describe('of a cluster that has risen', () => {
     const levelRecord = (level: number) => ({ key: LEVEL_KEY, value: LevelRecord.encode({ level }).finish() });
-    const applied = (...writes: readonly StateWrite[]) => ({ ...NOTHING, applied: { index: 8, confState: EMPTY_CONF_STATE, writes } });
+    const applied = (...writes: readonly StateWrite[]) => ({
+      ...NOTHING,
+      applied: { index: 8, confState: EMPTY_CONF_STATE, writes },
+    });
 
     beforeEach(async () => {
       await fixture.filled();
@@ -262,7 +286,11 @@ describe('the start of a log on disk', function () {
     it('is refused, and no damage, when a newer program has raised it further', async () => {
       const identity = (await findIdentity(path))!;
       await fixture.tamper((db) => db.put('owner', encodeOwner(identity, 7)));
-      await expectError(openAt(path), UnknownLevelError, `is of a cluster at level 7, and this program knows levels up to ${NEWEST_LEVEL}`);
+      await expectError(
+        openAt(path),
+        UnknownLevelError,
+        `is of a cluster at level 7, and this program knows levels up to ${NEWEST_LEVEL}`,
+      );
     });
 
     it('is damaged when its owner is another one, or not as written', async () => {

@@ -28,6 +28,8 @@ export class Opener {
 
 /** Runs from source and from dist alike. */
 function start(): ChildProcess {
-  const path = fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? 'open-worker.ts' : 'open-worker.js', import.meta.url));
+  const path = fileURLToPath(
+    new URL(import.meta.url.endsWith('.ts') ? 'open-worker.ts' : 'open-worker.js', import.meta.url),
+  );
   return fork(path, { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] });
 }

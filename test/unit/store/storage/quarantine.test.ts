@@ -2,7 +2,13 @@ import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { findIdentity, openDataDir, readQuarantine, setAside, writeQuarantine } from '../../../../src/store/storage/data-dir.js';
+import {
+  findIdentity,
+  openDataDir,
+  readQuarantine,
+  setAside,
+  writeQuarantine,
+} from '../../../../src/store/storage/data-dir.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -72,11 +78,11 @@ describe('quarantine', () => {
     expect((await readdir(aside)).sort()).to.deep.equal(['db', 'identity.json', 'marker', 'quarantine.json']);
     expect([await readdir(path), await readQuarantine(path)]).to.deep.equal([[basename(aside)], undefined]);
     const dataDir = await openDataDir(path, { ...NODE, nodeId: undefined, random: new SeededRandom(5) });
-    expect([await dataDir.isNew(), dataDir.identity.nodeId >= 65_536, dataDir.identity.nodeUuid === old?.nodeUuid]).to.deep.equal([
-      true,
-      true,
-      false,
-    ]);
+    expect([
+      await dataDir.isNew(),
+      dataDir.identity.nodeId >= 65_536,
+      dataDir.identity.nodeUuid === old?.nodeUuid,
+    ]).to.deep.equal([true, true, false]);
   });
 
   it('is put aside without what belongs to the volume: root alone may move that', async () => {

@@ -44,7 +44,9 @@ describe('DiskStorage', function () {
     };
     const { steps, restore } = await spyOnDisk(folder.in('spare'));
     setImmediate(() => seen.push('other event'));
-    await storage.write({ ...NOTHING, applied: { index: 8, confState: EMPTY_CONF_STATE, writes: [...added, deletion] } }).finally(restore);
+    await storage
+      .write({ ...NOTHING, applied: { index: 8, confState: EMPTY_CONF_STATE, writes: [...added, deletion] } })
+      .finally(restore);
     expect([seen[0], steps]).to.deep.equal(['other event', ['chained batch synced']]);
     await fixture.close();
     const { state } = await fixture.opened();
@@ -95,7 +97,10 @@ describe('DiskStorage', function () {
         await copyTo(good, path);
         await rm(file.replace(good, path));
         const error = await errorOf(openAt(path));
-        expect(error instanceof CorruptionError || SeqError.is(error, 'INVALID_ARGUMENT'), `${file}: ${String(error)}`).to.equal(true);
+        expect(
+          error instanceof CorruptionError || SeqError.is(error, 'INVALID_ARGUMENT'),
+          `${file}: ${String(error)}`,
+        ).to.equal(true);
       }
     });
 
@@ -226,11 +231,15 @@ describe('DiskStorage', function () {
       await fixture.close();
       const [, steppedBack] = await markersOf(path);
       await rewrite(folder.in('data', 'marker'), () => steppedBack!);
-      expect(contentOf(await fixture.opened()).log.at(-1), 'after the batch, before the last marker').to.equal('8@2 8@2');
+      expect(contentOf(await fixture.opened()).log.at(-1), 'after the batch, before the last marker').to.equal(
+        '8@2 8@2',
+      );
       await fixture.close();
       await copyTo(before, path);
       await rewrite(folder.in('data', 'marker'), () => steppedBack!);
-      expect(contentOf(await fixture.opened()).log.at(-1), 'after the first marker, before the batch').to.equal('8@1 8@1');
+      expect(contentOf(await fixture.opened()).log.at(-1), 'after the first marker, before the batch').to.equal(
+        '8@1 8@1',
+      );
     });
 
     it('one failed write by rejecting it and all later writes', async () => {
@@ -252,11 +261,16 @@ describe('DiskStorage', function () {
         fixture.keep(found);
         const { storage } = found;
         const restore = failMarkers();
-        const outcomes = [await errorOf(storage.write(batch)), await errorOf(storage.write({ ...NOTHING, entries: entriesOf([1]) }))];
+        const outcomes = [
+          await errorOf(storage.write(batch)),
+          await errorOf(storage.write({ ...NOTHING, entries: entriesOf([1]) })),
+        ];
         restore();
         expect(outcomes[0] === undefined, 'the vote is not spoken').to.equal(batch.hardState === undefined);
         expect(told.length, 'the append is told in the background').to.equal(batch.hardState === undefined ? 1 : 0);
-        expect((outcomes[1] as Error).message).to.match(batch.hardState === undefined ? /no space left/ : /nothing is written/);
+        expect((outcomes[1] as Error).message).to.match(
+          batch.hardState === undefined ? /no space left/ : /nothing is written/,
+        );
         await fixture.close();
         await rm(path, { recursive: true });
       }
@@ -330,7 +344,11 @@ describe('DiskStorage', function () {
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
         await storage.write({ ...NOTHING, entries: entriesOf([2], 2) });
-        expect(steps.slice(0, 3)).to.deep.equal(['marker written', 'marker synced', `batch ${key(1)},${key(1)} synced`]);
+        expect(steps.slice(0, 3)).to.deep.equal([
+          'marker written',
+          'marker synced',
+          `batch ${key(1)},${key(1)} synced`,
+        ]);
       } finally {
         restore();
       }
@@ -350,7 +368,10 @@ describe('DiskStorage', function () {
     const { storage } = await openAt(other);
     await storage.write({ ...NOTHING, hardState: hard(state) });
     await storage.close();
-    const database = new ClassicLevel<string, Uint8Array>(folder.in('other', 'db'), { keyEncoding: 'utf8', valueEncoding: 'view' });
+    const database = new ClassicLevel<string, Uint8Array>(folder.in('other', 'db'), {
+      keyEncoding: 'utf8',
+      valueEncoding: 'view',
+    });
     const record = (await database.get('hard'))!;
     await database.close();
     await fixture.tamper((target) => target.put('hard', record));
@@ -390,7 +411,10 @@ async function holdLock(databasePath: string): Promise<ChildProcess> {
     await new ClassicLevel(${JSON.stringify(databasePath)}).open();
     console.log('open');
     setInterval(() => undefined, 1000);`;
-  const child = spawn(process.execPath, ['--input-type=module', '-e', program], { cwd: projectRoot, stdio: ['ignore', 'pipe', 'inherit'] });
+  const child = spawn(process.execPath, ['--input-type=module', '-e', program], {
+    cwd: projectRoot,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
   await once(child.stdout, 'data');
   return child;
 }

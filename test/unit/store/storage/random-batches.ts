@@ -5,7 +5,9 @@ import type { SeededRandom } from '../../seeded-random.js';
 import { put } from './disk.js';
 
 /** One call of a RaftStorage. */
-export type Call = { readonly type: 'write'; readonly batch: StorageBatch } | { readonly type: 'install'; readonly batch: InstallBatch };
+export type Call =
+  | { readonly type: 'write'; readonly batch: StorageBatch }
+  | { readonly type: 'install'; readonly batch: InstallBatch };
 
 /** What a disk holds, as plain values. The log is compared from the first entry on that both still have. */
 export interface Content {
@@ -14,8 +16,14 @@ export interface Content {
   readonly rest: string;
 }
 
-/** Calls as Raft could make them: appends, conflicts, votes, applied state, compaction, snapshots; and what is on disk after each. */
-export function randomCalls(random: SeededRandom, count: number): { readonly calls: readonly Call[]; readonly contents: readonly Content[] } {
+/**
+ * Calls as Raft could make them: appends, conflicts, votes, applied state, compaction, snapshots; and what is on disk
+ * after each.
+ */
+export function randomCalls(
+  random: SeededRandom,
+  count: number,
+): { readonly calls: readonly Call[]; readonly contents: readonly Content[] } {
   const model = MemoryStorage.holding({
     start: { index: 1, term: 1 },
     hardState: { term: 1 },
@@ -34,14 +42,21 @@ export function randomCalls(random: SeededRandom, count: number): { readonly cal
 }
 
 export function contentIn(
-  storage: Pick<MemoryStorage, 'firstIndex' | 'lastIndex' | 'entries' | 'hardState' | 'appliedIndex' | 'confState' | 'termAt'> & {
+  storage: Pick<
+    MemoryStorage,
+    'firstIndex' | 'lastIndex' | 'entries' | 'hardState' | 'appliedIndex' | 'confState' | 'termAt'
+  > & {
     readonly state: ReadonlyMap<string, Uint8Array>;
   },
 ): Content {
   const { firstIndex, lastIndex, hardState, appliedIndex, confState } = storage;
   const state = [...storage.state].map(([key, value]) => `${key}=${Buffer.from(value).toString()}`).sort();
   const log = storage.entries(firstIndex, lastIndex, 1e9).map((entry) => show(entry));
-  return { log, firstIndex, rest: JSON.stringify({ lastIndex, lastTerm: storage.termAt(lastIndex), hardState, appliedIndex, confState, state }) };
+  return {
+    log,
+    firstIndex,
+    rest: JSON.stringify({ lastIndex, lastTerm: storage.termAt(lastIndex), hardState, appliedIndex, confState, state }),
+  };
 }
 
 /** A disk may keep more of what was compacted away than asked, and nothing else may differ. */
@@ -57,29 +72,48 @@ function show({ index, term, type, data }: Entry): string {
 function randomCall(random: SeededRandom, model: MemoryStorage): Call {
   const { term, commitIndex, votedFor } = model.hardState;
   if (random.chance(0.06)) {
-    const index = random.chance(0.5) ? model.lastIndex + 1 + random.below(5) : Math.max(commitIndex, model.appliedIndex) + random.below(3);
+    const index = random.chance(0.5)
+      ? model.lastIndex + 1 + random.below(5)
+      : Math.max(commitIndex, model.appliedIndex) + random.below(3);
     // A vote is never taken back in its term.
-    const hardState = random.chance(0.5) ? { term, votedFor, commitIndex: index } : { term: term + 1, votedFor: undefined, commitIndex: index };
+    const hardState = random.chance(0.5)
+      ? { term, votedFor, commitIndex: index }
+      : { term: term + 1, votedFor: undefined, commitIndex: index };
     return {
       type: 'install',
-      batch: { index, term, hardState, confState: membersOf(random), state: new Map(randomWrites(random).map((write) => [write.key, write.value!])) },
+      batch: {
+        index,
+        term,
+        hardState,
+        confState: membersOf(random),
+        state: new Map(randomWrites(random).map((write) => [write.key, write.value!])),
+      },
     };
   }
   const isNewTerm = random.chance(0.15);
   const nextTerm = isNewTerm ? term + 1 : term;
   const hasEntries = random.chance(0.7);
   // A new leader may overwrite what is not committed.
-  const from = isNewTerm && random.chance(0.6) ? Math.max(commitIndex + 1, model.lastIndex - random.below(5)) : model.lastIndex + 1;
-  const entries = hasEntries ? entriesOf(Array<number>(1 + random.below(3)).fill(nextTerm), from).map((entry) => ofType(random, entry)) : [];
+  const from =
+    isNewTerm && random.chance(0.6)
+      ? Math.max(commitIndex + 1, model.lastIndex - random.below(5))
+      : model.lastIndex + 1;
+  const entries = hasEntries
+    ? entriesOf(Array<number>(1 + random.below(3)).fill(nextTerm), from).map((entry) => ofType(random, entry))
+    : [];
   const lastIndex = hasEntries ? from + entries.length - 1 : model.lastIndex;
   const commit = commitIndex + random.below(lastIndex - commitIndex + 1);
   const hardState =
-    isNewTerm || random.chance(0.5) ? { term: nextTerm, votedFor: isNewTerm ? 1 + random.below(3) : votedFor, commitIndex: commit } : undefined;
+    isNewTerm || random.chance(0.5)
+      ? { term: nextTerm, votedFor: isNewTerm ? 1 + random.below(3) : votedFor, commitIndex: commit }
+      : undefined;
   const committed = (hardState ?? model.hardState).commitIndex;
   const isApplied = committed > model.appliedIndex && random.chance(0.6);
   const index = isApplied ? model.appliedIndex + 1 + random.below(committed - model.appliedIndex) : 0;
   const applied = isApplied ? { index, confState: membersOf(random), writes: randomWrites(random) } : undefined;
-  const compactTo = random.chance(0.2) ? Math.max(model.firstIndex - 1, model.appliedIndex - random.below(4)) : undefined;
+  const compactTo = random.chance(0.2)
+    ? Math.max(model.firstIndex - 1, model.appliedIndex - random.below(4))
+    : undefined;
   return { type: 'write', batch: { entries, hardState, applied, compactTo } };
 }
 

@@ -3,7 +3,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { RaftStorage } from '../../../../src/raft/driver/ports.js';
-import { type ConfState, EMPTY_CONF_STATE, type Entry, type HardState, type Index, sizeOf } from '../../../../src/raft/types.js';
+import {
+  type ConfState,
+  EMPTY_CONF_STATE,
+  type Entry,
+  type HardState,
+  type Index,
+  sizeOf,
+} from '../../../../src/raft/types.js';
 import { bytesOf, entriesOf, textOf } from '../../raft/memory-storage.js';
 
 /** A storage and what it found on its disk. */
@@ -60,7 +67,9 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
       it('gives term 0 for the entry before the first, and no term for a missing entry', async () => {
         expect([storage.termAt(0), storage.termAt(1)]).to.deep.equal([0, undefined]);
         await append(storage, [1, 1]);
-        await nowAndLater(() => expect([0, 1, 2, 3].map((index) => storage.termAt(index))).to.deep.equal([0, 1, 1, undefined]));
+        await nowAndLater(() =>
+          expect([0, 1, 2, 3].map((index) => storage.termAt(index))).to.deep.equal([0, 1, 1, undefined]),
+        );
       });
 
       it('keeps index, term and data of what was appended', async () => {
@@ -72,12 +81,17 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
 
       it('keeps an entry without data: the no-op that begins a term', async () => {
         await storage.write({ ...NOTHING, entries: [{ index: 1, term: 3, type: 'normal', data: new Uint8Array() }] });
-        await nowAndLater(() => expect(storage.entries(1, 1, 100).map(({ term, data }) => [term, data.length])).to.deep.equal([[3, 0]]));
+        await nowAndLater(() =>
+          expect(storage.entries(1, 1, 100).map(({ term, data }) => [term, data.length])).to.deep.equal([[3, 0]]),
+        );
       });
 
       it('keeps the type of every entry', async () => {
         const types = ['normal', 'confChange', 'confChange', 'normal'] as const;
-        await storage.write({ ...NOTHING, entries: entriesOf([1, 1, 1, 1]).map((entry, at) => ({ ...entry, type: types[at]! })) });
+        await storage.write({
+          ...NOTHING,
+          entries: entriesOf([1, 1, 1, 1]).map((entry, at) => ({ ...entry, type: types[at]! })),
+        });
         await nowAndLater(() => expect(storage.entries(1, 4, 1e9).map(({ type }) => type)).to.deep.equal(types));
       });
 
@@ -92,7 +106,9 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         for (let index = 2_001; index <= 2_100; index += 1) await append(storage, [2], index);
         await nowAndLater(() => {
           expect(storage.lastIndex).to.equal(2_100);
-          expect(storage.entries(1, 2_100, 1e9).every(({ index, term }) => term === (index <= 2_000 ? 1 : 2))).to.equal(true);
+          expect(storage.entries(1, 2_100, 1e9).every(({ index, term }) => term === (index <= 2_000 ? 1 : 2))).to.equal(
+            true,
+          );
         });
       });
 
@@ -117,7 +133,9 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         it(`gives ${why}: [${from}, ${to}] in ${maxBytes} bytes`, async () => {
           await append(storage, [1, 1]);
           await append(storage, [1, 1, 1], 3);
-          await nowAndLater(() => expect(storage.entries(from, to, maxBytes).map(({ index }) => index)).to.deep.equal(found));
+          await nowAndLater(() =>
+            expect(storage.entries(from, to, maxBytes).map(({ index }) => index)).to.deep.equal(found),
+          );
         });
       }
     });
@@ -205,8 +223,14 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
 
       it('is found again: keys set, replaced and deleted, and the index up to which they are applied', async () => {
         await append(storage, [1, 1, 1]);
-        await storage.write({ ...NOTHING, applied: { index: 1, confState: CONF, writes: [put('a', '1'), put('b', '1'), put('c/d', '1')] } });
-        await storage.write({ ...NOTHING, applied: { index: 3, confState: CONF, writes: [put('b', '2'), { key: 'a', value: undefined }] } });
+        await storage.write({
+          ...NOTHING,
+          applied: { index: 1, confState: CONF, writes: [put('a', '1'), put('b', '1'), put('c/d', '1')] },
+        });
+        await storage.write({
+          ...NOTHING,
+          applied: { index: 3, confState: CONF, writes: [put('b', '2'), { key: 'a', value: undefined }] },
+        });
         await reopen();
         expect(opened.appliedIndex).to.equal(3);
         expect([...opened.state].map(([key, data]) => [key, textOf({ data })])).to.have.deep.members([
@@ -250,7 +274,13 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
       it('are none at first, and found again as of the applied index', async () => {
         expect(opened.confState).to.deep.equal(EMPTY_CONF_STATE);
         await append(storage, [1, 1, 1]);
-        const joint = { voters: [1, 2, 2 ** 31 - 1], votersOutgoing: [1, 3], learners: [70_000], learnersNext: [3], autoLeave: true };
+        const joint = {
+          voters: [1, 2, 2 ** 31 - 1],
+          votersOutgoing: [1, 3],
+          learners: [70_000],
+          learnersNext: [3],
+          autoLeave: true,
+        };
         for (const [at, confState] of [joint, CONF, { ...joint, autoLeave: false }].entries()) {
           await storage.write({ ...NOTHING, applied: { index: at + 1, confState, writes: [] } });
           await reopen();
@@ -273,11 +303,11 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         await storage.write({ ...NOTHING, compactTo: 7 });
         await nowAndLater(() => {
           expect(storage.firstIndex).to.be.within(2, 8);
-          expect([storage.lastIndex, storage.termAt(storage.firstIndex - 1), storage.termAt(storage.firstIndex - 2)]).to.deep.equal([
-            9,
-            1,
-            undefined,
-          ]);
+          expect([
+            storage.lastIndex,
+            storage.termAt(storage.firstIndex - 1),
+            storage.termAt(storage.firstIndex - 2),
+          ]).to.deep.equal([9, 1, undefined]);
           expect(storage.entries(storage.firstIndex, 9, 1_000).at(-1)?.index).to.equal(9);
         });
       });
@@ -285,7 +315,9 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
       it('goes with a write of entries, and the log goes on after it', async () => {
         await storage.write({ ...NOTHING, entries: entriesOf([2], 10), compactTo: 6 });
         await append(storage, [2], 11);
-        await nowAndLater(() => expect([storage.lastIndex, storage.termAt(9), storage.termAt(11)]).to.deep.equal([11, 1, 2]));
+        await nowAndLater(() =>
+          expect([storage.lastIndex, storage.termAt(9), storage.termAt(11)]).to.deep.equal([11, 1, 2]),
+        );
       });
 
       it('keeps the end of the log, and what is not applied', async () => {
@@ -311,7 +343,10 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
 
       it('takes the place of log, state, members and hard state', async () => {
         await append(storage, [1, 1, 1]);
-        await storage.write({ ...NOTHING, applied: { index: 3, confState: CONF, writes: [put('a', '1'), put('b', '1')] } });
+        await storage.write({
+          ...NOTHING,
+          applied: { index: 3, confState: CONF, writes: [put('a', '1'), put('b', '1')] },
+        });
         await storage.install(snapshot);
         await nowAndLater(() => {
           const { firstIndex, lastIndex } = storage;
@@ -323,8 +358,15 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
             undefined,
           ]);
         });
-        expect([opened.appliedIndex, opened.hardState, opened.confState]).to.deep.equal([50, snapshot.hardState, snapshot.confState]);
-        expect([...opened.state].map(([key, value]) => `${key}=${textOf({ data: value })}`).sort()).to.deep.equal(['b=2', 'c=3']);
+        expect([opened.appliedIndex, opened.hardState, opened.confState]).to.deep.equal([
+          50,
+          snapshot.hardState,
+          snapshot.confState,
+        ]);
+        expect([...opened.state].map(([key, value]) => `${key}=${textOf({ data: value })}`).sort()).to.deep.equal([
+          'b=2',
+          'c=3',
+        ]);
       });
 
       it('shortens a log that reaches further, and what was behind it never comes back', async () => {
@@ -332,7 +374,9 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         await storage.install(snapshot);
         await nowAndLater(() => expect([storage.lastIndex, storage.termAt(51)]).to.deep.equal([50, undefined]));
         await append(storage, [6], 51);
-        await nowAndLater(() => expect([storage.lastIndex, storage.termAt(51), storage.termAt(52)]).to.deep.equal([51, 6, undefined]));
+        await nowAndLater(() =>
+          expect([storage.lastIndex, storage.termAt(51), storage.termAt(52)]).to.deep.equal([51, 6, undefined]),
+        );
       });
 
       it('can be one of nothing at all', async () => {
@@ -355,7 +399,12 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         });
         await storage.write({ ...NOTHING, compactTo: 52 });
         await nowAndLater(() =>
-          expect([storage.firstIndex, storage.lastIndex, storage.termAt(52), storage.termAt(51)]).to.deep.equal([53, 53, 6, undefined]),
+          expect([storage.firstIndex, storage.lastIndex, storage.termAt(52), storage.termAt(51)]).to.deep.equal([
+            53,
+            53,
+            6,
+            undefined,
+          ]),
         );
         expect([...opened.state].map(([key, data]) => `${key}=${textOf({ data })}`)).to.deep.equal(['b=9']);
       });
@@ -365,7 +414,9 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         await append(storage, [6, 6], 51);
         await nowAndLater(() => expect([storage.lastIndex, storage.termAt(52)]).to.deep.equal([52, 6]));
         await storage.install({ ...snapshot, index: 80, hardState: { ...snapshot.hardState, commitIndex: 80 } });
-        await nowAndLater(() => expect([storage.firstIndex, storage.lastIndex, storage.termAt(52)]).to.deep.equal([81, 80, undefined]));
+        await nowAndLater(() =>
+          expect([storage.firstIndex, storage.lastIndex, storage.termAt(52)]).to.deep.equal([81, 80, undefined]),
+        );
       });
     });
   });
