@@ -10,7 +10,7 @@ import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from
  * What `npm test` runs, below `test`: the unit tests but the slowest, and one live cluster. `npm run test:full` runs
  * the rest.
  */
-const QUICK_TESTS = /^(unit\/(?!.*(-sweep|\/heap|\/dev)\.test)|jepsen\/e2e\.)/;
+const QUICK_TESTS = /^((\w+\/)?unit\/(?!.*(-sweep|\/heap|\/dev)\.test)|harness\/|jepsen\/e2e\.)/;
 
 const [task, ...args] = process.argv.slice(2);
 const TASKS = {
@@ -91,7 +91,7 @@ async function runTests(suite) {
   const mocha = join('node_modules', 'mocha', 'bin', 'mocha.js');
   const child = spawn(
     process.execPath,
-    ['--enable-source-maps', mocha, ...files, '--reporter', './test/reporter.mjs', ...args],
+    ['--enable-source-maps', mocha, ...files, '--reporter', './test/harness/reporter.mjs', ...args],
     {
       stdio: 'inherit',
       env: { ...process.env, SEQSVR_TEST_SUMMARY: summary },

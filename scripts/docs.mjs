@@ -6,7 +6,7 @@ import { COMMANDS } from '../dist/src/cli/command-tree.js';
 import { runProgram } from '../dist/src/cli/program.js';
 import { SETTINGS_CHARS_MAX } from '../dist/src/config/document.js';
 import { CONFIG_SCHEMAS } from '../dist/src/config/schema.js';
-import { JSON_SHAPES } from '../dist/test/cli/json-shapes.js';
+import { JSON_SHAPES } from '../dist/test/harness/interfaces/json-shapes.js';
 import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../dist/src/daemon/log-lines.js';
 import { ALLOC_LEVELS } from '../dist/src/daemon/alloc.js';
 import { STORE_LEVELS } from '../dist/src/daemon/store.js';
@@ -15,7 +15,7 @@ import { OPENAPI } from '../dist/src/gateway/openapi.js';
 /** Each page, with its source file and the function that renders it. */
 const PAGES = [
   { page: 'docs/errors.md', source: 'src/base/errors.ts', text: errorsPage },
-  { page: 'docs/cli.md', source: 'test/cli/json-shapes.ts', text: cliPage },
+  { page: 'docs/cli.md', source: 'test/harness/interfaces/json-shapes.ts', text: cliPage },
   { page: 'docs/commands.md', source: 'src/cli/commands', text: commandsPage },
   { page: 'docs/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
   { page: 'docs/config.md', source: 'src/config/schema.ts', text: configPage },
@@ -113,7 +113,7 @@ function cliPage() {
   );
   return `# The command line for programs
 
-Generated from \`test/cli/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and \
+Generated from \`test/harness/interfaces/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and \
 checks
 their output against this page. [Commands](commands.md) lists every command and flag.
 

@@ -63,7 +63,7 @@ function run(node, files, summary) {
     join('node_modules', 'mocha', 'bin', 'mocha.js'),
     ...files,
     '--reporter',
-    './test/reporter.mjs',
+    './test/harness/reporter.mjs',
   ];
   const env = {
     ...process.env,

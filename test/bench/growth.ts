@@ -1,5 +1,5 @@
 import { SeqClient } from '../../src/client/client.js';
-import type { TestCluster } from '../jepsen/cluster.js';
+import type { TestCluster } from '../harness/cluster/cluster.js';
 import { BATCH_SIZE, startMetered, takeBatches, usedBytesOf, warmUp } from './memory.js';
 import { pinSections, UIDS_PER_SECTION, withSections } from './servers/seqsvr.js';
 import { cpuMicrosOfAll } from './servers/server.js';

@@ -1,4 +1,4 @@
-import { TlsCluster } from '../clients/clusters.js';
+import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
 import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.js';
 import type { Part } from './options.js';
 import type { Cell, Figures } from './results.js';

@@ -3,13 +3,13 @@ import { writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
-import { measureTurns } from '../scale/turns.js';
+import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureGrowth } from './growth.js';
 import { measureLoads, plainLoads, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
 import { report } from './report.js';
-import { makeScratch } from './scratch.js';
+import { makeScratch } from '../harness/scratch.js';
 import { Stage } from './stage.js';
 import { measureWire } from './wire/latency.js';
 

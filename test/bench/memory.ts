@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { SeqClient } from '../../src/client/client.js';
-import type { ClusterOptions, TestCluster } from '../jepsen/cluster.js';
-import { portOf } from '../jepsen/ports.js';
-import { memoryOf, prepareMetered } from './metered-cluster.js';
+import type { ClusterOptions, TestCluster } from '../harness/cluster/cluster.js';
+import { portOf } from '../harness/ports.js';
+import { memoryOf, prepareMetered } from '../harness/cluster/metered-cluster.js';
 import { startCluster } from './servers/seqsvr.js';
 import type { Stage } from './stage.js';
 

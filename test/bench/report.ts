@@ -1,7 +1,7 @@
 import { type Goal, goalsOf, guardsOf, isMet } from './goals.js';
 import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
 import { SHAPES, SYSTEMS } from './loads.js';
-import { markdownTable, showFixed, showRounded } from './markdown.js';
+import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
 import type { Figure, Results } from './results.js';
 import { WIRE_RATES } from './wire/latency.js';
 

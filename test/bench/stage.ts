@@ -1,5 +1,5 @@
-import { findProgram } from '../jepsen/find-program.js';
-import { showRounded } from './markdown.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { showRounded } from '../harness/markdown.js';
 import type { BenchOptions } from './options.js';
 import { type Cell, type Figures, Results } from './results.js';
 

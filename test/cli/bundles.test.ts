@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../project-root.js';
-import { runListingScripts } from './loaded-scripts.js';
+import { projectRoot } from '../harness/project-root.js';
+import { runListingScripts } from '../harness/processes/loaded-scripts.js';
 
 const BUNDLE = join(projectRoot, 'dist', 'bundle');
 

@@ -6,10 +6,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { COMMANDS, hasIds, pathOf } from '../../src/cli/command-tree.js';
-import { projectRoot } from '../project-root.js';
-import { type DevCluster, startAdminNode, startDevCluster } from './cluster.js';
-import { JSON_SHAPES } from './json-shapes.js';
-import { mismatches } from './shape.js';
+import { projectRoot } from '../harness/project-root.js';
+import { type DevCluster, startAdminNode, startDevCluster } from '../harness/cluster/dev-cluster.js';
+import { JSON_SHAPES } from '../harness/interfaces/json-shapes.js';
+import { mismatches } from '../harness/interfaces/shape.js';
 
 /** Groups that have live tests of their own: they make or change what one running cluster cannot be used for. */
 const ELSEWHERE = ['dev', 'start', 'start-over'];

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import { type Command, type Env, Program } from './program.js';
+import type { Command, Env } from '../harness/processes/run.js';
+import { Program } from './program.js';
 
 /**
  * A run of one of the examples. They print `next N`, write each line of their input, and print `received N TEXT` for

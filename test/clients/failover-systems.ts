@@ -1,12 +1,12 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Redis, type RedisOptions } from 'ioredis';
-import { GuardedProcess } from '../jepsen/guarded-process.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import type { Network } from '../jepsen/network.js';
-import { portOf } from '../jepsen/ports.js';
-import { until } from '../jepsen/until.js';
-import { keysOf } from './clusters.js';
+import { GuardedProcess } from '../harness/processes/guarded-process.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import type { Network } from '../harness/network/network.js';
+import { portOf } from '../harness/ports.js';
+import { until } from '../harness/until.js';
+import { keysOf } from '../harness/cluster/fronted-clusters.js';
 
 export const HOSTS = ['host-1', 'host-2', 'host-3'] as const;
 const REDIS_PORT = 6_379;

@@ -5,12 +5,12 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
-import { markdownTable, showFixed } from '../bench/markdown.js';
-import { makeScratch } from '../bench/scratch.js';
-import { Network } from '../jepsen/network.js';
-import { pause, until } from '../jepsen/until.js';
+import { markdownTable, showFixed } from '../harness/markdown.js';
+import { makeScratch } from '../harness/scratch.js';
+import { Network } from '../harness/network/network.js';
+import { pause, until } from '../harness/until.js';
 import { HOSTS, type Site, startSentinel, startSeqsvr, type System } from './failover-systems.js';
-import { run } from './languages.js';
+import { run } from '../harness/processes/run.js';
 
 const CUT_MS = 10_000;
 const USAGE = `npm run failover -- [--runs N] [--only TEXT]

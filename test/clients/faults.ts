@@ -1,6 +1,6 @@
 import { messageOf } from '../../src/base/errors.js';
-import type { History } from '../jepsen/history.js';
-import { pause } from '../jepsen/until.js';
+import type { History } from '../harness/history/history.js';
+import { pause } from '../harness/until.js';
 import { type Driver, LibraryError } from './driver.js';
 import type { Example } from './example.js';
 

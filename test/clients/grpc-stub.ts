@@ -1,8 +1,8 @@
 import { cpSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../package/blocks.js';
-import { projectRoot } from '../project-root.js';
-import { run } from './languages.js';
+import { blocksOf } from '../harness/blocks.js';
+import { projectRoot } from '../harness/project-root.js';
+import { run } from '../harness/processes/run.js';
 
 const DEBIAN_PYTHON = '/usr/bin/python3';
 

@@ -1,11 +1,8 @@
-import { execFile } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { messageOf } from '../../src/base/errors.js';
-import { projectRoot } from '../project-root.js';
-import type { Command, Env } from './program.js';
+import { projectRoot } from '../harness/project-root.js';
+import { type Command, type Env, run } from '../harness/processes/run.js';
 
-const STEP_LIMIT_MS = 600_000;
 const FETCH_LIMIT_MS = 180_000;
 const HERE = join(projectRoot, 'test', 'clients');
 const EXAMPLES = join(projectRoot, 'examples');
@@ -38,27 +35,6 @@ export interface Language {
 }
 
 export const LANGUAGES: readonly Language[] = [node(), python(), go(), java()];
-
-/** Runs a program to its end and returns its output. Throws with that output unless it exits with 0. */
-export function run(
-  [program, ...args]: Command,
-  options: { cwd?: string; env?: Env; limitMs?: number } = {},
-): Promise<string> {
-  const { cwd = projectRoot, env = {}, limitMs = STEP_LIMIT_MS } = options;
-  return new Promise((resolve, reject) => {
-    execFile(program, args, { cwd, env: { ...process.env, ...env }, timeout: limitMs }, (error, stdout, stderr) => {
-      if (error === null) resolve(stdout);
-      else
-        reject(
-          new Error(
-            error.code === 'ENOENT'
-              ? `${program} is not installed`
-              : `${program} failed: ${stdout + stderr || messageOf(error)}`,
-          ),
-        );
-    });
-  });
-}
 
 /** Returns the environment in which every language trusts a CA. Java needs its own form of the file. */
 export async function trustIn(caFile: string, { hasJava }: { readonly hasJava: boolean }): Promise<Env> {

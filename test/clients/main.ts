@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import Mocha from 'mocha';
 import { messageOf } from '../../src/base/errors.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 
 const USAGE = `npm run test:clients -- [--short | --only TEXT]
 
@@ -22,7 +22,7 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
-  const { default: reporter } = (await import(join(projectRoot, 'test', 'reporter.mjs'))) as {
+  const { default: reporter } = (await import(join(projectRoot, 'test', 'harness', 'reporter.mjs'))) as {
     default: Mocha.ReporterConstructor;
   };
   const mocha = new Mocha({ reporter, failZero: true });

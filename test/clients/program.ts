@@ -1,11 +1,9 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
+import type { Command, Env } from '../harness/processes/run.js';
 
 const LINE_LIMIT_MS = 60_000;
 const ERROR_CHARS_KEPT = 3_000;
-
-export type Command = readonly [program: string, ...args: string[]];
-export type Env = Readonly<Record<string, string>>;
 
 /** A child process that is driven by lines of text. */
 export class Program {

@@ -2,18 +2,25 @@ import { writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import * as currentClient from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Shape } from '../cli/json-shapes.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import { History } from '../jepsen/history.js';
-import { PROGRAM } from '../jepsen/node-process.js';
-import { freePorts } from '../jepsen/ports.js';
-import { pause } from '../jepsen/until.js';
-import { Workload } from '../jepsen/workload.js';
-import { projectRoot } from '../project-root.js';
+import type { Shape } from '../harness/interfaces/json-shapes.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { freePorts } from '../harness/ports.js';
+import { pause } from '../harness/until.js';
+import { Workload } from '../harness/load/workload.js';
+import { projectRoot } from '../harness/project-root.js';
 import { CHANGES, CHANGES_SINCE_KEYS, differences, READS, READS_SINCE_KEYS, type Step } from './commands.js';
-import { figure } from './figure.js';
-import { clientOf, describeEachRelease, hasKeys, type Release, type Released, releasedOrSkip } from './released.js';
-import { Seqctl } from './seqctl.js';
+import { figure } from '../harness/figure.js';
+import {
+  clientOf,
+  describeEachRelease,
+  hasKeys,
+  type Release,
+  type Released,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
+import { Seqctl } from '../harness/releases/seqctl.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;

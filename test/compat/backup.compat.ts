@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import { PROGRAM } from '../jepsen/node-process.js';
-import { until } from '../jepsen/until.js';
-import { projectRoot } from '../project-root.js';
-import { describeEachRelease, hasKeys, releasedOrSkip } from './released.js';
-import { Seqctl } from './seqctl.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { until } from '../harness/until.js';
+import { projectRoot } from '../harness/project-root.js';
+import { describeEachRelease, hasKeys, releasedOrSkip } from '../harness/releases/released.js';
+import { Seqctl } from '../harness/releases/seqctl.js';
 
 const HOME = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const OTHER = { firstUid: 1_200, lastUid: 2_399, uidsPerSection: 100 };

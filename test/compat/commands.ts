@@ -1,6 +1,6 @@
-import type { Shape } from '../cli/json-shapes.js';
-import { mismatches } from '../cli/shape.js';
-import type { Told } from './seqctl.js';
+import type { Shape } from '../harness/interfaces/json-shapes.js';
+import { mismatches } from '../harness/interfaces/shape.js';
+import type { Told } from '../harness/releases/seqctl.js';
 
 /** A command line of seqctl, tried by one version on nodes of the other. */
 export interface Step {

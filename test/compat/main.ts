@@ -2,8 +2,8 @@ import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
-import { projectRoot } from '../project-root.js';
-import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from './released.js';
+import { projectRoot } from '../harness/project-root.js';
+import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harness/releases/released.js';
 
 const USAGE = `npm run compat -- [--release VERSION] [--only TEXT | --short] [--sections N]
 
@@ -49,7 +49,7 @@ async function main(args: readonly string[]): Promise<number> {
 
 function runMocha(flags: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
-  const reporter = join(projectRoot, 'test', 'compat', 'reporter.mjs');
+  const reporter = join(projectRoot, 'test', 'harness', 'table-reporter.mjs');
   const files = 'dist/test/compat/**/*.compat.js';
   const child = spawn(process.execPath, ['--enable-source-maps', mocha, files, '--reporter', reporter, ...flags], {
     cwd: projectRoot,

@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { figure } from './figure.js';
-import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
+import { projectRoot } from '../harness/project-root.js';
+import { figure } from '../harness/figure.js';
+import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.js';
 
 const run = promisify(execFile);

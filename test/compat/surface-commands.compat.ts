@@ -5,14 +5,14 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { PROGRAM } from '../jepsen/node-process.js';
-import { figure } from './figure.js';
-import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
+import { projectRoot } from '../harness/project-root.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { figure } from '../harness/figure.js';
+import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { type HelpPage, lostSince, readHelp } from './surface/help-page.js';
 import { lostFields } from './surface/shapes.js';
 import { runTranscript } from './surface/transcript.js';
-import { loadVersion, type Version } from './surface/version.js';
+import { loadVersion, type Version } from '../harness/releases/version.js';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;

@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
-import { projectRoot } from '../project-root.js';
-import { figure } from './figure.js';
-import { describeEachRelease, type Released, releasedOrSkip } from './released.js';
+import { projectRoot } from '../harness/project-root.js';
+import { figure } from '../harness/figure.js';
+import { describeEachRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { atTheEdges, fullConfigsOf, oneByOne, pathsOf, withDoubtfulValues } from './surface/config-files.js';
-import { loadVersion, type Version } from './surface/version.js';
+import { loadVersion, type Version } from '../harness/releases/version.js';
 
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
 

@@ -4,12 +4,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { alerts, metricsIn, panelExpressions, recordings, shownMetrics } from '../deploy/monitoring.js';
-import { projectRoot } from '../project-root.js';
-import { faultsOf } from '../unit/gateway/json-schema.js';
-import { readPage } from '../unit/telemetry/page.js';
-import { figure } from './figure.js';
-import { describeEachRelease, type Released, releasedOrSkip } from './released.js';
+import { alerts, metricsIn, panelExpressions, recordings, shownMetrics } from '../harness/interfaces/monitoring.js';
+import { projectRoot } from '../harness/project-root.js';
+import { faultsOf } from '../harness/interfaces/json-schema.js';
+import { readPage } from '../harness/interfaces/metrics-page.js';
+import { figure } from '../harness/figure.js';
+import { describeEachRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { type Cluster, startCluster } from './surface/cluster.js';
 import { type Description, requestsOf } from './surface/http-requests.js';
 

@@ -6,15 +6,15 @@ import * as thisClient from '../../src/client/client.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import type { Operation } from '../../src/verify/history.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import { History } from '../jepsen/history.js';
-import { PROGRAM } from '../jepsen/node-process.js';
-import { pause } from '../jepsen/until.js';
-import { figure } from './figure.js';
-import { ReaderLoad } from './reader-load.js';
-import { clientOf, describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
-import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from './rolling.js';
-import { jumpsOf, keysAsUids, UpgradeLoad } from './upgrade-load.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { pause } from '../harness/until.js';
+import { figure } from '../harness/figure.js';
+import { ReaderLoad } from '../harness/load/reader-load.js';
+import { clientOf, describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
+import { jumpsOf, keysAsUids, UpgradeLoad } from '../harness/load/upgrade-load.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);

@@ -6,9 +6,9 @@ import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { setMapToWire } from '../../src/rpc/codec/model.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import { StoreClient } from '../../src/store/client/client.js';
-import type { TestCluster } from '../jepsen/cluster.js';
-import { until } from '../jepsen/until.js';
-import type { Seqctl } from './seqctl.js';
+import type { TestCluster } from '../harness/cluster/cluster.js';
+import { until } from '../harness/until.js';
+import type { Seqctl } from '../harness/releases/seqctl.js';
 
 const CALL_LIMIT_MS = 10_000;
 const MOVED_LIMIT_MS = 20_000;

@@ -1,4 +1,4 @@
-import type { Seqctl } from './seqctl.js';
+import type { Seqctl } from '../harness/releases/seqctl.js';
 
 /** What of a cluster must be the same whichever version has opened its data. */
 export interface ClusterView {

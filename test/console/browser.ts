@@ -4,9 +4,9 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { type Browser, chromium } from 'playwright-core';
-import { freePorts } from '../jepsen/ports.js';
-import { until } from '../jepsen/until.js';
-import { projectRoot } from '../project-root.js';
+import { freePorts } from '../harness/ports.js';
+import { until } from '../harness/until.js';
+import { projectRoot } from '../harness/project-root.js';
 
 const MAIN = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
 const READY_LIMIT_MS = 60_000;

@@ -17,9 +17,9 @@ import { serveStore } from '../../src/daemon/store.js';
 import type { Role } from '../../src/rpc/auth/access.js';
 import { AdminServer } from '../../src/telemetry/admin-server.js';
 import { LogThreshold } from '../../src/telemetry/log-level.js';
-import { freePorts } from '../jepsen/ports.js';
-import { projectRoot } from '../project-root.js';
-import { sampleOf } from '../unit/console/fixture.js';
+import { freePorts } from '../harness/ports.js';
+import { projectRoot } from '../harness/project-root.js';
+import { sampleOf } from '../harness/fixtures/console.js';
 import { type DevCluster, launchChromium, startDevCluster } from './browser.js';
 
 const MARKUP = '<img src=x><b>bold</b>';

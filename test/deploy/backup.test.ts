@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
 import { runProgram } from '../../src/cli/program.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { clusterIn } from './configs.js';
 
 const cronJob = z.object({

@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { projectRoot } from '../project-root.js';
-import { hasTool } from './tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import { hasTool } from '../harness/processes/tools.js';
 
 const SPACES = ['--mount', '--net', '--uts', '--ipc', '--pid'];
 const TOOLS = ['unshare', 'nsenter', 'mount', 'ip', 'systemctl', 'systemd-sysusers'];

@@ -7,7 +7,7 @@ import { z } from 'zod';
 import { systemRandom } from '../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509.js';
 import { principalOfAltNames } from '../../src/rpc/auth/access.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { checkCertificates, describeDeployment } from './k8s-rules.js';
 import {
   clusterOf,
@@ -19,7 +19,7 @@ import {
   type Rendered,
   type Secrets,
 } from './manifests.js';
-import { need, run, type Said } from './tools.js';
+import { need, run, type Said } from '../harness/processes/tools.js';
 
 const CHART = 'deploy/helm/seqsvr';
 const CLUSTER_ID = '7c31e09a54bd4f28a6e3d1905b8c2f47';

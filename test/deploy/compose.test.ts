@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { z } from 'zod';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { clusterIn, discordIn, portOf } from './configs.js';
-import { need, run } from './tools.js';
+import { need, run } from '../harness/processes/tools.js';
 
 const FILE = 'deploy/compose/docker-compose.yml';
 const CONFIG_IN_IMAGE = '/etc/seqsvr/config.yaml';

@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { run, type Said } from './tools.js';
+import { run, type Said } from '../harness/processes/tools.js';
 
 describe('the hook before a store stops', () => {
   let folder: string;

@@ -18,7 +18,7 @@ import {
   type Secrets,
   variableOf,
 } from './manifests.js';
-import { need } from './tools.js';
+import { need } from '../harness/processes/tools.js';
 
 /** The longest time that the preStop hook takes: twice its limit for one command. */
 const HOOK_LIMIT_MS = 10_000;

@@ -2,11 +2,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { clusterIn, discordIn } from './configs.js';
 import { checkCertificates, describeDeployment } from './k8s-rules.js';
 import { makeSecrets, render } from './manifests.js';
-import { need, run } from './tools.js';
+import { need, run } from '../harness/processes/tools.js';
 
 describe('the config files of the kustomize base', () => {
   it('form one cluster, whose id is in the files of the stores alone', () => {

@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { projectRoot } from '../project-root.js';
-import { hasTool } from './tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import { hasTool } from '../harness/processes/tools.js';
 
 /** A range for tests of networks (RFC 2544), which no other test here uses. */
 const SUBNET = '198.18.77';

@@ -5,9 +5,9 @@ import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
 import { checkTlsSetup, type TlsSetup } from '../../src/cli/doctor/tls.js';
 import { type NodeConfig, parseConfig } from '../../src/config/config.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import type { Cluster } from './configs.js';
-import { run } from './tools.js';
+import { run } from '../harness/processes/tools.js';
 
 const labels = z.record(z.string(), z.string());
 const probe = z.object({

@@ -5,9 +5,17 @@ import { expect } from 'chai';
 import { stringify } from 'yaml';
 import { flagsIn } from '../../src/cli/command.js';
 import { runProgram } from '../../src/cli/program.js';
-import { projectRoot } from '../project-root.js';
-import { alerts, expectations, metricsIn, panelExpressions, recordings, runbooks, shownMetrics } from './monitoring.js';
-import { need, run } from './tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import {
+  alerts,
+  expectations,
+  metricsIn,
+  panelExpressions,
+  recordings,
+  runbooks,
+  shownMetrics,
+} from '../harness/interfaces/monitoring.js';
+import { need, run } from '../harness/processes/tools.js';
 
 /** What Prometheus itself adds for each target. */
 const OF_PROMETHEUS = ['up'];

@@ -1,10 +1,10 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { describeEachRelease, hasKeys, releasedOrSkip } from '../compat/released.js';
-import { drainAndReplaceAllocs, follow, replaceStores, type Roll, rollOut } from '../compat/rolling.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import { PROGRAM } from '../jepsen/node-process.js';
+import { describeEachRelease, hasKeys, releasedOrSkip } from '../harness/releases/released.js';
+import { drainAndReplaceAllocs, follow, replaceStores, type Roll, rollOut } from '../harness/cluster/rolling.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
 import { RESTART, rollOutTypo, underLoad } from './procedures.js';
 
 /** The default write timeout with its margins, and a second. */

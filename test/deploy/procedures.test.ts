@@ -1,5 +1,5 @@
-import { TestCluster } from '../jepsen/cluster.js';
-import { PROGRAM } from '../jepsen/node-process.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
 import { rollOutTypo, underLoad } from './procedures.js';
 
 /** A busy machine may delay a reader for seconds. A reader that stalls waits for the write timeout, which is longer. */

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
-import { follow, type Roll, rollOut } from '../compat/rolling.js';
-import { assertUndisturbed, showReport, SteadyLoad } from './steady-load.js';
+import { follow, type Roll, rollOut } from '../harness/cluster/rolling.js';
+import { assertUndisturbed, showReport, SteadyLoad } from '../harness/load/steady-load.js';
 
 export const RESTART = 'changes.md#Restart the nodes';
 

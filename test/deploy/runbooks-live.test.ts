@@ -4,12 +4,12 @@ import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { type Ran, TestCluster } from '../jepsen/cluster.js';
-import { freePorts } from '../jepsen/ports.js';
-import { pause, until } from '../jepsen/until.js';
-import { projectRoot } from '../project-root.js';
-import { alerts, runbooks } from './monitoring.js';
-import { need, run } from './tools.js';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
+import { freePorts } from '../harness/ports.js';
+import { pause, until } from '../harness/until.js';
+import { projectRoot } from '../harness/project-root.js';
+import { alerts, runbooks } from '../harness/interfaces/monitoring.js';
+import { need, run } from '../harness/processes/tools.js';
 
 const LIMIT_MS = 30_000;
 const WRITE_TIMEOUT_MS = 1_000;

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { blocksOf } from '../package/blocks.js';
-import { projectRoot } from '../project-root.js';
+import { blocksOf } from '../harness/blocks.js';
+import { projectRoot } from '../harness/project-root.js';
 import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
 import { Site, until, UNTIL_LIMIT_MS } from './site.js';
 

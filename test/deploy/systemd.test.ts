@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { EXIT } from '../../src/daemon/exit.js';
 import { STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS } from '../../src/daemon/process.js';
-import { projectRoot } from '../project-root.js';
-import { need, run } from './tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import { need, run } from '../harness/processes/tools.js';
 
 const UNITS = ['store', 'alloc', 'gateway', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`);
 /** Out of 10, as systemd counts: what a service could do beyond its task. */

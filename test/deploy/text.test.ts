@@ -1,9 +1,9 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { runbooks } from './monitoring.js';
-import { need, run } from './tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import { runbooks } from '../harness/interfaces/monitoring.js';
+import { need, run } from '../harness/processes/tools.js';
 
 describe('files of the deployment', () => {
   it('are YAML that yamllint has nothing to say about', function () {

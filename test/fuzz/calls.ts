@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events';
 import type { Service } from '../../src/rpc/server/service.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { Frame } from './frames.js';
 import { randomMessage, requestTypeOf, type Words } from './messages.js';
 import { Broken, mustHold, type Outcome } from './target.js';

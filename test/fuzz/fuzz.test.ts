@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { projectRoot } from '../harness/project-root.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import type { Finding } from './loop.js';
 import { planted } from './planted.js';
 import type { Target } from './target.js';

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import { INPUT_BYTES_MAX, mutate, noise } from './mutate.js';
 import type { Fed, Outcome, Target } from './target.js';
 

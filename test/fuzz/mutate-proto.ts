@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 
 /** One field of a message on the wire, cut out whole. */
 interface Field {

@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from './frames.js';
 import { mutateMessage } from './mutate-proto.js';
 import type { Shape } from './target.js';

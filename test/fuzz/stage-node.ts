@@ -6,9 +6,9 @@ import { encodeCommand } from '../../src/store/state/command-codec.js';
 import type { Command } from '../../src/store/state/command.js';
 import type { Result } from '../../src/store/state/state-machine.js';
 import type { StoreState } from '../../src/store/state/state.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import { A, B } from '../unit/store/api/placement-fixture.js';
-import { INIT, section } from '../unit/store/fixture.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import { A, B } from '../harness/fixtures/placement.js';
+import { INIT, section } from '../harness/fixtures/store.js';
 import { ReplicaWatch } from './watch-replica.js';
 
 /** A leading StoreNode without Raft: what is proposed is applied at once, by two replicas that must agree. */

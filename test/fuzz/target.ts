@@ -1,6 +1,6 @@
 import { SeqError } from '../../src/base/errors.js';
 import { CorruptionError } from '../../src/store/storage/errors.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 
 /** What one input came to: begins with `ok` when it was taken, or is the code and the rule of what refused it. */
 export type Outcome = string;

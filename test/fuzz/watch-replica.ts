@@ -4,7 +4,7 @@ import type { Entry } from '../../src/raft/types.js';
 import { Replica } from '../../src/store/state/replica.js';
 import type { Result } from '../../src/store/state/state-machine.js';
 import type { Section, StoreState } from '../../src/store/state/state.js';
-import { dump } from '../unit/store/fixture.js';
+import { dump } from '../harness/fixtures/store.js';
 import { mustHold, type Outcome } from './target.js';
 
 /** An entry, with the change that it carries when it carries one. */

@@ -1,5 +1,5 @@
-import { A, B } from '../unit/store/api/placement-fixture.js';
-import { CLUSTER_ID, GENERATION, run } from '../unit/store/fixture.js';
+import { A, B } from '../harness/fixtures/placement.js';
+import { CLUSTER_ID, GENERATION, run } from '../harness/fixtures/store.js';
 import type { Words } from './messages.js';
 
 const SECTIONS = [0, 1, 2, 63, 64, 69, 70, 4294967295];
@@ -23,7 +23,7 @@ const NAMES = ['s1', 's2', 's3', 's4', 'main', 'west', ''];
 const UUIDS = ['1', '2', '3', '4', 'c'].map((digit) => digit.repeat(32));
 const SIZES = [1, 1, 2, 10, 64, 70, 0, 4294967295];
 
-/** For everything that a StoreSvr with the set of test/unit/store/fixture.ts is asked or told. */
+/** For everything that a StoreSvr with the set of test/harness/fixtures/store.ts is asked or told. */
 export const STORE_WORDS: Words = {
   allocId: ALLOCS,
   toAllocId: ALLOCS,

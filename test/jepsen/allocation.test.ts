@@ -9,11 +9,11 @@ import { waitMsOf } from '../../src/model/lease.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { SeqServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { Network, type Way } from './network.js';
-import { pause, until } from './until.js';
-import { Workload } from './workload.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { Network, type Way } from '../harness/network/network.js';
+import { pause, until } from '../harness/until.js';
+import { Workload } from '../harness/load/workload.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;

@@ -2,9 +2,9 @@ import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from '
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { type Ran, TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { Workload } from './workload.js';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { Workload } from '../harness/load/workload.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;

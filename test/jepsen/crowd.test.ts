@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { TestCluster } from './cluster.js';
-import { runCrowd } from './crowd.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { runCrowd } from '../harness/load/crowd.js';
 
 const CLIENTS = 1_000;
 /** The machine may be busy. `npm run scale -- --clients 1000` checks the goal of 5 s. */

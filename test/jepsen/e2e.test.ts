@@ -6,11 +6,11 @@ import type { SectionId } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../src/model/lease.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import type { Operation } from '../../src/verify/history.js';
-import { projectRoot } from '../project-root.js';
-import { TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { pause, until } from './until.js';
-import { summaryOf, Workload } from './workload.js';
+import { projectRoot } from '../harness/project-root.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { pause, until } from '../harness/until.js';
+import { summaryOf, Workload } from '../harness/load/workload.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;

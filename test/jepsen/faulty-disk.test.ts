@@ -3,8 +3,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { projectRoot } from '../harness/project-root.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 
 /** The chance that keeps nothing of what was not synced. */

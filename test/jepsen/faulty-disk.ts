@@ -16,7 +16,7 @@ import {
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.js';
 import type { Random } from '../../src/base/random.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 
 const SOURCE = join(projectRoot, 'test', 'jepsen', 'shim', 'faulty-disk.c');
 /** struct control of the C source: where each field is, and how long all of it is. */

@@ -6,11 +6,11 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { expect } from 'chai';
-import { findProgram } from './find-program.js';
-import { startPostgresServer } from './postgres.js';
-import { projectRoot } from '../project-root.js';
-import { startMariaDb } from './mariadb.js';
-import { until } from './until.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { startPostgresServer } from '../harness/processes/postgres.js';
+import { projectRoot } from '../harness/project-root.js';
+import { startMariaDb } from '../harness/processes/mariadb.js';
+import { until } from '../harness/until.js';
 
 const BLOCK_LIMIT_MS = 10_000;
 const END_OF_ANSWER = 'end of answer';

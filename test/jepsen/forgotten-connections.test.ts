@@ -2,8 +2,8 @@ import { promises as dns } from 'node:dns';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { splitAddress } from '../../src/model/address.js';
-import { TestCluster } from './cluster.js';
-import { Proxy, type ProxyRoute } from './proxy.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { Proxy, type ProxyRoute } from '../harness/network/proxy.js';
 
 const GOAL_MS = 1_500;
 const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];

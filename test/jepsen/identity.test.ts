@@ -1,8 +1,8 @@
 import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from './cluster.js';
-import { until } from './until.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { until } from '../harness/until.js';
 
 const LIMIT_MS = 30_000;
 

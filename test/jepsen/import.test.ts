@@ -7,15 +7,15 @@ import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import type { Context } from 'mocha';
 import { SeqClient } from '../../src/client/client.js';
-import { findProgram } from './find-program.js';
-import { startPostgresServer } from './postgres.js';
-import { startRedis } from './redis.js';
-import { projectRoot } from '../project-root.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import { type Ran, TestCluster } from './cluster.js';
-import { startMariaDb } from './mariadb.js';
-import { PROGRAM } from './node-process.js';
-import { startRedisCluster } from './redis-cluster.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { startPostgresServer } from '../harness/processes/postgres.js';
+import { startRedis } from '../harness/processes/redis.js';
+import { projectRoot } from '../harness/project-root.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
+import { startMariaDb } from '../harness/processes/mariadb.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { startRedisCluster } from '../harness/processes/redis-cluster.js';
 
 /** A million take minutes: asked for by name. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);

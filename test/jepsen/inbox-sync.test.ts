@@ -2,10 +2,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { findProgram } from './find-program.js';
-import { startPostgresServer } from './postgres.js';
-import { projectRoot } from '../project-root.js';
-import { type Ran, runProgram, TestCluster } from './cluster.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { startPostgresServer } from '../harness/processes/postgres.js';
+import { projectRoot } from '../harness/project-root.js';
+import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
 
 const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
 

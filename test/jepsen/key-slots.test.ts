@@ -1,10 +1,10 @@
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
-import { Seqctl } from '../compat/seqctl.js';
-import { projectRoot } from '../project-root.js';
-import { TestCluster } from './cluster.js';
-import { until } from './until.js';
+import { Seqctl } from '../harness/releases/seqctl.js';
+import { projectRoot } from '../harness/project-root.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { until } from '../harness/until.js';
 
 const KEY = 'inbox/ada';
 const LIMIT_MS = 20_000;

@@ -1,8 +1,8 @@
 import { renameSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import { TestCluster } from './cluster.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
 
 const KEY_COUNT = 100_000;
 const BATCH_SIZE = 500;

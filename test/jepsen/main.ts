@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import { machineLimits, NEMESES } from './nemesis/all.js';
 import type { Nemesis } from './nemesis/nemesis.js';
 import { runOnce, type RunReport } from './run.js';

@@ -2,9 +2,9 @@ import { cpSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } fr
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { StoreStatus } from '../../src/rpc/gen/seqsvr/v1/admin.js';
-import { TestCluster } from './cluster.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
 import { StoreLoad } from './store-load.js';
-import { pause, until } from './until.js';
+import { pause, until } from '../harness/until.js';
 
 const SECTIONS = 3_000;
 /** So small that a member that was away for a moment needs a snapshot. */

@@ -6,10 +6,10 @@ import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { failedOf, jumpedOf, latencyMs, type Sample, Steady } from './steady.js';
-import { pause, until } from './until.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { failedOf, jumpedOf, latencyMs, type Sample, Steady } from '../harness/load/steady.js';
+import { pause, until } from '../harness/until.js';
 
 const SECTIONS = 15;
 const UIDS_PER_SECTION = 1_000;

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { type Ran, TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { pause, until } from './until.js';
-import { Workload } from './workload.js';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { pause, until } from '../harness/until.js';
+import { Workload } from '../harness/load/workload.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { DEFAULT_SECTIONS, liveStop } from './planned-stop.js';
+import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
 
 /** The goal is 3 s on a quiet machine, which `npm run scale -- --stop` checks. These tests fail only far from it. */
 const LIMIT_MS = 12_000;

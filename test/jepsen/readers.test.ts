@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import type { TestCluster } from './cluster.js';
+import type { TestCluster } from '../harness/cluster/cluster.js';
 import { runLoad, showLoad } from './readers/load.js';
 import { startCluster } from './readers/service.js';
 

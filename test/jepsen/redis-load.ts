@@ -1,8 +1,8 @@
 import { Redis } from 'ioredis';
 import { messageOf } from '../../src/base/errors.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import type { History } from './history.js';
-import { pause } from './until.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import type { History } from '../harness/history/history.js';
+import { pause } from '../harness/until.js';
 
 const PACE_MS = 10;
 const RECONNECT_PAUSE_MS = 50;

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { failedOf, jumpedOf, Steady } from './steady.js';
-import { until } from './until.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { failedOf, jumpedOf, Steady } from '../harness/load/steady.js';
+import { until } from '../harness/until.js';
 
 const LIMIT_MS = 15_000;
 const UID = 7n;

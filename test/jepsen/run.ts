@@ -4,13 +4,13 @@ import { messageOf, SeqError } from '../../src/base/errors.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import type { Operation } from '../../src/verify/history.js';
 import { timelineHtml } from '../../src/verify/timeline.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import { History } from './history.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import { History } from '../harness/history/history.js';
 import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js';
 import { RedisLoad } from './redis-load.js';
 import { SetMapLoad } from './set-map-load.js';
-import { pause, until } from './until.js';
-import { gatewayWorkerOf, Workload } from './workload.js';
+import { pause, until } from '../harness/until.js';
+import { gatewayWorkerOf, Workload } from '../harness/load/workload.js';
 import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
 /** Load must flow before the first fault: so many answered operations. */

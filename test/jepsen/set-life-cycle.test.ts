@@ -2,11 +2,11 @@ import { cpSync, existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { type Ran, TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { freePorts } from './ports.js';
-import { failedOf, Steady } from './steady.js';
-import { until } from './until.js';
+import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { freePorts } from '../harness/ports.js';
+import { failedOf, Steady } from '../harness/load/steady.js';
+import { until } from '../harness/until.js';
 
 const SET_SIZE = 600;
 const [MAIN, WEST] = [0, 1];

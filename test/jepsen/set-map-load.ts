@@ -3,11 +3,11 @@ import { SeqError } from '../../src/base/errors.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { setMapToWire } from '../../src/rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.js';
-import type { Call } from '../linearizability/model.js';
-import { DEFAULT_LIMITS, search, type Verdict } from '../linearizability/search.js';
-import { type VersionedInput, type VersionedOutput, versionedRegister } from '../linearizability/versioned-register.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import { pause } from './until.js';
+import type { Call } from '../harness/history/model.js';
+import { DEFAULT_LIMITS, search, type Verdict } from '../harness/history/search.js';
+import { type VersionedInput, type VersionedOutput, versionedRegister } from '../harness/history/versioned-register.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import { pause } from '../harness/until.js';
 
 const CALL_TIMEOUT_MS = 1_500;
 const PACE_MS = 150;

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { failedOf, latencyMs, Steady } from './steady.js';
-import { pause, until } from './until.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { failedOf, latencyMs, Steady } from '../harness/load/steady.js';
+import { pause, until } from '../harness/until.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;

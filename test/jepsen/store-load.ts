@@ -3,8 +3,8 @@ import { SeqError } from '../../src/base/errors.js';
 import { systemRandom } from '../../src/base/random.js';
 import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../src/model/ids.js';
 import { type Caller, StoreClient } from '../../src/store/client/client.js';
-import { SeededRandom } from '../unit/seeded-random.js';
-import { pause, until } from './until.js';
+import { SeededRandom } from '../harness/seeded-random.js';
+import { pause, until } from '../harness/until.js';
 
 const CALL_TIMEOUT_MS = 10_000;
 const ASSIGNED_LIMIT_MS = 30_000;

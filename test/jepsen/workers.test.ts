@@ -1,11 +1,11 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { TestCluster } from './cluster.js';
-import { History } from './history.js';
-import { pause, until } from './until.js';
-import { Workload } from './workload.js';
-import { isAlive } from './is-alive.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { pause, until } from '../harness/until.js';
+import { Workload } from '../harness/load/workload.js';
+import { isAlive } from '../harness/processes/is-alive.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;

@@ -2,11 +2,11 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
-import { TestCluster } from './cluster.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
 import { buildShim, FaultyDisk } from './faulty-disk.js';
-import { LoopbackWires, NamespaceWires, type Wires } from './wires.js';
-import { pause, until } from './until.js';
+import { LoopbackWires, NamespaceWires, type Wires } from '../harness/network/wires.js';
+import { pause, until } from '../harness/until.js';
 
 /** Shorter than what users get, so that leases end in little time; the arithmetic between the figures is the same. */
 export const LEASE_MS = 2_000;

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { until } from '../jepsen/until.js';
+import { until } from '../harness/until.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
 import { procedureOf, SEQCTL_FUNCTION, stepsOf } from './manual.js';

@@ -1,7 +1,7 @@
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { releasedOrSkip } from '../compat/released.js';
+import { releasedOrSkip } from '../harness/releases/released.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
 import { stepsOf } from './manual.js';

@@ -1,7 +1,7 @@
 // Runs in an application's pod. It reads its options as one line, prints a line once the load flows, and prints the
 // report after the next line.
 import { createInterface } from 'node:readline';
-import { SteadyLoad } from '../deploy/steady-load.js';
+import { SteadyLoad } from '../harness/load/steady-load.js';
 
 const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
 const load = await SteadyLoad.start(JSON.parse((await lines.next()).value));

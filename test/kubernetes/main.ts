@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
-import { releasedProgram, sourceOf } from '../compat/released.js';
-import { hasTool } from '../deploy/tools.js';
-import { projectRoot } from '../project-root.js';
+import { releasedProgram, sourceOf } from '../harness/releases/released.js';
+import { hasTool } from '../harness/processes/tools.js';
+import { projectRoot } from '../harness/project-root.js';
 import { exitCodeOf } from './cluster/container.js';
 import { LOGS_VARIABLE, PREVIOUS, SHORT_VARIABLE } from './settings.js';
 
@@ -56,7 +56,7 @@ async function main(args: readonly string[]): Promise<number> {
   const texts = values.short ? SHORT_CASES : values.only;
   const selection =
     texts === undefined ? [] : ['--grep', texts.map((text) => text.replaceAll(/[^\w ]/g, String.raw`\$&`)).join('|')];
-  const flags = ['--reporter', './test/compat/reporter.mjs', '--exit', '--fail-zero', ...selection];
+  const flags = ['--reporter', './test/harness/table-reporter.mjs', '--exit', '--fail-zero', ...selection];
   const mocha = [
     process.execPath,
     '--enable-source-maps',

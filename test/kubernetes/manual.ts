@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksOf } from '../package/blocks.js';
-import { projectRoot } from '../project-root.js';
+import { blocksOf } from '../harness/blocks.js';
+import { projectRoot } from '../harness/project-root.js';
 
 const PAGES = ['docs/kubernetes.md', 'docs/kubernetes-recovery.md'];
 

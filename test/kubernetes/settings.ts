@@ -1,4 +1,4 @@
-import { RELEASES } from '../compat/released.js';
+import { RELEASES } from '../harness/releases/released.js';
 
 /** main.ts passes the folder for logs, and whether this is the short pass, in these variables. */
 export const LOGS_VARIABLE = 'SEQSVR_KUBERNETES_LOGS';

@@ -7,7 +7,7 @@ import { parseEtcdLog } from './etcd-log.js';
 import { keyValue } from './key-value.js';
 import { parseKeyValueLog } from './key-value-log.js';
 import { type WholeVerdict, searchEach } from './partition.js';
-import { DEFAULT_LIMITS, type Limits } from './search.js';
+import { DEFAULT_LIMITS, type Limits } from '../harness/history/search.js';
 
 const LIST = 'expected.tsv';
 const COLUMNS = ['file', 'model', 'expected'] as const;

@@ -1,5 +1,5 @@
 import type { RegisterInput, RegisterOutput } from './cas-register.js';
-import type { Call } from './model.js';
+import type { Call } from '../harness/history/model.js';
 import { LineRecorder, RecordError } from './recorded-lines.js';
 
 /**

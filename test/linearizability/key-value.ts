@@ -1,4 +1,4 @@
-import type { Model } from './model.js';
+import type { Model } from '../harness/history/model.js';
 
 export interface KeyValueInput {
   readonly type: 'get' | 'put' | 'append';

@@ -1,5 +1,5 @@
 import { unreachable } from '../../src/base/assert.js';
-import type { Model } from './model.js';
+import type { Model } from '../harness/history/model.js';
 
 /**
  * What a StoreSvr keeps of one section. An epoch has one owner, so it stands for owner and incarnation too. `isOwned`

@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { checkHistory } from '../../src/verify/check-history.js';
 import type { Operation } from '../../src/verify/history.js';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 
 const UIDS = 100;
 const CLIENTS = 20;

@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../project-root.js';
-import { blocksOf } from './blocks.js';
+import { projectRoot } from '../harness/project-root.js';
+import { blocksOf } from '../harness/blocks.js';
 import { installInto, run, strangerFolder, strangerProject } from './project.js';
 
 const TEST_TOOLS = ['vitest@3.2.7', '@sinonjs/fake-timers@15'];

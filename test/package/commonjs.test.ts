@@ -1,8 +1,8 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
-import { blocksOf } from './blocks.js';
+import { projectRoot } from '../harness/project-root.js';
+import { blocksOf } from '../harness/blocks.js';
 import { packedPackage } from './installation.js';
 import { installInto, run, strangerProject } from './project.js';
 

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { DEFAULT_PORT } from '../../src/cli/connection.js';
 import { DEFAULT_HTTP_PORT, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
-import { projectRoot } from '../project-root.js';
-import { type Block, blocksOf } from './blocks.js';
+import { projectRoot } from '../harness/project-root.js';
+import { type Block, blocksOf } from '../harness/blocks.js';
 import { installation, type Installation } from './installation.js';
 import type { Outcome } from './project.js';
 

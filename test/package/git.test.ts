@@ -2,7 +2,7 @@ import { existsSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { startCluster } from './dev-cluster.js';
 import { packedPackage } from './installation.js';
 import { installInto, type Outcome, run, strangerFolder, strangerProject } from './project.js';

@@ -1,6 +1,6 @@
 import { chmodSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { type DevCluster, startCluster } from './dev-cluster.js';
 import { installInto, type Outcome, run, strangerFolder, strangerProject } from './project.js';
 

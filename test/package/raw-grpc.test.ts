@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { type MemorySeqInjection, MemorySeqServer } from '../../src/client/testing.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { installation, type Installation } from './installation.js';
 
 type RawCounter = bigint | { readonly key: string };

@@ -1,8 +1,8 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
-import { runListingScripts } from '../cli/loaded-scripts.js';
-import { projectRoot } from '../project-root.js';
+import { runListingScripts } from '../harness/processes/loaded-scripts.js';
+import { projectRoot } from '../harness/project-root.js';
 import { installation, type Installation } from './installation.js';
 import { run, strangerFolder } from './project.js';
 

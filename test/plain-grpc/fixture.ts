@@ -1,7 +1,7 @@
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 
 /** The grpc-js of a fixture says that it is this. */
 export const UNKNOWN_VERSION = '1.99.0';

@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { anyFreePort } from '../../src/cli/dev/proxy.js';
 import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
 
 /** Where a gRPC server or client of ours is real. */

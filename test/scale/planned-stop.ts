@@ -6,7 +6,7 @@ import { systemClock } from '../../src/base/clock.js';
 import { uidCountOf } from '../../src/model/geometry.js';
 import { type Slot, toSectionId } from '../../src/model/ids.js';
 import type { Caller, ReleasedRange } from '../../src/store/state/command.js';
-import { ScaledSet } from './set.js';
+import { ScaledSet } from '../harness/fixtures/full-set.js';
 
 /** What the planned stop of one AllocSvr comes to, without network and disks. */
 export interface StopFigures {

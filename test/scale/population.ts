@@ -1,6 +1,6 @@
 import { messageOf } from '../../src/base/errors.js';
 import type { SeqClient, SeqError } from '../../src/client/client.js';
-import { pause } from '../jepsen/until.js';
+import { pause } from '../harness/until.js';
 
 /** Counters in one `nextMany`. */
 const BATCH = 1_000;

@@ -10,12 +10,12 @@ import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { tableFromWire } from '../../src/rpc/codec/model.js';
 import { RouteServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { replaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../compat/rolling.js';
-import { jumpsOf, keyOf, keysAsUids, UpgradeLoad } from '../compat/upgrade-load.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import { History } from '../jepsen/history.js';
-import { PROGRAM } from '../jepsen/node-process.js';
-import { pause, until } from '../jepsen/until.js';
+import { replaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
+import { jumpsOf, keyOf, keysAsUids, UpgradeLoad } from '../harness/load/upgrade-load.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { History } from '../harness/history/history.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { pause, until } from '../harness/until.js';
 import { Population, scatter, Tally } from './population.js';
 
 const SETS = ['home', 'second'] as const;

@@ -1,23 +1,11 @@
-import { pause } from '../jepsen/until.js';
+import type { Target } from '../harness/network/raw-http2.js';
+import { pause } from '../harness/until.js';
 
 /**
  * How long an abuser rests before it comes again after it was cut, in ms: what costs a server is what it is sent, and
  * not who is quick to dial.
  */
 const AGAIN_AFTER_MS = 5;
-
-/**
- * Where an abuser comes from: a neighbour of the good client would share the blame, and loopback has many addresses.
- */
-export const ABUSER_ADDRESS = '127.0.0.66';
-
-/** What an attack is turned against, and where it writes down what became of it. */
-export interface Target {
-  readonly host: string;
-  readonly port: number;
-  /** Counts what happened to the abuser: 'opened', 'cut', or the name of a status that it got. */
-  readonly note: (what: string, count?: number) => void;
-}
 
 /** What a hostile client does. It goes on until its process is ended. */
 export interface Attack {

@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { messageOf } from '../../src/base/errors.js';
 import { splitAddress } from '../../src/model/address.js';
-import { cpuMicrosOf } from '../jepsen/process-figures.js';
-import { TestCluster } from '../jepsen/cluster.js';
-import { pause, until } from '../jepsen/until.js';
+import { cpuMicrosOf } from '../harness/processes/process-figures.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { pause, until } from '../harness/until.js';
 import type { Attack } from './attack.js';
 import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.js';
 

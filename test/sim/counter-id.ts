@@ -1,6 +1,6 @@
 import type { Counter, SeqClient } from '../../src/client/client.js';
 import type { KeySlots } from '../../src/model/keys.js';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import type { SimOptions } from './options.js';
 
 /** A uid or a key. */

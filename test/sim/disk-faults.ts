@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { SimCluster } from './cluster.js';
 import { FAST_DISK } from './disk.js';
 import type { StoreHost } from './store-host.js';

@@ -1,7 +1,7 @@
 import type { DataDir, Identity, Quarantine } from '../../src/store/storage/data-dir.js';
 import type { Database, Disk, DiskFile, Operation } from '../../src/store/storage/database.js';
 import { CorruptionError } from '../../src/store/storage/errors.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { SimProcess } from './process.js';
 
 /** How long writes take, in ms: least, and the mean of what is added (exponential). */

@@ -1,4 +1,4 @@
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
 import { DiskFaults } from './disk-faults.js';

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import type { Fault } from './fault-kinds.js';
 import { drawMistakeOptions, drawOptions, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';

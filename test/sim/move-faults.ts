@@ -2,7 +2,7 @@ import type { SealedSection } from '../../src/alloc/handoff/holds.js';
 import { locate } from '../../src/model/geometry.js';
 import { parseUid, type SectionId } from '../../src/model/ids.js';
 import { locateKey } from '../../src/model/keys.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
 import type { OperatorFaults } from './operator-faults.js';

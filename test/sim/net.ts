@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { World } from './world.js';
 
 /** How the network of a run behaves; probabilities for each message. */

@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { SimCluster } from './cluster.js';
 
 interface Cut {

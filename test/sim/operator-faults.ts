@@ -2,7 +2,7 @@ import { SeqError } from '../../src/base/errors.js';
 import { LOWERING_LEVEL } from '../../src/model/cluster-level.js';
 import { parseAllocId, toSectionId } from '../../src/model/ids.js';
 import { keySectionCountOf } from '../../src/model/keys.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
 import { counterAt, type CounterId } from './counter-id.js';

@@ -1,5 +1,5 @@
 import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.js';
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import {
   APP_FAULTS,
   EVERYDAY_FAULTS,

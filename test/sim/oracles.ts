@@ -3,7 +3,7 @@ import type { SectionId, Seq } from '../../src/model/ids.js';
 import { isNewer, type Version } from '../../src/model/version.js';
 import { assignmentOf } from '../../src/store/api/store-service.js';
 import type { StoreNode } from '../../src/store/node.js';
-import { checkInvariants, type RaftView, viewOf } from '../unit/raft/invariants.js';
+import { checkInvariants, type RaftView, viewOf } from '../harness/fixtures/raft-invariants.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimProcess } from './process.js';
 import type { StoreHost } from './store-host.js';

@@ -1,5 +1,5 @@
 import type { Clock, Instant } from '../../src/base/clock.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { World, WorldEvent } from './world.js';
 
 /**

@@ -1,4 +1,4 @@
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 import { type Fault, MISTAKES } from './fault-kinds.js';
 import type { SimOptions } from './options.js';
 

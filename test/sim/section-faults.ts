@@ -1,7 +1,7 @@
 import type { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
 import { toSectionId } from '../../src/model/ids.js';
-import type { SeededRandom } from '../unit/seeded-random.js';
+import type { SeededRandom } from '../harness/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
 import { FALSE_FLOOR } from './client-host.js';

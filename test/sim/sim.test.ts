@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 import type { Fault } from './fault-kinds.js';
 import { drawOptions, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';

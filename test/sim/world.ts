@@ -1,4 +1,4 @@
-import { SeededRandom } from '../unit/seeded-random.js';
+import { SeededRandom } from '../harness/seeded-random.js';
 
 /** Something that is to happen at a moment of the world. */
 export interface WorldEvent {

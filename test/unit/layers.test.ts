@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../project-root.js';
+import { projectRoot } from '../harness/project-root.js';
 
 /** Which folder of src may import which, its own aside. ARCHITECTURE.md draws the same picture. */
 const MAY_IMPORT: Readonly<Record<string, RegExp>> = {

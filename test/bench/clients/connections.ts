@@ -6,7 +6,7 @@ import type { Duplex } from 'node:stream';
 import { Cluster, Redis } from 'ioredis';
 import { unreachable } from '../../../src/base/assert.js';
 import { SeqClient } from '../../../src/client/client.js';
-import { portOf } from '../../jepsen/ports.js';
+import { portOf } from '../../harness/ports.js';
 import type { Target } from '../servers/server.js';
 import { openExchange } from '../wire/exchange-client.js';
 

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { portOf } from '../../jepsen/ports.js';
+import { portOf } from '../../harness/ports.js';
 import { Child } from '../child.js';
 import type { Target } from '../servers/server.js';
 import type { Stage } from '../stage.js';

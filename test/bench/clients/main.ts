@@ -1,6 +1,6 @@
 // A client process. Its connections stay open between the loads that use them.
 import { quietGrpc } from '../../../src/rpc/transport.js';
-import { pause } from '../../jepsen/until.js';
+import { pause } from '../../harness/until.js';
 import { answerParent } from '../child.js';
 import { openLoop, type OpenLoad } from '../wire/open-loop.js';
 import { closedLoop } from './closed-loop.js';

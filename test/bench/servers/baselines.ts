@@ -1,5 +1,5 @@
-import { startRedisCluster } from '../../jepsen/redis-cluster.js';
-import { type RedisOptions, startRedis } from '../../jepsen/redis.js';
+import { startRedisCluster } from '../../harness/processes/redis-cluster.js';
+import { type RedisOptions, startRedis } from '../../harness/processes/redis.js';
 import { Child } from '../child.js';
 import type { Stage } from '../stage.js';
 import type { EchoOptions } from './echo-main.js';

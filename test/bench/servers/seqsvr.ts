@@ -1,8 +1,8 @@
 import { systemClock } from '../../../src/base/clock.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { PlacementServiceService } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
-import { type ClusterOptions, TestCluster } from '../../jepsen/cluster.js';
-import { pause, until } from '../../jepsen/until.js';
+import { type ClusterOptions, TestCluster } from '../../harness/cluster/cluster.js';
+import { pause, until } from '../../harness/until.js';
 import type { Stage } from '../stage.js';
 import type { Server } from './server.js';
 

@@ -1,4 +1,4 @@
-import { cpuMicrosOf, familyOf } from '../../jepsen/process-figures.js';
+import { cpuMicrosOf, familyOf } from '../../harness/processes/process-figures.js';
 
 /** `exchange` is a raw stream of our own protocol. The echoes are `http2` and `socket`. */
 export type Protocol = 'seqsvr' | 'exchange' | 'redis' | 'redis-cluster' | 'http' | 'http2' | 'socket';

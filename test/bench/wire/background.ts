@@ -1,7 +1,7 @@
 import { every, systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
-import type { TestCluster } from '../../jepsen/cluster.js';
-import { pause } from '../../jepsen/until.js';
+import type { TestCluster } from '../../harness/cluster/cluster.js';
+import { pause } from '../../harness/until.js';
 import { metricOf, moveSection, pinSections, scrape, sectionsOf, UIDS_PER_SECTION } from '../servers/seqsvr.js';
 
 export const SECTION_COUNT = 10_000;

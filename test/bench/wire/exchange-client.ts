@@ -1,6 +1,6 @@
 import { connect } from 'node:http2';
 import { OpsFrame, OpsReply, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { pause } from '../../jepsen/until.js';
+import { pause } from '../../harness/until.js';
 import type { Connection } from '../clients/connections.js';
 import { UIDS_PER_SECTION } from '../servers/seqsvr.js';
 import { grpcMessage, grpcParser } from './exchange-parser.js';

@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { portOf } from '../../jepsen/ports.js';
-import { projectRoot } from '../../project-root.js';
+import { portOf } from '../../harness/ports.js';
+import { projectRoot } from '../../harness/project-root.js';
 import { Child } from '../child.js';
 import { CLIENT_SCRIPT } from '../clients/generators.js';
 import type { OpenOrder } from '../clients/main.js';

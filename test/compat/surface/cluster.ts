@@ -4,8 +4,8 @@ import { request } from 'node:https';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { ClientTls } from '../../../src/client/client.js';
-import { NodeProcess } from '../../jepsen/node-process.js';
-import { freePorts } from '../../jepsen/ports.js';
+import { NodeProcess } from '../../harness/cluster/node-process.js';
+import { freePorts } from '../../harness/ports.js';
 
 const run = promisify(execFile);
 

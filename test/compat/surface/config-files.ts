@@ -1,6 +1,6 @@
 import { stringify } from 'yaml';
 import type { ConfigKey } from '../../../src/config/keys.js';
-import { hasKeys, type Release } from '../released.js';
+import { hasKeys, type Release } from '../../harness/releases/released.js';
 
 /** Below everything that a value may be at its least: an election of 3ms lets a lease be 50ms. */
 const STORE = {

@@ -5,9 +5,9 @@ import { leaseTermsFromWire, tableToWire, windowToWire } from '../../../src/rpc/
 import * as wire from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { AssignmentCache } from '../../../src/store/client/assignment-cache.js';
 import { type Assignment, outcomesFromWire, registrationFromWire } from '../../../src/store/client/types.js';
-import { FakeStore } from '../../unit/alloc/fake-store.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
-import { VirtualClock } from '../../unit/virtual-clock.js';
+import { FakeStore } from '../../harness/fixtures/fake-store.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf, type Words } from '../messages.js';
 import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';

@@ -6,7 +6,7 @@ import { chooseCommand } from '../../../src/cli/program.js';
 import { parsePpm } from '../../../src/config/fields.js';
 import { splitAddress } from '../../../src/model/address.js';
 import { parseUid } from '../../../src/model/ids.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { mustHold, type Outcome, outcomeOf, refusalOf, type Target } from '../target.js';
 
 const FLAGS = [

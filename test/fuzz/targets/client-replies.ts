@@ -12,7 +12,7 @@ import { exchangeMethod } from '../../../src/rpc/codec/exchange.js';
 import { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { errorFromDetail } from '../../../src/rpc/status.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf, type Words } from '../messages.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';

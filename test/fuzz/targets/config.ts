@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatDuration, parseDurationMs } from '../../../src/base/duration.js';
 import { type NodeConfig, parseConfig } from '../../../src/config/config.js';
-import { projectRoot } from '../../project-root.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import { projectRoot } from '../../harness/project-root.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 
 const SAMPLES = ['store.yaml', 'alloc.yaml'].map((name) =>

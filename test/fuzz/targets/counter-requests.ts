@@ -3,9 +3,9 @@ import { OP_KIND, type OpsFrame, type OpsReply, RESULT_KIND } from '../../../src
 import { makeKeySlots } from '../../../src/model/keys.js';
 import type * as wire from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Handlers, type Service } from '../../../src/rpc/server/service.js';
-import { ExchangeFixture, FakeStream } from '../../unit/alloc/api/exchange-fixture.js';
-import { encodeReference } from '../../unit/rpc/plain.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import { ExchangeFixture, FakeStream } from '../../harness/fixtures/exchange.js';
+import { encodeReference } from '../../harness/fixtures/plain-rpc.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { Call, methodOf, noBugs } from '../calls.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, requestTypeOf, typeOf } from '../messages.js';

@@ -1,7 +1,7 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { findIdentity, openDataDir, readQuarantine } from '../../../src/store/storage/data-dir.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import { packFrames, unpackFrames } from '../frames.js';
 import { scratch } from '../scratch.js';
 import { mustHold, refusalOf, type Target } from '../target.js';

@@ -1,7 +1,7 @@
 import { encodeConfChange } from '../../../src/raft/conf-change.js';
 import type { Entry } from '../../../src/raft/types.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
-import { changeOf } from '../../unit/raft/test-node.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
+import { changeOf } from '../../harness/fixtures/raft-node.js';
 import { noise } from '../mutate.js';
 
 /** One to five neighbouring entries as a log could have them. */

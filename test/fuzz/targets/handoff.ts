@@ -9,8 +9,8 @@ import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Seq, type Slot, toEpoch, toSectionId } from '../../../src/model/ids.js';
 import type { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { PullResponse } from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
-import { VirtualClock } from '../../unit/virtual-clock.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { mustHold, type Outcome, type Target } from '../target.js';
 

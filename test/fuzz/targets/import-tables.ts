@@ -1,6 +1,6 @@
 import { type KeyOrigin, pairsOf } from '../../../src/cli/import/tables.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
 const HEADERS = [

@@ -8,7 +8,7 @@ import {
   encodeStart,
   logKey,
 } from '../../../src/store/storage/layout.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { noise } from '../mutate.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 

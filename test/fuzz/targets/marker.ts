@@ -1,7 +1,7 @@
 import { crc32 } from 'node:zlib';
 import type { Disk, DiskFile } from '../../../src/store/storage/database.js';
 import { Marker } from '../../../src/store/storage/marker.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { noise } from '../mutate.js';
 import { mustHold, refusalOf, type Target } from '../target.js';
 

@@ -4,14 +4,8 @@ import { unreachable } from '../../../src/base/assert.js';
 import { locate } from '../../../src/model/geometry.js';
 import { parseUid } from '../../../src/model/ids.js';
 import type { OpsFrame, OpsReply } from '../../../src/rpc/codec/exchange.js';
-import {
-  ExchangeFixture,
-  FakeStream,
-  frameOf,
-  type FrameOptions,
-  type Op,
-} from '../../unit/alloc/api/exchange-fixture.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op } from '../../harness/fixtures/exchange.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf } from '../messages.js';
 import { settled } from '../settled.js';

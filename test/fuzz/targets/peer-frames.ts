@@ -8,7 +8,7 @@ import { Handlers } from '../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../src/store/peer/transport.js';
 import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.js';
 import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import {
   append,
   bytesOf,
@@ -19,8 +19,8 @@ import {
   messagesFrame,
   snapshotOf,
   uuidOf,
-} from '../../unit/store/peer/fixture.js';
-import { VirtualClock } from '../../unit/virtual-clock.js';
+} from '../../harness/fixtures/peer.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { noBugs } from '../calls.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { mustHold, type Outcome, type Target } from '../target.js';

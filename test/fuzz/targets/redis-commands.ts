@@ -8,7 +8,7 @@ import { Drain } from '../../../src/gateway/drain.js';
 import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.js';
 import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
-import { decode, encode, ReplyError, type Value } from '../../unit/gateway/redis/resp.js';
+import { decode, encode, ReplyError, type Value } from '../../harness/interfaces/resp.js';
 import { mustHold, type Target } from '../target.js';
 
 const COMMANDS = [

@@ -7,7 +7,7 @@ import type { RoutingTable } from '../../../src/model/routing.js';
 import { isNewer } from '../../../src/model/version.js';
 import { deltaFromWire, deltaToWire, tableFromWire, tableToWire } from '../../../src/rpc/codec/model.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { Broken, mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
 import { bigints } from '../watch-replica.js';

@@ -12,9 +12,9 @@ import type {
   NextResponse,
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
-import { FakeStore } from '../../unit/alloc/fake-store.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
-import { VirtualClock } from '../../unit/virtual-clock.js';
+import { FakeStore } from '../../harness/fixtures/fake-store.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { Call, type Method, noBugs, randomCall } from '../calls.js';
 import { packFrames, unpackFrames } from '../frames.js';
 import type { Words } from '../messages.js';

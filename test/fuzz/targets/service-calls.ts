@@ -1,5 +1,5 @@
 import { Handlers, type Service } from '../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../unit/virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { Call, type Method, noBugs } from '../calls.js';
 import { unpackFrames } from '../frames.js';
 import { settled } from '../settled.js';

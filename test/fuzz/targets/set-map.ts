@@ -2,7 +2,7 @@ import { parseUid } from '../../../src/model/ids.js';
 import { checkSetChange, NO_SETS, type SetMap, setOf } from '../../../src/model/sets.js';
 import { setMapFromWire, setMapToWire } from '../../../src/rpc/codec/model.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { packFrames, unpackFrames } from '../frames.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 import { bigints } from '../watch-replica.js';

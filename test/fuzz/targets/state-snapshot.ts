@@ -7,9 +7,9 @@ import { memberFromWire } from '../../../src/store/state/command-codec.js';
 import { stateFrom } from '../../../src/store/state/records.js';
 import { Replica } from '../../../src/store/state/replica.js';
 import { CorruptionError } from '../../../src/store/storage/errors.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
-import { INIT, run, TestReplica } from '../../unit/store/fixture.js';
-import { randomCommand } from '../../unit/store/state/random-command.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
+import { INIT, run, TestReplica } from '../../harness/fixtures/store.js';
+import { randomCommand } from '../../harness/fixtures/random-command.js';
 import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
 import { hasSameRecords, isSameState } from '../watch-replica.js';
 

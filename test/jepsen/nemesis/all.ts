@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { messageOf } from '../../../src/base/errors.js';
 import { whyNoShim } from '../faulty-disk.js';
-import { Network } from '../network.js';
+import { Network } from '../../harness/network/network.js';
 import { type Need, whyNotFaketime } from '../world.js';
 import { clock } from './clocks.js';
 import { lostDirectory, oldCopy } from './data-dirs.js';

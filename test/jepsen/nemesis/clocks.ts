@@ -1,4 +1,4 @@
-import { pause } from '../until.js';
+import { pause } from '../../harness/until.js';
 import { LEASE_MS } from '../world.js';
 import type { Nemesis } from './nemesis.js';
 

@@ -1,5 +1,5 @@
 import { cpSync, mkdirSync, rmSync } from 'node:fs';
-import { pause, until } from '../until.js';
+import { pause, until } from '../../harness/until.js';
 import { LEASE_MS, type World } from '../world.js';
 import { BrokenGuarantee, type Nemesis } from './nemesis.js';
 

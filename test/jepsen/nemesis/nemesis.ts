@@ -1,4 +1,4 @@
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import type { Need, World } from '../world.js';
 
 /** What one strike did. */

@@ -1,7 +1,7 @@
-import type { SeededRandom } from '../../unit/seeded-random.js';
-import type { Way } from '../proxy.js';
-import { pause } from '../until.js';
-import { OUTSIDE, type WireCounts } from '../wires.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
+import type { Way } from '../../harness/network/proxy.js';
+import { pause } from '../../harness/until.js';
+import { OUTSIDE, type WireCounts } from '../../harness/network/wires.js';
 import { LEASE_MS, type World } from '../world.js';
 import type { Nemesis, Strike } from './nemesis.js';
 

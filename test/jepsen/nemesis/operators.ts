@@ -1,5 +1,5 @@
-import type { SeededRandom } from '../../unit/seeded-random.js';
-import { pause, until } from '../until.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
+import { pause, until } from '../../harness/until.js';
 import { LEASE_MS, type World } from '../world.js';
 import type { Nemesis } from './nemesis.js';
 

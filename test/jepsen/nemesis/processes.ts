@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
-import type { SeededRandom } from '../../unit/seeded-random.js';
-import { pause } from '../until.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
+import { pause } from '../../harness/until.js';
 import { LEASE_MS, type World } from '../world.js';
 import type { Nemesis } from './nemesis.js';
-import { isAlive } from '../is-alive.js';
+import { isAlive } from '../../harness/processes/is-alive.js';
 
 /** kill -9 of one node, of a minority of stores and some AllocSvrs, or of everything. */
 export const kill: Nemesis = {

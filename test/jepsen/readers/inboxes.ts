@@ -1,6 +1,6 @@
 import { SeqError } from '../../../src/base/errors.js';
 import { type Counter, SeqClient } from '../../../src/client/client.js';
-import { pause, until } from '../until.js';
+import { pause, until } from '../../harness/until.js';
 
 export const INBOX_COUNT = 1_000;
 /** Spreads the inboxes over the default range of uids, and so over all AllocSvrs. */

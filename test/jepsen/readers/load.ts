@@ -1,8 +1,8 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once, setMaxListeners } from 'node:events';
 import type { SeqClient } from '../../../src/client/client.js';
-import type { TestCluster } from '../cluster.js';
-import { pause, until } from '../until.js';
+import type { TestCluster } from '../../harness/cluster/cluster.js';
+import { pause, until } from '../../harness/until.js';
 import { connect, COUNTER_COUNT, counterAt, machineMs, ownerOfFirst, Reader, Table } from './service.js';
 import type { WriterMessage, WriterSettings } from './writer.js';
 

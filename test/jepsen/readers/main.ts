@@ -1,8 +1,8 @@
 import { parseArgs } from 'node:util';
 import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.js';
-import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../bench/metered-cluster.js';
-import type { TestCluster } from '../cluster.js';
-import { pause } from '../until.js';
+import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../harness/cluster/metered-cluster.js';
+import type { TestCluster } from '../../harness/cluster/cluster.js';
+import { pause } from '../../harness/until.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
 import { compareSends } from './sends.js';
 import { connect, COUNTER_COUNT, startCluster } from './service.js';

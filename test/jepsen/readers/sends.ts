@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
 import { SeqClient } from '../../../src/client/client.js';
-import { findProgram } from '../find-program.js';
-import { startPostgresServer } from '../postgres.js';
-import { TestCluster } from '../cluster.js';
-import { pause, until } from '../until.js';
+import { findProgram } from '../../harness/processes/find-program.js';
+import { startPostgresServer } from '../../harness/processes/postgres.js';
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { pause, until } from '../../harness/until.js';
 import { writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';
 

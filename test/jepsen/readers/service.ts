@@ -1,7 +1,7 @@
 import { type Counter, SeqClient } from '../../../src/client/client.js';
 import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
-import { TestCluster } from '../cluster.js';
-import { pause } from '../until.js';
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { pause } from '../../harness/until.js';
 
 export const COUNTER_COUNT = 10;
 const UIDS_PER_SECTION = 100;

@@ -1,7 +1,7 @@
 import { RolledBack, SeqClient, SeqError } from '../../../src/client/client.js';
-import { TestCluster } from '../cluster.js';
-import { Proxy } from '../proxy.js';
-import { pause, until } from '../until.js';
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { Proxy } from '../../harness/network/proxy.js';
+import { pause, until } from '../../harness/until.js';
 import { atRate, type Delivery, INBOX_COUNT, inboxAt, Inboxes, uidBeside } from './inboxes.js';
 import { writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';

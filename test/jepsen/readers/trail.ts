@@ -1,6 +1,6 @@
 import type { Counter } from '../../../src/client/client.js';
-import type { TestCluster } from '../cluster.js';
-import { pause, until } from '../until.js';
+import type { TestCluster } from '../../harness/cluster/cluster.js';
+import { pause, until } from '../../harness/until.js';
 import { connect, COUNTER_COUNT, counterAt, Reader, Table } from './service.js';
 
 const CATCH_UP_LIMIT_MS = 90_000;

@@ -1,8 +1,8 @@
 import { getPriority, setPriority } from 'node:os';
 import { SeqError } from '../../../src/base/errors.js';
 import { type Counter, RolledBack } from '../../../src/client/client.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
-import { pause } from '../until.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { pause } from '../../harness/until.js';
 import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.js';
 
 const CALLER_COUNT = 48;

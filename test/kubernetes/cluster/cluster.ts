@@ -1,7 +1,7 @@
 import { type ChildProcessWithoutNullStreams, execFileSync, spawn } from 'node:child_process';
 import { appendFileSync, cpSync, mkdirSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { projectRoot } from '../../project-root.js';
+import { projectRoot } from '../../harness/project-root.js';
 import type { Api } from './api.js';
 import { exitCodeOf } from './container.js';
 import { startControlPlane } from './control-plane.js';

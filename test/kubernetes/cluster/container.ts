@@ -4,7 +4,7 @@ import { closeSync, openSync } from 'node:fs';
 import { get as httpGet } from 'node:http';
 import { get as httpsGet } from 'node:https';
 import { constants } from 'node:os';
-import { pause } from '../../jepsen/until.js';
+import { pause } from '../../harness/until.js';
 import type { Container, Handler, Probe } from './objects.js';
 import type { Sandbox } from './sandbox.js';
 

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { openSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { until } from '../../jepsen/until.js';
+import { until } from '../../harness/until.js';
 import { Api } from './api.js';
 import { NODE_ADDRESS, POD_RANGE, SERVICE_RANGE } from './network.js';
 

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { pause } from '../../jepsen/until.js';
+import { pause } from '../../harness/until.js';
 import { ContainerRun } from './container.js';
 import type { Link, PodNetwork } from './network.js';
 import type { Container, Pod } from './objects.js';

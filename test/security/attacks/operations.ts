@@ -1,7 +1,8 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import { OPS_PER_FRAME_MAX } from '../../../src/rpc/limits.js';
 import { GetRouteRequest, NextRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type Attack, keep, type Target } from '../attack.js';
+import type { Target } from '../../harness/network/raw-http2.js';
+import { type Attack, keep } from '../attack.js';
 import { message, onSession, openCall, over, send } from './calls.js';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';

@@ -1,8 +1,16 @@
-import { pause } from '../../jepsen/until.js';
+import { pause } from '../../harness/until.js';
 import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type Attack, keep, type Target } from '../attack.js';
+import { type Attack, keep } from '../attack.js';
 import { message } from './calls.js';
-import { callHeaders, FLAGS, frame, headerFrames, RawConnection, TYPES } from '../raw-http2.js';
+import {
+  callHeaders,
+  FLAGS,
+  frame,
+  headerFrames,
+  RawConnection,
+  type Target,
+  TYPES,
+} from '../../harness/network/raw-http2.js';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
 const EXCHANGE = '/seqsvr.v1.SeqService/Exchange';

@@ -1,6 +1,6 @@
 import type { Geometry } from '../../../src/model/geometry.js';
 import type { StoreNode } from '../../../src/store/node.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { AllocHost } from '../alloc-host.js';
 import { keySlotsOf } from '../counter-id.js';
 import { StoreHost } from '../store-host.js';

@@ -1,5 +1,5 @@
 import { SeqError } from '../../../src/base/errors.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import { counterAt, type CounterId, showCounter } from '../counter-id.js';
 import type { MistakeKind } from '../fault-kinds.js';
 import type { Caller } from './caller.js';

@@ -1,5 +1,5 @@
 import { optional } from '../../../src/base/errors.js';
-import type { SeededRandom } from '../../unit/seeded-random.js';
+import type { SeededRandom } from '../../harness/seeded-random.js';
 import type { Recorder } from '../client-host.js';
 import { type CounterId, showCounter } from '../counter-id.js';
 import { Caller } from './caller.js';

@@ -1,5 +1,5 @@
 import type { AnyOperation } from '../../../src/verify/history.js';
-import { SeededRandom } from '../../unit/seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import { Recorder } from '../client-host.js';
 import { type Fault, isMistake } from '../fault-kinds.js';
 import { OnlineCheck } from '../online-check.js';

@@ -6,9 +6,9 @@ import { SeqError } from '../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.js';
 import type { Allocation, Current } from '../../../src/model/operation.js';
 import { NO_SETS } from '../../../src/model/sets.js';
-import { SeededRandom } from '../seeded-random.js';
-import { VirtualClock } from '../virtual-clock.js';
-import { FakeStore, SUPERSEDED, UNKNOWN } from './fake-store.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { FakeStore, SUPERSEDED, UNKNOWN } from '../../harness/fixtures/fake-store.js';
 import { expectRecovery } from './recovery.js';
 
 describe('AllocNode', () => {

@@ -2,9 +2,9 @@ import { expect } from 'chai';
 import type { AllocService } from '../../../src/alloc/api/service.js';
 import type { AllocNode } from '../../../src/alloc/node.js';
 import type { SectionId, Slot } from '../../../src/model/ids.js';
-import { expectIdle, standing } from '../idle.js';
-import type { VirtualClock } from '../virtual-clock.js';
-import type { FakeStore } from './fake-store.js';
+import { expectIdle, standing } from '../../harness/idle.js';
+import type { VirtualClock } from '../../harness/virtual-clock.js';
+import type { FakeStore } from '../../harness/fixtures/fake-store.js';
 
 interface Parts {
   readonly node: AllocNode;

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
 import { residentUidCountOf, sectionStatsOf } from '../../../src/alloc/counters/section-stats.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('stats of all sections', () => {
   const clock = new VirtualClock();

@@ -9,8 +9,8 @@ import { HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { GrpcServer } from '../../../src/rpc/server/server.js';
-import { expectIdle } from '../idle.js';
-import { FakeStore } from './fake-store.js';
+import { expectIdle } from '../../harness/idle.js';
+import { FakeStore } from '../../harness/fixtures/fake-store.js';
 import { serveStore } from './store-over-wire.js';
 
 const WAIT = { timeoutMs: 2000 };

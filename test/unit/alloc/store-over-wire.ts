@@ -31,7 +31,7 @@ import { GrpcServer } from '../../../src/rpc/server/server.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
 import type { Assignment, Caller } from '../../../src/store/client/client.js';
-import type { FakeStore } from './fake-store.js';
+import type { FakeStore } from '../../harness/fixtures/fake-store.js';
 
 /**
  * Serves a FakeStore over real gRPC, as a StoreSvr that leads. `refuse` speaks first: what it returns is the answer.

@@ -6,7 +6,7 @@ import { optional, SeqError } from '../../../src/base/errors.js';
 import { type Incarnation, toSectionId } from '../../../src/model/ids.js';
 import { waitMsOf } from '../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { candidate, ownedRanges, incarnation, viewOf } from './fixture.js';
 
 const [A, B] = [candidate('a1'), candidate('a2')];

@@ -4,7 +4,7 @@ import { CALLS_PER_WEIGHT } from '../../../src/arbiter/balancer.js';
 import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { planAssignment, planDrain, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import {
   afterMoves,
   candidate,

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { nextStep, previewStep } from '../../../src/arbiter/planner.js';
 import { REASONS } from '../../../src/arbiter/reasons.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import { candidate, type Given, ownedRanges, movedBy, plannerInputOf, showMoves } from './fixture.js';
 
 const [A, B, C, D] = [candidate('a1'), candidate('a2'), candidate('a3'), candidate('a4')];

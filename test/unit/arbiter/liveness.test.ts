@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { Liveness } from '../../../src/arbiter/liveness.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { incarnation } from './fixture.js';
 
 const TERMS = DEFAULT_LEASE_TERMS;

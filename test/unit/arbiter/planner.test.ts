@@ -4,7 +4,7 @@ import type { Move } from '../../../src/arbiter/cluster-view.js';
 import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { planAssignment } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import {
   candidate,
   countsAfter,

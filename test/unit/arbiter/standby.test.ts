@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { planAssignment, planDrain, planForcedRebalance, planRebalance } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import { candidate, countsAfter, type Given, ownedRanges, incarnation, plannerInputOf, showMoves } from './fixture.js';
 
 const all = [candidate('p1'), candidate('p2'), candidate('s1'), candidate('s2')];

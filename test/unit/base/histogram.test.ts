@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { Histogram } from '../../../src/base/histogram.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('histogram', () => {
   it('tells any percentile within 1 % of the sorted samples, from 1 us to a minute', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { backoffMs, fraction, systemRandom } from '../../../src/base/random.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('random', () => {
   for (const [name, random] of [

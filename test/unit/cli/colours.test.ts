@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { errorInColour, inColour } from '../../../src/cli/output.js';
-import { projectRoot } from '../../project-root.js';
+import { projectRoot } from '../../harness/project-root.js';
 
 const paint = (colour: string, word: string): string => `<${colour} ${word}>`;
 

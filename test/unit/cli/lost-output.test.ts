@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { closeSync, existsSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../../project-root.js';
+import { projectRoot } from '../../harness/project-root.js';
 
 /** A device that takes nothing, as a full disk does. Linux has it. */
 const FULL = '/dev/full';

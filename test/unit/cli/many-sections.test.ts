@@ -7,7 +7,7 @@ import { systemClock } from '../../../src/base/clock.js';
 import type { ListSectionsRequest, ListSectionsResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import type { Handlers } from '../../../src/rpc/server/service.js';
 import { placementService, RANGES_PER_PAGE } from '../../../src/store/api/placement-service.js';
-import { ScaledSet } from '../../scale/set.js';
+import { ScaledSet } from '../../harness/fixtures/full-set.js';
 
 describe('seqctl with many sections in use', () => {
   it('reads the sections in pages that add up to the whole list', async () => {

@@ -13,7 +13,7 @@ import {
 import { LeaseTerms } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { AllocView, GetArbiterResponse } from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import type { NodeAnswer } from '../../../src/telemetry/cluster-health.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const REFUSED = 'connect ECONNREFUSED';
 

@@ -5,7 +5,7 @@ import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import type { Channel } from '../../../src/rpc/client/channel.js';
 import { AdminServiceService as Admin, GetStatusResponse, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { errorOf } from '../rpc/fixture.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { whileTimePasses } from './turning-clock.js';
 
 const NOTHING = Buffer.alloc(0);

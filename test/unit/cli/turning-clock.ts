@@ -1,5 +1,5 @@
 import type { Clock } from '../../../src/base/clock.js';
-import type { VirtualClock } from '../virtual-clock.js';
+import type { VirtualClock } from '../../harness/virtual-clock.js';
 
 const TURN_MS = 0.25;
 

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import type { Format } from '../../../src/cli/output.js';
 import { watch } from '../../../src/cli/watch.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 /** What a look does: prints this with exit code 0, or fails. */
 type Poll = string | SeqError;

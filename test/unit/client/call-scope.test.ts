@@ -3,7 +3,7 @@ import { expect } from 'chai';
 import type { Canceller } from '../../../src/base/cancellation.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/retry.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('client/call-scope', () => {
   it('stops with TIMEOUT when the budget is over', () => {

@@ -5,9 +5,9 @@ import { ATTEMPT_MAX_MS, callOwner, CallScope, type CallDependencies } from '../
 import { RoutingCache } from '../../../src/client/routing/table.js';
 import { parseUid } from '../../../src/model/ids.js';
 import type { CallOptions } from '../../../src/rpc/client/channel.js';
-import { expectIdle } from '../idle.js';
-import { SeededRandom } from '../seeded-random.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { expectIdle } from '../../harness/idle.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { tableOf } from './tables.js';
 
 const UID = parseUid(5);

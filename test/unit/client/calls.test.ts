@@ -1,7 +1,7 @@
 import { getEventListeners } from 'node:events';
 import { expect } from 'chai';
 import { FRAMES_IN_FLIGHT, HOLD_MAX_MS } from '../../../src/client/transport/stream.js';
-import { expectIdle } from '../idle.js';
+import { expectIdle } from '../../harness/idle.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 
 describe('the calls of a client', () => {

@@ -5,8 +5,8 @@ import { SeqClient, type SeqClientEvents, type SeqError } from '../../../src/cli
 import { CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
-import { expectIdle } from '../idle.js';
-import { SkippingClock } from '../skipping-clock.js';
+import { expectIdle } from '../../harness/idle.js';
+import { SkippingClock } from '../../harness/skipping-clock.js';
 import { tableOf } from './tables.js';
 
 /** Nothing listens on port 1 of this machine. */

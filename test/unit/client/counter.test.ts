@@ -6,7 +6,7 @@ import { toEpoch } from '../../../src/model/ids.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
-import { expectIdle } from '../idle.js';
+import { expectIdle } from '../../harness/idle.js';
 import { type Result, ScriptedCluster } from './scripted-cluster.js';
 import { tableOf } from './tables.js';
 

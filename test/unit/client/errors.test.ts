@@ -6,7 +6,7 @@ import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqClient, type SeqError } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { expectIdle } from '../idle.js';
+import { expectIdle } from '../../harness/idle.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 
 describe('a client at its start', () => {

@@ -10,9 +10,9 @@ import { MemorySeqServer } from '../../../src/client/testing.js';
 import { tableToWire } from '../../../src/rpc/codec/model.js';
 import type { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { Transport } from '../../../src/rpc/transport.js';
-import { expectIdle } from '../idle.js';
-import { SkippingClock } from '../skipping-clock.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { expectIdle } from '../../harness/idle.js';
+import { SkippingClock } from '../../harness/skipping-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { fakeChannels, type FakeStream } from './fake-stream.js';
 import { tableOf } from './tables.js';
 

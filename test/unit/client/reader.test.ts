@@ -7,8 +7,8 @@ import { stableAfterMsOf } from '../../../src/model/stable.js';
 import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
 import { WATCH_SILENCE_MAX_MS } from '../../../src/rpc/limits.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../idle.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { expectIdle } from '../../harness/idle.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 import { tableOf } from './tables.js';
 

@@ -12,8 +12,8 @@ import type {
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import type { Transport } from '../../../src/rpc/transport.js';
-import { SeededRandom } from '../seeded-random.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { FakeStream } from './fake-stream.js';
 import { tableOf } from './tables.js';
 

@@ -5,8 +5,8 @@ import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService as Service, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { expectIdle } from '../idle.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { expectIdle } from '../../harness/idle.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('counters on a MemorySeqServer', () => {
   let server: MemorySeqServer;

@@ -10,8 +10,8 @@ import { makeKeySlots } from '../../../src/model/keys.js';
 import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
 import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
-import { expectIdle } from '../idle.js';
-import { SeededRandom } from '../seeded-random.js';
+import { expectIdle } from '../../harness/idle.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 import { type Result, ScriptedCluster, type SeenOp } from './scripted-cluster.js';
 import { tableOf } from './tables.js';
 

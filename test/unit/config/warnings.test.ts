@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { type AllocConfig, examineConfig, type StoreConfig } from '../../../src/config/config.js';
 import { formatProblem } from '../../../src/config/document.js';
-import { projectRoot } from '../../project-root.js';
+import { projectRoot } from '../../harness/project-root.js';
 
 const STORE: Readonly<Record<string, string>> = {
   role: 'store',

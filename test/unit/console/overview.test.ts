@@ -4,11 +4,11 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { topText } from '../../../src/cli/commands/top.js';
 import { Monitor, type Overview } from '../../../src/console/overview.js';
-import { projectRoot } from '../../project-root.js';
-import { expectIdle } from '../idle.js';
+import { projectRoot } from '../../harness/project-root.js';
+import { expectIdle } from '../../harness/idle.js';
 import { errorOf } from '../rpc/fixture.js';
-import { VirtualClock } from '../virtual-clock.js';
-import { sampleOf, type SampleOptions } from './fixture.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { sampleOf, type SampleOptions } from '../../harness/fixtures/console.js';
 
 const ago = (ms: number): bigint => BigInt(new VirtualClock().wallMs() - ms);
 

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { type Operation, OPERATIONS, type OperationType } from '../../../src/model/operation.js';
 import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
-import { frameOf } from '../alloc/api/exchange-fixture.js';
+import { frameOf } from '../../harness/fixtures/exchange.js';
 import { type Answer, type Name, type Protocol, PROTOCOLS } from './protocols.js';
 import { LAST_UID, type Server, SERVERS } from './servers.js';
 

@@ -7,7 +7,7 @@ import type { Local } from '../../../src/gateway/backend.js';
 import { RedisGateway } from '../../../src/gateway/redis/server.js';
 import { formatTicket, parseTicket, type Ticket } from '../../../src/gateway/redis/ticket.js';
 import type { OperationOf } from '../../../src/model/operation.js';
-import { ReplyError, RespClient, type Word } from '../gateway/redis/resp.js';
+import { ReplyError, RespClient, type Word } from '../../harness/interfaces/resp.js';
 import type { Answer, Name, Protocol } from './protocols.js';
 
 const HOLD_MS = 15_000;

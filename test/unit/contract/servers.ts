@@ -4,7 +4,7 @@ import { systemRandom as random } from '../../../src/base/random.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import type { Local } from '../../../src/gateway/backend.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
-import { FakeStore } from '../alloc/fake-store.js';
+import { FakeStore } from '../../harness/fixtures/fake-store.js';
 import { serveStore } from '../alloc/store-over-wire.js';
 import { startGateway } from '../gateway/role.js';
 

@@ -19,10 +19,10 @@ import { SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
-import { JSON_SHAPES } from '../../cli/json-shapes.js';
-import { mismatches } from '../../cli/shape.js';
-import { freePorts } from '../../jepsen/ports.js';
-import { readPage, type Shown } from '../telemetry/page.js';
+import { JSON_SHAPES } from '../../harness/interfaces/json-shapes.js';
+import { mismatches } from '../../harness/interfaces/shape.js';
+import { freePorts } from '../../harness/ports.js';
+import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
 
 /** A context whose log remembers where the admin port is. */
 class TestContext implements ProcessContext {

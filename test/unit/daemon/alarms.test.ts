@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS, storeAlarms } from '../../../src/daemon/alarms.js';
 import { ActiveAlarms } from '../../../src/model/alarms.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const GIB = 1_073_741_824;
 

@@ -5,8 +5,8 @@ import { arbiterPortOf, WINDOWS_PER_DECISION_MAX } from '../../../src/daemon/arb
 import { toSectionId } from '../../../src/model/ids.js';
 import type { StoreNode } from '../../../src/store/node.js';
 import type { Command } from '../../../src/store/state/command.js';
-import { ScaledSet } from '../../scale/set.js';
-import { INIT, raiseOf, run, TestReplica } from '../store/fixture.js';
+import { ScaledSet } from '../../harness/fixtures/full-set.js';
+import { INIT, raiseOf, run, TestReplica } from '../../harness/fixtures/store.js';
 
 const [A, B] = [run('a1'), run('a2')];
 

@@ -4,9 +4,9 @@ import { expect } from 'chai';
 import { sleep, systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { collectIncrementally, IDLE_CHECK_EVERY_MS, collectWhenIdle } from '../../../src/daemon/heap.js';
-import { TestCluster } from '../../jepsen/cluster.js';
-import { freePorts } from '../../jepsen/ports.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { TestCluster } from '../../harness/cluster/cluster.js';
+import { freePorts } from '../../harness/ports.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const FRAMES = 30_000;
 const OPS_PER_FRAME = 256;

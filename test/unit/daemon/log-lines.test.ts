@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import type { NodeLog } from '../../../src/daemon/log-lines.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import { createLog } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('the log of a node', () => {
   it('takes a line that is documented, and the compiler refuses every other', () => {

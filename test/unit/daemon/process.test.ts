@@ -11,8 +11,8 @@ import {
 } from '../../../src/daemon/process.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
-import { SeededRandom } from '../seeded-random.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 class Exited extends Error {}
 

@@ -4,7 +4,7 @@ import { storeTelemetry } from '../../../src/daemon/telemetry.js';
 import { DriverStats } from '../../../src/raft/driver/stats.js';
 import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
 import type { StoreServer } from '../../../src/store/server.js';
-import { readPage } from '../telemetry/page.js';
+import { readPage } from '../../harness/interfaces/metrics-page.js';
 
 /** As much of the members as metrics look at: this node is the learner. */
 const MEMBERS = [

@@ -10,8 +10,8 @@ import { systemRandom } from '../../../src/base/random.js';
 import { childEventText } from '../../../src/cli/dev/dev.js';
 import { layOut } from '../../../src/cli/dev/layout.js';
 import { Child, type ChildEvent, type ChildSpec, Supervisor } from '../../../src/daemon/supervisor.js';
-import { run } from '../store/fixture.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { run } from '../../harness/fixtures/store.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 /** Stands in for a node: ready at once, notes its end; a config file with 'refuse' in it makes it fail instead. */
 const PROGRAM = `

@@ -3,7 +3,7 @@ import type { AllocServer } from '../../../src/alloc/server.js';
 import { DurationCounts } from '../../../src/base/histogram.js';
 import { allocTelemetry } from '../../../src/daemon/telemetry.js';
 import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('allocTelemetry', () => {
   it('walks over all sections once a page', async () => {

@@ -23,7 +23,7 @@ import { type Hello, Lane } from '../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { StoreServiceService } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
-import { freePorts } from '../../jepsen/ports.js';
+import { freePorts } from '../../harness/ports.js';
 import { startGateway } from '../gateway/role.js';
 import { errorOf } from '../rpc/fixture.js';
 

@@ -7,7 +7,7 @@ import { systemRandom as random } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
 import { watchTlsFiles, RELOAD_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.js';
 import type { Log } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const DAY_MS = 86_400_000;
 

@@ -6,7 +6,7 @@ import { expect } from 'chai';
 import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.js';
 import { watchTokenFile, lookupIn, parseTokens, readToken, TOKENS_MAX } from '../../../src/daemon/token-file.js';
 import type { Log } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const hashOf = (token: string): string => createHash('sha256').update(token).digest('hex');
 const line = (token: string, who = 'client bob'): string => `${hashOf(token)} ${who}\n`;

@@ -24,8 +24,8 @@ import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
-import { freePorts } from '../../jepsen/ports.js';
-import { projectRoot } from '../../project-root.js';
+import { freePorts } from '../../harness/ports.js';
+import { projectRoot } from '../../harness/project-root.js';
 
 const UID = 123_456_789n;
 const SPANS_LIMIT_MS = 20_000;

@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { ExitReporter, type ReportEvent } from '../../../src/daemon/workers.js';
 import type { StoreClient } from '../../../src/store/client/client.js';
-import { run } from '../store/fixture.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { run } from '../../harness/fixtures/store.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 type Ask = Parameters<StoreClient['reportDeath']>;
 

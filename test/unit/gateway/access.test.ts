@@ -19,8 +19,8 @@ import type { Cost } from '../../../src/model/operation.js';
 import { ACCESS, type Principal, type Role, ROLES } from '../../../src/rpc/auth/access.js';
 import { Authenticator } from '../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
-import { expectIdle } from '../idle.js';
-import { ca, leaf, strangers, today, yesterday } from '../rpc/certificates.js';
+import { expectIdle } from '../../harness/idle.js';
+import { ca, leaf, strangers, today, yesterday } from '../../harness/fixtures/certificates.js';
 import type { Reply } from './http.js';
 
 const TOKENS: Readonly<Record<string, Principal>> = {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { BodyBudget } from '../../../src/gateway/body-budget.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('BodyBudget', () => {
   let clock: VirtualClock;

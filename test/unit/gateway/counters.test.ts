@@ -8,7 +8,7 @@ import { forward } from '../../../src/gateway/backend.js';
 import { parseUid } from '../../../src/model/ids.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import type { Cost } from '../../../src/model/operation.js';
-import { expectIdle } from '../idle.js';
+import { expectIdle } from '../../harness/idle.js';
 import { ask, RawConnection, type Reply } from './http.js';
 
 const LONG_POLL = { after: '0', waitMs: 60_000 };

@@ -8,7 +8,7 @@ import { ALL_ENDPOINTS, OPENAPI, ref, SCHEMAS } from '../../../src/gateway/opena
 import { HTTP_STATUS } from '../../../src/gateway/response.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import { ask, type Reply } from './http.js';
-import { faultsOf, resolve } from './json-schema.js';
+import { faultsOf, resolve } from '../../harness/interfaces/json-schema.js';
 
 describe('the description of the HTTP gateway', () => {
   let memory: MemorySeqServer;

@@ -5,8 +5,8 @@ import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../src/gateway/server.js';
-import { expectIdle } from '../idle.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { expectIdle } from '../../harness/idle.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 import { ask, RawConnection, type TestRequest, type Reply } from './http.js';
 
 const JSON_TYPE = { 'content-type': 'application/json' };

@@ -12,7 +12,7 @@ import {
   uidCountOf,
 } from '../../../src/model/geometry.js';
 import { parseUid, toSectionId, UID_MAX } from '../../../src/model/ids.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('geometry', () => {
   it("cuts the article's 2^32 users into 42,950 sections of 100,000, the last one shorter", () => {

@@ -16,8 +16,8 @@ import {
   shortestMs,
   waitMsOf,
 } from '../../../src/model/lease.js';
-import { SeededRandom } from '../seeded-random.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('Lease', () => {
   it('ends one lease after the renewal was sent, however late the reply', () => {

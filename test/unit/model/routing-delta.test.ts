@@ -4,7 +4,7 @@ import { diffTables, patchTable, TableHistory } from '../../../src/model/routing
 import type { RoutingTable, SectionRange } from '../../../src/model/routing.js';
 import { deltaFromWire, deltaToWire } from '../../../src/rpc/codec/model.js';
 import { RoutingDelta } from '../../../src/rpc/gen/seqsvr/v1/common.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 const SECTIONS = 40;
 

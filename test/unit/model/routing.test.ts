@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { InvariantError } from '../../../src/base/assert.js';
 import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.js';
 import { RoutingIndex, type RoutingTable, type SectionRange } from '../../../src/model/routing.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('RoutingIndex', () => {
   it('finds the owner and the epoch of every section, at each edge of each range', () => {

@@ -9,7 +9,7 @@ import {
   leavesJoint,
   type Transition,
 } from '../../../src/raft/conf-change.js';
-import { changeOf, membersOf } from './test-node.js';
+import { changeOf, membersOf } from '../../harness/fixtures/raft-node.js';
 
 const anyChange: fc.Arbitrary<ConfChange> = fc.record({
   transition: fc.constantFrom('auto', 'implicit', 'explicit'),

@@ -12,7 +12,7 @@ import {
   type Transition,
 } from '../../../src/raft/conf-change.js';
 import type { ConfState } from '../../../src/raft/types.js';
-import { changeOf, membersOf, textOfConf } from './test-node.js';
+import { changeOf, membersOf, textOfConf } from '../../harness/fixtures/raft-node.js';
 
 const MADE = { lastIndex: 10, limits: { messages: 4, bytes: 0 } };
 

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import type { RaftCore } from '../../../src/raft/core.js';
 import type { Role } from '../../../src/raft/types.js';
-import { SeededRandom } from '../seeded-random.js';
-import { Cluster } from './cluster.js';
-import { candidate, type Heard, leading, TestNode } from './test-node.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { candidate, type Heard, leading, TestNode } from '../../harness/fixtures/raft-node.js';
 
 const asLeader = { previousIndex: 0, previousTerm: 0, commitIndex: 0, entries: [] };
 

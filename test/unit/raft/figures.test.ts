@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { Cluster } from './cluster.js';
-import { entriesOf } from './memory-storage.js';
-import { TestNode } from './test-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { entriesOf } from '../../harness/fixtures/raft-storage.js';
+import { TestNode } from '../../harness/fixtures/raft-node.js';
 
 describe('the figures of the paper', () => {
   describe('figure 7: the leader of term 8 makes every log its own (Raft 5.3)', () => {

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import type { AppendReply, InstallSnapshot } from '../../../src/raft/message.js';
 import type { Index, Term } from '../../../src/raft/types.js';
-import { entriesOf } from './memory-storage.js';
-import { type Heard, membersOf, snapshotAt, TestNode, type TestNodeOptions } from './test-node.js';
+import { entriesOf } from '../../harness/fixtures/raft-storage.js';
+import { type Heard, membersOf, snapshotAt, TestNode, type TestNodeOptions } from '../../harness/fixtures/raft-node.js';
 
 interface Appended {
   readonly previous: readonly [Index, Term];

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { checkInvariants, type RaftView } from './invariants.js';
+import { checkInvariants, type RaftView } from '../../harness/fixtures/raft-invariants.js';
 
 const good: RaftView = { term: 3, votedFor: 1, leaderId: 2, lastIndex: 9, commitIndex: 7, appliedIndex: 6 };
 

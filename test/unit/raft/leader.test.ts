@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { MessageOf } from '../../../src/raft/message.js';
-import { textOf } from './memory-storage.js';
-import { acknowledge, leading, TestNode } from './test-node.js';
+import { textOf } from '../../harness/fixtures/raft-storage.js';
+import { acknowledge, leading, TestNode } from '../../harness/fixtures/raft-node.js';
 
 /** The commands of the appends in the outbox, by receiver. */
 function carriedOf(leader: TestNode): readonly [to: number, previousIndex: number, texts: readonly string[]][] {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from './cluster.js';
-import { acknowledge, candidate, leading, settled, TestNode } from './test-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { acknowledge, candidate, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
 
 const MEMBERS = { voters: [1, 2], learners: [3] } as const;
 

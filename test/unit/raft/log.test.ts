@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { LogLostError, RaftLog } from '../../../src/raft/log.js';
 import { EMPTY_CONF_STATE, type Entry, type EntryId, type Index, sizeOf, type Term } from '../../../src/raft/types.js';
-import { entriesOf, MemoryStorage } from './memory-storage.js';
-import { snapshotAt } from './test-node.js';
+import { entriesOf, MemoryStorage } from '../../harness/fixtures/raft-storage.js';
+import { snapshotAt } from '../../harness/fixtures/raft-node.js';
 
 interface LogOptions {
   readonly start?: EntryId;

@@ -1,5 +1,5 @@
 import { storageSuite } from '../store/storage/storage-suite.js';
-import { MemoryStorage } from './memory-storage.js';
+import { MemoryStorage } from '../../harness/fixtures/raft-storage.js';
 
 const disks = new Map<string, MemoryStorage>();
 

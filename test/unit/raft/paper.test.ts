@@ -1,9 +1,17 @@
 import { expect } from 'chai';
 import type { Role } from '../../../src/raft/types.js';
-import { SeededRandom } from '../seeded-random.js';
-import { Cluster } from './cluster.js';
-import { entriesOf, textOf } from './memory-storage.js';
-import { acknowledge, candidate, type Heard, leading, settled, TestNode, type TestNodeOptions } from './test-node.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { entriesOf, textOf } from '../../harness/fixtures/raft-storage.js';
+import {
+  acknowledge,
+  candidate,
+  type Heard,
+  leading,
+  settled,
+  TestNode,
+  type TestNodeOptions,
+} from '../../harness/fixtures/raft-node.js';
 
 /** Plain Raft as the paper has it: no pre-votes, and nobody is refused for a lease. */
 const PLAIN = { preVote: false, checkQuorum: false } as const;

@@ -9,7 +9,7 @@ import {
   voteResult,
   type VoteResult,
 } from '../../../src/raft/quorum.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('quorum', () => {
   it('is more than half', () => {

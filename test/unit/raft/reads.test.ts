@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from './cluster.js';
-import { acknowledge, leading, settled, TestNode } from './test-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
 
 /** `from` answers a heartbeat that carried `readRound`. */
 function answer(leader: TestNode, { from, readRound }: { from: number; readRound: number }): void {

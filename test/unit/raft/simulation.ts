@@ -3,10 +3,10 @@ import type { Message } from '../../../src/raft/message.js';
 import type { RaftState } from '../../../src/raft/state.js';
 import type { NodeId } from '../../../src/raft/types.js';
 import { jointVoteResult } from '../../../src/raft/quorum.js';
-import { SeededRandom } from '../seeded-random.js';
-import { Cluster } from './cluster.js';
-import { SafetyChecker } from './safety.js';
-import type { TestNode } from './test-node.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { SafetyChecker } from '../../harness/fixtures/raft-safety.js';
+import type { TestNode } from '../../harness/fixtures/raft-node.js';
 
 /** Messages under way; beyond it the oldest is lost. */
 const NET_MAX = 300;

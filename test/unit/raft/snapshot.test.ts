@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import type { ConfState, Snapshot } from '../../../src/raft/types.js';
-import { Cluster } from './cluster.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
 import {
   acknowledge,
   type Heard,
@@ -10,7 +10,7 @@ import {
   snapshotAt,
   TestNode,
   type TestNodeOptions,
-} from './test-node.js';
+} from '../../harness/fixtures/raft-node.js';
 
 const MEMBERS = membersOf({ voters: [1, 2, 3] });
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import type { Body } from '../../../src/raft/message.js';
-import { acknowledge, leading, settled, TestNode } from './test-node.js';
+import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
 
 const REPLIES: readonly Body[] = [
   { type: 'appendReply', index: 1, rejected: false, hintIndex: 0, hintTerm: 0 },

@@ -2,8 +2,16 @@ import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { TraceEvent } from '../../../src/raft/state.js';
-import { Cluster } from './cluster.js';
-import { acknowledge, leading, membersOf, settled, snapshotAt, TestNode, type TestNodeOptions } from './test-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import {
+  acknowledge,
+  leading,
+  membersOf,
+  settled,
+  snapshotAt,
+  TestNode,
+  type TestNodeOptions,
+} from '../../harness/fixtures/raft-node.js';
 import { type TlaLine, tlaLineOf } from './tla-trace.js';
 
 const PLAIN = { preVote: false, checkQuorum: false } as const;

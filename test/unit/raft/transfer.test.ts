@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { Cluster } from './cluster.js';
-import { acknowledge, leading, settled, TestNode } from './test-node.js';
+import { Cluster } from '../../harness/fixtures/raft-cluster.js';
+import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
 
 describe('leader transfer (thesis 3.10)', () => {
   function transfer(leader: TestNode, to: number): void {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { ReceiveBudget, RECEIVE_BUDGET_BYTES, MessageReader } from '../../../src/rpc/message-reader.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 const MIB = 1024 * 1024;
 

@@ -12,9 +12,9 @@ import * as placement from '../../../src/rpc/gen/seqsvr/v1/placement.js';
 import * as raft from '../../../src/rpc/gen/seqsvr/v1/raft.js';
 import * as seq from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import * as store from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { projectRoot } from '../../project-root.js';
-import { SeededRandom } from '../seeded-random.js';
-import { decodeReference, encodeReference, randomPlain, toGenerated } from './plain.js';
+import { projectRoot } from '../../harness/project-root.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { decodeReference, encodeReference, randomPlain, toGenerated } from '../../harness/fixtures/plain-rpc.js';
 
 /** The committed code, by the .proto file that it must match. */
 const GENERATED: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {

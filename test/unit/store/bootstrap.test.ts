@@ -5,8 +5,8 @@ import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
 import { Bootstrapper, type BootstrapperOptions } from '../../../src/store/bootstrap.js';
 import type { StoreEvent } from '../../../src/store/events.js';
 import type { Command } from '../../../src/store/state/command.js';
-import { VirtualClock } from '../virtual-clock.js';
-import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from './fixture.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../harness/fixtures/store.js';
 
 const uuidOf = (id: number): string => String(id).repeat(32);
 const memberOf = (id: number) => ({ id, name: `s${id}`, peerAddress: `s${id}:7200`, address: `s${id}:7100` });

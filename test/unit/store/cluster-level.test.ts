@@ -10,8 +10,8 @@ import {
 } from '../../../src/store/cluster-level.js';
 import type { StoreEvent } from '../../../src/store/events.js';
 import type { Command } from '../../../src/store/state/command.js';
-import { VirtualClock } from '../virtual-clock.js';
-import { run } from './fixture.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { run } from '../../harness/fixtures/store.js';
 
 const HOUR_MS = 3_600_000;
 const A = run('a1');

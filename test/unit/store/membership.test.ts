@@ -7,7 +7,7 @@ import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
 import { GroupAdmin, type GroupPort } from '../../../src/store/membership.js';
 import type { Command } from '../../../src/store/state/command.js';
 import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/state/membership-change.js';
-import { INIT, TestReplica } from './fixture.js';
+import { INIT, TestReplica } from '../../harness/fixtures/store.js';
 
 const LAST = 5_000;
 const initialMember = (id: number) => ({

@@ -9,8 +9,8 @@ import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { StoreServiceService as Store } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import type { StoreEvent } from '../../../src/store/events.js';
 import { StoreServer, type StoreServerOptions } from '../../../src/store/server.js';
-import { expectIdle } from '../idle.js';
-import { CLUSTER_ID, GEOMETRY, INIT, run } from './fixture.js';
+import { expectIdle } from '../../harness/idle.js';
+import { CLUSTER_ID, GEOMETRY, INIT, run } from '../../harness/fixtures/store.js';
 import { TestFolder } from './storage/disk.js';
 
 const A = run('a1');

@@ -8,7 +8,7 @@ import { type Principal, ROLES } from '../../../src/rpc/auth/access.js';
 import type { AuditEvent } from '../../../src/rpc/auth/audit.js';
 import { AdminServer } from '../../../src/telemetry/admin-server.js';
 import { DebugHandler, type DebugOptions, type Slice } from '../../../src/telemetry/debug-handler.js';
-import { projectRoot } from '../../project-root.js';
+import { projectRoot } from '../../harness/project-root.js';
 import { debugParts } from './debug-fixture.js';
 
 interface Reply {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { Metrics } from '../../../src/telemetry/metrics.js';
 import { addDiskMetrics } from '../../../src/telemetry/store-metrics.js';
-import { readPage } from './page.js';
+import { readPage } from '../../harness/interfaces/metrics-page.js';
 
 describe('addDiskMetrics', () => {
   const shown = async (metrics: Metrics): Promise<(number | undefined)[]> => {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { OVERRIDE_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telemetry/log-level.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('LogThreshold', () => {
   it('lets through its own level and what is more urgent', () => {

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { type LogLevel, LogThreshold } from '../../../src/telemetry/log-level.js';
 import { createLog, eventLogger } from '../../../src/telemetry/log.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 type Event =
   | { readonly type: 'maxSeqRaised'; readonly maxSeq: bigint }

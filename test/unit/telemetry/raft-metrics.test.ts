@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { DurationCounts } from '../../../src/base/histogram.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
 import { addRaftMetrics, type RaftStats } from '../../../src/telemetry/store-metrics.js';
-import { readPage } from './page.js';
+import { readPage } from '../../harness/interfaces/metrics-page.js';
 
 const took = (...ms: readonly number[]): DurationCounts => {
   const counts = new DurationCounts();

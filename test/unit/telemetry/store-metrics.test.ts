@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { REASONS } from '../../../src/arbiter/reasons.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
 import { moveLabel, StoreMetrics, type StoreReading } from '../../../src/telemetry/store-metrics.js';
-import { readPage, type Shown } from './page.js';
+import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
 
 const READING: StoreReading = {
   hasLeader: true,

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
 import { SEQ_MAX, toSeq } from '../../../src/model/ids.js';
 import { MemoryNode } from '../../../src/testing/node.js';
-import { VirtualClock } from '../virtual-clock.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const TABLE = {
   version: { generation: 1, value: 1 },

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { checkHistory, showViolations, type Violation } from '../../../src/verify/check-history.js';
 import type { Operation } from '../../../src/verify/history.js';
-import { SeededRandom } from '../seeded-random.js';
-import { isExplainable } from './exhaustive.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { isExplainable } from '../../harness/history/exhaustive.js';
 import {
   advance,
   current,
@@ -13,7 +13,7 @@ import {
   refused,
   unknown,
   unknownAdvance,
-} from './histories.js';
+} from '../../harness/history/histories.js';
 
 describe('checkHistory', () => {
   const rows: readonly { name: string; history: readonly Operation[]; wrong: readonly Violation['kind'][] }[] = [

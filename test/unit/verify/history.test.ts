@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { type Operation, operationToLine, parseHistory } from '../../../src/verify/history.js';
-import { advance, current, exact, next, refused, unknown, unknownAdvance } from './histories.js';
+import { advance, current, exact, next, refused, unknown, unknownAdvance } from '../../harness/history/histories.js';
 
 const GOOD = operationToLine(next([1, 2], 5n, 3));
 

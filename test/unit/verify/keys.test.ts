@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { checkHistory, showViolations } from '../../../src/verify/check-history.js';
 import { operationToLine, parseHistory } from '../../../src/verify/history.js';
 import { timelineHtml, windowOf } from '../../../src/verify/timeline.js';
-import { advance, current, exact, forKey, next } from './histories.js';
+import { advance, current, exact, forKey, next } from '../../harness/history/histories.js';
 
 describe('a history with keys', () => {
   it('is read as it was written', () => {

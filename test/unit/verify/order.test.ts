@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { orderOf, ranksOf } from '../../../src/verify/order.js';
-import { SeededRandom } from '../seeded-random.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('orderOf', () => {
   const random = new SeededRandom(7);

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { checkHistory } from '../../../src/verify/check-history.js';
 import type { Fault, Operation } from '../../../src/verify/history.js';
 import { OPERATIONS_MAX, timelineHtml, windowOf } from '../../../src/verify/timeline.js';
-import { next, refused, unknown } from './histories.js';
+import { next, refused, unknown } from '../../harness/history/histories.js';
 
 /** A number comes twice: the pair is the first and the last; between them others, far more than are drawn. */
 function longHistory(between: number): Operation[] {

@@ -12,7 +12,7 @@ import { SectionAllocator } from '../../../../src/alloc/counters/section-allocat
 import { SeqError } from '../../../../src/base/errors.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
 import { RANGE_COUNT_MAX } from '../../../../src/model/operation.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const BURST = BigInt(DEFAULT_ADVANCE_LIMITS.sectionLiftPerSecond) * BigInt(LIFT_BURST_MS / 1_000);
 

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { BATCH_UIDS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
 import { NextManyRequest, NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
-import { ExchangeFixture } from './exchange-fixture.js';
+import { ExchangeFixture } from '../../../harness/fixtures/exchange.js';
 
 type Call = {
   readonly request: NextManyRequest;

@@ -12,7 +12,14 @@ import { COUNTED_HEADER } from '../../../../src/rpc/auth/authenticator.js';
 import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import { expectRecovery, SPARE_SECTION } from '../recovery.js';
-import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op, shown } from './exchange-fixture.js';
+import {
+  ExchangeFixture,
+  FakeStream,
+  frameOf,
+  type FrameOptions,
+  type Op,
+  shown,
+} from '../../../harness/fixtures/exchange.js';
 
 const FULL = OPS_PER_FRAME_MAX;
 const EMPTY: OpsFrame = {

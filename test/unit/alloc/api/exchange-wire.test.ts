@@ -7,9 +7,9 @@ import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { exchangeMethod, type OpsClientStream, type OpsReply } from '../../../../src/rpc/codec/exchange.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import type { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { FakeStore } from '../fake-store.js';
+import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { serveStore } from '../store-over-wire.js';
-import { frameOf, type FrameOptions, type Op, shown } from './exchange-fixture.js';
+import { frameOf, type FrameOptions, type Op, shown } from '../../../harness/fixtures/exchange.js';
 
 /** A client's end of a stream, one frame at a time. */
 class Caller {

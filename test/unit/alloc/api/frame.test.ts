@@ -4,8 +4,8 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { type Geometry, locate } from '../../../../src/model/geometry.js';
 import { parseUid } from '../../../../src/model/ids.js';
 import { decodeOpsFrame, decodeOpsReply } from '../../../../src/rpc/codec/exchange.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { ExchangeFixture, frameOf, type Op, shown } from './exchange-fixture.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { ExchangeFixture, frameOf, type Op, shown } from '../../../harness/fixtures/exchange.js';
 
 const GEOMETRIES: readonly [string, Geometry][] = [
   ['from 0', { firstUid: 0n, lastUid: 3_999n, uidsPerSection: 1_000 }],

@@ -11,9 +11,9 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { FairQueue } from '../../../../src/base/scheduler.js';
 import type { AllocId, SectionId, Slot } from '../../../../src/model/ids.js';
 import type { OperationOf } from '../../../../src/model/operation.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { FakeStore, UNKNOWN } from '../fake-store.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { FakeStore, UNKNOWN } from '../../../harness/fixtures/fake-store.js';
 import { expectRecovery } from '../recovery.js';
 
 type Next = OperationOf<'next', CounterLocation>;

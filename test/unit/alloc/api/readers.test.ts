@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
 import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { UNKNOWN } from '../fake-store.js';
+import { UNKNOWN } from '../../../harness/fixtures/fake-store.js';
 import {
   counterOf,
   failureOf,

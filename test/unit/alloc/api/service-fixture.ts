@@ -5,8 +5,8 @@ import { stableAfterMsOf } from '../../../../src/model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../../../../src/rpc/codec/exchange.js';
 import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
-import { expectIdle, standing } from '../../idle.js';
-import { ExchangeFixture, shown } from './exchange-fixture.js';
+import { expectIdle, standing } from '../../../harness/idle.js';
+import { ExchangeFixture, shown } from '../../../harness/fixtures/exchange.js';
 
 export const WRITE_TIMEOUT_MS = 1_000;
 export const STABLE_AFTER_MS = stableAfterMsOf({ writeTimeoutMs: WRITE_TIMEOUT_MS });

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
 import { SLOTS_PER_PAGE } from '../../../../src/alloc/counters/page.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const seq = (value: bigint): Seq => value as Seq;
 const slot = (value: number): Slot => value as Slot;

@@ -7,8 +7,8 @@ import { optional } from '../../../../src/base/errors.js';
 import { CEILINGS_PER_SECTION_MAX } from '../../../../src/model/ceilings.js';
 import type { Slot } from '../../../../src/model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, makeKeySlots } from '../../../../src/model/keys.js';
-import { INIT, run, section, TestReplica } from '../../store/fixture.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { INIT, run, section, TestReplica } from '../../../harness/fixtures/store.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const OWNER = run('a1');
 const SECTION = section(70);

@@ -4,7 +4,7 @@ import { OwnedSections } from '../../../../src/alloc/counters/owned-sections.js'
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import type { WindowRange } from '../../../../src/model/window.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 function run(
   firstSection: number,

@@ -11,7 +11,7 @@ import {
   UID_PAGES,
 } from '../../../../src/alloc/counters/page.js';
 import { SEQ_MAX } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const narrow = (...distances: number[]): Uint32Array => {
   const page = new Uint32Array(SLOTS_PER_PAGE);

@@ -5,8 +5,8 @@ import type { AllocEvent } from '../../../../src/alloc/events.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import type { RaiseItem, RaiseOutcome } from '../../../../src/store/client/client.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 interface Request {
   readonly raises: readonly RaiseItem[];

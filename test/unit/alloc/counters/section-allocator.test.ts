@@ -6,7 +6,7 @@ import {
 } from '../../../../src/alloc/counters/section-allocator.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const slot = (value: number): Slot => value as Slot;
 

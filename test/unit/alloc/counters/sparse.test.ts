@@ -3,7 +3,7 @@ import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
 import { digestOf, hashPage, KEY_PAGES, SPARSE_UID_PAGES, UID_PAGES } from '../../../../src/alloc/counters/page.js';
 import { CounterAssembler } from '../../../../src/alloc/handoff/receiver.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 describe('sparse counters', () => {
   for (const isKeySection of [false, true]) {

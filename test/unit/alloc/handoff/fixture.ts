@@ -17,9 +17,9 @@ import type { Result } from '../../../../src/store/state/result.js';
 import { refusalError } from '../../../../src/store/state/result.js';
 import { apply } from '../../../../src/store/state/state-machine.js';
 import { type Section, StoreState } from '../../../../src/store/state/state.js';
-import { expectIdle, standing } from '../../idle.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { expectIdle, standing } from '../../../harness/idle.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const TERM = 1;
 const CLUSTER_ID = 'c'.repeat(32);

@@ -5,8 +5,8 @@ import { Releaser, toRanges } from '../../../../src/alloc/handoff/releaser.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import type { Assignment, ReleasedRun, ReleaseOutcome } from '../../../../src/store/client/client.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('Releaser', () => {
   let clock: VirtualClock;

@@ -5,7 +5,7 @@ import {
   CLOCK_CHECK_EVERY_MS,
   CLOCK_CHECK_IDLE_EVERY_MS,
 } from '../../../../src/alloc/lease/serving-guard.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const MARGIN_MS = 100;
 

@@ -3,7 +3,7 @@ import type { AllocEvent } from '../../../../src/alloc/events.js';
 import { LeaseKeeper, type LeaseKeeperOptions } from '../../../../src/alloc/lease/lease-keeper.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Renewal, RenewCall } from '../../../../src/store/client/client.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 interface Attempt {
   readonly sentAtMs: number;

@@ -8,7 +8,7 @@ import {
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId } from '../../../../src/model/ids.js';
 import type { OwnedSection, StoreCall } from '../../../../src/store/client/client.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 interface Round {
   readonly sections: readonly OwnedSection[];

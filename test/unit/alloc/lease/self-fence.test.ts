@@ -3,7 +3,7 @@ import { SelfFence, type Suspect } from '../../../../src/alloc/lease/ownership-c
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId } from '../../../../src/model/ids.js';
 import type { OwnedSection } from '../../../../src/store/client/client.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 interface RaiseRequest {
   readonly sections: readonly OwnedSection[];

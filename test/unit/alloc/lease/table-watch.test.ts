@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { TableWatch } from '../../../../src/alloc/lease/table-watch.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Assignment, WatchHandlers } from '../../../../src/store/client/client.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('TableWatch', () => {
   let clock: VirtualClock;

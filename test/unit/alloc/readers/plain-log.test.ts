@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { CHAIN_MASK, PlainLog } from '../../../../src/alloc/readers/plain-log.js';
 import { type Bucket, LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
 import type { SectionId, Slot } from '../../../../src/model/ids.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const SECTIONS = [0, 1, 900] as SectionId[];
 /** The last three share a chain. */

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SettledLog, type Verdict } from '../../../../src/alloc/readers/settled-log.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const IDS = [
   'a',

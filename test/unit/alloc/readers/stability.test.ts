@@ -6,8 +6,8 @@ import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import { stableAfterMsOf } from '../../../../src/model/stable.js';
 import type { WindowRange } from '../../../../src/model/window.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const DRIFT = 0.2;
 const TERMS = { writeTimeoutMs: 1_000, driftPpm: DRIFT * 1e6, marginMs: 1 };

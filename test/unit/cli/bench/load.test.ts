@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { Canceller } from '../../../../src/base/cancellation.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { LoadStats, type LoadOptions, GRACE_PERIOD_MS, runLoad } from '../../../../src/cli/bench/load.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { turningClock, whileTimePasses } from '../turning-clock.js';
 
 describe('a load', () => {

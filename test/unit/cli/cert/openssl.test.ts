@@ -8,7 +8,7 @@ import { systemRandom as random } from '../../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../../src/cli/cert/x509.js';
 import { tryHandshake } from '../../../../src/cli/cert/handshake.js';
 import { readPemFile } from '../../../../src/daemon/tls-files.js';
-import { DAY_MS, nowMs } from '../../rpc/certificates.js';
+import { DAY_MS, nowMs } from '../../../harness/fixtures/certificates.js';
 import { errorOf } from '../../rpc/fixture.js';
 
 const validity = { fromMs: nowMs - DAY_MS, toMs: nowMs + DAY_MS };

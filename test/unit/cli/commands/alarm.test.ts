@@ -4,7 +4,7 @@ import { allocAlarms, storeAlarms } from '../../../../src/daemon/alarms.js';
 import { ActiveAlarms } from '../../../../src/model/alarms.js';
 import { toEpoch, toSectionId, toSeq } from '../../../../src/model/ids.js';
 import { GetStatusResponse, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('alarms of a node', () => {
   const told = (board: ActiveAlarms): string[] => board.alarms.map(({ kind, what }) => `${kind} ${what}`);

@@ -13,7 +13,7 @@ import {
   runBench,
 } from '../../../../src/cli/commands/bench.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { turningClock, whileTimePasses } from '../turning-clock.js';
 
 const ARGS: BenchArgs = {

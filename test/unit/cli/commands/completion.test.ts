@@ -6,7 +6,7 @@ import { expect } from 'chai';
 import { COMMANDS, pathOf } from '../../../../src/cli/command-tree.js';
 import { completionScript, completionsFor, type CompletionSources } from '../../../../src/cli/commands/completion.js';
 import type { ConnectionFlags } from '../../../../src/cli/connection.js';
-import { need } from '../../../deploy/tools.js';
+import { need } from '../../../harness/processes/tools.js';
 
 const asked: string[] = [];
 const SOURCES: CompletionSources = {

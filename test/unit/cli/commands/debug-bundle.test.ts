@@ -8,7 +8,7 @@ import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { debugBundle, redactedConfig, tarOf } from '../../../../src/cli/commands/debug-bundle.js';
 import type { Probes } from '../../../../src/cli/doctor/probes.js';
-import { ca, leaf } from '../../rpc/certificates.js';
+import { ca, leaf } from '../../../harness/fixtures/certificates.js';
 
 const PROBES: Probes = {
   clock: systemClock,

@@ -5,7 +5,7 @@ import { parseCounterArgs } from '../../../../src/cli/connection.js';
 import type { Format } from '../../../../src/cli/output.js';
 import { runProgram } from '../../../../src/cli/program.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 /** What is seen at each look: a number, or why none. */
 type Poll = bigint | SeqError;

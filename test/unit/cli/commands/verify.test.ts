@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { type Operation, operationToLine } from '../../../../src/verify/history.js';
-import { next, unknown } from '../../verify/histories.js';
+import { next, unknown } from '../../../harness/history/histories.js';
 
 describe('seqctl verify', () => {
   let folder = '';

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { CHECK_EVERY_MS, watchDataDir } from '../../../../src/cli/dev/data-dir.js';
 import { PidFile } from '../../../../src/cli/dev/pid-file.js';
 import { rotateLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('the data folder of a running dev cluster', () => {
   let folder: string;

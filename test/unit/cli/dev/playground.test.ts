@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { CheckedLoad } from '../../../../src/cli/dev/playground.js';
-import { expectIdle } from '../../idle.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe("the console's load", () => {
   /** The nth call returns 10 n, unless `replies` has another value for it. A round is 8 calls and 25 ms. */

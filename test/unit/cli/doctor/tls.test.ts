@@ -8,7 +8,7 @@ import { makeCa } from '../../../../src/cli/cert/x509.js';
 import { examine } from '../../../../src/cli/commands/doctor.js';
 import type { Probes } from '../../../../src/cli/doctor/probes.js';
 import { checkTlsSetup, type TlsTexts, type TlsSetup } from '../../../../src/cli/doctor/tls.js';
-import { ca, DAY_MS, leaf, nowMs, strangers } from '../../rpc/certificates.js';
+import { ca, DAY_MS, leaf, nowMs, strangers } from '../../../harness/fixtures/certificates.js';
 
 const USE: TlsSetup = { key: 'tls', files: { ca: '' }, owner: { role: 'alloc', name: 'a1' }, host: '127.0.0.1' };
 const lasting = (days: number) => ({ validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + days * DAY_MS + 60_000 } });

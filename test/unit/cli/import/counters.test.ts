@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SourceCounters } from '../../../../src/cli/import/counters.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const ADDED = 20_000;
 

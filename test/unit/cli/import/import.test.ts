@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { runProgram } from '../../../../src/cli/program.js';
 import { SeqClient } from '../../../../src/client/client.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { projectRoot } from '../../../project-root.js';
+import { projectRoot } from '../../../harness/project-root.js';
 
 const LAST_UID = 4_294_999_999n;
 /** Tables as users brought them, and what must come of each: counters, or the refusal. */

@@ -4,7 +4,7 @@ import { forecastOf, type ImportJob, sharedLiftsOf, topsOf } from '../../../../s
 import { toUid } from '../../../../src/model/ids.js';
 import { makeKeySlots } from '../../../../src/model/keys.js';
 import { ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
-import { INIT, TestReplica } from '../../store/fixture.js';
+import { INIT, TestReplica } from '../../../harness/fixtures/store.js';
 
 /** One key section with room for two own ceilings. The keys of these tests have different slots. */
 const store = new TestReplica();

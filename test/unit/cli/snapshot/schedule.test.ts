@@ -4,9 +4,9 @@ import { ageOf, nextDelayMs, snapshotList, snapshotSchedule } from '../../../../
 import { processTerminal } from '../../../../src/cli/terminal.js';
 import { backupName } from '../../../../src/store/snapshot/retention.js';
 import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.js';
-import { expectIdle } from '../../idle.js';
+import { expectIdle } from '../../../harness/idle.js';
 import { TestFolder } from '../../store/storage/disk.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const DAY_MS = 86_400_000;
 

@@ -4,7 +4,7 @@ import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js'
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import { NO_FOUNDING_ID } from '../../../../src/model/sets.js';
 import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
-import { SkippingClock } from '../../skipping-clock.js';
+import { SkippingClock } from '../../../harness/skipping-clock.js';
 import { ScriptedCluster } from '../scripted-cluster.js';
 import { tableOf } from '../tables.js';
 

@@ -3,9 +3,9 @@ import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { RouteRefresh } from '../../../../src/client/routing/route-refresh.js';
 import type { CallOptions } from '../../../../src/rpc/client/channel.js';
-import { expectIdle } from '../../idle.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('client/route-refresh', () => {
   it('asks one node, and no other once it has answered', async () => {

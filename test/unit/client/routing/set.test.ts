@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { SeqClient, SeqError } from '../../../../src/client/client.js';
 import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
-import { expectIdle } from '../../idle.js';
-import { SkippingClock } from '../../skipping-clock.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { SkippingClock } from '../../../harness/skipping-clock.js';
 
 const SET_SIZE = 1_000n;
 

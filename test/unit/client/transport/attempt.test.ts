@@ -8,8 +8,8 @@ import { parseUid } from '../../../../src/model/ids.js';
 import { tableToWire } from '../../../../src/rpc/codec/model.js';
 import type { OpsFrame, OpsReply } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../idle.js';
-import { SkippingClock } from '../../skipping-clock.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { SkippingClock } from '../../../harness/skipping-clock.js';
 import { fakeChannels, type FakeStream } from '../fake-stream.js';
 import { tableOf } from '../tables.js';
 

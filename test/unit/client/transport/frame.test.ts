@@ -6,8 +6,8 @@ import { RoutingCache } from '../../../../src/client/routing/table.js';
 import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.js';
 import type { AnswerValidator } from '../../../../src/client/transport/frame.js';
 import { OperationStream } from '../../../../src/client/transport/stream.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { fakeChannels, type FakeStream } from '../fake-stream.js';
 import { tableOf } from '../tables.js';
 

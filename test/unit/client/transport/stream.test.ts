@@ -17,8 +17,8 @@ import {
 import { NO_VERSION } from '../../../../src/model/version.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import { errorFromDetail, errorToDetail } from '../../../../src/rpc/status.js';
-import { expectIdle } from '../../idle.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { fakeChannels, FakeStream } from '../fake-stream.js';
 
 describe('OperationStream', () => {

@@ -9,8 +9,8 @@ import { MemorySeqServer, type MemorySeqServerOptions } from '../../../../src/cl
 import type { Running } from '../../../../src/daemon/process.js';
 import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
 import { SeqServiceService as Seq, SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { until } from '../../../jepsen/until.js';
-import { FakeStore } from '../../alloc/fake-store.js';
+import { until } from '../../../harness/until.js';
+import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
 import { errorOf, FaultyProxy } from '../../rpc/fixture.js';
 import { ask } from '../http.js';

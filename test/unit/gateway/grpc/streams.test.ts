@@ -10,9 +10,9 @@ import { WatchRelay } from '../../../../src/gateway/grpc/watch.js';
 import { parseUid, toEpoch, toSeq } from '../../../../src/model/ids.js';
 import { WATCH_HEARTBEAT_EVERY_MS } from '../../../../src/rpc/limits.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
-import { FakeStream, frameOf, shown } from '../../alloc/api/exchange-fixture.js';
+import { FakeStream, frameOf, shown } from '../../../harness/fixtures/exchange.js';
 import { counterOf, FakeWatch } from '../../alloc/api/service-fixture.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const numberOf = (seq: bigint): Outcome => ({
   type: 'allocation',

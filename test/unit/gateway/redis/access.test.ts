@@ -7,10 +7,10 @@ import type { Cost } from '../../../../src/model/operation.js';
 import type { Principal } from '../../../../src/rpc/auth/access.js';
 import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { ca, leaf, nowMs } from '../../rpc/certificates.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { ca, leaf, nowMs } from '../../../harness/fixtures/certificates.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { redisFixture } from './fixture.js';
-import { encode, plain, RespClient } from './resp.js';
+import { encode, plain, RespClient } from '../../../harness/interfaces/resp.js';
 
 const own = await leaf({ role: 'alloc', name: 'a1' });
 const alice = await leaf({ role: 'client', name: 'alice' }, { isServer: false });

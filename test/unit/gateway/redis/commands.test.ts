@@ -4,7 +4,7 @@ import { systemClock } from '../../../../src/base/clock.js';
 import { SeqClient } from '../../../../src/client/client.js';
 import { SERVERS, type Server } from '../../contract/servers.js';
 import { redisFixture, until } from './fixture.js';
-import { encode, plain, type Value } from './resp.js';
+import { encode, plain, type Value } from '../../../harness/interfaces/resp.js';
 
 /** A command, and its reply or a pattern for it. */
 type Line = readonly [string, Value | RegExp];

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { nextTurn, systemClock } from '../../../../src/base/clock.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
 import { RedisGateway, type RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
-import { RespClient } from './resp.js';
+import { RespClient } from '../../../harness/interfaces/resp.js';
 
 const WAIT_MAX_MS = 20_000;
 

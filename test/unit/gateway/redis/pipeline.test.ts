@@ -2,9 +2,9 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Local } from '../../../../src/gateway/backend.js';
 import { REDIS_LIMITS } from '../../../../src/gateway/redis/limits.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { type Forwarded, manualBackend, redisFixture, until } from './fixture.js';
-import { encode, plain, type RespClient } from './resp.js';
+import { encode, plain, type RespClient } from '../../../harness/interfaces/resp.js';
 
 const KIB = 1024;
 

@@ -5,7 +5,7 @@ import { MemorySeqServer } from '../../../../src/client/testing.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
 import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.js';
 import { redisFixture, until } from './fixture.js';
-import type { RespClient } from './resp.js';
+import type { RespClient } from '../../../harness/interfaces/resp.js';
 
 describe('writers and readers on the Redis port', () => {
   const { start } = redisFixture();

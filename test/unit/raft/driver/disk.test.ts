@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { bytesOf } from '../memory-storage.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 const ELECTION_MS = 10 * TICK_MS;

@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import type { Clock } from '../../../../src/base/clock.js';
 import { COMMAND_BYTES_MAX } from '../../../../src/raft/driver/driver.js';
-import { expectIdle, standing } from '../../idle.js';
-import type { VirtualClock } from '../../virtual-clock.js';
-import { bytesOf } from '../memory-storage.js';
+import { expectIdle, standing } from '../../../harness/idle.js';
+import type { VirtualClock } from '../../../harness/virtual-clock.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 describe('RaftDriver', () => {

@@ -6,11 +6,11 @@ import { type DriverOptions, RaftDriver } from '../../../../src/raft/driver/driv
 import type { RaftEvent, StateMachine, StateWrite } from '../../../../src/raft/driver/ports.js';
 import type { Message } from '../../../../src/raft/message.js';
 import { EMPTY_CONF_STATE, type Entry, type NodeId } from '../../../../src/raft/types.js';
-import { expectIdle, standing } from '../../idle.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { bytesOf, MemoryStorage, textOf } from '../memory-storage.js';
-import { membersOf } from '../test-node.js';
+import { expectIdle, standing } from '../../../harness/idle.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { bytesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.js';
+import { membersOf } from '../../../harness/fixtures/raft-node.js';
 
 export const TICK_MS = 100;
 /** Long enough for several elections. */

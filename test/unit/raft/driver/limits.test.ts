@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import type { SeqError } from '../../../../src/base/errors.js';
-import { bytesOf } from '../memory-storage.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 describe('RaftDriver, limits', () => {

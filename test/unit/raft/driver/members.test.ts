@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import type { SeqError } from '../../../../src/base/errors.js';
 import type { ConfChange, Transition } from '../../../../src/raft/conf-change.js';
-import { bytesOf } from '../memory-storage.js';
-import { changeOf, textOfConf } from '../test-node.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
+import { changeOf, textOfConf } from '../../../harness/fixtures/raft-node.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 function change(

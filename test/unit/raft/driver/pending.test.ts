@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import type { RaftCore } from '../../../../src/raft/core.js';
 import { PendingReads } from '../../../../src/raft/driver/pending.js';
 import { DriverStats } from '../../../../src/raft/driver/stats.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 /** More than may wait at once, in a few rounds. */
 const ROUNDS = 3;

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { expectIdle, standing } from '../../idle.js';
-import { bytesOf } from '../memory-storage.js';
+import { expectIdle, standing } from '../../../harness/idle.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 describe('RaftDriver, reads', () => {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { Message } from '../../../../src/raft/message.js';
-import { bytesOf } from '../memory-storage.js';
-import { membersOf } from '../test-node.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
+import { membersOf } from '../../../harness/fixtures/raft-node.js';
 import { type DriverNode, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 /** Proposes them one by one, each in a write of its own, so that the applied index is saved with the next. */

@@ -7,7 +7,7 @@ import {
 } from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
 import { ProposalSpans } from '../../../../src/raft/driver/tracing.js';
-import { bytesOf } from '../memory-storage.js';
+import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
 import { DriverFixture } from './fixture.js';
 
 describe('ProposalSpans', () => {

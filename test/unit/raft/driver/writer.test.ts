@@ -2,9 +2,9 @@ import { expect } from 'chai';
 import type { AppendWork } from '../../../../src/raft/core.js';
 import type { RaftEvent, StateWrite } from '../../../../src/raft/driver/ports.js';
 import { Writer } from '../../../../src/raft/driver/writer.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { bytesOf, entriesOf, MemoryStorage, textOf } from '../memory-storage.js';
-import { membersOf, snapshotAt } from '../test-node.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { bytesOf, entriesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.js';
+import { membersOf, snapshotAt } from '../../../harness/fixtures/raft-node.js';
 
 const MEMBERS = membersOf({ voters: [1] });
 

@@ -2,7 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import { expect } from 'chai';
 import { readCertificates, readPem, usableMaterial } from '../../../../src/rpc/auth/tls-material.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
-import { ca, leaf, strangers } from '../certificates.js';
+import { ca, leaf, strangers } from '../../../harness/fixtures/certificates.js';
 
 const [one, two] = [ca.cert, strangers.cert];
 const subjectsOf = (pem: string): string[] =>

@@ -16,8 +16,8 @@ import { EXPIRY_CHECK_EVERY_MS } from '../../../../src/rpc/server/connection-age
 import { LISTENER_LIMITS } from '../../../../src/rpc/server/listener.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../certificates.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../../../harness/fixtures/certificates.js';
 import { errorOf } from '../fixture.js';
 
 const TOKEN = 'seqsvr-token-of-bob';

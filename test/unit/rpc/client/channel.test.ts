@@ -8,8 +8,8 @@ import { SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
 import { HealthService } from '../../../../src/rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { GrpcServer } from '../../../../src/rpc/server/server.js';
-import { expectIdle } from '../../idle.js';
-import { ca } from '../certificates.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ca } from '../../../harness/fixtures/certificates.js';
 import { FaultyProxy, errorOf, startServer } from '../fixture.js';
 
 describe('Channel', function () {

@@ -14,7 +14,7 @@ import { versionToWire } from '../../../../src/rpc/codec/model.js';
 import { type Column, ColumnBuffer, TextColumnBuffer } from '../../../../src/rpc/codec/protobuf.js';
 import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const MESSAGES = 3_000;
 const UINT32S = [0, 1, 0x7f, 0x80, 2 ** 14, 2 ** 31, 2 ** 32 - 1];

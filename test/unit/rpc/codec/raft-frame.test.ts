@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import type { EntryType } from '../../../../src/raft/types.js';
 import { deliverRequest } from '../../../../src/rpc/codec/peer.js';
 import { encodeDeliverFrame, type FramedMessage, raftFromWire } from '../../../../src/rpc/codec/raft.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const FRAMES = 500;
 /** Around each length that a varint can have. */

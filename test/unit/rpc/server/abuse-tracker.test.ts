@@ -6,7 +6,7 @@ import {
   FAULT_DECAY_PER_SECOND,
   FAULTS_MAX,
 } from '../../../../src/rpc/server/abuse-tracker.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('AbuseTracker', () => {
   const SECOND_MS = 1_000;

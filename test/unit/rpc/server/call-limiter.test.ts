@@ -7,7 +7,7 @@ import {
   CALLS_PER_CROWD_MAX,
   REQUEST_MAX_MS,
 } from '../../../../src/rpc/server/call-limiter.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { Server, type ServerOptions } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { probeInternals, GRPC_TESTED, hasInternals } from '../../../../src/rpc/server/grpc-internals.js';
-import { projectRoot } from '../../../project-root.js';
+import { projectRoot } from '../../../harness/project-root.js';
 
 /** A grpc-js that is not the tested one in one thing: `change` makes it so, in a server that was just made. */
 const changed = (change: (server: Record<string, unknown>) => void) => (options: ServerOptions) => {

@@ -10,7 +10,7 @@ import {
   limitConcurrentCalls,
 } from '../../../../src/rpc/server/http2-layer.js';
 import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 /** As Node tells of a call. */
 class FakeCall extends EventEmitter {

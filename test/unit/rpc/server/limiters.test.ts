@@ -33,8 +33,8 @@ import {
   headerFrames,
   PREFACE as PREFACE_BYTES,
   TYPES,
-} from '../../../security/raw-http2.js';
-import { VirtualClock } from '../../virtual-clock.js';
+} from '../../../harness/network/raw-http2.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
 const RESOURCE_EXHAUSTED = '8';

@@ -8,8 +8,8 @@ import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
 import { EVICTION_GRACE_MS } from '../../../../src/rpc/server/listener.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { ca, DAY_MS, leaf, nowMs, strangers, today } from '../certificates.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { ca, DAY_MS, leaf, nowMs, strangers, today } from '../../../harness/fixtures/certificates.js';
 import { errorOf } from '../fixture.js';
 import { type Options, PORTS } from './ports.js';
 

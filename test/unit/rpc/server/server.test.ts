@@ -12,7 +12,7 @@ import { Health, type HealthSource } from '../../../../src/rpc/server/health.js'
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { quietGrpc } from '../../../../src/rpc/transport.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { type Answer, errorOf, startServer } from '../fixture.js';
 
 const toEnd: (() => unknown)[] = [];

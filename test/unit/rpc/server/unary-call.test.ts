@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { GetRouteRequest, GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type CallContext, Handlers } from '../../../../src/rpc/server/service.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import type { Answer } from '../fixture.js';
 
 const REQUEST_BYTES_MAX = 1_000;

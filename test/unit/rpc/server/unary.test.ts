@@ -12,8 +12,8 @@ import {
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
 import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary.js';
-import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../security/raw-http2.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import type { Answer } from '../fixture.js';
 
 const EMPTY: GetRouteResponse = { routing: undefined, routingDelta: undefined, sets: undefined };

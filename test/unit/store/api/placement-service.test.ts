@@ -11,9 +11,9 @@ import { placementService } from '../../../../src/store/api/placement-service.js
 import { RouteHistory } from '../../../../src/store/api/route-history.js';
 import type { PlannedMove } from '../../../../src/store/arbiter-port.js';
 import type { StoreNode } from '../../../../src/store/node.js';
-import { expectIdle } from '../../idle.js';
-import { CLUSTER_ID, raiseOf, releaseOf, run } from '../fixture.js';
-import { A, B, StubNode, StubPlacement } from './placement-fixture.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { CLUSTER_ID, raiseOf, releaseOf, run } from '../../../harness/fixtures/store.js';
+import { A, B, StubNode, StubPlacement } from '../../../harness/fixtures/placement.js';
 
 const CALL = { timeoutMs: 5_000 };
 const ELECTION_MAX_MS = 1_000;

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import type { AllocId, Epoch } from '../../../../src/model/ids.js';
 import { RoutingIndex, type RoutingTable } from '../../../../src/model/routing.js';
 import { RouteHistory, STEPS_MAX } from '../../../../src/store/api/route-history.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const SECTIONS = 30;
 const IDS = ['a', 'b', 'c'] as AllocId[];

@@ -18,8 +18,8 @@ import type { StoreNode } from '../../../../src/store/node.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import type { Result } from '../../../../src/store/state/state-machine.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
-import { expectIdle } from '../../idle.js';
-import { CLUSTER_ID, GENERATION, GEOMETRY, INIT, run, TestReplica } from '../fixture.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { CLUSTER_ID, GENERATION, GEOMETRY, INIT, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const A = run('a1');
 const LATER_A = run('a1', 2);

@@ -4,7 +4,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { NO_VERSION, type Version } from '../../../../src/model/version.js';
 import type { Assignment, WatchResponse } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
 import { Watchers, type WatchStream } from '../../../../src/store/api/watchers.js';
-import { run } from '../fixture.js';
+import { run } from '../../../harness/fixtures/store.js';
 
 /** The stream of one AllocSvr, which reads when the test says so. */
 class FakeStream extends EventEmitter implements WatchStream {

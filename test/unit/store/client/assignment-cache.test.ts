@@ -9,8 +9,8 @@ import { AssignmentCache } from '../../../../src/store/client/assignment-cache.j
 import type { Assignment } from '../../../../src/store/client/types.js';
 import type { Caller } from '../../../../src/store/state/command.js';
 import { Replica } from '../../../../src/store/state/replica.js';
-import { ScaledSet } from '../../../scale/set.js';
-import { run } from '../fixture.js';
+import { ScaledSet } from '../../../harness/fixtures/full-set.js';
+import { run } from '../../../harness/fixtures/store.js';
 
 const SECTION_COUNT = 5_000;
 

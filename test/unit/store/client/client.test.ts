@@ -6,9 +6,9 @@ import { systemRandom } from '../../../../src/base/random.js';
 import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../../../src/model/ids.js';
 import type { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type Assignment, StoreClient } from '../../../../src/store/client/client.js';
-import { FakeStore } from '../../alloc/fake-store.js';
+import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
-import { expectIdle } from '../../idle.js';
+import { expectIdle } from '../../../harness/idle.js';
 
 const ME = { allocId: 'a' as AllocId, incarnation: 'ab'.repeat(16) as Incarnation };
 const REGISTER = { ...ME, address: 'a:1', zone: '', clusterId: '' };

@@ -11,8 +11,8 @@ import { raftFromWire } from '../../../../src/rpc/codec/raft.js';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../../src/store/peer/transport.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import {
   append,
   bytesOf,
@@ -24,7 +24,7 @@ import {
   PeerFixture,
   snapshotOf,
   uuidOf,
-} from './fixture.js';
+} from '../../../harness/fixtures/peer.js';
 
 const ROUNDS = 5_000;
 

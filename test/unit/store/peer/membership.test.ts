@@ -2,7 +2,16 @@ import { once } from 'node:events';
 import { expect } from 'chai';
 import { deliverResponse } from '../../../../src/rpc/codec/peer.js';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { append, heartbeat, helloFrame, messagesFrame, type Peer, PeerFixture, until, uuidOf } from './fixture.js';
+import {
+  append,
+  heartbeat,
+  helloFrame,
+  messagesFrame,
+  type Peer,
+  PeerFixture,
+  until,
+  uuidOf,
+} from '../../../harness/fixtures/peer.js';
 
 describe('peers that come and go', function () {
   this.timeout(20_000);

@@ -4,8 +4,8 @@ import { SeqError } from '../../../../src/base/errors.js';
 import type { MessageOf } from '../../../../src/raft/message.js';
 import type { Offer } from '../../../../src/rpc/codec/peer.js';
 import { type Progress, SnapshotReceiver } from '../../../../src/store/peer/snapshot-receiver.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { bytesOf, snapshotOf } from './fixture.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { bytesOf, snapshotOf } from '../../../harness/fixtures/peer.js';
 
 const DATA = Buffer.from(bytesOf(1_000));
 const offerOf = (change: Partial<Offer> = {}, data: Uint8Array = DATA): Offer => ({

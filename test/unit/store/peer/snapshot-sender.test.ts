@@ -5,9 +5,9 @@ import type { MessageOf } from '../../../../src/raft/message.js';
 import { type Offer, offerToWire, snapshotRequest, snapshotResponse } from '../../../../src/rpc/codec/peer.js';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
-import { expectIdle } from '../../idle.js';
+import { expectIdle } from '../../../harness/idle.js';
 import { FaultyProxy } from '../../rpc/fixture.js';
-import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, until, uuidOf } from './fixture.js';
+import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, until, uuidOf } from '../../../harness/fixtures/peer.js';
 
 /** Five chunks, the last one short. */
 const DATA = bytesOf(4 * CHUNK_BYTES_MAX + 12_345);

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import type { StoreEvent } from '../../../../src/store/events.js';
 import { PeerStats } from '../../../../src/store/peer/stats.js';
-import { VirtualClock } from '../../virtual-clock.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('PeerStats', () => {
   it('tells a thing at once, then once a minute with how often it happened, and counts all', () => {

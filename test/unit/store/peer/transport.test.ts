@@ -4,7 +4,7 @@ import type { Message } from '../../../../src/raft/message.js';
 import { deliverRequest, deliverResponse } from '../../../../src/rpc/codec/peer.js';
 import { raftToWire } from '../../../../src/rpc/codec/raft.js';
 import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { expectIdle } from '../../idle.js';
+import { expectIdle } from '../../../harness/idle.js';
 import { FaultyProxy } from '../../rpc/fixture.js';
 import {
   append,
@@ -17,7 +17,7 @@ import {
   PeerFixture,
   until,
   uuidOf,
-} from './fixture.js';
+} from '../../../harness/fixtures/peer.js';
 
 describe('peer transport', function () {
   this.timeout(20_000);

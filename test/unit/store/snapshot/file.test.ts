@@ -6,7 +6,7 @@ import { systemRandom } from '../../../../src/base/random.js';
 import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.js';
 import { countsOf, readSnapshotFile, SnapshotWriter, stateOf } from '../../../../src/store/snapshot/file.js';
 import { SnapshotCorruptionError } from '../../../../src/store/storage/errors.js';
-import { dump } from '../fixture.js';
+import { dump } from '../../../harness/fixtures/store.js';
 import { TestFolder } from '../storage/disk.js';
 import { titleOf, usedCluster, writeSnapshot } from './fixture.js';
 

@@ -5,8 +5,8 @@ import { reidentify } from '../../../../src/store/snapshot/recover.js';
 import { findIdentity, type Identity, openDataDir, writeQuarantine } from '../../../../src/store/storage/data-dir.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../raft/memory-storage.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 import { BEGIN, contentOf, copyTo, errorOf, fail, NODE, NOTHING, openAt, TestFolder } from '../storage/disk.js';
 
 const NEXT: Identity = { clusterId: NODE.clusterId, nodeId: 70_000, nodeUuid: 'e'.repeat(32) };

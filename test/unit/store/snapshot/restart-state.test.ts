@@ -6,7 +6,7 @@ import { NO_SETS } from '../../../../src/model/sets.js';
 import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
 import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
-import { GENERATION, INIT, raiseOf, run, TestReplica } from '../fixture.js';
+import { GENERATION, INIT, raiseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const A = run('a1');
 const member = { id: 70_000, name: 's1', nodeUuid: '7'.repeat(32), peerAddress: 's1:1', address: 's1:2' };

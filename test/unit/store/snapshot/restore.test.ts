@@ -6,8 +6,8 @@ import { type RestoreOptions, restoreStores } from '../../../../src/store/snapsh
 import { Replica } from '../../../../src/store/state/replica.js';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { GENERATION } from '../fixture.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { GENERATION } from '../../../harness/fixtures/store.js';
 import { errorOf, fail, TestFolder } from '../storage/disk.js';
 import { usedCluster } from './fixture.js';
 

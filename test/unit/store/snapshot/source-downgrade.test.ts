@@ -3,7 +3,7 @@ import { makeKeySlots } from '../../../../src/model/keys.js';
 import { downgradeSnapshot } from '../../../../src/store/snapshot/source-downgrade.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import { Replica } from '../../../../src/store/state/replica.js';
-import { MOTIVE, type TestReplica } from '../fixture.js';
+import { MOTIVE, type TestReplica } from '../../../harness/fixtures/store.js';
 import { usedCluster } from './fixture.js';
 
 const ENABLE_KEYS: Command = {

@@ -6,8 +6,8 @@ import type { StoreEvent } from '../../../../src/store/events.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
 import { metadataFromWire } from '../../../../src/store/snapshot/metadata.js';
 import { type CopiedNode, SnapshotSource, STALL_MAX_MS } from '../../../../src/store/snapshot/source.js';
-import { VirtualClock } from '../../virtual-clock.js';
-import { CLUSTER_ID } from '../fixture.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { CLUSTER_ID } from '../../../harness/fixtures/store.js';
 import { usedCluster } from './fixture.js';
 
 const BYTES = 2 * CHUNK_BYTES_MAX + 5;

@@ -9,7 +9,17 @@ import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/gro
 import { highestTraffic, recoverState } from '../../../../src/store/snapshot/restart-state.js';
 import { downgradeSnapshot } from '../../../../src/store/snapshot/source-downgrade.js';
 import { Replica } from '../../../../src/store/state/replica.js';
-import { dump, GENERATION, GEOMETRY, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../fixture.js';
+import {
+  dump,
+  GENERATION,
+  GEOMETRY,
+  INIT,
+  MOTIVE,
+  raiseOf,
+  releaseOf,
+  run,
+  TestReplica,
+} from '../../../harness/fixtures/store.js';
 
 const [A, B] = [run('a1'), run('b1')];
 /** The first key section. It has 16 slots, and so room for two own ceilings. */

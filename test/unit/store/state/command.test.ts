@@ -6,7 +6,7 @@ import { SEQ_MAX } from '../../../../src/model/ids.js';
 import { Command as CommandMessage } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { decodeCommand, encodeCommand } from '../../../../src/store/state/command-codec.js';
 import type { Command } from '../../../../src/store/state/command.js';
-import { INIT, run } from '../fixture.js';
+import { INIT, run } from '../../../harness/fixtures/store.js';
 
 const index = fc.integer({ min: 0, max: 2 ** 32 - 1 });
 const safe = fc.maxSafeNat();

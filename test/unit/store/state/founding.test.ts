@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { FOUNDING_LEVEL } from '../../../../src/model/cluster-level.js';
 import { tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.js';
 import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
-import { GENERATION, INIT, TestReplica } from '../fixture.js';
+import { GENERATION, INIT, TestReplica } from '../../../harness/fixtures/store.js';
 
 describe('the founding id of a cluster', () => {
   const memberOf = (digit: string) => ({

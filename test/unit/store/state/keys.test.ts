@@ -15,7 +15,7 @@ import {
 } from '../../../../src/store/snapshot/restart-state.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import { AUDIT_MAX } from '../../../../src/store/state/state.js';
-import { CLUSTER_ID, dump, GENERATION, INIT, MOTIVE, run, show, TestReplica } from '../fixture.js';
+import { CLUSTER_ID, dump, GENERATION, INIT, MOTIVE, run, show, TestReplica } from '../../../harness/fixtures/store.js';
 
 const [A, B] = [run('a1'), run('b2')];
 /** Sections 70 to 139, which begin inside the last block of the uids. */

@@ -4,7 +4,7 @@ import { toSectionId } from '../../../../src/model/ids.js';
 import { LevelRecord, SectionBlock, SectionRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../fixture.js';
+import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const A = run('a1');
 const B = run('a2');

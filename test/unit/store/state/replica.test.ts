@@ -4,7 +4,7 @@ import { encodeCommand } from '../../../../src/store/state/command-codec.js';
 import { confChangeOf } from '../../../../src/store/state/membership-change.js';
 import { type AppliedEntry, Replica } from '../../../../src/store/state/replica.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../fixture.js';
+import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const A = run('a1');
 

@@ -4,8 +4,8 @@ import { collectRanges } from '../../../../src/model/window.js';
 import { SectionBlock } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { encodeBlock } from '../../../../src/store/state/records.js';
 import type { Section } from '../../../../src/store/state/state.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { run } from '../fixture.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { run } from '../../../harness/fixtures/store.js';
 
 /** Few different values, so that neighbours are often alike without being the same object. */
 function randomSection(random: SeededRandom): Section {

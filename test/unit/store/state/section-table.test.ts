@@ -5,7 +5,7 @@ import { toEpoch, toSeq } from '../../../../src/model/ids.js';
 import { encodeBlock, recordOf } from '../../../../src/store/state/records.js';
 import { type Section, SectionTable } from '../../../../src/store/state/section-table.js';
 import { SECTIONS_PER_BLOCK, StoreState } from '../../../../src/store/state/state.js';
-import { run, TestReplica } from '../fixture.js';
+import { run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const [A, B] = [run('a1'), run('a2')];
 const PLAIN: Section = {

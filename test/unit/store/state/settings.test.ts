@@ -4,7 +4,7 @@ import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../../src/model/policy.js';
 import type { SetEntry, SetMap } from '../../../../src/model/sets.js';
 import { AUDIT_MAX } from '../../../../src/store/state/state.js';
-import { CLUSTER_ID, dump, INIT, MOTIVE, releaseOf, run, TestReplica } from '../fixture.js';
+import { CLUSTER_ID, dump, INIT, MOTIVE, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
 
 const A = run('a1');
 const B = run('b2');

@@ -3,8 +3,8 @@ import fc from 'fast-check';
 import type { Caller, Command } from '../../../../src/store/state/command.js';
 import type { Result } from '../../../../src/store/state/state-machine.js';
 import type { Section, StoreState } from '../../../../src/store/state/state.js';
-import { dump, INIT, raiseOf, run, show, TestReplica } from '../fixture.js';
-import { randomCommand } from './random-command.js';
+import { dump, INIT, raiseOf, run, show, TestReplica } from '../../../harness/fixtures/store.js';
+import { randomCommand } from '../../../harness/fixtures/random-command.js';
 
 /** One number makes one command; the log is in term 2, so that a former term can be wrong. */
 const TERM = 2;

@@ -1,7 +1,18 @@
 import { expect } from 'chai';
 import { isNewer } from '../../../../src/model/version.js';
 import type { Command } from '../../../../src/store/state/command.js';
-import { dump, GENERATION, INIT, MOTIVE, raiseOf, releaseOf, run, section, show, TestReplica } from '../fixture.js';
+import {
+  dump,
+  GENERATION,
+  INIT,
+  MOTIVE,
+  raiseOf,
+  releaseOf,
+  run,
+  section,
+  show,
+  TestReplica,
+} from '../../../harness/fixtures/store.js';
 
 const A = run('a1');
 const B = run('a2');

@@ -7,7 +7,7 @@ import { downgradeSnapshot } from '../../../../src/store/snapshot/source-downgra
 import type { Command } from '../../../../src/store/state/command.js';
 import { Replica } from '../../../../src/store/state/replica.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
-import { dump, GENERATION, INIT, MOTIVE, TestReplica } from '../fixture.js';
+import { dump, GENERATION, INIT, MOTIVE, TestReplica } from '../../../harness/fixtures/store.js';
 
 const TERM = 4;
 const MEMBER = { id: 1, name: 's1', nodeUuid: '1'.repeat(32), peerAddress: 's:2', address: 's:1' };

@@ -6,7 +6,7 @@ import { expect } from 'chai';
 import type { StorageBatch } from '../../../../src/raft/driver/ports.js';
 import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
 import type { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { bytesOf, entriesOf } from '../../raft/memory-storage.js';
+import { bytesOf, entriesOf } from '../../../harness/fixtures/raft-storage.js';
 import { dataFilesIn, NOTHING, openAt, put, type WholeContent, wholeContentOf } from './disk.js';
 import { Opener } from './opener.js';
 

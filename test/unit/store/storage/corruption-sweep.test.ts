@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 import { type Corruption, CorruptionFixture, flipOf, tell } from './corruption-fixture.js';
 
 /** Flipped bits in each kind of file: in small ones every bit, some more than once. */

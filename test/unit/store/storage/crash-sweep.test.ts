@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 import { errorOf, fail, NODE, NOTHING } from './disk.js';
 import { FailingDisk, type Failure } from './failing-disk.js';
 import { type Call, contentIn, isSame, randomCalls } from './random-batches.js';

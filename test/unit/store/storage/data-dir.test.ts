@@ -6,8 +6,8 @@ import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
 import { type DataDir, wasUsed, openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../raft/memory-storage.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 import { BEGIN, contentOf, copyTo, dataFilesIn, NODE, NOTHING, openAt, put, rewrite, TestFolder } from './disk.js';
 
 describe('data directory', function () {

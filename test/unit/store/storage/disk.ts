@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import type { StateWrite, StorageBatch } from '../../../../src/raft/driver/ports.js';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { bytesOf, textOf } from '../../raft/memory-storage.js';
-import { SeededRandom } from '../../seeded-random.js';
-import { CLUSTER_ID } from '../fixture.js';
+import { bytesOf, textOf } from '../../../harness/fixtures/raft-storage.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
+import { CLUSTER_ID } from '../../../harness/fixtures/store.js';
 
 export const NODE = { clusterId: CLUSTER_ID, nodeId: 1, random: new SeededRandom(1) };
 export const NOTHING: StorageBatch = { entries: [], hardState: undefined, applied: undefined, compactTo: undefined };

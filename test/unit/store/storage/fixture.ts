@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
 import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.js';
 import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../raft/memory-storage.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 import { errorOf, NOTHING, openAt, put, TestFolder } from './disk.js';
 
 /** One data directory of a test, and the ways into it: through the store, and behind its back. */

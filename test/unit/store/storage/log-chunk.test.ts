@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { SeqError } from '../../../../src/base/errors.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { CHAIN_START, decodeChunk, encodeChunk } from '../../../../src/store/storage/log-chunk.js';
-import { entriesOf } from '../../raft/memory-storage.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 
 const entry = fc.record({
   type: fc.constantFrom('normal' as const, 'confChange' as const),

@@ -3,7 +3,7 @@ import type { Entry } from '../../../../src/raft/types.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import type { LogStart } from '../../../../src/store/storage/layout.js';
 import { EMPTY_LOG_START, ChunkedLog } from '../../../../src/store/storage/log.js';
-import { entriesOf } from '../../raft/memory-storage.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 
 const MiB = 1024 * 1024;
 

@@ -17,7 +17,7 @@ import {
   encodeStart,
 } from '../../../../src/store/storage/layout.js';
 import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
-import { entriesOf } from '../../raft/memory-storage.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, StorageFixture, spyOnDisk } from './fixture.js';
 

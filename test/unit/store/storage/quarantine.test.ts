@@ -10,8 +10,8 @@ import {
   writeQuarantine,
 } from '../../../../src/store/storage/data-dir.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
-import { entriesOf } from '../../raft/memory-storage.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 import { errorOf, NODE, NOTHING, openAt, TestFolder } from './disk.js';
 
 const NOTE = { reason: 'log chunk 7: its hash does not match', sinceUnixMs: 1_750_000_000_123 };

@@ -9,8 +9,8 @@ import { RECORDS_PER_TURN_MAX } from '../../../../src/store/storage/database.js'
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { Marker } from '../../../../src/store/storage/marker.js';
 import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
-import { projectRoot } from '../../../project-root.js';
-import { entriesOf } from '../../raft/memory-storage.js';
+import { projectRoot } from '../../../harness/project-root.js';
+import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 import { contentOf, copyTo, dataFilesIn, errorOf, NOTHING, openAt, put, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, key, StorageFixture, spyOnDisk } from './fixture.js';
 import { storageSuite } from './storage-suite.js';

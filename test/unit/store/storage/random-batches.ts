@@ -1,7 +1,7 @@
 import type { InstallBatch, StorageBatch } from '../../../../src/raft/driver/ports.js';
 import { type ConfState, EMPTY_CONF_STATE, type Entry } from '../../../../src/raft/types.js';
-import { entriesOf, MemoryStorage } from '../../raft/memory-storage.js';
-import type { SeededRandom } from '../../seeded-random.js';
+import { entriesOf, MemoryStorage } from '../../../harness/fixtures/raft-storage.js';
+import type { SeededRandom } from '../../../harness/seeded-random.js';
 import { put } from './disk.js';
 
 /** One call of a RaftStorage. */

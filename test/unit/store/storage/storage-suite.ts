@@ -11,7 +11,7 @@ import {
   type Index,
   sizeOf,
 } from '../../../../src/raft/types.js';
-import { bytesOf, entriesOf, textOf } from '../../raft/memory-storage.js';
+import { bytesOf, entriesOf, textOf } from '../../../harness/fixtures/raft-storage.js';
 
 /** A storage and what it found on its disk. */
 export interface OpenStorage {

@@ -1,0 +1,176 @@
+import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import { systemClock } from '../../../src/base/clock.js';
+import { SeqClient } from '../../../src/client/client.js';
+import { locateKey } from '../../../src/model/keys.js';
+import { RoutingIndex } from '../../../src/model/routing.js';
+import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
+import { tableFromWire } from '../../../src/rpc/codec/model.js';
+import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { GuardedProcess } from '../processes/guarded-process.js';
+import { type ClusterOptions, TestCluster } from './cluster.js';
+import { freePorts, portOf } from '../ports.js';
+import { until } from '../until.js';
+import { blocksOf } from '../blocks.js';
+import { projectRoot } from '../project-root.js';
+import { run } from '../processes/run.js';
+
+const START_LIMIT_MS = 60_000;
+const PING_LIMIT_MS = 2_000;
+/**
+ * Leases keep their defaults, so that a takeover lasts as long as it does for users. A short write timeout only spares
+ * followers a wait.
+ */
+const STORE_CONFIG = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 }, writeTimeout: '2s' };
+
+/** One store, two AllocSvrs and two gateways. */
+export async function startPlainCluster(): Promise<TestCluster> {
+  const cluster = await TestCluster.start({
+    stores: 1,
+    allocs: 2,
+    gateways: 2,
+    extraPorts: ['redisListen', 'adminListen'],
+    storeConfig: STORE_CONFIG,
+  });
+  for (const name of cluster.gatewayNames) await untilReady(cluster.addressOf(name, 'redisListen'));
+  return cluster;
+}
+
+/**
+ * A cluster with TLS on every port. It is laid out apart from its start, because clients read the CA when they start.
+ */
+export class TlsCluster {
+  readonly cluster: TestCluster;
+  readonly token = randomBytes(32).toString('hex');
+
+  private constructor(cluster: TestCluster) {
+    this.cluster = cluster;
+  }
+
+  /** Makes the certificates and the token, as docs/tls.md and SECURITY.md describe. */
+  static async prepare(options: ClusterOptions = {}): Promise<TlsCluster> {
+    const cluster = await TestCluster.prepare({
+      extraPorts: ['redisListen'],
+      storeConfig: STORE_CONFIG,
+      ...options,
+      stores: 1,
+      allocs: 1,
+      gateways: 1,
+    });
+    const made = new TlsCluster(cluster);
+    const cert = (...args: string[]) => run([process.execPath, join(projectRoot, 'bin', 'seqctl'), 'cert', ...args]);
+    const issue = async (root: string, role: string, name: string) => {
+      const [out, ca] = [cluster.path(root), cluster.path(`${root}/ca.crt`)];
+      await cert(
+        'create-node',
+        '--role',
+        role,
+        '--name',
+        name,
+        '--host',
+        '127.0.0.1',
+        '--ca-cert',
+        ca,
+        '--ca-key',
+        join(out, 'ca.key'),
+        '--out',
+        out,
+      );
+      return { ca, cert: join(out, `${name}.crt`), key: join(out, `${name}.key`) };
+    };
+    for (const root of ['callers', 'peers']) await cert('create-ca', '--name', root, '--out', cluster.path(root));
+    const tokens = cluster.path('tokens');
+    writeFileSync(tokens, `${createHash('sha256').update(made.token).digest('hex')} client orders\n`);
+    for (const role of ['store', 'alloc', 'gateway']) {
+      const name = `${role}-1`;
+      const tls = {
+        ...(await issue('callers', role, name)),
+        tokens,
+        ...(role === 'store' && { peer: await issue('peers', role, name) }),
+      };
+      cluster.editConfig(name, (config) => ({ ...config, insecure: false, tls }));
+    }
+    return made;
+  }
+
+  get caFile(): string {
+    return this.cluster.path('callers/ca.crt');
+  }
+
+  async start(): Promise<void> {
+    await Promise.all(['store-1', 'alloc-1', 'gateway-1'].map((name) => this.cluster.start(name)));
+    const endpoints = [this.cluster.addressOf('gateway-1')];
+    await using client = SeqClient.lazy({
+      endpoints,
+      tls: { ca: readFileSync(this.caFile, 'utf8') },
+      token: this.token,
+    });
+    await client.key('started').next({ timeoutMs: START_LIMIT_MS });
+  }
+
+  urlOf(node: string, token = this.token): string {
+    return `rediss://:${token}@${this.cluster.addressOf(node, 'redisListen')}`;
+  }
+}
+
+/**
+ * Starts HAProxy with the defaults of docs/gateway.md. It prefers the first gateway, so that killing that one hits
+ * every client.
+ */
+export async function startBalancer(
+  haproxy: string,
+  cluster: TestCluster,
+): Promise<{ readonly url: string; stop(): Promise<void> }> {
+  const address = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const page = blocksOf(readFileSync(join(projectRoot, 'docs', 'gateway.md'), 'utf8'));
+  const defaults = page.find(({ text }) => text.startsWith('defaults'))?.text.split('\n\n')[0];
+  if (defaults === undefined) throw new Error('docs/gateway.md has no defaults for HAProxy');
+  // `fall` is high so that a busy machine cannot take a live gateway out. Connections to a dead one are redispatched.
+  const servers = cluster.gatewayNames.map(
+    (name) =>
+      `  server ${name} ${cluster.addressOf(name, 'redisListen')} ` +
+      `port ${portOf(cluster.addressOf(name, 'adminListen'))} fall 30`,
+  );
+  const config = cluster.path('haproxy.cfg');
+  writeFileSync(config, [defaults, 'listen redis', `  bind ${address}`, '  balance first', ...servers, ''].join('\n'));
+  const balancer = new GuardedProcess({
+    program: haproxy,
+    args: ['-db', '-n', '100', '-f', config],
+    logFile: cluster.path('haproxy.log'),
+  });
+  await untilReady(address).catch((cause: unknown) => Promise.reject(new Error(balancer.lastWords(), { cause })));
+  return { url: `redis://${address}`, stop: () => balancer.stop() };
+}
+
+/** Returns a function that finds a key with the given prefix among those that an AllocSvr owns now. */
+export async function keysOf(cluster: TestCluster, alloc: string): Promise<(prefix: string) => string> {
+  const pool = new ChannelPool({ clock: systemClock });
+  const asking = pool
+    .to(cluster.addressOf(alloc))
+    .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: START_LIMIT_MS });
+  const index = new RoutingIndex(tableFromWire((await asking.finally(() => pool.close())).routing!));
+  return (prefix) => {
+    const candidates = Array.from({ length: 1_000 }, (_, at) => `${prefix}/${at}`);
+    const key = candidates.find(
+      (text) => index.ownerOf(locateKey(index.table, Buffer.from(text)).section).alloc?.id === alloc,
+    );
+    if (key === undefined) throw new Error(`${alloc} owns no keys`);
+    return key;
+  };
+}
+
+/** A port that is still starting answers an inline PING with an error. */
+async function untilReady(address: string): Promise<void> {
+  await until(`${address} answers PING`, START_LIMIT_MS, async () => {
+    const { hostname, port } = new URL(`redis://${address}`);
+    const socket = connect(Number(port), hostname);
+    socket.write('PING\r\n');
+    const [reply] = await once(socket, 'data', { signal: AbortSignal.timeout(PING_LIMIT_MS) }).finally(() =>
+      socket.destroy(),
+    );
+    return String(reply).startsWith('+PONG') || undefined;
+  });
+}

@@ -1,0 +1,158 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { SeqClient } from '../../../src/client/client.js';
+import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
+import { SeededRandom } from '../seeded-random.js';
+import { TestCluster } from './cluster.js';
+import { meteredPlace, type Turns, turnsIn } from '../processes/turns.js';
+import { until } from '../until.js';
+
+export const DEFAULT_SECTIONS = sectionCountOf(DEFAULT_GEOMETRY);
+const { uidsPerSection } = DEFAULT_GEOMETRY;
+const LIMIT_MS = 120_000;
+const UIDS_PER_CALL = 2_000;
+/** The pause between two calls of the caller that keeps running during the stop. */
+const PACE_MS = 5;
+const STOPPED = 'alloc-1';
+
+export interface StopOptions {
+  readonly sectionCount: number;
+  /** The sections in use, spread evenly over the set. */
+  readonly usedCount: number;
+  /** The random uids in use in each of those sections. */
+  readonly uidsPerUsed: number;
+  /** With 1, the only AllocSvr is stopped and started again. */
+  readonly allocCount: number;
+  /** Whether to record what ran in the longest turns. */
+  readonly isTraced?: boolean;
+}
+
+export interface LiveStop {
+  /** From SIGTERM until the process has exited. */
+  readonly stopMs: number;
+  /** From the new start until the first answer. `undefined` unless the only AllocSvr was stopped. */
+  readonly startMs: number | undefined;
+  readonly exitCode: number | string | null;
+  /** The calls made during a stop with successors. */
+  readonly callCount: number;
+  readonly slowestCallMs: number;
+  readonly errors: readonly string[];
+  /** The uids whose next number was not the one after their last. */
+  readonly jumpedCount: number;
+  readonly nodes: readonly ({ readonly name: string } & Turns)[];
+}
+
+/** Stops a real AllocSvr cleanly, and checks that every uid in use continues where it was. */
+export async function liveStop(options: StopOptions): Promise<LiveStop> {
+  const { sectionCount, allocCount } = options;
+  const cluster = await TestCluster.start({
+    allocs: allocCount,
+    storeConfig: {
+      awaitAllocs: allocCount,
+      ...(sectionCount === DEFAULT_SECTIONS ? {} : { geometry: { lastUid: sectionCount * uidsPerSection - 1 } }),
+    },
+    placeOf: () => meteredPlace(options),
+  });
+  const endpoints = cluster.storeEndpoints.split(',');
+  const patient = SeqClient.lazy({ endpoints, timeoutMs: LIMIT_MS, retry: { maxAttempts: 1_000 } });
+  const ordinary = SeqClient.lazy({ endpoints });
+  try {
+    const uids = uidsOf(options);
+    const spares = uids.filter((_, at) => at % options.uidsPerUsed === 0).map(spareBeside);
+    const before = await takeAll(patient, uids);
+    // Put a higher counter into each section, so that a section that lost its counters makes its other uids jump.
+    for (let round = 0; round < 2; round++) await takeAll(patient, spares);
+    const names = [...cluster.pids.values()];
+    for (const name of names) cluster.signal(name, 'SIGUSR2');
+    const fromMs = performance.now();
+    const stopping = cluster.stop(STOPPED).then((exitCode) => ({ exitCode, stopMs: performance.now() - fromMs }));
+    const calls = await callUntil(allocCount === 1 ? Promise.resolve() : stopping, ordinary, uids);
+    const stop = await stopping;
+    const nodes = [{ name: STOPPED, ...(await turnsIn(cluster.logOf(STOPPED))) }];
+    const startMs = allocCount === 1 ? await restart(cluster, endpoints, spareBeside(uids.at(-1) ?? 0)) : undefined;
+    // One uid of each section shows that every section is being served again.
+    await takeAll(patient, spares);
+    for (const name of cluster.pids.values()) {
+      cluster.signal(name, 'SIGUSR2');
+      nodes.push({ name: name === STOPPED ? `${name}, started again` : name, ...(await turnsIn(cluster.logOf(name))) });
+    }
+    const after = await takeAll(patient, uids);
+    return {
+      ...stop,
+      startMs,
+      ...calls,
+      jumpedCount: after.filter((seq, at) => seq !== (before[at] ?? 0n) + 1n).length,
+      nodes,
+    };
+  } finally {
+    await Promise.all([patient.close(), ordinary.close()]);
+    await cluster.dispose();
+  }
+}
+
+/** Distinct even uids in section order. The odd ones are spare, for calls whose numbers are not compared. */
+function uidsOf({ sectionCount, usedCount, uidsPerUsed }: StopOptions): Float64Array {
+  const random = new SeededRandom(1);
+  return Float64Array.from({ length: usedCount * uidsPerUsed }, (_, at) => {
+    const section = Math.floor((Math.floor(at / uidsPerUsed) * sectionCount) / usedCount);
+    const uidCount =
+      sectionCount === DEFAULT_SECTIONS ? Math.min(uidsPerSection, 2 ** 32 - section * uidsPerSection) : uidsPerSection;
+    const pairsEach = Math.floor(uidCount / 2 / uidsPerUsed);
+    return section * uidsPerSection + 2 * ((at % uidsPerUsed) * pairsEach + random.below(pairsEach));
+  });
+}
+
+function spareBeside(uid: number): number {
+  return uid + 1;
+}
+
+/** Takes one number for each uid. */
+async function takeAll(client: SeqClient, uids: Float64Array): Promise<BigInt64Array> {
+  const seqs = new BigInt64Array(uids.length);
+  for (let at = 0; at < uids.length; at += UIDS_PER_CALL) {
+    for (const [offset, seq] of (await client.nextMany([...uids.subarray(at, at + UIDS_PER_CALL)])).entries()) {
+      if (typeof seq !== 'bigint') throw seq;
+      seqs[at + offset] = seq;
+    }
+  }
+  return seqs;
+}
+
+async function callUntil(
+  end: Promise<unknown>,
+  client: SeqClient,
+  uids: Float64Array,
+): Promise<Pick<LiveStop, 'callCount' | 'slowestCallMs' | 'errors'>> {
+  const random = new SeededRandom(2);
+  const calls = { callCount: 0, slowestCallMs: 0, errors: [] as string[] };
+  const over = end.then(() => true);
+  while (!(await Promise.race([over, sleep(PACE_MS, false)]))) {
+    const fromMs = performance.now();
+    await client
+      .next(spareBeside(uids[random.below(uids.length)] ?? 0))
+      .catch((error: unknown) => calls.errors.push(String(error)));
+    calls.callCount += 1;
+    calls.slowestCallMs = Math.max(calls.slowestCallMs, performance.now() - fromMs);
+  }
+  return calls;
+}
+
+/**
+ * Returns the time until `uid` gets a number. Turns are measured from the registration, after the modules have loaded.
+ */
+async function restart(cluster: TestCluster, endpoints: readonly string[], uid: number): Promise<number> {
+  const fromMs = performance.now();
+  const started = cluster.start(STOPPED);
+  const hasLogged = (event: string) =>
+    until(`${STOPPED} logs ${event}`, LIMIT_MS, () => cluster.logHas(STOPPED, event) || undefined);
+  await hasLogged('registered');
+  cluster.signal(STOPPED, 'SIGUSR2');
+  await started;
+  await hasLogged('processReady');
+  const client = SeqClient.lazy({ endpoints: [...endpoints], timeoutMs: LIMIT_MS, retry: { maxAttempts: 1_000 } });
+  try {
+    await client.next(uid);
+    return performance.now() - fromMs;
+  } finally {
+    await client.close();
+  }
+}

@@ -1,0 +1,126 @@
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { runProgram, type TestCluster } from './cluster.js';
+import { PROGRAM } from './node-process.js';
+import { pause } from '../until.js';
+import { projectRoot } from '../project-root.js';
+
+/** Between two looks at the cluster, in ms. */
+const LOOK_EVERY_MS = 500;
+const HEALTHY_LIMIT_MS = 60_000;
+
+/** A cluster on which the manual's procedures run. */
+export interface Roll {
+  readonly cluster: TestCluster;
+  /** The main.js with which nodes are started. */
+  readonly program: string;
+  /** Limits each command of the manual, in place of its default, such as '5s'. */
+  readonly timeout?: string;
+}
+
+/** All StoreSvrs, one after another, the leader last. */
+export async function replaceStores(roll: Roll, procedure = 'upgrade.md#Upgrade a store'): Promise<void> {
+  const { name: leader } = JSON.parse(await seqctl(roll, 'leader', 'show', '-o', 'json')) as { readonly name: string };
+  await rollOut(roll, procedure, [...roll.cluster.storeNames.filter((store) => store !== leader), leader]);
+}
+
+/** All AllocSvrs, one after another. */
+export function replaceAllocs(roll: Roll): Promise<void> {
+  return rollOut(roll, 'changes.md#Restart the nodes', roll.cluster.allocNames);
+}
+
+/** All AllocSvrs, each drained first: a release may not hand off all sections within the time that a stop allows. */
+export function drainAndReplaceAllocs(roll: Roll): Promise<void> {
+  return rollOut(roll, 'upgrade.md#Upgrade an AllocSvr', roll.cluster.allocNames);
+}
+
+/** Follows a procedure for each node, and then checks the last one. */
+export async function rollOut(roll: Roll, procedure: string, names: readonly string[]): Promise<void> {
+  for (const name of names) await follow(roll, procedure, { NAME: name });
+  await follow(roll, 'changes.md#Check the last node', { NAME: names.at(-1)!, OTHER: names[0]! });
+}
+
+/**
+ * Runs the commands in the numbered steps of `PAGE#HEADING` with this build's seqctl, and rejects at the first that
+ * fails. `words` replaces words of the commands, and `systemctl` acts on the process of the node NAME.
+ */
+export async function follow(
+  roll: Roll,
+  procedure: string,
+  words: { readonly NAME: string; readonly [word: string]: string },
+): Promise<void> {
+  let output = '';
+  for (const step of stepsOf(procedure)) {
+    for (const [, command = ''] of step.matchAll(/`((?:seqctl|sudo) [^`]+)`/g)) {
+      if (step.includes('If it says so') && !output.includes(command)) continue;
+      const [tool, ...args] = command.split(' ').flatMap((word) => (words[word] ?? word).split(' '));
+      if (tool === 'sudo') await systemctl(roll, args.join(' '), words.NAME);
+      else output = await type(roll, step.includes('to confirm') ? [...args, '--yes'] : args);
+    }
+  }
+}
+
+/** The first line of each numbered step below a heading. */
+function stepsOf(procedure: string): string[] {
+  const [page = '', heading] = procedure.split('#');
+  const sections = readFileSync(join(projectRoot, 'docs', page), 'utf8').split(/^#+ /m);
+  const steps = sections.find((section) => section.startsWith(`${heading}\n`))?.match(/^\d+\. .+/gm);
+  if (!steps) throw new Error(`the manual has no steps in ${procedure}`);
+  return steps;
+}
+
+/** Each command has its own timeout, which may be longer than runProgram() allows. */
+async function type({ cluster, timeout }: Roll, args: readonly string[]): Promise<string> {
+  const flags = ['--endpoints', cluster.storeEndpoints, ...(timeout === undefined ? [] : ['--timeout', timeout])];
+  try {
+    return (await promisify(execFile)(process.execPath, [PROGRAM, ...args, ...flags])).stdout;
+  } catch (error) {
+    const { code, stdout, stderr } = error as {
+      readonly code: number;
+      readonly stdout: string;
+      readonly stderr: string;
+    };
+    throw new Error(`seqctl ${args.join(' ')} ended with ${code}: ${stdout}${stderr}`, { cause: error });
+  }
+}
+
+/** Stands in for systemd, which reports success for a unit whose program exits right after its start. */
+async function systemctl({ cluster, program }: Roll, command: string, name: string): Promise<void> {
+  const verb = /^systemctl (restart|enable --now|disable --now) seqsvr-(?:store|alloc|ROLE)$/.exec(command)?.[1];
+  if (verb === undefined) throw new Error(`nothing stands in for 'sudo ${command}'`);
+  if (verb !== 'enable --now' && cluster.isRunning(name)) {
+    const end = await cluster.stop(name);
+    // A store that was removed exits by itself, with a code of its own.
+    if (end !== 0 && verb === 'restart') throw new Error(`${name} ended its clean stop with ${end}`);
+  }
+  if (verb === 'disable --now') return;
+  cluster.useProgram(name, program);
+  await cluster.start(name).catch((error: unknown) => {
+    if (cluster.endOf(name) === undefined) throw error;
+  });
+}
+
+export async function untilHealthy({ cluster, program }: Roll): Promise<void> {
+  const endMs = performance.now() + HEALTHY_LIMIT_MS;
+  for (;;) {
+    const { code, stdout, stderr } = await runProgram(program, [
+      'cluster',
+      'status',
+      '--endpoints',
+      cluster.storeEndpoints,
+    ]);
+    if (code === 0) return;
+    if (performance.now() > endMs)
+      throw new Error(`the cluster is not healthy after ${HEALTHY_LIMIT_MS} ms:\n${stdout}${stderr}`);
+    await pause(LOOK_EVERY_MS);
+  }
+}
+
+/** What a command that must succeed printed. */
+export async function seqctl({ cluster, program }: Roll, ...args: readonly string[]): Promise<string> {
+  const { code, stdout, stderr } = await runProgram(program, [...args, '--endpoints', cluster.storeEndpoints]);
+  if (code !== 0) throw new Error(`seqctl ${args.join(' ')} ended with ${code}: ${stderr}`);
+  return stdout;
+}

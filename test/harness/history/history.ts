@@ -1,0 +1,82 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { messageOf, SeqError } from '../../../src/base/errors.js';
+import {
+  type AnyOperation,
+  type Fault,
+  type KeyOperation,
+  type Operation,
+  operationToLine,
+  type Outcome,
+  parseHistory,
+  type RecordedHistory,
+} from '../../../src/verify/history.js';
+
+/** An operation under way. Exactly one of its methods is to be called, once. */
+export interface Pending {
+  numbers(first: bigint, last: bigint): void;
+  /**
+   * Say `exact` only while no call is retried: a number that a lost attempt took is current, and is no operation's
+   * answer.
+   */
+  value(seq: bigint, exact: boolean): void;
+  /** A SeqError says by itself if it is definite; anything else leaves the outcome unknown. */
+  failed(error: unknown): void;
+}
+
+type Call = Pick<Operation, 'client' | 'call' | 'count' | 'to'> & ({ readonly uid: bigint } | { readonly key: string });
+
+/** Records what clients do. All of them must live in this process, for two clocks cannot be compared. */
+export class History {
+  readonly #operations: Operation[] = [];
+  readonly #keyOperations: KeyOperation[] = [];
+  readonly #originNs = process.hrtime.bigint();
+  #begun = 0;
+
+  begin(call: Call): Pending {
+    const id = this.#begun++;
+    const invokedNs = this.nowNs();
+    const end = (outcome: Outcome): void => {
+      const ending = { invokedNs, returnedNs: this.nowNs(), outcome };
+      if ('key' in call) this.#keyOperations.push({ id, ...call, ...ending });
+      else this.#operations.push({ id, ...call, ...ending });
+    };
+    return {
+      numbers: (first, last) => end({ type: 'numbers', first, last }),
+      value: (seq, exact) => end({ type: 'value', seq, exact }),
+      failed: (error) => end(outcomeOfError(error)),
+    };
+  }
+
+  nowNs(): number {
+    return Number(process.hrtime.bigint() - this.#originNs);
+  }
+
+  /** The calls for uids, in the order in which they ended. */
+  get operations(): readonly Operation[] {
+    return this.#operations;
+  }
+
+  /** The calls for uids, then those for keys. */
+  get all(): readonly AnyOperation[] {
+    return [...this.#operations, ...this.#keyOperations];
+  }
+
+  /** Calls that began and have not ended: 0 once every worker is done. */
+  get openCount(): number {
+    return this.#begun - this.#operations.length - this.#keyOperations.length;
+  }
+
+  /** As docs/history-format.md has it. `faults`: what was done to the cluster meanwhile, on `nowNs`. */
+  save(path: string, faults: readonly Fault[] = []): void {
+    writeFileSync(path, [...faults, ...this.all].map((entry) => `${operationToLine(entry)}\n`).join(''));
+  }
+}
+
+export function loadHistory(path: string): RecordedHistory['operations'] {
+  return parseHistory(readFileSync(path, 'utf8'), path).operations;
+}
+
+function outcomeOfError(error: unknown): Outcome {
+  const text = SeqError.is(error) ? `${error.code}: ${error.message}` : messageOf(error);
+  return { type: SeqError.is(error) && error.definite ? 'refused' : 'unknown', error: text };
+}

@@ -1,0 +1,120 @@
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { parse } from 'yaml';
+import { z } from 'zod';
+import { systemClock } from '../../../src/base/clock.js';
+import { allocTelemetry, storeTelemetry } from '../../../src/daemon/telemetry.js';
+import { projectRoot } from '../project-root.js';
+import { readPage, type Shown } from './metrics-page.js';
+
+const annotations = z.strictObject({ summary: z.string(), description: z.string(), runbook_url: z.string() });
+const severity = z.enum(['critical', 'warning', 'info']);
+const alert = z.strictObject({
+  alert: z.string(),
+  expr: z.string(),
+  for: z.string(),
+  labels: z.strictObject({ severity }),
+  annotations,
+});
+const recording = z.strictObject({ record: z.string(), expr: z.string() });
+const group = <Rule extends z.ZodType>(rule: Rule) =>
+  z.object({ groups: z.array(z.object({ name: z.string(), rules: z.array(rule) })) });
+const ruleTest = z.object({
+  tests: z.array(
+    z.object({ alert_rule_test: z.array(z.object({ alertname: z.string(), exp_alerts: z.array(z.unknown()) })) }),
+  ),
+});
+const dashboard = z.object({
+  annotations: z.object({ list: z.array(z.object({ expr: z.string() })) }),
+  panels: z.array(
+    z.object({ id: z.number(), title: z.string(), targets: z.array(z.object({ expr: z.string() })).default([]) }),
+  ),
+});
+
+export type Alert = z.infer<typeof alert>;
+
+/** `root`: the folder of a version; absent, of this one. */
+export const alerts = (root?: string): Alert[] =>
+  group(alert)
+    .parse(readYaml('deploy/prometheus/alerts.yml', root))
+    .groups.flatMap(({ rules }) => rules);
+export const recordings = (root?: string): z.infer<typeof recording>[] =>
+  group(recording)
+    .parse(readYaml('deploy/prometheus/recording.yml', root))
+    .groups.flatMap(({ rules }) => rules);
+
+/** Every runbook by its anchor. `page` is its file in docs/runbooks. */
+export function runbooks(): ReadonlyMap<string, { readonly page: string; readonly text: string }> {
+  const folder = join(projectRoot, 'docs/runbooks');
+  return new Map(
+    readdirSync(folder).flatMap((page) => {
+      const [, ...sections] = readFileSync(join(folder, page), 'utf8').split(/^## /m);
+      return sections.map((text) => [text.slice(0, text.indexOf('\n')).toLowerCase(), { page, text }] as const);
+    }),
+  );
+}
+
+/** What alerts.test.yml expects of each alert: whether some test has it fire, and some has it quiet. */
+export function expectations(): ReadonlyMap<string, ReadonlySet<'fires' | 'quiet'>> {
+  const expected = new Map<string, Set<'fires' | 'quiet'>>();
+  for (const { alert_rule_test: rows } of ruleTest.parse(readYaml('deploy/prometheus/alerts.test.yml')).tests) {
+    for (const { alertname, exp_alerts: fired } of rows) {
+      expected.set(alertname, (expected.get(alertname) ?? new Set()).add(fired.length === 0 ? 'quiet' : 'fires'));
+    }
+  }
+  return expected;
+}
+
+/** Every expression of the dashboard, its variables filled in as Grafana does. */
+export function panelExpressions(root = projectRoot): { readonly title: string; readonly expr: string }[] {
+  const { annotations: marks, panels } = dashboard.parse(
+    JSON.parse(readFileSync(join(root, 'deploy/grafana/seqsvr.json'), 'utf8')),
+  );
+  const all = [
+    ...panels.flatMap(({ title, targets }) => targets.map(({ expr }) => ({ title, expr }))),
+    ...marks.list.map(({ expr }) => ({ title: 'annotation', expr })),
+  ];
+  return all.map(({ title, expr }) => ({
+    title,
+    expr: expr.replaceAll('$__rate_interval', '1m').replaceAll('$set', '.*'),
+  }));
+}
+
+/**
+ * The pages of a StoreSvr and an AllocSvr, as their registries render them before the node runs, and what else the
+ * program writes for Prometheus.
+ */
+export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
+  const pages = [
+    storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' }).metrics,
+    allocTelemetry({ name: 'a1', version: 'x', clock: systemClock }).metrics,
+  ].map((metrics) => metrics.render());
+  // What a backup's schedule writes for a node exporter has no registry.
+  const schedule = readFileSync(join(projectRoot, 'src/cli/snapshot/schedule.ts'), 'utf8');
+  const written = [...schedule.matchAll(/# TYPE (\w+) (\w+)/g)].map(([, name = '', type = '']): [string, Shown] => [
+    name,
+    { type, samples: new Map() },
+  ]);
+  // A gateway registers its own gauge only when it starts.
+  const gateway = readFileSync(join(projectRoot, 'src/daemon/gateway.ts'), 'utf8');
+  const gauges = [...gateway.matchAll(/\.gauge\(\s*'(\w+)'/g)].map(([, name = '']): [string, Shown] => [
+    name,
+    { type: 'gauge', samples: new Map() },
+  ]);
+  return new Map([...(await Promise.all(pages)).flatMap((page) => [...readPage(page)]), ...written, ...gauges]);
+}
+
+/** Names of metrics in an expression: what stands in no string, is no label, no function and no word of PromQL. */
+export function metricsIn(expr: string): string[] {
+  const bare = expr
+    .replaceAll(/"[^"]*"/g, '""')
+    .replaceAll(/\b(?:by|on|without|ignoring|group_left|group_right)\s*\([^)]*\)/g, ' ')
+    .replaceAll(/\{[^}]*\}/g, '{}');
+  return [...bare.matchAll(/(?<![\w:])([a-z_][\w:]*)\b(?!\s*\()/g)].flatMap(([, name = '']) =>
+    /_|^up$/.test(name) && !name.startsWith('group_') ? [name] : [],
+  );
+}
+
+function readYaml(file: string, root = projectRoot): unknown {
+  return parse(readFileSync(join(root, file), 'utf8'));
+}

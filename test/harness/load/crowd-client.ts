@@ -1,0 +1,43 @@
+import { once } from 'node:events';
+import { optional } from '../../../src/base/errors.js';
+import { SeqClient } from '../../../src/client/client.js';
+import { pause } from '../until.js';
+
+/** The work of one process of a crowd. */
+export interface CrowdOrder {
+  readonly endpoints: readonly string[];
+  /** The clients use consecutive uids, starting with this one. */
+  readonly firstUid: number;
+  readonly clientCount: number;
+  /** The clients arrive evenly over this time. 0 means all at once. */
+  readonly overMs: number;
+  /** Defaults to the client's own default. */
+  readonly timeoutMs?: number;
+}
+
+/** The outcome of one client's first call. */
+export interface FirstNumber {
+  /** Counted from when the client was due, so that a busy process cannot hide a delay. */
+  readonly tookMs: number;
+  readonly error?: string;
+}
+
+process.once('disconnect', () => process.exit(0));
+process.send?.('ready');
+const [{ endpoints, firstUid, clientCount, overMs, timeoutMs }] = (await once(process, 'message')) as [CrowdOrder];
+const clients: SeqClient[] = [];
+const startMs = performance.now();
+process.send?.(await Promise.all(Array.from({ length: clientCount }, (_, at) => arrive(at))));
+
+async function arrive(at: number): Promise<FirstNumber> {
+  const dueMs = startMs + (overMs * at) / clientCount;
+  if (overMs > 0) await pause(Math.max(0, dueMs - performance.now()));
+  try {
+    const client = await SeqClient.connect({ endpoints, ...optional('timeoutMs', timeoutMs) });
+    clients.push(client);
+    await client.next(firstUid + at);
+    return { tookMs: performance.now() - dueMs };
+  } catch (error) {
+    return { tookMs: performance.now() - dueMs, error: String(error) };
+  }
+}

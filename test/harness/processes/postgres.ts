@@ -1,0 +1,89 @@
+import { execFile } from 'node:child_process';
+import { chmodSync, chownSync, mkdirSync, readFileSync } from 'node:fs';
+import { userInfo } from 'node:os';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import pg from 'pg';
+import { freePorts } from '../ports.js';
+import { until } from '../until.js';
+import { GuardedProcess } from './guarded-process.js';
+
+const START_LIMIT_MS = 30_000;
+const INITDB_LIMIT_MS = 60_000;
+const CONNECTIONS_MAX = 200;
+/** The name of PostgreSQL's own superuser here; nobody of this machine. */
+const USER = 'bench';
+/** Whose it is when we are root, which PostgreSQL refuses to run as. */
+const ACCOUNTS = ['postgres', 'nobody'];
+
+type Owner = { readonly uid: number; readonly gid: number };
+
+export interface PostgresServer {
+  readonly port: number;
+  /** Its superuser, who needs no password. */
+  readonly user: string;
+  readonly pid: number;
+  readonly stop: () => Promise<void>;
+}
+
+/** One that answers on loopback and has no tables, with its data below `folder`. */
+export async function startPostgresServer(program: string, folder: string): Promise<PostgresServer> {
+  const owner = userInfo().uid === 0 ? accountOf(ACCOUNTS) : undefined;
+  const home = join(folder, 'postgres');
+  mkdirSync(home);
+  if (owner !== undefined) chownSync(home, owner.uid, owner.gid);
+  // It has to get there as well; what it does not own it can still only pass through.
+  if (owner !== undefined) chmodSync(folder, 0o711);
+  const dataDir = join(home, 'data');
+  const options = { cwd: home, timeout: INITDB_LIMIT_MS, ...owner };
+  await promisify(execFile)(
+    join(dirname(program), 'initdb'),
+    ['-D', dataDir, '-U', USER, '--auth=trust', '--no-sync', '-E', 'UTF8', '--locale=C'],
+    options,
+  );
+  const [port = 0] = await freePorts(1);
+  const settings = {
+    port,
+    listen_addresses: '127.0.0.1',
+    unix_socket_directories: '',
+    max_connections: CONNECTIONS_MAX,
+    synchronous_commit: 'on',
+  };
+  const server = new GuardedProcess({
+    program,
+    args: ['-D', dataDir, ...Object.entries(settings).flatMap(([name, value]) => ['-c', `${name}=${value}`])],
+    logFile: join(folder, 'postgres.log'),
+    owner,
+    // Immediate shutdown: all its processes end, and nobody needs the data any more.
+    signal: 'QUIT',
+  });
+  try {
+    await until(`PostgreSQL answers on port ${port}`, START_LIMIT_MS, () => withClient(port, async () => true));
+  } catch (error) {
+    console.error(server.lastWords());
+    await server.stop();
+    throw error;
+  }
+  return { port, user: USER, pid: server.pid, stop: () => server.stop() };
+}
+
+async function withClient<Value>(port: number, run: (client: pg.Client) => Promise<Value>): Promise<Value> {
+  const client = new pg.Client({ host: '127.0.0.1', port, user: USER, database: 'postgres' });
+  await client.connect();
+  try {
+    return await run(client);
+  } finally {
+    await client.end();
+  }
+}
+
+/** The first of these accounts that this machine has. Throws when there is none. */
+function accountOf(names: readonly string[]): Owner {
+  const entries = readFileSync('/etc/passwd', 'utf8')
+    .split('\n')
+    .map((line) => line.split(':'));
+  const [found] = names.flatMap((name) => entries.filter(([account]) => account === name));
+  if (found === undefined)
+    throw new Error(`PostgreSQL does not run as root, and there is none of the accounts ${names.join(', ')}`);
+  return { uid: Number(found[2]), gid: Number(found[3]) };
+}

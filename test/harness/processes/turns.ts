@@ -1,0 +1,38 @@
+import { readFileSync } from 'node:fs';
+import type { Place } from '../cluster/cluster.js';
+import { until } from '../until.js';
+
+const METER = new URL('./turn-meter.js', import.meta.url).href;
+const REPORT_LIMIT_MS = 120_000;
+
+/** One measurement of a node's event loop. Times are CPU time of the main thread, which only Linux reports. */
+export interface Turns {
+  readonly turnCount: number;
+  readonly cpuMs: number;
+  /** At least 1 ms, because shorter turns are not recorded. */
+  readonly longestCpuMs: number;
+  /** The longest turns, longest first. */
+  readonly longest: readonly LongTurn[];
+  /** The highest resident memory since the node started. */
+  readonly peakBytes: number;
+}
+
+export interface LongTurn {
+  readonly cpuMs: number;
+  /** What ran, as the lines of a call tree. Present only in a traced node. */
+  readonly calls?: readonly string[];
+}
+
+/** Runs a node with turn-meter.ts, so that SIGUSR2 starts and ends measurements. */
+export function meteredPlace({ isTraced = false }): Place {
+  return {
+    host: '127.0.0.1',
+    env: { NODE_OPTIONS: `--import=${METER}`, ...(isTraced && { SEQSVR_TRACE_TURNS: '1' }) },
+  };
+}
+
+/** Waits until a node has logged the measurement with this index. */
+export async function turnsIn(log: string, index = 0): Promise<Turns> {
+  const read = (): string | undefined => [...readFileSync(log, 'utf8').matchAll(/^\{"turns":(.*)\}\n/gm)][index]?.[1];
+  return JSON.parse(await until(`${log} has the longest turns`, REPORT_LIMIT_MS, read)) as Turns;
+}

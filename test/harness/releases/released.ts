@@ -1,0 +1,190 @@
+import { execFile } from 'node:child_process';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { promisify } from 'node:util';
+import type * as Client from '../../../src/client/client.js';
+import { KEYS_LEVEL } from '../../../src/model/cluster-level.js';
+import { isAlive } from '../processes/is-alive.js';
+import { projectRoot } from '../project-root.js';
+
+/** A released version. Programs, scripts, configs and data made for it keep working. */
+export interface Release {
+  readonly version: string;
+  readonly commit: string;
+  /** The highest cluster level that it supports. */
+  readonly level: number;
+  /** The modules below `dist` that export what `surface/version.ts` needs. */
+  readonly modules: readonly string[];
+  /** The folder of its command transcript, below `test`. */
+  readonly transcript: string;
+}
+
+export const RELEASES: readonly Release[] = [
+  {
+    version: '0.1.0',
+    commit: '81356cf852ded814018c8caf56ed5aebbbc98aff',
+    level: 0,
+    modules: ['command-tree', 'json-shapes', 'config', 'config-keys', 'program'].map((name) => `src/cli/${name}`),
+    transcript: 'transcript',
+  },
+  {
+    version: '0.2.0',
+    commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584',
+    level: 2,
+    modules: [
+      'src/cli/command-tree',
+      'test/cli/json-shapes',
+      'src/config/config',
+      'src/config/schema',
+      'src/config/keys',
+      'src/cli/program',
+    ],
+    transcript: 'cli',
+  },
+];
+
+/** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
+export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
+
+/** Install and compile, on a slow registry too. */
+const BUILD_LIMIT_MS = 600_000;
+/** Begins the name of a folder that is being built; the id of the process that does it follows. */
+const UNFINISHED = 'unfinished-';
+
+const run = promisify(execFile);
+
+export interface Released {
+  /** The checkout of the released commit, installed and built. */
+  readonly root: string;
+  /** Its program: seqsvr and seqctl are one. */
+  readonly main: string;
+}
+
+export interface ReleasedSource {
+  /** A folder of the git repository that has the commit. */
+  readonly repository: string;
+  readonly commit: string;
+  /** Where builds are kept. Git, linters and formatters ignore it. */
+  readonly cacheFolder: string;
+  /** Installs and compiles a checkout. */
+  readonly build: (root: string) => Promise<void>;
+}
+
+export function sourceOf({ commit }: Release): ReleasedSource {
+  return {
+    repository: projectRoot,
+    commit,
+    cacheFolder: join(projectRoot, 'node_modules', '.cache'),
+    build: installAndCompile,
+  };
+}
+
+/** Defines one suite for each chosen release. Its title begins with the version. */
+export function describeEachRelease(
+  title: string,
+  define: (this: Mocha.Suite, release: Release) => void,
+  applies = (_release: Release) => true,
+): void {
+  const chosen = process.env[RELEASE_VARIABLE];
+  for (const release of RELEASES.filter(applies)) {
+    if (chosen !== undefined && chosen !== release.version) continue;
+    describe(`${release.version}: ${title}`, function () {
+      define.call(this, release);
+    });
+  }
+}
+
+/** Whether the release has keys, `write` and `follow`. */
+export function hasKeys({ level }: Release): boolean {
+  return level >= KEYS_LEVEL;
+}
+
+/** The release's `seqsvr/client`. It is typed as today's, so the caller must use only what that release has. */
+export function clientOf({ root }: Released): Promise<typeof Client> {
+  return import(pathToFileURL(join(root, 'dist', 'src', 'client', 'client.js')).href);
+}
+
+/**
+ * The released program, built from this repository's own history the first time and kept. Undefined in a clone without
+ * that history (a shallow clone, an unpacked tarball): nothing is fetched.
+ */
+export async function releasedProgram(source: ReleasedSource): Promise<Released | undefined> {
+  const { repository, commit, cacheFolder, build } = source;
+  const root = join(cacheFolder, `seqsvr-${commit.slice(0, 7)}`);
+  const released = { root, main: join(root, 'dist', 'src', 'cli', 'main.js') };
+  if (existsSync(root)) return released;
+  if (!(await hasCommit(repository, commit))) return undefined;
+  mkdirSync(cacheFolder, { recursive: true });
+  removeAbandoned(cacheFolder);
+  const unfinished = mkdtempSync(join(cacheFolder, `${UNFINISHED}${process.pid}-`));
+  try {
+    await checkOut(repository, commit, unfinished);
+    await build(unfinished);
+    publish(unfinished, root);
+  } finally {
+    rmSync(unfinished, { recursive: true, force: true });
+  }
+  return released;
+}
+
+/** For a `before` hook: the released program, or the suite is skipped where its history is missing. */
+export async function releasedOrSkip(context: Mocha.Context, release: Release): Promise<Released> {
+  context.timeout(BUILD_LIMIT_MS);
+  return (await releasedProgram(sourceOf(release))) ?? context.skip();
+}
+
+async function hasCommit(repository: string, commit: string): Promise<boolean> {
+  try {
+    await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: repository });
+    return true;
+  } catch (error) {
+    // Git ends with a code when the commit or the repository is not there, and cannot be run at all where it is not
+    // installed.
+    if (error instanceof Error && 'code' in error) return false;
+    throw error;
+  }
+}
+
+/** The folder appears whole or not at all. Of two that build at once the second takes what the first has made. */
+function publish(folder: string, root: string): void {
+  try {
+    renameSync(folder, root);
+  } catch (error) {
+    if (!existsSync(root)) throw error;
+  }
+}
+
+/** A build whose process was killed left its folder behind. */
+function removeAbandoned(cacheFolder: string): void {
+  for (const name of readdirSync(cacheFolder)) {
+    if (name.startsWith(UNFINISHED) && !isAlive(Number.parseInt(name.slice(UNFINISHED.length), 10)))
+      rmSync(join(cacheFolder, name), { recursive: true });
+  }
+}
+
+async function checkOut(repository: string, commit: string, folder: string): Promise<void> {
+  const archive = join(folder, 'archive.tar');
+  await run('git', ['archive', '--format=tar', `--output=${archive}`, commit], { cwd: repository });
+  await run('tar', ['-xf', archive, '-C', folder]);
+  rmSync(archive);
+}
+
+/**
+ * Its sources alone: its examples import it by its name, and that does not compile below a folder called node_modules.
+ */
+async function installAndCompile(root: string): Promise<void> {
+  console.error('building a released version (once)...');
+  const options = { cwd: root, timeout: BUILD_LIMIT_MS };
+  await run(
+    'npm',
+    ['ci', '--include=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', '--loglevel=error'],
+    options,
+  );
+  const config = join(root, 'tsconfig.released.json');
+  writeFileSync(config, JSON.stringify({ extends: './tsconfig.json', include: ['src', 'test/cli/json-shapes.ts'] }));
+  await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
+  // The console's files, since 0.2.0.
+  if (existsSync(join(root, 'scripts', 'assets.mjs')))
+    await run(process.execPath, [join('scripts', 'assets.mjs')], options);
+}
