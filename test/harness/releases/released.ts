@@ -1,10 +1,20 @@
 import { execFile } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  linkSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { promisify } from 'node:util';
+import { isDeepStrictEqual, promisify } from 'node:util';
 import type * as Client from '../../../src/client/client.js';
-import { KEYS_LEVEL } from '../../../src/model/cluster-level.js';
+import { KEYS_LEVEL, NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import { isAlive } from '../processes/is-alive.js';
 import { projectRoot } from '../project-root.js';
 
@@ -14,12 +24,22 @@ export interface Release {
   readonly commit: string;
   /** The highest cluster level that it supports. */
   readonly level: number;
-  /** The modules below `dist` that export what `surface/version.ts` needs. */
+  /** The modules below `dist` that export what `version.ts` needs. */
   readonly modules: readonly string[];
   /** The folder of its command transcript, below `test`. */
   readonly transcript: string;
 }
 
+const MODULES_SINCE_0_2 = [
+  'src/cli/command-tree',
+  'test/cli/json-shapes',
+  'src/config/config',
+  'src/config/schema',
+  'src/config/keys',
+  'src/cli/program',
+];
+
+/** Oldest first. */
 export const RELEASES: readonly Release[] = [
   {
     version: '0.1.0',
@@ -32,14 +52,14 @@ export const RELEASES: readonly Release[] = [
     version: '0.2.0',
     commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584',
     level: 2,
-    modules: [
-      'src/cli/command-tree',
-      'test/cli/json-shapes',
-      'src/config/config',
-      'src/config/schema',
-      'src/config/keys',
-      'src/cli/program',
-    ],
+    modules: MODULES_SINCE_0_2,
+    transcript: 'cli',
+  },
+  {
+    version: '0.3.0',
+    commit: '88a4836fa192c2d713762111715ec886ce73a3c6',
+    level: 3,
+    modules: MODULES_SINCE_0_2,
     transcript: 'cli',
   },
 ];
@@ -98,6 +118,16 @@ export function describeEachRelease(
 /** Whether the release has keys, `write` and `follow`. */
 export function hasKeys({ level }: Release): boolean {
   return level >= KEYS_LEVEL;
+}
+
+/** Whether the release is the one of that version, or a later one. */
+export function isAtLeast(release: Release, version: string): boolean {
+  return release.version.localeCompare(version, 'en', { numeric: true }) >= 0;
+}
+
+/** Whether the cluster level rises after an upgrade from the release, which then ends the way back. */
+export function isOfLowerLevel({ level }: Release): boolean {
+  return level < NEWEST_LEVEL;
 }
 
 /** The release's `seqsvr/client`. It is typed as today's, so the caller must use only what that release has. */
@@ -171,20 +201,42 @@ async function checkOut(repository: string, commit: string, folder: string): Pro
 }
 
 /**
- * Its sources alone: its examples import it by its name, and that does not compile below a folder called node_modules.
+ * Compiles only the sources: the examples import the package by its name, which does not compile below a folder called
+ * node_modules. The release passed its type check when it was made, so this build skips it.
  */
 async function installAndCompile(root: string): Promise<void> {
   console.error('building a released version (once)...');
   const options = { cwd: root, timeout: BUILD_LIMIT_MS };
-  await run(
-    'npm',
-    ['ci', '--include=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', '--loglevel=error'],
-    options,
-  );
-  const config = join(root, 'tsconfig.released.json');
-  writeFileSync(config, JSON.stringify({ extends: './tsconfig.json', include: ['src', 'test/cli/json-shapes.ts'] }));
+  if (isDeepStrictEqual(lockedPackagesOf(root), lockedPackagesOf(projectRoot))) {
+    linkFiles(join(projectRoot, 'node_modules'), join(root, 'node_modules'));
+  } else {
+    const quiet = ['--no-audit', '--no-fund', '--loglevel=error'];
+    await run('npm', ['ci', '--include=dev', '--ignore-scripts', '--prefer-offline', ...quiet], options);
+  }
+  const config = 'tsconfig.released.json';
+  const compilerOptions = { noCheck: true, sourceMap: false, declarationMap: false };
+  const include = ['src', 'test/cli/json-shapes.ts'];
+  writeFileSync(join(root, config), JSON.stringify({ extends: './tsconfig.json', compilerOptions, include }));
   await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
   // The console's files, since 0.2.0.
   if (existsSync(join(root, 'scripts', 'assets.mjs')))
     await run(process.execPath, [join('scripts', 'assets.mjs')], options);
+}
+
+/** What `npm ci` installs in a checkout. The entry without a name is the project itself, with its version. */
+function lockedPackagesOf(root: string): readonly unknown[] {
+  const { packages } = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')) as {
+    readonly packages: object;
+  };
+  return Object.entries(packages).filter(([name]) => name !== '');
+}
+
+/** Makes hard links, which outlast a later update of the originals. It omits `.cache`, where the build itself lies. */
+function linkFiles(from: string, to: string): void {
+  mkdirSync(to);
+  for (const entry of readdirSync(from, { withFileTypes: true })) {
+    if (entry.name === '.cache') continue;
+    const link = entry.isDirectory() ? linkFiles : linkSync;
+    link(join(from, entry.name), join(to, entry.name));
+  }
 }
