@@ -25,7 +25,9 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
     parent = mkdtempSync(join(tmpdir(), 'seqsvr-compat-dev-'));
   });
 
-  after(() => rmSync(parent, { recursive: true, force: true, maxRetries: 5 }));
+  after(() => {
+    if (parent !== undefined) rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
+  });
 
   it('upgrades and rolls back, and no counter jumps', async function () {
     const numbers: (readonly bigint[])[] = [];

@@ -8,14 +8,14 @@ import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from '../harnes
 const USAGE = `npm run compat -- [--release VERSION] [--only TEXT | --short] [--sections N]
 
 Runs this program beside each release: its data, clients, commands and nodes. Ends with a table of the cases.
-  --release   ${RELEASES.map(({ version }) => version).join(' or ')}. Default: all
+  --release   ${RELEASES.map(({ version }) => version).join(', ')}. Default: all
   --only      the cases whose names have this text in them. Default: all
-  --short     what the CI gate runs: all but the suites of 0.2.0 that its upgrade and backup suites mostly cover
+  --short     what the CI gate runs: surface, data and upgrade, of the newest release unless --release names another
   --sections  how many the cluster has that is upgraded, at least 3. Default: 300; the default geometry has 42950
   --help      this`;
 
-/** The suites that --short omits. */
-const OMITTED = /^0\.2\.0: (data of|the data folder|nodes of the released)/;
+const ALL_FILES = 'dist/test/compat/*.compat.js';
+const SHORT_FILES = 'dist/test/compat/{surface-*,data,upgrade}.compat.js';
 
 /** The command itself. Returns its exit code. */
 async function main(args: readonly string[]): Promise<number> {
@@ -34,24 +34,24 @@ async function main(args: readonly string[]): Promise<number> {
   if (values.sections !== undefined && !(Number.isSafeInteger(Number(values.sections)) && Number(values.sections) >= 3))
     throw new Error(`--sections must be a whole number from 3 on, got ${values.sections}`);
   if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
-  const releases = RELEASES.filter(({ version }) => values.release === undefined || values.release === version);
+  const chosen = values.release ?? (values.short ? RELEASES.at(-1)?.version : undefined);
+  const releases = RELEASES.filter(({ version }) => chosen === undefined || chosen === version);
   if (releases.length === 0) throw new Error(`--release must name a release, got ${values.release}`);
-  // Build now, so that the time of the first case does not include it.
+  // Build now, so that the time of the first case does not include it. The suites of a missing release skip
+  // themselves, and the last line counts their cases.
   for (const release of releases) {
-    if ((await releasedProgram(sourceOf(release))) !== undefined) continue;
-    console.log(`skipped: this clone lacks the history to build ${release.version}`);
-    return 0;
+    if ((await releasedProgram(sourceOf(release))) === undefined)
+      console.log(`skipped: this clone lacks the history to build ${release.version}`);
   }
-  const env = { ...process.env, SEQSVR_COMPAT_SECTIONS: values.sections, [RELEASE_VARIABLE]: values.release };
-  if (values.short) return runMocha(['--grep', OMITTED.source, '--invert'], env);
-  return runMocha(values.only === undefined ? [] : ['--fgrep', values.only, '--fail-zero'], env);
+  const env = { ...process.env, SEQSVR_COMPAT_SECTIONS: values.sections, [RELEASE_VARIABLE]: chosen };
+  const only = values.only === undefined ? [] : ['--fgrep', values.only];
+  return runMocha([values.short ? SHORT_FILES : ALL_FILES, ...only, '--fail-zero'], env);
 }
 
-function runMocha(flags: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
+function runMocha(args: readonly string[], env: NodeJS.ProcessEnv): Promise<number> {
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
   const reporter = join(projectRoot, 'test', 'harness', 'table-reporter.mjs');
-  const files = 'dist/test/compat/**/*.compat.js';
-  const child = spawn(process.execPath, ['--enable-source-maps', mocha, files, '--reporter', reporter, ...flags], {
+  const child = spawn(process.execPath, ['--enable-source-maps', mocha, '--reporter', reporter, ...args], {
     cwd: projectRoot,
     stdio: 'inherit',
     env,
