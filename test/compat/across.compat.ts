@@ -8,7 +8,8 @@ import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { freePorts } from '../harness/ports.js';
 import { pause } from '../harness/until.js';
-import { Workload } from '../harness/load/workload.js';
+import { failedOf } from '../harness/history/history-figures.js';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { projectRoot } from '../harness/project-root.js';
 import { CHANGES, CHANGES_SINCE_KEYS, differences, READS, READS_SINCE_KEYS, type Step } from './commands.js';
 import { figure } from '../harness/figure.js';
@@ -96,25 +97,21 @@ for (const isReleased of [false, true]) {
     it('returns unique, ordered numbers while sections move', async function () {
       const history = new History();
       const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));
-      const connect = (endpoints: readonly string[]) => side.client.SeqClient.connect({ endpoints });
-      const options = {
+      const workload = await CallLoad.start({
+        pattern: CONTENDED,
         endpoints: cluster.endpoints,
         uids,
         history,
-        workers: 3,
+        clients: { first: side.client, second: side.client, third: side.client },
         seed: 22,
         strictPercent: 10,
         advancePercent: 2,
-      };
-      const workload = await Workload.start({ ...options, connect });
+      });
       await side.foreign.ok('alloc drain alloc-1', cluster.storeEndpoints);
       await side.foreign.ok('alloc resume alloc-1', cluster.storeEndpoints);
       await pause(LOAD_MS);
-      await workload.stop();
       await workload.close();
-      const failed = history.operations.filter(
-        ({ outcome }) => outcome.type === 'refused' || outcome.type === 'unknown',
-      );
+      const failed = failedOf(history.operations);
       const { violations } = checkHistory(history.operations);
       figure(this, `${failed.length} of ${history.operations.length} calls failed, ${violations.length} violations`);
       expect(failed).to.deep.equal([]);

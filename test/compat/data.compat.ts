@@ -6,7 +6,8 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { failedOf, Steady } from '../harness/load/steady.js';
+import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
@@ -44,7 +45,7 @@ describeEachRelease('data of the released program', function (release) {
   let old: Seqctl;
   let current: Seqctl;
   let cluster: TestCluster;
-  let load: Steady | undefined;
+  let load: CallLoad | undefined;
   let last = new Map<bigint, bigint>();
   /** The last number of each key. Empty for a release without keys. */
   let lastOfKeys = (hasKeys(release) ? KEYS : []).map(() => 0n);
@@ -70,12 +71,12 @@ describeEachRelease('data of the released program', function (release) {
   });
 
   after(async () => {
-    await load?.stop();
+    await load?.close();
     for (const one of clusters) await one.dispose({ keep: hasFailed });
   });
 
   it('is made by a cluster that is used: members change, sections move, whatever can be set is set', async function () {
-    load = await startLoad(cluster);
+    await startLoad(cluster);
     await countKeys(cluster, 'by one');
     await operate({ cluster, seqctl: old, geometry: GEOMETRY });
     const leader = await cluster.leader();
@@ -121,13 +122,13 @@ describeEachRelease('data of the released program', function (release) {
     const restartedNs = history.nowNs();
     await untilAllCalled(restartedNs);
     await countKeys(cluster, 'above');
-    const failed = failedOf(load!.within(fromNs, history.nowNs()));
+    const failed = failedOf(since(history.operations, fromNs));
     figure(this, `${Math.round((restartedNs - fromNs) / 1e6)} ms without the cluster, ${failed.length} calls failed`);
     await expectTheSame(current);
   });
 
   it('restores a released snapshot into a new cluster, above every number', async function () {
-    await load!.stop();
+    await load!.close();
     await cluster.killAll();
     const restored = await TestCluster.prepare({ storeConfig: { geometry: GEOMETRY } });
     clusters.push(restored);
@@ -137,7 +138,7 @@ describeEachRelease('data of the released program', function (release) {
     const { bump } = await current.ok(`${restore} --bump auto --confirm ${restored.clusterId}`);
     for (const name of restored.storeNames) renameSync(join(folder, name), restored.dataDirOf(name));
     await restored.startAll();
-    load = await startLoad(restored);
+    await startLoad(restored);
     await countKeys(restored, 'above');
     const { policy, pinned } = await viewOf(current, restored.storeEndpoints);
     expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([
@@ -148,7 +149,7 @@ describeEachRelease('data of the released program', function (release) {
   });
 
   it('gave every number once and in order, in all of it', async function () {
-    await load!.stop();
+    await load!.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${answeredCount} calls checked, ${violations.length} violations`);
     expect(violations.length, showViolations(violations)).to.equal(0);
@@ -165,16 +166,16 @@ describeEachRelease('data of the released program', function (release) {
   }
 
   /** Resolves once every uid was called. */
-  async function startLoad(on: TestCluster): Promise<Steady> {
-    load = await Steady.start({ endpoints: on.endpoints, uids, history, clients: CLIENTS });
-    await untilAllCalled(0);
-    return load;
+  async function startLoad(on: TestCluster): Promise<void> {
+    const fromNs = history.nowNs();
+    load = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints: on.endpoints, uids, history, clients: CLIENTS });
+    await untilAllCalled(fromNs);
   }
 
   async function untilAllCalled(fromNs: number): Promise<void> {
     await until('every uid was called', ALL_CALLED_LIMIT_MS, () => {
-      const answered = load!.samples.filter((sample) => sample.fromNs >= fromNs && sample.seq !== undefined);
-      return new Set(answered.map(({ uid }) => uid)).size === uids.length || undefined;
+      const calls = history.operations.filter(({ invokedNs }) => invokedNs >= fromNs);
+      return lastSeqsOf(calls).size === uids.length || undefined;
     });
   }
 
@@ -182,9 +183,8 @@ describeEachRelease('data of the released program', function (release) {
    * A call that is under way while the last AllocSvr ends may take a number that nobody gets: so the load ends first.
    */
   async function stopCleanly(): Promise<void> {
-    const { samples } = load!;
-    await load!.stop();
-    last = new Map(samples.flatMap(({ uid, seq }) => (seq === undefined ? [] : [[uid, seq] as const])));
+    await load!.close();
+    last = lastSeqsOf(history.operations);
     expect([...(await cluster.stopAll())].filter(([, end]) => end !== 0)).to.deep.equal([]);
   }
 
@@ -197,10 +197,10 @@ describeEachRelease('data of the released program', function (release) {
    * Starts the load anew, and compares the first number of each uid with the one before the stop. Returns the figure.
    */
   async function goOnByOne(): Promise<string> {
-    const { samples } = await startLoad(cluster);
-    const jumped = uids.filter(
-      (uid) => samples.find((sample) => sample.uid === uid && sample.seq !== undefined)?.seq !== last.get(uid)! + 1n,
-    );
+    const fromNs = history.nowNs();
+    await startLoad(cluster);
+    const first = lastSeqsOf(since(history.operations, fromNs).reverse());
+    const jumped = uids.filter((uid) => first.get(uid) !== last.get(uid)! + 1n);
     expect(jumped, 'uids whose counters jumped').to.deep.equal([]);
     await countKeys(cluster, 'by one');
     return `${jumped.length} of ${uids.length} counters jumped`;

@@ -10,7 +10,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import { clientOf, describeEachRelease, hasKeys, type Release, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
-import { jumpsOf, UpgradeLoad } from '../harness/load/upgrade-load.js';
+import { CallLoad, EVERY_CLIENT } from '../harness/load/call-load.js';
 
 const GEOMETRY = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const UIDS = Array.from({ length: 12 }, (_, section) => BigInt(section * 100));
@@ -28,7 +28,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   const history = new History();
   let cluster: TestCluster;
   let client: SeqClient;
-  let load: UpgradeLoad;
+  let load: CallLoad;
   let old: Seqctl;
   let current: Seqctl;
   let roundCount = 0n;
@@ -39,8 +39,9 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
     cluster = await TestCluster.start({ program: released.main, allocs: 2, storeConfig: { geometry: GEOMETRY } });
     const module = await clientOf(released);
-    load = await UpgradeLoad.start({
-      modules: { released: module },
+    load = await CallLoad.start({
+      pattern: EVERY_CLIENT,
+      clients: { released: module },
       endpoints: cluster.endpoints,
       uids: UIDS,
       history,
@@ -53,7 +54,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   });
 
   after(async () => {
-    await load?.stop();
+    await load?.close();
     await client?.close();
     await cluster?.dispose();
   });
@@ -126,10 +127,10 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   });
 
   it('gave the released client unique, ordered numbers, without a failure or a jump', async function () {
-    await load.stop();
+    await load.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${violations.length} violations in ${answeredCount.toLocaleString('en')} answers`);
-    expect([violations, jumpsOf(history.operations)]).to.deep.equal([[], []]);
+    expect([violations, load.skips().jumps]).to.deep.equal([[], []]);
     expect(answeredCount).to.equal(history.operations.length);
   });
 

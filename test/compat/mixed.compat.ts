@@ -8,7 +8,8 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
-import { failedOf, jumpedOf, Steady } from '../harness/load/steady.js';
+import { failedOf } from '../harness/history/history-figures.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
@@ -57,7 +58,7 @@ describeEachRelease('a group of stores of both versions', function (release) {
   let old: Seqctl;
   let current: Seqctl;
   let cluster: TestCluster;
-  let load: Steady | undefined;
+  let load: CallLoad | undefined;
   let hasFailed = false;
 
   before(async function () {
@@ -67,7 +68,7 @@ describeEachRelease('a group of stores of both versions', function (release) {
     cluster = await TestCluster.prepare({ allocs: 2, storeConfig: { geometry: GEOMETRY, raiseBy: RAISE_BY } });
     for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, released.main);
     await cluster.startAll();
-    load = await Steady.start({ endpoints: cluster.endpoints, uids, history, clients: 2 });
+    load = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints: cluster.endpoints, uids, history, clients: 2 });
   });
 
   afterEach(function () {
@@ -77,7 +78,7 @@ describeEachRelease('a group of stores of both versions', function (release) {
   });
 
   after(async () => {
-    await load?.stop();
+    await load?.close();
     await cluster?.dispose({ keep: hasFailed });
   });
 
@@ -118,18 +119,20 @@ describeEachRelease('a group of stores of both versions', function (release) {
   });
 
   it('replicated every entry type, and no call failed or jumped', async function () {
-    await load!.stop();
-    const { samples } = load!;
+    await load!.close();
+    const { operations } = history;
+    const { jumps, gaps } = load!.skips();
     await cluster.stopAll();
     const kinds = await kindsIn(cluster.dataDirOf('store-3'));
     expect([...kinds.keys()]).to.include.members(KINDS);
-    expect([failedOf(samples), [...jumpedOf(samples)]]).to.deep.equal([[], []]);
-    const { violations } = checkHistory(history.operations);
+    expect([failedOf(operations), jumps]).to.deep.equal([[], []]);
+    const { violations } = checkHistory(operations);
     expect(violations.length, showViolations(violations)).to.equal(0);
     // At least one for each raise that was made for its entry.
     expect(kinds.get('raise')).to.be.above(4 * RAISES);
     const entries = [...kinds.values()].reduce((sum, count) => sum + count, 0);
-    figure(this, `${entries} entries of ${kinds.size} kinds; ${samples.length} calls, 0 failed, 0 jumps`);
+    const calls = `${operations.length} calls, 0 failed, 0 jumps, ${gaps.length} gaps after timeouts`;
+    figure(this, `${entries} entries of ${kinds.size} kinds; ${calls}`);
   });
 
   async function leadBy(name: string): Promise<void> {

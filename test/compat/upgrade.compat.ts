@@ -5,16 +5,16 @@ import { messageOf } from '../../src/base/errors.js';
 import * as thisClient from '../../src/client/client.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { pause } from '../harness/until.js';
 import { figure } from '../harness/figure.js';
-import { ReaderLoad } from '../harness/load/reader-load.js';
+import { FollowLoad, OPEN_WRITES } from '../harness/load/follow-load.js';
 import { clientOf, describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
-import { jumpsOf, keysAsUids, UpgradeLoad } from '../harness/load/upgrade-load.js';
+import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
+import { CallLoad, EVERY_CLIENT, keysAsUids } from '../harness/load/call-load.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);
@@ -51,8 +51,8 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   const history = new History();
   let released: Released;
   let cluster: TestCluster;
-  let load: UpgradeLoad;
-  let readers: ReaderLoad | undefined;
+  let load: CallLoad;
+  let readers: FollowLoad | undefined;
   let older: Roll;
   let newer: Roll;
   let hasFailed = false;
@@ -69,10 +69,10 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       BigInt(Math.floor((at * SECTIONS) / count) * UIDS_PER_SECTION),
     );
     const keys = keysAsUids(hasKeys(release) ? BUSY_KEYS : 0);
-    const clients = { modules: { released: releasedClient, this: thisClient }, endpoints: cluster.endpoints };
-    load = await UpgradeLoad.start({ ...clients, uids: [...uids, ...keys], history });
+    const options = { clients: { released: releasedClient, this: thisClient }, endpoints: cluster.endpoints };
+    load = await CallLoad.start({ ...options, pattern: EVERY_CLIENT, uids: [...uids, ...keys], history });
     await load.whileResting(() => load.sweep(quietUids));
-    if (hasKeys(release)) readers = await ReaderLoad.start(clients);
+    if (hasKeys(release)) readers = await FollowLoad.start({ ...options, usage: OPEN_WRITES });
     await pause(QUIET_MS);
   });
 
@@ -83,7 +83,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   });
 
   after(async () => {
-    await load?.stop();
+    await load?.close();
     await readers?.close();
     await cluster?.dispose({ keep: hasFailed });
   });
@@ -136,18 +136,18 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
 
   if (hasKeys(release)) {
     it('kept writes open across every restart, and no follower missed a record', async function () {
-      const { recordCount, rollbackCount, errors, missed } = await readers!.finish();
+      const { recordCount, rollbackCount, failures, missed } = await readers!.finish();
       figure(
         this,
-        `${recordCount} writes, ${rollbackCount} rolled back, ${errors.length} errors, ${missed.length} missed`,
+        `${recordCount} writes, ${rollbackCount} rolled back, ${failures.length} failures, ${missed.length} missed`,
       );
-      expect([errors.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
+      expect([failures.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
       expect(rollbackCount).to.be.within(1, recordCount - 1);
     });
   }
 
   it('gave every number once and in order, and no store differed or was quarantined', async function () {
-    await load.stop();
+    await load.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${violations.length} violations in ${answeredCount.toLocaleString('en')} answers`);
     expect(violations.length, showViolations(violations)).to.equal(0);
@@ -208,35 +208,26 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     const fromNs = history.nowNs();
     await act();
     const toNs = history.nowNs();
-    const { failed, jumps, count, longestMs } = await load.whileResting(async () => {
+    const { calls, jumps, gaps } = await load.whileResting(async () => {
       await load.sweep(quietUids);
-      return callsOf(history.operations, { fromNs, toNs });
+      return { calls: since(history.operations, fromNs), ...load.skips(fromNs) };
     });
-    const counts = `${failed.length} of ${count.toLocaleString('en')} calls failed, ${jumps.length} numbers jumped`;
-    figure(context, `${((toNs - fromNs) / 1e9).toFixed(1)} s, ${counts}, longest call ${longestMs} ms`);
+    const failed = failedOf(calls);
+    // The sweep's large batches say nothing about how long a call waits.
+    const longestMs = latencyMs(
+      calls.filter(({ invokedNs }) => invokedNs <= toNs),
+      1,
+    );
+    figure(
+      context,
+      `${((toNs - fromNs) / 1e9).toFixed(1)} s, ` +
+        `${failed.length} of ${calls.length.toLocaleString('en')} calls failed, ` +
+        `${jumps.length} jumps, ${gaps.length} gaps after timeouts, longest call ${Math.round(longestMs)} ms`,
+    );
     expect(failed.slice(0, SHOWN_MAX)).to.deep.equal([]);
     expect(jumps.slice(0, SHOWN_MAX)).to.deep.equal([]);
   }
 });
-
-/**
- * Those of a stretch of time and what came after it, where many uids were called on at once: how long that took is no
- * matter.
- */
-function callsOf(
-  operations: readonly Operation[],
-  { fromNs, toNs }: { readonly fromNs: number; readonly toNs: number },
-) {
-  const calls = operations.filter(({ returnedNs }) => returnedNs >= fromNs);
-  const within = calls.filter(({ invokedNs }) => invokedNs <= toNs);
-  const longestNs = within.reduce((longest, { invokedNs, returnedNs }) => Math.max(longest, returnedNs - invokedNs), 0);
-  return {
-    count: calls.length,
-    failed: calls.filter(({ outcome }) => outcome.type === 'refused' || outcome.type === 'unknown'),
-    jumps: jumpsOf(operations).filter(({ atNs }) => atNs >= fromNs),
-    longestMs: Math.round(longestNs / 1e6),
-  };
-}
 
 /** What no node may say in an upgrade, from the logs of all their runs. */
 function alarmingLines(folder: string): readonly string[] {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { follow, type Roll, rollOut } from '../harness/cluster/rolling.js';
-import { assertUndisturbed, showReport, SteadyLoad } from '../harness/load/steady-load.js';
+import { application, assertUndisturbed, FollowLoad, showReport } from '../harness/load/follow-load.js';
 
 export const RESTART = 'changes.md#Restart the nodes';
 
@@ -12,13 +12,13 @@ export async function underLoad(
   limits?: Parameters<typeof assertUndisturbed>[1],
 ): Promise<void> {
   const { geometry } = await cluster.storeStatus(await cluster.leader());
-  const load = await SteadyLoad.start({ endpoints: cluster.endpoints, lastUid: geometry!.lastUid });
+  const load = await FollowLoad.start({ endpoints: cluster.endpoints, usage: application(geometry!.lastUid) });
   try {
     await act();
   } finally {
-    console.log(`      ${showReport(await load.stop())}`);
+    console.log(`      ${showReport(await load.finish())}`);
   }
-  assertUndisturbed(await load.stop(), limits);
+  assertUndisturbed(await load.finish(), limits);
 }
 
 /** Rolls out a config with a typo to two nodes, expects that only the first one goes down, and repairs it. */

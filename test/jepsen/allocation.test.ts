@@ -13,7 +13,7 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { Network, type Way } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
-import { Workload } from '../harness/load/workload.js';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
@@ -43,7 +43,7 @@ describe('sections whose owner is in trouble', function () {
   const history = new History();
   let network: Network;
   let cluster: TestCluster;
-  let workload: Workload;
+  let workload: CallLoad;
   let clocks: string;
   let hasFailed = false;
 
@@ -69,7 +69,14 @@ describe('sections whose owner is in trouble', function () {
       storeConfig: { geometry, keySlots: 0, raiseBy: 2_000, ...times },
       allocConfig: { renewEvery: '300ms' },
     });
-    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: WORKERS, seed: 7 });
+    workload = await CallLoad.start({
+      pattern: CONTENDED,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: WORKERS,
+      seed: 7,
+    });
     await until('the load flows', 60_000, () => history.operations.length > 300 || undefined);
     workload.expectFaults();
   });

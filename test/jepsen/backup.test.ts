@@ -4,7 +4,7 @@ import { SeqClient } from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
-import { Workload } from '../harness/load/workload.js';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
@@ -16,13 +16,20 @@ describe('seqctl snapshot against a real cluster under load', function () {
   const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION + 1));
   const history = new History();
   let cluster: TestCluster;
-  let workload: Workload;
+  let workload: CallLoad;
   let hasFailed = false;
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
     cluster = await TestCluster.start({ allocs: 2, storeConfig: { geometry, keySlots: 0 } });
-    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 2, seed: 7 });
+    workload = await CallLoad.start({
+      pattern: CONTENDED,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: 2,
+      seed: 7,
+    });
   });
 
   afterEach(function () {
@@ -264,16 +271,16 @@ describe('a cluster that is backed up, destroyed and restored', function () {
   }
 
   async function load(cluster: TestCluster, seed: number): Promise<void> {
-    const workload = await Workload.start({
+    const workload = await CallLoad.start({
+      pattern: CONTENDED,
       endpoints: cluster.endpoints,
       uids,
       history,
-      workers: 3,
+      clients: 3,
       seed,
       advancePercent: 2,
     });
     await new Promise((resolve) => setTimeout(resolve, 2_000));
-    await workload.stop();
     await workload.close();
   }
 

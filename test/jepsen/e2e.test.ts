@@ -10,7 +10,8 @@ import { projectRoot } from '../harness/project-root.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
-import { summaryOf, Workload } from '../harness/load/workload.js';
+import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
@@ -34,13 +35,20 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
   );
   const history = new History();
   let cluster: TestCluster;
-  let workload: Workload;
+  let workload: CallLoad;
   let hasFailed = false;
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
     cluster = await TestCluster.start({ storeConfig: { geometry, keySlots: 0, raiseBy: RAISE_BY } });
-    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: WORKERS, seed: 42 });
+    workload = await CallLoad.start({
+      pattern: CONTENDED,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: WORKERS,
+      seed: 42,
+    });
   });
 
   afterEach(function () {
@@ -88,14 +96,15 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     const electedMs = Math.round((history.nowNs() - fromNs) / 1e6);
     // Long enough for leases and windows that the old leader left to run out, were there no new one.
     await pause(DEFAULT_LEASE_TERMS.leaseMs + 2_000);
-    const { count, failed, longestMs } = summaryOf(history.operations, { fromNs, toNs: history.nowNs() });
+    const calls = nextsSince(fromNs);
+    const failed = failedOf(calls);
     console.log(
       `      StoreSvr leader killed: another one leads after ${electedMs} ms; ` +
-        `${count} next, ${failed.length} failed, longest ${longestMs} ms`,
+        `${calls.length} next, ${failed.length} failed, longest ${Math.round(latencyMs(calls, 1))} ms`,
     );
     expect(next).not.to.equal(leader);
     expect(failed).to.deep.equal([]);
-    expect(count).to.be.above(QUIET_COUNT_MIN);
+    expect(calls.length).to.be.above(QUIET_COUNT_MIN);
     await cluster.start(leader);
     await untilAgreed();
   });
@@ -108,15 +117,17 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     const backMs = await Promise.all(sections.map((section) => timeUntilServed(section, fromNs)));
     const worstMs = Math.round(Math.max(...backMs));
     const isElsewhere = ({ uid }: Operation): boolean => !sections.includes(sectionOf(uid));
-    const elsewhere = summaryOf(history.operations.filter(isElsewhere), { fromNs, toNs: history.nowNs() });
+    const elsewhere = nextsSince(fromNs).filter(isElsewhere);
     console.log(
       '      AllocSvr killed: ' +
         `its ${sections.length} sections serve again after ${worstMs} ms (allowed: ${BACK_WITHIN_MS})`,
     );
-    console.log(`      meanwhile in the other sections: ${elsewhere.count} next, ${elsewhere.failed.length} failed`);
+    console.log(
+      `      meanwhile in the other sections: ${elsewhere.length} next, ${failedOf(elsewhere).length} failed`,
+    );
     expect(sections).not.to.deep.equal([]);
     expect(worstMs).to.be.at.most(BACK_WITHIN_MS);
-    expect(elsewhere.failed).to.deep.equal([]);
+    expect(failedOf(elsewhere)).to.deep.equal([]);
     await cluster.start(victim);
     await cluster.untilServing();
   });
@@ -150,6 +161,10 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     expect(violations.length, showViolations(violations)).to.equal(0);
     await untilAgreed();
   });
+
+  function nextsSince(fromNs: number): Operation[] {
+    return since(history.operations, fromNs).filter(({ call }) => call === 'next');
+  }
 
   function sectionOf(uid: bigint): SectionId {
     return Number(uid / BigInt(UIDS_PER_SECTION)) as SectionId;

@@ -6,9 +6,11 @@ import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import type { Operation } from '../../src/verify/history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
-import { failedOf, jumpedOf, latencyMs, type Sample, Steady } from '../harness/load/steady.js';
+import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { pause, until } from '../harness/until.js';
 
 const SECTIONS = 15;
@@ -38,14 +40,20 @@ describe('a real cluster under load, and what its operators plan', function () {
   );
   const history = new History();
   let cluster: TestCluster;
-  let steady: Steady;
+  let steady: CallLoad;
   let leader: Channel | undefined;
   let hasFailed = false;
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
     cluster = await TestCluster.start({ storeConfig: { geometry, keySlots: 0, raiseBy: 2_000 } });
-    steady = await Steady.start({ endpoints: cluster.endpoints, uids, history, clients: CLIENTS });
+    steady = await CallLoad.start({
+      pattern: ONE_CALLER_EACH,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: CLIENTS,
+    });
     await pause(QUIET_MS);
   });
 
@@ -53,11 +61,11 @@ describe('a real cluster under load, and what its operators plan', function () {
     if (this.currentTest?.state !== 'failed') return;
     hasFailed = true;
     console.error(cluster.lastWords());
-    for (const { uid, error } of failedOf(steady.samples).slice(0, 5)) console.error(`uid ${uid}: ${error}`);
+    for (const { uid, outcome } of failedOf(history.operations).slice(0, 5)) console.error(`uid ${uid}:`, outcome);
   });
 
   after(async () => {
-    await steady?.stop();
+    await steady?.close();
     leader?.close();
     await cluster?.dispose({ keep: hasFailed });
   });
@@ -77,17 +85,18 @@ describe('a real cluster under load, and what its operators plan', function () {
       besideMs.push(longestMs(around.filter(isOf(((section + Math.floor(SECTIONS / 2)) % SECTIONS) as SectionId))));
     }
     const [moved, beside] = [pausesOf(pausesMs), pausesOf(besideMs)];
-    const samples = steady.within(fromNs, history.nowNs());
-    const [failed, jumped] = [failedOf(samples), jumpedOf(samples)];
+    const calls = since(history.operations, fromNs);
+    const failed = failedOf(calls);
+    const { jumps, gaps } = steady.skips(fromNs);
     console.log(
       `      ${MOVES} planned moves: ` +
         `a section does not answer for ${shown(moved.median)} ms (median), ${shown(moved.p99)} ms (p99), ` +
         `${shown(moved.most)} ms at most; one that stays, meanwhile, ` +
         `for ${shown(beside.median)}, ${shown(beside.p99)} and ${shown(beside.most)} ms; ` +
-        `${samples.length} calls, ${failed.length} failed, ${jumped.size} uids jumped`,
+        `${calls.length} calls, ${failed.length} failed, ${jumps.length} jumps, ${gaps.length} gaps after timeouts`,
     );
     expect(failed).to.deep.equal([]);
-    expect([...jumped]).to.deep.equal([]);
+    expect(jumps).to.deep.equal([]);
     expect(moved.p99).to.be.below(UNAVAILABLE_MAX_MS);
   });
 
@@ -99,8 +108,8 @@ describe('a real cluster under load, and what its operators plan', function () {
       await moveTo(section, turn % 2 === 0 ? await otherThanOwner(section) : home);
     await settled(section, history.nowNs());
     await pauseArbiter(false);
-    const samples = steady.within(fromNs, history.nowNs());
-    expect([failedOf(samples), [...jumpedOf(samples)]]).to.deep.equal([[], []]);
+    const calls = since(history.operations, fromNs);
+    expect([failedOf(calls), steady.skips(fromNs).jumps]).to.deep.equal([[], []]);
   });
 
   it('says what STRICT costs, beside the same calls without it', async () => {
@@ -144,7 +153,8 @@ describe('a real cluster under load, and what its operators plan', function () {
   });
 
   it('survives a rolling restart of every process', async () => {
-    const samples = await stretch(async () => {
+    const fromNs = history.nowNs();
+    const calls = await stretch(async () => {
       for (const name of [...cluster.allocNames, ...cluster.storeNames]) {
         expect(await cluster.stop(name), name).to.equal(0);
         await cluster.start(name);
@@ -152,40 +162,44 @@ describe('a real cluster under load, and what its operators plan', function () {
         await cluster.untilServing();
       }
     });
-    const [failed, jumped] = [failedOf(samples), jumpedOf(samples)];
+    const failed = failedOf(calls);
+    const { jumps, gaps } = steady.skips(fromNs);
     console.log(
       `      rolling restart of ${cluster.storeNames.length} + ${cluster.allocNames.length} processes: ` +
-        `${samples.length} calls, ${failed.length} failed, ` +
-        `${jumped.size} uids jumped; longest call ${shown(longestMs(samples))} ms`,
+        `${calls.length} calls, ${failed.length} failed, ` +
+        `${jumps.length} jumps, ${gaps.length} gaps after timeouts; longest call ${shown(longestMs(calls))} ms`,
     );
     expect(failed).to.deep.equal([]);
-    expect([...jumped]).to.deep.equal([]);
+    expect(jumps).to.deep.equal([]);
   });
 
   it('continues without a jump after a full stop and start', async () => {
-    const before = steady.samples.length;
-    await steady.stop();
-    const last = new Map(steady.samples.map(({ uid, seq }) => [uid, seq ?? 0n]));
+    await steady.close();
+    const [before, fromNs] = [history.operations.length, history.nowNs()];
     const ends = await cluster.stopAll();
     expect([...ends].filter(([, code]) => code !== 0)).to.deep.equal([]);
     await cluster.startAll();
-    steady = await Steady.start({ endpoints: cluster.endpoints, uids, history, clients: CLIENTS });
+    steady = await CallLoad.start({
+      pattern: ONE_CALLER_EACH,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: CLIENTS,
+    });
     await until(
       'every uid was called',
       20_000,
-      () => new Set(steady.samples.map(({ uid }) => uid)).size === uids.length || undefined,
+      () => lastSeqsOf(since(history.operations, fromNs)).size === uids.length || undefined,
     );
-    const jumped = uids.filter(
-      (uid) => steady.samples.find((sample) => sample.uid === uid)?.seq !== last.get(uid)! + 1n,
-    );
+    const { jumps } = steady.skips(fromNs);
     console.log(
-      `      clean stop and start of everything after ${before} calls: ${jumped.length} of ${uids.length} uids jumped`,
+      `      clean stop and start of everything after ${before} calls: ${jumps.length} of ${uids.length} uids jumped`,
     );
-    expect(jumped).to.deep.equal([]);
+    expect([failedOf(since(history.operations, fromNs)), jumps]).to.deep.equal([[], []]);
   });
 
   it('gave every number once and in order, in all of it', async () => {
-    await steady.stop();
+    await steady.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     console.log(`      ${answeredCount} operations checked`);
     expect(violations.length, showViolations(violations)).to.equal(0);
@@ -209,22 +223,20 @@ describe('a real cluster under load, and what its operators plan', function () {
     return latencies;
   }
 
-  async function stretch(act: () => Promise<void>): Promise<readonly Sample[]> {
+  async function stretch(act: () => Promise<void>): Promise<readonly Operation[]> {
     const fromNs = history.nowNs();
     await act();
-    return steady.within(fromNs, history.nowNs());
+    return since(history.operations, fromNs);
   }
 
-  /** Waits until the section has answered again after what was just done to it; all samples since `fromNs`. */
-  async function settled(section: SectionId, fromNs: number): Promise<readonly Sample[]> {
+  /** Waits until the section has answered again after what was just done to it; all calls since `fromNs`. */
+  async function settled(section: SectionId, fromNs: number): Promise<readonly Operation[]> {
     const doneNs = history.nowNs();
     await until(`section ${section} answers`, 20_000, () => {
-      const later = steady.samples
-        .slice(-2_000)
-        .filter((sample) => isOf(section)(sample) && sample.fromNs > doneNs && sample.seq !== undefined);
-      return new Set(later.map(({ uid }) => uid)).size === UIDS_EACH || undefined;
+      const later = history.operations.slice(-2_000).filter((call) => isOf(section)(call) && call.invokedNs > doneNs);
+      return lastSeqsOf(later).size === UIDS_EACH || undefined;
     });
-    return steady.within(fromNs, history.nowNs());
+    return since(history.operations, fromNs);
   }
 
   /** Asks the leader; what it costs to find it is not what is measured, so it is remembered. */
@@ -277,7 +289,7 @@ describe('a real cluster under load, and what its operators plan', function () {
   }
 });
 
-function isOf(section: SectionId): (sample: Sample) => boolean {
+function isOf(section: SectionId): (call: Operation) => boolean {
   return ({ uid }) => Number(uid / BigInt(UIDS_PER_SECTION)) === section;
 }
 
@@ -292,8 +304,8 @@ function pausesOf(pausesMs: readonly number[]): {
 }
 
 /** The longest that one of these calls took: for so long its section did not answer. */
-function longestMs(samples: readonly Sample[]): number {
-  return latencyMs(samples, 1);
+function longestMs(calls: readonly Operation[]): number {
+  return latencyMs(calls, 1);
 }
 
 function figuresOf(latencies: readonly number[]): {

@@ -3,7 +3,7 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
-import { Workload } from '../harness/load/workload.js';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
@@ -27,7 +27,7 @@ describe('seqctl against real clusters under load', function () {
   const history = new History();
   let cluster: TestCluster;
   let west: TestCluster;
-  let workload: Workload;
+  let workload: CallLoad;
   let hasFailed = false;
 
   before(async () => {
@@ -39,7 +39,14 @@ describe('seqctl against real clusters under load', function () {
     ]);
     // So few that no section is called 50 times a second: then all weigh the same, and a third of them is a third of
     // the load.
-    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 1, seed: 4 });
+    workload = await CallLoad.start({
+      pattern: CONTENDED,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: 1,
+      seed: 4,
+    });
   });
 
   afterEach(function () {

@@ -2,7 +2,8 @@ import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
-import { failedOf, jumpedOf, Steady } from '../harness/load/steady.js';
+import { failedOf, lastSeqsOf } from '../harness/history/history-figures.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 
 const LIMIT_MS = 15_000;
@@ -12,20 +13,21 @@ describe('a real AllocSvr whose stores are all replaced', function () {
   this.timeout(120_000);
   this.bail(true);
   let cluster: TestCluster;
-  let steady: Steady;
+  const history = new History();
+  let steady: CallLoad;
 
   before(async () => {
     cluster = await TestCluster.start({ allocs: 1, allocConfig: { adminListen: '127.0.0.1:0' } });
-    steady = await Steady.start({
+    steady = await CallLoad.start({
+      pattern: ONE_CALLER_EACH,
       endpoints: cluster.endpoints,
       uids: [UID, 2_000_000_000n],
-      history: new History(),
-      clients: 1,
+      history,
     });
   });
 
   after(async () => {
-    await steady?.stop();
+    await steady?.close();
     await cluster?.dispose();
   });
 
@@ -48,16 +50,16 @@ describe('a real AllocSvr whose stores are all replaced', function () {
       await cluster.ended(old, LIMIT_MS);
     }
     await cluster.outlastLease('alloc-1');
-    await steady.stop();
-    expect(steady.samples.length).to.be.above(50);
-    expect([failedOf(steady.samples), [...jumpedOf(steady.samples)]]).to.deep.equal([[], []]);
+    await steady.close();
+    expect(history.operations.length).to.be.above(50);
+    expect([failedOf(history.operations), steady.skips().jumps]).to.deep.equal([[], []]);
     expect(cluster.logHas('alloc-1', 'leaseLost')).to.equal(false);
   });
 
   it('finds the new stores after a restart, although its config names only the old ones', async () => {
     expect(await cluster.stop('alloc-1')).to.equal(0);
     await cluster.start('alloc-1');
-    const last = steady.samples.findLast(({ uid }) => uid === UID)!.seq!;
+    const last = lastSeqsOf(history.operations).get(UID)!;
     expect(await nextAt(cluster)).to.equal(last + 1n);
   });
 });

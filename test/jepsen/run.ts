@@ -10,7 +10,7 @@ import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js
 import { RedisLoad } from './redis-load.js';
 import { SetMapLoad } from './set-map-load.js';
 import { pause, until } from '../harness/until.js';
-import { gatewayWorkerOf, Workload } from '../harness/load/workload.js';
+import { CallLoad, CONTENDED, gatewayWorkerOf } from '../harness/load/call-load.js';
 import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
 /** Load must flow before the first fault: so many answered operations. */
@@ -91,7 +91,7 @@ class Run {
   readonly #strikes: (Strike & { nemesis: string; fromMs: number; toMs: number })[] = [];
   readonly #invalid: string[] = [];
   readonly #violations: string[] = [];
-  #workload: Workload | undefined;
+  #workload: CallLoad | undefined;
   #redisLoad: RedisLoad | undefined;
   #setMap: SetMapLoad | undefined;
   #isKept = false;
@@ -160,11 +160,12 @@ class Run {
     const { seed } = this.#options;
     const { cluster } = this.#world;
     const [uids, history] = [this.#uids, this.#history];
-    this.#workload = await Workload.start({
+    this.#workload = await CallLoad.start({
+      pattern: CONTENDED,
       endpoints: cluster.endpoints,
       uids,
       history,
-      workers: WORKERS,
+      clients: WORKERS,
       gateways: this.#world.gateways.map((name) => cluster.addressOf(name)),
       seed,
       strictPercent: STRICT_PERCENT,

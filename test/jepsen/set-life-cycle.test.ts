@@ -5,7 +5,8 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { freePorts } from '../harness/ports.js';
-import { failedOf, Steady } from '../harness/load/steady.js';
+import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 
 const SET_SIZE = 600;
@@ -24,7 +25,7 @@ describe('the life cycle of two sets', function () {
   const keySeqs: bigint[] = [];
   let home: TestCluster;
   let west: TestCluster;
-  let steady: Steady;
+  let steady: CallLoad;
   /** Snapshots from before the sets knew each other. */
   let early: { readonly home: string; readonly west: string };
   let hasFailed = false;
@@ -43,12 +44,12 @@ describe('the life cycle of two sets', function () {
   });
 
   after(async () => {
-    await steady?.stop();
+    await steady?.close();
     for (const cluster of clusters) await cluster.dispose({ keep: hasFailed });
   });
 
   it('adds a set under running clients and gateways without a failed call', async () => {
-    const first = await Steady.start({ endpoints: home.endpoints, uids: [2n], history, clients: 1 });
+    const first = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints: home.endpoints, uids: [2n], history });
     await using client = await SeqClient.connect({ endpoints: home.endpoints });
     await using ofWest = await SeqClient.connect({ endpoints: west.endpoints });
     try {
@@ -63,10 +64,10 @@ describe('the life cycle of two sets', function () {
       expect([await post(home, `uids/${SET_SIZE + 3}:next`), await post(west, 'uids/3:next')]).to.deep.equal([3n, 2n]);
       await expectOneKeyCounter();
     } finally {
-      await first.stop();
+      await first.close();
     }
-    expect(failedOf(first.samples)).to.deep.equal([]);
-    steady = await Steady.start({ endpoints: home.endpoints, uids: UIDS, history, clients: 1 });
+    expect(failedOf(history.operations)).to.deep.equal([]);
+    steady = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints: home.endpoints, uids: UIDS, history });
   });
 
   it('changes the seeds of a set without a failed call', async () => {
@@ -74,7 +75,7 @@ describe('the life cycle of two sets', function () {
     const { sets } = JSON.parse((await ok(west, 'set list -o json')).stdout) as { sets: object[] };
     expect(sets[WEST]).to.deep.include({ seeds: west.endpoints, isConfirmed: true });
     await untilServed();
-    expect(failedOf(steady.samples)).to.deep.equal([]);
+    expect(failedOf(history.operations)).to.deep.equal([]);
   });
 
   it('keeps a rehearsal away from production', async () => {
@@ -153,7 +154,7 @@ describe('the life cycle of two sets', function () {
   });
 
   it('has handed out every number once and in order', async () => {
-    await steady.stop();
+    await steady.close();
     const { violations } = checkHistory(history.operations);
     expect(violations.length, showViolations(violations)).to.equal(0);
   });
@@ -207,8 +208,7 @@ describe('the life cycle of two sets', function () {
 
   async function untilServed(): Promise<void> {
     const fromNs = history.nowNs();
-    const isServed = (uid: bigint): boolean =>
-      steady.samples.some((sample) => sample.uid === uid && sample.seq !== undefined && sample.toNs > fromNs);
+    const isServed = (uid: bigint): boolean => lastSeqsOf(since(history.operations, fromNs)).has(uid);
     await until('the running client gets numbers of both sets', LIMIT_MS, () => UIDS.every(isServed) || undefined);
   }
 

@@ -2,7 +2,8 @@ import { expect } from 'chai';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
-import { failedOf, latencyMs, Steady } from '../harness/load/steady.js';
+import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { pause, until } from '../harness/until.js';
 
 const SECTIONS = 6;
@@ -19,7 +20,7 @@ describe('two sets, of which one is lost', function () {
     Array.from({ length: SECTIONS }, (_, at) => BigInt(set * SET_SIZE + at * UIDS_PER_SECTION));
   let east: TestCluster;
   let west: TestCluster;
-  let steady: Steady;
+  let steady: CallLoad;
   let hasFailed = false;
 
   before(async () => {
@@ -43,11 +44,17 @@ describe('two sets, of which one is lost', function () {
       east.storeEndpoints,
     );
     expect(added.code, added.stderr).to.equal(0);
-    steady = await Steady.start({ endpoints: east.endpoints, uids: [...uidsOf(0), ...uidsOf(1)], history, clients: 2 });
+    steady = await CallLoad.start({
+      pattern: ONE_CALLER_EACH,
+      endpoints: east.endpoints,
+      uids: [...uidsOf(0), ...uidsOf(1)],
+      history,
+      clients: 2,
+    });
     await until(
       'every uid of both sets was called',
       20_000,
-      () => new Set(steady.samples.map(({ uid }) => uid)).size === 2 * SECTIONS || undefined,
+      () => new Set(history.operations.map(({ uid }) => uid)).size === 2 * SECTIONS || undefined,
     );
     await pause(2_000);
   });
@@ -60,40 +67,39 @@ describe('two sets, of which one is lost', function () {
   });
 
   after(async () => {
-    await steady?.stop();
+    await steady?.close();
     await east?.dispose({ keep: hasFailed });
     await west?.dispose({ keep: hasFailed });
   });
 
   it('leaves the other untouched: no call of it fails or takes longer', async () => {
     const ofEast = ({ uid }: { readonly uid: bigint }): boolean => uid < BigInt(SET_SIZE);
-    const quiet = steady.samples.filter(ofEast);
+    const quiet = history.operations.filter(ofEast);
     const fromNs = history.nowNs();
     await west.killAll();
     await pause(DOWN_MS);
-    const down = steady.within(fromNs, history.nowNs()).filter(ofEast);
-    const lost = steady.samples.filter((sample) => !ofEast(sample) && sample.fromNs > fromNs);
+    const down = since(history.operations, fromNs).filter(ofEast);
+    const lost = history.operations.filter((call) => !ofEast(call) && call.invokedNs > fromNs);
+    const answered = lost.filter(({ outcome }) => outcome.type === 'numbers');
     console.log(
       `      a whole set killed: ${down.length} calls on the other, ` +
         `${failedOf(down).length} failed, p99 ${latencyMs(down, 0.99).toFixed(1)} ms, ` +
         `${latencyMs(quiet, 0.99).toFixed(1)} ms before; ` +
-        `${lost.filter(({ seq }) => seq !== undefined).length} calls on the lost one answered`,
+        `${answered.length} calls on the lost one answered`,
     );
     expect(down.length).to.be.above(100);
     expect(failedOf(down)).to.deep.equal([]);
-    expect(lost.filter(({ seq }) => seq !== undefined)).to.deep.equal([]);
+    expect(answered).to.deep.equal([]);
   });
 
   it('finds it again when it is back, and every number was given once and in order', async () => {
     await west.startAll();
     const fromNs = history.nowNs();
     await until('the lost set answers', 60_000, () => {
-      const back = steady.samples.filter(
-        ({ uid, seq, fromNs: begun }) => uid >= BigInt(SET_SIZE) && seq !== undefined && begun > fromNs,
-      );
-      return new Set(back.map(({ uid }) => uid)).size === SECTIONS || undefined;
+      const back = history.operations.filter(({ uid, invokedNs }) => uid >= BigInt(SET_SIZE) && invokedNs > fromNs);
+      return lastSeqsOf(back).size === SECTIONS || undefined;
     });
-    await steady.stop();
+    await steady.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     console.log(`      ${answeredCount} operations checked`);
     expect(violations.length, showViolations(violations)).to.equal(0);

@@ -4,7 +4,7 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
-import { Workload } from '../harness/load/workload.js';
+import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { isAlive } from '../harness/processes/is-alive.js';
 
 const SECTIONS = 12;
@@ -23,7 +23,7 @@ describe('AllocSvrs under a supervisor', function () {
   const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));
   const history = new History();
   let cluster: TestCluster;
-  let workload: Workload;
+  let workload: CallLoad;
   let hasFailed = false;
 
   before(async () => {
@@ -32,7 +32,14 @@ describe('AllocSvrs under a supervisor', function () {
       workers: WORKERS,
       storeConfig: { geometry, keySlots: 0, raiseBy: 2_000 },
     });
-    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 4, seed: 3 });
+    workload = await CallLoad.start({
+      pattern: CONTENDED,
+      endpoints: cluster.endpoints,
+      uids,
+      history,
+      clients: 4,
+      seed: 3,
+    });
     await until('the load flows', 30_000, () => history.operations.length > 200 || undefined);
     workload.expectFaults();
   });

@@ -1,10 +1,10 @@
 // Runs in an application's pod. It reads its options as one line, prints a line once the load flows, and prints the
 // report after the next line.
 import { createInterface } from 'node:readline';
-import { SteadyLoad } from '../harness/load/steady-load.js';
+import { application, FollowLoad } from '../harness/load/follow-load.js';
 
 const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
-const load = await SteadyLoad.start(JSON.parse((await lines.next()).value));
+const load = await FollowLoad.start({ ...JSON.parse((await lines.next()).value), usage: application() });
 console.log('started');
 await lines.next();
-console.log(JSON.stringify(await load.stop()));
+console.log(JSON.stringify(await load.finish()));

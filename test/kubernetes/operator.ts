@@ -4,7 +4,7 @@ import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import type { ClientTls } from '../../src/client/options.js';
 import { figure } from '../harness/figure.js';
-import { assertUndisturbed, type LoadReport, showReport } from '../harness/load/steady-load.js';
+import { assertUndisturbed, type LoadReport, showReport } from '../harness/load/follow-load.js';
 import { until } from '../harness/until.js';
 import { Cluster } from './cluster/cluster.js';
 import { CLIENT_NODE, NODES } from './cluster/kubelet.js';

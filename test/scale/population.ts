@@ -1,5 +1,6 @@
 import { messageOf } from '../../src/base/errors.js';
 import type { SeqClient, SeqError } from '../../src/client/client.js';
+import type { WatchedClient } from '../harness/load/watched-client.js';
 import { pause } from '../harness/until.js';
 
 /** Counters in one `nextMany`. */
@@ -12,6 +13,8 @@ export class Tally {
   calls = 0;
   failed = 0;
   jumps = 0;
+  /** Skips that attempts which timed out account for. They are permitted. */
+  gaps = 0;
   /** Numbers that were handed out twice. In a population: any number at or below the counter's previous one. */
   repeats = 0;
   /** Violations of order and of `current` that the history checker found. */
@@ -31,6 +34,8 @@ export interface PopulationOptions<Id> {
   /** The uid or key at an index. Different indexes give different ones. */
   readonly idAt: (index: number) => Id;
   readonly nextMany: (ids: readonly Id[]) => ReturnType<SeqClient['nextMany']>;
+  /** The client that `nextMany` calls. */
+  readonly watched: Pick<WatchedClient, 'countTimeouts'>;
   /** Whether the key at an index shares its slot with another key. Its numbers then have gaps without any jump. */
   readonly isShared?: (index: number) => boolean;
 }
@@ -42,12 +47,15 @@ export interface PopulationOptions<Id> {
 export class Population<Id extends bigint | string> {
   readonly #options: PopulationOptions<Id>;
   readonly #last: BigUint64Array;
+  /** How many numbers each counter's attempts that timed out can have taken without showing as a skip yet. */
+  readonly #unmatchedCounts: Uint8Array;
   /** Where the background load continues. */
   #cursor = 0;
 
   constructor(options: PopulationOptions<Id>) {
     this.#options = options;
     this.#last = new BigUint64Array(options.size);
+    this.#unmatchedCounts = new Uint8Array(options.size);
   }
 
   /** Takes one number from each of the first `share` of the counters, as fast as the cluster answers. */
@@ -77,22 +85,33 @@ export class Population<Id extends bigint | string> {
   }
 
   async #call(from: number, to: number, tally: Tally): Promise<void> {
-    const { idAt, nextMany, isShared } = this.#options;
+    const { idAt, nextMany, watched, isShared } = this.#options;
     const ids = Array.from({ length: to - from }, (_, at) => idAt(from + at));
     const startMs = performance.now();
+    const countTimeouts = watched.countTimeouts();
     const answers = await nextMany(ids).catch((error: SeqError) => ids.map(() => error));
+    const timeoutCount = countTimeouts();
     tally.longestMs = Math.max(tally.longestMs, performance.now() - startMs);
     tally.calls += ids.length;
     for (const [at, answer] of answers.entries()) {
+      const index = from + at;
+      const lostCountMax = this.#unmatchedCounts[index]! + timeoutCount;
       if (typeof answer !== 'bigint') {
+        this.#unmatchedCounts[index] = lostCountMax;
         tally.count('failed', () => `${ids[at]}: ${messageOf(answer)}`);
         continue;
       }
-      const last = this.#last[from + at]!;
-      if (answer <= last) tally.count('repeats', () => `${ids[at]} got ${answer} after ${last}`);
-      else if (answer > last + 1n && isShared?.(from + at) !== true)
-        tally.count('jumps', () => `${ids[at]} went from ${last} to ${answer}`);
-      if (answer > last) this.#last[from + at] = answer;
+      const last = this.#last[index]!;
+      if (answer <= last) {
+        tally.count('repeats', () => `${ids[at]} got ${answer} after ${last}`);
+        continue;
+      }
+      const skippedCount = isShared?.(index) === true ? 0 : Number(answer - last - 1n);
+      if (skippedCount > lostCountMax) tally.count('jumps', () => `${ids[at]} went from ${last} to ${answer}`);
+      else if (skippedCount > 0) tally.gaps += 1;
+      // The server may execute an abandoned attempt after its retry. Only the counter's next answer may show that.
+      this.#unmatchedCounts[index] = Math.max(0, Math.min(timeoutCount, lostCountMax - skippedCount));
+      this.#last[index] = answer;
     }
   }
 }

@@ -4,14 +4,15 @@ import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import yargs from 'yargs';
 import { systemClock } from '../../src/base/clock.js';
-import { SeqClient } from '../../src/client/client.js';
+import * as thisClient from '../../src/client/client.js';
 import { keySlotOf } from '../../src/model/keys.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { tableFromWire } from '../../src/rpc/codec/model.js';
 import { RouteServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { replaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
-import { jumpsOf, keyOf, keysAsUids, UpgradeLoad } from '../harness/load/upgrade-load.js';
+import { CallLoad, EVERY_CLIENT, keyOf, keysAsUids } from '../harness/load/call-load.js';
+import { WatchedClient } from '../harness/load/watched-client.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
@@ -88,7 +89,7 @@ interface Job {
     readonly set: SetName;
     readonly population: Population<bigint> | Population<string>;
   }[];
-  readonly hot: UpgradeLoad;
+  readonly hot: CallLoad;
 }
 
 interface Step {
@@ -102,8 +103,9 @@ async function run(): Promise<void> {
   const sets = { home: await startSet('home'), second: await startSet('second') };
   await link(sets);
   const { endpoints } = sets.home.cluster;
-  await using client = await SeqClient.connect({ endpoints });
-  const job = await startJob(sets, client);
+  const watched = await WatchedClient.connect(thisClient, { endpoints });
+  await using client = watched.client;
+  const job = await startJob(sets, watched);
   const [lost, snapshot] = [sets[args.restore], sets[args.restore].cluster.path('backup.snap')];
   const loaded = (act: () => Promise<unknown>) => (tallies: BySet<Tally>) => underLoad(job, tallies, act);
   const steps: readonly Step[] = [
@@ -126,6 +128,7 @@ async function run(): Promise<void> {
     'calls',
     'failed',
     'jumps',
+    'gaps',
     'repeats',
     'disorder',
     'slowest ms',
@@ -135,12 +138,12 @@ async function run(): Promise<void> {
   try {
     for (const step of steps) await runStep(job, step);
   } finally {
-    await job.hot.stop();
+    await job.hot.close();
   }
   const retries = client.metrics().retries.map(({ reason, count }) => `${reason} ${shown(count)}`);
   console.log(
     `\nRetries: ${retries.join(', ') || 'none'}. ` +
-      'A retry after a lost or late reply can skip a number, which counts as a jump.',
+      'A gap is a skip that an attempt which timed out accounts for. Any other skip is a jump.',
   );
   console.log(
     `The history checker saw ${shown(history.operations.length)} of the calls. ` +
@@ -160,7 +163,8 @@ async function link({ home, second }: BySet<Roll>): Promise<void> {
   await seqctl(home, 'set', 'add', 'second', '--home', 'home', '--seeds', second.cluster.storeEndpoints, '--yes');
 }
 
-async function startJob(sets: BySet<Roll>, client: SeqClient): Promise<Job> {
+async function startJob(sets: BySet<Roll>, watched: WatchedClient): Promise<Job> {
+  const { client } = watched;
   const size = args.uids / 2;
   const uidAt = (set: SetName, index: number): bigint => FIRST_UID[set] + BigInt(scatter(index, args.bits));
   const keyAt = (index: number): string => `user/${index}`;
@@ -174,12 +178,18 @@ async function startJob(sets: BySet<Roll>, client: SeqClient): Promise<Job> {
   const populations = [
     ...SETS.map((set) => ({
       set,
-      population: new Population({ size, idAt: (at) => uidAt(set, at), nextMany: (uids) => client.nextMany(uids) }),
+      population: new Population({
+        size,
+        watched,
+        idAt: (at) => uidAt(set, at),
+        nextMany: (uids) => client.nextMany(uids),
+      }),
     })),
     {
       set: 'home' as const,
       population: new Population({
         size: args.keys,
+        watched,
         idAt: keyAt,
         nextMany: (keys) => client.nextManyKeys(keys),
         isShared,
@@ -188,8 +198,9 @@ async function startJob(sets: BySet<Roll>, client: SeqClient): Promise<Job> {
   ];
   const hotUids = SETS.flatMap((set) => Array.from({ length: HOT_COUNT }, (_, at) => uidAt(set, size + at)));
   const uids = [...hotUids, ...hotKeys.filter((_, at) => !isShared(args.keys + at))];
-  const hot = await UpgradeLoad.start({
-    modules: { one: { SeqClient }, other: { SeqClient } },
+  const hot = await CallLoad.start({
+    pattern: EVERY_CLIENT,
+    clients: 2,
     endpoints: sets.home.cluster.endpoints,
     uids,
     history,
@@ -226,14 +237,14 @@ async function runStep(job: Job, { name, hurts, act }: Step): Promise<void> {
       misses.push(`${name}, ${set}: calls still failed after the set was healthy`);
   await pause(SETTLE_MS);
   await job.hot.whileResting(async () => {
-    tallyHistory(tallies, fromNs);
+    tallyHistory(job.hot, tallies, fromNs);
     for (const set of SETS) {
-      const { calls, failed, jumps, repeats, disorders, longestMs, examples } = tallies[set];
+      const { calls, failed, jumps, gaps, repeats, disorders, longestMs, examples } = tallies[set];
       printRow(name, [
         set,
         stepSeconds,
         sweepSeconds,
-        ...[calls, failed, jumps, repeats, disorders, longestMs, ...memoryOf(job.sets[set].cluster)].map(shown),
+        ...[calls, failed, jumps, gaps, repeats, disorders, longestMs, ...memoryOf(job.sets[set].cluster)].map(shown),
       ]);
       for (const [kind, example] of examples)
         if (set !== hurts || kind === 'repeats' || kind === 'disorders')
@@ -259,7 +270,7 @@ async function underLoad({ populations }: Job, tallies: BySet<Tally>, act: () =>
  * Adds the calls on the hot counters since `fromNs`. The checker sees the whole history, because a repeat may span
  * steps.
  */
-function tallyHistory(tallies: BySet<Tally>, fromNs: number): void {
+function tallyHistory(hot: CallLoad, tallies: BySet<Tally>, fromNs: number): void {
   const tallyOf = (uid = 0n): Tally => tallies[uid / UIDS_PER_SET === 1n ? 'second' : 'home'];
   for (const { uid, outcome, invokedNs, returnedNs } of history.operations) {
     if (returnedNs < fromNs) continue;
@@ -268,8 +279,9 @@ function tallyHistory(tallies: BySet<Tally>, fromNs: number): void {
     tally.longestMs = Math.max(tally.longestMs, (returnedNs - invokedNs) / 1e6);
     if ('error' in outcome) tally.count('failed', () => `${uid}: ${outcome.error}`);
   }
-  for (const { uid, from, to, atNs } of jumpsOf(history.operations))
-    if (atNs >= fromNs) tallyOf(uid).count('jumps', () => `${uid} went from ${from} to ${to}`);
+  const { gaps, jumps } = hot.skips(fromNs);
+  for (const { uid } of gaps) tallyOf(uid).gaps += 1;
+  for (const { uid, from, to } of jumps) tallyOf(uid).count('jumps', () => `${uid} went from ${from} to ${to}`);
   for (const violation of checkHistory(history.operations).violations) {
     if (violation.operation.returnedNs < fromNs) continue;
     tallyOf(violation.uid).count(violation.kind === 'uniqueness' ? 'repeats' : 'disorders', () =>

@@ -1,0 +1,320 @@
+import { expect } from 'chai';
+import { messageOf } from '../../../src/base/errors.js';
+import * as thisClient from '../../../src/client/client.js';
+import { checkHistory, showViolations } from '../../../src/verify/check-history.js';
+import { failedOf, type Skip } from '../history/history-figures.js';
+import { History } from '../history/history.js';
+import { pause, until } from '../until.js';
+import { CallLoad, EVERY_CLIENT, keysAsUids } from './call-load.js';
+import type { ClientModule } from './watched-client.js';
+
+/** The last uid and the section size of the default geometry. */
+const LAST_UID = 2n ** 32n - 1n;
+const UIDS_PER_SECTION = 100_000n;
+/** One in this many transactions is rolled back. */
+const ROLLBACK_EVERY = 3;
+/** A cursor may trail by the write timeout and its margins, which the report must show instead of a timeout. */
+const CAUGHT_UP_LIMIT_MS = 60_000;
+const READER_DELAY_MAX_MS = 1_000;
+const SHOWN_MAX = 5;
+
+/** What each client of a load does. It also writes to and follows one key. */
+export interface Usage {
+  /** The uids and keysAsUids() that a CallLoad takes plain numbers of. */
+  readonly calledUids: readonly bigint[];
+  readonly followedUids: readonly bigint[];
+  /** Each followed counter has a writer for each of these times, which it takes to store a record. */
+  readonly storeTimesMs: readonly number[];
+  /** The pause between two writes of a writer. */
+  readonly paceMs: number;
+  /** Whether the client of this build also uses `writeMany`, rollbacks and `early`. */
+  readonly usesNewCalls: boolean;
+}
+
+/** An application that takes numbers, writes records and follows them, all over the range of uids. */
+export function application(lastUid = LAST_UID): Usage {
+  const spread = (count: number, slot: bigint): bigint[] =>
+    Array.from(
+      { length: count },
+      (_, at) => ((BigInt(at) * lastUid) / BigInt(count) / UIDS_PER_SECTION) * UIDS_PER_SECTION + slot,
+    );
+  return {
+    calledUids: [...spread(24, 11n), ...keysAsUids(6)],
+    followedUids: spread(6, 12n),
+    storeTimesMs: [20],
+    paceMs: 200,
+    usesNewCalls: false,
+  };
+}
+
+/** The slow writer of each counter is overtaken by the other, and has a write open during most restarts. */
+export const OPEN_WRITES: Usage = {
+  calledUids: [],
+  followedUids: [2n],
+  storeTimesMs: [100, 1_500],
+  paceMs: 0,
+  usesNewCalls: true,
+};
+
+/** The options that are not listed here are those of each client. */
+export interface FollowLoadOptions extends thisClient.SeqClientOptions {
+  readonly usage: Usage;
+  /** The module of each client, by its name. Default: one client of this build. */
+  readonly clients?: Readonly<Record<string, ClientModule>>;
+}
+
+export interface LoadReport {
+  readonly callCount: number;
+  readonly recordCount: number;
+  readonly rollbackCount: number;
+  /** Failed calls, and numbers that repeated or came out of order. */
+  readonly failures: readonly string[];
+  /** Records that were stored after a follower's cursor had passed them. */
+  readonly missed: readonly string[];
+  readonly jumps: readonly string[];
+  /** Skips that attempts which timed out account for. */
+  readonly gaps: readonly string[];
+  /** The longest time from storing a record until a follower read it. */
+  readonly readerDelayMs: number;
+}
+
+/** The records of one counter, as a database would hold them. */
+interface Inbox {
+  readonly name: string;
+  readonly counterOf: (client: thisClient.SeqClient) => thisClient.Counter;
+  /** The id of the record that was stored under each number. A late writer stores its record under a second number. */
+  readonly ids: Map<bigint, number>;
+  readonly followers: Follower[];
+}
+
+interface Follower {
+  readonly name: string;
+  readonly readIds: Set<number>;
+  /** The other records, by their id, with their current number and the time when they were first stored. */
+  readonly unread: Map<number, { readonly seq: bigint; readonly storedMs: number }>;
+  cursor: bigint;
+}
+
+/** Clients of any version that write records and follow them, beside a CallLoad. */
+export class FollowLoad {
+  readonly #usage: Usage;
+  readonly #history: History;
+  readonly #calls: CallLoad;
+  readonly #clients: readonly thisClient.SeqClient[];
+  readonly #inboxes: readonly Inbox[];
+  readonly #closing = new AbortController();
+  readonly #writers: Promise<void>[] = [];
+  readonly #followers: Promise<void>[] = [];
+  readonly #failures: string[] = [];
+  #recordCount = 0;
+  #rollbackCount = 0;
+  #readerDelayMs = 0;
+  #isWriting = true;
+
+  private constructor(usage: Usage, history: History, calls: CallLoad, clients: Map<string, thisClient.SeqClient>) {
+    this.#usage = usage;
+    this.#history = history;
+    this.#calls = calls;
+    this.#clients = [...clients.values()];
+    this.#inboxes = [
+      ...usage.followedUids.map((uid) => inboxOf(`uid ${uid}`, (client) => client.uid(uid))),
+      inboxOf('key inbox', (client) => client.key('inbox')),
+    ];
+    for (const [name, client] of clients) this.#startClient(name, client);
+  }
+
+  /**
+   * Resolves once every follower has read a record. No other client may use the counters meanwhile, but one load may
+   * follow another.
+   */
+  static async start({ usage, clients = { this: thisClient }, ...options }: FollowLoadOptions): Promise<FollowLoad> {
+    const history = new History();
+    const connected = new Map<string, thisClient.SeqClient>();
+    for (const [name, module] of Object.entries(clients)) connected.set(name, await module.SeqClient.connect(options));
+    const calls = await CallLoad.start({ ...options, pattern: EVERY_CLIENT, uids: usage.calledUids, history, clients });
+    const load = new FollowLoad(usage, history, calls, connected);
+    try {
+      await load.#untilEachFollower('has read a record', ({ readIds }) => readIds.size > 0);
+      // A cluster that has just started or recovered may delay its first readers.
+      await load.#untilCaughtUp();
+    } catch (error) {
+      await load.close();
+      throw error;
+    }
+    load.#readerDelayMs = 0;
+    return load;
+  }
+
+  /** Stops the writers, waits for the followers, and closes the clients. Safe to repeat. */
+  async finish(): Promise<LoadReport> {
+    this.#isWriting = false;
+    await Promise.all(this.#writers);
+    try {
+      await this.#untilCaughtUp();
+    } finally {
+      await this.close();
+    }
+    const { operations } = this.#history;
+    const { violations } = checkHistory(operations);
+    const { jumps, gaps } = this.#calls.skips();
+    return {
+      callCount: operations.length,
+      recordCount: this.#recordCount,
+      rollbackCount: this.#rollbackCount,
+      failures: [
+        ...(violations.length > 0 ? [showViolations(violations)] : []),
+        ...this.#failures,
+        ...failedOf(operations).map(({ call, uid, outcome }) => `${call} of ${uid}: ${JSON.stringify(outcome)}`),
+      ],
+      missed: this.#inboxes.flatMap(missedOf),
+      jumps: showSkips(jumps),
+      gaps: showSkips(gaps),
+      readerDelayMs: Math.round(this.#readerDelayMs),
+    };
+  }
+
+  /** Ends the load without waiting for its followers. Safe to repeat. */
+  async close(): Promise<void> {
+    this.#isWriting = false;
+    this.#closing.abort();
+    await Promise.all([this.#calls.close(), ...this.#writers, ...this.#followers]);
+    await Promise.all(this.#clients.map((client) => client.close()));
+  }
+
+  #startClient(name: string, client: thisClient.SeqClient): void {
+    const usesNewCalls = this.#usage.usesNewCalls && client instanceof thisClient.SeqClient;
+    const failed = (what: string) => (error: unknown) => {
+      if (!this.#closing.signal.aborted) this.#failures.push(`${name} ${what}: ${messageOf(error)}`);
+    };
+    for (const inbox of this.#inboxes) {
+      const counter = inbox.counterOf(client);
+      for (const isEarly of usesNewCalls ? [false, true] : [false])
+        this.#followers.push(this.#follow(counter, inbox, { name, isEarly }).catch(failed(`following ${inbox.name}`)));
+      for (const storeMs of this.#usage.storeTimesMs)
+        this.#writers.push(this.#write(counter, inbox, storeMs).catch(failed(`writing to ${inbox.name}`)));
+    }
+    if (!usesNewCalls) return;
+    for (const storeMs of this.#usage.storeTimesMs)
+      this.#writers.push(this.#writeMany(client, storeMs).catch(failed('writing to all counters')));
+  }
+
+  /** An early follower too is judged by what it read up to `upTo`, because that is the cursor that it saves. */
+  async #follow(
+    counter: thisClient.Counter,
+    inbox: Inbox,
+    { name, isEarly }: { readonly name: string; readonly isEarly: boolean },
+  ): Promise<void> {
+    const follower: Follower = {
+      name: isEarly ? `${name}, early` : name,
+      readIds: new Set(),
+      unread: new Map(),
+      cursor: 0n,
+    };
+    inbox.followers.push(follower);
+    const { signal } = this.#closing;
+    // Older clients reject the option `early`, even if it is false.
+    for await (const { after, upTo } of counter.follow(0n, isEarly ? { signal, early: true } : { signal })) {
+      for (const [id, { seq, storedMs }] of follower.unread) {
+        if (seq <= after || seq > upTo) continue;
+        follower.unread.delete(id);
+        follower.readIds.add(id);
+        this.#readerDelayMs = Math.max(this.#readerDelayMs, performance.now() - storedMs);
+      }
+      follower.cursor = upTo;
+    }
+  }
+
+  async #write(counter: thisClient.Counter, inbox: Inbox, storeMs: number): Promise<void> {
+    while (this.#isWriting) {
+      const id = this.#recordCount++;
+      await counter.write((seq) => pause(storeMs).then(() => this.#store(inbox, id, seq)));
+      await pause(this.#usage.paceMs);
+    }
+  }
+
+  async #writeMany(client: thisClient.SeqClient, storeMs: number): Promise<void> {
+    const counters = this.#inboxes.map(({ counterOf }) => counterOf(client));
+    const rollback = new Error('the transaction was rolled back');
+    for (let count = 1; this.#isWriting; count++) {
+      const id = this.#recordCount++;
+      try {
+        await client.writeMany(counters, async (seqs) => {
+          await pause(storeMs);
+          if (count % ROLLBACK_EVERY === 0) throw new thisClient.RolledBack(rollback);
+          for (const [at, inbox] of this.#inboxes.entries()) this.#store(inbox, id, seqs[at]!);
+        });
+      } catch (error) {
+        if (error !== rollback) throw error;
+        this.#rollbackCount += 1;
+      }
+      await pause(this.#usage.paceMs);
+    }
+  }
+
+  #store({ name, ids, followers }: Inbox, id: number, seq: bigint): void {
+    if ((ids.get(seq) ?? id) !== id) this.#failures.push(`two records of ${name} have the number ${seq}`);
+    ids.set(seq, id);
+    for (const { readIds, unread } of followers)
+      if (!readIds.has(id)) unread.set(id, { seq, storedMs: unread.get(id)?.storedMs ?? performance.now() });
+  }
+
+  /** Waits until every cursor has passed the records that are stored by now. */
+  #untilCaughtUp(): Promise<void> {
+    const nowMs = performance.now();
+    return this.#untilEachFollower('has caught up', ({ unread, cursor }) =>
+      [...unread.values()].every(({ seq, storedMs }) => seq <= cursor || storedMs > nowMs),
+    );
+  }
+
+  /** A failure ends the wait too, because a failed follower never arrives and the report shows why. */
+  async #untilEachFollower(what: string, isDone: (follower: Follower) => boolean): Promise<void> {
+    const followers = this.#inboxes.flatMap((inbox) => inbox.followers);
+    await until(
+      `every follower ${what}`,
+      CAUGHT_UP_LIMIT_MS,
+      () => this.#failures.length > 0 || followers.every(isDone) || undefined,
+    );
+  }
+}
+
+/** Fails unless load flowed, no call failed, no record was missed, no number jumped and no reader waited too long. */
+export function assertUndisturbed(report: LoadReport, { readerDelayMaxMs = READER_DELAY_MAX_MS } = {}): void {
+  const { callCount, recordCount, failures, missed, jumps, readerDelayMs } = report;
+  expect({
+    failures: failures.slice(0, SHOWN_MAX),
+    missed: missed.slice(0, SHOWN_MAX),
+    jumps: jumps.slice(0, SHOWN_MAX),
+  }).to.deep.equal({ failures: [], missed: [], jumps: [] });
+  expect(Math.min(callCount, recordCount), 'calls and records').to.be.above(0);
+  expect(readerDelayMs, "the longest delay of a reader's cursor, in ms").to.be.below(readerDelayMaxMs);
+}
+
+export function showReport({
+  callCount,
+  recordCount,
+  failures,
+  missed,
+  jumps,
+  gaps,
+  readerDelayMs,
+}: LoadReport): string {
+  return (
+    `${callCount} calls, ${recordCount} records, ${failures.length} failures, ${missed.length} missed, ` +
+    `${jumps.length} jumps, ${gaps.length} gaps after timeouts, readers delayed by up to ${readerDelayMs} ms`
+  );
+}
+
+function inboxOf(name: string, counterOf: Inbox['counterOf']): Inbox {
+  return { name, counterOf, ids: new Map(), followers: [] };
+}
+
+function missedOf(inbox: Inbox): string[] {
+  return inbox.followers.flatMap(({ name, unread }) =>
+    [...unread.values()].map(({ seq }) => `${name} missed ${seq} of ${inbox.name}`),
+  );
+}
+
+/** The first number of a counter is no skip, because it may follow those of an earlier load. */
+function showSkips(skips: readonly Skip[]): string[] {
+  return skips.filter(({ from }) => from > 0n).map(({ uid, from, to }) => `${uid} from ${from} to ${to}`);
+}

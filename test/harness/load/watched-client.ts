@@ -1,0 +1,67 @@
+import { systemRandom } from '../../../src/base/random.js';
+import type * as Client from '../../../src/client/client.js';
+import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
+
+/** `seqsvr/client` of any version. */
+export type ClientModule = Pick<typeof Client, 'SeqClient' | 'SeqError'>;
+
+/**
+ * A client of any version that tells how many attempts of a call can have timed out. The server may have executed such
+ * an attempt, so the numbers that it took are a permitted gap.
+ */
+export class WatchedClient {
+  readonly client: Client.SeqClient;
+  readonly #module: ClientModule;
+  readonly #draws: { count: number };
+  #readAtDrawCount = 0;
+  #timeoutCount = 0;
+  /** How often a server has refused or closed a stream or connection. */
+  #breakCount = 0;
+
+  private constructor(module: ClientModule, client: Client.SeqClient, draws: { count: number }) {
+    this.client = client;
+    this.#module = module;
+    this.#draws = draws;
+    client.on('endpoint', ({ error }) => {
+      if (error !== undefined && error.code !== 'TIMEOUT' && !error.definite) this.#breakCount += 1;
+    });
+  }
+
+  static async connect(module: ClientModule, options: Client.SeqClientOptions): Promise<WatchedClient> {
+    const draws = { count: 0 };
+    const below = (bound: number): number => {
+      draws.count += 1;
+      return systemRandom.below(bound);
+    };
+    const client = await module.SeqClient.connect({ ...options, random: { ...systemRandom, below } });
+    return new WatchedClient(module, client, draws);
+  }
+
+  /** Whether this client's version reports an expected failure with `error`. */
+  isSeqError(error: unknown): error is Client.SeqError {
+    return error instanceof this.#module.SeqError;
+  }
+
+  /**
+   * Call this before a call, and the returned function after it. The client counts its retries without naming their
+   * calls, so the result is also limited by how many attempts fit into the call's duration. It is 0 if a stream broke
+   * meanwhile, because a later timeout must not excuse the numbers that the break lost.
+   */
+  countTimeouts(): () => number {
+    const [fromMs, timeoutsBefore, breaksBefore] = [performance.now(), this.#readTimeoutCount(), this.#breakCount];
+    return () => {
+      if (this.#breakCount > breaksBefore) return 0;
+      const attemptCountMax = Math.ceil((performance.now() - fromMs) / ATTEMPT_MAX_MS);
+      return Math.min(this.#readTimeoutCount() - timeoutsBefore, attemptCountMax);
+    };
+  }
+
+  /** metrics() costs more than a call. The client draws a backoff for each retry, so nothing changes between draws. */
+  #readTimeoutCount(): number {
+    if (this.#readAtDrawCount !== this.#draws.count) {
+      this.#readAtDrawCount = this.#draws.count;
+      this.#timeoutCount = this.client.metrics().retries.find(({ reason }) => reason === 'TIMEOUT')?.count ?? 0;
+    }
+    return this.#timeoutCount;
+  }
+}
