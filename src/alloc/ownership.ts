@@ -493,7 +493,8 @@ function checkAssignment(
     if (firstSection < end) throw new SeqError('PROTOCOL', `the window for section ${firstSection} is out of order`);
     end = firstSection + sectionCount;
     // Check the first and the last section.
-    for (let section = firstSection; section < end; section = (section + Math.max(1, sectionCount - 1)) as SectionId) {
+    const step = Math.max(1, sectionCount - 1);
+    for (let section = firstSection; section < end; section = (section + step) as SectionId) {
       const owner = index.ownerOf(section);
       if (owner.alloc?.id === own.id && owner.epoch === epoch) continue;
       const whose = `'${owner.alloc?.id ?? 'nobody'}' at epoch ${owner.epoch}`;

@@ -217,7 +217,8 @@ export class AllocServer {
 /** Dials the last known stores as well as the configured ones, and saves the stores that it discovers. */
 async function connectToStores(options: AllocServerOptions): Promise<StoreClient> {
   const { dataDir, clock, random, observe, wire = grpcTransport } = options;
-  const file = options.knownStores ?? (dataDir === undefined ? undefined : new KnownStoresFile(dataDir));
+  let file = options.knownStores;
+  if (file === undefined && dataDir !== undefined) file = new KnownStoresFile(dataDir);
   const known = await file?.read();
   return new StoreClient({
     endpoints: [...new Set([...(known?.stores ?? []), ...options.stores])],
@@ -251,6 +252,8 @@ function createNode(
   } = options;
   const incarnation = options.incarnation ?? parseIncarnation(random.id128());
   const peers = new ChannelPool({ clock, wire, targetAt: (address) => targetAt(node.table, address) });
+  let { saved } = options;
+  if (saved === undefined && dataDir !== undefined) saved = new CountersFile(dataDir, id);
   const node: AllocNode = new AllocNode({
     id,
     incarnation,
@@ -264,7 +267,7 @@ function createNode(
     onFatal,
     stabilityLimits: options.stabilityLimits,
     pull: pullOver(peers, { allocId: id, incarnation }),
-    ...optional('saved', options.saved ?? (dataDir === undefined ? undefined : new CountersFile(dataDir, id))),
+    ...optional('saved', saved),
     ...optional('limits', options.limits),
   });
   return { node, peers };

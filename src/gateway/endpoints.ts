@@ -286,39 +286,24 @@ interface OperationSpec<Type extends OperationType> {
   readonly bodyOf: (answer: Answer<Type>, operation: OperationOf<Type, Target>) => object;
 }
 
-/** A uid is part of the path. A key may be any text, so it is part of the body. */
 // It ties the spec to the operation that is passed to it.
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters
 function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' | 'key'): Endpoint {
   const spec: OperationSpec<Type> = OPERATION_SPECS[type];
   const { example } = spec;
-  const isUid = kind === 'uid';
-  const isGet = isUid && type === 'current';
-  const others: Fields = {
-    ...spec.fields,
-    ...(spec.isNeverStrict ? {} : { strict: isGet ? fields.strictQueryField : fields.strictField }),
+  const named = <Value>(value: Value) => {
+    if (spec.omitsCounter) return {};
+    return kind === 'uid' ? { uid: value } : { key: value };
   };
-  const named = <Value>(value: Value) => (spec.omitsCounter ? {} : isUid ? { uid: value } : { key: value });
+  const { exampleRequest, exampleAnswer, counterSchema, ...form } = kind === 'uid' ? uidForm(type) : keyForm(type);
   return endpoint<Fields, Fields, Fields>({
-    method: isGet ? 'GET' : 'POST',
-    path: isUid ? `/v1/uids/{uid}${isGet ? '' : `:${type}`}` : `/v1/keys:${type}`,
-    name: isUid ? type : `${type}Key`,
+    ...form,
     doc: spec.doc,
     rpc: `/seqsvr.v1.SeqService/${OPERATIONS[type].methods[kind]}`,
     isCall: true,
-    pathFields: isUid ? { uid: fields.uidField } : NO_FIELDS,
-    queryFields: isGet ? others : NO_FIELDS,
-    ...(isGet ? {} : { bodyFields: isUid ? others : { key: fields.keyField, ...others } }),
     responseSchema: spec.schemaNames[kind],
-    definition: objectSchema(
-      { ...named(isUid ? fields.UID_SCHEMA : fields.KEY_SCHEMA), ...spec.response },
-      spec.optionalInResponse,
-    ),
-    example: {
-      path: isUid ? { uid: example.uid } : {},
-      ...(isGet ? {} : { body: isUid ? example.body : { key: example.key, ...example.body } }),
-      answer: { ...named(example[kind]), ...(isUid ? example.answer : (example.answerForKey ?? example.answer)) },
-    },
+    definition: objectSchema({ ...named(counterSchema), ...spec.response }, spec.optionalInResponse),
+    example: { ...exampleRequest, answer: { ...named(example[kind]), ...exampleAnswer } },
     run: async (values, call) => {
       const { [kind]: name, strict, waitMs } = values;
       // The type of `spec.fields` guarantees that the values include the arguments of this operation.
@@ -327,18 +312,74 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
       );
       call.charge(costOf(operation));
       const backend = call.backend();
-      const answer =
-        serveLocally(backend, operation, strict === true) ??
-        (await polled(call, { options: optionsOf(strict as boolean | undefined, call), waitMs }, (others, ms) =>
-          forward<Type>(
-            backend.client,
-            waitMs === undefined ? operation : { ...operation, waitMs: ms },
-            type === 'advance' ? { ...others, requestedBy: call.caller } : others,
-          ),
-        ));
+      const local = serveLocally(backend, operation, strict === true);
+      if (local !== undefined) return Object.assign(named(name), spec.bodyOf(local, operation));
+      const options = optionsOf(strict as boolean | undefined, call);
+      const answer = await polled(call, { options, waitMs }, (others, ms) => {
+        const timed = waitMs === undefined ? operation : { ...operation, waitMs: ms };
+        const signed = type === 'advance' ? { ...others, requestedBy: call.caller } : others;
+        return forward<Type>(backend.client, timed, signed);
+      });
       return Object.assign(named(name), spec.bodyOf(answer, operation));
     },
   });
+}
+
+/** What differs between an operation's endpoint for uids and its endpoint for keys. */
+interface Form extends Pick<Endpoint, 'method' | 'path' | 'name' | 'pathFields' | 'queryFields'> {
+  readonly bodyFields?: Fields;
+  readonly counterSchema: JsonSchema;
+  readonly exampleRequest: Omit<Example, 'answer'>;
+  readonly exampleAnswer: object;
+}
+
+/** A uid is part of the path. `current` is a GET of that path, so its arguments are in the query. */
+function uidForm(type: OperationType): Form {
+  const { example } = OPERATION_SPECS[type];
+  const common = {
+    name: type,
+    pathFields: { uid: fields.uidField },
+    counterSchema: fields.UID_SCHEMA,
+    exampleAnswer: example.answer,
+  };
+  if (type === 'current') {
+    return {
+      ...common,
+      method: 'GET',
+      path: '/v1/uids/{uid}',
+      queryFields: argumentFields(type, fields.strictQueryField),
+      exampleRequest: { path: { uid: example.uid } },
+    };
+  }
+  return {
+    ...common,
+    method: 'POST',
+    path: `/v1/uids/{uid}:${type}`,
+    queryFields: NO_FIELDS,
+    bodyFields: argumentFields(type, fields.strictField),
+    exampleRequest: { path: { uid: example.uid }, body: example.body },
+  };
+}
+
+/** A key may be any text, so it is part of the body. */
+function keyForm(type: OperationType): Form {
+  const { example } = OPERATION_SPECS[type];
+  return {
+    method: 'POST',
+    path: `/v1/keys:${type}`,
+    name: `${type}Key`,
+    pathFields: NO_FIELDS,
+    queryFields: NO_FIELDS,
+    bodyFields: { key: fields.keyField, ...argumentFields(type, fields.strictField) },
+    counterSchema: fields.KEY_SCHEMA,
+    exampleRequest: { path: {}, body: { key: example.key, ...example.body } },
+    exampleAnswer: example.answerForKey ?? example.answer,
+  };
+}
+
+function argumentFields(type: OperationType, strict: Field<boolean | undefined>): Fields {
+  const spec = OPERATION_SPECS[type];
+  return spec.isNeverStrict ? spec.fields : { ...spec.fields, strict };
 }
 
 /** Each item is the body of a request for one counter, with its `uid` or `key`. */
@@ -399,9 +440,9 @@ async function polled<Value>(
   ask: (options: CallOptions, waitMs: number) => Value | Promise<Value>,
 ): Promise<Value> {
   const isPoll = typeof waitMs === 'number' && waitMs > 0;
-  return (
-    (isPoll ? await call.longPoll(async (signal) => ask({ ...options, signal }, waitMs)) : undefined) ?? ask(options, 0)
-  );
+  if (!isPoll) return ask(options, 0);
+  const answer = await call.longPoll(async (signal) => ask({ ...options, signal }, waitMs));
+  return answer ?? ask(options, 0);
 }
 
 function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions {

@@ -13,8 +13,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('frames-under-way-unbounded', {
     rule: 'hostile callers: a stream has a bounded number of frames under way',
     file: 'alloc/api/exchange-stream.ts',
-    from: 'if (++this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();',
-    to: '++this.#heldCount;',
+    from: 'if (this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();',
+    to: '',
     test: ['alloc/api/exchange-stream.test.ts', 'is not read while the most frames that may are under way'],
   }),
   mutant('waiting-frames-unbounded', {
@@ -131,8 +131,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('late-operations-unbounded', {
     rule: 'hostile callers: what waits is bounded over all streams',
     file: 'alloc/api/pending-operations.ts',
-    from: 'if (this.waiting.length >= this.#options.waitingMax) return (this.#tooMany ??= tooManyPending());',
-    to: '',
+    from: 'if (this.waiting.length >= this.#options.waitingMax)',
+    to: 'if (false)',
     test: ['alloc/api/exchange-stream.test.ts', 'are bounded over all streams'],
   }),
   mutant('long-frame-holds-others-up', {

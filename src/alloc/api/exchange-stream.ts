@@ -210,7 +210,8 @@ export class ExchangeStream {
     if (tableWait === undefined && !frame.strict && !isStrict) return this.#serve(frame, state, now, 0);
     if (!this.#options.frames.tryAddPending(frame.opCount)) return this.#refuseAndCoolDown(state, tooManyPending());
     this.#beginPart(state);
-    if (++this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();
+    this.#heldCount += 1;
+    if (this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();
     void this.#serveLater(frame, state, tableWait).catch((error: unknown) => this.refuse(error));
   }
 

@@ -234,7 +234,8 @@ export class FrameServer {
       if (floorIndex === index && floors !== undefined) {
         // The result loses precision only when it is far from any 4-byte counter, so the comparison stays correct.
         floor = (floors.values.high(floorAt) - defaultHigh) * TWO_32 + (floors.values.low(floorAt) - defaultLow);
-        floorIndex = floors.operationAt(++floorAt);
+        floorAt += 1;
+        floorIndex = floors.operationAt(floorAt);
       }
       const last = count === 0 ? counters.current(slot, floor) : counters.take(slot, count, floor);
       if (last < 0) break;

@@ -61,7 +61,10 @@ export class SlowPath {
     if (request instanceof SeqError) return request;
     const outcome = this.#refusals?.get(request.counter.section) ?? this.#attempt(request);
     if (outcome !== undefined) return outcome;
-    if (this.waiting.length >= this.#options.waitingMax) return (this.#tooMany ??= tooManyPending());
+    if (this.waiting.length >= this.#options.waitingMax) {
+      this.#tooMany ??= tooManyPending();
+      return this.#tooMany;
+    }
     this.waiting.push({ index, request });
     return undefined;
   }
@@ -73,8 +76,10 @@ export class SlowPath {
     } catch (error) {
       const refusal = refusalOf(error);
       // An open section may reject one uid and serve the next, so its errors are not shared.
-      if (node.sections.at(request.counter.section)?.isOpen !== true)
-        (this.#refusals ??= new Map()).set(request.counter.section, refusal);
+      if (node.sections.at(request.counter.section)?.isOpen !== true) {
+        this.#refusals ??= new Map();
+        this.#refusals.set(request.counter.section, refusal);
+      }
       return refusal;
     }
   }
@@ -189,9 +194,12 @@ export function serveBatch<Type extends OperationType>(
   if (refusal !== undefined) return requests.map((request) => (request instanceof SeqError ? request : refusal));
   const slowPath = new SlowPath({ node, now, confirmed, waitingMax: requests.length });
   const outcomes = requests.map((request, index) => slowPath.serve(index, request));
-  let aborted: SeqError | undefined;
-  // An outcome is missing only if the caller cancelled before that operation was served.
-  const finish = () => outcomes.map((outcome) => outcome ?? (aborted ??= cancelled())) as OutcomeOf<Type>[];
+  const finish = () => {
+    if (!outcomes.includes(undefined)) return outcomes as OutcomeOf<Type>[];
+    // An outcome is missing only if the caller cancelled before that operation was served.
+    const aborted = cancelled();
+    return outcomes.map((outcome) => outcome ?? aborted) as OutcomeOf<Type>[];
+  };
   const { waiting } = slowPath;
   if (waiting.length === 0) return finish();
   const flush = (settled: readonly SettledOp[]): void => {

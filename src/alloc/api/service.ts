@@ -319,7 +319,9 @@ export class AllocService {
         requestsOf: (from, to) => operations.slice(from, to),
         partOf: (outcomes) => encodeMany(type, outcomes, this.#node.table?.version),
       });
-    return (areValid(operations) ? this.#watchers.longPoll(operations, context)?.then(serve) : undefined) ?? serve();
+    if (!areValid(operations)) return serve();
+    const wait = this.#watchers.longPoll(operations, context);
+    return wait === undefined ? serve() : wait.then(serve);
   }
 
   #serveBatch<Type extends OperationType>(
@@ -419,11 +421,11 @@ export class AllocService {
 
 function originOf(request: UnaryRequest, { caller = '' }: CallContext): AdvanceOrigin {
   const name = nameOf(request);
-  const requestedBy = ('requestedBy' in request ? request.requestedBy : undefined) ?? '';
+  const requestedBy = 'requestedBy' in request ? request.requestedBy : undefined;
   return {
     counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`,
     who: caller,
-    requestedBy: requestedBy.slice(0, REQUESTED_BY_MAX),
+    requestedBy: (requestedBy ?? '').slice(0, REQUESTED_BY_MAX),
   };
 }
 

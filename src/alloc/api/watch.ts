@@ -186,7 +186,8 @@ export class Watchers {
     let count = 0;
     for (const watchers of due) {
       for (const watcher of watchers) {
-        if (++count > CHECKS_PER_TURN) return this.hurry();
+        count += 1;
+        if (count > CHECKS_PER_TURN) return this.hurry();
         watcher.check(now);
       }
     }

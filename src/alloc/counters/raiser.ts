@@ -204,10 +204,11 @@ export class Raiser implements RaiseScheduler {
     const allocators = batch.map(({ allocator }) => allocator);
     for (const allocator of allocators) allocator.raiseFailed();
     const delayMs = backoffMs(this.#options.random, {
-      attempt: this.#failureCount++,
+      attempt: this.#failureCount,
       baseMs: RETRY_BASE_MS,
       maxMs: RETRY_MAX_MS,
     });
+    this.#failureCount += 1;
     this.#resumeAfter(delayMs, allocators);
     this.#failures.emit((leftOutCount) =>
       this.#options.observe({ type: 'raiseFailed', sectionCount: batch.length, error, leftOutCount }),

@@ -175,16 +175,15 @@ async function readRecords(
   }: { readonly start: number; readonly end: number; readonly uidCountOf: (section: SectionId) => number },
 ): Promise<readonly SealedSection[] | { readonly refused: string }> {
   const found: SealedSection[] = [];
+  let at = start;
   // `neededBytes` is the size of the next record, once its length has been read.
-  for (let at = start, neededBytes = LENGTH_BYTES; at < end; ) {
+  let neededBytes = LENGTH_BYTES;
+  while (at < end) {
     const piece = await read(file, { at, length: Math.min(end - at, Math.max(PIECE_BYTES, neededBytes)) });
     if (piece.length < neededBytes)
       return { refused: `the file has an invalid record: it ends within the record at byte ${at}` };
-    for (
-      let offset = 0;
-      offset + LENGTH_BYTES <= piece.length;
-      offset += neededBytes, at += neededBytes, neededBytes = LENGTH_BYTES
-    ) {
+    let offset = 0;
+    while (offset + LENGTH_BYTES <= piece.length) {
       neededBytes = LENGTH_BYTES + piece.readUInt32LE(offset);
       if (offset + neededBytes > piece.length) break;
       try {
@@ -193,6 +192,9 @@ async function readRecords(
       } catch (error) {
         return { refused: `the file has an invalid record: ${messageOf(error)}` };
       }
+      offset += neededBytes;
+      at += neededBytes;
+      neededBytes = LENGTH_BYTES;
     }
   }
   return found;

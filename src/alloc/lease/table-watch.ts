@@ -61,7 +61,8 @@ export class TableWatch {
   #ended(error: SeqError): void {
     if (this.#isStopped) return;
     const { clock, random } = this.#options;
-    const delayMs = backoffMs(random, { attempt: this.#failureCount++, baseMs: REOPEN_BASE_MS, maxMs: REOPEN_MAX_MS });
+    const delayMs = backoffMs(random, { attempt: this.#failureCount, baseMs: REOPEN_BASE_MS, maxMs: REOPEN_MAX_MS });
+    this.#failureCount += 1;
     this.#cancel = clock.after(delayMs, () => this.start());
     this.#ends.emit((leftOutCount) => this.#options.observe({ type: 'watchEnded', error, leftOutCount }));
     this.#options.onError(error);

@@ -64,7 +64,8 @@ export class PlainLog {
   /** Returns the bucket of a counter's last plain number, or a later one. Returns LONG_AGO if that has expired. */
   bucketOf(section: SectionId, slot: Slot): Bucket {
     const first = this.#firstNeeded();
-    for (let entry = this.#chainHeads[chainOf(section, slot)] ?? 0, step = 0; entry >= first; step++) {
+    let entry = this.#chainHeads[chainOf(section, slot)] ?? 0;
+    for (let step = 0; entry >= first; step++) {
       const at = this.#indexOf(entry);
       // Sections share the chain of a slot only if they are a multiple of 2^17 apart.
       if (this.#isOverwritten(entry) || step === this.#chainMax || this.#words[at] === slot)
@@ -82,9 +83,12 @@ export class PlainLog {
     const first = this.#firstNeeded();
     let entry = this.#sectionHeads[section] ?? 0;
     if (this.#isOverwritten(first)) return this.#bucketAt(entry);
-    for (let start = this.#starts.length - 1; entry >= first; entry -= this.#words[this.#indexOf(entry) + 2] ?? 0) {
+    let start = this.#starts.length - 1;
+    while (entry >= first) {
       while ((this.#starts[start]?.entry ?? 0) > entry) start -= 1;
-      visit((this.#words[this.#indexOf(entry)] ?? 0) as Slot, this.#starts[start]?.bucket ?? LONG_AGO);
+      const at = this.#indexOf(entry);
+      visit((this.#words[at] ?? 0) as Slot, this.#starts[start]?.bucket ?? LONG_AGO);
+      entry -= this.#words[at + 2] ?? 0;
     }
     return LONG_AGO;
   }

@@ -52,7 +52,8 @@ export class SettledLog {
   }
 
   add({ address, id, chain }: ReservationName, { seq, outcome }: Verdict): void {
-    const at = ++this.#count % this.#capacity;
+    this.#count += 1;
+    const at = this.#count % this.#capacity;
     this.#previous[at] = this.#heads[chain] ?? 0;
     this.#heads[chain] = this.#count;
     this.#addresses[at] = address;

@@ -355,7 +355,8 @@ export class StabilityTracker {
     const isGrantOver = this.timeline.isExpired(this.#grantOf(source.section));
     const track = isGrantOver ? this.#sections.get(source.section)?.tracks.get(slot) : this.#observe(source, slot);
     if (track === undefined) return;
-    track.signal = ++this.#lastSignal;
+    this.#lastSignal += 1;
+    track.signal = this.#lastSignal;
     // A reader that arrives during the wait must still learn of the record.
     if (!isGrantOver) this.#keep(track, now);
     this.#dropIfUnused(track);
@@ -470,11 +471,9 @@ export class StabilityTracker {
   }
 
   #expireReservations(): void {
-    for (
-      let next = this.#reservations.oldest;
-      next?.track !== undefined && this.timeline.isExpired(next.bucket);
-      next = this.#reservations.oldest
-    ) {
+    for (;;) {
+      const next = this.#reservations.oldest;
+      if (next?.track === undefined || !this.timeline.isExpired(next.bucket)) return;
       const { track } = next;
       this.#expire(track, next);
       this.#dropIfUnused(track);

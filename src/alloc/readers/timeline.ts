@@ -74,7 +74,9 @@ export class Timeline {
   /** Expires the buckets whose wait is over, for good, and returns whether there were any. */
   expire(now: Instant): boolean {
     const before = this.#lastExpired;
-    for (let first = this.#waits[0]; first?.wait.leftMsAt(now, first.waitMs) === 0; first = this.#waits[0]) {
+    for (;;) {
+      const first = this.#waits[0];
+      if (first === undefined || first.wait.leftMsAt(now, first.waitMs) !== 0) break;
       this.#waits.shift();
       this.#lastExpired += 1;
     }

@@ -84,7 +84,8 @@ export class ExchangeRelay {
   #gather(open: OpenFrame, index: number, outcome: Result | SeqError): void {
     if (this.#isClosed) return;
     open.gathered.push([index, outcome]);
-    if (--open.leftCount > 0) return this.#replySoon(open);
+    open.leftCount -= 1;
+    if (open.leftCount > 0) return this.#replySoon(open);
     this.#frames.delete(open.id);
     this.#reply(open);
   }

@@ -101,11 +101,16 @@ function hello(words: Words, session: Session): Reply {
   if (version !== 2 && version !== 3) return errorLine('NOPROTO unsupported protocol version');
   let { name } = session;
   let token: string | undefined;
-  for (let at = 2; at < words.count; at++) {
+  let at = 2;
+  while (at < words.count) {
     const option = words.keyword(at);
-    if (option === 'AUTH' && at + 2 < words.count) token = words.text((at += 2));
-    else if (option === 'SETNAME' && at + 1 < words.count) name = nameAt(words, ++at);
-    else
+    if (option === 'AUTH' && at + 2 < words.count) {
+      token = words.text(at + 2);
+      at += 3;
+    } else if (option === 'SETNAME' && at + 1 < words.count) {
+      name = nameAt(words, at + 1);
+      at += 2;
+    } else
       throw new SeqError(
         'INVALID_ARGUMENT',
         `HELLO takes AUTH user token and SETNAME name, but not its argument ${at}`,

@@ -100,7 +100,7 @@ function callOf<Type extends OperationType>(
   { encode, strict = false }: { readonly encode: (answer: Answer<Type>) => Reply; readonly strict?: boolean },
 ): Call {
   const backend = session.admit(operation.type, costOf(checked(operation)));
-  // `strict: false` would override a gateway that is configured to be strict.
+  // Most commands are not strict, and can share the options of the host.
   const options = strict ? { ...session.host.callOptions, strict } : session.host.callOptions;
   const named = operation.type === 'advance' ? { ...options, requestedBy: session.caller } : options;
   return { targets: [operation.counter], run: async () => encode(await serve(backend, operation, named)) };
@@ -109,13 +109,15 @@ function callOf<Type extends OperationType>(
 /** Reads the options after the name of a counter. */
 function optionsOf(words: Words, allowed: readonly string[]): { count: number; floor: bigint; strict: boolean } {
   const options = { count: 1, floor: 0n, strict: false };
-  for (let at = 3; at < words.count; at++) {
+  let at = 3;
+  while (at < words.count) {
     const option = words.keyword(at);
     if (!allowed.includes(option))
       throw invalid(`an option must be one of ${allowed.join(', ')}, got ${show(words.text(at))}`);
-    if (option === 'COUNT') options.count = countAt(words, ++at);
-    else if (option === 'FLOOR') options.floor = parseWhole(words.text(++at), 'a floor');
+    if (option === 'COUNT') options.count = countAt(words, at + 1);
+    else if (option === 'FLOOR') options.floor = parseWhole(words.text(at + 1), 'a floor');
     else options.strict = true;
+    at += option === 'STRICT' ? 1 : 2;
   }
   return options;
 }

@@ -92,7 +92,11 @@ export class CommandParser implements Words {
   /** Inserts whole commands after the current one. */
   insert(commands: Buffer): void {
     // Reusing the parsed bytes keeps a chunk with many insertions from being copied for each.
-    if (commands.length <= this.#at) return void commands.copy(this.bytes, (this.#at -= commands.length));
+    if (commands.length <= this.#at) {
+      this.#at -= commands.length;
+      commands.copy(this.bytes, this.#at);
+      return;
+    }
     const bytes = Buffer.concat([commands, this.bytes.subarray(this.#at, this.#end)]);
     this.#start = this.#at;
     this.#use(bytes, bytes.length);

@@ -142,7 +142,8 @@ export class Pipeline {
     const earlier = this.#lastTasks.get(target);
     this.#lastTasks.set(target, task);
     if (earlier === undefined || earlier === task) return;
-    (earlier.dependents ??= []).push(task);
+    earlier.dependents ??= [];
+    earlier.dependents.push(task);
     task.waitCount += 1;
   }
 
@@ -161,16 +162,22 @@ export class Pipeline {
     for (const slot of task.slots) {
       const { call } = slot;
       if (typeof result === 'object') slot.reply = this.#host.replyTo(result.error);
-      else if (typeof result === 'bigint' && 'target' in call)
-        slot.reply = call.encode((leftCount -= call.count) === 0 ? result : result - BigInt(leftCount));
-      else slot.reply = String(result);
+      else if (typeof result === 'bigint' && 'target' in call) {
+        // The numbers at the end of the range belong to the increments after this one.
+        leftCount -= call.count;
+        const last = leftCount === 0 ? result : result - BigInt(leftCount);
+        slot.reply = call.encode(last);
+      } else slot.reply = String(result);
       this.heldBytes += slot.reply.length;
       this.#host.onInFlight(-weightOf(call));
     }
     const { call } = task.slots[0];
     if ('target' in call) this.#dequeue(task, call.target);
     else for (const target of call.targets) this.#dequeue(task, target);
-    for (const dependent of task.dependents ?? []) if (--dependent.waitCount === 0) this.#start(dependent);
+    for (const dependent of task.dependents ?? []) {
+      dependent.waitCount -= 1;
+      if (dependent.waitCount === 0) this.#start(dependent);
+    }
     if (this.#first?.reply !== undefined) this.#collectReady();
   }
 
@@ -197,5 +204,6 @@ function isBlocking(call: Call): boolean {
 
 /** A blocking read is idle for most of its time, and must not take the room of other connections' pipelines. */
 function weightOf(call: Call): number {
-  return 'target' in call ? 1 : isBlocking(call) ? 0 : call.targets.length;
+  if ('target' in call) return 1;
+  return isBlocking(call) ? 0 : call.targets.length;
 }

@@ -84,12 +84,18 @@ interface Query {
 }
 
 function stable(words: Words, session: Session): Call {
-  let [kindAt, waitMs, isEarly] = [1, 0, false];
-  for (; ; kindAt++) {
-    if (words.keyword(kindAt) === 'EARLY') isEarly = true;
-    else if (words.keyword(kindAt) === 'BLOCK')
-      waitMs = Number(parseWhole(words.text(++kindAt), 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
-    else break;
+  let kindAt = 1;
+  let waitMs = 0;
+  let isEarly = false;
+  for (;;) {
+    const option = words.keyword(kindAt);
+    if (option === 'EARLY') {
+      isEarly = true;
+      kindAt += 1;
+    } else if (option === 'BLOCK') {
+      waitMs = Number(parseWhole(words.text(kindAt + 1), 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
+      kindAt += 2;
+    } else break;
   }
   const queries: Query[] = rowsOf(words, {
     kindAt,

@@ -91,7 +91,8 @@ export class RedisGateway implements Gateway {
   }
 
   #accept(socket: Socket, onRequest: () => void): RedisConnection {
-    const connection = new RedisConnection(socket, this.#host, { id: ++this.#lastId, onRequest });
+    this.#lastId += 1;
+    const connection = new RedisConnection(socket, this.#host, { id: this.#lastId, onRequest });
     this.#connections.add(connection);
     socket.on('close', () => {
       this.#connections.delete(connection);
