@@ -17,6 +17,15 @@ async function run(...args: string[]) {
   return { code, out, talk };
 }
 
+const pages = new Map<string, ReturnType<typeof run>>();
+
+/** yargs needs about 50 ms to lay out a page, so the tests share each one. */
+function help(...path: readonly string[]): ReturnType<typeof run> {
+  const page = pages.get(path.join(' ')) ?? run(...path, '--help');
+  pages.set(path.join(' '), page);
+  return page;
+}
+
 describe('program', function () {
   this.timeout(20_000);
   const nodes = Object.entries(COMMANDS).flatMap(([group, commands]) => [
@@ -25,7 +34,7 @@ describe('program', function () {
   ]);
   for (const path of [[], ...nodes]) {
     it(`has an example first, flags under titles and where to read on in the help of '${path.join(' ')}'`, async () => {
-      const { code, out, talk } = await run(...path, '--help');
+      const { code, out, talk } = await help(...path);
       expect([code, talk]).to.deep.equal([0, '']);
       const titles = [...out.matchAll(/^[A-Z][A-Za-z ]*:$/gm)].map(([title]) => title);
       expect(titles[0]).to.equal('Examples:');
@@ -50,7 +59,7 @@ describe('program', function () {
 
   it('has every command of the help in its tree, and the other way round', async () => {
     const listed = async (...path: string[]): Promise<string[]> => {
-      const { out } = await run(...path, '--help');
+      const { out } = await help(...path);
       const part = /\nCommands:\n((?: .*\n)+)/.exec(out)?.[1] ?? '';
       return [...part.matchAll(/^ {2}seqctl (\S.*?)(?: {2,}| <| \[|$)/gm)].map(
         ([, command = '']) => command.split(' ').at(-1) ?? '',
@@ -78,7 +87,7 @@ describe('program', function () {
       'store',
     ]) {
       for (const command of COMMANDS[group] ?? []) {
-        const { out } = await run(group, command, '--help');
+        const { out } = await help(group, command);
         const looks = [
           'list',
           'show',

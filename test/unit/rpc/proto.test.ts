@@ -1,3 +1,4 @@
+import { deepStrictEqual } from 'node:assert';
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -83,8 +84,8 @@ describe('the generated code matches the .proto files', () => {
       for (let round = 0; round < ROUNDS; round++) {
         const plain = randomPlain(type, random);
         const message = toGenerated(type, plain);
-        expect(decodeReference(type, (codec as Codec).encode(message).finish())).to.deep.equal(plain);
-        expect((codec as Codec).decode(encodeReference(type, plain))).to.deep.equal(message);
+        deepStrictEqual(decodeReference(type, (codec as Codec).encode(message).finish()), plain);
+        deepStrictEqual((codec as Codec).decode(encodeReference(type, plain)), message);
       }
     });
   }
@@ -127,13 +128,15 @@ describe('the generated code matches the .proto files', () => {
     const { resolvedRequestType: request, resolvedResponseType: response } = declared;
     for (let round = 0; round < ROUNDS; round++) {
       const asked = randomPlain(request!, random);
-      expect(decodeReference(request!, made.requestSerialize(toGenerated(request!, asked)))).to.deep.equal(asked);
-      expect(made.requestDeserialize(Buffer.from(encodeReference(request!, asked)))).to.deep.equal(
+      deepStrictEqual(decodeReference(request!, made.requestSerialize(toGenerated(request!, asked))), asked);
+      deepStrictEqual(
+        made.requestDeserialize(Buffer.from(encodeReference(request!, asked))),
         toGenerated(request!, asked),
       );
       const answer = randomPlain(response!, random);
-      expect(decodeReference(response!, made.responseSerialize(toGenerated(response!, answer)))).to.deep.equal(answer);
-      expect(made.responseDeserialize(Buffer.from(encodeReference(response!, answer)))).to.deep.equal(
+      deepStrictEqual(decodeReference(response!, made.responseSerialize(toGenerated(response!, answer))), answer);
+      deepStrictEqual(
+        made.responseDeserialize(Buffer.from(encodeReference(response!, answer))),
         toGenerated(response!, answer),
       );
     }

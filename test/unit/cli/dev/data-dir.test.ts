@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -62,12 +63,22 @@ describe('data of a dev cluster', function () {
     expect(refusalOf(() => checkDataDir(join(root, 'loop', 'data')))).to.include('ELOOP');
   });
 
-  it('is not a folder that may not be written to', function () {
-    if (process.getuid?.() === 0) this.skip();
+  it('is not a folder that may not be written to', () => {
     const sealed = join(root, 'sealed');
     mkdirSync(sealed);
-    chmodSync(sealed, 0o500);
-    expect(refusalOf(() => checkDataDir(sealed))).to.include('EACCES');
+    chmodSync(root, 0o755);
+    chmodSync(sealed, 0o555);
+    // Root may write anywhere, so a child process gives up its rights first.
+    const module = new URL('../../../../src/cli/dev/data-dir.js', import.meta.url).href;
+    const program = `import { checkDataDir } from '${module}';
+      if (process.getuid() === 0) process.setuid(54321);
+      checkDataDir(process.argv[1]);`;
+    const { stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program, sealed], {
+      encoding: 'utf8',
+    });
+    expect(stderr)
+      .to.match(/^SeqError: .*EACCES/m)
+      .and.to.include("code: 'INVALID_ARGUMENT'");
   });
 
   it('is made with the folders above it, or not at all', () => {

@@ -1,3 +1,4 @@
+import { deepStrictEqual } from 'node:assert';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { NO_VERSION, type Version } from '../../../../src/model/version.js';
@@ -27,7 +28,7 @@ describe('Exchange codec', () => {
       const { byHand, plain } = randomFrame(random);
       const bytes = encodeOpsFrame(byHand);
       expect(bytes.toString('hex')).to.equal(Buffer.from(wire.OpsFrame.encode(plain).finish()).toString('hex'));
-      expect(shownFrame(decodeOpsFrame(bytes))).to.deep.equal(shownPlainFrame(plain));
+      deepStrictEqual(shownFrame(decodeOpsFrame(bytes)), shownPlainFrame(plain));
     }
   });
 
@@ -37,7 +38,7 @@ describe('Exchange codec', () => {
       const { byHand, plain } = randomReply(random);
       const bytes = encodeOpsReply(byHand);
       expect(bytes.toString('hex')).to.equal(Buffer.from(wire.OpsReply.encode(plain).finish()).toString('hex'));
-      expect(shownReply(decodeOpsReply(bytes))).to.deep.equal(shownPlainReply(plain));
+      deepStrictEqual(shownReply(decodeOpsReply(bytes)), shownPlainReply(plain));
     }
   });
 
@@ -52,7 +53,8 @@ describe('Exchange codec', () => {
       const byHand = outcome(() => (isFrame ? shownFrame(decodeOpsFrame(bytes)) : shownReply(decodeOpsReply(bytes))));
       if (byHand instanceof SeqError) continue;
       takenCount += 1;
-      expect(byHand).to.deep.equal(
+      deepStrictEqual(
+        byHand,
         isFrame ? shownPlainFrame(wire.OpsFrame.decode(bytes)) : shownPlainReply(wire.OpsReply.decode(bytes)),
       );
     }
@@ -392,8 +394,7 @@ function wireVersion(version: Version) {
 
 function bigBuffer(values: readonly bigint[]): ColumnBuffer {
   const buffer = new ColumnBuffer({ width: 8, lengthMax: values.length });
-  for (const [index, value] of values.entries())
-    buffer.put(index, Number(value % 2n ** 32n), Number(value / 2n ** 32n));
+  for (const [index, value] of values.entries()) buffer.put(index, Number(value & 0xffff_ffffn), Number(value >> 32n));
   return buffer;
 }
 
@@ -405,7 +406,7 @@ function smallBuffer(values: readonly number[]): ColumnBuffer {
 
 function bigs(column: Column): bigint[] {
   return Array.from({ length: column.length }, (_, index) => {
-    if (column.big(index) !== BigInt(column.high(index)) * 2n ** 32n + BigInt(column.low(index)))
+    if (column.big(index) !== (BigInt(column.high(index)) << 32n) + BigInt(column.low(index)))
       expect.fail(`the parts of value ${index} differ`);
     return column.big(index);
   });
