@@ -1,23 +1,18 @@
 // `npm start`, `npm test` and every `npm run` that needs the build, on a fresh clone: installs and compiles when
 // needed, then goes on. Plain Node without a dependency, for it runs before there are any.
 import { spawn } from 'node:child_process';
-import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from './build.mjs';
-
-/**
- * What `npm test` runs, below `test`: the unit tests but the slowest, and one live cluster. `npm run test:full` runs
- * the rest.
- */
-const QUICK_TESTS = /^((\w+\/)?unit\/(?!.*(-sweep|\/heap|\/dev)\.test)|harness\/|jepsen\/e2e\.)/;
 
 const [task, ...args] = process.argv.slice(2);
 const TASKS = {
   build: () => undefined,
   start: () => runHere(bundledMain, ['dev', ...args]),
-  test: () => runTests('quick'),
-  'test:full': () => runTests('long'),
+  test: () => runStages('test'),
+  'test:full': () => runStages('full'),
+  gate: () => runStages('gate'),
+  release: () => runStages('release'),
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
@@ -70,39 +65,15 @@ async function runHere(program, programArgs = args) {
 
 /** Runs a program that needs flags for Node in a child process. */
 async function runChild(program, nodeFlags = []) {
-  process.exitCode = await exitCodeOf(
-    spawn(process.execPath, ['--enable-source-maps', ...nodeFlags, program, ...args], { stdio: 'inherit' }),
-  );
+  const child = spawn(process.execPath, ['--enable-source-maps', ...nodeFlags, program, ...args], { stdio: 'inherit' });
+  // Ctrl-C reaches both processes, but a SIGTERM only this one.
+  process.on('SIGTERM', () => child.kill('SIGTERM'));
+  process.exitCode = await exitCodeOf(child);
 }
 
-/** Every test file is in exactly one of the two suites. */
-function filesOf(suite) {
-  return readdirSync(join(dist, 'test'), { recursive: true })
-    .map((name) => name.replaceAll('\\', '/'))
-    .filter((name) => name.endsWith('.test.js') && QUICK_TESTS.test(name) === (suite === 'quick'))
-    .sort((one, other) => one.localeCompare(other))
-    .map((name) => `dist/test/${name}`);
-}
-
-async function runTests(suite) {
-  const summary = join(dist, '.test-summary');
-  rmSync(summary, { force: true });
-  const files = args.some((arg) => arg.endsWith('.test.js') && !arg.startsWith('-')) ? [] : filesOf(suite);
-  const mocha = join('node_modules', 'mocha', 'bin', 'mocha.js');
-  const child = spawn(
-    process.execPath,
-    ['--enable-source-maps', mocha, ...files, '--reporter', './test/harness/reporter.mjs', ...args],
-    {
-      stdio: 'inherit',
-      env: { ...process.env, SEQSVR_TEST_SUMMARY: summary },
-    },
-  );
-  // Ctrl-C reaches both; a SIGTERM only this process.
-  process.on('SIGTERM', () => child.kill('SIGTERM')).on('SIGINT', () => undefined);
-  const code = await exitCodeOf(child);
-  // A test file that cannot even be loaded ends mocha without a word to its reporter.
-  if (!existsSync(summary)) console.log('0 passed, 1 failed');
-  process.exitCode = existsSync(summary) ? code : code || 1;
+/** Runs one of the plans in test/stages/table.ts. */
+function runStages(plan) {
+  return runHere(built('stages/main'), [plan, ...args]);
 }
 
 /** The unit tests under each Node that counts; see scripts/matrix.mjs. */

@@ -28,6 +28,17 @@ const lock = join(dist, '.boot-lock');
 const stamp = join(root, 'node_modules', '.seqsvr-lock');
 /** Records which sources were compiled. */
 const builtStamp = join(dist, '.built-from');
+const testsStamp = join(dist, '.tests-built-from');
+/** The folders and files from which the program is built, and the further ones that the compiler reads. */
+const PROGRAM = [
+  'src',
+  'docs/runbooks',
+  'scripts/bundle.mjs',
+  'scripts/assets.mjs',
+  'tsconfig.json',
+  'package-lock.json',
+];
+const TESTS = ['test', 'examples'];
 
 const PROGRESS_EVERY_MS = 1_000;
 const PROGRESS_LINE_EVERY_MS = 5_000;
@@ -43,7 +54,8 @@ const LOCK_WAIT_LIMIT_MS = 600_000;
 export async function build() {
   await withLock(async () => {
     await install();
-    await compile();
+    // Tests may be running from this build, and compiling again would replace its bundle under them.
+    if (!isProgramBuilt() || !holds(testsStamp, hashOf(TESTS))) await compile();
   });
 }
 
@@ -61,7 +73,7 @@ export async function prepare() {
 async function compile() {
   rmSync(builtStamp, { force: true });
   // Read BEFORE compiling, so that a file saved meanwhile is compiled next time.
-  const sources = sourcesHash();
+  const [sources, tests] = [hashOf(PROGRAM), hashOf(TESTS)];
   removeStaleOutputs();
   const compiling = () => run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
   await (existsSync(main) ? compiling() : withProgress('compiling (once)', compiling));
@@ -69,6 +81,7 @@ async function compile() {
   const { bundleProgram } = await import('./bundle.mjs');
   await bundleProgram(dist);
   chmodSync(main, 0o755);
+  writeFileSync(testsStamp, tests);
   writeFileSync(builtStamp, sources);
 }
 
@@ -76,15 +89,17 @@ async function compile() {
  * Whether the program was built from the present sources. This takes milliseconds, whereas the compiler takes a second.
  */
 export function isProgramBuilt() {
-  return existsSync(bundledMain) && holds(stamp, lockfileHash()) && holds(builtStamp, sourcesHash());
+  return existsSync(bundledMain) && holds(stamp, lockfileHash()) && holds(builtStamp, hashOf(PROGRAM));
 }
 
-function sourcesHash() {
-  const sources = ['src', 'docs/runbooks'].flatMap((folder) =>
-    readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
-  );
+/** Hashes the names, sizes and times of files, and of everything in folders. An image's context lacks some paths. */
+function hashOf(paths) {
+  const names = paths.flatMap((path) => {
+    if (!statSync(join(root, path), { throwIfNoEntry: false })?.isDirectory()) return [path];
+    return readdirSync(join(root, path), { recursive: true }).map((name) => join(path, name));
+  });
   const hash = createHash('sha256');
-  for (const name of [...sources, 'scripts/bundle.mjs', 'tsconfig.json', 'package-lock.json']) {
+  for (const name of names) {
     const stat = statSync(join(root, name), { throwIfNoEntry: false });
     hash.update(`${name} ${stat?.size} ${stat?.mtimeMs}\n`);
   }

@@ -39,7 +39,7 @@ try {
     stop('buildah is not installed (Debian: apt-get install buildah)');
   const base = baseFrom(process.argv.slice(2));
   const refusal = refusalOf(base);
-  if (refusal !== undefined) console.log(`the image was NOT checked: this machine lets no container run (${refusal})`);
+  if (refusal !== undefined) console.log(`skipped: this machine lets no container run (${refusal})`);
   else {
     build(base);
     const container = check();

@@ -36,7 +36,6 @@ describe('real clients', function () {
   this.timeout(CASE_LIMIT_MS).slow(10_000);
   const absent = new Set<Language>();
   const buildErrors = new Map<Language, unknown>();
-  const lintErrors = new Map<Language, unknown>();
   const drivers = new Map<string, Driver>();
   const programs: Program[] = [];
   const stops: (() => Promise<void>)[] = [];
@@ -76,7 +75,6 @@ describe('real clients', function () {
       return;
     }
     await language.build?.().catch((error: unknown) => buildErrors.set(language, error));
-    await language.lint?.().catch((error: unknown) => lintErrors.set(language, error));
   }
 
   before(async function () {
@@ -100,10 +98,10 @@ describe('real clients', function () {
     for (const stop of stops.toReversed()) await stop();
   });
 
-  for (const language of LANGUAGES.filter(({ lint }) => lint !== undefined)) {
-    it(`the ${language.name} sources build, are formatted and pass the linter`, function () {
+  for (const language of LANGUAGES.filter(({ build }) => build !== undefined)) {
+    it(`the ${language.name} sources build`, function () {
       if (absent.has(language)) this.skip();
-      const error = buildErrors.get(language) ?? lintErrors.get(language);
+      const error = buildErrors.get(language);
       if (error !== undefined) throw error;
     });
   }

@@ -6,10 +6,9 @@ import { projectRoot } from '../harness/project-root.js';
 
 const USAGE = `npm run test:clients -- [--short | --only TEXT]
 
-Runs real Redis libraries and the examples in Go, Java and Python against real clusters, \
-and their formatters and linters.
+Runs real Redis libraries and the examples in Go, Java and Python against real clusters.
 A language is skipped if its toolchain or registry is absent.
-  --short  what the CI gate runs: all but the cases marked "(long)"
+  --short  all but the cases marked "(long)"
   --only   the cases whose titles contain this text
   --help   this`;
 const LONG = '(long)';

@@ -40,7 +40,7 @@ function scripts(): string[] {
   const inDeploy = readdirSync(join(projectRoot, 'deploy'), { recursive: true, encoding: 'utf8' }).map((name) =>
     join('deploy', name),
   );
-  return ['.ci/run', 'scripts/install-packages.sh', ...inDeploy].filter((name) => {
+  return ['.ci/run', '.ci/install', 'scripts/install-packages.sh', ...inDeploy].filter((name) => {
     const path = join(projectRoot, name);
     return statSync(path).isFile() && /^#!.*\b(?:ba)?sh\b/.test(readFileSync(path, 'utf8'));
   });

@@ -1,5 +1,6 @@
 // The spec reporter, ended by one plain line that a script can read: `N passed, N failed`, and `, N skipped` if any.
 import { writeFileSync } from 'node:fs';
+import { relative } from 'node:path';
 import Mocha from 'mocha';
 
 /** How long something may keep the process alive after the last test, in ms, before that is called a leak. */
@@ -8,12 +9,13 @@ const LINGER_LIMIT_MS = 15_000;
 export default class Reporter extends Mocha.reporters.Spec {
   constructor(runner, options) {
     super(runner, options);
+    const times = timeFiles(runner);
     runner.once(Mocha.Runner.constants.EVENT_RUN_END, () => {
       const lines = this.closingLines();
       // The reporters' own copy: a test that timed out may still hold console.log.
       for (const line of lines) Mocha.reporters.Base.consoleLog(line);
-      const mark = process.env['SEQSVR_TEST_SUMMARY'];
-      if (mark !== undefined) writeFileSync(mark, lines.at(-1));
+      const timesFile = process.env['SEQSVR_TEST_TIMES'];
+      if (timesFile !== undefined) writeFileSync(timesFile, JSON.stringify(times));
       endLingering();
     });
   }
@@ -23,6 +25,21 @@ export default class Reporter extends Mocha.reporters.Spec {
     const { passes, failures, pending } = this.stats;
     return [`${passes} passed, ${failures} failed${pending > 0 ? `, ${pending} skipped` : ''}`];
   }
+}
+
+/** Returns an object that collects the ms of each test file, hooks included, under the path of its source. */
+function timeFiles(runner) {
+  const times = {};
+  let startMs = 0;
+  runner.on(Mocha.Runner.constants.EVENT_SUITE_BEGIN, ({ parent }) => {
+    if (parent?.root) startMs = performance.now();
+  });
+  runner.on(Mocha.Runner.constants.EVENT_SUITE_END, ({ parent, file }) => {
+    if (!parent?.root) return;
+    const source = relative('dist', file).replace(/\.js$/, '.ts');
+    times[source] = (times[source] ?? 0) + performance.now() - startMs;
+  });
+  return times;
 }
 
 /** A test that leaves a socket or a timer behind would hang a build for ever: say what it is and fail instead. */

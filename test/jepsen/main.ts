@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
+import { closingLineOf } from '../harness/counts.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { machineLimits, NEMESES } from './nemesis/all.js';
 import type { Nemesis } from './nemesis/nemesis.js';
@@ -66,7 +67,10 @@ async function main(args: readonly string[]): Promise<number> {
     for (const problem of report.problems) console.log(`    ${problem}`);
   }
   console.log(tableOf(reports));
-  return reports.every(({ verdict }) => verdict === 'valid') ? 0 : 1;
+  const failedCount = reports.filter(({ verdict }) => verdict !== 'valid').length;
+  const skippedCount = options.nemeses.length - able.length;
+  console.log(closingLineOf({ passed: reports.length - failedCount, failed: failedCount, skipped: skippedCount }));
+  return failedCount === 0 ? 0 : 1;
 }
 
 function parse(args: readonly string[]) {

@@ -14,7 +14,7 @@ const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--keep-logs]
 
 Runs the procedures of the Kubernetes pages under load, on a real control plane whose pods are local processes.
   --only       the cases whose names contain this text; may be repeated. Default: all
-  --short      what the CI gate runs: the installation, and a bad config with its rollback
+  --short      only the installation, and a bad config with its rollback
   --keep-logs  keep the logs after a success too
   --help       this`;
 

@@ -78,6 +78,7 @@ async function run(): Promise<number> {
     console.log(`simulator: ${simCount}/${bySim.size} found within ${simSeeds} seeds`);
   }
   console.log(`mutants: ${foundCount}/${chosen.length} found`);
+  console.log(`${foundCount} passed, ${chosen.length - foundCount} failed`);
   return foundCount === chosen.length ? 0 : 1;
 }
 

@@ -6,6 +6,7 @@ import { projectRoot } from '../harness/project-root.js';
 import type { Fault } from './fault-kinds.js';
 import { drawMistakeOptions, drawOptions, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';
+import { addProgress, readProgress } from './progress.js';
 import { simulate, type SimResult } from './run.js';
 import { shrink } from './shrink.js';
 import { MISTAKE_SITUATIONS, SITUATIONS } from './situations.js';
@@ -14,9 +15,9 @@ import type { Failure } from './summary.js';
 
 const USAGE = `npm run sim -- --seed S [--log] [--no-shrink] [--save FILE] one seed, with the end of its trace
 npm run sim -- --file FILE                                 a seed that was saved, with its options and faults
-npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly]
-                                                           many seeds; --nightly fails when a situation was never \
-reached
+npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly] [--progress FILE]
+                                                           many seeds; --nightly fails if a situation never arose,
+                                                           and --progress continues the run that wrote FILE
 npm run sim -- --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
 npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
 20 clients`;
@@ -61,6 +62,7 @@ const { values } = parseArgs({
     minutes: { type: 'string' },
     workers: { type: 'string' },
     file: { type: 'string' },
+    progress: { type: 'string' },
     save: { type: 'string' },
     'no-shrink': { type: 'boolean', default: false },
     log: { type: 'boolean', default: false },
@@ -93,8 +95,13 @@ async function main(): Promise<number> {
 async function many(): Promise<number> {
   const tally = new Tally();
   const failed: { readonly seed: number; readonly failure: Failure }[] = [];
-  const before = process.cpuUsage();
+  const { progress } = values;
+  const earlier = progress === undefined ? [] : readProgress(progress);
+  for (const { summary } of earlier) tally.add(summary);
+  if (earlier.length > 0) console.log(`${earlier.length} seeds have passed before`);
+  let recordedCpuMinutes = 0;
   await runSeeds({
+    done: new Set(earlier.map(({ summary }) => summary.seed)),
     first: whole(values.first, 'first'),
     count: values.seeds === undefined ? Number.MAX_SAFE_INTEGER : whole(values.seeds, 'seeds'),
     minutes: values.minutes === undefined ? undefined : whole(values.minutes, 'minutes'),
@@ -102,6 +109,9 @@ async function many(): Promise<number> {
     isMistakes: values.mistakes,
     onSummary: (summary) => {
       tally.add(summary);
+      const cpuMinutes = usedCpuMinutes() - recordedCpuMinutes;
+      recordedCpuMinutes += cpuMinutes;
+      if (progress !== undefined) addProgress(progress, { summary, cpuMinutes });
       const { seed, failure } = summary;
       if (failure === undefined) return false;
       failed.push({ seed, failure });
@@ -110,14 +120,19 @@ async function many(): Promise<number> {
       return values['fail-fast'];
     },
   });
-  const { user, system } = process.cpuUsage(before);
-  console.log(tally.show((user + system) / 60e6));
+  console.log(tally.show(earlier.reduce((sum, { cpuMinutes }) => sum + cpuMinutes, usedCpuMinutes())));
   for (const [place, { failure }] of failed.slice(0, 3).entries()) await tell(failure, place === 0);
   const missed = values.nightly
     ? neverReached(tally.situations, values.mistakes ? MISTAKE_SITUATIONS : SITUATIONS)
     : [];
   for (const name of missed) console.log(`never reached: ${name}`);
+  console.log(`${tally.runCount - failed.length} passed, ${failed.length} failed`);
   return failed.length === 0 && missed.length === 0 ? 0 : 1;
+}
+
+function usedCpuMinutes(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 60e6;
 }
 
 async function replay(options: SimOptions, schedule: readonly Fault[] | undefined): Promise<number> {

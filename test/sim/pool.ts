@@ -7,6 +7,8 @@ export interface PoolOptions {
   readonly count: number;
   /** No seed begins after so many minutes. */
   readonly minutes?: number | undefined;
+  /** Seeds that an earlier run has played. They count towards `count`. */
+  readonly done?: ReadonlySet<number>;
   readonly workerCount: number;
   /** Plays mistakes instead of faults. */
   readonly isMistakes?: boolean;
@@ -21,6 +23,7 @@ export async function runSeeds({
   first,
   count,
   minutes,
+  done = new Set(),
   workerCount,
   isMistakes = false,
   onSummary,
@@ -28,8 +31,10 @@ export async function runSeeds({
   const endAtMs = minutes === undefined ? Number.POSITIVE_INFINITY : performance.now() + minutes * 60_000;
   let next = first;
   let isEnough = false;
-  const take = (): number | undefined =>
-    !isEnough && next < first + count && performance.now() < endAtMs ? next++ : undefined;
+  const take = (): number | undefined => {
+    while (done.has(next)) next += 1;
+    return !isEnough && next < first + count && performance.now() < endAtMs ? next++ : undefined;
+  };
   const heard = (summary: RunSummary): void => {
     if (onSummary(summary)) isEnough = true;
   };

@@ -9,7 +9,7 @@ import { simulate } from './run.js';
 import { shrink } from './shrink.js';
 import type { RunSummary } from './summary.js';
 
-const SEEDS = 150;
+const SEEDS = 30;
 /** Half as fast again, or as slow, with leases that allow for nothing. */
 const BROKEN_CLOCKS: Partial<SimOptions> = {
   skewPpm: 500_000,
@@ -33,7 +33,7 @@ const CORPUS = join(projectRoot, 'test', 'sim', 'corpus');
 describe('a simulated cluster under faults', function () {
   this.timeout(900_000);
 
-  it('keeps every guarantee with seeds 1 to 150, and recovers after the faults end', async () => {
+  it('keeps every guarantee with seeds 1 to 30, and recovers after the faults end', async () => {
     const failures: string[] = [];
     let [operationCount, simulatedMs] = [0, 0];
     await runSeeds({

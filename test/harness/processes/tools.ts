@@ -12,7 +12,7 @@ export interface Said {
   readonly text: string;
 }
 
-/** Skips the test, with a word on the console, where the tool is not in PATH: `.ci/run` installs all of them. */
+/** Skips the test, with a word on the console, where the tool is not in PATH: `.ci/install` installs all of them. */
 export function need(context: Context, tool: string): void {
   if (hasTool(tool)) return;
   console.log(`      ${tool} is not installed here, so this is not checked`);

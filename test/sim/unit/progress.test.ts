@@ -1,0 +1,36 @@
+import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { addProgress, readProgress } from '../progress.js';
+import type { RunSummary } from '../summary.js';
+
+describe('the progress of many seeds', () => {
+  let folder: string;
+  let file: string;
+  const add = (seed: number, failure?: object) =>
+    addProgress(file, { summary: { seed, failure } as RunSummary, cpuMinutes: 1 });
+  const seeds = () => readProgress(file).map(({ summary }) => summary.seed);
+
+  beforeEach(() => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-progress-'));
+    file = join(folder, 'progress');
+  });
+  afterEach(() => rmSync(folder, { recursive: true }));
+
+  it('holds the seeds that passed, and not those that failed', () => {
+    expect(seeds()).to.deep.equal([]);
+    add(2);
+    add(3, { violations: [] });
+    add(1);
+    expect(seeds()).to.deep.equal([2, 1]);
+  });
+
+  it('goes on after a line that was cut off', () => {
+    add(1);
+    appendFileSync(file, '{"summary":{"seed":2');
+    expect(seeds()).to.deep.equal([1]);
+    add(3);
+    expect(seeds()).to.deep.equal([1, 3]);
+  });
+});

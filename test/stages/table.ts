@@ -1,0 +1,156 @@
+import { RELEASES } from '../harness/releases/released.js';
+import { files, script, type Stage } from './stage.js';
+
+const UNIT: Stage = {
+  name: 'test',
+  serial: [files('jepsen/e2e')],
+  parallel: [
+    // The first three only compute, so the live cluster beside them cannot make them fail.
+    files('unit/raft/'),
+    files('unit/ (the rest)', 'unit/'),
+    files(
+      "the suites' own units",
+      'harness/',
+      'stages/',
+      'compat/unit/',
+      'conformance/unit/',
+      'linearizability/unit/',
+      'mutants/unit/',
+      'sim/unit/',
+    ),
+    files('unit/cli/'),
+    files('unit/daemon/'),
+    files('unit/rpc/'),
+    files('unit/client/'),
+    files('unit/contract/'),
+    files('unit/gateway/'),
+    files('unit/alloc/'),
+    files('unit/store/'),
+  ],
+};
+
+const SLOW_UNITS: Stage = {
+  name: 'slow-units',
+  serial: [files('unit/cli/dev/dev'), files('unit/daemon/heap')],
+  parallel: [files('unit/store/storage/corruption-sweep'), files('unit/store/storage/crash-sweep')],
+};
+
+const CHECK: Stage = {
+  name: 'check',
+  parallel: [
+    script('check'),
+    files('clients/lint'),
+    files(
+      'deployment files',
+      ...['chart', 'compose', 'hand-over', 'image', 'k8s', 'monitoring', 'systemd', 'text'].map(
+        (name) => `deploy/${name}`,
+      ),
+    ),
+  ],
+};
+
+/** Each guarantee is tested on real processes here, while the simulator and the model checker use the spare CPU. */
+const GUARANTEES: Stage = {
+  name: 'guarantees',
+  serial: [
+    files('jepsen/allocation'),
+    files('jepsen/membership'),
+    files('jepsen/moves'),
+    files('jepsen/keys'),
+    files('jepsen/readers'),
+    script('compat --short', { suffix: '.compat.ts' }),
+  ],
+  parallel: [files('sim/sim'), files('sim/scenarios'), files('sim/mistakes'), files('model-checker/')],
+};
+
+const LIVE: Stage = {
+  name: 'live',
+  serial: [
+    'backup',
+    'crowd',
+    'faulty-disk',
+    'fence',
+    'forgotten-connections',
+    'identity',
+    'import',
+    'inbox-sync',
+    'key-slots',
+    'live',
+    'operators',
+    'planned-stop',
+    'replaced-stores',
+    'set-life-cycle',
+    'sets',
+    'workers',
+  ].map((name) => files(`jepsen/${name}`)),
+  parallel: [files('fuzz/')],
+};
+
+/** What users install, type and open. */
+const USAGE: Stage = {
+  name: 'usage',
+  serial: ['cli/', 'package/', 'console/', 'plain-grpc/', 'bench/'].map((folder) => files(folder)),
+};
+
+const DEPLOY: Stage = {
+  name: 'deploy',
+  serial: [
+    ...['backup', 'compose-live', 'procedures', 'runbooks-live', 'systemd-live'].map((name) => files(`deploy/${name}`)),
+    script('check:image', { needs: 'buildah' }),
+  ],
+};
+
+const GATE = [CHECK, UNIT, GUARANTEES];
+
+/** Everything that the gate leaves out. */
+const RELEASE: readonly Stage[] = [
+  SLOW_UNITS,
+  LIVE,
+  USAGE,
+  DEPLOY,
+  { name: 'compat', serial: RELEASES.map(({ version }) => script(`compat --release ${version}`)) },
+  { name: 'clients', serial: [script('test:clients', { suffix: '.suite.ts' })] },
+  { name: 'procedures', serial: [script('test:procedures', { suffix: '.long.ts', limitMinutes: 60 })] },
+  { name: 'kubernetes', serial: [script('test:kubernetes', { suffix: '.kube.ts', limitMinutes: 60 })] },
+  { name: 'security', serial: [files('security/'), script('test:security')] },
+  { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
+  { name: 'mutants', serial: [script('mutants', { limitMinutes: 120 })] },
+  { name: 'jepsen', serial: [script('jepsen --campaign 20', { limitMinutes: 60 })] },
+  { name: 'readers', serial: [script('readers', { limitMinutes: 60 })] },
+  { name: 'scale', serial: [script('scale:sets', { limitMinutes: 60 })] },
+  {
+    name: 'mistakes',
+    serial: [script('sim --mistakes --seeds 500 --nightly', { isResumable: true, limitMinutes: 120 })],
+  },
+  { name: 'seeds', serial: [script('sim --seeds 2000 --nightly', { isResumable: true, limitMinutes: 360 })] },
+];
+
+/** Every stage once. Each test file belongs to one of their jobs. */
+export const STAGES: readonly Stage[] = [...GATE, ...RELEASE];
+
+/** The stages of each command, in the order in which they run. */
+export const PLANS = {
+  test: [UNIT],
+  gate: GATE,
+  release: RELEASE,
+  /** All `*.test.ts` files that `npm test` leaves out. */
+  full: STAGES.filter((stage) => stage !== UNIT).flatMap(withFilesOnly),
+  /** What `test:matrix` runs on each version of Node. */
+  units: [
+    {
+      name: UNIT.name,
+      parallel: [...(SLOW_UNITS.parallel ?? []), ...(UNIT.parallel ?? [])],
+      serial: SLOW_UNITS.serial ?? [],
+    },
+  ],
+} as const satisfies Record<string, readonly Stage[]>;
+
+/** Returns the stage without its scripts, or nothing if it has only scripts. */
+function withFilesOnly({ name, serial = [], parallel = [] }: Stage): Stage[] {
+  const stage = {
+    name,
+    serial: serial.filter(({ type }) => type === 'files'),
+    parallel: parallel.filter(({ type }) => type === 'files'),
+  };
+  return stage.serial.length + stage.parallel.length === 0 ? [] : [stage];
+}

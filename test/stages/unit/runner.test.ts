@@ -1,0 +1,107 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import type { Counts } from '../../harness/counts.js';
+import { runJobProcess } from '../job-process.js';
+import { Ledger } from '../ledger.js';
+import { verdictOfStage } from '../report.js';
+import { countsOf, verdictOf } from '../result.js';
+import { runStage } from '../runner.js';
+import { files, script, type Stage } from '../stage.js';
+
+const PASSED = { passed: 1, failed: 0, skipped: 0 };
+const STAGE: Stage = { name: 'stage', serial: [files('a'), files('b'), files('c')] };
+
+describe('the counts of a job', () => {
+  for (const [what, output, isSuccess, counts, verdict] of [
+    ['a closing line', '2 passed, 1 failed\n7 passed, 0 failed\n', true, [7, 0, 0], 'passed'],
+    ['a skipped test', '7 passed, 0 failed, 1 skipped\n', true, [7, 0, 1], 'skipped'],
+    ['a missing tool', 'skipped: the suite needs helm\n', true, [0, 0, 1], 'skipped'],
+    ['no test', '0 passed, 0 failed\n', true, [0, 0, 0], 'skipped'],
+    ['a failure after the closing line', '7 passed, 0 failed\n', false, [7, 1, 0], 'FAILED'],
+    ['a failure with exit code 0', '7 passed, 2 failed\n', true, [7, 2, 0], 'FAILED'],
+    ['a crash', 'SyntaxError\n', false, [0, 1, 0], 'FAILED'],
+    ['a silent success', '', true, [1, 0, 0], 'passed'],
+  ] as const) {
+    it(`make it ${verdict} after ${what}`, () => {
+      const found = countsOf(output, { isSuccess });
+      expect([found.passed, found.failed, found.skipped]).to.deep.equal(counts);
+      expect(verdictOf(found)).to.equal(verdict);
+    });
+  }
+});
+
+describe('a stage', () => {
+  let folder: string;
+  beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-ledger-'))));
+  afterEach(() => rmSync(folder, { recursive: true }));
+
+  /** Runs the stage as a new process would, and returns the jobs that began and the verdict. */
+  async function attempt(results: Record<string, Counts | 'interrupt'> = {}) {
+    const [ledger, interruption, begun] = [new Ledger(folder), new AbortController(), [] as string[]];
+    await runStage(STAGE, {
+      ledger,
+      laneCount: 2,
+      signal: interruption.signal,
+      print: () => undefined,
+      runJob: async ({ name }) => {
+        begun.push(name);
+        const result = results[name] ?? PASSED;
+        if (result === 'interrupt') interruption.abort();
+        return { ...(result === 'interrupt' ? PASSED : result), seconds: 1 };
+      },
+    });
+    return [begun.join(''), verdictOfStage(STAGE, ledger)];
+  }
+
+  it('is not run again once it has passed', async () => {
+    expect(verdictOfStage(STAGE, new Ledger(folder))).to.equal('not run');
+    expect(await attempt()).to.deep.equal(['abc', 'passed']);
+    expect(await attempt()).to.deep.equal(['', 'passed']);
+  });
+
+  it('goes on after a failed job, and repeats only that one', async () => {
+    expect(await attempt({ a: { ...PASSED, failed: 1 } })).to.deep.equal(['abc', 'FAILED']);
+    expect(await attempt()).to.deep.equal(['a', 'passed']);
+  });
+
+  it('is skipped if one test was, and repeats that job', async () => {
+    expect(await attempt({ b: { ...PASSED, skipped: 1 } })).to.deep.equal(['abc', 'skipped']);
+    expect(await attempt()).to.deep.equal(['b', 'passed']);
+  });
+
+  it('continues with the job that was interrupted, even if that exited with 0', async () => {
+    expect(await attempt({ b: 'interrupt' })).to.deep.equal(['ab', 'unfinished']);
+    expect(await attempt()).to.deep.equal(['bc', 'passed']);
+  });
+
+  it('runs one serial job at a time, beside a limited number of parallel ones at low priority', async () => {
+    const running = new Set<string>();
+    const moments: string[] = [];
+    await runStage(
+      { name: 'stage', serial: [files('A'), files('B')], parallel: [files('x'), files('y'), files('z')] },
+      {
+        ledger: new Ledger(folder),
+        laneCount: 2,
+        signal: new AbortController().signal,
+        print: () => undefined,
+        runJob: async ({ name }, { isLowPriority }) => {
+          expect(isLowPriority).to.equal(name === name.toLowerCase());
+          moments.push([...running.add(name)].sort().join(''));
+          await new Promise(setImmediate);
+          running.delete(name);
+          return { ...PASSED, seconds: 1 };
+        },
+      },
+    );
+    expect(moments).to.include('Axy');
+    expect(moments.filter((names) => /AB|xyz/.test(names))).to.deep.equal([]);
+  });
+
+  it('skips a job whose program is not installed', async () => {
+    const options = { ledger: new Ledger(folder), signal: new AbortController().signal, isLowPriority: false };
+    const result = await runJobProcess(script('check:image', { needs: 'no-such-program' }), options);
+    expect(verdictOf(result)).to.equal('skipped');
+  });
+});

@@ -1,0 +1,44 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { projectRoot } from '../../harness/project-root.js';
+import { isAt, jobOf, jobsOf } from '../stage.js';
+import { PLANS, STAGES } from '../table.js';
+import { testFiles } from '../test-files.js';
+
+describe('the table of stages', () => {
+  const jobs = STAGES.flatMap(jobsOf);
+  const paths = jobs.flatMap((job) => (job.type === 'files' ? job.paths : []));
+  const files = testFiles();
+
+  it('gives every test file a stage', () => {
+    expect(files).to.include.members(['unit/docs.test.ts', 'compat/data.compat.ts', 'deploy/procedures.long.ts']);
+    expect(files.filter((file) => jobOf(file, STAGES) === undefined)).to.deep.equal([]);
+  });
+
+  it('has no stage for a new live test or a new kind of file, until it names them', () => {
+    for (const file of ['jepsen/new.test.ts', 'deploy/new.test.ts', 'new/new.test.ts', 'unit/new.spec.ts'])
+      expect(jobOf(file, STAGES), file).to.equal(undefined);
+  });
+
+  it('gives a file to the job that names it most exactly', () => {
+    expect(jobOf('unit/cli/program.test.ts', STAGES)?.name).to.equal('unit/cli/');
+    expect(jobOf('unit/cli/dev/dev.test.ts', STAGES)?.name).to.equal('unit/cli/dev/dev');
+  });
+
+  it('names only files and scripts that exist', () => {
+    expect(paths.filter((path) => !files.some((file) => isAt(file, path)))).to.deep.equal([]);
+    const { scripts } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
+    for (const job of jobs) if (job.type === 'script') expect(scripts).to.have.property(job.args[0]);
+  });
+
+  it('names each stage, job and path once', () => {
+    for (const names of [STAGES.map(({ name }) => name), jobs.map(({ name }) => name), paths])
+      expect(names).to.have.members([...new Set(names)]);
+  });
+
+  it('runs every *.test.ts in either npm test or test:full', () => {
+    const both = [...PLANS.test, ...PLANS.full].flatMap(jobsOf);
+    expect(both).to.have.members(jobs.filter(({ type }) => type === 'files'));
+  });
+});
