@@ -70,6 +70,13 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     to: 'writer.refuse(allocator.section);',
     test: [BATCH_TEST, 'serves the rest of a batch between its seals'],
   }),
+  mutant('sealed-sections-wait-for-their-batch', {
+    rule: 'a move does not stall calls: a slow batch is released in parts',
+    file: 'alloc/handoff/sender.ts',
+    from: 'clock.nowMs() - sinceMs >= SEALING_MAX_MS',
+    to: 'false',
+    test: [BATCH_TEST, 'hands the first sections of a slow batch to their successor'],
+  }),
   mutant('sealed-after-its-move-was-cancelled', {
     rule: 'a section is sealed only in a turn in which it is leaving',
     file: 'alloc/handoff/sender.ts',

@@ -9,6 +9,11 @@ export const BATCH_SECTIONS_MAX = 1_024;
 export const BATCH_SECTIONS_MIN = 32;
 /** A batch ends early at this many bytes of counters, because its sections pause while they may all be hashed again. */
 export const BATCH_BYTES = 1024 * 1024;
+/**
+ * How long a batch is sealed before the sections sealed so far are released. They pause from their seal on, so on a
+ * busy machine they must not wait for the rest of the batch.
+ */
+export const SEALING_MAX_MS = 50;
 
 /** How long copying, sealing or installing counters may run before calls and renewals get their turn. */
 export const WORK_PER_TURN: TurnBudget = { msPerTurn: 1 };

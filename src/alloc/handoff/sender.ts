@@ -4,7 +4,7 @@ import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { keysIn, type SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import { type SealedSection, sizeBytesOf } from './holds.js';
-import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from './limits.js';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, SEALING_MAX_MS } from './limits.js';
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
@@ -233,7 +233,9 @@ export class HandoffSender {
   }
 
   async #sealBatch(batch: readonly Copied[], allocId: AllocId, writer: ChunkWriter): Promise<void> {
+    const { clock } = this.#options;
     const leaving: Copied[] = [];
+    let sinceMs = clock.nowMs();
     for (const each of batch) {
       const { allocator } = each;
       // Check again after the waits, because the move may have been cancelled or the section lost.
@@ -244,9 +246,18 @@ export class HandoffSender {
         leaving.push(each);
       } else writer.refuse(allocator.section);
       await this.#turns.admit();
+      if (clock.nowMs() - sinceMs >= SEALING_MAX_MS) {
+        await this.#handOver(leaving.splice(0), writer);
+        sinceMs = clock.nowMs();
+      }
       // Without its successor, the rest of the batch would only pause.
       if (writer.sink.isCancelled()) break;
     }
+    await this.#handOver(leaving, writer);
+  }
+
+  /** Releases sealed sections, and sends their successor what it still lacks of them. */
+  async #handOver(leaving: readonly Copied[], writer: ChunkWriter): Promise<void> {
     this.releaseSealed();
     for (const { allocator, sent } of leaving) {
       // Only the retained copy has the holds.

@@ -157,14 +157,14 @@ describe('a handoff of many sections', () => {
     const sealedAt = ({ node }: TestAlloc) =>
       [...node.opened].filter(({ isOpen }) => !isOpen).map(({ section }) => section);
 
-    /** Moves all sections, and calls `between` when the first one is sealed and its turn is used up. */
-    async function moveSlowly(sectionCount: number, between: () => void): Promise<void> {
+    /** Moves all sections, and calls `between` when `afterSection` is sealed and its turn is used up. */
+    async function moveSlowly(sectionCount: number, between: () => void, { afterSection = 0 } = {}): Promise<void> {
       await start(sectionCount);
       for (const allocator of a.node.opened) {
         const seal = allocator.seal.bind(allocator);
         allocator.seal = (how) => {
           if (how?.handsOff) fixture.clock.stall(10);
-          if (how?.handsOff && allocator.section === 0) queueMicrotask(between);
+          if (how?.handsOff && allocator.section === afterSection) queueMicrotask(between);
           return seal(how);
         };
       }
@@ -178,6 +178,14 @@ describe('a handoff of many sections', () => {
       expect(served).to.deep.equal([[0], 2n]);
       expect(fixture.releases.map(({ length }) => length)).to.deep.equal([4]);
       expect(all.map((section) => fixture.next(b, section, { slot: 5 }))).to.deep.equal([2n, 2n, 2n, 3n]);
+    });
+
+    it('hands the first sections of a slow batch to their successor while it still serves the last', async () => {
+      const served: unknown[] = [];
+      const takeAtBothEnds = () => served.push(fixture.next(b, 0, { slot: 5 }), fixture.next(a, 9, { slot: 5 }));
+      await moveSlowly(10, takeAtBothEnds, { afterSection: 8 });
+      expect(served).to.deep.equal([2n, 2n]);
+      expect(fixture.releases.map(({ length }) => length)).to.deep.equal([5, 5]);
     });
 
     it('does not seal a section whose move was cancelled since the batch began', async () => {
