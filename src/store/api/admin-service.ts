@@ -403,7 +403,8 @@ export function pauseOf(state: StoreState): Pause | undefined {
 /** The number of sections that each incarnation owns. */
 export function ownedCounts({ state }: Pick<StatusNode, 'state'>): ReadonlyMap<Incarnation, number> {
   const counts = new Map<Incarnation, number>();
-  for (const { owner } of state.sections)
-    if (owner !== undefined) counts.set(owner.incarnation, (counts.get(owner.incarnation) ?? 0) + 1);
+  for (const { ownerIncarnation, sectionCount } of state.ownedRanges())
+    if (ownerIncarnation !== undefined)
+      counts.set(ownerIncarnation, (counts.get(ownerIncarnation) ?? 0) + sectionCount);
   return counts;
 }
