@@ -5,7 +5,8 @@ import { SeededRandom } from '../../harness/seeded-random.js';
 import { pause } from '../../harness/until.js';
 import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.js';
 
-const CALLER_COUNT = 48;
+/** A frame or a message to the parent costs more than a record, so many callers must share each. */
+const CALLER_COUNT = 256;
 /** The writers take all the CPU that they get, and must not starve the cluster on a small machine. */
 const NICENESS = 5;
 const INSERT_MAX_MS = 30;
