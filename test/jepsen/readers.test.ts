@@ -1,9 +1,36 @@
 import { expect } from 'chai';
+import { MemorySeqServer } from '../../src/client/testing.js';
 import type { TestCluster } from '../harness/cluster/cluster.js';
+import { until } from '../harness/until.js';
 import { runLoad, showLoad } from './readers/load.js';
-import { startCluster } from './readers/service.js';
+import { connect, countMissed, Reader, startCluster, Table } from './readers/service.js';
 
 const SETTINGS = { writeTimeoutMs: 1_000, seed: 1 };
+
+describe("the check of the readers' load", function () {
+  this.timeout(30_000);
+
+  it('reports a planted record once, which appeared after its readers had passed it', async () => {
+    await using server = await MemorySeqServer.start();
+    await using client = await connect([server.address]);
+    const [counter, table, done] = [client.uid(0), new Table(), new AbortController()];
+    const readers = [new Reader(table), new Reader(table)];
+    const following = readers.map((reader) => reader.follow(counter, done.signal));
+    const store = (seq: bigint): void => {
+      table.insert(Number(seq));
+      table.owed.add(Number(seq));
+    };
+    const planted = await counter.write(() => undefined);
+    await counter.write(store);
+    await until('the readers catch up', 20_000, () => readers.every(({ isCaughtUp }) => isCaughtUp) || undefined);
+    done.abort();
+    await Promise.all(following);
+
+    expect(countMissed(readers)).to.equal(0);
+    store(planted);
+    expect(countMissed(readers)).to.equal(1);
+  });
+});
 
 describe('8 writer processes and 50 readers on a real cluster', function () {
   this.timeout(300_000);

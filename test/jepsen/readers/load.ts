@@ -3,7 +3,7 @@ import { once, setMaxListeners } from 'node:events';
 import type { SeqClient } from '../../../src/client/client.js';
 import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause, until } from '../../harness/until.js';
-import { connect, COUNTER_COUNT, counterAt, machineMs, ownerOfFirst, Reader, Table } from './service.js';
+import { connect, COUNTER_COUNT, counterAt, countMissed, machineMs, ownerOfFirst, Reader, Table } from './service.js';
 import type { WriterMessage, WriterSettings } from './writer.js';
 
 export const WRITER_COUNT = 8;
@@ -38,7 +38,7 @@ export async function runLoad(cluster: TestCluster, options: LoadOptions): Promi
   const done = new AbortController();
   setMaxListeners(READER_COUNT, done.signal);
   const readers = clients.flatMap((client) =>
-    tables.map((table, at) => ({ at, counter: counterAt(client, at), reader: new Reader(table) })),
+    tables.map((table, at) => ({ counter: counterAt(client, at), reader: new Reader(table) })),
   );
   const reading = readers.map(({ reader, counter }) =>
     options.isPlain ? reader.poll(done.signal) : reader.follow(counter, done.signal),
@@ -56,8 +56,7 @@ export async function runLoad(cluster: TestCluster, options: LoadOptions): Promi
       PROGRESS_LIMIT_MS + options.writeTimeoutMs,
       () => readers.every(({ reader }) => reader.isCaughtUp) || undefined,
     );
-    const missed = new Set(readers.flatMap(({ at, reader }) => reader.missed.map((seq) => seq * COUNTER_COUNT + at)));
-    return { ...writers.counts, missedCount: missed.size, faults };
+    return { ...writers.counts, missedCount: countMissed(readers.map(({ reader }) => reader)), faults };
   } finally {
     done.abort();
     await writers.stop();

@@ -71,25 +71,33 @@ export class Table {
   }
 }
 
+/** Counts the owed records that at least one reader of their table has not read. */
+export function countMissed(readers: readonly Reader[]): number {
+  const missedByTable = new Map<Table, Set<number>>();
+  for (const { table, missed } of readers)
+    missedByTable.set(table, new Set([...(missedByTable.get(table) ?? []), ...missed]));
+  return [...missedByTable.values()].reduce((sum, { size }) => sum + size, 0);
+}
+
 /** Reads each range of a table once. */
 export class Reader {
-  readonly #table: Table;
+  readonly table: Table;
   readonly #onRead: ((seqs: readonly number[]) => void) | undefined;
   readonly #pages: number[][] = [];
   #cursor = 0;
 
   constructor(table: Table, onRead?: (seqs: readonly number[]) => void) {
-    this.#table = table;
+    this.table = table;
     this.#onRead = onRead;
   }
 
   get isCaughtUp(): boolean {
-    return this.#cursor >= this.#table.lastSeq;
+    return this.#cursor >= this.table.lastSeq;
   }
 
   get missed(): number[] {
     const read = new Set(this.#pages.flat());
-    return [...this.#table.owed].filter((seq) => !read.has(seq));
+    return [...this.table.owed].filter((seq) => !read.has(seq));
   }
 
   async follow(counter: Counter, signal: AbortSignal): Promise<void> {
@@ -102,11 +110,11 @@ export class Reader {
 
   /** The obvious way, in which the highest number read is the cursor. */
   async poll(signal: AbortSignal): Promise<void> {
-    for (; !signal.aborted; await pause(POLL_EVERY_MS)) this.#readUpTo(this.#table.lastSeq);
+    for (; !signal.aborted; await pause(POLL_EVERY_MS)) this.#readUpTo(this.table.lastSeq);
   }
 
   #readUpTo(upTo: number): void {
-    const seqs = this.#table.select({ after: this.#cursor, upTo });
+    const seqs = this.table.select({ after: this.#cursor, upTo });
     this.#cursor = upTo;
     if (seqs.length === 0) return;
     this.#pages.push(seqs);
