@@ -166,6 +166,11 @@ export class AllocNode implements Locator {
     });
   }
 
+  /** Resolves with whether the table now has every change that was committed before this call. */
+  catchUp(): Promise<boolean> {
+    return this.#ownership.lease.catchUp();
+  }
+
   /** `undefined` until the store has answered. */
   get registration(): Registration | undefined {
     return this.#ownership.registration;

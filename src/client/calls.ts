@@ -243,9 +243,31 @@ export class Calls {
   /** Calls each set independently, so that an unavailable set affects only its own counters. */
   async #callSets(targets: readonly Target[], scope: CallScope, terms: CallTerms): Promise<Items> {
     const results: Items = [];
+    const known: number[] = [];
+    const unknown: number[] = [];
+    for (const [index, target] of targets.entries()) {
+      if (this.#sets.find(target) === undefined) unknown.push(index);
+      else known.push(index);
+    }
+    // The search for a counter's set lasts while the home set is unavailable, and must not delay the other counters.
+    await Promise.all([known, unknown].map((part) => this.#callPart(part, { targets, results, scope, terms })));
+    return results;
+  }
+
+  /** Fills in the results at the indexes in `part`. */
+  async #callPart(
+    part: readonly number[],
+    {
+      targets,
+      results,
+      scope,
+      terms,
+    }: { targets: readonly Target[]; results: Items; scope: CallScope; terms: CallTerms },
+  ): Promise<void> {
     const indexesBySet = new Map<SetConnection, number[]>();
     let connection: SetConnection | SeqError | undefined;
-    for (const [index, target] of targets.entries()) {
+    for (const index of part) {
+      const target = targets[index] as Target;
       // One set has all keys.
       if (connection === undefined || typeof target !== 'string')
         connection = this.#sets.find(target) ?? (await this.#connectionOrError(target, scope));
@@ -259,7 +281,6 @@ export class Calls {
         for (const [at, index] of indexes.entries()) results[index] = items[at] as Items[number];
       }),
     );
-    return results;
   }
 
   /** Returns an error that affects only this counter, and throws one that ends the whole call. */

@@ -366,7 +366,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-key-refused-by-an-old-table', {
     rule: 'a key is refused only after a fresh look at the table',
     file: 'client/routing/set.ts',
-    from: '(await scope.wait(deps.route.refresh())) ??',
+    from: 'await this.#search(connection, key, scope);',
     to: '',
     test: ['client/counter.test.ts', 'is not sent without key slots'],
   }),

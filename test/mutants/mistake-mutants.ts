@@ -34,9 +34,23 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
   mutant('simulated-map-is-not-fetched', {
     rule: 'a client fetches the set map before it rejects a uid',
     file: 'client/routing/set.ts',
-    from: 'count < MAP_FETCHES_MAX',
-    to: 'false',
+    from: 'await this.#search(this.home, target, scope);',
+    to: '',
     test: [SCENARIOS, 'serves a new set to running clients'],
+  }),
+  mutant('stale-node-rejects-a-uid', {
+    rule: 'a client rejects a uid only after the stores have confirmed its set map',
+    file: 'client/routing/set.ts',
+    from: '{ ...callOptions, strict: true }',
+    to: 'callOptions',
+    test: ['client/routing/set.test.ts', 'learns of a new set although the node that it asks has not heard'],
+  }),
+  mutant('unconfirmed-table-rejects-a-uid', {
+    rule: 'a client rejects a uid only after the stores have confirmed its set map',
+    file: 'client/transport/attempt.ts',
+    from: 'reply.unconfirmed === true',
+    to: 'false',
+    test: ['client/routing/set.test.ts', 'while no node can confirm its table'],
   }),
   mutant('foreign-version-is-remembered', {
     rule: 'the errors of another cluster say nothing about the versions of this one',

@@ -48,6 +48,12 @@ describe('simulated sets under mistakes', function () {
     });
   }
 
+  for (const seed of [990_124, 990_179]) {
+    it(`serves a new set to a client that asks a node which is behind, with seed ${seed}`, async () => {
+      expect((await simulate(drawMistakeOptions(seed))).violations).to.deep.equal([]);
+    });
+  }
+
   it(`repeats no number and recovers with seeds 1 to ${SEEDS}`, async () => {
     const failures: string[] = [];
     await runSeeds({

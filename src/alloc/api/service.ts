@@ -367,12 +367,14 @@ export class AllocService {
     return routing.waitForVersion(version, limitMs).finally(() => (this.#tableWaiterCount -= 1));
   }
 
-  #getRoute(request: GetRouteRequest): GetRouteResponse {
+  async #getRoute(request: GetRouteRequest): Promise<GetRouteResponse> {
     if (this.#node.table === undefined) throw starting('this AllocSvr has no routing table yet');
+    const isUnconfirmed = request.strict === true && !(await this.#node.catchUp());
     const { sets } = this.#node.routing;
     return {
       ...this.#routingUpdateFor(request.routingVersion),
       sets: BigInt(sets.version) > request.setsVersion ? setMapToWire(sets) : undefined,
+      unconfirmed: isUnconfirmed ? true : undefined,
     };
   }
 

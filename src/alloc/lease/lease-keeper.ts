@@ -12,6 +12,8 @@ import type { AllocEvent } from '../events.js';
 const REPLY_TIMEOUT_MS = 1_000;
 /** Twice the renewals that the normal interval yields within REPLY_TIMEOUT_MS. It also bounds renewNow(). */
 const ATTEMPTS_IN_FLIGHT_MAX = 8;
+/** The minimum time between a renewal and one that catchUp() adds, however many callers wait. */
+const CATCH_UP_INTERVAL_MIN_MS = 50;
 
 export interface LeaseKeeperOptions {
   readonly clock: Clock;
@@ -28,6 +30,13 @@ export interface LeaseKeeperOptions {
   /** Receives the lease terms of each successful renewal. */
   readonly onRenewed: (terms: LeaseTerms) => void;
   readonly onError: (error: SeqError) => void;
+}
+
+/** The callers of catchUp() that share the next renewal. */
+interface CatchUp {
+  readonly outcome: Promise<boolean>;
+  readonly settle: (isCaughtUp: boolean) => void;
+  readonly cancelTimer: () => void;
 }
 
 /**
@@ -53,6 +62,8 @@ export class LeaseKeeper {
   #inFlightCount = 0;
   #cancelNext: () => void = () => {};
   #isStopped = false;
+  #sentAtMs = Number.NEGATIVE_INFINITY;
+  #catchUp: CatchUp | undefined;
 
   constructor(options: LeaseKeeperOptions) {
     this.#options = options;
@@ -94,10 +105,28 @@ export class LeaseKeeper {
     if (!this.#isStopped) this.#send();
   }
 
+  /**
+   * Resolves with true once this node has every table that was committed before the call, and with false if the renewal
+   * fails. A renewal in flight does not count, because the store may have answered it already.
+   */
+  catchUp(): Promise<boolean> {
+    if (this.#isStopped) return Promise.resolve(false);
+    if (this.#catchUp === undefined) {
+      let settle: CatchUp['settle'] = () => {};
+      const outcome = new Promise<boolean>((resolve) => {
+        settle = resolve;
+      });
+      const delayMs = Math.max(0, this.#sentAtMs + CATCH_UP_INTERVAL_MIN_MS - this.#clock.nowMs());
+      this.#catchUp = { outcome, settle, cancelTimer: this.#clock.after(delayMs, () => this.#send()) };
+    }
+    return this.#catchUp.outcome;
+  }
+
   /** Stops renewing and lets the lease expire. */
   stop(): void {
     this.#isStopped = true;
     this.#cancelNext();
+    this.#takeCatchUp()?.settle(false);
   }
 
   #send(): void {
@@ -109,10 +138,25 @@ export class LeaseKeeper {
     this.#inFlightCount += 1;
     // The lease counts from here. Read the clock BEFORE the send and keep the reading with this attempt.
     const sentAt = this.#clock.now();
+    this.#sentAtMs = sentAt.monoMs;
+    const catchUp = this.#takeCatchUp();
     void this.#options.renewOnce({ timeoutMs: REPLY_TIMEOUT_MS, moveOnAfterMs: attemptMs }).then(
-      (renewal) => this.#renewed({ attempt, sentAt, renewal }),
-      (error: unknown) => this.#failed(attempt, error),
+      (renewal) => {
+        this.#renewed({ attempt, sentAt, renewal });
+        catchUp?.settle(this.#leaseAttempt >= attempt);
+      },
+      (error: unknown) => {
+        catchUp?.settle(false);
+        this.#failed(attempt, error);
+      },
     );
+  }
+
+  #takeCatchUp(): CatchUp | undefined {
+    const catchUp = this.#catchUp;
+    this.#catchUp = undefined;
+    catchUp?.cancelTimer();
+    return catchUp;
   }
 
   #renewed({

@@ -21,7 +21,7 @@ const FETCH_INTERVAL_MIN_MS = 50;
 /** The maximum number of nodes from the table that one refresh queries in addition to the seeds. */
 const KNOWN_NODES_MAX = 8;
 
-interface RouteRefreshOptions {
+export interface RouteRefreshOptions {
   readonly clock: Clock;
   readonly random: Random;
   /** Fetches the table from one node. */
@@ -58,6 +58,12 @@ export class RouteRefresh {
       this.#running = undefined;
     });
     return this.#running;
+  }
+
+  /** Like refresh(), but the fetch begins after this call, so it cannot miss a change that has been made already. */
+  async refreshAnew(): Promise<SeqError | undefined> {
+    await this.#running;
+    return this.refresh();
   }
 
   get isRunning(): boolean {

@@ -16,11 +16,9 @@ import type { OrderChecker } from '../order-checker.js';
 import { type CallScope, ensureTable, retry, type CallDependencies } from '../retry.js';
 import { Attempts } from '../transport/attempt.js';
 import { AddressAdvice } from './address-advice.js';
-import { RouteRefresh } from './route-refresh.js';
+import { RouteRefresh, type RouteRefreshOptions } from './route-refresh.js';
 import { NodeHealth, RoutingCache, type Target } from './table.js';
 
-/** The fetches before a uid outside all known sets is rejected. The first may have begun before its set was added. */
-const MAP_FETCHES_MAX = 2;
 /** How many other sets are asked for a newer map when all known nodes of one set are unreachable. */
 const SETS_ASKED_MAX = 3;
 
@@ -72,7 +70,7 @@ export class SetConnections {
 
   /**
    * Returns the connection to the counter's set, fetching tables and the set map if necessary. Throws INVALID_ARGUMENT
-   * if no set has the counter, or the error of ensureTable() if the home set is unreachable.
+   * if no set has the counter, or the error of the last fetch if the home set is unreachable.
    */
   async connectionFor(target: Target, scope: CallScope): Promise<SetConnection> {
     const known = this.find(target);
@@ -80,10 +78,8 @@ export class SetConnections {
     await retry(this.home.deps, scope, () => ensureTable(this.home.deps, scope));
     const found = this.find(target);
     if (found !== undefined) return found;
-    if (typeof target === 'string') return this.#fetchKeySlots(scope);
-    // Concurrent calls share each fetch, and RouteRefresh limits their rate.
-    for (let count = 0; count < MAP_FETCHES_MAX && this.find(target) === undefined; count++)
-      await scope.wait(this.home.deps.route.refresh());
+    if (typeof target === 'string') return this.#fetchKeySlots(target, scope);
+    await this.#search(this.home, target, scope);
     return this.find(target) ?? this.#rejectUid(target);
   }
 
@@ -104,16 +100,29 @@ export class SetConnections {
     return (this.#keySet && this.find(toUid(this.#keySet.firstUid))) ?? this.home;
   }
 
-  /** Fetches the table once more before it rejects a key, because an operator may just have enabled keys. */
-  async #fetchKeySlots(scope: CallScope): Promise<SetConnection> {
-    const connection = this.#keyConnection();
-    const { deps, cache } = connection;
+  /**
+   * Fetches from one set until the counter's set is known, or the stores have confirmed that there is no newer table.
+   * The reply of just any node proves nothing, because a node may learn of a new set or of key slots after the
+   * operator's command has returned. Concurrent calls share each fetch, and RouteRefresh limits their rate.
+   */
+  async #search(connection: SetConnection, target: Target, scope: CallScope): Promise<void> {
+    const { deps } = connection;
+    // A plain fetch needs no quorum, and finds every change but the most recent.
+    await scope.wait(deps.route.refresh());
+    if (this.find(target) !== undefined) return;
     await retry(deps, scope, async () => {
-      const error = (await scope.wait(deps.route.refresh())) ?? scope.stopError?.with({ definite: true });
-      if (error !== undefined) throw error;
+      const error = (await scope.wait(connection.refreshStrictly())) ?? scope.stopError?.with({ definite: true });
+      if (error !== undefined && this.find(target) === undefined) throw error;
     });
+  }
+
+  /** Searches before it rejects a key, because an operator may just have enabled keys. */
+  async #fetchKeySlots(key: string, scope: CallScope): Promise<SetConnection> {
+    const connection = this.#keyConnection();
+    const { cache } = connection;
+    await this.#search(connection, key, scope);
     // The reply may have brought the first set map.
-    if (connection !== this.#keyConnection()) return this.#fetchKeySlots(scope);
+    if (connection !== this.#keyConnection()) return this.#fetchKeySlots(key, scope);
     assert(cache.table !== undefined, 'a successful fetch leaves a table');
     if (!cache.hasKeys) throw keysNotServedError(cache.table);
     return connection;
@@ -214,6 +223,7 @@ export class SetConnection {
   readonly #events: SetEvents;
   readonly #pool: ChannelPool;
   readonly #route: RouteRefresh;
+  readonly #strictRoute: RouteRefresh;
   #seeds: readonly string[];
   #isClosed = false;
 
@@ -262,14 +272,21 @@ export class SetConnection {
       setsVersion: options.setsVersion,
       ...options.observers,
     });
-    this.#route = new RouteRefresh({
+    const refreshOptions: Omit<RouteRefreshOptions, 'fetchFrom'> = {
       clock,
       random,
       seeds: () => this.#seeds,
       known: () => this.cache.addresses(),
       isFailing: (address) => this.health.isFailing(address),
       onFailure: options.onUnreachable,
+    };
+    this.#route = new RouteRefresh({
+      ...refreshOptions,
       fetchFrom: (address, callOptions) => this.attempts.getRoute(address, callOptions),
+    });
+    this.#strictRoute = new RouteRefresh({
+      ...refreshOptions,
+      fetchFrom: (address, callOptions) => this.attempts.getRoute(address, { ...callOptions, strict: true }),
     });
     this.deps = { cache: this.cache, route: this.#route, retry, random, stats: options.observers.stats };
   }
@@ -288,17 +305,23 @@ export class SetConnection {
     if (entry.isConfirmed === true && this.cache.expect(entry.clusterId, foundingOf(entry))) this.#keepOnly(new Set());
   }
 
+  /** Fetches a table and set map with every change that was committed before this call. Resolves like refresh(). */
+  refreshStrictly(): Promise<SeqError | undefined> {
+    return this.#strictRoute.refreshAnew();
+  }
+
   get isClosed(): boolean {
     return this.#isClosed;
   }
 
   /** The number of routing table fetches. */
   get refreshCount(): number {
-    return this.#route.count;
+    return this.#route.count + this.#strictRoute.count;
   }
 
   get underWay(): UnderWay {
-    const setUids = { setCalls: this.calls.count, routeFetches: Number(this.#route.isRunning) };
+    const routeFetches = Number(this.#route.isRunning) + Number(this.#strictRoute.isRunning);
+    const setUids = { setCalls: this.calls.count, routeFetches };
     return sumUnderWay([setUids, this.attempts.underWay, this.#pool.underWay]);
   }
 
@@ -323,6 +346,7 @@ export class SetConnection {
     this.#isClosed = true;
     this.health.close();
     this.#route.close();
+    this.#strictRoute.close();
     this.attempts.close(closedError());
     this.#pool.close();
   }

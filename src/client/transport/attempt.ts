@@ -163,18 +163,22 @@ export class Attempts {
     });
   }
 
-  /** Resolves once the cache is at least as new as that node's table. */
-  getRoute(address: string, options: CallOptions): Promise<void> {
+  /**
+   * Resolves once the cache is at least as new as that node's table. With `strict`, it rejects with UNAVAILABLE unless
+   * the node has confirmed that it knows of every change.
+   */
+  async getRoute(address: string, { strict, ...options }: CallOptions & { readonly strict?: true }): Promise<void> {
     const fetch = (isChecked: boolean) => {
       const request = {
         routingVersion: this.#versions(isChecked).routingVersion,
         setsVersion: BigInt(this.#setsVersion()),
+        strict,
       };
       return this.#callPatiently(options, (given) =>
         this.#pool.to(address).call(RouteService.getRoute, request, given),
       );
     };
-    return this.#callUnary(address, async () => {
+    const isUnconfirmed = await this.#callUnary(address, async () => {
       let reply = await fetch(true);
       // Only a whole table shows whose set map this is.
       if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined)
@@ -184,7 +188,13 @@ export class Attempts {
         throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
       // AFTER the table, which may show that the node belongs to another cluster.
       if (reply.sets !== undefined) this.#events.onSets(setMapFromWire(reply.sets));
+      return reply.unconfirmed === true;
     });
+    // The node itself is healthy, so this does not count as a failure of its address.
+    if (isUnconfirmed)
+      throw new SeqError('UNAVAILABLE', 'the StoreSvrs have not confirmed that the routing table is the newest', {
+        definite: true,
+      });
   }
 
   /** Retires the streams to all other addresses. */

@@ -31,9 +31,10 @@ export class GatewayRoutes {
   }
 
   /** Fetches the table first, because callers ask when they expect a change, such as a new set or enabled keys. */
-  async getRoute(cluster: string | undefined, { setsVersion }: GetRouteRequest): Promise<GetRouteResponse> {
-    const { cache, deps } = this.#connectionFor(cluster);
-    const error = await deps.route.refresh();
+  async getRoute(cluster: string | undefined, { setsVersion, strict }: GetRouteRequest): Promise<GetRouteResponse> {
+    const connection = this.#connectionFor(cluster);
+    const { cache, deps } = connection;
+    const error = await (strict ? connection.refreshStrictly() : deps.route.refresh());
     if (cache.table === undefined)
       throw new SeqError(
         'UNAVAILABLE',
@@ -48,6 +49,7 @@ export class GatewayRoutes {
       routing: tableToWire(gatewayTableOf(cache.table, this.#address)),
       routingDelta: undefined,
       sets: BigInt(map.version) > setsVersion ? setMapToWire({ ...map, sets }) : undefined,
+      unconfirmed: strict && error !== undefined ? true : undefined,
     };
   }
 

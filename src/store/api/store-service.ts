@@ -115,7 +115,9 @@ export function storeService(parts: {
 /** Serves the routing table to clients that have none yet. Any StoreSvr replies from its applied state. */
 export function storeRouteService(node: StoreNode, handlers: Handlers): Service {
   const history = new TableHistory();
-  const getRoute = handlers.unary<GetRouteRequest, GetRouteResponse>(({ routingVersion, setsVersion }) => {
+  const getRoute = handlers.unary<GetRouteRequest, GetRouteResponse>(async (request) => {
+    const { routingVersion, setsVersion, strict } = request;
+    const isUnconfirmed = strict === true && !(await isConfirmedLeader(node));
     const table = node.state.table();
     if (table === undefined)
       throw new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', {
@@ -130,9 +132,21 @@ export function storeRouteService(node: StoreNode, handlers: Handlers): Service 
       routing: delta === undefined && isNewer(table.version, known) ? tableToWire(table) : undefined,
       routingDelta: delta && deltaToWire(delta),
       sets: BigInt(sets.version) > setsVersion ? setMapToWire(sets) : undefined,
+      unconfirmed: isUnconfirmed ? true : undefined,
     };
   });
   return { definition: RouteServiceService, implementation: { getRoute } };
+}
+
+/** Only a confirmed leader knows that it has applied every committed change. */
+async function isConfirmedLeader(node: StoreNode): Promise<boolean> {
+  try {
+    await node.confirmLeadership();
+    return true;
+  } catch (error) {
+    if (!SeqError.is(error)) throw error;
+    return false;
+  }
 }
 
 /** What an incarnation may serve according to the applied state. With a `query`, only one page of its windows. */

@@ -92,6 +92,11 @@ describe('AllocServer', () => {
     ).to.equal(undefined);
   });
 
+  it('confirms its table to a strict caller', async () => {
+    const route = await channel.call(RouteServiceService.getRoute, { setsVersion: 0n, strict: true }, WAIT);
+    expect([route.routing?.runs.length, route.unconfirmed]).to.deep.equal([4, undefined]);
+  });
+
   it('answers a batch item by item', async () => {
     const { items } = await channel.call(
       SeqServiceService.nextMany,

@@ -184,7 +184,7 @@ describe('client/counter', () => {
         .to.include({ code: 'INVALID_ARGUMENT' })
         .and.have.property('message')
         .that.includes('seqctl keys enable');
-      expect([cluster.ops.length, cluster.routeCount]).to.deep.equal([0, 2]);
+      expect([cluster.ops.length, cluster.routeCount]).to.deep.equal([0, 3]);
       const table = tableOf(2, ['a:1']);
       cluster.table = { ...table, keySlots: withKeys(2).keySlots, runs: [...table.runs, ...table.runs] };
       cluster.script = [{ seq: 1n }];

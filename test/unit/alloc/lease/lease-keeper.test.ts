@@ -66,6 +66,29 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(true);
   });
 
+  it('catches up with one renewal for all callers, which is sent after their calls', async () => {
+    keeper.start();
+    const outcomes: boolean[] = [];
+    for (let count = 0; count < 3; count++) void keeper.catchUp().then((outcome) => outcomes.push(outcome));
+    attempts[0]!.answer();
+    await clock.elapse(49);
+    expect([attempts.length, outcomes]).to.deep.equal([1, []]);
+    await clock.elapse(1);
+    attempts[1]!.answer();
+    await clock.settle();
+    expect([attempts.length, outcomes]).to.deep.equal([2, [true, true, true]]);
+  });
+
+  it('has not caught up if the renewal fails or the keeper stops', async () => {
+    keeper.start();
+    const failed = keeper.catchUp();
+    await clock.elapse(50);
+    attempts[1]!.fail();
+    const stopped = keeper.catchUp();
+    keeper.stop();
+    expect(await Promise.all([failed, stopped, keeper.catchUp()])).to.deep.equal([false, false, false]);
+  });
+
   it('expires one lease after the renewal was sent, however late the reply', async () => {
     keeper.start();
     const { sentAtMs } = attempts[0]!;

@@ -69,7 +69,8 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
       sets,
       routing: routingVersion === undefined ? tableToWire(tableOf(1, ['a:1'], 1)) : undefined,
     });
-    expect(await cluster.after(cluster.client.next(555), 1_000)).to.include({ code: 'INVALID_ARGUMENT' });
+    // Another cluster's reply does not show that the uid is invalid either.
+    expect(await cluster.after(cluster.client.next(555), 1_000)).to.include({ code: 'UNAVAILABLE', definite: true });
     expect(cluster.client.status().sets.map(({ name }) => name)).to.not.include('x');
   });
 

@@ -1,8 +1,11 @@
 import { expect } from 'chai';
 import { SeqClient, SeqError } from '../../../../src/client/client.js';
 import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
+import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { SkippingClock } from '../../../harness/skipping-clock.js';
+import { ScriptedCluster } from '../scripted-cluster.js';
+import { tableOf } from '../tables.js';
 
 const SET_SIZE = 1_000n;
 
@@ -178,5 +181,56 @@ describe('client, with several sets', function () {
     await Promise.all(Array.from({ length: 1_000 }, () => client.next(5n)));
     expect(server.callCounts.getRoute - before).to.be.at.most(60);
     await expectIdle(() => client.next(5n), client, clock);
+  });
+});
+
+describe('client, with a counter that its table does not have', () => {
+  const NEW_UID = 2n ** 40n;
+  let cluster: ScriptedCluster;
+
+  beforeEach(async () => {
+    cluster = new ScriptedCluster();
+    cluster.answer = () => ({ seq: BigInt(cluster.ops.length) });
+    expect(await cluster.after(cluster.client.next(1n))).to.equal(1n);
+  });
+
+  afterEach(() => cluster.client.close());
+
+  it('learns of a new set although the node that it asks has not heard of it yet', async () => {
+    const { geometry } = cluster.table;
+    const sets = [
+      { name: 'main', ...geometry, seeds: ['a:1'], clusterId: '0'.repeat(32) },
+      { name: 'west', firstUid: NEW_UID, lastUid: NEW_UID, seeds: ['b:1'], clusterId: '1'.repeat(32) },
+    ];
+    cluster.route = ({ strict }) => ({
+      routing: tableToWire(cluster.table),
+      sets: strict ? setMapToWire({ version: 1, home: 'main', sets }) : undefined,
+    });
+    await cluster.after(cluster.client.next(NEW_UID, { timeoutMs: 500 }), 500);
+    expect(cluster.client.status().sets.map(({ name }) => name)).to.deep.equal(['main', 'west']);
+  });
+
+  it('serves a key although the node that it asks has not heard yet that keys are enabled', async () => {
+    const keySlots = { slotCount: 10, slotsPerSection: 10, secret: new Uint8Array(16) };
+    const enabled = { ...tableOf(2, ['a:1', 'a:1']), geometry: cluster.table.geometry, keySlots };
+    cluster.route = ({ strict }) => ({ routing: tableToWire(strict ? enabled : cluster.table) });
+    expect(await cluster.after(cluster.client.key('orders').next(), 500)).to.equal(2n);
+  });
+
+  it('rejects a uid once a node has confirmed its table', async () => {
+    expect(await cluster.after(cluster.client.next(NEW_UID), 500)).to.include({ code: 'INVALID_ARGUMENT' });
+  });
+
+  it('does not call a uid invalid while no node can confirm its table', async () => {
+    cluster.route = ({ strict }) => ({ routing: tableToWire(cluster.table), unconfirmed: strict });
+    const error = await cluster.after(cluster.client.next(NEW_UID, { timeoutMs: 500 }), 600);
+    expect(error).to.include({ retryable: true, definite: true });
+  });
+
+  it('does not call a uid invalid while no node answers, and serves the rest of its batch', async () => {
+    cluster.isDown = true;
+    const items = await cluster.after(cluster.client.nextMany([NEW_UID, 1n], { timeoutMs: 500 }), 600);
+    expect(items).to.have.nested.property('[0].retryable', true);
+    expect(items).to.have.property('1', 2n);
   });
 });

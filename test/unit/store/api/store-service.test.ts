@@ -429,6 +429,14 @@ describe('StoreService', () => {
       expect((await route(node.state.version)).routing).to.equal(undefined);
     });
 
+    it('confirms its table to a strict caller only while it leads', async () => {
+      const strictly = () => channel.call(RouteServiceService.getRoute, { setsVersion: 0n, strict: true }, CALL);
+      expect((await strictly()).unconfirmed).to.equal(undefined);
+      node.isLeading = false;
+      node.duringConfirmation = () => node.requireLeading();
+      expect((await strictly()).unconfirmed).to.equal(true);
+    });
+
     it('has nothing to give before the bootstrap', async () => {
       Object.assign(node, { store: new TestReplica() });
       const error = await expectError(route(), 'UNAVAILABLE', 'not initialised yet');

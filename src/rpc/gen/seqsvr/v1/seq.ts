@@ -734,6 +734,11 @@ export interface GetRouteRequest {
     | undefined;
   /** The version of the caller's set map. 0: it has none. */
   setsVersion: bigint;
+  /**
+   * Asks for a table and set map with every change that was committed before this request. That costs a round trip to a
+   * quorum of stores, so ask only before rejecting a uid or key as unknown. Nodes before release 0.4.0 ignore it.
+   */
+  strict?: boolean | undefined;
 }
 
 export interface GetRouteResponse {
@@ -746,7 +751,11 @@ export interface GetRouteResponse {
     | RoutingDelta
     | undefined;
   /** The set map. Absent if the caller's is up to date or there is only this set. */
-  sets?: SetMap | undefined;
+  sets?:
+    | SetMap
+    | undefined;
+  /** Set if the request was `strict`, but this node could not confirm that it has every change. Ask another node. */
+  unconfirmed?: boolean | undefined;
 }
 
 function createBaseNextRequest(): NextRequest {
@@ -4352,7 +4361,7 @@ export const OpError: MessageFns<OpError> = {
 };
 
 function createBaseGetRouteRequest(): GetRouteRequest {
-  return { routingVersion: undefined, setsVersion: 0n };
+  return { routingVersion: undefined, setsVersion: 0n, strict: undefined };
 }
 
 export const GetRouteRequest: MessageFns<GetRouteRequest> = {
@@ -4365,6 +4374,9 @@ export const GetRouteRequest: MessageFns<GetRouteRequest> = {
         throw new globalThis.Error("value provided for field message.setsVersion of type uint64 too large");
       }
       writer.uint32(16).uint64(message.setsVersion);
+    }
+    if (message.strict !== undefined) {
+      writer.uint32(24).bool(message.strict);
     }
     return writer;
   },
@@ -4398,6 +4410,14 @@ export const GetRouteRequest: MessageFns<GetRouteRequest> = {
             message.setsVersion = reader.uint64() as bigint;
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4412,7 +4432,7 @@ export const GetRouteRequest: MessageFns<GetRouteRequest> = {
 };
 
 function createBaseGetRouteResponse(): GetRouteResponse {
-  return { routing: undefined, routingDelta: undefined, sets: undefined };
+  return { routing: undefined, routingDelta: undefined, sets: undefined, unconfirmed: undefined };
 }
 
 export const GetRouteResponse: MessageFns<GetRouteResponse> = {
@@ -4425,6 +4445,9 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
     }
     if (message.sets !== undefined) {
       SetMap.encode(message.sets, writer.uint32(26).fork()).join();
+    }
+    if (message.unconfirmed !== undefined) {
+      writer.uint32(32).bool(message.unconfirmed);
     }
     return writer;
   },
@@ -4464,6 +4487,14 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
             }
 
             message.sets = SetMap.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.unconfirmed = reader.bool();
             continue;
           }
         }
