@@ -19,7 +19,8 @@ const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {
 };
 
 describe('the protocol of leases, epochs and hand-offs, in every order within small bounds', function () {
-  this.timeout(60_000);
+  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  this.timeout(0);
 
   for (const [name, bounds] of Object.entries(SCOPES)) {
     it(`is safe and can always recover: ${name}`, () => {
@@ -56,7 +57,8 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
 });
 
 describe('own ceilings of keys, in every order within small bounds', function () {
-  this.timeout(60_000);
+  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  this.timeout(0);
 
   it('never repeat a number through folds, lost replies, handoffs, crashes, restores and an AllocSvr of 0.2.0', () => {
     const { violation, stateCount } = exploreCeilings({ slots: 2, epochs: 2, seqMax: 2, restores: true });

@@ -37,7 +37,8 @@ const SCENARIOS: readonly (readonly [title: string, kind: MistakeKind, seeds: re
 ];
 
 describe('simulated sets under mistakes', function () {
-  this.timeout(300_000);
+  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  this.timeout(0);
 
   for (const [title, kind, seeds] of SCENARIOS) {
     it(title, async () => {

@@ -49,7 +49,8 @@ const FIRST_RENEWAL_MAX_MS = 600;
 const SHOWN_WITHIN_MS = 500;
 
 describe('fixed scenarios of a simulated cluster', function () {
-  this.timeout(120_000);
+  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  this.timeout(0);
 
   it(`starved CPU, leader killed: all renew within ${FIRST_RENEWAL_MAX_MS} ms of the new leader`, async () => {
     for (const isSilent of [false, true]) {

@@ -31,7 +31,8 @@ const BROKEN_CLOCKS: Partial<SimOptions> = {
 const CORPUS = join(projectRoot, 'test', 'sim', 'corpus');
 
 describe('a simulated cluster under faults', function () {
-  this.timeout(900_000);
+  // The gate gives these tests only spare CPU, so the limit of their job is the only one.
+  this.timeout(0);
 
   it('keeps every guarantee with seeds 1 to 30, and recovers after the faults end', async () => {
     const failures: string[] = [];

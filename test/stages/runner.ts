@@ -16,7 +16,8 @@ export interface RunnerOptions {
 /** Runs the jobs of a stage that the ledger does not show as passed, and records their results there. */
 export async function runStage({ serial = [], parallel = [] }: Stage, options: RunnerOptions): Promise<void> {
   const queue = [...parallel];
-  const lanes = Array.from({ length: options.laneCount }, () => work(queue, { isLowPriority: true }, options));
+  const isLowPriority = serial.length > 0;
+  const lanes = Array.from({ length: options.laneCount }, () => work(queue, { isLowPriority }, options));
   await Promise.all([work([...serial], { isLowPriority: false }, options), ...lanes]);
 }
 

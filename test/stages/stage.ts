@@ -3,7 +3,7 @@ export interface Stage {
   readonly name: string;
   /** These jobs have time limits that a busy machine would miss, so they run one at a time. */
   readonly serial?: readonly Job[];
-  /** These jobs share the CPU that the serial ones leave. The slowest should come first. */
+  /** These jobs share the cores, and the slowest should come first. Beside serial jobs they get only spare CPU. */
   readonly parallel?: readonly Job[];
 }
 

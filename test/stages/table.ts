@@ -2,37 +2,37 @@ import { RELEASES } from '../harness/releases/released.js';
 import { files, script, type Stage } from './stage.js';
 
 const UNIT: Stage = {
-  name: 'test',
-  serial: [files('jepsen/e2e')],
+  name: 'unit',
   parallel: [
-    // The first three only compute, so the live cluster beside them cannot make them fail.
-    files('unit/raft/'),
+    files('unit/cli/'),
     files('unit/ (the rest)', 'unit/'),
+    files('unit/rpc/'),
+    files('unit/daemon/'),
+    files('unit/contract/'),
+    files('unit/client/'),
+    files('unit/gateway/'),
+    files('unit/alloc/'),
+    files('unit/store/'),
+    files('unit/raft/'),
     files(
       "the suites' own units",
       'harness/',
       'stages/',
-      'compat/unit/',
-      'conformance/unit/',
-      'linearizability/unit/',
-      'mutants/unit/',
-      'sim/unit/',
+      ...['compat', 'conformance', 'linearizability', 'mutants', 'sim'].map((suite) => `${suite}/unit/`),
     ),
-    files('unit/cli/'),
-    files('unit/daemon/'),
-    files('unit/rpc/'),
-    files('unit/client/'),
-    files('unit/contract/'),
-    files('unit/gateway/'),
-    files('unit/alloc/'),
-    files('unit/store/'),
   ],
 };
 
+const E2E: Stage = { name: 'e2e', serial: [files('jepsen/e2e')] };
+
 const SLOW_UNITS: Stage = {
   name: 'slow-units',
-  serial: [files('unit/cli/dev/dev'), files('unit/daemon/heap')],
-  parallel: [files('unit/store/storage/corruption-sweep'), files('unit/store/storage/crash-sweep')],
+  parallel: [
+    files('unit/store/storage/corruption-sweep'),
+    files('unit/store/storage/crash-sweep'),
+    files('unit/cli/dev/dev'),
+    files('unit/daemon/heap'),
+  ],
 };
 
 const CHECK: Stage = {
@@ -83,7 +83,6 @@ const LIVE: Stage = {
     'sets',
     'workers',
   ].map((name) => files(`jepsen/${name}`)),
-  parallel: [files('fuzz/')],
 };
 
 /** What users install, type and open. */
@@ -100,11 +99,12 @@ const DEPLOY: Stage = {
   ],
 };
 
-const GATE = [CHECK, UNIT, GUARANTEES];
+const GATE = [CHECK, UNIT, E2E, GUARANTEES];
 
 /** Everything that the gate leaves out. */
 const RELEASE: readonly Stage[] = [
   SLOW_UNITS,
+  { name: 'fuzz', parallel: [files('fuzz/')] },
   LIVE,
   USAGE,
   DEPLOY,
@@ -130,19 +130,13 @@ export const STAGES: readonly Stage[] = [...GATE, ...RELEASE];
 
 /** The stages of each command, in the order in which they run. */
 export const PLANS = {
-  test: [UNIT],
+  test: [UNIT, E2E],
   gate: GATE,
   release: RELEASE,
   /** All `*.test.ts` files that `npm test` leaves out. */
-  full: STAGES.filter((stage) => stage !== UNIT).flatMap(withFilesOnly),
+  full: STAGES.filter((stage) => stage !== UNIT && stage !== E2E).flatMap(withFilesOnly),
   /** What `test:matrix` runs on each version of Node. */
-  units: [
-    {
-      name: UNIT.name,
-      parallel: [...(SLOW_UNITS.parallel ?? []), ...(UNIT.parallel ?? [])],
-      serial: SLOW_UNITS.serial ?? [],
-    },
-  ],
+  units: [UNIT, SLOW_UNITS],
 } as const satisfies Record<string, readonly Stage[]>;
 
 /** Returns the stage without its scripts, or nothing if it has only scripts. */
