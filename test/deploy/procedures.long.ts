@@ -7,7 +7,10 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { RESTART, rollOutTypo, underLoad } from './procedures.js';
 
-/** The default write timeout with its margins, and a second. */
+/**
+ * An AllocSvr of 0.2.0 does not hand over its open writes, so readers wait for the default write timeout with its
+ * margins, and a second.
+ */
 const OLD_READER_DELAY_MAX_MS = 13_000;
 
 /**
@@ -78,17 +81,23 @@ describeEachRelease(
   "the manual's procedures under load",
   function (release) {
     this.timeout(600_000);
+    const limits = release.version === '0.2.0' ? { readerDelayMaxMs: OLD_READER_DELAY_MAX_MS } : {};
     let older: Roll | undefined;
+    let hasFailed = false;
 
     before(async function () {
       const { main } = await releasedOrSkip(this, release);
       older = { cluster: await TestCluster.start({ program: main }), program: main };
     });
 
-    after(() => older?.cluster.dispose());
+    afterEach(function () {
+      hasFailed ||= this.currentTest?.state === 'failed';
+    });
+
+    after(() => older?.cluster.dispose({ keep: hasFailed }));
 
     const procedure = (title: string, act: (roll: Roll) => Promise<void>): void =>
-      void it(title, () => underLoad(older!, () => act(older!), { readerDelayMaxMs: OLD_READER_DELAY_MAX_MS }));
+      void it(title, () => underLoad(older!, () => act(older!), limits));
 
     procedure('stops at the first AllocSvr with a bad config', (roll) => rollOutTypo(roll, ['alloc-1', 'alloc-2']));
 
