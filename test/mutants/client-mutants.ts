@@ -120,8 +120,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('former-owner-believed', {
     rule: 'H6: an answer of a lower epoch than was seen is not believed',
     file: 'client/routing/reply-validator.ts',
-    from: 'if (epoch < (this.#epochs[section] ?? 0)) return false;',
-    to: '',
+    from: 'return epoch === highest;',
+    to: 'return true;',
     test: ['client/routing/watermarks.test.ts', 'takes no epoch that is over, in each section by itself'],
   }),
   mutant('lower-number-lowers-the-floor', {
@@ -345,7 +345,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('epochs-lost-when-memory-grows', {
     rule: 'a client never forgets the epoch of a section within a generation',
     file: 'client/routing/reply-validator.ts',
-    from: 'grown.set(this.#epochs);',
+    from: 'epochs.set(this.#epochs);',
     to: '',
     test: ['client/routing/watermarks.test.ts', 'remembers the epochs of low sections'],
   }),
@@ -383,6 +383,13 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: 'this.#cache.sectionOfSlot(idLow, idHigh)',
     to: '-1',
     test: ['client/counter.test.ts', 'rejects an answer from an earlier epoch'],
+  }),
+  mutant('client-former-owner-counts-as-overtaken', {
+    rule: "a call that was sent after the successor's answer rejects the previous owner",
+    file: 'client/transport/stream.ts',
+    from: 'frame.newEpochsBefore = handler.newEpochCount();',
+    to: 'frame.newEpochsBefore = 0;',
+    test: ['client/transport/attempt.test.ts', 'an answer of a former owner is not believed'],
   }),
   mutant('client-key-hash-may-change', {
     rule: 'the hash of a cluster never changes',

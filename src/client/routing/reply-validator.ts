@@ -82,6 +82,7 @@ export class ReplyValidator {
       watermarks,
       versions: (isChecked) => this.versions(isChecked),
       returnCount: () => orderChecker?.returnCount ?? 0,
+      newEpochCount: () => this.#watermarks.newEpochCount,
       onReply: (reply, receivedAtMs) => {
         if (stats !== undefined) stats.replyAtMs = receivedAtMs;
         return this.checkReply(address, reply);
@@ -129,7 +130,10 @@ export class ReplyValidator {
     if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0)) return outOfRangeError(answer);
     if (detail?.kind === RESULT_KIND.stable && detail.stable > toBigInt(low, high)) return stableTooHighError(answer);
     const section = key === undefined ? this.#cache.sectionAt(idLow, idHigh) : this.#cache.sectionOfSlot(idLow, idHigh);
-    const isCurrent = section < 0 || this.#watermarks.recordEpoch(section as SectionId, epoch);
+    const isCurrent =
+      section < 0 ||
+      this.#watermarks.recordEpoch(section as SectionId, epoch) ||
+      this.#isOvertaken(section as SectionId, answer);
     const isSame = high === floorHigh && low === floorLow;
     // `current` may return the floor itself.
     const isAboveFloor = isAbove(low, high, floorLow, floorHigh) || (isSame && count === 0) || answer.mayBeOld === true;
@@ -138,6 +142,16 @@ export class ReplyValidator {
     // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
     if (answer.isExact || count > 0) watermarks.recordSeq(idLow, idHigh, answer.lastLow, answer.lastHigh);
     return undefined;
+  }
+
+  /**
+   * Whether a number of the section's previous owner was requested BEFORE the first answer of its successor arrived. In
+   * a planned move the two replies race on two connections, and rejecting the loser would skip its number. Accepting it
+   * is as safe as if it had won: the call overlaps every call that the successor has answered for this client.
+   */
+  #isOvertaken(section: SectionId, { count, detail, epoch, newEpochsBefore }: Answer): boolean {
+    if (count === 0 || detail !== undefined || newEpochsBefore === undefined) return false;
+    return this.#watermarks.hasEndedSince(section, { epoch, newEpochCount: newEpochsBefore });
   }
 
   /** Whether validate() would accept every answer. A number above its floor is also above 0. Records the epochs. */
@@ -279,6 +293,9 @@ export class HighWatermarks implements Floors {
   #insertCount = 0;
   /** The highest epoch received, indexed by section. Grows on demand. */
   #epochs = new Float64Array(0);
+  /** For each section, what `#newEpochCount` was once its highest epoch had been recorded. */
+  #epochOrdinals = new Uint32Array(0);
+  #newEpochCount = 0;
   #newestVersion: Version = NO_VERSION;
 
   /** Returns the offset of the uid's watermark for floorLow() and floorHigh(), or -1 if it has none. */
@@ -331,9 +348,21 @@ export class HighWatermarks implements Floors {
   /** Returns false if a later epoch is already recorded, which means that the answer is from a former owner. */
   recordEpoch(section: SectionId, epoch: number): boolean {
     if (section >= this.#epochs.length) this.#growEpochs(section);
-    if (epoch < (this.#epochs[section] ?? 0)) return false;
+    const highest = this.#epochs[section] ?? 0;
+    if (epoch <= highest) return epoch === highest;
     this.#epochs[section] = epoch;
+    this.#epochOrdinals[section] = ++this.#newEpochCount;
     return true;
+  }
+
+  /** How often recordEpoch() has raised the highest epoch of a section. */
+  get newEpochCount(): number {
+    return this.#newEpochCount;
+  }
+
+  /** Whether the section's highest epoch directly follows `epoch`, and was recorded after `newEpochCount` was read. */
+  hasEndedSince(section: SectionId, since: { readonly epoch: number; readonly newEpochCount: number }): boolean {
+    return this.#epochs[section] === since.epoch + 1 && (this.#epochOrdinals[section] ?? 0) > since.newEpochCount;
   }
 
   /** The newest table version that any server has reported. */
@@ -358,9 +387,11 @@ export class HighWatermarks implements Floors {
 
   /** The size is bounded because a set has at most SECTIONS_MAX sections. */
   #growEpochs(section: SectionId): void {
-    const grown = new Float64Array(Math.max(section + 1, this.#epochs.length * 2));
-    grown.set(this.#epochs);
-    this.#epochs = grown;
+    const length = Math.max(section + 1, this.#epochs.length * 2);
+    const [epochs, ordinals] = [new Float64Array(length), new Uint32Array(length)];
+    epochs.set(this.#epochs);
+    ordinals.set(this.#epochOrdinals);
+    [this.#epochs, this.#epochOrdinals] = [epochs, ordinals];
   }
 }
 

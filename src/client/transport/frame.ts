@@ -116,6 +116,8 @@ export interface Answer {
   isExact: boolean;
   /** OrderChecker.returnCount at the time the frame was sent. */
   returnedBefore: number;
+  /** HighWatermarks.newEpochCount at the time the frame was sent. Absent for a unary call. */
+  newEpochsBefore?: number;
   /** `undefined` for a uid. */
   key?: string | undefined;
   /** `undefined` for a plain answer, which is all that a server of release 0.1.0 gives. */
@@ -137,6 +139,7 @@ const ANSWER: Answer = {
   epoch: 0,
   isExact: true,
   returnedBefore: 0,
+  newEpochsBefore: 0,
   key: undefined,
   detail: undefined,
   mayBeOld: false,
@@ -188,6 +191,8 @@ export class SentFrame {
   floorCount = 0;
   /** OrderChecker.returnCount at the time the frame was sent. */
   returnedBefore = 0;
+  /** HighWatermarks.newEpochCount at the time the frame was sent. */
+  newEpochsBefore = 0;
   /** The span of the first traced attempt, whose trace context the frame carries. */
   span: Span | undefined;
   #pendingCount = 0;
@@ -332,6 +337,7 @@ export class SentFrame {
     if (2 * opCount > this.#seqs.length) this.#seqs = new Uint32Array(4 * opCount);
     reply.seqs.copyTo(this.#seqs);
     ANSWER.returnedBefore = this.returnedBefore;
+    ANSWER.newEpochsBefore = this.newEpochsBefore;
     ANSWER.key = undefined;
     ANSWER.detail = undefined;
     ANSWER.mayBeOld = false;

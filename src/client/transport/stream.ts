@@ -67,6 +67,8 @@ export interface ReplyHandler extends AnswerValidator {
   onReply(reply: OpsReply, receivedAtMs: number): SeqError | undefined;
   /** Returns OrderChecker.returnCount, or 0 if order checking is disabled. */
   returnCount(): number;
+  /** Returns HighWatermarks.newEpochCount. */
+  newEpochCount(): number;
   /** Reports a failure of the stream and returns the error for the callers. */
   onFailure(error: SeqError): SeqError;
 }
@@ -226,6 +228,7 @@ export class OperationStream {
     const opCountMax = Math.min(limit, this.#queue.opCount);
     frame.begin({ id: this.#nextId(), sentAtMs: nowMs, deadlineMs: nowMs + ATTEMPT_MAX_MS, opCountMax });
     frame.returnedBefore = handler.returnCount();
+    frame.newEpochsBefore = handler.newEpochCount();
     this.#queue.take(opCountMax, frame);
     if (frame.opCount === 0) return void this.#freeFrames.push(frame);
     frame.finish(handler.watermarks, COLUMNS);

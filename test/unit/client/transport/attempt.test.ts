@@ -249,6 +249,21 @@ describe('client/attempt, watermarks', () => {
     expect(await next()).to.deep.equal({ first: 21n, last: 21n });
     await fixture.idle();
   });
+
+  for (const [title, epoch, code] of [
+    ["accepts a number of the previous owner that its successor's answer has overtaken", 4n, undefined],
+    ['rejects an overtaken number of an owner before the previous one', 3n, 'UNAVAILABLE'],
+  ] as const) {
+    it(title, async () => {
+      fixture.reply = { seqs: [20n], epoch: 5n };
+      const late = outcome(fixture.attempts.run('b:1', { target: UID }, rangeOp(1), SCOPE));
+      const answerLate = await fixture.holdNextFrame();
+      await next();
+      answerLate({ seqs: [19n], epoch });
+      expect((await late)?.code).to.equal(code);
+      await fixture.idle();
+    });
+  }
 });
 
 /** Every call gets `reply`, or fails with it. */
@@ -260,6 +275,7 @@ class Fixture {
   readonly tables: string[] = [];
   readonly attempts: Attempts;
   reply: Partial<OpsReply> | SeqError;
+  #hold: ((answer: (reply: Partial<OpsReply>) => void) => void) | undefined;
 
   constructor(reply: Partial<OpsReply> | SeqError) {
     this.reply = reply;
@@ -289,11 +305,18 @@ class Fixture {
     await expectIdle(() => this.attempts.run('a:1', { target: UID }, rangeOp(1), SCOPE), this.attempts, this.clock);
   }
 
+  /** Resolves when the next frame arrives, with a function that answers it. */
+  holdNextFrame(): Promise<(reply: Partial<OpsReply>) => void> {
+    return new Promise((resolve) => (this.#hold = resolve));
+  }
+
   /** A refusal is an answer of the server; any other error is that of the stream. */
   #answer(stream: FakeStream, frame: OpsFrame): void {
     this.requests.push(frame);
-    const { reply } = this;
-    if (!(reply instanceof SeqError)) stream.reply({ id: frame.id, ...reply });
+    const [reply, hold] = [this.reply, this.#hold];
+    this.#hold = undefined;
+    if (hold !== undefined) hold((late) => stream.reply({ id: frame.id, ...late }));
+    else if (!(reply instanceof SeqError)) stream.reply({ id: frame.id, ...reply });
     else if (!reply.definite) stream.break(reply);
     else
       stream.reply({

@@ -539,6 +539,7 @@ const HANDLER: ReplyHandler = {
   validate: () => undefined,
   acceptAll: () => true,
   returnCount: () => 0,
+  newEpochCount: () => 0,
   refusal: errorFromDetail,
   onFailure: (error) => error,
 };
