@@ -2,7 +2,6 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { COMMANDS, hasIds, pathOf } from '../../src/cli/command-tree.js';
@@ -10,6 +9,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { type DevCluster, startAdminNode, startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { JSON_SHAPES } from '../harness/interfaces/json-shapes.js';
 import { mismatches } from '../harness/interfaces/shape.js';
+import { eventually, pause } from '../harness/until.js';
 
 /** Groups that have live tests of their own: they make or change what one running cluster cannot be used for. */
 const ELSEWHERE = ['dev', 'start', 'start-over'];
@@ -277,7 +277,7 @@ describe('the transcript of the whole command tree', function () {
   before(async function () {
     // Others may use the machine, too.
     this.timeout(240_000);
-    cluster = await startDevCluster();
+    cluster = await startDevCluster({ flags: ['--stores', '3', '--allocs', '2', '--no-restart'] });
     adminNode = await startAdminNode(cluster.folder);
     writeFileSync(join(cluster.folder, 'history.jsonl'), HISTORY);
     writeFileSync(join(cluster.folder, 'counters.csv'), 'uid,seq\n7,70\n');
@@ -293,7 +293,7 @@ describe('the transcript of the whole command tree', function () {
       const plan = await run('section rebalance --plan', ...at(''), '-o', 'json');
       if (plan.code === 0 && (JSON.parse(plan.out) as { moves: unknown[] }).moves.length === 0) break;
       // Asking takes a processor too, which the cluster needs.
-      await delay(ASK_EVERY_MS);
+      await pause(ASK_EVERY_MS);
     }
     const { sections } = JSON.parse((await run('section list', ...at(''), '-o', 'json')).out) as {
       sections: { alloc: string }[];
@@ -500,21 +500,23 @@ describe('the transcript of the whole command tree', function () {
       for (const node of (await status()).view.nodes)
         if (isVictim(node) && node.pid !== undefined) process.kill(node.pid, 'SIGKILL');
     };
-    const until = async (health: string, code: number): Promise<void> => {
-      let seen = await status();
-      // A few leases at most; the suite's timeout is the limit.
-      while (seen.view.health !== health) seen = await status();
+    const expectHealth = async (health: string, code: number): Promise<void> => {
+      const seen = await eventually(`the cluster is ${health}`, async () => {
+        const latest = await status();
+        expect(latest.view.health).to.equal(health);
+        return latest;
+      });
       expect(seen.code).to.equal(code);
     };
 
-    it('is healthy, exit code 0, when all live', () => until('healthy', 0));
+    it('is healthy, exit code 0, when all live', () => expectHealth('healthy', 0));
 
     it('is degraded (exit 4) without one of three stores, whose endpoint is unavailable (exit 3)', async () => {
       const dead = (await status()).view.nodes.find(({ name }) => name === 'store-3') as unknown as {
         readonly address: string;
       };
       await kill(({ name }) => name === 'store-3');
-      await until('degraded', 4);
+      await expectHealth('degraded', 4);
       expect((await run(`endpoint health --endpoints ${dead.address}`)).code).to.equal(3);
       expect((await run('endpoint health --cluster', ...at(''))).code).to.equal(4);
       expect((await run('seq next 42', ...at(''))).code).to.equal(0);

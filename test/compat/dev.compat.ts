@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
-import { openDevCluster } from '../harness/cluster/dev-cluster.js';
+import { startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
@@ -32,7 +32,8 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
   it('upgrades and rolls back, and no counter jumps', async function () {
     const numbers: (readonly bigint[])[] = [];
     for (const program of [released.main, PROGRAM, released.main]) {
-      const cluster = await openDevCluster(join(parent, 'data'), {
+      const cluster = await startDevCluster({
+        folder: join(parent, 'data'),
         program,
         flags: ['--stores', '1', '--allocs', '2'],
       });
@@ -58,8 +59,8 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
   it('gets keys by itself once its level has risen', async () => {
     const folder = join(parent, 'keys');
     const flags = ['--stores', '1', '--allocs', '1'];
-    await (await openDevCluster(folder, { program: released.main, flags })).stop();
-    const cluster = await openDevCluster(folder, { flags });
+    await (await startDevCluster({ folder, program: released.main, flags })).stop();
+    const cluster = await startDevCluster({ folder, flags });
     try {
       const seqctl = await Seqctl.of(projectRoot);
       expect(await seqctl.ok('seq next --key invoice-2026', cluster.address).catch(messageOf)).to.include(

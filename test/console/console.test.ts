@@ -20,7 +20,8 @@ import { LogThreshold } from '../../src/telemetry/log-level.js';
 import { freePorts } from '../harness/ports.js';
 import { projectRoot } from '../harness/project-root.js';
 import { sampleOf } from '../harness/fixtures/console.js';
-import { type DevCluster, launchChromium, startDevCluster } from './browser.js';
+import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
+import { launchChromium } from './browser.js';
 
 const MARKUP = '<img src=x><b>bold</b>';
 const fail = (error: unknown): never => expect.fail(String(error));
@@ -79,7 +80,7 @@ describe('the console in a browser', function () {
     after(() => cluster.stop());
 
     it('is reached from the HTTP address, and takes numbers by keyboard', async () => {
-      await open(cluster.httpUrl);
+      await open(`http://${cluster.httpAddress}/`);
       expect(page.url()).to.equal(cluster.consoleUrl);
       await sees('#health', 'healthy');
       await tabTo('#take input');
@@ -155,7 +156,8 @@ describe('the console in a browser', function () {
       await page.getByRole('link', { name: 'Runbook: Arbiter' }).press('Enter');
       await sees('#runbook code', 'arbiter resume');
       expect(complaints).to.deep.equal([]);
-      expect(await cluster.seqctl('top'))
+      const { out, talk } = await cluster.seqctl('top');
+      expect(out + talk)
         .to.match(/^warn +Arbiter +paused for/m)
         .and.match(/^numbers\/s \d/m)
         .and.include(MARKUP);

@@ -1,10 +1,9 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'chai';
 import { clusterIn, portOf } from './configs.js';
 import { Machines, missingForMachines } from './machines.js';
+import { eventually } from '../harness/until.js';
 
 const FOLDER = 'deploy/compose/config';
-const READY_LIMIT_MS = 60_000;
 
 describe('the configuration files of the compose file, on six machines that are namespaces', function () {
   this.timeout(150_000);
@@ -47,21 +46,13 @@ describe('the configuration files of the compose file, on six machines that are 
 });
 
 /** Each node is ready by itself before all of them have heard of each other: until then the exit code says so. */
-async function untilHealthy(status: () => string): Promise<unknown> {
-  for (const endMs = Date.now() + READY_LIMIT_MS; ; await delay(200)) {
-    try {
-      return JSON.parse(status());
-    } catch (error) {
-      if (Date.now() > endMs) throw error;
-    }
-  }
+function untilHealthy(status: () => string): Promise<unknown> {
+  return eventually('the cluster is healthy', (): unknown => JSON.parse(status()));
 }
 
-async function untilReady(url: string): Promise<void> {
-  for (const endMs = Date.now() + READY_LIMIT_MS; ; await delay(200)) {
-    const answer = await fetch(url, { headers: { connection: 'close' } }).catch((error: unknown) => error);
-    if (answer instanceof Response && answer.ok) return;
-    if (Date.now() > endMs)
-      throw new Error(`${url}: ${answer instanceof Response ? await answer.text() : String(answer)}`);
-  }
+function untilReady(url: string): Promise<void> {
+  return eventually(`${url} is ready`, async () => {
+    const answer = await fetch(url, { headers: { connection: 'close' } });
+    if (!answer.ok) throw new Error(await answer.text());
+  });
 }

@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { BootedSystemd } from './booted-systemd.js';
+import { eventually } from '../harness/until.js';
 
 export const UNTIL_LIMIT_MS = 60_000;
 /** The addresses of the manual. They exist only in the site's own network namespaces. */
@@ -36,10 +36,10 @@ export class Site {
     this.run('ip link add lan type bridge; ip addr add 10.0.0.254/24 dev lan; ip link set lan up');
     for (const [at, machine] of this.machines.entries()) {
       // Until the boot script has changed its root, a command would see this machine's files and its systemd.
-      await until('the machine has booted', () =>
+      await eventually('the machine has booted', () =>
         execFileSync('grep', ['-qx', 'systemd', `/proc/${machine.pid}/comm`], { stdio: 'ignore' }),
       );
-      await until('the system runs', () => machine.run('systemctl is-system-running'));
+      await eventually('the system runs', () => machine.run('systemctl is-system-running'));
       this.run(
         `ip link add port${at} type veth peer name eth0 netns ${machine.pid}; ip link set port${at} master lan up`,
       );
@@ -69,16 +69,5 @@ export class Site {
     this.#network.stdin.end();
     await Promise.all(this.machines.map((machine) => machine.close()));
     rmSync(this.home, { recursive: true });
-  }
-}
-
-/** Resolves with what `look` returns once it no longer throws. */
-export async function until<Found>(what: string, look: () => Found): Promise<Found> {
-  for (const endMs = Date.now() + UNTIL_LIMIT_MS; ; await delay(200)) {
-    try {
-      return look();
-    } catch (error) {
-      if (Date.now() > endMs) throw new Error(`not within ${UNTIL_LIMIT_MS} ms: ${what}`, { cause: error });
-    }
   }
 }

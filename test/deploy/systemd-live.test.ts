@@ -5,8 +5,9 @@ import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { blocksOf } from '../harness/blocks.js';
 import { projectRoot } from '../harness/project-root.js';
+import { eventually } from '../harness/until.js';
 import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
-import { Site, until, UNTIL_LIMIT_MS } from './site.js';
+import { Site, UNTIL_LIMIT_MS } from './site.js';
 
 const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
 const RELEASE = `seqsvr-server-${version}`;
@@ -27,9 +28,10 @@ describe('three empty machines without a registry', function () {
   let second: BootedSystemd;
   let third: BootedSystemd;
   const seqctl = (line: string): string => site.run(`${RELEASE}/bin/seqctl ${line}`);
-  const next = async (): Promise<bigint> => BigInt(await until('a number is handed out', () => seqctl('seq next 42')));
+  const next = async (): Promise<bigint> =>
+    BigInt(await eventually('a number is handed out', () => seqctl('seq next 42')));
   const untilRestarted = (machine: BootedSystemd, unit: string): Promise<unknown> =>
-    until(`${unit} was restarted`, () => expect(Number(machine.show(unit, 'NRestarts'))).to.be.at.least(1));
+    eventually(`${unit} was restarted`, () => expect(Number(machine.show(unit, 'NRestarts'))).to.be.at.least(1));
 
   before(async function () {
     const missing = missingForSystemd();
@@ -52,7 +54,7 @@ describe('three empty machines without a registry', function () {
     expect(first.run('ip route show default')).to.equal('');
     // The manual says to repeat its last command while nodes are starting.
     site.run(SETUP.slice(0, -1).join('\n'));
-    await until('all six nodes are healthy', () => {
+    await eventually('all six nodes are healthy', () => {
       const status = site.run(`${RELEASE}/bin/${SETUP.at(-1)}`);
       for (const words of ['is healthy', 'store-3', 'alloc-1', 'alloc-2', 'alloc-3']) expect(status).to.include(words);
     });
@@ -83,8 +85,8 @@ describe('three empty machines without a registry', function () {
     expect(
       second.run("grep -rl 'PRIVATE KEY' /etc/seqsvr 10.0.0.2/etc | sed 's,.*/tls/,,' | sort -u").split('\n'),
     ).to.deep.equal(['alloc-2/alloc-2.key', 'store-2/peers/store-2.key', 'store-2/store-2.key']);
-    await until('a snapshot is there', () => first.run('seqctl snapshot list /var/lib/seqsvr/backup'));
-    await until('its figures are there', () =>
+    await eventually('a snapshot is there', () => first.run('seqctl snapshot list /var/lib/seqsvr/backup'));
+    await eventually('its figures are there', () =>
       first.run("grep '^seqsvr_backup_taken_timestamp_seconds [1-9]' /run/seqsvr-backup/seqsvr.prom"),
     );
   });
@@ -156,7 +158,7 @@ describe('three empty machines without a registry', function () {
     owner.run(
       `systemd-run --unit squatter node -e 'net.createServer((socket) => socket.destroy()).listen(7091, "0.0.0.0")'`,
     );
-    await until('the port is taken', () => owner.run('ss -Hltn sport 7091 | grep .'));
+    await eventually('the port is taken', () => owner.run('ss -Hltn sport 7091 | grep .'));
     owner.run('systemctl start seqsvr-alloc');
     const gateway =
       'role: gateway\nname: g\nendpoints: [127.0.0.1:7071]\n' +
@@ -169,8 +171,8 @@ describe('three empty machines without a registry', function () {
 
     owner.run('systemctl stop squatter');
     third.run('ip addr add 10.0.0.9/24 dev eth0');
-    await until('the gateway listens', () => third.run('ss -Hltn sport 7103 | grep 10.0.0.9'));
-    await until('the AllocSvr listens', () => owner.run('ss -Hltn sport 7091 | grep .'));
+    await eventually('the gateway listens', () => third.run('ss -Hltn sport 7103 | grep 10.0.0.9'));
+    await eventually('the AllocSvr listens', () => owner.run('ss -Hltn sport 7091 | grep .'));
   });
 
   it('bring killed nodes back and repeat no number', async () => {
@@ -188,7 +190,7 @@ describe('three empty machines without a registry', function () {
       /nothing to hand over|^NAME +ID +TERM|^no hand-over/m,
     );
     first.run('mount /var/lib/seqsvr');
-    for (const unit of units) await until(`${unit} runs`, () => first.run(`systemctl is-active ${unit}`));
+    for (const unit of units) await eventually(`${unit} runs`, () => first.run(`systemctl is-active ${unit}`));
   });
 });
 

@@ -1,5 +1,6 @@
 import { noise } from './mutate.js';
 import type { Target } from './target.js';
+import { nextTurn } from '../harness/until.js';
 
 const leaked: Uint8Array[] = [];
 const SHAPE = { parts: 'one', payload: 'raw' } as const;
@@ -47,7 +48,7 @@ export const planted: readonly Target[] = [
         setImmediate(() => {
           throw new Error('too late for anybody to catch');
         });
-      await new Promise((resolve) => setImmediate(resolve));
+      await nextTurn();
       return 'ok';
     },
   },

@@ -1,6 +1,6 @@
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect } from 'chai';
 import type { UnderWay } from '../../src/base/under-way.js';
+import { nextTurn } from './until.js';
 
 /** What says by itself what it has under way: a client, an AllocSvr, a StoreSvr, a gateway, and the parts of them. */
 interface Worker {

@@ -28,6 +28,11 @@ export async function freePorts(count: number): Promise<number[]> {
   }
 }
 
+export async function freePort(): Promise<number> {
+  const [port] = await freePorts(1);
+  return port!;
+}
+
 /** The port of `host:port`. */
 export function portOf(address: string): number {
   return Number(address.slice(address.lastIndexOf(':') + 1));

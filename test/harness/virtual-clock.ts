@@ -1,5 +1,5 @@
-import { setImmediate as realImmediate } from 'node:timers/promises';
 import type { Clock, Instant } from '../../src/base/clock.js';
+import { nextTurn } from './until.js';
 
 type Timer = { readonly atMs: number; readonly fire: () => void };
 
@@ -88,7 +88,7 @@ export class VirtualClock implements Clock {
   async settle(): Promise<void> {
     do {
       this.flushDeferred();
-      await realImmediate();
+      await nextTurn();
     } while (this.#deferred.length > 0);
   }
 

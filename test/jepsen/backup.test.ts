@@ -5,6 +5,7 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
+import { pause } from '../harness/until.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
@@ -280,7 +281,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
       seed,
       advancePercent: 2,
     });
-    await new Promise((resolve) => setTimeout(resolve, 2_000));
+    await pause(2_000);
     await workload.close();
   }
 

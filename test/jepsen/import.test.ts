@@ -16,6 +16,7 @@ import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { startMariaDb } from '../harness/processes/mariadb.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { startRedisCluster } from '../harness/processes/redis-cluster.js';
+import { pause } from '../harness/until.js';
 
 /** A million take minutes: asked for by name. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
@@ -440,7 +441,7 @@ class RedisLoad {
     while (!this.#isStopping) {
       await Promise.all(Array.from({ length: 10 }, () => redis.incr(`seq:${random.below(KEYS)}`)));
       this.count += 10;
-      await new Promise((resolve) => setTimeout(resolve, 10));
+      await pause(10);
     }
   }
 }

@@ -3,9 +3,8 @@ import { join, relative, sep } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
-import { startCluster } from './dev-cluster.js';
 import { packedPackage } from './installation.js';
-import { installInto, type Outcome, run, strangerFolder, strangerProject } from './project.js';
+import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.js';
 
 const PROGRAM = `
 import { SeqClient } from 'seqsvr/client';
@@ -46,10 +45,10 @@ describe('a fresh clone', function () {
   });
 
   it('serves keys and the console after npm start', async () => {
-    const { httpAddress, text } = await startCluster(clone, { stores: 1, allocs: 1 }, ['npm', 'start', '--']);
+    const { httpAddress, consoleUrl } = await startCluster(clone, { stores: 1, allocs: 1 }, ['npm', 'start', '--']);
     const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"key":"order-2026"}' };
     expect(await (await fetch(`http://${httpAddress}/v1/keys:next`, request)).json()).to.include({ seq: '1' });
-    expect(await (await fetch(/console: (\S+)/.exec(text)![1]!)).text()).to.include('<title>');
+    expect(await (await fetch(consoleUrl)).text()).to.include('<title>');
   });
 
   it('can be installed by its git address, with what npm pack has, and serves', async function () {

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
+import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
 
 /** One command may take so long: an installation from a registry that is slow. */
 const COMMAND_LIMIT_MS = 120_000;
@@ -90,4 +91,19 @@ export function environment(project: string): Record<string, string> {
   const bin = join(project, 'node_modules', '.bin');
   const path = existsSync(bin) ? `${bin}${delimiter}${process.env['PATH']}` : `${process.env['PATH']}`;
   return { ...(Object.fromEntries(own) as Record<string, string>), PATH: path };
+}
+
+/** Runs `npx seqsvr dev` in the project, as README says it, until the end of the run. */
+export async function startCluster(
+  project: string,
+  { stores, allocs }: { readonly stores: number; readonly allocs: number },
+  command: readonly [string, ...string[]] = ['npx', 'seqsvr', 'dev'],
+): Promise<DevCluster> {
+  const cluster = await startDevCluster({
+    launcher: { command, cwd: project, env: environment(project) },
+    folder: 'data',
+    flags: ['--stores', String(stores), '--allocs', String(allocs)],
+  });
+  atEnd(() => cluster.stop());
+  return cluster;
 }

@@ -133,7 +133,7 @@ describe('the package, as npm pack makes it', function () {
   });
 
   it('says in a new terminal what works in any folder', async () => {
-    const [, command = ''] = /^ {2}(.*seqctl .*seq next 42)$/m.exec(stranger.text) ?? [];
+    const [, command = ''] = /^ {2}(.*seqctl .*seq next 42)$/m.exec(stranger.text()) ?? [];
     const { code, out, talk } = await run('sh', ['-c', `${command} -o json`], { folder: strangerFolder('elsewhere') });
     expect(code, talk).to.equal(0);
     expect(JSON.parse(out).uid).to.equal('42');

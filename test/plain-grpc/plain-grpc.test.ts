@@ -1,13 +1,11 @@
-import { type ChildProcess, execFile, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { anyFreePort } from '../../src/cli/dev/proxy.js';
 import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
 import { projectRoot } from '../harness/project-root.js';
+import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
 import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
 
 /** Where a gRPC server or client of ours is real. */
@@ -50,57 +48,33 @@ const LEFT_OUT = [
 describe('with a grpc-js that has different internals', function () {
   this.timeout(400_000);
   let fixture: UnknownGrpcFixture;
-  let cluster: ChildProcess | undefined;
-  let data = '';
+  let cluster: DevCluster | undefined;
 
   before(function () {
     if (!existsSync(join(projectRoot, 'dist', 'src', 'cli', 'main.js'))) this.skip();
     fixture = new UnknownGrpcFixture();
-    data = mkdtempSync(join(tmpdir(), 'seqsvr-plain-data-'));
   });
   after(async () => {
-    if (cluster !== undefined && cluster.exitCode === null) {
-      cluster.kill('SIGTERM');
-      await once(cluster, 'exit');
-    }
+    await cluster?.stop();
     fixture?.remove();
-    if (data !== '') rmSync(data, { recursive: true, maxRetries: 5 });
   });
 
   it('a cluster serves, and each node says once what is missing', async () => {
-    const main = join(fixture.root, 'dist', 'src', 'cli', 'main.js');
-    const port = await anyFreePort();
-    cluster = spawn(
-      process.execPath,
-      [main, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '1'],
-      {
-        stdio: ['ignore', 'pipe', 'pipe'],
-      },
-    );
-    let said = '';
-    for (const output of [cluster.stdout, cluster.stderr]) output?.on('data', (chunk) => (said += String(chunk)));
-    while (!said.includes('Ctrl-C stops')) {
-      expect(cluster.exitCode, said).to.equal(null);
-      await new Promise((resolve) => setTimeout(resolve, 50));
-    }
+    const program = join(fixture.root, 'dist', 'src', 'cli', 'main.js');
+    const dev = await startDevCluster({ program, flags: ['--stores', '1', '--allocs', '1'] });
+    cluster = dev;
     const ask = async (...words: string[]): Promise<Record<string, unknown>> => {
-      const { stdout } = await promisify(execFile)(process.execPath, [
-        main,
-        ...words,
-        '-o',
-        'json',
-        '--endpoints',
-        `127.0.0.1:${port}`,
-      ]);
-      return JSON.parse(stdout) as Record<string, unknown>;
+      const { code, out, talk } = await dev.seqctl(...words, '-o', 'json');
+      expect(code, talk).to.equal(0);
+      return JSON.parse(out) as Record<string, unknown>;
     };
     const [first, second] = [await ask('seq', 'next', '42'), await ask('seq', 'next', '42')];
     expect(Number(second['seq'])).to.equal(Number(first['seq']) + 1);
     // The supervisor has one, too, and serves no gRPC.
-    const logs = readdirSync(join(data, 'logs')).filter((name) => /^(store|alloc)-/.test(name));
+    const logs = readdirSync(join(dev.folder, 'logs')).filter((name) => /^(store|alloc)-/.test(name));
     expect(logs).to.have.length(2);
     for (const log of logs) {
-      const lines = readFileSync(join(data, 'logs', log), 'utf8').split('\n');
+      const lines = readFileSync(join(dev.folder, 'logs', log), 'utf8').split('\n');
       const told = lines
         .filter((line) => line.includes('"event":"grpcServedPlainly"'))
         .map((line) => JSON.parse(line) as object);

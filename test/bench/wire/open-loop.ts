@@ -1,4 +1,4 @@
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { nextTurn } from '../../harness/until.js';
 
 export interface OpenLoad {
   readonly ratePerSecond: number;

@@ -1,50 +1,90 @@
-import { type ChildProcessByStdio, spawn } from 'node:child_process';
+import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Readable } from 'node:stream';
-import { setTimeout as delay } from 'node:timers/promises';
-import { anyFreePort } from '../../../src/cli/dev/proxy.js';
+import { freePort, freePorts } from '../ports.js';
+import { until } from '../until.js';
 import { PROGRAM } from './node-process.js';
 
 /** From the start of a process to one that serves. */
 const SERVING_LIMIT_MS = 120_000;
-const STOP_LIMIT_MS = 20_000;
+const STOP_LIMIT_MS = 30_000;
 
-type Child = ChildProcessByStdio<null, Readable, Readable>;
+export interface DevClusterOptions {
+  readonly flags?: readonly string[];
+  /** The data directory, which stays after the stop. The default is a temporary one, which is removed. */
+  readonly folder?: string;
+  /** The default is a free port. */
+  readonly port?: number;
+  /** The main.js to run instead of this build's. */
+  readonly program?: string;
+  /** Starts the cluster as a user types it in a project, such as `npx seqsvr dev`. */
+  readonly launcher?: Launcher;
+}
 
-/** A dev cluster of real processes, of which none is started again when it dies. */
-export interface DevCluster {
-  /** Where its clients connect. */
-  readonly address: string;
-  /** Its data, configs and logs. */
-  readonly folder: string;
+interface Launcher {
+  readonly command: readonly [string, ...string[]];
+  readonly cwd: string;
+  readonly env: NodeJS.ProcessEnv;
+}
+
+interface Started {
+  readonly process: ChildProcess;
+  /** Returns everything that the process has printed so far. */
+  text(): string;
   stop(): Promise<void>;
 }
 
-export async function startDevCluster(): Promise<DevCluster> {
-  const parent = mkdtempSync(join(tmpdir(), 'seqsvr-transcript-'));
-  const cluster = await openDevCluster(join(parent, 'data'), {
-    flags: ['--stores', '3', '--allocs', '2', '--no-restart'],
-  });
-  const stop = async (): Promise<void> => {
-    await cluster.stop();
-    rmSync(parent, { recursive: true, force: true, maxRetries: 5 });
-  };
-  return { ...cluster, stop };
+/** A running `seqsvr dev`. */
+export interface DevCluster extends Started {
+  /** Where its clients connect. */
+  readonly address: string;
+  readonly httpAddress: string;
+  readonly redisPort: string;
+  readonly consoleUrl: string;
+  /** Its data, configs and logs. */
+  readonly folder: string;
+  /** Runs a command of `program` against this cluster. Never rejects for an exit code. */
+  seqctl(...args: string[]): Promise<{ readonly code: number; readonly out: string; readonly talk: string }>;
 }
 
-/** As `seqsvr dev --data FOLDER`, which stays when it stops. `program`: its main.js, when not this build's. */
-export async function openDevCluster(
-  folder: string,
-  options: { readonly flags: readonly string[]; readonly program?: string },
-): Promise<DevCluster> {
-  const port = await anyFreePort();
-  const child = run(options.program ?? PROGRAM, ['dev', '--data', folder, '--port', String(port), ...options.flags]);
-  const stop = (): Promise<void> => end(child);
-  await untilSaid(child, 'Ctrl-C stops', stop);
-  return { address: `127.0.0.1:${port}`, folder, stop };
+/** Starts `seqsvr dev` and resolves once it serves. */
+export async function startDevCluster(options: DevClusterOptions = {}): Promise<DevCluster> {
+  const { flags = [], program = PROGRAM } = options;
+  const folder = options.folder ?? mkdtempSync(join(tmpdir(), 'seqsvr-dev-'));
+  const removeFolder = (): void => {
+    if (options.folder === undefined) rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  };
+  // With `--port 0` the nodes would take the ports beside the default one, for which parallel tests would race.
+  const port = options.port ?? (await freePort());
+  const address = `127.0.0.1:${port}`;
+  const args = ['--data', folder, '--port', String(port), ...flags];
+  const child = options.launcher === undefined ? run(program, ['dev', ...args]) : launch(options.launcher, args);
+  const stop = async (): Promise<void> => {
+    await child.stop();
+    removeFolder();
+  };
+  await untilSaid({ ...child, stop }, 'Ctrl-C stops');
+  const said = (pattern: RegExp): string => pattern.exec(child.text())?.[1] ?? '';
+  return {
+    ...child,
+    stop,
+    address,
+    folder,
+    httpAddress: said(/HTTP is at (\S+)/),
+    redisPort: said(/redis-cli -p (\d+)/),
+    consoleUrl: said(/^console: (http:\/\/127\.0\.0\.1:\d+\/\S*)$/m),
+    seqctl: (...words) =>
+      new Promise((resolve) => {
+        const command = execFile(
+          process.execPath,
+          [program, ...words, '--endpoints', address],
+          { env: ownEnvironment() },
+          (_error, out, talk) => resolve({ code: command.exitCode ?? -1, out, talk }),
+        );
+      }),
+  };
 }
 
 /**
@@ -52,9 +92,7 @@ export async function openDevCluster(
  * its own to remove.
  */
 export async function startAdminNode(folder: string): Promise<{ readonly admin: string; stop(): Promise<void> }> {
-  const [listen, peer, admin] = [await anyFreePort(), await anyFreePort(), await anyFreePort()].map(
-    (port) => `127.0.0.1:${port}`,
-  );
+  const [listen, peer, admin] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const config = join(folder, 'admin-node.yaml');
   const member = { id: 1, name: 'lone', peerAddress: peer, address: listen };
   const settings = {
@@ -68,36 +106,58 @@ export async function startAdminNode(folder: string): Promise<{ readonly admin: 
   };
   writeFileSync(config, JSON.stringify({ ...settings, adminListen: admin, members: [member] }));
   const child = run(PROGRAM, ['start', '--config', config]);
-  const stop = (): Promise<void> => end(child);
-  await untilSaid(child, 'leaderReady', stop);
-  return { admin: admin ?? '', stop };
+  await untilSaid(child, 'leaderReady');
+  return { admin: admin ?? '', stop: () => child.stop() };
 }
 
-function run(program: string, args: readonly string[]): Child {
-  return spawn(process.execPath, [program, ...args], { env: ownEnvironment(), stdio: ['ignore', 'pipe', 'pipe'] });
+function run(program: string, args: readonly string[]): Started {
+  const child = spawn(process.execPath, [program, ...args], {
+    env: ownEnvironment(),
+    stdio: ['ignore', 'pipe', 'pipe'],
+  });
+  return watch(child, { interrupt: () => child.kill('SIGTERM'), kill: () => child.kill('SIGKILL') });
 }
 
-/** Stops it and throws when it ends, or takes too long, before it has said that. */
-async function untilSaid(child: Child, words: string, stop: () => Promise<void>): Promise<void> {
+/** npx and npm do not pass a signal on, so the command gets a process group, which is signalled as by a terminal. */
+function launch({ command: [name, ...words], cwd, env }: Launcher, args: readonly string[]): Started {
+  const child = spawn(name, [...words, ...args], { cwd, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
+  const signalGroup = (signal: NodeJS.Signals): void => {
+    if (child.pid !== undefined) process.kill(-child.pid, signal);
+  };
+  return watch(child, { interrupt: () => signalGroup('SIGINT'), kill: () => signalGroup('SIGKILL') });
+}
+
+function watch(
+  child: ChildProcess,
+  { interrupt, kill }: { readonly interrupt: () => void; readonly kill: () => void },
+): Started {
   let text = '';
-  child.stdout.on('data', (chunk) => (text += String(chunk)));
-  child.stderr.on('data', (chunk) => (text += String(chunk)));
-  const giveUpAt = Date.now() + SERVING_LIMIT_MS;
-  while (!text.includes(words)) {
-    if (child.exitCode !== null || Date.now() > giveUpAt) {
-      await stop();
-      throw new Error(`it does not serve:\n${text}`);
-    }
-    await delay(20);
-  }
+  for (const output of [child.stdout, child.stderr]) output?.on('data', (chunk) => (text += String(chunk)));
+  const stop = async (): Promise<void> => {
+    if (hasEnded(child)) return;
+    const ended = once(child, 'exit');
+    interrupt();
+    const timer = setTimeout(kill, STOP_LIMIT_MS);
+    await ended;
+    clearTimeout(timer);
+  };
+  return { process: child, text: () => text, stop };
 }
 
-async function end(child: Child): Promise<void> {
-  if (child.exitCode !== null || child.signalCode !== null) return;
-  const ended = once(child, 'exit');
-  child.kill('SIGTERM');
-  const isEnded = await Promise.race([ended.then(() => true), delay(STOP_LIMIT_MS, false, { ref: false })]);
-  if (!isEnded) child.kill('SIGKILL');
+/** Stops the process and throws if it ends, or takes too long, before it has printed `words`. */
+async function untilSaid(started: Started, words: string): Promise<void> {
+  const hasSaid = (): boolean => started.text().includes(words);
+  const cause = await until(words, SERVING_LIMIT_MS, () => hasSaid() || hasEnded(started.process) || undefined).then(
+    () => undefined,
+    (error: unknown) => error,
+  );
+  if (hasSaid()) return;
+  await started.stop();
+  throw new Error(`${started.process.spawnargs.join(' ')} does not serve:\n${started.text()}`, { cause });
+}
+
+function hasEnded(child: ChildProcess): boolean {
+  return child.exitCode !== null || child.signalCode !== null;
 }
 
 /** Without variables that would be options of the commands. */

@@ -1,4 +1,5 @@
 import { connect, type Socket } from 'node:net';
+import { nextTurn } from '../until.js';
 
 /**
  * Where an abuser comes from: a neighbour of the good client would share the blame, and loopback has many addresses.
@@ -149,7 +150,7 @@ export class RawConnection {
   /** Resolves when it may send more, or will never: then with false. */
   async send(bytes: Buffer): Promise<boolean> {
     if (!this.#isOpen) return false;
-    if (this.#socket.write(bytes)) await new Promise((resolve) => setImmediate(resolve));
+    if (this.#socket.write(bytes)) await nextTurn();
     else await Promise.race([new Promise((resolve) => this.#socket.once('drain', resolve)), this.over]);
     return this.#isOpen;
   }

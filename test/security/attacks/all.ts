@@ -3,6 +3,7 @@ import { CONNECTION_ATTACKS } from './connections.js';
 import { MESSAGE_ATTACKS } from './messages.js';
 import { OPERATION_ATTACKS } from './operations.js';
 import { STREAM_ATTACKS } from './streams.js';
+import { nextTurn } from '../../harness/until.js';
 
 /**
  * What is measured when nobody attacks: where this misses its bounds, the machine is too busy for any of the others to
@@ -24,7 +25,7 @@ const NEIGHBOUR: Attack = {
   run: async ({ note }) => {
     for (;;) {
       for (const endMs = performance.now() + 50; performance.now() < endMs; ) note('rounds');
-      await new Promise((resolve) => setImmediate(resolve));
+      await nextTurn();
     }
   },
 };

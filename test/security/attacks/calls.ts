@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
 import { connect as dial } from 'node:net';
 import { ABUSER_ADDRESS, type Target } from '../../harness/network/raw-http2.js';
+import { nextTurn } from '../../harness/until.js';
 
 const HEADERS = { ':method': 'POST', 'content-type': 'application/grpc', te: 'trailers' };
 /** grpc's names for numbers, as far as an abuser meets them. */
@@ -92,6 +93,6 @@ export function over(end: ClientHttp2Session | ClientHttp2Stream): Promise<void>
 /** Resolves when it may send more, or will never. */
 export async function send(call: ClientHttp2Stream, bytes: Uint8Array): Promise<void> {
   if (call.destroyed || call.closed) return;
-  if (call.write(bytes)) return new Promise((resolve) => setImmediate(resolve));
+  if (call.write(bytes)) return nextTurn();
   await Promise.race([new Promise((resolve) => call.once('drain', resolve)), over(call)]);
 }

@@ -1,7 +1,7 @@
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect } from 'chai';
 import { FairQueue, UNCHARGED_MS } from '../../../src/base/scheduler.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { nextTurn } from '../../harness/until.js';
 
 describe('FairQueue, with flows and a time budget', () => {
   it('takes one piece in a turn, of each address in turn, and of one address in order', () => {

@@ -15,6 +15,7 @@ import {
 import { expect } from 'chai';
 import { every, systemClock } from '../../../src/base/clock.js';
 import { withoutContext, onTracingFailure, Tracing } from '../../../src/base/tracing.js';
+import { untilTrue } from '../../harness/until.js';
 
 const TRACE = '0af7651916cd43dd8448eb211c80319c';
 const SPAN = 'b7ad6b7169203331';
@@ -75,7 +76,7 @@ describe('base/tracing', () => {
         await new Promise<void>((resolve) => systemClock.after(1, resolve));
         expect(tracing.active()?.traceparent).to.equal(span?.traceparent);
       });
-      while (seen.length < 2) await new Promise<void>((resolve) => systemClock.defer(resolve));
+      await untilTrue(() => seen.length >= 2);
       expect(seen).to.deep.equal([undefined, undefined]);
     });
   });

@@ -2,8 +2,8 @@ import { type AddressInfo, createServer, type Server } from 'node:net';
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { anyFreePort } from '../../../src/cli/dev/proxy.js';
 import { probe, REFUSED_LIMIT_MS } from '../../../src/cli/inspect.js';
+import { freePort } from '../../harness/ports.js';
 
 describe('probe', function () {
   this.timeout(20_000);
@@ -33,7 +33,7 @@ describe('probe', function () {
   });
 
   it('hears of a cluster that comes up meanwhile', async () => {
-    const port = await anyFreePort();
+    const port = await freePort();
     const knocking = probe({ endpoints: [`127.0.0.1:${port}`], isTimeoutGiven: false }, systemClock);
     await new Promise<void>((resolve) => systemClock.after(50, resolve));
     await listen(port);

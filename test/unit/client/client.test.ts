@@ -1,12 +1,12 @@
 import { createConnection, createServer, type Server, type Socket } from 'node:net';
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
 import { SeqClient, type SeqClientEvents, type SeqError } from '../../../src/client/client.js';
 import { CALLS_IN_FLIGHT_MAX } from '../../../src/client/options.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { expectIdle } from '../../harness/idle.js';
 import { SkippingClock } from '../../harness/skipping-clock.js';
+import { untilTrue } from '../../harness/until.js';
 import { tableOf } from './tables.js';
 
 /** Nothing listens on port 1 of this machine. */
@@ -391,7 +391,7 @@ describe('client/client', () => {
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 10_000 } });
     const abort = new AbortController();
     const call = outcome(client.next(1, { signal: abort.signal }));
-    await until(() => server.callCounts.next === 1);
+    await untilTrue(() => server.callCounts.next === 1);
     const reason = new Error('enough');
     abort.abort(reason);
     expect(await call).to.include({ code: 'ABORTED', cause: reason, maybeAllocated: true });
@@ -405,7 +405,7 @@ describe('client/client', () => {
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 10_000 } });
     server.inject({ method: 'nextMany', fault: { type: 'delay', delayMs: 10_000 } });
     const calls = Promise.all([outcome(client.next(1)), outcome(client.nextMany([1, 2]))]);
-    await until(() => server.callCounts.nextMany === 1);
+    await untilTrue(() => server.callCounts.nextMany === 1);
     await client.close();
     await client.close();
     for (const error of await calls) expect(error).to.include({ code: 'CLOSED', maybeAllocated: true });
@@ -427,7 +427,7 @@ describe('client/client', () => {
     expect(door.openCount()).to.equal(1);
     for (const each of [server, other]) each.setTable(tableOf(3, [server.address]));
     await client.next(1);
-    await until(() => door.openCount() === 0);
+    await untilTrue(() => door.openCount() === 0);
     await expectIdle(() => client.next(2), client, clock);
   });
 
@@ -516,8 +516,4 @@ async function outcome(promise: Promise<unknown>): Promise<SeqError | undefined>
     () => undefined,
     (error: SeqError) => error,
   );
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await new Promise<void>((resolve) => systemClock.defer(resolve));
 }

@@ -1,5 +1,4 @@
 import { expect } from 'chai';
-import { systemClock } from '../../../src/base/clock.js';
 import {
   type MonotonicityViolation,
   SeqClient,
@@ -13,6 +12,7 @@ import type { Transport } from '../../../src/rpc/transport.js';
 import { expectIdle } from '../../harness/idle.js';
 import { SkippingClock } from '../../harness/skipping-clock.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { untilTrue } from '../../harness/until.js';
 import { fakeChannels, type FakeStream } from './fake-stream.js';
 import { tableOf } from './tables.js';
 
@@ -69,9 +69,9 @@ describe('client/client, metrics', () => {
     });
     await using _ = client;
     const first = client.next(5);
-    await until(() => waiting.length === 1);
+    await untilTrue(() => waiting.length === 1);
     const second = client.next(5);
-    await until(() => waiting.length === 2);
+    await untilTrue(() => waiting.length === 2);
     waiting[1]?.();
     expect(await second).to.equal(2n);
     waiting[0]?.();
@@ -128,10 +128,6 @@ function clientOf(onFrame: OnFrame, options: Partial<SeqClientOptions> = {}) {
   const violations: MonotonicityViolation[] = [];
   client.on('monotonicityViolation', (violation) => violations.push(violation));
   return { client, violations };
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await new Promise<void>((resolve) => systemClock.defer(resolve));
 }
 
 function countsOf({ requests }: SeqClientMetrics): Record<string, number> {

@@ -1,4 +1,3 @@
-import { setImmediate } from 'node:timers/promises';
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
@@ -7,6 +6,7 @@ import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService as Service, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { expectIdle } from '../../harness/idle.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { nextTurn, untilTrue } from '../../harness/until.js';
 
 describe('counters on a MemorySeqServer', () => {
   let server: MemorySeqServer;
@@ -105,10 +105,10 @@ describe('counters on a MemorySeqServer', () => {
     try {
       await reader.next(1);
       const range = reader.uid(1).follow(0n).next();
-      while (clock.timerCount < 2) await setImmediate();
+      await untilTrue(() => clock.timerCount >= 2);
       await reader.current(1);
       still.skipWriteTimeout();
-      while ((await Promise.race([range, setImmediate()])) === undefined) await clock.elapse(0);
+      while ((await Promise.race([range, nextTurn()])) === undefined) await clock.elapse(0);
       expect((await range).value).to.deep.equal({ after: 0n, upTo: 1n });
     } finally {
       await reader.close();

@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import { SeqClient, type SeqError } from '../../../src/client/client.js';
 import { MemorySeqServer, type MemorySeqServerOptions } from '../../../src/client/testing.js';
+import { untilTrue } from '../../harness/until.js';
 
 describe('client/testing', () => {
   it('serves on a free port of loopback and counts the calls', async () => {
@@ -62,7 +63,7 @@ describe('client/testing', () => {
     await using client = await SeqClient.connect({ endpoints: [server.address], retry: { maxAttempts: 1 } });
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
     const call = codeOf(client.next(1));
-    while (server.callCounts.next === 0) await new Promise((resolve) => setImmediate(resolve));
+    await untilTrue(() => server.callCounts.next > 0);
     await server.close();
     await server.close();
     expect(await call).to.equal('UNAVAILABLE');

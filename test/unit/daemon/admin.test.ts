@@ -23,6 +23,7 @@ import { JSON_SHAPES } from '../../harness/interfaces/json-shapes.js';
 import { mismatches } from '../../harness/interfaces/shape.js';
 import { freePorts } from '../../harness/ports.js';
 import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
+import { eventually } from '../../harness/until.js';
 
 /** A context whose log remembers where the admin port is. */
 class TestContext implements ProcessContext {
@@ -125,7 +126,7 @@ describe('a node with an admin port', function () {
       );
       alloc = await serveAlloc(allocConfig(store.address), allocContext);
       const channel = new GrpcChannel({ address: alloc.address, clock });
-      await eventually(() =>
+      await eventually('the attempt succeeds', () =>
         channel.call(
           SeqServiceService.next,
           { uid: 5n, count: 3, floor: 0n, strict: false, routingVersion: undefined },
@@ -448,17 +449,4 @@ function isRefused(context: TestContext): Promise<boolean> {
     () => false,
     () => true,
   );
-}
-
-/** Until an election is over and the arbiter has decided; the suite's timeout is its limit. */
-async function eventually(attempt: () => Promise<unknown>): Promise<void> {
-  for (;;) {
-    try {
-      await attempt();
-      return;
-    } catch (error) {
-      if (!(error instanceof Error)) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
-  }
 }

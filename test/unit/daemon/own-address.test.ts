@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { anyFreePort } from '../../../src/cli/dev/proxy.js';
 import { isForwardedTo } from '../../../src/daemon/own-address.js';
-import { FaultyProxy } from '../rpc/fixture.js';
+import { FaultyProxy } from '../../harness/network/faulty-proxy.js';
+import { freePort } from '../../harness/ports.js';
 
 describe('isForwardedTo', () => {
   let door: FaultyProxy;
   let listen: string;
   beforeEach(async () => {
-    listen = `127.0.0.1:${await anyFreePort()}`;
+    listen = `127.0.0.1:${await freePort()}`;
     door = await FaultyProxy.open({ swallowed: 0, target: listen });
   });
   afterEach(() => door.close());
@@ -18,8 +18,8 @@ describe('isForwardedTo', () => {
   });
 
   it('finds none where nobody listens, and none where somebody else does', async () => {
-    expect(await isForwardedTo(`127.0.0.1:${await anyFreePort()}`, listen)).to.equal(false);
-    const other = await FaultyProxy.open({ swallowed: 0, target: `127.0.0.1:${await anyFreePort()}` });
+    expect(await isForwardedTo(`127.0.0.1:${await freePort()}`, listen)).to.equal(false);
+    const other = await FaultyProxy.open({ swallowed: 0, target: `127.0.0.1:${await freePort()}` });
     try {
       expect(await isForwardedTo(other.address, listen)).to.equal(false);
     } finally {

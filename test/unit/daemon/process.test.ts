@@ -13,6 +13,7 @@ import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { nextTurn } from '../../harness/until.js';
 
 class Exited extends Error {}
 
@@ -47,7 +48,6 @@ function fakeHost(isSupervised: boolean, hasTerminal = true) {
 
 const silent: Log = { write: () => undefined, component: () => silent };
 const logThreshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
-const settle = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 describe('process life cycle', () => {
   async function running(isSupervised = false, isNeededByOthers = false, hasTerminal = true) {
@@ -78,7 +78,7 @@ describe('process life cycle', () => {
       serve,
       isNeededByOthers,
     }).catch(() => undefined);
-    await settle();
+    await nextTurn();
     return {
       ...fake,
       clock,
@@ -97,10 +97,10 @@ describe('process life cycle', () => {
     it(`stops on ${signal} and exits 0 only when stopped`, async () => {
       const node = await running();
       node.raise(signal);
-      await settle();
+      await nextTurn();
       expect([node.stops(), node.exits]).to.deep.equal([1, []]);
       node.finishStop();
-      await settle();
+      await nextTurn();
       expect(node.exits).to.deep.equal([0]);
     });
   }
@@ -109,7 +109,7 @@ describe('process life cycle', () => {
     const node = await running(false, false, false);
     node.raise('SIGHUP');
     node.raise('SIGHUP');
-    await settle();
+    await nextTurn();
     expect([node.stops(), node.exits]).to.deep.equal([0, []]);
     node.raise('SIGTERM');
     expect(node.stops()).to.equal(1);

@@ -21,6 +21,7 @@ import { Authenticator } from '../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
 import { expectIdle } from '../../harness/idle.js';
 import { ca, leaf, strangers, today, yesterday } from '../../harness/fixtures/certificates.js';
+import { untilTrue } from '../../harness/until.js';
 import type { Reply } from './http.js';
 
 const TOKENS: Readonly<Record<string, Principal>> = {
@@ -241,10 +242,10 @@ describe('the HTTP gateway with TLS', () => {
     );
     const [idle, busy] = lines as [(typeof lines)[0], (typeof lines)[0]];
     idle.socket.write(initialData);
-    while (!idle.received.includes('"seq":"1"')) await turn();
+    await untilTrue(() => idle.received.includes('"seq":"1"'));
     memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 100 } });
     busy.socket.write(initialData);
-    while (memory.callCounts.next < 2) await turn();
+    await untilTrue(() => memory.callCounts.next >= 2);
     const over = lines.map(({ socket }) => once(socket, 'close'));
     const newRoot = await makeCa({ name: 'new root', validity: today, random });
     identity.replace({ ca: newRoot.cert, ...(await leaf({ role: 'alloc', name: 'a1' }, { by: newRoot })) });
@@ -276,14 +277,14 @@ describe('the HTTP gateway with TLS', () => {
 
   it('counts a connection until it closes, also before its handshake, and cuts silent ones at a stop', async () => {
     await ask({ own: alice });
-    while (gateway.stats.openCount > 0) await turn();
+    await untilTrue(() => gateway.stats.openCount === 0);
     const silent = connectPlain(Number(gateway.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);
-    while (gateway.stats.openCount === 0) await turn();
+    await untilTrue(() => gateway.stats.openCount > 0);
     const over = once(silent.resume(), 'close');
     await gateway.stop();
     isStopped = true;
     await over;
-    while (gateway.stats.openCount > 0) await turn();
+    await untilTrue(() => gateway.stats.openCount === 0);
     gateway = await HttpGateway.start({
       address: '127.0.0.1:0',
       clock,
@@ -313,7 +314,3 @@ describe('the HTTP gateway with TLS', () => {
     }
   });
 });
-
-function turn(): Promise<void> {
-  return new Promise((resolve) => clock.after(1, resolve));
-}

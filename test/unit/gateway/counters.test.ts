@@ -1,4 +1,3 @@
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
@@ -9,6 +8,7 @@ import { parseUid } from '../../../src/model/ids.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import type { Cost } from '../../../src/model/operation.js';
 import { expectIdle } from '../../harness/idle.js';
+import { untilTrue } from '../../harness/until.js';
 import { ask, RawConnection, type Reply } from './http.js';
 
 const LONG_POLL = { after: '0', waitMs: 60_000 };
@@ -39,7 +39,7 @@ describe('keys and readers over HTTP', () => {
     ask(to.address, { method: 'POST', path: `/v1/${path}`, body, headers: { 'content-type': 'application/json' } });
 
   async function untilWaiting(count: number): Promise<void> {
-    while (gateway.underWay['waits'] !== count) await nextTurn();
+    await untilTrue(() => gateway.underWay['waits'] === count);
   }
 
   async function write(): Promise<void> {

@@ -7,6 +7,7 @@ import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../src/gateway/server.js';
 import { expectIdle } from '../../harness/idle.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { pause, untilTrue } from '../../harness/until.js';
 import { ask, RawConnection, type TestRequest, type Reply } from './http.js';
 
 const JSON_TYPE = { 'content-type': 'application/json' };
@@ -451,7 +452,7 @@ describe('HttpGateway', () => {
         const used = new RawConnection(small.address, NEXT);
         await used.answers();
         const silent = new RawConnection(small.address);
-        while (small.stats.openCount < 2) await turn();
+        await untilTrue(() => small.stats.openCount >= 2);
         const early = new RawConnection(small.address, NEXT);
         await early.answers();
         nowMs = 1_000;
@@ -501,7 +502,7 @@ describe('HttpGateway', () => {
       };
       connection.socket.on('drain', push);
       push();
-      while (strict.stats.unreadCount === 0) await turn();
+      await untilTrue(() => strict.stats.unreadCount > 0);
       connection.socket.destroy();
       expect(strict.stats).to.include({ unreadCount: 1, lateCount: 0 });
     });
@@ -557,7 +558,7 @@ describe('HttpGateway', () => {
         for (let tries = 0; tries < 100; tries += 1) {
           await again.answers();
           if (again.received !== '') break;
-          await turn();
+          await pause(1);
           again = new RawConnection(small.address, `${NEXT}\r\n`);
         }
         expect(again.received).to.include('HTTP/1.1 200');
@@ -586,7 +587,7 @@ describe('HttpGateway', () => {
       await bystander.answers();
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 }, times: 2 });
       const fine = new RawConnection(small.address, `${NEXT}\r\n`.repeat(2));
-      while (memory.callCounts.next < 2) await turn();
+      await untilTrue(() => memory.callCounts.next >= 2);
       fine.socket.write(`${NEXT}\r\n`.repeat(500));
       await fine.closed;
       expect(fine.received).to.equal('');
@@ -626,7 +627,7 @@ describe('HttpGateway', () => {
       const small = await start({ limits: { inFlightMax: 1 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const slow = new RawConnection(small.address, `${NEXT}\r\n`);
-      while (memory.callCounts.next === 0) await turn();
+      await untilTrue(() => memory.callCounts.next > 0);
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(429);
       slow.socket.destroy();
     });
@@ -637,7 +638,7 @@ describe('HttpGateway', () => {
         gateway.address,
         `${NEXT}content-type: application/json\r\ncontent-length: 2\r\n\r\n{}`.repeat(3),
       );
-      while (memory.callCounts.next < 3) await turn();
+      await untilTrue(() => memory.callCounts.next >= 3);
       connection.socket.destroy();
       await expectRecovered(gateway);
     });
@@ -647,7 +648,7 @@ describe('HttpGateway', () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const json = `${NEXT}content-type: application/json\r\n`;
       const first = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
-      while (memory.callCounts.next === 0) await turn();
+      await untilTrue(() => memory.callCounts.next > 0);
       for (const body of [
         'content-length: 11\r\n\r\n{"count":1}',
         'transfer-encoding: chunked\r\n\r\nb\r\n{"count":1}\r\n0\r\n\r\n',
@@ -662,7 +663,7 @@ describe('HttpGateway', () => {
       expect(without.received).to.include('HTTP/1.1 200');
       without.socket.destroy();
       first.socket.destroy();
-      while (small.stats.openCount > 0) await turn();
+      await untilTrue(() => small.stats.openCount === 0);
       const again = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
       await again.answers();
       expect(again.received).to.include('HTTP/1.1 200');
@@ -673,9 +674,9 @@ describe('HttpGateway', () => {
       const small = await start({ limits: { inFlightMax: 1 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const connection = new RawConnection(small.address, `${NEXT}\r\n`);
-      while (memory.callCounts.next === 0) await turn();
+      await untilTrue(() => memory.callCounts.next > 0);
       connection.socket.destroy();
-      while (client.status().inFlightCount > 0) await turn();
+      await untilTrue(() => client.status().inFlightCount === 0);
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
       expect(events.map(({ status }) => status)).to.deep.equal([499, 200]);
     });
@@ -732,7 +733,7 @@ describe('HttpGateway', () => {
     it('answers the requests under way, as the last of their connections, and takes no other', async () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 50 } });
       const underWay = new RawConnection(gateway.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
-      while (memory.callCounts.next === 0) await turn();
+      await untilTrue(() => memory.callCounts.next > 0);
       const idle = new RawConnection(gateway.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await idle.answers();
       const stopped = gateway.stop();
@@ -755,7 +756,7 @@ describe('HttpGateway', () => {
         impatient.address,
         'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n',
       );
-      while (memory.callCounts.next === 0) await turn();
+      await untilTrue(() => memory.callCounts.next > 0);
       others.pop();
       await impatient.stop();
       await connection.closed;
@@ -771,8 +772,4 @@ function next(body: TestRequest['body'], headers?: TestRequest['headers']): Test
     ...(body === undefined ? {} : { body }),
     ...(headers === undefined ? {} : { headers }),
   };
-}
-
-function turn(): Promise<void> {
-  return new Promise((resolve) => clock.after(1, resolve));
 }

@@ -1,7 +1,6 @@
 import { EventEmitter, once } from 'node:events';
 import { createServer, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { gzipSync } from 'node:zlib';
 import { status } from '@grpc/grpc-js';
 import { expect } from 'chai';
@@ -18,6 +17,7 @@ import {
 } from '../../../src/rpc/message-stream.js';
 import { GrpcServer } from '../../../src/rpc/server/server.js';
 import { Handlers } from '../../../src/rpc/server/service.js';
+import { nextTurn } from '../../harness/until.js';
 
 const SIZES = [3_000, 0, 1, 600, 8_000, 16_384, 32_763, 32_764, 70_000];
 

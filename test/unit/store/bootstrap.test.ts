@@ -7,6 +7,7 @@ import type { StoreEvent } from '../../../src/store/events.js';
 import type { Command } from '../../../src/store/state/command.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { CLUSTER_ID, GEOMETRY, INIT, TestReplica } from '../../harness/fixtures/store.js';
+import { nextTurn } from '../../harness/until.js';
 
 const uuidOf = (id: number): string => String(id).repeat(32);
 const memberOf = (id: number) => ({ id, name: `s${id}`, peerAddress: `s${id}:7200`, address: `s${id}:7100` });
@@ -99,7 +100,7 @@ describe('bootstrapper', () => {
     expect(fatal).to.deep.equal([]);
     failure = new TypeError('a bug');
     members.reconcile();
-    await new Promise((resolve) => setImmediate(resolve));
+    await nextTurn();
     expect(fatal.map(String)).to.deep.equal(['TypeError: a bug']);
   });
 

@@ -11,6 +11,7 @@ import type { StoreEvent } from '../../../src/store/events.js';
 import { StoreServer, type StoreServerOptions } from '../../../src/store/server.js';
 import { expectIdle } from '../../harness/idle.js';
 import { CLUSTER_ID, GEOMETRY, INIT, run } from '../../harness/fixtures/store.js';
+import { eventually } from '../../harness/until.js';
 import { TestFolder } from './storage/disk.js';
 
 const A = run('a1');
@@ -64,14 +65,14 @@ describe('StoreServer', function () {
     const events: StoreEvent[] = [];
     const server = await start({ observe: (event) => void events.push(event) });
     const { maxSeq, hash } = await use(server, async (channel) => {
-      await eventually(() =>
+      await eventually('the call succeeds', () =>
         channel.call(
           Store.register,
           { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
           CALL,
         ),
       );
-      const windows = await eventually(async () => {
+      const windows = await eventually('the call succeeds', async () => {
         const { assignment } = await channel.call(
           Store.renew,
           { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, knownLevel: NEWEST_LEVEL },
@@ -110,7 +111,7 @@ describe('StoreServer', function () {
 
     await use(await start(), async (channel) => {
       expect(await hashOf(channel)).to.equal(hash);
-      const { assignment } = await eventually(() => channel.call(Store.load, A, CALL));
+      const { assignment } = await eventually('the call succeeds', () => channel.call(Store.load, A, CALL));
       expect(assignment?.windows.find(({ firstSection }) => firstSection === 7)?.maxSeq).to.equal(4_000n);
     });
     expect(fatal).to.deep.equal([]);
@@ -126,7 +127,7 @@ describe('StoreServer', function () {
           CALL,
         );
       const successor = run('a1', 2);
-      await eventually(() => register(A));
+      await eventually('the call succeeds', () => register(A));
       await register(successor);
       await expectRefusal(channel.call(Store.load, A, CALL), 'NOT_OWNER', 'superseded');
       await expectRefusal(channel.call(Store.raise, { ...A, raises: [] }, CALL), 'NOT_OWNER', 'superseded');
@@ -178,7 +179,7 @@ describe('StoreServer', function () {
       },
     });
     await use(server, (channel) =>
-      eventually(() =>
+      eventually('the call succeeds', () =>
         channel.call(
           Store.register,
           { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
@@ -201,7 +202,7 @@ describe('StoreServer', function () {
     it(`does not run with ${what}`, async () => {
       const server = await start();
       await use(server, (channel) =>
-        eventually(() =>
+        eventually('the call succeeds', () =>
           channel.call(
             Store.register,
             { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
@@ -221,7 +222,7 @@ describe('StoreServer', function () {
   it('ends the process when the configured geometry is not the committed one', async () => {
     const server = await start();
     await use(server, (channel) =>
-      eventually(() =>
+      eventually('the call succeeds', () =>
         channel.call(
           Store.register,
           { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL },
@@ -250,18 +251,6 @@ async function use<Result>(server: StoreServer, work: (channel: Channel) => Prom
 async function hashOf(channel: Channel): Promise<string> {
   const { role } = await channel.call(AdminServiceService.getStatus, {}, CALL);
   return role?.$case === 'store' ? role.value.stateHash : '';
-}
-
-/** Until an election is over and the arbiter has decided; the suite's timeout is its limit. */
-async function eventually<Result>(attempt: () => Promise<Result>): Promise<Result> {
-  for (;;) {
-    try {
-      return await attempt();
-    } catch (error) {
-      if (!(error instanceof Error)) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
-  }
 }
 
 async function expectRefusal(starting: Promise<unknown>, code: ErrorCode, why: string): Promise<void> {

@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { Metrics } from '../../../src/telemetry/metrics.js';
 import { addDiskMetrics } from '../../../src/telemetry/store-metrics.js';
 import { readPage } from '../../harness/interfaces/metrics-page.js';
+import { eventually, nextTurn } from '../../harness/until.js';
 
 describe('addDiskMetrics', () => {
   const shown = async (metrics: Metrics): Promise<(number | undefined)[]> => {
@@ -10,14 +11,13 @@ describe('addDiskMetrics', () => {
       page.get(name)?.samples.get(name),
     );
   };
-  const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
   const make = (): Metrics => new Metrics({ version: 'x', hasProcess: false });
 
   it('shows what the system says of the folder, and asks anew for each page', async () => {
     const metrics = make();
     let freeBytes = 5;
     addDiskMetrics(metrics, '/data', (folder) => Promise.resolve({ freeBytes, sizeBytes: folder.length }));
-    await settled();
+    await nextTurn();
     expect(await shown(metrics)).to.deep.equal([5, 5]);
     freeBytes = 4;
     await shown(metrics);
@@ -39,7 +39,7 @@ describe('addDiskMetrics', () => {
     const [missing, real] = [make(), make()];
     addDiskMetrics(missing, '/nowhere/at/all');
     addDiskMetrics(real, '.');
-    while ((await shown(real))[1] === 0) await settled();
+    await eventually('the size is known', async () => expect((await shown(real))[1]).to.be.above(0));
     expect(await shown(missing)).to.deep.equal([0, 0]);
     const [free = 0, size = 0] = await shown(real);
     expect(size).to.be.greaterThan(free);

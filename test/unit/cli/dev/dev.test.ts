@@ -1,12 +1,13 @@
-import { type ChildProcess, execFile, spawn } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'chai';
 import { isAlive, identityOf, type ProcessIdentity } from '../../../../src/cli/dev/pid-file.js';
-import { anyFreePort } from '../../../../src/cli/dev/proxy.js';
+import { type DevCluster, startDevCluster } from '../../../harness/cluster/dev-cluster.js';
+import { freePort } from '../../../harness/ports.js';
+import { untilTrue } from '../../../harness/until.js';
 
 /** The compiled program: what users run, and what the supervisor gives to its children. */
 const MAIN = resolve('dist/src/cli/main.js');
@@ -15,35 +16,25 @@ describe('seqsvr dev', function () {
   this.timeout(120_000);
   let data = '';
   let port = 0;
-  const started: ChildProcess[] = [];
+  const started: DevCluster[] = [];
 
   before(async function () {
     if (!existsSync(MAIN)) this.skip();
     data = mkdtempSync(join(tmpdir(), 'seqsvr-dev-'));
-    port = await anyFreePort();
+    port = await freePort();
   });
   after(async () => {
-    for (const process of started) process.kill('SIGKILL');
-    await eventually(() => started.every(({ exitCode, signalCode }) => exitCode !== null || signalCode !== null));
+    await Promise.all(started.map((cluster) => cluster.stop()));
     if (data !== '') rmSync(data, { recursive: true, force: true, maxRetries: 5 });
   });
 
-  async function start(): Promise<{ process: ChildProcess; text: () => string; pids: Map<string, number> }> {
-    let text = '';
-    const process = spawn(
-      globalThis.process.execPath,
-      [MAIN, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '2'],
-      {
-        stdio: ['ignore', 'pipe', 'pipe'],
-      },
-    );
-    started.push(process);
-    process.stdout?.on('data', (chunk) => (text += String(chunk)));
-    process.stderr?.on('data', (chunk) => (text += String(chunk)));
-    await eventually(() => text.includes('Ctrl-C stops') || process.exitCode !== null);
+  async function start(): Promise<DevCluster & { readonly pids: Map<string, number> }> {
+    const cluster = await startDevCluster({ folder: data, port, flags: ['--stores', '1', '--allocs', '2'] });
+    started.push(cluster);
+    const text = cluster.text();
     expect(text, text).to.include(`clients use 127.0.0.1:${port}`);
     const lines = [...text.matchAll(/^((?:store|alloc)-\d) +\S+ +(\d+)$/gm)];
-    return { process, text: () => text, pids: new Map(lines.map(([, name, pid]) => [name as string, Number(pid)])) };
+    return { ...cluster, pids: new Map(lines.map(([, name, pid]) => [name as string, Number(pid)])) };
   }
 
   function run(...args: string[]): Promise<{ code: number; out: string; talk: string }> {
@@ -75,11 +66,10 @@ describe('seqsvr dev', function () {
     const one = await next();
     expect(await next()).to.equal(one + 1n);
     expect((await run('cluster', 'status', '--endpoints', `127.0.0.1:${port}`)).code).to.equal(0);
-    const [, httpAddress] = /HTTP is at (\S+)/.exec(first.text()) ?? [];
     // The door takes turns, so one of the two is answered by who does not own the uid.
     for (const seq of [one + 2n, one + 3n]) {
       const answer = await (
-        await fetch(`http://${httpAddress}/v1/uids/42:next`, { method: 'POST', headers: { connection: 'close' } })
+        await fetch(`http://${first.httpAddress}/v1/uids/42:next`, { method: 'POST', headers: { connection: 'close' } })
       ).json();
       expect(answer).to.deep.include({ uid: '42', seq: String(seq) });
     }
@@ -94,14 +84,14 @@ describe('seqsvr dev', function () {
     expect(twin.talk).to.include(`pid ${first.process.pid}`);
 
     process.kill(first.pids.get('alloc-1') as number, 'SIGKILL');
-    await eventually(() => /alloc-1 \(pid \d+\) serves again/.test(first.text()));
+    await untilTrue(() => /alloc-1 \(pid \d+\) serves again/.test(first.text()));
     const afterKill = await next();
     expect(afterKill > one + 1n).to.equal(true);
 
     const children: ProcessIdentity[] = JSON.parse(readFileSync(join(data, 'pid'), 'utf8')).children;
     expect(children.filter(isAlive)).to.have.length(3);
     first.process.kill('SIGKILL');
-    await eventually(() => !children.some(isAlive));
+    await untilTrue(() => !children.some(isAlive));
 
     const second = await start();
     expect((await next()) > afterKill).to.equal(true);
@@ -121,8 +111,3 @@ describe('seqsvr dev', function () {
       .and.not.match(/^\s+at /m);
   });
 });
-
-/** Looks until it is so; the test's own time limit ends the wait. */
-async function eventually(isSo: () => boolean): Promise<void> {
-  while (!isSo()) await delay(20);
-}

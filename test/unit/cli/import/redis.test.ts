@@ -2,6 +2,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { redisPairs } from '../../../../src/cli/import/redis.js';
+import { freePort } from '../../../harness/ports.js';
 
 type Reply = string | null | Error | readonly Reply[];
 /** What a server answers, by command. */
@@ -245,10 +246,7 @@ describe('an import from Redis', () => {
   });
 
   it('is refused where nobody listens', async () => {
-    const closed = createServer();
-    await new Promise<void>((resolve) => closed.listen(0, '127.0.0.1', resolve));
-    const { port } = closed.address() as AddressInfo;
-    await new Promise((resolve) => closed.close(resolve));
+    const port = await freePort();
     expect(await imported({ port })).to.equal(
       `UNAVAILABLE redis at 127.0.0.1:${port}: connect ECONNREFUSED 127.0.0.1:${port}`,
     );

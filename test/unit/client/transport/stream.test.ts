@@ -1,4 +1,3 @@
-import { setImmediate as realImmediate } from 'node:timers/promises';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { ATTEMPT_MAX_MS } from '../../../../src/client/retry.js';
@@ -19,6 +18,7 @@ import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import { errorFromDetail, errorToDetail } from '../../../../src/rpc/status.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { nextTurn } from '../../../harness/until.js';
 import { fakeChannels, FakeStream } from '../fake-stream.js';
 
 describe('OperationStream', () => {
@@ -109,7 +109,7 @@ describe('OperationStream', () => {
     it('sends the calls of all replies of one turn together, and does not wait for a stalled AllocSvr', async () => {
       for (const count of [1, 2]) {
         fixture.send(count);
-        await realImmediate();
+        await nextTurn();
       }
       expect(fixture.sizes).to.deep.equal([]);
       fixture.clock.flushDeferred();
@@ -123,7 +123,7 @@ describe('OperationStream', () => {
       it(`sends a lone call before the turn ends once the other ${title}`, async () => {
         end();
         fixture.send(1);
-        await realImmediate();
+        await nextTurn();
         expect(fixture.sizes).to.deep.equal([1]);
       });
     }

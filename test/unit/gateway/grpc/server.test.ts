@@ -11,8 +11,9 @@ import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
 import { SeqServiceService as Seq, SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { until } from '../../../harness/until.js';
 import { FakeStore } from '../../../harness/fixtures/fake-store.js';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
-import { errorOf, FaultyProxy } from '../../rpc/fixture.js';
+import { errorOf } from '../../rpc/fixture.js';
 import { ask } from '../http.js';
 import { startGateway } from '../role.js';
 

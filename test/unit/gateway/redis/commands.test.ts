@@ -3,8 +3,9 @@ import { Redis } from 'ioredis';
 import { systemClock } from '../../../../src/base/clock.js';
 import { SeqClient } from '../../../../src/client/client.js';
 import { SERVERS, type Server } from '../../contract/servers.js';
-import { redisFixture, until } from './fixture.js';
+import { redisFixture } from './fixture.js';
 import { encode, plain, type Value } from '../../../harness/interfaces/resp.js';
+import { untilTrue } from '../../../harness/until.js';
 
 /** A command, and its reply or a pattern for it. */
 type Line = readonly [string, Value | RegExp];
@@ -162,7 +163,7 @@ describe('the commands of the Redis port', () => {
     try {
       // A section is opened by its first call. The slow path returns a bigint.
       await opener.key('leased').next();
-      await until(() => typeof take(0) === 'number');
+      await untilTrue(() => typeof take(0) === 'number');
       expect(take(3_600_000)).to.equal(undefined);
     } finally {
       await opener.close();

@@ -1,10 +1,8 @@
 import { expect } from 'chai';
-import { nextTurn, systemClock } from '../../../../src/base/clock.js';
+import { systemClock } from '../../../../src/base/clock.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
 import { RedisGateway, type RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
 import { RespClient } from '../../../harness/interfaces/resp.js';
-
-const WAIT_MAX_MS = 20_000;
 
 /** Starts gateways and clients for the tests of a suite, and stops them after each test. */
 export function redisFixture() {
@@ -40,13 +38,6 @@ export function redisFixture() {
  * Lets the event loop turn until the condition holds. It gives up in the end, so that a failed test does not keep its
  * process.
  */
-export async function until(condition: () => boolean): Promise<void> {
-  const deadlineMs = systemClock.nowMs() + WAIT_MAX_MS;
-  while (!condition()) {
-    if (systemClock.nowMs() > deadlineMs) expect.fail(`never true: ${condition.toString()}`);
-    await new Promise<void>((resolve) => nextTurn(resolve));
-  }
-}
 
 /** A request that a gateway has forwarded, and that waits for the test. */
 export interface Forwarded {

@@ -3,8 +3,9 @@ import { SeqError } from '../../../../src/base/errors.js';
 import type { Local } from '../../../../src/gateway/backend.js';
 import { REDIS_LIMITS } from '../../../../src/gateway/redis/limits.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
-import { type Forwarded, manualBackend, redisFixture, until } from './fixture.js';
+import { type Forwarded, manualBackend, redisFixture } from './fixture.js';
 import { encode, plain, type RespClient } from '../../../harness/interfaces/resp.js';
+import { untilTrue } from '../../../harness/until.js';
 
 const KIB = 1024;
 
@@ -15,7 +16,7 @@ describe('the pipeline of a Redis connection', () => {
     const { backend, requests } = manualBackend();
     const { gateway, connect } = await start({ ...backend, ...extra }, options);
     const taken = async (count: number): Promise<Forwarded[]> => {
-      await until(() => requests.length >= count);
+      await untilTrue(() => requests.length >= count);
       return requests.splice(0);
     };
     return { gateway, connect, client: connect(), requests, taken };
@@ -65,9 +66,9 @@ describe('the pipeline of a Redis connection', () => {
     const [first] = await taken(1);
     isOwner = true;
     replies.push(...client.pipeline(['INCR a', 'SEQ.NEXT KEY a', 'INCR b']));
-    await until(() => gateway.stats.commandCount === 4);
+    await untilTrue(() => gateway.stats.commandCount === 4);
     first?.finish();
-    await until(() => gateway.underWay['operations'] !== 3);
+    await untilTrue(() => gateway.underWay['operations'] !== 3);
     for (const request of await taken(0)) request.finish();
     expect(await Promise.all(replies)).to.deep.equal([1n, 2n, '3', 77n]);
   });
@@ -147,7 +148,7 @@ describe('the pipeline of a Redis connection', () => {
     it('stops reading from a client that does not read, and goes on when it does', async () => {
       const { gateway, client } = await startManual({}, { limits: LIMITS });
       const replies = sendUnread(client);
-      await until(() => (gateway.underWay['heldBytes'] ?? 0) > 500 * KIB);
+      await untilTrue(() => (gateway.underWay['heldBytes'] ?? 0) > 500 * KIB);
       expect(gateway.underWay['heldBytes']).to.be.below(1024 * KIB);
       expect(gateway.stats.commandCount).to.be.below(ECHO_COUNT);
       client.socket.resume();
@@ -164,8 +165,8 @@ describe('the pipeline of a Redis connection', () => {
         const idle = connect();
         expect(await idle.say('PING')).to.equal('PONG');
         void stall(client);
-        await until(() => (gateway.underWay['heldBytes'] ?? 0) > 0);
-        await until(() => {
+        await untilTrue(() => (gateway.underWay['heldBytes'] ?? 0) > 0);
+        await untilTrue(() => {
           clock.advance(REDIS_LIMITS.lateCheckEveryMs);
           return gateway.stats.lateCount > 0;
         });
@@ -176,7 +177,7 @@ describe('the pipeline of a Redis connection', () => {
     it('rejects a large command while others use the shared memory, and still serves small ones', async () => {
       const { gateway, client, connect } = await startManual({}, { limits: LIMITS });
       client.socket.write(encode('ECHO', BIG, BIG).subarray(0, 500 * KIB));
-      await until(() => gateway.underWay['heldBytes'] === 500 * KIB - REDIS_LIMITS.freeBytesPerConnection);
+      await untilTrue(() => gateway.underWay['heldBytes'] === 500 * KIB - REDIS_LIMITS.freeBytesPerConnection);
       const other = connect();
       expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 120 * KIB)))).to.match(
         /^-TRYAGAIN RESOURCE_EXHAUSTED: a command may take/,

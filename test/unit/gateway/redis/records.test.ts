@@ -4,8 +4,9 @@ import { SeqClient } from '../../../../src/client/client.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
 import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.js';
-import { redisFixture, until } from './fixture.js';
+import { redisFixture } from './fixture.js';
 import type { RespClient } from '../../../harness/interfaces/resp.js';
+import { untilTrue } from '../../../harness/until.js';
 
 describe('writers and readers on the Redis port', () => {
   const { start } = redisFixture();
@@ -82,11 +83,11 @@ describe('writers and readers on the Redis port', () => {
     });
     const redis = connect();
     void redis.say('SEQ.RESERVE KEY d');
-    await until(() => grant !== undefined);
+    await untilTrue(() => grant !== undefined);
     redis.socket.resetAndDestroy();
-    await until(() => gateway.stats.openCount === 0);
+    await untilTrue(() => gateway.stats.openCount === 0);
     grant?.({ id: 'x', seqs: [7n], lastsMs: 1_000 });
-    await until(() => gateway.underWay['operations'] === 0);
+    await untilTrue(() => gateway.underWay['operations'] === 0);
     expect(cancels).to.deep.equal([['x', 7n, true]]);
   });
 
@@ -126,10 +127,10 @@ describe('writers and readers on the Redis port', () => {
       redis.pipeline([`SEQ.STABLE BLOCK 60000 UID ${10 + at} 0`, 'PING']),
     );
     const waitingCount = (): number => client.underWay['subscriptions'] ?? -1;
-    await until(() => waitingCount() === 2);
+    await untilTrue(() => waitingCount() === 2);
     expect(gateway.stats.commandCount).to.equal(2);
     leaving.socket.destroy();
-    await until(() => waitingCount() === 1);
+    await untilTrue(() => waitingCount() === 1);
     await gateway.stop();
     expect((await Promise.all(replies)).slice(2)).to.deep.equal([[], 'PONG']);
   });

@@ -18,6 +18,7 @@ import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../../../harness/fixtures/certificates.js';
+import { untilTrue } from '../../../harness/until.js';
 import { errorOf } from '../fixture.js';
 
 const TOKEN = 'seqsvr-token-of-bob';
@@ -235,12 +236,6 @@ describe('a gRPC port with TLS', () => {
     let clock: VirtualClock;
     let server: GrpcServer;
     const open = () => server.stats.connections.openCount;
-    const until = async (isSo: () => boolean): Promise<void> => {
-      for (let looks = 0; !isSo(); looks += 1) {
-        expect(looks).to.be.lessThan(1_000);
-        await new Promise((resolve) => setTimeout(resolve, 2));
-      }
-    };
 
     beforeEach(async () => {
       clock = new VirtualClock();
@@ -265,7 +260,7 @@ describe('a gRPC port with TLS', () => {
         expect([open(), server.stats.connections.expiredCount]).to.deep.equal([1, 0]);
         clock.advance(EXPIRY_CHECK_EVERY_MS + 1_000);
         expect(server.stats.connections.expiredCount).to.equal(1);
-        await until(() => open() === 0);
+        await untilTrue(() => open() === 0);
         await route(channel);
         expect(open()).to.equal(1);
       });
@@ -278,7 +273,7 @@ describe('a gRPC port with TLS', () => {
       expect(server.stats.connections.expiredCount).to.equal(0);
       identity.replace({ ca: strangers.cert, ...alloc });
       expect(server.stats.connections.expiredCount).to.equal(1);
-      await until(() => open() === 0);
+      await untilTrue(() => open() === 0);
     });
 
     it('once what is under way has been answered, but waits for it no longer than it must', async () => {
@@ -287,7 +282,7 @@ describe('a gRPC port with TLS', () => {
       const ask = async (): Promise<Promise<unknown>[]> => {
         answered = new Promise((resolve) => answers.push(resolve));
         const asked = route(dial(server.address, client));
-        await until(() => server.stats.calls.openCount === 1);
+        await untilTrue(() => server.stats.calls.openCount === 1);
         return [asked];
       };
       const [patient] = await ask();
@@ -295,7 +290,7 @@ describe('a gRPC port with TLS', () => {
       clock.advance(LISTENER_LIMITS.expiryGraceMs - 1);
       answers[0]?.({});
       await patient;
-      await until(() => open() === 0);
+      await untilTrue(() => open() === 0);
       identity.replace({ ca: ca.cert + strangers.cert, ...alloc });
       const [late] = await ask();
       identity.replace({ ca: ca.cert, ...alloc });
@@ -317,7 +312,7 @@ describe('a gRPC port with TLS', () => {
     expect(server.stats.connections.openCount).to.equal(1);
     good.close();
     await errorOf(route(dial(server.address, undefined)));
-    while (server.stats.connections.openCount > 0) await new Promise((resolve) => setTimeout(resolve, 5));
+    await untilTrue(() => server.stats.connections.openCount === 0);
   });
 
   it('does not hold it against a connection that its caller asks for what they may not do', async () => {

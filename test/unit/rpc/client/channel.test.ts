@@ -10,7 +10,9 @@ import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { ca } from '../../../harness/fixtures/certificates.js';
-import { FaultyProxy, errorOf, startServer } from '../fixture.js';
+import { until, untilTrue } from '../../../harness/until.js';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
+import { errorOf, startServer } from '../fixture.js';
 
 describe('Channel', function () {
   this.timeout(15_000);
@@ -83,7 +85,7 @@ describe('Channel', function () {
     expect([proxy.acceptedCount, proxy.openCount]).to.deep.equal([2, 3]);
     stream.cancel();
     await expectIdle(() => get(channel), channel);
-    await until(() => proxy.openCount === 2);
+    await untilTrue(() => proxy.openCount === 2);
     expect(proxy.acceptedCount).to.equal(2);
   });
 
@@ -96,7 +98,7 @@ describe('Channel', function () {
         await errorOf(get(channel, { timeoutMs: 50 }));
         expect(proxy.openCount).to.equal(1);
         channel.close();
-        await until(() => proxy.openCount === 0);
+        await untilTrue(() => proxy.openCount === 0);
       }
     });
   }
@@ -110,7 +112,7 @@ describe('Channel', function () {
     skewMs = 60_000;
     proxy.isWalled = true;
     proxy.cut();
-    await until(() => proxy.openCount === 0);
+    await untilTrue(() => proxy.openCount === 0);
     while (proxy.acceptedCount === 1) await errorOf(get(channel, { timeoutMs: 50 }));
     await errorOf(get(channel, { timeoutMs: 50 }));
     expect(proxy.acceptedCount).to.equal(2);
@@ -136,7 +138,7 @@ describe('Channel', function () {
     let skewMs = 0;
     const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
     const onWire = get(channel);
-    await until(() => answers.length > 0);
+    await untilTrue(() => answers.length > 0);
     // The server takes no new calls and finishes this one, so the channel connects again beside it.
     proxy.isWalled = true;
     const closed = server.close();
@@ -255,24 +257,12 @@ function get(channel: Channel, options: { timeoutMs?: number; signal?: AbortSign
   );
 }
 
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await new Promise<void>((resolve) => systemClock.defer(resolve));
-}
-
-async function untilAnswered(channel: Channel) {
-  const untilMs = systemClock.nowMs() + 8_000;
-  for (;;) {
-    try {
-      return await get(channel, { timeoutMs: 500 });
-    } catch (error) {
-      if (systemClock.nowMs() > untilMs) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
-  }
-}
-
 async function timed(call: Promise<SeqError>) {
   const startMs = systemClock.nowMs();
   const error = await call;
   return { error, tookMs: systemClock.nowMs() - startMs };
+}
+
+function untilAnswered(channel: Channel) {
+  return until('the channel is answered', 8_000, () => get(channel, { timeoutMs: 500 }));
 }

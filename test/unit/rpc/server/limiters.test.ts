@@ -35,6 +35,7 @@ import {
   TYPES,
 } from '../../../harness/network/raw-http2.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { untilTrue } from '../../../harness/until.js';
 
 const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
 const RESOURCE_EXHAUSTED = '8';
@@ -101,21 +102,18 @@ describe('limiters of a gRPC server', () => {
 
   /** Resolves once the other side has cut it, with a reset or without. */
   const cut = (socket: Socket): Promise<void> => new Promise((resolve) => socket.once('close', () => resolve()));
-  const until = async (condition: () => boolean): Promise<void> => {
-    while (!condition()) await new Promise((resolve) => setTimeout(resolve, 1));
-  };
   const connections = () => server.stats.connections;
 
   it('cuts a connection that says nothing for too long, and one that says half of a preface', async () => {
     const silent = await dial();
     const half = await dial(PREFACE.slice(0, 10));
-    await until(() => connections().openCount === 2);
+    await untilTrue(() => connections().openCount === 2);
     clock.advance(PREFACE_TIMEOUT_MS - 1);
     expect(connections()).to.include({ openCount: 2, silentCount: 0 });
     const ends = [cut(silent), cut(half)];
     clock.advance(1);
     await Promise.all(ends);
-    await until(() => connections().openCount === 0);
+    await untilTrue(() => connections().openCount === 0);
     expect(connections().silentCount).to.equal(2);
   });
 
@@ -125,22 +123,22 @@ describe('limiters of a gRPC server', () => {
   ]) {
     it(what, async () => {
       await Promise.all(Array.from({ length: FAULTS_MAX }, () => dial(text)));
-      await until(() => connections().openCount === FAULTS_MAX);
+      await untilTrue(() => connections().openCount === FAULTS_MAX);
       clock.advance(PREFACE_TIMEOUT_MS);
-      await until(() => connections().openCount === 0);
+      await untilTrue(() => connections().openCount === 0);
       await dial();
-      await until(() => connections().openCount + connections().faultyCount > 0);
+      await untilTrue(() => connections().openCount + connections().faultyCount > 0);
       expect(connections()).to.include({ silentCount: FAULTS_MAX, faultyCount });
     });
   }
 
   it('reads a preface that arrived while the process was stalled before it times out', async () => {
     const socket = await dial();
-    await until(() => connections().openCount === 1);
+    await untilTrue(() => connections().openCount === 1);
     socket.write(GREETING);
     // The bytes are in the kernel, and the server has not read them yet.
     clock.advance(PREFACE_TIMEOUT_MS);
-    await until(() => socket.bytesRead > 0 || socket.destroyed);
+    await untilTrue(() => socket.bytesRead > 0 || socket.destroyed);
     expect(connections()).to.include({ openCount: 1, silentCount: 0 });
   });
 
@@ -166,7 +164,7 @@ describe('limiters of a gRPC server', () => {
 
   it('lets a preface through that comes in pieces, and serves calls after it', async () => {
     const socket = await dial(PREFACE.slice(0, 3));
-    await until(() => connections().openCount === 1);
+    await untilTrue(() => connections().openCount === 1);
     const answered = once(socket, 'data');
     socket.write(PREFACE.slice(3));
     // An empty SETTINGS frame; the server answers with its own.
@@ -186,7 +184,7 @@ describe('limiters of a gRPC server', () => {
       const [settings] = (await once(session, 'remoteSettings')) as [{ readonly maxConcurrentStreams?: number }];
       limits.push(settings.maxConcurrentStreams);
       if (count < FULL_CONNECTIONS_PER_ADDRESS_MAX) continue;
-      await until(() => session.remoteSettings.maxConcurrentStreams === REDUCED_CALLS_MAX);
+      await untilTrue(() => session.remoteSettings.maxConcurrentStreams === REDUCED_CALLS_MAX);
     }
     expect(limits.slice(0, -1)).to.deep.equal(limits.slice(0, -1).fill(100));
   });
@@ -197,9 +195,11 @@ describe('limiters of a gRPC server', () => {
   ] as const) {
     it(`serves a call beside ${count} open ${method} calls on connection ${otherCount + 1} of an address`, async () => {
       for (let opened = 0; opened < otherCount; opened++) await http2();
-      await until(() => connections().openCount === otherCount);
+      await untilTrue(() => connections().openCount === otherCount);
       const session = await http2();
-      await until(() => session.remoteSettings.maxConcurrentStreams === (otherCount === 0 ? 100 : REDUCED_CALLS_MAX));
+      await untilTrue(
+        () => session.remoteSettings.maxConcurrentStreams === (otherCount === 0 ? 100 : REDUCED_CALLS_MAX),
+      );
       for (let opened = 0; opened < count; opened++)
         halfCall(session, SeqServiceService[method].path).end(Buffer.alloc(5));
       const [trailers] = await once(halfCall(session).end(Buffer.alloc(5)).resume(), 'trailers');
@@ -219,12 +219,12 @@ describe('limiters of a gRPC server', () => {
     clock.advance(0.1 * MAX_CONNECTION_AGE_MS + EXPIRY_CHECK_EVERY_MS);
     expect(connections().expiredCount).to.equal(1);
     await goaway;
-    await until(() => connections().openCount === 0);
+    await untilTrue(() => connections().openCount === 0);
   });
 
   it('ends a call whose request does not come, with a status, and forgets it', async () => {
     const stream = halfCall(await http2());
-    await until(() => server.stats.calls.openCount === 1);
+    await untilTrue(() => server.stats.calls.openCount === 1);
     const answer = once(stream, 'response') as Promise<[Record<string, string>]>;
     clock.advance(REQUEST_MAX_MS - 1);
     expect(server.stats.calls.unfinishedCount).to.equal(0);
@@ -232,7 +232,7 @@ describe('limiters of a gRPC server', () => {
     const [headers] = await answer;
     expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
     expect(decodeURI(headers['grpc-message'] ?? '')).to.equal(`the request did not arrive within ${REQUEST_MAX_MS} ms`);
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => server.stats.calls.openCount === 0);
     expect(countedOf('GetRoute')).to.deep.equal({
       startedCount: 1,
       handled: [[Number(RESOURCE_EXHAUSTED), 1]],
@@ -245,7 +245,7 @@ describe('limiters of a gRPC server', () => {
     halfCall(session, SeqServiceService.watch.path);
     const half = halfCall(session, SeqServiceService.watch.path);
     half.write(Buffer.of(0, 0, 0, 0, 9, 1));
-    await until(() => (server.underWay['requestBytes'] ?? 0) > 0);
+    await untilTrue(() => (server.underWay['requestBytes'] ?? 0) > 0);
     clock.advance(REQUEST_MAX_MS + 2_000);
     expect(await statusOf(half)).to.equal(RESOURCE_EXHAUSTED);
     expect(server.stats.calls.unfinishedCount).to.equal(1);
@@ -257,10 +257,12 @@ describe('limiters of a gRPC server', () => {
       const polls = Array.from({ length: 2 * CALLS_PER_CONNECTION_MAX }, () =>
         halfCall(session, SeqServiceService.stable.path).end(Buffer.alloc(5)),
       );
-      await until(() => server.stats.calls.openCount === polls.length && server.underWay['unfinishedRequests'] === 0);
+      await untilTrue(
+        () => server.stats.calls.openCount === polls.length && server.underWay['unfinishedRequests'] === 0,
+      );
       for (const poll of polls) poll.close(constants.NGHTTP2_CANCEL);
-      await until(() => server.stats.calls.openCount === 0);
-      await until(() => {
+      await untilTrue(() => server.stats.calls.openCount === 0);
+      await untilTrue(() => {
         clock.advance(ADDED_CALLS_REVIEW_MS);
         return session.remoteSettings.maxConcurrentStreams === CALLS_PER_CONNECTION_MAX;
       });
@@ -274,7 +276,7 @@ describe('limiters of a gRPC server', () => {
       const session = await http2();
       calls.push(...Array.from({ length: 100 }, () => halfCall(session).resume()));
     }
-    await until(() => countedOf('GetRoute').startedCount === calls.length);
+    await untilTrue(() => countedOf('GetRoute').startedCount === calls.length);
     await Promise.all(calls.map((call) => once(call.end(Buffer.alloc(5)), 'close')));
     expect(countedOf('GetRoute').handled).to.deep.equal([[0, calls.length]]);
   });
@@ -283,7 +285,7 @@ describe('limiters of a gRPC server', () => {
     const one = await http2();
     const other = await http2();
     const oldest = halfCall(one);
-    await until(() => server.stats.calls.openCount === 1);
+    await untilTrue(() => server.stats.calls.openCount === 1);
     const answer = once(oldest, 'response') as Promise<[Record<string, string>]>;
     // One connection has room for so many calls only if they are long polls.
     for (let count = 0; count < UNFINISHED_MAX; count += 1) halfCall(other, SeqServiceService.stable.path);
@@ -349,7 +351,7 @@ describe('limiters of a gRPC server', () => {
     const callWith = (fillerBytes: number, stream: number): Buffer =>
       headerFrames(callHeaders('/seqsvr.v1.RouteService/GetRoute', [['x-filler', 'x'.repeat(fillerBytes)]]), stream);
     socket.write(Buffer.concat([acknowledged, callWith(HEADERS_MAX_BYTES, 1), callWith(HEADERS_MAX_BYTES / 2, 3)]));
-    await until(() => server.stats.calls.openCount > 0);
+    await untilTrue(() => server.stats.calls.openCount > 0);
     expect(server.stats.calls.openCount).to.equal(1);
   });
 
@@ -360,7 +362,7 @@ describe('limiters of a gRPC server', () => {
       return headerFrames(callHeaders('/seqsvr.v1.RouteService/GetRoute', more), stream);
     };
     socket.write(Buffer.concat([GREETING, callWith(HEADER_FIELDS_MAX, 1), callWith(HEADER_FIELDS_MAX / 2, 3)]));
-    await until(() => server.stats.calls.openCount > 0);
+    await untilTrue(() => server.stats.calls.openCount > 0);
     expect(server.stats.calls.openCount).to.equal(1);
   });
 
@@ -430,7 +432,7 @@ describe('limiters of a gRPC server', () => {
     socket.write(Buffer.concat([frame({ type: TYPES.settings }), ...takenBack]));
     // This one is not: once it is here, so were they.
     socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
-    await until(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
+    await untilTrue(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
     expect(server.stats.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
     const end = cut(socket);
     const more = Array.from({ length: FAULTS_MAX }, (_, at) => 203 + 2 * at).flatMap((stream) => [
@@ -439,7 +441,7 @@ describe('limiters of a gRPC server', () => {
     ]);
     socket.write(Buffer.concat(more));
     await end;
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => server.stats.calls.openCount === 0);
     expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
   });
 
@@ -450,9 +452,9 @@ describe('limiters of a gRPC server', () => {
     socket.write(
       Buffer.concat([GREETING, frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload })]),
     );
-    await until(() => server.stats.calls.openCount === 1);
+    await untilTrue(() => server.stats.calls.openCount === 1);
     socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.of(0, 0, 0, constants.NGHTTP2_CANCEL) }));
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => server.stats.calls.openCount === 0);
     expect(server.stats.calls).to.include({ refusedCount: 0, unfinishedCount: 0 });
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[1, 1]], tookMs: 0 });
   });

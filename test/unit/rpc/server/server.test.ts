@@ -13,6 +13,7 @@ import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { quietGrpc } from '../../../../src/rpc/transport.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { nextTurn, pause, untilTrue } from '../../../harness/until.js';
 import { type Answer, errorOf, startServer } from '../fixture.js';
 
 const toEnd: (() => unknown)[] = [];
@@ -92,7 +93,7 @@ describe('GrpcServer', () => {
     });
     expect(isCancelled()).to.equal(false);
     abort.abort();
-    for (let turn = 0; turn < 1_000 && !isCancelled(); turn++) await new Promise((resolve) => setImmediate(resolve));
+    for (let turn = 0; turn < 1_000 && !isCancelled(); turn++) await nextTurn();
     expect(isCancelled()).to.equal(true);
   });
 });
@@ -144,7 +145,7 @@ describe('Health', () => {
     clock.advance(100);
     expect((await next)[0].status).to.equal(Serving.NOT_SERVING);
     stream.cancel();
-    while (clock.timerCount > 0) await new Promise((resolve) => setImmediate(resolve));
+    await untilTrue(() => clock.timerCount === 0);
   });
 
   it('serves no more once it is closed, though somebody still says so', async () => {
@@ -208,7 +209,7 @@ describe('Health', () => {
       // Each message takes longer than the timer of a deadline that is over.
       for (const isServing of [true, false, true, false, true]) {
         await Promise.race([once(stream, 'data'), end]);
-        await new Promise((resolve) => setTimeout(resolve, 2));
+        await pause(2);
         health.set(isServing);
       }
       expect(isOver).to.equal(false);
@@ -223,7 +224,7 @@ describe('Health', () => {
     const watch = server.stats.methods.find(({ method }) => method === 'Watch');
     expect([watch?.startedCount, watch?.codeCounts[1]]).to.deep.equal([1, 0]);
     stream.cancel();
-    while (server.stats.calls.openCount > 0) await new Promise((resolve) => setImmediate(resolve));
+    await untilTrue(() => server.stats.calls.openCount === 0);
     expect([
       watch?.startedCount,
       [...(watch?.codeCounts ?? [])].reduce((sum, count) => sum + count, 0),

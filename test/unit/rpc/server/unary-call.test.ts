@@ -5,6 +5,7 @@ import { GetRouteRequest, GetRouteResponse, RouteServiceService } from '../../..
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type CallContext, Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { untilTrue } from '../../../harness/until.js';
 import type { Answer } from '../fixture.js';
 
 const REQUEST_BYTES_MAX = 1_000;
@@ -66,9 +67,6 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     return Buffer.concat([Buffer.of(0, 0, 0, 0, bytes.length), bytes]);
   };
   const versionIn = ({ body }: Outcome): bigint | undefined => GetRouteResponse.decode(body.subarray(5)).sets?.version;
-  const until = async (condition: () => boolean): Promise<void> => {
-    while (!condition()) await new Promise((resolve) => setImmediate(resolve));
-  };
 
   it('is answered with headers, one message and a status behind it', async () => {
     const stream = begin();
@@ -112,13 +110,13 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     const stream = begin({ 'grpc-timeout': '250m' });
     stream.end(messageOf());
     const outcome = outcomeOf(stream);
-    await until(() => late !== undefined);
+    await untilTrue(() => late !== undefined);
     clock.advance(249);
     expect(stream.closed).to.equal(false);
     clock.advance(1);
     expect((await outcome).headers).to.include({ 'grpc-status': DEADLINE_EXCEEDED });
     late?.(EMPTY);
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => server.stats.calls.openCount === 0);
   });
 
   it('tells its handler how long its caller waits, and sets no timer for one that is answered at once', async () => {
@@ -144,10 +142,10 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     };
     const stream = begin();
     stream.end(messageOf());
-    await until(() => context !== undefined);
+    await untilTrue(() => context !== undefined);
     expect(context?.isCancelled()).to.equal(false);
     stream.close(constants.NGHTTP2_CANCEL);
-    await until(() => context?.isCancelled() === true);
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => context?.isCancelled() === true);
+    await untilTrue(() => server.stats.calls.openCount === 0);
   });
 });

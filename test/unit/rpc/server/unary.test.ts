@@ -14,6 +14,7 @@ import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.j
 import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary.js';
 import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { untilTrue } from '../../../harness/until.js';
 import type { Answer } from '../fixture.js';
 
 const EMPTY: GetRouteResponse = { routing: undefined, routingDelta: undefined, sets: undefined };
@@ -74,9 +75,6 @@ describe('UnaryFastPath', () => {
     stream.end(EMPTY_REQUEST);
     return stream;
   };
-  const until = async (condition: () => boolean): Promise<void> => {
-    while (!condition()) await new Promise((resolve) => setImmediate(resolve));
-  };
   const countOf = (code: status): number | undefined =>
     server.stats.methods.find(({ method }) => method === 'GetRoute')?.codeCounts[code];
 
@@ -104,7 +102,7 @@ describe('UnaryFastPath', () => {
         frame({ type: TYPES.data, stream: 1, payload: Buffer.alloc(11) }),
       ]),
     );
-    await until(() => countOf(status.UNIMPLEMENTED) === 1);
+    await untilTrue(() => countOf(status.UNIMPLEMENTED) === 1);
     const more = frame({ type: TYPES.data, stream: 1, payload: Buffer.alloc(16_000) });
     for (let count = 0; count < 40; count += 1) {
       await new Promise((resolve) => socket.write(more, resolve));
@@ -115,7 +113,7 @@ describe('UnaryFastPath', () => {
       .write(
         Buffer.concat([next, frame({ type: TYPES.data, flags: FLAGS.endStream, stream: 3, payload: EMPTY_REQUEST })]),
       );
-    await until(() => countOf(status.OK) === 1);
+    await untilTrue(() => countOf(status.OK) === 1);
     socket.destroy();
   });
 
@@ -172,9 +170,9 @@ describe('UnaryFastPath', () => {
         frame({ type: TYPES.data, stream: 1, payload: EMPTY_REQUEST }),
       ]),
     );
-    await until(() => server.stats.calls.openCount === 1);
+    await untilTrue(() => server.stats.calls.openCount === 1);
     socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.alloc(4) }));
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => server.stats.calls.openCount === 0);
     socket.destroy();
     expect(count).to.equal(0);
   });
@@ -193,7 +191,7 @@ describe('UnaryFastPath', () => {
       return after(delayMs, fire);
     };
     const stream = ask({ 'grpc-timeout': '99999999H' });
-    await until(() => late !== undefined);
+    await untilTrue(() => late !== undefined);
     late?.(EMPTY);
     expect((await statusOf(stream)).code).to.equal(status.OK);
     expect(Math.max(...delays)).to.be.below(2 ** 31);
@@ -215,7 +213,7 @@ describe('UnaryFastPath', () => {
     let late: ((response: GetRouteResponse) => void) | undefined;
     answer = () => new Promise((resolve) => (late = resolve));
     const outcome = statusOf(ask());
-    await until(() => late !== undefined);
+    await untilTrue(() => late !== undefined);
     const closed = server.close();
     late?.(EMPTY);
     expect((await outcome).code).to.equal(status.OK);
@@ -232,6 +230,6 @@ describe('UnaryFastPath', () => {
     stream.on('data', (chunk: Buffer) => (bytes += chunk.length));
     expect((await statusOf(stream)).code).to.equal(status.OK);
     expect(bytes).to.be.above(5_000_000);
-    await until(() => server.stats.calls.openCount === 0);
+    await untilTrue(() => server.stats.calls.openCount === 0);
   });
 });

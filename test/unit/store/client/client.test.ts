@@ -9,6 +9,7 @@ import { type Assignment, StoreClient } from '../../../../src/store/client/clien
 import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
 import { expectIdle } from '../../../harness/idle.js';
+import { untilTrue } from '../../../harness/until.js';
 
 const ME = { allocId: 'a' as AllocId, incarnation: 'ab'.repeat(16) as Incarnation };
 const REGISTER = { ...ME, address: 'a:1', zone: '', clusterId: '' };
@@ -283,7 +284,7 @@ describe('StoreClient', () => {
       connectTo([leader.address, other.address], { clock: handClock });
       store.held.add('renew');
       const first = renew();
-      while (askedCounts[0] === 0) await new Promise((resolve) => clock.after(5, () => resolve(undefined)));
+      await untilTrue(() => askedCounts[0] !== 0);
       for (const end of patienceEnds) end();
       store.deliver('renew');
       expect((await first).lease.leaseMs).to.equal(3000);

@@ -9,9 +9,9 @@ import {
   messagesFrame,
   type Peer,
   PeerFixture,
-  until,
   uuidOf,
 } from '../../../harness/fixtures/peer.js';
+import { untilTrue } from '../../../harness/until.js';
 
 describe('peers that come and go', function () {
   this.timeout(20_000);
@@ -29,20 +29,20 @@ describe('peers that come and go', function () {
     two.removed.add(uuidOf(1));
     one.dials(2, await two.listen());
     one.transport.start();
-    await until(() => one.removedBy.length > 0);
+    await untilTrue(() => one.removedBy.length > 0);
     expect(one.removedBy).to.deep.equal([2]);
     expect(one.eventsOf('removedFromCluster')).to.deep.equal([{ type: 'removedFromCluster', by: 2 }]);
     expect(two.transport.counts.refused.removed).to.be.greaterThan(0);
     // Nobody is dialed any more: what is sent now is for nobody.
     one.transport.send(append(1, 3));
-    await until(() => one.unreachable.includes(3));
+    await untilTrue(() => one.unreachable.includes(3));
     expect(one.transport.counts.dropped.unknownPeer).to.equal(1);
   });
 
   it('tells a node that is removed while it is connected, and hangs up', async () => {
     const [one, two] = await fixture.pair();
     removes(two, 1);
-    await until(() => one.removedBy.length > 0);
+    await untilTrue(() => one.removedBy.length > 0);
     expect(one.removedBy).to.deep.equal([2]);
     two.transport.send(heartbeat(2, 1));
     expect(two.transport.counts.dropped.unknownPeer).to.equal(1);
@@ -64,7 +64,7 @@ describe('peers that come and go', function () {
       if (uuid === undefined) one.members = [{ id: 3, peerAddress: await two.listen(), nodeUuid: undefined }];
       else one.dials(2, await two.listen());
       one.transport.start();
-      await until(() => one.eventsOf('peerDown').length > 0);
+      await untilTrue(() => one.eventsOf('peerDown').length > 0);
       expect(one.removedBy).to.deep.equal([]);
     }
   });
@@ -76,7 +76,7 @@ describe('peers that come and go', function () {
     await once(stream, 'data');
     two.transport.refresh();
     stream.write(messagesFrame(heartbeat(1, 2)));
-    await until(() => two.received.length === 1);
+    await untilTrue(() => two.received.length === 1);
     two.knows(1, { nodeUuid: 'e'.repeat(32) });
     two.transport.refresh();
     const [error] = (await once(stream, 'error')) as [Error];
@@ -90,7 +90,7 @@ describe('peers that come and go', function () {
     one.knows(2, { nodeUuid: 'e'.repeat(32) });
     one.transport.refresh();
     one.transport.send(heartbeat(1, 2));
-    await until(() => two.transport.counts.refused.otherNode > 0 && one.transport.counts.dropped.down > 0);
+    await untilTrue(() => two.transport.counts.refused.otherNode > 0 && one.transport.counts.dropped.down > 0);
     expect(two.received).to.deep.equal([]);
   });
 
@@ -99,17 +99,17 @@ describe('peers that come and go', function () {
     const three = fixture.peer(3, [1, 2, 3]);
     one.members = [...one.members, { id: 3, peerAddress: await three.listen(), nodeUuid: uuidOf(3) }];
     one.transport.refresh();
-    await until(() => one.eventsOf('peerUp').length === 4);
+    await untilTrue(() => one.eventsOf('peerUp').length === 4);
     one.transport.send(heartbeat(1, 2));
-    await until(() => two.received.length === 1);
+    await untilTrue(() => two.received.length === 1);
     expect(one.eventsOf('peerDown'), 'the links to node 2 are the same').to.deep.equal([]);
 
     const moved = fixture.peer(3, [1, 2, 3]);
     one.dials(3, await moved.listen());
     one.transport.refresh();
-    await until(() => one.eventsOf('peerUp').length === 6);
+    await untilTrue(() => one.eventsOf('peerUp').length === 6);
     one.transport.send(heartbeat(1, 3));
-    await until(() => moved.received.length === 1);
+    await untilTrue(() => moved.received.length === 1);
     expect(three.received).to.deep.equal([]);
   });
 
@@ -119,7 +119,7 @@ describe('peers that come and go', function () {
       const { length } = one.received;
       two.transport.queryMembers();
       two.transport.send(heartbeat(2, 1));
-      await until(() => one.received.length > length);
+      await untilTrue(() => one.received.length > length);
       return one.queryCount;
     };
     const greet = async (nodeId: number, outcome: 'data' | 'error'): Promise<void> => {
@@ -157,11 +157,11 @@ describe('peers that come and go', function () {
       await known.listen(leaderAddress);
       known.knows(JOINER, { nodeUuid: uuid, peerAddress: address });
       known.transport.start();
-      await until(() => known.eventsOf('peerUp').length === 2 && joiningMember.eventsOf('peerUp').length === 2);
+      await untilTrue(() => known.eventsOf('peerUp').length === 2 && joiningMember.eventsOf('peerUp').length === 2);
       known.transport.send(heartbeat(4, JOINER));
-      await until(() => joiningMember.received.length === 1);
+      await untilTrue(() => joiningMember.received.length === 1);
       joiningMember.transport.send({ type: 'heartbeatReply', from: JOINER, to: 4, term: 1, readRound: 0 });
-      await until(() => known.received.length === 1);
+      await untilTrue(() => known.received.length === 1);
     });
 
     it('refuses a stranger that does not name it by its directory', async () => {
@@ -179,7 +179,7 @@ describe('peers that come and go', function () {
       const [answer] = (await once(stream, 'data')) as [Buffer];
       expect(deliverResponse.verifyAndDecode(answer).answer?.$case).to.equal('hello');
       stream.write(messagesFrame(heartbeat(1, JOINER)));
-      await until(() => joiningMember.received.length === 1);
+      await untilTrue(() => joiningMember.received.length === 1);
     });
 
     it('takes 64 strangers, and refuses the next one', async () => {

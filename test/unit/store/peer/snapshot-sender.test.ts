@@ -6,8 +6,9 @@ import { type Offer, offerToWire, snapshotRequest, snapshotResponse } from '../.
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
 import { expectIdle } from '../../../harness/idle.js';
-import { FaultyProxy } from '../../rpc/fixture.js';
-import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, until, uuidOf } from '../../../harness/fixtures/peer.js';
+import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, uuidOf } from '../../../harness/fixtures/peer.js';
+import { untilTrue } from '../../../harness/until.js';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 
 /** Five chunks, the last one short. */
 const DATA = bytesOf(4 * CHUNK_BYTES_MAX + 12_345);
@@ -48,7 +49,7 @@ describe('snapshots between peers', function () {
     await expectIdle(one.transport, two.transport);
     const goodTransfer = async (): Promise<void> => {
       one.transport.send(message());
-      await until(() => one.snapshotsSent.at(-1)?.[1] === true);
+      await untilTrue(() => one.snapshotsSent.at(-1)?.[1] === true);
     };
     await expectIdle(goodTransfer, one.transport, two.transport);
   }
@@ -69,7 +70,7 @@ describe('snapshots between peers', function () {
     const { one, two } = await pair();
     one.transport.send(message());
     expect(one.snapshotsSent).to.deep.equal([]);
-    await until(() => one.snapshotsSent.length === 1);
+    await untilTrue(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, true]]);
     expectWhole(two);
     expect(two.eventsOf('snapshotReceived')).to.deep.equal([
@@ -81,7 +82,7 @@ describe('snapshots between peers', function () {
   it('arrive when they are empty', async () => {
     const { one, two } = await pair();
     one.transport.send(message(new Uint8Array()));
-    await until(() => one.snapshotsSent.length === 1);
+    await untilTrue(() => one.snapshotsSent.length === 1);
     expectWhole(two, message(new Uint8Array()));
   });
 
@@ -89,7 +90,7 @@ describe('snapshots between peers', function () {
     const { one, two } = await pair();
     const large = message(bytesOf(40 * CHUNK_BYTES_MAX));
     one.transport.send(large);
-    await until(() => one.snapshotsSent.length === 1);
+    await untilTrue(() => one.snapshotsSent.length === 1);
     expectWhole(two, large);
   });
 
@@ -102,7 +103,7 @@ describe('snapshots between peers', function () {
         if (stream === 1 && count === frame) door.cut();
       };
       one.transport.send(message());
-      await until(() => one.snapshotsSent.length === 1);
+      await untilTrue(() => one.snapshotsSent.length === 1);
       expect(one.snapshotsSent).to.deep.equal([[2, true]]);
       expectWhole(two);
       expect(chunksAgain, 'no chunk that was taken is sent again').to.be.at.most(chunksAfter(frame));
@@ -120,7 +121,7 @@ describe('snapshots between peers', function () {
         two.close();
       };
       one.transport.send(message());
-      await until(() => one.snapshotsSent.length === 1);
+      await untilTrue(() => one.snapshotsSent.length === 1);
       const hadAll = frame === 2 + CHUNK_COUNT;
       expectWhole(again);
       expect(two.received.length, 'a dying receiver installs it whole or not at all').to.equal(hadAll ? 1 : 0);
@@ -137,10 +138,10 @@ describe('snapshots between peers', function () {
         one.close();
       };
       one.transport.send(message());
-      await until(() => isDead);
+      await untilTrue(() => isDead);
       const again = sender(address);
       again.transport.send(message());
-      await until(() => again.snapshotsSent.length === 1);
+      await untilTrue(() => again.snapshotsSent.length === 1);
       expect(one.snapshotsSent, 'a closed transport reports nothing').to.deep.equal([]);
       // The dead one's last bytes may still have come in: then it was whole, and this is a transfer of its own.
       const wasWhole = two.received.length === 2;
@@ -157,7 +158,7 @@ describe('snapshots between peers', function () {
         one.transport.send(message(DATA.slice(0, 700_000), 95));
     };
     one.transport.send(message());
-    await until(() => one.snapshotsSent.length > 0);
+    await untilTrue(() => one.snapshotsSent.length > 0);
     expectWhole(two, message(DATA.slice(0, 700_000), 95));
     expect(one.snapshotsSent).to.deep.equal([[2, true]]);
     expect(door.acceptedCount).to.be.greaterThan(3);
@@ -168,7 +169,7 @@ describe('snapshots between peers', function () {
     two.knows(1, { nodeUuid: 'e'.repeat(32) });
     two.transport.refresh();
     one.transport.send(message());
-    await until(() => one.snapshotsSent.length === 1);
+    await untilTrue(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, false]]);
     expect(one.eventsOf('snapshotFailed')[0]?.why).to.contain('a wiped or replaced directory');
     expect(two.received).to.deep.equal([]);
@@ -179,7 +180,7 @@ describe('snapshots between peers', function () {
   it('fail after a limited number of attempts when nobody is there', async () => {
     const one = sender('127.0.0.1:1');
     one.transport.send(message());
-    await until(() => one.snapshotsSent.length === 1);
+    await untilTrue(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, false]]);
     expect(one.eventsOf('snapshotFailed')[0]?.attemptCount).to.equal(20);
     const two = fixture.peer(2, [1, 2]);
@@ -191,7 +192,7 @@ describe('snapshots between peers', function () {
   it('fail for a node that nobody knows', async () => {
     const one = sender('127.0.0.1:1');
     one.transport.send({ ...message(), to: 9 });
-    await until(() => one.snapshotsSent.length === 1);
+    await untilTrue(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[9, false]]);
     await expectIdle(one.transport);
   });
@@ -207,7 +208,7 @@ describe('snapshots between peers', function () {
       two.transport.refresh();
     };
     one.transport.send(message());
-    await until(() => one.removedBy.length > 0);
+    await untilTrue(() => one.removedBy.length > 0);
     expect(two.received).to.deep.equal([]);
     await expectIdle(one.transport, two.transport);
   });
@@ -305,7 +306,7 @@ describe('snapshots between peers', function () {
       const first = fixture.rawStreamTo(address, 'installSnapshot');
       first.on('data', () => undefined);
       for (const frame of [helloFrame, offerFrame(), ...chunks(5)]) first.write(frame);
-      await until(() => two.received.length === 1);
+      await untilTrue(() => two.received.length === 1);
       expect(await receivedBytesOf(address)).to.equal(BigInt(DATA.length));
       expect(two.received.length).to.equal(1);
     });
@@ -316,13 +317,13 @@ describe('snapshots between peers', function () {
       const first = fixture.rawStreamTo(address, 'installSnapshot');
       first.on('data', () => undefined);
       for (const frame of [helloFrame, offerFrame(), ...chunks(2)]) first.write(frame);
-      await until(() => two.transport.uuidOf(1) !== undefined);
+      await untilTrue(() => two.transport.uuidOf(1) !== undefined);
       const liar = fixture.rawStreamTo(address, 'installSnapshot');
       const lie = helloOf({ lane: Lane.LANE_SNAPSHOT, nodeUuid: 'e'.repeat(32) });
       liar.write(snapshotRequest.encode({ frame: { $case: 'hello', value: lie } }));
       await once(liar, 'error');
       for (const frame of chunks(5).slice(2)) first.write(frame);
-      await until(() => two.received.length === 1);
+      await untilTrue(() => two.received.length === 1);
     });
 
     /** What the answer to an offer of the same snapshot says. */

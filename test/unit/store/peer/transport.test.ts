@@ -5,7 +5,6 @@ import { deliverRequest, deliverResponse } from '../../../../src/rpc/codec/peer.
 import { raftToWire } from '../../../../src/rpc/codec/raft.js';
 import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { expectIdle } from '../../../harness/idle.js';
-import { FaultyProxy } from '../../rpc/fixture.js';
 import {
   append,
   CLUSTER_ID,
@@ -15,9 +14,10 @@ import {
   messagesFrame,
   nameOf,
   PeerFixture,
-  until,
   uuidOf,
 } from '../../../harness/fixtures/peer.js';
+import { untilTrue } from '../../../harness/until.js';
+import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 
 describe('peer transport', function () {
   this.timeout(20_000);
@@ -29,17 +29,17 @@ describe('peer transport', function () {
       const [one, two] = await fixture.pair();
       const notes = { number: 2, hold: { reason: 'a test week', sinceMs: 1_750_000_000_000 }, quietMs: 5 };
       one.transport.sendLevelNotes(notes);
-      await until(() => two.levelNotes.length === 1);
+      await untilTrue(() => two.levelNotes.length === 1);
       expect(two.levelNotes).to.deep.equal([[1, notes]]);
       expect([one.transport.isConnected(2), one.transport.isConnected(3)]).to.deep.equal([true, false]);
 
       const older = fixture.peer(2, [1, 2], { knownLevel: 0 });
       one.dials(2, await older.listen());
       one.transport.refresh();
-      await until(() => one.transport.identityOf(2)?.knownLevel === 0 && one.transport.isConnected(2));
+      await untilTrue(() => one.transport.identityOf(2)?.knownLevel === 0 && one.transport.isConnected(2));
       one.transport.sendLevelNotes(notes);
       one.transport.sendCheckpoint({ appliedIndex: 100, stateHash: 'ab' });
-      await until(() => older.checkpoints.length === 1);
+      await untilTrue(() => older.checkpoints.length === 1);
       expect(older.levelNotes).to.deep.equal([]);
     });
 
@@ -61,7 +61,7 @@ describe('peer transport', function () {
         }),
       });
       stream.write(messagesFrame(heartbeat(1, 2)));
-      await until(() => two.received.length === 1);
+      await untilTrue(() => two.received.length === 1);
       expect(two.transport.uuidOf(1)).to.equal(uuidOf(1));
     });
 
@@ -183,7 +183,7 @@ describe('peer transport', function () {
       const two = fixture.peer(2);
       const address = await two.listen();
       const streams = Array.from({ length: 66 }, () => fixture.rawStreamTo(address));
-      await until(() => two.transport.counts.refused.tooMany === 2);
+      await untilTrue(() => two.transport.counts.refused.tooMany === 2);
       for (const stream of streams) stream.cancel();
     });
 
@@ -200,7 +200,7 @@ describe('peer transport', function () {
       const value = { messages: [...bad, raftToWire(heartbeat(1, 2, 7))] };
       stream.write(deliverRequest.encode({ frame: { $case: 'messages', value } }));
       stream.write(messagesFrame(heartbeat(1, 2, 8)));
-      await until(() => two.received.length === 2);
+      await untilTrue(() => two.received.length === 2);
       expect(two.received.map(({ from, term }) => [from, term])).to.deep.equal([
         [1, 7],
         [1, 8],
@@ -228,7 +228,7 @@ describe('peer transport', function () {
       expect(error.message).to.contain('has opened a newer stream');
       other.write(messagesFrame(append(1, 2)));
       second.write(messagesFrame(heartbeat(1, 2, 3)));
-      await until(() => two.received.length === 2);
+      await untilTrue(() => two.received.length === 2);
       expect(two.eventsOf('peerRefused'), 'nobody is to blame').to.deep.equal([]);
     });
   });
@@ -241,7 +241,7 @@ describe('peer transport', function () {
       for (const message of appends) one.transport.send(message);
       const vote: Message = { type: 'vote', from: 2, to: 1, term: 9, lastIndex: 4, lastTerm: 3, isTransfer: true };
       two.transport.send(vote);
-      await until(() => two.received.length === 50 && one.received.length === 1);
+      await untilTrue(() => two.received.length === 50 && one.received.length === 1);
       expect(one.received).to.deep.equal([vote]);
       for (const [at, message] of two.received.entries()) {
         expect(
@@ -258,7 +258,7 @@ describe('peer transport', function () {
       const [one, two] = await fixture.pair();
       for (let index = 1; index <= 8; index += 1) one.transport.send(append(1, 2, new Uint8Array(1024 * 1024), index));
       one.transport.send(append(1, 2, new Uint8Array(5 * 1024 * 1024), 9));
-      await until(() => two.received.length === 9 || one.eventsOf('peerDown').length > 0);
+      await untilTrue(() => two.received.length === 9 || one.eventsOf('peerDown').length > 0);
       expect(one.eventsOf('peerDown')).to.deep.equal([]);
       expect(two.received.map((message) => message.type === 'append' && message.previousIndex)).to.deep.equal([
         0, 1, 2, 3, 4, 5, 6, 7, 8,
@@ -268,12 +268,12 @@ describe('peer transport', function () {
     it('drops a message that no frame can hold, says so, and carries on', async () => {
       const [one, two] = await fixture.pair();
       one.transport.send(append(1, 2, new Uint8Array(9 * 1024 * 1024)));
-      await until(() => one.unreachable.length === 1);
+      await untilTrue(() => one.unreachable.length === 1);
       expect(one.eventsOf('peerDropped')).to.deep.equal([
         { type: 'peerDropped', peerId: 2, lane: Lane.LANE_APPEND, why: 'tooLarge', count: 1 },
       ]);
       one.transport.send(append(1, 2));
-      await until(() => two.received.length === 1);
+      await untilTrue(() => two.received.length === 1);
     });
 
     it('finds a peer again that went away, and tells each once', async () => {
@@ -282,15 +282,15 @@ describe('peer transport', function () {
       const address = await two.listen();
       one.dials(2, address);
       one.transport.start();
-      await until(() => one.eventsOf('peerUp').length === 2);
+      await untilTrue(() => one.eventsOf('peerUp').length === 2);
       two.cut();
-      await until(() => one.eventsOf('peerDown').length === 2);
+      await untilTrue(() => one.eventsOf('peerDown').length === 2);
       one.transport.send(heartbeat(1, 2, 1));
       const again = fixture.peer(2, [1]);
       await again.listen(address);
-      await until(() => one.eventsOf('peerUp').length === 4);
+      await untilTrue(() => one.eventsOf('peerUp').length === 4);
       one.transport.send(heartbeat(1, 2, 2));
-      await until(() => again.received.length > 0);
+      await untilTrue(() => again.received.length > 0);
       expect(
         again.received.map(({ term }) => term),
         'what was sent into the void is gone',
@@ -304,26 +304,26 @@ describe('peer transport', function () {
       const one = fixture.peer(1, [2]);
       one.dials(2, door.address);
       one.transport.start();
-      await until(() => one.eventsOf('peerUp').length === 2);
+      await untilTrue(() => one.eventsOf('peerUp').length === 2);
       expect(one.eventsOf('peerDown').map(({ why }) => why)[0]).to.contain('said nothing for 1000 ms');
       one.transport.send(heartbeat(1, 2));
-      await until(() => two.received.length === 1);
+      await untilTrue(() => two.received.length === 1);
     });
 
     it('does not send to a node that answers in the name of another', async () => {
       const [one, three] = [fixture.peer(1, [2, 3]), fixture.peer(3, [1])];
       one.dials(2, await three.listen());
       one.transport.start();
-      await until(() => one.eventsOf('peerDown').length >= 2);
+      await untilTrue(() => one.eventsOf('peerDown').length >= 2);
       one.transport.send(heartbeat(1, 2));
-      await until(() => three.transport.counts.refused.otherNode >= 4);
+      await untilTrue(() => three.transport.counts.refused.otherNode >= 4);
       expect([one.eventsOf('peerUp').length, three.received.length]).to.deep.equal([0, 0]);
     });
 
     it('tells the others what its state is', async () => {
       const [one, two] = await fixture.pair();
       one.transport.sendCheckpoint({ appliedIndex: 7, stateHash: 'ab12' });
-      await until(() => two.checkpoints.length === 1);
+      await untilTrue(() => two.checkpoints.length === 1);
       expect(two.checkpoints).to.deep.equal([[1, { appliedIndex: 7, stateHash: 'ab12' }]]);
     });
   });
@@ -334,10 +334,10 @@ describe('peer transport', function () {
       one.transport.start();
       for (let count = 0; count < 10; count += 1) one.transport.send(append(1, 2));
       expect(one.unreachable, 'never from within send').to.deep.equal([]);
-      await until(() => one.unreachable.length > 0);
+      await untilTrue(() => one.unreachable.length > 0);
       one.transport.send(append(1, 2));
       one.transport.send(heartbeat(1, 2));
-      await until(() => one.transport.counts.dropped.down === 12);
+      await untilTrue(() => one.transport.counts.dropped.down === 12);
       expect(one.unreachable).to.deep.equal([2]);
       expect(one.eventsOf('peerDropped').map(({ lane, why, count }) => [lane, why, count])).to.deep.equal([
         [Lane.LANE_APPEND, 'down', 10],
@@ -352,11 +352,11 @@ describe('peer transport', function () {
       one.dials(2, door.address);
       one.transport.start();
       for (let round = 1; round <= 2; round += 1) {
-        await until(() => one.eventsOf('peerUp').length === 2 * round);
+        await untilTrue(() => one.eventsOf('peerUp').length === 2 * round);
         one.transport.send(append(1, 2));
-        await until(() => two.received.length === round);
+        await untilTrue(() => two.received.length === round);
         door.cut();
-        await until(() => one.unreachable.length === round);
+        await untilTrue(() => one.unreachable.length === round);
       }
     });
 
@@ -366,10 +366,10 @@ describe('peer transport', function () {
       const one = fixture.peer(1, [2]);
       one.dials(2, door.address);
       one.transport.start();
-      await until(() => one.eventsOf('peerUp').length === 2);
+      await untilTrue(() => one.eventsOf('peerUp').length === 2);
       door.stopReading();
       const data = new Uint8Array(1024 * 1024);
-      await until(() => {
+      await untilTrue(() => {
         one.transport.send(append(1, 2, data));
         return one.transport.counts.dropped.full > 0;
       });
@@ -377,11 +377,11 @@ describe('peer transport', function () {
       expect(one.eventsOf('peerSlow')).to.deep.equal([{ type: 'peerSlow', peerId: 2, lane: Lane.LANE_APPEND }]);
 
       door.cut();
-      await until(() => one.eventsOf('peerUp').length === 4);
+      await untilTrue(() => one.eventsOf('peerUp').length === 4);
       expect(one.transport.underWay).to.include({ peerBytes: 0 });
       one.transport.send(append(1, 2, undefined, 7));
       await expectIdle(
-        () => until(() => two.received.some((message) => message.type === 'append' && message.previousIndex === 6)),
+        () => untilTrue(() => two.received.some((message) => message.type === 'append' && message.previousIndex === 6)),
         one.transport,
       );
     });
@@ -390,7 +390,7 @@ describe('peer transport', function () {
       const one = fixture.peer(1, [2]);
       one.transport.start();
       one.transport.send(append(1, 9));
-      await until(() => one.unreachable.length === 1);
+      await untilTrue(() => one.unreachable.length === 1);
       expect(one.unreachable).to.deep.equal([9]);
       one.transport.close();
       one.transport.send(append(1, 9));

@@ -11,6 +11,7 @@ import { Marker } from '../../../../src/store/storage/marker.js';
 import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { projectRoot } from '../../../harness/project-root.js';
 import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
+import { nextTurn } from '../../../harness/until.js';
 import { contentOf, copyTo, dataFilesIn, errorOf, NOTHING, openAt, put, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, key, StorageFixture, spyOnDisk } from './fixture.js';
 import { storageSuite } from './storage-suite.js';
@@ -285,7 +286,7 @@ describe('DiskStorage', function () {
       const restore = failMarkers();
       await storage.write({ ...NOTHING, entries: entriesOf([1]) });
       restore();
-      await turn();
+      await nextTurn();
       expect(told.map((error) => (error as Error).message)).to.deep.equal(['no space left']);
     });
 
@@ -296,7 +297,7 @@ describe('DiskStorage', function () {
       const restore = failMarkers();
       expect(await errorOf(storage.write({ ...NOTHING, hardState: hard({ term: 9 }) }))).to.be.instanceOf(Error);
       restore();
-      await turn();
+      await nextTurn();
       expect(told).to.deep.equal([]);
     });
   });
@@ -398,11 +399,6 @@ function failMarkers(): () => void {
   const write = Object.getOwnPropertyDescriptor(Marker.prototype, 'write')!;
   Marker.prototype.write = () => Promise.reject(new Error('no space left'));
   return () => void Object.defineProperty(Marker.prototype, 'write', write);
-}
-
-/** Everything that is due now has run. */
-function turn(): Promise<void> {
-  return new Promise((resolve) => void setImmediate(resolve));
 }
 
 async function holdLock(databasePath: string): Promise<ChildProcess> {
