@@ -1,6 +1,8 @@
 #!/bin/sh
-# Replaces the stores and AllocSvrs whose pods are older than their StatefulSet, one at a time, and stops at the first that does not return.
-# Run it after `helm upgrade`, `helm rollback` or `kubectl apply`. It is safe to interrupt and to run again. See docs/kubernetes.md.
+# Replaces the stores and AllocSvrs whose pods are older than their StatefulSet, one at a time, and stops at the first
+# that does not return.
+# Run it after `helm upgrade`, `helm rollback` or `kubectl apply`. It is safe to interrupt and to run again.
+# See docs/kubernetes.md.
 set -eu
 
 usage() {
@@ -56,7 +58,8 @@ fail() {
 # Arguments: KIND COMPONENT. Prints the only such object.
 the() {
   found=$(kube get "$1" --selector "$selector=$2" --output name) || exit 1
-  [ "$(echo "$found" | grep -c .)" -eq 1 ] || fail "expected one $1 with the labels $selector=$2 in $namespace, found: ${found:-none}"
+  [ "$(echo "$found" | grep -c .)" -eq 1 ] ||
+    fail "expected one $1 with the labels $selector=$2 in $namespace, found: ${found:-none}"
   echo "$found"
 }
 
@@ -64,7 +67,8 @@ the() {
 plan() {
   owner=$(the statefulset "$1") || exit 1
   generation=$(kube get "$owner" --output 'jsonpath={.metadata.generation}') || exit 1
-  kube wait "$owner" --for "jsonpath={.status.observedGeneration}=$generation" --timeout "${timeout}s" > /dev/null || exit 1
+  kube wait "$owner" --for "jsonpath={.status.observedGeneration}=$generation" \
+    --timeout "${timeout}s" > /dev/null || exit 1
   wanted=$(kube get "$owner" --output 'jsonpath={.status.updateRevision}') || exit 1
   fields='{.metadata.name} {.metadata.labels.controller-revision-hash} {.status.conditions[?(@.type=="Ready")].status}'
   pods=$(kube get pods --selector "$selector=$1" --output "jsonpath={range .items[*]}$fields{\"\\n\"}{end}") || exit 1
@@ -107,11 +111,13 @@ replace() {
   await "$1"
 }
 
-# Arguments: POD [or-joining]. Waits until it is ready, or else is a store that waits for `member add`. Gives up early if it keeps crashing.
+# Arguments: POD [or-joining]. Waits until it is ready, or else is a store that waits for `member add`.
+# Gives up early if it keeps crashing.
 await() {
   deadline=$(($(date +%s) + timeout))
   container='.status.containerStatuses[0]'
-  fields="{.status.conditions[?(@.type==\"Ready\")].status}/{$container.started}:{$container.restartCount}:{$container.state.running}"
+  fields="{.status.conditions[?(@.type==\"Ready\")].status}/"
+  fields="${fields}{$container.started}:{$container.restartCount}:{$container.state.running}"
   while [ "$(date +%s)" -le "$deadline" ]; do
     case $(kube get pod "$1" --ignore-not-found --output "jsonpath=$fields") in
       True/*) return ;;

@@ -113,8 +113,8 @@ function cliPage() {
   );
   return `# The command line for programs
 
-Generated from \`test/harness/interfaces/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and \
-checks
+Generated from \`test/harness/interfaces/json-shapes.ts\` by \`npm run docs\`. \
+A test runs the commands against a live cluster and checks
 their output against this page. [Commands](commands.md) lists every command and flag.
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.

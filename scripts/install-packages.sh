@@ -1,5 +1,6 @@
 #!/bin/sh
-# scripts/install-packages.sh PACKAGE...: Debian packages, as root, without what is only recommended. What they bring as a service is not started.
+# scripts/install-packages.sh PACKAGE...: Debian packages, as root, without what is only recommended.
+# What they bring as a service is not started.
 set -eu
 policy=/usr/sbin/policy-rc.d
 # Somebody else's rules stay as they are: who has such a file has said what may start.

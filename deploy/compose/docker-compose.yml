@@ -5,7 +5,8 @@
 #   docker compose -f deploy/compose/docker-compose.yml run --rm seqctl cluster status
 #   docker compose -f deploy/compose/docker-compose.yml run --rm seqctl seq next 42
 #   curl -X POST localhost:7080/v1/uids/42:next
-#   docker compose -f deploy/compose/docker-compose.yml --profile observability up -d     Prometheus on 9090, Grafana on 3000
+#   docker compose -f deploy/compose/docker-compose.yml --profile observability up -d
+#     adds Prometheus on 9090 and Grafana on 3000
 #
 # Clients are routed to alloc-1, alloc-2 and alloc-3, which resolve only in the Compose network.
 # A client on the host needs this line in /etc/hosts: 127.0.0.1 alloc-1 alloc-2 alloc-3

@@ -11,7 +11,8 @@ COPY src src
 COPY bin bin
 COPY scripts/assets.mjs scripts/bundle.mjs scripts/
 COPY docs/runbooks docs/runbooks
-RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs && chmod 755 dist/src/cli/main.js bin/seqsvr bin/seqctl && find dist -name '*.map' -delete
+RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs \
+    && chmod 755 dist/src/cli/main.js bin/seqsvr bin/seqctl && find dist -name '*.map' -delete
 RUN node -e "import('./scripts/bundle.mjs').then((bundler) => bundler.bundleProgram('dist'))"
 RUN npm prune --omit=dev --no-audit --no-fund
 # Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
@@ -39,4 +40,5 @@ ENTRYPOINT ["node", "/opt/seqsvr/dist/src/cli/main.js"]
 CMD ["start", "--config", "/etc/seqsvr/config.yaml"]
 # Checks only this process, not its peers, because an orchestrator kills unhealthy containers.
 # Requires `adminListen` on port 7072 or on SEQSVR_ADMIN_PORT.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 CMD ["node", "/opt/seqsvr/deploy/healthcheck.mjs"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
+    CMD ["node", "/opt/seqsvr/deploy/healthcheck.mjs"]

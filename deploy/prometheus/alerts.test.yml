@@ -57,7 +57,9 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: Only 1 stores of set 's' can be reached, fewer than a majority
-              description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+              description: >-
+                No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network
+                of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
   # One store goes after 5 minutes.
@@ -129,7 +131,9 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-2, job: seqsvr-store }
             exp_annotations:
               summary: StoreSvr store-2 is 30k entries behind
-              description: More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another store is lost.
+              description: >-
+                More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another
+                store is lost.
               runbook_url: docs/runbooks.md#seqsvrstoretrails
 
   # A peer with another data directory keeps knocking.
@@ -151,11 +155,14 @@ tests:
   # From the 10th minute on every write takes between 0.1 and 0.2 s.
   - interval: 1m
     input_series:
-      - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.0512"}'
+      - series: >-
+          seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.0512"}
         values: '0+60x10 600+0x30'
-      - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.1024"}'
+      - series: >-
+          seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.1024"}
         values: '0+60x10 600+0x30'
-      - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.2048"}'
+      - series: >-
+          seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.2048"}
         values: '0+60x41'
       - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="+Inf"}'
         values: '0+60x41'
@@ -167,17 +174,22 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1 }
             exp_annotations:
               summary: Synced writes of store-1 take 203.8ms (p99)
-              description: Each raise waits for one on a majority of the stores. At the length of an election the leader hands over.
+              description: >-
+                Each raise waits for one on a majority of the stores. At the length of an election the leader hands
+                over.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # From the 10th minute on every write takes between 0.8 and 1.6 s.
   - interval: 1m
     input_series:
-      - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.0512"}'
+      - series: >-
+          seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.0512"}
         values: '0+60x10 600+0x30'
-      - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.8192"}'
+      - series: >-
+          seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="0.8192"}
         values: '0+60x10 600+0x30'
-      - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="1.6384"}'
+      - series: >-
+          seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="1.6384"}
         values: '0+60x41'
       - series: 'seqsvr_store_fsync_duration_seconds_bucket{set="s", job="seqsvr-store", instance="store-1", le="+Inf"}'
         values: '0+60x41'
@@ -207,7 +219,9 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: No AllocSvr of set 's' serves
-              description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+              description: >-
+                Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of
+                Prometheus.
               runbook_url: docs/runbooks.md#seqsvrnothingserves
 
   # Its process is gone, so that there is no figure at all.
@@ -225,7 +239,9 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: No AllocSvr of set 's' serves
-              description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+              description: >-
+                Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of
+                Prometheus.
               runbook_url: docs/runbooks.md#seqsvrnothingserves
 
   # What a store says that does not lead does not count.
@@ -335,10 +351,12 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: A caller of alloc-1 had seen a higher number than this owner handed out
-              description: The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
+              description: >-
+                The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
               runbook_url: docs/runbooks.md#seqsvrsecondowner
 
-  # The counter of an application's client may be there for the first time with its first violation: no increase() would see that one.
+  # The counter of an application's client may be there for the first time with its first violation: no increase() would
+  # see that one.
   - interval: 1m
     input_series:
       - series: 'seqsvr_client_monotonicity_violations_total{set="s", job="seqsvr-alloc", instance="alloc-1"}'
@@ -351,7 +369,8 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: A client at alloc-1 got a number that breaks the promised order
-              description: A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
+              description: >-
+                A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
               runbook_url: docs/runbooks.md#seqsvrmonotonicityviolation
 
   # Renewals leave 2.5 s of the lease, later 1 s at most.
@@ -419,7 +438,9 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: A clock of alloc-1 jumped 49 times in an hour
-              description: Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be trusted.
+              description: >-
+                Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be
+                trusted.
               runbook_url: docs/runbooks.md#seqsvrclockjumps
 
   # Another program has a high lag too, which is none of ours.
@@ -461,13 +482,17 @@ tests:
   # From the 10th minute on every raise takes between 0.4 and 0.8 s.
   - interval: 1m
     input_series:
-      - series: 'seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="0.0512"}'
+      - series: >-
+          seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="0.0512"}
         values: '0+60x10 600+0x30'
-      - series: 'seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="0.4096"}'
+      - series: >-
+          seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="0.4096"}
         values: '0+60x10 600+0x30'
-      - series: 'seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="0.8192"}'
+      - series: >-
+          seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="0.8192"}
         values: '0+60x41'
-      - series: 'seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="+Inf"}'
+      - series: >-
+          seqsvr_alloc_advance_duration_seconds_bucket{set="s", job="seqsvr-alloc", instance="alloc-1", le="+Inf"}
         values: '0+60x41'
     alert_rule_test:
       - { alertname: SeqsvrAdvanceSlow, eval_time: 10m, exp_alerts: [] }
@@ -593,7 +618,9 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: Replicas of store-1 held different states after the same entry
-              description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
+              description: >-
+                Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that
+                differs.
               runbook_url: docs/runbooks.md#seqsvrstatediffers
 
   # A store finds its files missing at every check.
@@ -609,7 +636,8 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: Files in the data directory of store-1 were deleted
-              description: Its data exists only while it runs. Run 'seqctl snapshot save FILE' before any store restarts.
+              description: >-
+                Its data exists only while it runs. Run 'seqctl snapshot save FILE' before any store restarts.
               runbook_url: docs/runbooks.md#seqsvrdatadeleted
 
   # One write hangs.
@@ -683,7 +711,9 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: The arbiter of set 's' is blocked and reassigns no sections
-              description: Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says which.
+              description: >-
+                Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status'
+                says which.
               runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
   # From the 10th minute on it is busy for 57 of 60 seconds.
@@ -779,7 +809,9 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, peer: store-2 }
             exp_annotations:
               summary: Heartbeats of store-1 to store-2 are answered after 203.8ms (p99)
-              description: Raises and lease renewals wait for a majority. At the length of an election the member deposes its leader.
+              description: >-
+                Raises and lease renewals wait for a majority. At the length of an election the member deposes its
+                leader.
               runbook_url: docs/runbooks.md#seqsvrpeerfar
 
   # A change of leader at the 5th minute costs three proposals; from the 30th on two of a hundred fail.
@@ -839,11 +871,16 @@ tests:
   # Redirects are no failures; from the 10th minute on two calls of a hundred end with Internal.
   - interval: 1m
     input_series:
-      - series: 'grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="OK"}'
+      - series: >-
+          grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="OK"}
         values: '0+100x50'
-      - series: 'grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="FailedPrecondition"}'
+      - series: >-
+          grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next",
+          grpc_code="FailedPrecondition"}
         values: '0+50x50'
-      - series: 'grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="Internal"}'
+      - series: >-
+          grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next",
+          grpc_code="Internal"}
         values: '0x10 0+3x40'
     alert_rule_test:
       - { alertname: SeqsvrCallsFail, eval_time: 10m, exp_alerts: [] }
@@ -853,15 +890,19 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: More than 1 % of the calls that alloc-1 handles fail
-              description: Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+              description: >-
+                Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
               runbook_url: docs/runbooks.md#seqsvrcallsfail
 
   # From the 10th minute on one call of ten takes too long.
   - interval: 1m
     input_series:
-      - series: 'grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="OK"}'
+      - series: >-
+          grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="OK"}
         values: '0+100x10 1000+90x30'
-      - series: 'grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next", grpc_code="DeadlineExceeded"}'
+      - series: >-
+          grpc_server_handled_total{set="s", job="seqsvr-alloc", instance="alloc-1", grpc_method="Next",
+          grpc_code="DeadlineExceeded"}
         values: '0x10 0+10x30'
     alert_rule_test:
       - { alertname: SeqsvrCallsFailWidely, eval_time: 10m, exp_alerts: [] }
@@ -871,15 +912,19 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: alloc-1 }
             exp_annotations:
               summary: More than 5 % of the calls that alloc-1 handles fail
-              description: Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+              description: >-
+                Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
               runbook_url: docs/runbooks.md#seqsvrcallsfail
 
   # A certificate that nobody replaces: 14 days and ten minutes are left, then less.
   - interval: 1m
     input_series:
-      - series: 'seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1", certificate="peerListen"}'
+      - series: >-
+          seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1", certificate="peerListen"}
         values: '1210200-60x60'
-      - series: 'seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1", certificate="peerListen_roots"}'
+      - series: >-
+          seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1",
+          certificate="peerListen_roots"}
         values: '300000000-60x60'
     alert_rule_test:
       - { alertname: SeqsvrCertificateExpiry, eval_time: 10m, exp_alerts: [] }
@@ -934,9 +979,13 @@ tests:
   # The certificate of Prometheus has 13 days left from minute 15.
   - interval: 1m
     input_series:
-      - series: 'seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1", certificate="caller:monitor/prometheus"}'
+      - series: >-
+          seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1",
+          certificate="caller:monitor/prometheus"}
         values: '1296000x14 1123200x20'
-      - series: 'seqsvr_certificate_left_seconds{set="s", job="seqsvr-alloc", instance="alloc-1", certificate="caller:monitor/prometheus"}'
+      - series: >-
+          seqsvr_certificate_left_seconds{set="s", job="seqsvr-alloc", instance="alloc-1",
+          certificate="caller:monitor/prometheus"}
         values: '1296000x14 1123200x20'
     alert_rule_test:
       - { alertname: SeqsvrCallerCertificateExpiry, eval_time: 14m, exp_alerts: [] }
@@ -965,7 +1014,8 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: Readers of alloc-1 trail by up to 9s
-              description: Writers keep reserving numbers that they settle late or never, so readers get new records late.
+              description: >-
+                Writers keep reserving numbers that they settle late or never, so readers get new records late.
               runbook_url: docs/runbooks.md#seqsvrstabletrails
 
   # From minute 15 one write in eleven is late.
@@ -1015,22 +1065,26 @@ tests:
           - exp_labels: { severity: critical, set: a, job: seqsvr-store }
             exp_annotations:
               summary: All targets seqsvr-store of set 'a' have vanished
-              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              description: >-
+                Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
               runbook_url: docs/runbooks.md#seqsvrnodesvanished
           - exp_labels: { severity: critical, set: b, job: seqsvr-alloc }
             exp_annotations:
               summary: All targets seqsvr-alloc of set 'b' have vanished
-              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              description: >-
+                Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
               runbook_url: docs/runbooks.md#seqsvrnodesvanished
           - exp_labels: { severity: critical, set: c, job: seqsvr-store }
             exp_annotations:
               summary: All targets seqsvr-store of set 'c' have vanished
-              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              description: >-
+                Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
               runbook_url: docs/runbooks.md#seqsvrnodesvanished
           - exp_labels: { severity: critical, set: c, job: seqsvr-alloc }
             exp_annotations:
               summary: All targets seqsvr-alloc of set 'c' have vanished
-              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              description: >-
+                Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
               runbook_url: docs/runbooks.md#seqsvrnodesvanished
 
   # Prometheus has never seen a node.
@@ -1045,7 +1099,8 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: All targets of seqsvr of set '' have vanished
-              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              description: >-
+                Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
               runbook_url: docs/runbooks.md#seqsvrnodesvanished
 
   # The targets of two stores of three vanish, one after the other.
@@ -1067,7 +1122,9 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: Only 1 stores of set 's' can be reached, fewer than a majority
-              description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+              description: >-
+                No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network
+                of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
   # In set a, an AllocSvr stops cleanly. In b, one crashes and its target vanishes. In c, one is removed.
@@ -1109,7 +1166,8 @@ tests:
               description: The set has less redundancy. 'seqctl cluster status' names the AllocSvr.
               runbook_url: docs/runbooks.md#seqsvrallocabsent
 
-  # The only gateway of set a vanishes, that of b is down, and that of c is cut off. Set d keeps one of two, and e has none.
+  # The only gateway of set a vanishes, that of b is down, and that of c is cut off.
+  # Set d keeps one of two, and e has none.
   - interval: 1m
     input_series:
       - series: 'up{set="a", job="seqsvr-gateway", instance="gateway-1"}'
@@ -1140,17 +1198,20 @@ tests:
           - exp_labels: { severity: critical, set: a }
             exp_annotations:
               summary: No gateway of set 'a' serves
-              description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              description: >-
+                They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
               runbook_url: docs/runbooks.md#seqsvrnogateway
           - exp_labels: { severity: critical, set: b }
             exp_annotations:
               summary: No gateway of set 'b' serves
-              description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              description: >-
+                They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
               runbook_url: docs/runbooks.md#seqsvrnogateway
           - exp_labels: { severity: critical, set: c }
             exp_annotations:
               summary: No gateway of set 'c' serves
-              description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              description: >-
+                They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
               runbook_url: docs/runbooks.md#seqsvrnogateway
       - { alertname: SeqsvrGatewayDown, eval_time: 14m, exp_alerts: [] }
       - alertname: SeqsvrGatewayDown

@@ -1,6 +1,7 @@
-# Alerts on seqsvr's own metrics (OPERATIONS.md, "Metrics and probes"). Load recording.yml too. severity is critical (numbers
-# do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in this package:
-# put the address in front of it at which your people read it. Give the targets of each cluster their own label `set`.
+# Alerts on seqsvr's own metrics (OPERATIONS.md, "Metrics and probes"). Load recording.yml too. severity is critical
+# (numbers do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in
+# this package: put the address in front of it at which your people read it. Give the targets of each cluster their own
+# label `set`.
 groups:
   - name: seqsvr-quorum
     rules:
@@ -17,13 +18,15 @@ groups:
       # a set that has vanished. If there is not even history, the alert has no labels.
       - alert: SeqsvrNodesVanished
         expr: |
-          (group by (set, job) (max_over_time(up{job=~"seqsvr-(store|alloc)"}[1d])) unless on (set, job) up{job=~"seqsvr-(store|alloc)"})
+          (group by (set, job) (max_over_time(up{job=~"seqsvr-(store|alloc)"}[1d]))
+            unless on (set, job) up{job=~"seqsvr-(store|alloc)"})
             or absent_over_time(up{job=~"seqsvr-(store|alloc)"}[1d])
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: All targets {{ or $labels.job "of seqsvr" }} of set '{{ $labels.set }}' have vanished
-          description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+          description: >-
+            Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
           runbook_url: docs/runbooks.md#seqsvrnodesvanished
 
       - alert: SeqsvrNoLeader
@@ -44,7 +47,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Only {{ $value }} stores of set '{{ $labels.set }}' can be reached, fewer than a majority
-          description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+          description: >-
+            No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of
+            Prometheus.
           runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
       - alert: SeqsvrStoreDown
@@ -89,7 +94,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: StoreSvr {{ $labels.instance }} is {{ $value | humanize }} entries behind
-          description: More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another store is lost.
+          description: >-
+            More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another store is
+            lost.
           runbook_url: docs/runbooks.md#seqsvrstoretrails
 
       - alert: SeqsvrPeersRefused
@@ -107,7 +114,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)
-          description: Each raise waits for one on a majority of the stores. At the length of an election the leader hands over.
+          description: >-
+            Each raise waits for one on a majority of the stores. At the length of an election the leader hands over.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrFsyncStalled
@@ -115,7 +123,8 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99), as long as an election
+          summary: >-
+            Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99), as long as an election
           description: Leaders with such a disk are deposed again and again.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
@@ -133,14 +142,18 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Heartbeats of {{ $labels.instance }} to {{ $labels.peer }} are answered after {{ $value | humanizeDuration }} (p99)
-          description: Raises and lease renewals wait for a majority. At the length of an election the member deposes its leader.
+          summary: >-
+            Heartbeats of {{ $labels.instance }} to {{ $labels.peer }} are answered after
+            {{ $value | humanizeDuration }} (p99)
+          description: >-
+            Raises and lease renewals wait for a majority. At the length of an election the member deposes its leader.
           runbook_url: docs/runbooks.md#seqsvrpeerfar
 
       - alert: SeqsvrProposalsFail
         expr: |
           sum by (set) (rate(seqsvr_raft_proposals_failed_total[5m]))
-            > 0.01 * (sum by (set) (rate(seqsvr_raft_proposals_committed_total[5m])) + sum by (set) (rate(seqsvr_raft_proposals_failed_total[5m])))
+            > 0.01 * (sum by (set) (rate(seqsvr_raft_proposals_committed_total[5m]))
+              + sum by (set) (rate(seqsvr_raft_proposals_failed_total[5m])))
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -163,7 +176,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Replicas of {{ $labels.instance }} held different states after the same entry
-          description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
+          description: >-
+            Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
           runbook_url: docs/runbooks.md#seqsvrstatediffers
 
       - alert: SeqsvrDataDeleted
@@ -212,13 +226,16 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: No AllocSvr of set '{{ $labels.set }}' serves
-          description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+          description: >-
+            Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of
+            Prometheus.
           runbook_url: docs/runbooks.md#seqsvrnothingserves
 
       # Stores of release 0.1.0 do not report expired sections.
       - alert: SeqsvrSectionsUnassigned
         expr: |
-          max by (set) ((seqsvr_arbiter_sections_unassigned + seqsvr_arbiter_sections_expired or seqsvr_arbiter_sections_unassigned)
+          max by (set) ((seqsvr_arbiter_sections_unassigned + seqsvr_arbiter_sections_expired
+              or seqsvr_arbiter_sections_unassigned)
             and on (set, instance) seqsvr_arbiter_active == 1) > 0
         for: 30s
         labels: { severity: critical }
@@ -291,14 +308,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The arbiter of set '{{ $labels.set }}' is blocked and reassigns no sections
-          description: Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says which.
+          description: >-
+            Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says
+            which.
           runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
   - name: seqsvr-gateways
     rules:
       # A set that had no gateway for a day needs none.
       - alert: SeqsvrNoGateway
-        expr: group by (set) (max_over_time(up{job="seqsvr-gateway"}[1d])) unless on (set) seqsvr_gateway_cluster_reachable == 1
+        expr: >-
+          group by (set) (max_over_time(up{job="seqsvr-gateway"}[1d])) unless on (set) seqsvr_gateway_cluster_reachable
+          == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -332,7 +353,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: A client at {{ $labels.instance }} got a number that breaks the promised order
-          description: A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
+          description: >-
+            A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
           runbook_url: docs/runbooks.md#seqsvrmonotonicityviolation
 
       - alert: SeqsvrLeaseNearEnd
@@ -370,7 +392,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A clock of {{ $labels.instance }} jumped {{ $value | humanize }} times in an hour
-          description: Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be trusted.
+          description: >-
+            Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be trusted.
           runbook_url: docs/runbooks.md#seqsvrclockjumps
 
       - alert: SeqsvrEventLoopLag
@@ -389,7 +412,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.instance }} wait for a raise of max_seq'
+          summary: >-
+            {{ $value | humanizePercentage }} of the calls of {{ $labels.instance }} wait for a raise of max_seq
           description: The early sign of trouble. Windows end before the next raise is committed.
           runbook_url: docs/runbooks.md#seqsvradvanceblocking
 
@@ -444,24 +468,30 @@ groups:
 
       - alert: SeqsvrCallsFail
         expr: |
-          sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+", grpc_code=~"Unknown|Internal|DataLoss|DeadlineExceeded"}[5m]))
+          sum by (set, instance) (rate(grpc_server_handled_total{
+            job=~"seqsvr-.+", grpc_code=~"Unknown|Internal|DataLoss|DeadlineExceeded"
+          }[5m]))
             > 0.01 * sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+"}[5m]))
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: More than 1 % of the calls that {{ $labels.instance }} handles fail
-          description: Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+          description: >-
+            Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
           runbook_url: docs/runbooks.md#seqsvrcallsfail
 
       - alert: SeqsvrCallsFailWidely
         expr: |
-          sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+", grpc_code=~"Unknown|Internal|DataLoss|DeadlineExceeded"}[5m]))
+          sum by (set, instance) (rate(grpc_server_handled_total{
+            job=~"seqsvr-.+", grpc_code=~"Unknown|Internal|DataLoss|DeadlineExceeded"
+          }[5m]))
             > 0.05 * sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+"}[5m]))
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: More than 5 % of the calls that {{ $labels.instance }} handles fail
-          description: Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+          description: >-
+            Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
           runbook_url: docs/runbooks.md#seqsvrcallsfail
 
       - alert: SeqsvrCallsRefused
@@ -489,7 +519,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Certificate '{{ $labels.certificate }}' of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: >-
+            Certificate '{{ $labels.certificate }}' of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
           description: Once it expires, new connections fail and open ones are closed.
           runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
 

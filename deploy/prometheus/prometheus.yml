@@ -5,7 +5,8 @@ global:
 
 rule_files: [recording.yml, alerts.yml]
 
-# With TLS each job also needs: scheme: https, and a certificate of role monitor (`seqctl cert create-client --role monitor --name prometheus`) as
+# With TLS each job also needs: scheme: https, and a certificate of role monitor
+# (`seqctl cert create-client --role monitor --name prometheus`) as
 #   tls_config: { ca_file: ca.crt, cert_file: prometheus.crt, key_file: prometheus.key }
 scrape_configs:
   - job_name: seqsvr-store

@@ -57,7 +57,8 @@ if ! $is_installed; then
   for path in "$DATA" "$ETC/tls" "$ETC/environment"; do
     [ -e "$path" ] || continue
     found=$(find -L "$path" -name lost+found -prune -o -type f -print -quit)
-    [ -z "$found" ] || stop 5 "nothing was changed: $found may belong to another cluster; move $path aside if it is no longer needed"
+    [ -z "$found" ] ||
+      stop 5 "nothing was changed: $found may belong to another cluster; move $path aside if it is no longer needed"
   done
 fi
 
@@ -73,7 +74,8 @@ fi
 # The configs come FIRST: by them, the next run recognises an installation that was interrupted.
 for config in etc/*.yaml; do add "$config" "$ETC/$(basename "$config")" -m 640 -g seqsvr; done
 [ ! -e etc/environment ] || add etc/environment "$ETC/environment" -m 644
-[ ! -e etc/tls ] || (cd etc && find tls -type f) | while read -r file; do add "etc/$file" "$ETC/$file" -m 600 -o seqsvr -g seqsvr; done
+[ ! -e etc/tls ] || (cd etc && find tls -type f) |
+  while read -r file; do add "etc/$file" "$ETC/$file" -m 600 -o seqsvr -g seqsvr; done
 
 # A unit whose data has a disk of its own waits for it, and starts whenever it is mounted, however late.
 for file in units/*.service; do

@@ -1,6 +1,8 @@
 #!/bin/sh
-# install.sh [DIRECTORY]: makes an unpacked release the program of this machine. The default is the release of this script.
-# It switches the link /opt/seqsvr, keeps the previous program as /opt/seqsvr.old, and updates the units that nobody edited.
+# install.sh [DIRECTORY]: makes an unpacked release the program of this machine.
+# The default is the release of this script.
+# It switches the link /opt/seqsvr, keeps the previous program as /opt/seqsvr.old, and updates the units that nobody
+# edited.
 # It needs no network, restarts nothing, and touches neither configs nor data. Running it again changes nothing.
 set -eu
 umask 022
@@ -28,7 +30,8 @@ point() {
 [ "$(id -u)" = 0 ] || fail 'run this as root'
 [ -d /run/systemd/system ] || fail 'this machine does not run systemd; see "Other service managers" in docs/services.md'
 command -v node >/dev/null || fail 'Node.js is not in /usr/local/bin or /usr/bin, where the units look for it'
-node -e 'const [a, b] = process.versions.node.split(".").map(Number); process.exit(a > 22 || (a === 22 && b >= 12) || (a === 20 && b >= 19) ? 0 : 1)' ||
+node -e 'const [a, b] = process.versions.node.split(".").map(Number);
+  process.exit(a > 22 || (a === 22 && b >= 12) || (a === 20 && b >= 19) ? 0 : 1)' ||
   fail "seqsvr needs Node.js 20.19, or 22.12 or newer, and this is $(node --version)"
 
 source=$(realpath "${1:-$(dirname "$0")/../..}")
@@ -44,7 +47,8 @@ else
     cp -R "$source" "$release.part"
     chmod -R u=rwX,go=rX "$release.part"
     (cd "$release.part" && sha256sum --check --quiet SHA256SUMS) || fail "$source is damaged; unpack it again"
-    (cd "$release.part" && node -e 'require("classic-level")') || fail 'the storage engine does not load on this platform; see docs/services.md'
+    (cd "$release.part" && node -e 'require("classic-level")') ||
+      fail 'the storage engine does not load on this platform; see docs/services.md'
     sync -f "$release.part"
     mv -T "$release.part" "$release"
   fi

@@ -26,8 +26,10 @@ SELECT 1 FROM marks WHERE counter = :counter AND mark < :seq LOCK IN SHARE MODE;
 
 -- name: insert
 -- A record that is already there has passed the fence, so a retry leaves it as it is.
--- ON DUPLICATE KEY also fires if ANOTHER record has this number. The NULL makes that fail with "Column 'seq' cannot be null".
-INSERT INTO records (counter, id, seq, body) VALUES (:counter, :id, :seq, :body) ON DUPLICATE KEY UPDATE seq = IF(id = :id, seq, NULL);
+-- ON DUPLICATE KEY also fires if ANOTHER record has this number.
+-- The NULL makes that fail with "Column 'seq' cannot be null".
+INSERT INTO records (counter, id, seq, body) VALUES (:counter, :id, :seq, :body)
+  ON DUPLICATE KEY UPDATE seq = IF(id = :id, seq, NULL);
 COMMIT;
 
 -- name: raise

@@ -1,5 +1,6 @@
 -- The fence for PostgreSQL. Each named block is one step, and :name is a parameter. See README.md.
--- The row lock on the mark makes the fence safe. The advisory lock makes it fair: later writers queue behind a waiting reader.
+-- The row lock on the mark makes the fence safe.
+-- The advisory lock makes it fair: later writers queue behind a waiting reader.
 
 -- name: schema
 CREATE TABLE marks (
@@ -31,23 +32,27 @@ INSERT INTO records (counter, id, seq, body) VALUES (:counter, :id, :seq, :body)
 COMMIT;
 
 -- name: lock-many
--- For one transaction over many counters. Unless the last statement returns a row for EVERY counter, roll back and take new numbers.
+-- For one transaction over many counters.
+-- Unless the last statement returns a row for EVERY counter, roll back and take new numbers.
 -- All writers lock in the same order, so they cannot deadlock.
 BEGIN;
 SELECT pg_advisory_xact_lock_shared(hashtextextended(counter, 0)) FROM unnest(CAST(:counters AS text[])) AS counter
   ORDER BY hashtextextended(counter, 0);
-SELECT counter FROM marks JOIN unnest(CAST(:counters AS text[]), CAST(:seqs AS bigint[])) AS taken (counter, seq) USING (counter)
+SELECT counter FROM marks
+  JOIN unnest(CAST(:counters AS text[]), CAST(:seqs AS bigint[])) AS taken (counter, seq) USING (counter)
   WHERE mark < seq ORDER BY counter FOR SHARE OF marks;
 
 -- name: insert-many
 INSERT INTO records (counter, id, seq, body)
-  SELECT counter, :id, seq, :body FROM unnest(CAST(:counters AS text[]), CAST(:seqs AS bigint[])) AS taken (counter, seq) ORDER BY counter
+  SELECT counter, :id, seq, :body
+  FROM unnest(CAST(:counters AS text[]), CAST(:seqs AS bigint[])) AS taken (counter, seq) ORDER BY counter
   ON CONFLICT (counter, id) DO NOTHING;
 COMMIT;
 
 -- name: raise
 -- The reader commits this in a transaction of its own. It waits for the writers that hold the lock.
-INSERT INTO marks (counter, mark) SELECT :counter, CAST(:up_to AS bigint) FROM pg_advisory_xact_lock(hashtextextended(:counter, 0))
+INSERT INTO marks (counter, mark) SELECT :counter, CAST(:up_to AS bigint)
+  FROM pg_advisory_xact_lock(hashtextextended(:counter, 0))
   ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(marks.mark, excluded.mark);
 
 -- name: read

@@ -102,7 +102,8 @@ func main() {
 		log.Fatal(Follow(ctx, client, inbox, 0, func(after, upTo int64) {
 			lock.Lock()
 			defer lock.Unlock()
-			for _, row := range slices.SortedFunc(maps.Values(rows), func(a, b message) int { return cmp.Compare(a.seq, b.seq) }) {
+			bySeq := func(a, b message) int { return cmp.Compare(a.seq, b.seq) }
+			for _, row := range slices.SortedFunc(maps.Values(rows), bySeq) {
 				if after < row.seq && row.seq <= upTo {
 					fmt.Println("received", row.seq, row.text)
 				}

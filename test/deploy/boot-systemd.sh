@@ -1,6 +1,7 @@
 #!/bin/sh
-# boot-systemd.sh NODE WORK: boots this machine's systemd as the first process of a stand-in machine. The stand-in sees this
-# machine's files but changes none of them, has NODE as its node, and has nothing of seqsvr. All that it writes is in memory.
+# boot-systemd.sh NODE WORK: boots this machine's systemd as the first process of a stand-in machine. The stand-in sees
+# this machine's files but changes none of them, has NODE as its node, and has nothing of seqsvr. All that it writes is
+# in memory.
 # Run it in new mount, network, UTS, IPC and process namespaces.
 set -eu
 node=$1 work=$2
@@ -36,8 +37,10 @@ mkdir "$root/dev/pts" "$root/dev/shm"
 
 # None of this machine's own services.
 rm -rf "$root"/etc/systemd/system/* "$root"/usr/lib/systemd/system/*.target.wants/*
-printf '[Unit]\nRequires=basic.target systemd-journald.service\nAfter=basic.target\n' >"$root/etc/systemd/system/seqsvr-trial.target"
-rm -rf "$root/var/lib/seqsvr" "$root/etc/seqsvr" "$root"/opt/seqsvr* "$root"/usr/local/bin/seqsvr "$root"/usr/local/bin/seqctl "$root/usr/local/bin/node"
+printf '[Unit]\nRequires=basic.target systemd-journald.service\nAfter=basic.target\n' \
+  >"$root/etc/systemd/system/seqsvr-trial.target"
+rm -rf "$root/var/lib/seqsvr" "$root/etc/seqsvr" "$root"/opt/seqsvr* \
+  "$root"/usr/local/bin/seqsvr "$root"/usr/local/bin/seqctl "$root/usr/local/bin/node"
 touch "$root/usr/local/bin/node"
 mount --bind -o ro "$node" "$root/usr/local/bin/node"
 mkdir -p "$root/home/operator"
@@ -51,4 +54,5 @@ cd "$root"
 mkdir "$root/before"
 pivot_root . before
 umount -l /before
-exec env -i PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin container=lxc /usr/lib/systemd/systemd --system --unit=seqsvr-trial.target
+exec env -i PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin container=lxc \
+  /usr/lib/systemd/systemd --system --unit=seqsvr-trial.target

@@ -1,5 +1,6 @@
 # Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
-# A place to run seqctl that outlives restarts of the nodes: kubectl exec deploy/seqctl -- seqctl cluster status
+# A place to run seqctl that outlives restarts of the nodes:
+#   kubectl exec deploy/seqctl -- seqctl cluster status
 apiVersion: apps/v1
 kind: Deployment
 metadata:

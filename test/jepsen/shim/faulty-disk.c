@@ -1,10 +1,11 @@
 /*
  * A disk that fails on command, for one process: LD_PRELOAD it. Only regular files below $FAULTY_DISK_ROOT are touched.
  *
- * $FAULTY_DISK_CONTROL is a file of sizeof(struct control) bytes that whoever tests maps too: commands go in, counts come
- * out, at once. $FAULTY_DISK_LEDGER is a folder where it notes, by inode, what a loss of power would leave:
+ * $FAULTY_DISK_CONTROL is a file of sizeof(struct control) bytes that whoever tests maps too: commands go in, counts
+ * come out, at once. $FAULTY_DISK_LEDGER is a folder where it notes, by inode, what a loss of power would leave:
  *   INODE       u64: how many bytes of the file were synced (no such file: none)
- *   INODE.undo  what was in the synced bytes that were overwritten since the last sync: { u64 offset, u64 length, bytes }
+ *   INODE.undo  what was in the synced bytes that were overwritten since the last sync:
+ *               { u64 offset, u64 length, bytes }
  * Whoever tests kills the process, then cuts each file back to that (power-loss.ts). Names of files are not undone.
  *
  * LevelDB writes through stdio (fwrite_unlocked, fflush_unlocked), everybody else by write and pwrite.
@@ -142,7 +143,8 @@ static void note_overwritten(int file, ino_t inode, uint64_t offset, size_t leng
 
 static void forget(const char *path) {
   struct stat info;
-  if (control == NULL || strncmp(path, root, root_length) != 0 || stat(path, &info) != 0 || !S_ISREG(info.st_mode) || info.st_nlink > 1) return;
+  if (control == NULL || strncmp(path, root, root_length) != 0 || stat(path, &info) != 0 ||
+      !S_ISREG(info.st_mode) || info.st_nlink > 1) return;
   char note[4096];
   snprintf(note, sizeof note, "%s/%llu", ledger, (unsigned long long)info.st_ino);
   real_unlink(note);
@@ -180,7 +182,8 @@ static int synced(int fd, int (*sync)(int)) {
   if (control->sync_mode == SYNC_HANGS) {
     __atomic_add_fetch(&control->syncs_hung, 1, __ATOMIC_SEQ_CST);
     struct timespec step = {0, 10 * 1000 * 1000};
-    for (uint32_t waited = 0; waited < control->hang_ms && control->sync_mode == SYNC_HANGS; waited += 10) nanosleep(&step, NULL);
+    for (uint32_t waited = 0; waited < control->hang_ms && control->sync_mode == SYNC_HANGS; waited += 10)
+      nanosleep(&step, NULL);
   }
   int result = sync(fd);
   if (result == 0) note_synced(fd);
@@ -228,7 +231,8 @@ ssize_t writev(int fd, const struct iovec *parts, int count) {
 
 size_t fwrite_unlocked(const void *bytes, size_t size, size_t count, FILE *stream) {
   struct stat info;
-  if (control == NULL || !control->is_full || !is_ours(fileno(stream), &info)) return real_fwrite(bytes, size, count, stream);
+  if (control == NULL || !control->is_full || !is_ours(fileno(stream), &info))
+    return real_fwrite(bytes, size, count, stream);
   size_t part = fitting(size * count);
   if (part == size * count) return real_fwrite(bytes, size, count, stream);
   size_t written = real_fwrite(bytes, 1, part, stream) / size;
@@ -238,7 +242,8 @@ size_t fwrite_unlocked(const void *bytes, size_t size, size_t count, FILE *strea
 
 int fflush_unlocked(FILE *stream) {
   struct stat info;
-  int is_refused = control != NULL && stream != NULL && control->is_full && control->space_left < 0 && is_ours(fileno(stream), &info);
+  int is_refused = control != NULL && stream != NULL && control->is_full &&
+                   control->space_left < 0 && is_ours(fileno(stream), &info);
   int result = real_fflush(stream);
   if (!is_refused) return result;
   errno = ENOSPC;

@@ -22,11 +22,13 @@ groups:
 
       # How long 99 of 100 raises of max_seq take at most.
       - record: instance:seqsvr_alloc_advance_duration_seconds:p99_rate5m
-        expr: histogram_quantile(0.99, sum by (set, instance, le) (rate(seqsvr_alloc_advance_duration_seconds_bucket[5m])))
+        expr: >-
+          histogram_quantile(0.99, sum by (set, instance, le) (rate(seqsvr_alloc_advance_duration_seconds_bucket[5m])))
 
       # How long 999 of 1000 replies to frames take at most, from the frame on.
       - record: instance:seqsvr_alloc_frame_duration_seconds:p999_rate5m
-        expr: histogram_quantile(0.999, sum by (set, instance, le) (rate(seqsvr_alloc_frame_duration_seconds_bucket[5m])))
+        expr: >-
+          histogram_quantile(0.999, sum by (set, instance, le) (rate(seqsvr_alloc_frame_duration_seconds_bucket[5m])))
 
       # How long 99 of 100 answers to a leader's heartbeats take at most, by member.
       - record: instance_peer:seqsvr_raft_peer_rtt_seconds:p99_rate5m
@@ -34,4 +36,5 @@ groups:
 
       # How long 99 of 100 synced writes of a store's log take at most.
       - record: instance:seqsvr_store_fsync_duration_seconds:p99_rate5m
-        expr: histogram_quantile(0.99, sum by (set, instance, le) (rate(seqsvr_store_fsync_duration_seconds_bucket[5m])))
+        expr: >-
+          histogram_quantile(0.99, sum by (set, instance, le) (rate(seqsvr_store_fsync_duration_seconds_bucket[5m])))

@@ -28,7 +28,8 @@ app.kubernetes.io/part-of: seqsvr, app.kubernetes.io/instance: {{ quote .Release
 
 {{/* The labels of one component. Takes (list $ COMPONENT). */}}
 {{- define "seqsvr.labels" -}}
-{ app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: {{ last . }}, {{ include "seqsvr.releaseLabels" (first .) }} }
+{{- $release := include "seqsvr.releaseLabels" (first .) -}}
+{ app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: {{ last . }}, {{ $release }} }
 {{- end }}
 
 {{/* The name and namespace of an object. Takes (list $ SUFFIX). */}}
@@ -37,7 +38,8 @@ name: {{ include "seqsvr.name" (first .) }}{{ with last . }}-{{ . }}{{ end }}
 namespace: {{ quote (first .).Release.Namespace }}
 {{- end }}
 
-{{/* The cluster id and store counts of the running release, as YAML. Empty at an install and under `helm template`. */}}
+{{/* The cluster id and store counts of the running release, as YAML.
+     Empty at an install and under `helm template`. */}}
 {{- define "seqsvr.installed" -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-store" (include "seqsvr.name" .)) -}}
 {{ merge (dict "replicas" .spec.replicas) (first .spec.volumeClaimTemplates).metadata.annotations | toYaml }}
@@ -45,7 +47,8 @@ namespace: {{ quote (first .).Release.Namespace }}
 {{- end }}
 
 {{- define "seqsvr.initialStores" -}}
-{{ .Values.store.initialReplicas | default (get (include "seqsvr.installed" . | fromYaml) "seqsvr/initial-stores") | default .Values.store.replicas }}
+{{ .Values.store.initialReplicas | default (get (include "seqsvr.installed" . | fromYaml) "seqsvr/initial-stores")
+  | default .Values.store.replicas }}
 {{- end }}
 
 {{/*
@@ -54,7 +57,8 @@ upgrade that the API server refuses because of them leaves the files of the runn
 */}}
 {{- define "seqsvr.configMap" -}}
 {{- $ := first . -}}
-{{ include "seqsvr.name" $ }}-{{ last . }}-config-{{ print $.Values.clusterId (include "seqsvr.initialStores" $) | sha256sum | trunc 8 }}
+{{- $digest := print $.Values.clusterId (include "seqsvr.initialStores" $) | sha256sum | trunc 8 -}}
+{{ include "seqsvr.name" $ }}-{{ last . }}-config-{{ $digest }}
 {{- end }}
 
 {{/* The Secret with a certificate. Takes (list $ KIND), where KIND is a key of `tls.secrets`. */}}

@@ -25,7 +25,8 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{/* What every container has. Takes (list $ COMPONENT). */}}
 {{- define "seqsvr.container" -}}
 {{- $ := first . -}}
-image: {{ $.Values.image.repository }}:{{ (get $.Values (last .)).imageTag | default $.Values.image.tag | default $.Chart.AppVersion }}
+image: {{ $.Values.image.repository }}:{{ (get $.Values (last .)).imageTag
+  | default $.Values.image.tag | default $.Chart.AppVersion }}
 {{- with $.Values.image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
@@ -82,7 +83,8 @@ scaling leaves the pod template as it is.
   {{- end }}
 {{- end }}
 
-{{/* The pod template of a store, an AllocSvr or a gateway. Takes (list $ COMPONENT FILE), where FILE is a config file. */}}
+{{/* The pod template of a store, an AllocSvr or a gateway.
+     Takes (list $ COMPONENT FILE), where FILE is a config file. */}}
 {{- define "seqsvr.nodeTemplate" -}}
 {{- $ := first . }}
 {{- $component := index . 1 }}
@@ -95,7 +97,8 @@ scaling leaves the pod template as it is.
 {{- $scheme := $hasTls | ternary ", scheme: HTTPS" "" -}}
 metadata:
   labels: {{ $labels }}
-  annotations: {{- merge (dict "checksum/config" (last . | sha256sum)) ($values.podAnnotations | default dict) | toYaml | nindent 4 }}
+  annotations: {{- merge (dict "checksum/config" (last . | sha256sum))
+    ($values.podAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- include "seqsvr.pod" (list $ $component) | nindent 2 }}
   terminationGracePeriodSeconds: 60
@@ -223,12 +226,15 @@ spec:
   selector:
     matchLabels: {{ include "seqsvr.labels" . }}
   template:
-    {{- include "seqsvr.nodeTemplate" (list $ $component (include "seqsvr.commonConfig" (list $ $component "POD"))) | nindent 4 }}
+    {{- include "seqsvr.nodeTemplate" (list $ $component (include "seqsvr.commonConfig" (list $ $component "POD")))
+      | nindent 4 }}
   volumeClaimTemplates:
     - metadata:
         name: data
-        {{- /* Claim templates are immutable, so the API server refuses a change of these values, whoever renders the chart. */}}
-        annotations: { seqsvr/cluster-id: '{{ $.Values.clusterId }}', seqsvr/initial-stores: '{{ include "seqsvr.initialStores" $ }}' }
+        {{- /* Claim templates are immutable, so the API server refuses a change of these values,
+               whoever renders the chart. */}}
+        {{- $initial := include "seqsvr.initialStores" $ }}
+        annotations: { seqsvr/cluster-id: '{{ $.Values.clusterId }}', seqsvr/initial-stores: '{{ $initial }}' }
       spec:
         {{- include "seqsvr.claim" $values.storage | nindent 8 }}
 {{- end }}

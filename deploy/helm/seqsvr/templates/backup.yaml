@@ -10,7 +10,8 @@ spec:
   {{- include "seqsvr.claim" .Values.backup.storage | nindent 2 }}
 {{- end }}
 ---
-# Watch for failed backups with the KubeJobFailed alert of kube-state-metrics. No node exporter reads a metrics file here.
+# Watch for failed backups with the KubeJobFailed alert of kube-state-metrics.
+# No node exporter reads a metrics file here.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -31,7 +32,8 @@ spec:
       template:
         metadata:
           # The network policies admit operators.
-          labels: { app.kubernetes.io/name: seqsvr-backup, seqsvr/role: operator, {{ include "seqsvr.releaseLabels" . }} }
+          {{- $release := include "seqsvr.releaseLabels" . }}
+          labels: { app.kubernetes.io/name: seqsvr-backup, seqsvr/role: operator, {{ $release }} }
         spec:
           {{- include "seqsvr.pod" (list . "backup") | nindent 10 }}
           restartPolicy: Never
@@ -47,7 +49,8 @@ spec:
           containers:
             - name: backup
               {{- include "seqsvr.container" (list . "backup") | nindent 14 }}
-              args: [snapshot, schedule, --dir, /backup, --every, 1h, --keep, '{{ .Values.backup.keep }}', --once, --timeout, 5m]
+              args: [snapshot, schedule, --dir, /backup, --every, 1h, --keep, '{{ .Values.backup.keep }}',
+                     --once, --timeout, 5m]
               env:
                 {{- include "seqsvr.seqctlEnv" . | nindent 16 }}
               resources:

@@ -1,10 +1,15 @@
-{{- /* Takes a dict: `root` is $, `kind` names the Secret, `issuer` is callers or peers, and `hosts` is empty for a caller. */ -}}
+{{- /* Takes a dict: `root` is $, `kind` names the Secret, `issuer` is callers or peers,
+       and `hosts` is empty for a caller. */ -}}
 {{- define "seqsvr.certificate" }}
 {{- $ := .root }}
 {{- $addresses := list }}
 {{- $names := list }}
 {{- range .hosts }}
-{{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
+{{- if regexMatch "^[0-9.]+$|:" . }}
+{{- $addresses = append $addresses . }}
+{{- else }}
+{{- $names = append $names . }}
+{{- end }}
 {{- end }}
 ---
 apiVersion: cert-manager.io/v1
@@ -13,7 +18,8 @@ metadata:
   {{- include "seqsvr.metadata" (list $ .kind) | nindent 2 }}
 spec:
   secretName: {{ include "seqsvr.secret" (list $ .kind) }}
-  issuerRef: {{ get $.Values.tls.issuers .issuer | default (dict "name" (printf "%s-%s" (include "seqsvr.name" $) .issuer)) | toJson }}
+  issuerRef: {{ get $.Values.tls.issuers .issuer
+    | default (dict "name" (printf "%s-%s" (include "seqsvr.name" $) .issuer)) | toJson }}
   commonName: {{ .name }}
   uris: ['seqsvr://{{ .role }}/{{ .name }}']
   {{- if .hosts }}
@@ -58,7 +64,8 @@ spec:
 {{- end }}
 {{- end }}
 
-{{- $suffixes := list "" (print "." .Release.Namespace) (print "." .Release.Namespace ".svc") (print "." (include "seqsvr.domain" .)) }}
+{{- $suffixes := list "" (print "." .Release.Namespace) (print "." .Release.Namespace ".svc")
+  (print "." (include "seqsvr.domain" .)) }}
 {{- $entry := list }}
 {{- $gateway := .Values.gateway.hosts | default list }}
 {{- with .Values.gateway.advertise }}
@@ -70,19 +77,23 @@ spec:
 {{- end }}
 
 {{- range until (int .Values.store.replicas) }}
-{{- $store := dict "root" $ "role" "store" "name" (printf "%s-store-%d" $name .) "hosts" (list (include "seqsvr.host" (list $ "store" .))) }}
+{{- $store := dict "root" $ "role" "store" "name" (printf "%s-store-%d" $name .)
+  "hosts" (list (include "seqsvr.host" (list $ "store" .))) }}
 {{- include "seqsvr.certificate" (merge (dict "kind" (printf "store-%d" .) "issuer" "callers") $store) }}
 {{- include "seqsvr.certificate" (merge (dict "kind" (printf "store-peer-%d" .) "issuer" "peers") $store) }}
 {{- end }}
 {{- range until (int .Values.alloc.replicas) }}
 {{- $hosts := prepend $entry (include "seqsvr.host" (list $ "alloc" .)) }}
-{{- include "seqsvr.certificate" (dict "root" $ "kind" (printf "alloc-%d" .) "issuer" "callers" "role" "alloc" "name" (printf "%s-alloc-%d" $name .) "hosts" $hosts) }}
+{{- include "seqsvr.certificate" (dict "root" $ "kind" (printf "alloc-%d" .) "issuer" "callers"
+  "role" "alloc" "name" (printf "%s-alloc-%d" $name .) "hosts" $hosts) }}
 {{- end }}
 {{- if .Values.gateway.replicas }}
-{{- include "seqsvr.certificate" (dict "root" . "kind" "gateway" "issuer" "callers" "role" "gateway" "name" (print $name "-gateway") "hosts" $gateway) }}
+{{- include "seqsvr.certificate" (dict "root" . "kind" "gateway" "issuer" "callers"
+  "role" "gateway" "name" (print $name "-gateway") "hosts" $gateway) }}
 {{- end }}
 {{- include "seqsvr.certificate" (dict "root" . "kind" "admin" "issuer" "callers" "role" "admin" "name" "seqctl") }}
 {{- if .Values.monitoring.enabled }}
-{{- include "seqsvr.certificate" (dict "root" . "kind" "monitor" "issuer" "callers" "role" "monitor" "name" "prometheus") }}
+{{- include "seqsvr.certificate" (dict "root" . "kind" "monitor" "issuer" "callers"
+  "role" "monitor" "name" "prometheus") }}
 {{- end }}
 {{- end }}

@@ -27,7 +27,8 @@ spec:
       {{- end }}
       relabelings:
         - { targetLabel: job, replacement: seqsvr-{{ $component }} }
-        - { targetLabel: set, replacement: {{ $.Values.monitoring.set | default (printf "%s/%s" $.Release.Namespace $.Release.Name) | squote }} }
+        - { targetLabel: set, replacement: {{ $.Values.monitoring.set
+            | default (printf "%s/%s" $.Release.Namespace $.Release.Name) | squote }} }
         - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
 {{- end }}
 {{- end }}

@@ -1,6 +1,9 @@
-{{- $labels := printf "{ app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: seqctl, seqsvr/role: operator, %s }" (include "seqsvr.releaseLabels" .) }}
+{{- $labels := printf
+  "{ app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: seqctl, seqsvr/role: operator, %s }"
+  (include "seqsvr.releaseLabels" .) }}
 {{- $hasTls := ne .Values.tls.mode "none" -}}
-# A place to run seqctl that outlives restarts of the nodes: kubectl exec deploy/{{ include "seqsvr.name" . }}-seqctl -- seqctl cluster status
+# A place to run seqctl that outlives restarts of the nodes:
+#   kubectl exec deploy/{{ include "seqsvr.name" . }}-seqctl -- seqctl cluster status
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -8,7 +8,8 @@ spec:
   resources:
     requests: { storage: 8Gi }
 ---
-# Watch for failed backups with the KubeJobFailed alert of kube-state-metrics. No node exporter reads a metrics file here.
+# Watch for failed backups with the KubeJobFailed alert of kube-state-metrics.
+# No node exporter reads a metrics file here.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -46,7 +47,8 @@ spec:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
                 capabilities: { drop: [ALL] }
-              args: [snapshot, schedule, --dir, /backup, --every, 1h, --keep, '48', --once, --timeout, 5m]
+              args: [snapshot, schedule, --dir, /backup, --every, 1h, --keep, '48',
+                     --once, --timeout, 5m]
               env:
                 - { name: SEQSVR_ENDPOINTS, value: 'store-0.store:7071,store-1.store:7071,store-2.store:7071' }
               resources:

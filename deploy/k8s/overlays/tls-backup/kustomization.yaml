@@ -1,4 +1,5 @@
-# The overlay `tls` with hourly backups. Set your cluster id in ../tls/config, and create the Secrets with ../tls/secrets.sh.
+# The overlay `tls` with hourly backups.
+# Set your cluster id in ../tls/config, and create the Secrets with ../tls/secrets.sh.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr

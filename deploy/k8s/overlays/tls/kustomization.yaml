@@ -1,5 +1,6 @@
 # Enables TLS on every port, mounts the Secrets from secrets.sh and probes over HTTPS.
-# Run `kubectl apply -k deploy/k8s/overlays/tls`, then secrets.sh, and follow its instructions. Pods wait for their Secrets.
+# Run `kubectl apply -k deploy/k8s/overlays/tls`, then secrets.sh, and follow its instructions.
+# Pods wait for their Secrets.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr
@@ -18,20 +19,41 @@ patches:
       - { op: add, path: /spec/template/spec/containers/0/startupProbe/httpGet/scheme, value: HTTPS }
       - { op: add, path: /spec/template/spec/containers/0/livenessProbe/httpGet/scheme, value: HTTPS }
       - { op: add, path: /spec/template/spec/containers/0/readinessProbe/httpGet/scheme, value: HTTPS }
-      - { op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: { name: tls, mountPath: /etc/seqsvr-tls, readOnly: true } }
-  # 288 is mode 0440, which lets the pod's group read. Avoid subPath: such a mount would not receive renewed certificates.
+      - op: add
+        path: /spec/template/spec/containers/0/volumeMounts/-
+        value: { name: tls, mountPath: /etc/seqsvr-tls, readOnly: true }
+  # 288 is mode 0440, which lets the pod's group read.
+  # Avoid subPath: such a mount would not receive renewed certificates.
   - target: { kind: StatefulSet, name: store }
     patch: |
-      - { op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: { name: peer-tls, mountPath: /etc/seqsvr-peer-tls, readOnly: true } }
-      - { op: add, path: /spec/template/spec/volumes/-, value: { name: tls, secret: { secretName: store-tls, defaultMode: 288 } } }
-      - { op: add, path: /spec/template/spec/volumes/-, value: { name: peer-tls, secret: { secretName: store-peer-tls, defaultMode: 288 } } }
+      - op: add
+        path: /spec/template/spec/containers/0/volumeMounts/-
+        value: { name: peer-tls, mountPath: /etc/seqsvr-peer-tls, readOnly: true }
+      - op: add
+        path: /spec/template/spec/volumes/-
+        value: { name: tls, secret: { secretName: store-tls, defaultMode: 288 } }
+      - op: add
+        path: /spec/template/spec/volumes/-
+        value: { name: peer-tls, secret: { secretName: store-peer-tls, defaultMode: 288 } }
   - target: { kind: StatefulSet, name: alloc }
     patch: |
-      - { op: add, path: /spec/template/spec/volumes/-, value: { name: tls, secret: { secretName: alloc-tls, defaultMode: 288 } } }
+      - op: add
+        path: /spec/template/spec/volumes/-
+        value: { name: tls, secret: { secretName: alloc-tls, defaultMode: 288 } }
   - target: { kind: Deployment, name: seqctl }
     patch: |
-      - { op: add, path: /spec/template/spec/containers/0/env/-, value: { name: SEQSVR_CA, value: /etc/seqsvr-tls/ca.crt } }
-      - { op: add, path: /spec/template/spec/containers/0/env/-, value: { name: SEQSVR_CERT, value: /etc/seqsvr-tls/tls.crt } }
-      - { op: add, path: /spec/template/spec/containers/0/env/-, value: { name: SEQSVR_KEY, value: /etc/seqsvr-tls/tls.key } }
-      - { op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: { name: tls, mountPath: /etc/seqsvr-tls, readOnly: true } }
-      - { op: add, path: /spec/template/spec/volumes/-, value: { name: tls, secret: { secretName: admin-tls, defaultMode: 288 } } }
+      - op: add
+        path: /spec/template/spec/containers/0/env/-
+        value: { name: SEQSVR_CA, value: /etc/seqsvr-tls/ca.crt }
+      - op: add
+        path: /spec/template/spec/containers/0/env/-
+        value: { name: SEQSVR_CERT, value: /etc/seqsvr-tls/tls.crt }
+      - op: add
+        path: /spec/template/spec/containers/0/env/-
+        value: { name: SEQSVR_KEY, value: /etc/seqsvr-tls/tls.key }
+      - op: add
+        path: /spec/template/spec/containers/0/volumeMounts/-
+        value: { name: tls, mountPath: /etc/seqsvr-tls, readOnly: true }
+      - op: add
+        path: /spec/template/spec/volumes/-
+        value: { name: tls, secret: { secretName: admin-tls, defaultMode: 288 } }

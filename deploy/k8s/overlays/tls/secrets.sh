@@ -1,7 +1,8 @@
 #!/bin/sh
 # Creates certificates for the pods and an operator, writes the pods' Secrets to a manifest, and prints how to apply it.
 #   deploy/k8s/overlays/tls/secrets.sh certificates
-# Run it again with the same folder to renew the certificates under the same roots. Pods reload them. Keep roots/ private.
+# Run it again with the same folder to renew the certificates under the same roots. Pods reload them.
+# Keep roots/ private.
 # kubectl only writes the manifest and contacts no cluster. These variables change the defaults:
 #   RELEASE         the Helm release (none: the names are those of the kustomize files)
 #   NAMESPACE       seqsvr
@@ -71,7 +72,8 @@ done
 for ordinal in $(seq 0 $((allocs - 1))); do
   pod=${prefix}alloc-$ordinal
   # Clients first connect to the Service, which can lead to any pod.
-  make callers alloc create-node --role alloc --name "$pod" --host "localhost,127.0.0.1,$(forms "$pod.${prefix}alloc"),$(forms "$service")"
+  make callers alloc create-node --role alloc --name "$pod" \
+    --host "localhost,127.0.0.1,$(forms "$pod.${prefix}alloc"),$(forms "$service")"
 done
 make callers admin create-client --role admin --name admin
 make callers monitor create-client --role monitor --name prometheus

@@ -420,8 +420,8 @@ export interface SaveSnapshotRequest {
   /** The expected cluster id, 32 hex digits. A mismatch fails with PERMISSION_DENIED. Empty: not checked. */
   clusterId: string;
   /**
-   * The highest cluster level that the caller can read. Absent: the snapshot has the formats of 0.2.0, or those of 0.1.0
-   * if they can hold the state.
+   * The highest cluster level that the caller can read.
+   * Absent: the snapshot has the formats of 0.2.0, or those of 0.1.0 if they can hold the state.
    */
   knownLevel?: number | undefined;
 }

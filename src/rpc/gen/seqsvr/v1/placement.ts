@@ -3383,8 +3383,8 @@ export const PlacementServiceService = {
     responseDeserialize: (value: Buffer): RetireKeysResponse => RetireKeysResponse.decode(value),
   },
   /**
-   * Changes the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without
-   * `allow_lower`.
+   * Changes the write timeout.
+   * Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without `allow_lower`.
    */
   raiseWriteTimeout: {
     path: "/seqsvr.v1.PlacementService/RaiseWriteTimeout" as const,
@@ -3456,8 +3456,8 @@ export interface PlacementServiceServer extends UntypedServiceImplementation {
   /** Stops this set from serving keys, permanently. Call it BEFORE the set is added to another set's map. */
   retireKeys: handleUnaryCall<RetireKeysRequest, RetireKeysResponse>;
   /**
-   * Changes the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without
-   * `allow_lower`.
+   * Changes the write timeout.
+   * Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without `allow_lower`.
    */
   raiseWriteTimeout: handleUnaryCall<RaiseWriteTimeoutRequest, RaiseWriteTimeoutResponse>;
   /**
@@ -3734,8 +3734,8 @@ export interface PlacementServiceClient extends Client {
     callback: (error: ServiceError | null, response: RetireKeysResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Changes the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without
-   * `allow_lower`.
+   * Changes the write timeout.
+   * Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without `allow_lower`.
    */
   raiseWriteTimeout(
     request: RaiseWriteTimeoutRequest,
