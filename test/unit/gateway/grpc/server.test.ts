@@ -8,7 +8,11 @@ import { SeqClient, type SeqClientOptions } from '../../../../src/client/client.
 import { MemorySeqServer, type MemorySeqServerOptions } from '../../../../src/client/testing.js';
 import type { Running } from '../../../../src/daemon/process.js';
 import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
-import { SeqServiceService as Seq, SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import {
+  RouteServiceService as Route,
+  SeqServiceService as Seq,
+  SettleOutcome,
+} from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { until } from '../../../harness/until.js';
 import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
@@ -168,6 +172,15 @@ describe('the role gateway', function () {
     await clientOf([gateway]).next(1_001, { strict: true });
     await stubOf(gateway)(Seq.next, { uid: 2_001n, strict: true });
     expect([...new Set(store.confirms.flat().map(({ section }) => section))]).to.deep.equal([1, 2]);
+  });
+
+  it('confirms its table to a strict caller only while the cluster does', async () => {
+    const memory = await memoryOf();
+    const call = stubOf(await gatewayTo(memory));
+    const strictly = () => call(Route.getRoute, { setsVersion: 0n, strict: true });
+    expect((await strictly()).unconfirmed).to.equal(undefined);
+    await memory.close();
+    expect((await strictly()).unconfirmed).to.equal(true);
   });
 
   it('never answers at or below a floor', async () => {
