@@ -23,7 +23,12 @@ describe('Channel', function () {
 
   it('answers', async () => {
     const channel = channelTo((await serve(() => ({}))).address);
-    expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await get(channel)).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+      unconfirmed: undefined,
+    });
   });
 
   it('brings a SeqError of the server along as it was thrown', async () => {
@@ -67,7 +72,12 @@ describe('Channel', function () {
     expect(proxy.acceptedCount).to.equal(1);
     skewMs = 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
-    expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await get(channel)).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+      unconfirmed: undefined,
+    });
     expect(proxy.acceptedCount).to.equal(2);
     await expectIdle(() => get(channel), channel, server);
   });
@@ -119,7 +129,12 @@ describe('Channel', function () {
     proxy.isWalled = false;
     skewMs += 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
-    expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await get(channel)).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+      unconfirmed: undefined,
+    });
     expect(proxy.acceptedCount).to.equal(3);
     await expectIdle(() => get(channel), channel, server);
   });
@@ -130,7 +145,9 @@ describe('Channel', function () {
       () =>
         new Promise(
           (resolve) =>
-            void answers.push(() => resolve({ routing: undefined, routingDelta: undefined, sets: undefined })),
+            void answers.push(() =>
+              resolve({ routing: undefined, routingDelta: undefined, sets: undefined, unconfirmed: undefined }),
+            ),
         ),
     );
     const next = await serve(() => ({}));
@@ -149,10 +166,20 @@ describe('Channel', function () {
     await errorOf(get(channel, { timeoutMs: 50 }));
     proxy.isWalled = false;
     proxy.target = next.address;
-    expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await get(channel)).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+      unconfirmed: undefined,
+    });
     expect(proxy.acceptedCount).to.equal(3);
     for (const answer of answers) answer();
-    expect(await onWire).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await onWire).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+      unconfirmed: undefined,
+    });
     await closed;
     abort.abort();
     expect(await waiting).to.include({ code: 'ABORTED' });
@@ -171,7 +198,12 @@ describe('Channel', function () {
     expect(proxy.acceptedCount).to.equal(1);
     skewMs = SILENT_MS;
     expect(await errorOf(get(channel, { timeoutMs: 50 }))).to.include({ code: 'TIMEOUT' });
-    expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
+    expect(await get(channel)).to.deep.equal({
+      routing: undefined,
+      routingDelta: undefined,
+      sets: undefined,
+      unconfirmed: undefined,
+    });
     expect(proxy.acceptedCount).to.equal(2);
     await expectIdle(() => get(channel), channel, server);
   });

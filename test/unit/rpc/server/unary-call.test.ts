@@ -13,7 +13,12 @@ const UNIMPLEMENTED = '12';
 const INTERNAL = '13';
 const DEADLINE_EXCEEDED = '4';
 const RESOURCE_EXHAUSTED = '8';
-const EMPTY: GetRouteResponse = { routing: undefined, routingDelta: undefined, sets: undefined };
+const EMPTY: GetRouteResponse = {
+  routing: undefined,
+  routingDelta: undefined,
+  sets: undefined,
+  unconfirmed: undefined,
+};
 
 interface Outcome {
   readonly headers: Record<string, unknown>;

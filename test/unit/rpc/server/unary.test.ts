@@ -17,7 +17,12 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { untilTrue } from '../../../harness/until.js';
 import type { Answer } from '../fixture.js';
 
-const EMPTY: GetRouteResponse = { routing: undefined, routingDelta: undefined, sets: undefined };
+const EMPTY: GetRouteResponse = {
+  routing: undefined,
+  routingDelta: undefined,
+  sets: undefined,
+  unconfirmed: undefined,
+};
 const PATH = RouteServiceService.getRoute.path;
 
 describe('UnaryFastPath', () => {
