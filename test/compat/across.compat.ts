@@ -11,7 +11,7 @@ import { pause } from '../harness/until.js';
 import { failedOf } from '../harness/history/history-figures.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { projectRoot } from '../harness/project-root.js';
-import { CHANGES, CHANGES_SINCE_KEYS, differences, READS, READS_SINCE_KEYS, type Step } from './commands.js';
+import { changesOf, differences, readsOf, type Step } from './commands.js';
 import { figure } from '../harness/figure.js';
 import {
   clientOf,
@@ -133,7 +133,7 @@ for (const isReleased of [false, true]) {
 
     it('answers every read-only command alike for both versions of seqctl', async function () {
       const problems: string[] = [];
-      const steps = hasKeys(release) ? [...READS, ...READS_SINCE_KEYS] : READS;
+      const steps = readsOf(release);
       for (const step of steps) {
         const [own, foreign] = [await run(side.own, step), await run(side.foreign, step)];
         problems.push(...differences(step, { own, foreign, shapes }));
@@ -144,7 +144,7 @@ for (const isReleased of [false, true]) {
 
     it('carries out every command that changes the cluster', async function () {
       const problems: string[] = [];
-      const steps = hasKeys(release) ? [...CHANGES, ...CHANGES_SINCE_KEYS] : CHANGES;
+      const steps = changesOf(release);
       for (const step of steps) problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));
       figure(this, `${steps.length} commands, ${problems.length} differences`);
       expect(problems).to.deep.equal([]);

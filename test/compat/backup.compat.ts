@@ -7,15 +7,20 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
-import { describeEachRelease, hasKeys, releasedOrSkip } from '../harness/releases/released.js';
+import {
+  describeEachRelease,
+  hasKeys,
+  hasOwnCeilings,
+  isAtLeast,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
 
 const HOME = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const OTHER = { firstUid: 1_200, lastUid: 2_399, uidsPerSection: 100 };
 const SMALL = { stores: 1, allocs: 1 };
-const LARGE_SEQ = 10n ** 12n;
-/** About a dozen of them share a section with the large key. */
-const SMALL_KEYS = Array.from({ length: 3_000 }, (_, at) => `small/${at}`);
+const BUMP = 1_000_000n;
 const WAIT_LIMIT_MS = 60_000;
 
 /**
@@ -44,8 +49,8 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     await cluster.stopAll();
     for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, PROGRAM);
     await cluster.startAll();
-    // This one keeps the released program, and sleeps while the level rises.
-    if (hasKeys(release)) cluster.signal('alloc-2', 'SIGSTOP');
+    // This one keeps the released program. If that knows no own ceilings, it sleeps while the level rises.
+    if (hasKeys(release) && !hasOwnCeilings(release)) cluster.signal('alloc-2', 'SIGSTOP');
     const other = await TestCluster.start({ ...SMALL, storeConfig: { geometry: OTHER, keySlots: 0 } });
     clusters.push(other);
     writeFileSync(cluster.path('counters.csv'), 'uid,seq\n7,70000\n');
@@ -72,7 +77,17 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     for (const one of clusters) await one.dispose();
   });
 
-  if (hasKeys(release)) {
+  if (hasOwnCeilings(release)) {
+    it("serves a key's own ceiling by a released AllocSvr after a crash", async () => {
+      await current.ok('alloc drain alloc-2', cluster.storeEndpoints);
+      await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
+      await client.key('large').advance(LARGE_SEQ);
+      await cluster.kill('alloc-1');
+      await current.ok('alloc resume alloc-2', cluster.storeEndpoints);
+      await expectOwnCeilings(client, ['large']);
+      await cluster.start('alloc-1');
+    });
+  } else if (hasKeys(release)) {
     it("keeps a key's own ceiling from a released AllocSvr that returns, and through a crash", async () => {
       await using client = await SeqClient.connect({ endpoints: [cluster.addressOf('alloc-1')], timeoutMs: 20_000 });
       await client.key('large').advance(LARGE_SEQ);
@@ -88,10 +103,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
       );
       await cluster.kill('alloc-2');
       await cluster.start('alloc-1');
-      expect((await client.key('large').next()) > LARGE_SEQ).to.equal(true);
-      const seqs = await Promise.all(SMALL_KEYS.map((key) => client.key(key).next()));
-      // One of them may share the large key's slot.
-      expect(seqs.filter((seq) => seq >= 2n ** 31n).length).to.be.at.most(1);
+      await expectOwnCeilings(client, ['large']);
     });
   }
 
@@ -111,13 +123,21 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     const restored = await restoreBy(current, 'auto');
     const { sets } = await current.ok('set list', restored.storeEndpoints);
     expect((sets as { readonly name: string }[]).map(({ name }) => name)).to.deep.equal(['east', 'west']);
-    if (hasKeys(release))
-      expect(await current.ok('lease show', restored.storeEndpoints)).to.include({ writeTimeoutMs: 3_600_000 });
+    if (!hasKeys(release)) return;
+    // A backup in the formats of 0.2.0 cannot hold the lowering, so it keeps the longer timeout.
+    expect(await current.ok('lease show', restored.storeEndpoints)).to.nested.include(
+      isAtLeast(release, '0.3.0')
+        ? { writeTimeoutMs: 5_000, 'lowering.fromMs': 3_600_000 }
+        : { writeTimeoutMs: 3_600_000 },
+    );
   });
 
   if (hasKeys(release)) {
     it("restores it with the released seqctl, also above a key's own ceiling", async () => {
-      await restoreBy(old, '1000000');
+      const { endpoints } = await restoreBy(old, String(BUMP));
+      if (!hasOwnCeilings(release)) return;
+      await using client = await SeqClient.connect({ endpoints, timeoutMs: 20_000 });
+      await expectOwnCeilings(client, ['large'], BUMP);
     });
   }
 

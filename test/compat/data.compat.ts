@@ -11,8 +11,15 @@ import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import {
+  describeEachRelease,
+  hasKeys,
+  hasOwnCeilings,
+  type Released,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
 import { operate } from './usage.js';
 import { type Decision, decisionsOf, viewOf, type ClusterView } from './view.js';
 
@@ -22,8 +29,12 @@ const GEOMETRY = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPe
 /** So few that the log of a used store begins with a snapshot, and numbers so few at a time that it soon does. */
 const KEEP_LOG_ENTRIES = 20;
 const RAISE_BY = 20;
+/** Two are enough to move sections, and every node is started five times. */
+const ALLOCS = 2;
 const CLIENTS = 2;
 const KEYS = ['inbox/ada', 'caf\u00e9', '0'];
+/** Each gets a ceiling of its own, from the version that it names. */
+const LARGE_KEYS = { released: 'large/released', current: 'large/current' };
 const ALL_CALLED_LIMIT_MS = 20_000;
 const COMPACTED_LIMIT_MS = 30_000;
 const REMOVED_LIMIT_MS = 30_000;
@@ -59,6 +70,7 @@ describeEachRelease('data of the released program', function (release) {
     current = await Seqctl.of(projectRoot);
     cluster = await TestCluster.start({
       program: released.main,
+      allocs: ALLOCS,
       storeConfig: { geometry: GEOMETRY, keepLogEntries: KEEP_LOG_ENTRIES, raiseBy: RAISE_BY },
     });
     clusters.push(cluster);
@@ -78,6 +90,7 @@ describeEachRelease('data of the released program', function (release) {
   it('is made by a cluster that is used: members change, sections move, whatever can be set is set', async function () {
     await startLoad(cluster);
     await countKeys(cluster, 'by one');
+    await enlarge(LARGE_KEYS.released);
     await operate({ cluster, seqctl: old, geometry: GEOMETRY });
     const leader = await cluster.leader();
     const gone = cluster.storeNames.find((name) => name !== leader)!;
@@ -104,6 +117,7 @@ describeEachRelease('data of the released program', function (release) {
   });
 
   it('rolls back to the released version, and no counter jumps', async function () {
+    await enlarge(LARGE_KEYS.current);
     await operate({ cluster, seqctl: current, geometry: GEOMETRY });
     await current.ok(`snapshot save ${cluster.path('new.snap')}`, cluster.storeEndpoints);
     expect((await old.ok(`snapshot verify ${cluster.path('new.snap')}`))['verdict']).to.equal('OK');
@@ -112,6 +126,12 @@ describeEachRelease('data of the released program', function (release) {
     await startAs(released.main);
     figure(this, await goOnByOne());
     await expectTheSame(old);
+    if (hasOwnCeilings(release)) {
+      for (const key of Object.values(LARGE_KEYS)) {
+        const { leader } = await old.ok(`route explain --key ${key}`, cluster.storeEndpoints);
+        expect(leader, key).to.include({ hasOwnCeiling: true });
+      }
+    }
   });
 
   it('opens all data after kill -9 of every node under load', async function () {
@@ -122,6 +142,7 @@ describeEachRelease('data of the released program', function (release) {
     const restartedNs = history.nowNs();
     await untilAllCalled(restartedNs);
     await countKeys(cluster, 'above');
+    await checkLarge(cluster, Object.values(LARGE_KEYS));
     const failed = failedOf(since(history.operations, fromNs));
     figure(this, `${Math.round((restartedNs - fromNs) / 1e6)} ms without the cluster, ${failed.length} calls failed`);
     await expectTheSame(current);
@@ -130,7 +151,7 @@ describeEachRelease('data of the released program', function (release) {
   it('restores a released snapshot into a new cluster, above every number', async function () {
     await load!.close();
     await cluster.killAll();
-    const restored = await TestCluster.prepare({ storeConfig: { geometry: GEOMETRY } });
+    const restored = await TestCluster.prepare({ allocs: ALLOCS, storeConfig: { geometry: GEOMETRY } });
     clusters.push(restored);
     const folder = restored.path('restored');
     const config = restored.configOf('store-1');
@@ -140,6 +161,7 @@ describeEachRelease('data of the released program', function (release) {
     await restored.startAll();
     await startLoad(restored);
     await countKeys(restored, 'above');
+    await checkLarge(restored, [LARGE_KEYS.released], BigInt(String(bump)));
     const { policy, pinned } = await viewOf(current, restored.storeEndpoints);
     expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([
       view.policy,
@@ -163,6 +185,18 @@ describeEachRelease('data of the released program', function (release) {
     );
     expect(wrong, `keys that stood at ${lastOfKeys.join(', ')}`).to.deep.equal([]);
     lastOfKeys = numbers;
+  }
+
+  async function enlarge(key: string): Promise<void> {
+    if (!hasOwnCeilings(release)) return;
+    await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
+    await client.key(key).advance(LARGE_SEQ);
+  }
+
+  async function checkLarge(on: TestCluster, keys: readonly string[], bump?: bigint): Promise<void> {
+    if (!hasOwnCeilings(release)) return;
+    await using client = await SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
+    await expectOwnCeilings(client, keys, bump);
   }
 
   /** Resolves once every uid was called. */

@@ -13,8 +13,9 @@ import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describeEachRelease, hasOwnCeilings, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { LARGE_SEQ } from './own-ceilings.js';
 import { operate } from './usage.js';
 
 const SECTIONS = 12;
@@ -144,6 +145,8 @@ describeEachRelease('a group of stores of both versions', function (release) {
   async function raise(count: number): Promise<void> {
     const client = await SeqClient.connect({ endpoints: cluster.endpoints });
     try {
+      // Each leader also replicates an own ceiling.
+      if (hasOwnCeilings(release)) await client.key(`large/${await cluster.leader()}`).advance(LARGE_SEQ);
       for (let raised = 0; raised < count; raised += 1) {
         const uid = BigInt((raised % SECTIONS) * UIDS_PER_SECTION + 1);
         const { seq } = await client.current(uid);

@@ -1,15 +1,36 @@
 import { execFile, spawnSync } from 'node:child_process';
-import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { describeEachRelease, isAtLeast, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { Seqctl } from '../harness/releases/seqctl.js';
+import { installClientPackage, manifestOf } from './surface/client-package.js';
 import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.js';
 
 const run = promisify(execFile);
+
+/** The frozen programs in `surface`, each with the release that it was written for. */
+const PROGRAMS = [
+  { name: 'user-program', since: '0.1.0' },
+  { name: 'user-program-keys', since: '0.2.0' },
+  { name: 'user-program-batches', since: '0.3.0' },
+];
+/** The last of them, with the client from the package `seqsvr-client`. */
+const LIGHT_PROGRAM = 'light';
 
 /** Ways to break programs, each by a change of the released declarations that the comparison must notice. */
 const BREAKS: readonly (Edit & { readonly what: string })[] = [
@@ -65,6 +86,8 @@ describeEachRelease('a program for the released client', function (release) {
   this.timeout(60_000);
   /** BREAKS edits the declarations of 0.1.0. */
   const breaks = release.version === '0.1.0' ? BREAKS : [];
+  const programs = PROGRAMS.filter(({ since }) => isAtLeast(release, since)).map(({ name }) => name);
+  const hasClientPackage = isAtLeast(release, '0.3.0');
   let released: Released;
   let folder: string;
   /** What the compiler says of everything in the folder, a line each. */
@@ -76,40 +99,48 @@ describeEachRelease('a program for the released client', function (release) {
     writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
     mkdirSync(join(folder, 'node_modules'));
     symlinkSync(join(projectRoot, 'node_modules', '@types'), join(folder, 'node_modules', '@types'));
-    const programs = [install('released', released.root), install('today', projectRoot)];
-    const before = join(released.root, 'dist');
-    writeTypings(before, join(folder, 'before'));
-    writeTypings(join(projectRoot, 'dist'), join(folder, 'now'));
-    const checks = ['now', ...breaks.map((edit, at) => broken(edit, `break-${at}`))].map(compare);
-    complaints = compile([...programs, ...checks]);
+    const installed = await Promise.all([install('released', released.root), install('today', projectRoot)]);
+    const checks = [
+      compare('now', { before: released.root, now: projectRoot }),
+      ...breaks.map((edit, at) => compare(`break-${at}`, { before: released.root, now: released.root, edit })),
+      ...(hasClientPackage ? [compare('light', { before: packageIn('released'), now: packageIn('today') })] : []),
+    ];
+    complaints = compile([...installed.flat(), ...checks]);
   });
   after(() => {
     if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
-  /** A project of that name, with the program and the package that is in `root`. */
-  function install(project: string, root: string): string {
+  const packageIn = (project: string): string => join(folder, project, 'node_modules', 'seqsvr-client');
+
+  /** Makes a project of that name, with the packages of the checkout in `root`. Returns its programs. */
+  async function install(project: string, root: string): Promise<string[]> {
     mkdirSync(join(folder, project, 'node_modules'), { recursive: true });
     symlinkSync(root, join(folder, project, 'node_modules', 'seqsvr'));
-    copyFileSync(
-      join(projectRoot, 'test', 'compat', 'surface', hasKeys(release) ? 'user-program-keys.ts' : 'user-program.ts'),
-      join(folder, project, 'program.ts'),
-    );
-    return `${project}/program.ts`;
+    const sourceOf = (name: string) =>
+      readFileSync(join(projectRoot, 'test', 'compat', 'surface', `${name}.ts`), 'utf8');
+    const sources = new Map(programs.map((name) => [name, sourceOf(name)]));
+    if (hasClientPackage) {
+      await installClientPackage(root, packageIn(project));
+      sources.set(LIGHT_PROGRAM, sourceOf(programs.at(-1)!).replaceAll(/'seqsvr(?:\/client)?'/g, "'seqsvr-client'"));
+    }
+    for (const [name, source] of sources) writeFileSync(join(folder, project, `${name}.ts`), source);
+    return [...sources.keys()].map((name) => `${project}/${name}.ts`);
   }
 
-  function broken(edit: Edit, name: string): string {
-    writeTypings(join(released.root, 'dist'), join(folder, name), edit);
-    return name;
-  }
-
-  /** A file that compiles only where these typings take and give all that those before did. */
-  function compare(name: string): string {
-    const parts = entriesOf(released.root).map((entry, at) => {
-      const types = exportedTypes(join(released.root, 'dist'), entry);
+  /** Writes a file that compiles only if the typings of the package `now` take and give all that `before` did. */
+  function compare(
+    name: string,
+    { before, now, edit }: { readonly before: string; readonly now: string; readonly edit?: Edit },
+  ): string {
+    const earlier = `before-${manifestOf(before).name}`;
+    if (!existsSync(join(folder, earlier))) writeTypings(join(before, 'dist'), join(folder, earlier));
+    writeTypings(join(now, 'dist'), join(folder, name), edit);
+    const parts = entriesOf(before).map((entry, at) => {
+      const types = exportedTypes(join(before, 'dist'), entry);
       return [
-        `import * as before${at} from './before/${entry}.js';`,
-        `import * as now${at} from './${name}/${entriesOf(name === 'now' ? projectRoot : released.root)[at]}.js';`,
+        `import * as before${at} from './${earlier}/${entry}.js';`,
+        `import * as now${at} from './${name}/${entriesOf(now)[at]}.js';`,
         `export const all${at}: typeof before${at} = now${at};`,
         // An optional property that is gone does not show above, and a type that no value has neither.
         ...types.map((type) => `export type ${type}${at} = Has<KeyOf<now${at}.${type}>, KeyOf<before${at}.${type}>>;`),
@@ -150,19 +181,24 @@ describeEachRelease('a program for the released client', function (release) {
     expect(complaintsAt('today/')).to.deep.equal([]);
   });
 
-  it('behaves as before', async () => {
-    const certificates = join(folder, 'certificates');
-    const make = (...args: string[]) => run(process.execPath, [released.main, 'cert', ...args, '--out', certificates]);
-    await make('create-ca');
-    const ca = ['--ca-cert', join(certificates, 'ca.crt'), '--ca-key', join(certificates, 'ca.key')];
-    await make('create-client', '--role', 'client', '--name', 'client', ...ca);
+  async function expectSameOutput(program: string, ...args: readonly string[]): Promise<void> {
     const [before, now] = await Promise.all(
       ['released', 'today'].map(
-        async (project) => (await run(process.execPath, [join(folder, project, 'program.js'), certificates])).stdout,
+        async (project) => (await run(process.execPath, [join(folder, project, `${program}.js`), ...args])).stdout,
       ),
     );
-    expect(before).to.match(/^same class: true$/m);
-    expect(now).to.equal(before);
+    expect(before, program).to.match(/^same class: true$/m);
+    expect(now, program).to.equal(before);
+  }
+
+  it('behaves as before', async function () {
+    const out = join(folder, 'certificates');
+    const seqctl = await Seqctl.of(released.root, release);
+    await seqctl.ok(`cert create-ca --out ${out}`);
+    const ca = `--ca-cert ${join(out, 'ca.crt')} --ca-key ${join(out, 'ca.key')}`;
+    await seqctl.ok(`cert create-client --role client --name client ${ca} --out ${out}`);
+    await Promise.all(programs.map((program) => expectSameOutput(program, out)));
+    figure(this, `${programs.length} programs`);
   });
 
   it('keeps all exported types compatible', function () {
@@ -171,6 +207,17 @@ describeEachRelease('a program for the released client', function (release) {
     expect(names).to.include.members(['SeqClient', 'SeqErrorOptions', 'UidLike', 'MemorySeqFault', 'SetMap']);
     expect(complaintsAt('now').join('\n')).to.equal('');
   });
+
+  if (hasClientPackage) {
+    it('finds the files, exports and types of seqsvr-client, which behaves as before', async function () {
+      const [before, now] = await Promise.all(['released', 'today'].map((project) => contentsOf(packageIn(project))));
+      figure(this, `${before?.length} files, entries and names`);
+      expect(before).to.include.members(['file LICENSE', 'entry . types', 'name RolledBack']);
+      expect(now).to.include.members(before!);
+      expect(complaintsAt('light').join('\n')).to.equal('');
+      await expectSameOutput(LIGHT_PROGRAM);
+    });
+  }
 
   if (breaks.length === 0) return;
 
@@ -181,3 +228,21 @@ describeEachRelease('a program for the released client', function (release) {
     ).to.deep.equal([]);
   });
 });
+
+/** What users of a package can name: its top files, the entries that lead to a file, and the names that it exports. */
+async function contentsOf(root: string): Promise<string[]> {
+  const { name, type, main, types, exports } = manifestOf(root);
+  const targets = Object.entries({ main, types, ...exports }).flatMap(([entry, target]) =>
+    Object.entries(typeof target === 'string' ? { default: target } : target).map(([condition, file]) => ({
+      what: `entry ${entry} ${condition}`,
+      file,
+    })),
+  );
+  const module = (await import(pathToFileURL(join(root, main)).href)) as object;
+  return [
+    `${type} ${name}`,
+    ...readdirSync(root).map((file) => `file ${file}`),
+    ...targets.filter(({ file }) => existsSync(join(root, file))).map(({ what }) => what),
+    ...Object.keys(module).map((exported) => `name ${exported}`),
+  ];
+}

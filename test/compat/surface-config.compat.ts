@@ -6,7 +6,14 @@ import { stringify } from 'yaml';
 import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import { describeEachRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
-import { atTheEdges, fullConfigsOf, oneByOne, pathsOf, withDoubtfulValues } from './surface/config-files.js';
+import {
+  atTheEdges,
+  type FullConfig,
+  fullConfigsOf,
+  oneByOne,
+  pathsOf,
+  withDoubtfulValues,
+} from './surface/config-files.js';
 import { loadVersion, type Version } from '../harness/releases/version.js';
 
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
@@ -66,7 +73,7 @@ describeEachRelease('a config file of the released program', function (release) 
     const yaml = readdirSync(deploy, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.yaml'));
     const files = yaml
       .map((name) => join(deploy, name))
-      .filter((file) => /^role: (store|alloc)$/m.test(readFileSync(file, 'utf8')));
+      .filter((file) => /^role: (store|alloc|gateway)$/m.test(readFileSync(file, 'utf8')));
     figure(this, `${files.length} files`);
     expect(files).to.have.length.greaterThan(20);
     await expectSame(files);
@@ -122,11 +129,9 @@ describeEachRelease('a config file of the released program', function (release) 
       writeFileSync(file, stringify(config));
       return file;
     });
-    for (const role of ['store', 'alloc'] as const) {
+    for (const role of Object.keys(old.configSchemas) as FullConfig['role'][]) {
       const paths = pathsOf(old.configKeysOf(old.configSchemas[role]));
-      const used = fullConfigs
-        .filter((config) => 'role' in config && config.role === role)
-        .flatMap((config) => usedIn(config));
+      const used = fullConfigs.filter((config) => config.role === role).flatMap((config) => usedIn(config));
       expect(used, role).to.include.members(paths);
       figure(this, `${role} ${paths.length}`);
     }
@@ -138,8 +143,7 @@ describeEachRelease('a config file of the released program', function (release) 
       examineConfig(stringify(config), 'x.yaml').problems;
     let count = 0;
     for (const full of fullConfigs) {
-      const role = 'role' in full && full.role === 'alloc' ? 'alloc' : 'store';
-      const keys = old.configKeysOf(old.configSchemas[role]);
+      const keys = old.configKeysOf(old.configSchemas[full.role]);
       for (const { what, config } of [...atTheEdges(full, keys), ...oneByOne(full, keys)]) {
         // Rules that tie keys together refuse some of them, then as now.
         if (problemsBy(old, config).length > 0) continue;
@@ -156,7 +160,7 @@ describeEachRelease('a config file of the released program', function (release) 
     const accepted: string[] = [];
     const refused: string[] = [];
     for (const full of fullConfigs) {
-      const keys = old.configKeysOf(old.configSchemas['role' in full && full.role === 'alloc' ? 'alloc' : 'store']);
+      const keys = old.configKeysOf(old.configSchemas[full.role]);
       for (const { what, text } of withDoubtfulValues(full, keys)) {
         if (old.examineConfig(text, file).problems.length > 0) continue;
         writeFileSync(file, text);

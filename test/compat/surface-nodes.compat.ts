@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -9,65 +9,94 @@ import { projectRoot } from '../harness/project-root.js';
 import { faultsOf } from '../harness/interfaces/json-schema.js';
 import { readPage } from '../harness/interfaces/metrics-page.js';
 import { figure } from '../harness/figure.js';
-import { describeEachRelease, type Released, releasedOrSkip } from '../harness/releases/released.js';
-import { type Cluster, startCluster } from './surface/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { describeEachRelease, isAtLeast, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import { Seqctl } from '../harness/releases/seqctl.js';
+import { until } from '../harness/until.js';
+import { addressOf, ask, type Cluster, type Port, type Ports, startCluster } from './surface/cluster.js';
+import { defineGatewayCases } from './surface/gateway-cases.js';
+import { connectRedis } from './surface/redis-commands.js';
 import { type Description, requestsOf } from './surface/http-requests.js';
 
-/** A busy machine takes its time with four processes. */
+/** A busy machine takes its time with ten processes. */
 const START_LIMIT_MS = 120_000;
-const NODES: readonly (readonly [string, (cluster: Cluster) => readonly string[]])[] = [
-  ['the stores', ({ stores }) => stores],
-  ['an AllocSvr', ({ alloc }) => [alloc]],
-];
+const GATEWAY_PAGES = ['/debug/routes', '/debug/config', '/debug/loglevel'];
+const PAGES = [...GATEWAY_PAGES, '/debug/status', '/debug/sections'];
 
+/** The nodes that run one version. */
+type Nodes = Omit<Cluster, 'stop'>;
+
+/** Each version has a cluster, and its gateway stands before the cluster of the OTHER version. */
 describeEachRelease('what was set up around the released nodes', function (release) {
   this.timeout(60_000);
+  const hasGateways = isAtLeast(release, '0.3.0');
+  const roles = [
+    { what: 'the stores', adminOf: ({ stores }: Nodes) => stores, seriesMin: 150, pages: PAGES },
+    { what: 'an AllocSvr', adminOf: ({ alloc }: Nodes) => [alloc.admin], seriesMin: 150, pages: PAGES },
+    { what: 'a gateway', adminOf: ({ gateway }: Nodes) => [gateway.admin], seriesMin: 100, pages: GATEWAY_PAGES },
+  ].slice(0, hasGateways ? undefined : -1);
+  const clusters: Cluster[] = [];
   let released: Released;
   let folder: string;
-  let old: Cluster;
-  let today: Cluster;
+  let old: Nodes;
+  let today: Nodes;
 
   before(async function () {
     released = await releasedOrSkip(this, release);
     this.timeout(START_LIMIT_MS);
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
-    const start = (name: string, program: string): Promise<Cluster> => {
-      mkdirSync(join(folder, name));
-      return startCluster(join(folder, name), { writer: released.main, program });
+    const seqctl = await Seqctl.of(released.root, release);
+    const start = async (name: string, [program, other]: readonly [string, string]): Promise<Cluster> => {
+      const gatewayProgram = hasGateways ? other : undefined;
+      const cluster = await startCluster(join(folder, name), { seqctl, program, gatewayProgram });
+      clusters.push(cluster);
+      return cluster;
     };
-    old = await start('old', released.main);
-    today = await start('today', join(projectRoot, 'dist', 'src', 'cli', 'main.js'));
-    await Promise.all([old, today].map(use));
+    const older = await start('old', [released.main, PROGRAM]);
+    const newer = await start('today', [PROGRAM, released.main]);
+    old = { ...older, gateway: newer.gateway };
+    today = { ...newer, gateway: older.gateway };
+    await Promise.all([old.alloc, today.alloc].map(use));
+    if (hasGateways) await Promise.all([old.gateway, today.gateway].map(use));
   });
   after(async () => {
-    await Promise.all([old?.stop(), today?.stop()]);
+    await Promise.all(clusters.map(({ stop }) => stop()));
     if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
   /** Calls of every kind, so that whatever is counted only once it happens is on the pages. */
-  async function use({ endpoint, tls, http, ask }: Cluster): Promise<void> {
-    await using client = await SeqClient.connect({ endpoints: [endpoint], tls, timeoutMs: 20_000 });
+  async function use({ grpc, http, redis, admin }: Ports): Promise<void> {
+    await until(
+      'the node is ready',
+      START_LIMIT_MS,
+      async () => (await ask(admin, { path: '/readyz' })).status === 200 || undefined,
+    );
+    await using client = await SeqClient.connect({ endpoints: [addressOf(grpc)], tls: grpc.tls, timeoutMs: 20_000 });
     await client.nextMany([1n, 2n]);
     await client.nextRange(1n, 5, { strict: true });
     await client.current(1n);
     await client.advance(1n, 50n);
     for (const path of ['/v1/uids/1', '/v1/uids/x']) await ask(http, { path });
     await ask(http, { method: 'POST', path: '/v1/uids/1:next', body: {} });
+    if (!hasGateways) return;
+    const connection = connectRedis(redis);
+    await Promise.all(connection.pipeline(['INCR a', 'QUIT']));
   }
 
   it('finds every metric, with its type and its series', async function () {
-    for (const [what, addressesOf] of NODES) {
-      const [before = [], now = []] = await Promise.all(
-        [old, today].map((cluster) => seriesOf(cluster, addressesOf(cluster))),
-      );
+    for (const { what, adminOf, seriesMin } of roles) {
+      const [before = [], now = []] = await Promise.all([old, today].map((nodes) => seriesOf(adminOf(nodes))));
       figure(this, `${before.length} series of ${what}`);
-      expect(before).to.have.length.greaterThan(150);
+      expect(before, what).to.have.length.greaterThan(seriesMin);
       if (what === 'the stores')
         expect(before).to.include.members([
           'gauge seqsvr_raft_peer_lag_entries{peer=""}',
           'gauge seqsvr_certificate_left_seconds{certificate="listen"}',
         ]);
-      expect(before.filter((one) => !now.includes(one))).to.deep.equal([]);
+      expect(
+        before.filter((one) => !now.includes(one)),
+        what,
+      ).to.deep.equal([]);
     }
   });
 
@@ -100,44 +129,33 @@ describeEachRelease('what was set up around the released nodes', function (relea
     const { schemas } = described.components;
     const requests = requestsOf(described);
     figure(this, `${requests.length} requests`);
-    for (const { what, question, schema } of requests) {
-      const { status, text } = await today.ask(today.http, question);
-      expect([status, faultsOf(JSON.parse(text), schema, schemas)], `${what}: ${text}`).to.deep.equal([200, []]);
+    for (const { http } of hasGateways ? [today.alloc, today.gateway, old.gateway] : [today.alloc]) {
+      for (const { what, question, schema } of requests) {
+        const { status, text } = await ask(http, question);
+        expect([status, faultsOf(JSON.parse(text), schema, schemas)], `${what}: ${text}`).to.deep.equal([200, []]);
+      }
+      const { status, text } = await ask(http, { path: '/v1/uids/x' });
+      expect([status, faultsOf(JSON.parse(text), schemas['ErrorAnswer'] ?? {}, schemas)]).to.deep.equal([400, []]);
     }
-    const { status, text } = await today.ask(today.http, { path: '/v1/uids/x' });
-    expect([status, faultsOf(JSON.parse(text), schemas['ErrorAnswer'] ?? {}, schemas)]).to.deep.equal([400, []]);
   });
 
   it('finds every probe and page of the admin port', async () => {
-    for (const [, addressesOf] of NODES) {
-      for (const address of addressesOf(today)) {
+    for (const { what, adminOf, pages: expected } of roles) {
+      for (const port of adminOf(today)) {
         for (const path of ['/livez', '/readyz', '/readyz?verbose'])
-          expect((await today.ask(address, { path })).status, path).to.equal(200);
+          expect((await ask(port, { path })).status, path).to.equal(200);
       }
-      const { text: refusal } = await old.ask(addressesOf(old)[0] ?? '', { path: '/debug/nothing' });
+      const { text: refusal } = await ask(adminOf(old)[0]!, { path: '/debug/nothing' });
       const pages = refusal.match(/\/debug\/\w+/g)?.filter((path) => !/profile|heap/.test(path)) ?? [];
-      expect(pages).to.include.members([
-        '/debug/status',
-        '/debug/routes',
-        '/debug/sections',
-        '/debug/config',
-        '/debug/loglevel',
-      ]);
+      expect(pages, what).to.include.members(expected);
       for (const path of pages) {
-        const [before, now] = await Promise.all(
-          [old, today].map((cluster) => pageOf(cluster, addressesOf(cluster), path)),
-        );
-        expect(lostKeys(before, now, path)).to.deep.equal([]);
+        const [before, now] = await Promise.all([old, today].map((nodes) => pageOf(adminOf(nodes), path)));
+        expect(lostKeys(before, now, path), what).to.deep.equal([]);
       }
     }
   });
 
-  /** What all these nodes say there: some of it only the one that leads. */
-  async function pageOf({ ask }: Cluster, addresses: readonly string[], path: string): Promise<object> {
-    const answers = await Promise.all(addresses.map((address) => ask(address, { path })));
-    for (const { status, text } of answers) expect(status, text).to.equal(200);
-    return Object.assign({}, ...answers.map(({ text }) => JSON.parse(text) as object)) as object;
-  }
+  if (hasGateways) defineGatewayCases(() => ({ released, old, today }));
 
   it('finds every event in the log, with its fields', function () {
     const before = eventsIn(released.root);
@@ -168,9 +186,16 @@ const CHANCE = /\b(version|node|peer|code|grpc_\w+)=".*?"/g;
  */
 const RARE = /^(nodejs|process)_|^seqsvr_client_retries_total$/;
 
+/** What all these nodes say on a page. Some of it only the leader says. */
+async function pageOf(ports: readonly Port[], path: string): Promise<object> {
+  const answers = await Promise.all(ports.map((port) => ask(port, { path })));
+  for (const { status, text } of answers) expect(status, text).to.equal(200);
+  return Object.assign({}, ...answers.map(({ text }) => JSON.parse(text) as object)) as object;
+}
+
 /** Every metric of some nodes as `type name`, and every series as `type name{labels}`, each once. */
-async function seriesOf({ ask }: Cluster, addresses: readonly string[]): Promise<string[]> {
-  const pages = await Promise.all(addresses.map((address) => ask(address, { path: '/metrics' })));
+async function seriesOf(ports: readonly Port[]): Promise<string[]> {
+  const pages = await Promise.all(ports.map((port) => ask(port, { path: '/metrics' })));
   const series = pages
     .flatMap(({ text }) => [...readPage(text)])
     .flatMap(([name, { type, samples }]) => {

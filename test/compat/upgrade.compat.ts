@@ -11,10 +11,18 @@ import { PROGRAM } from '../harness/cluster/node-process.js';
 import { pause } from '../harness/until.js';
 import { figure } from '../harness/figure.js';
 import { FollowLoad, OPEN_WRITES } from '../harness/load/follow-load.js';
-import { clientOf, describeEachRelease, hasKeys, type Released, releasedOrSkip } from '../harness/releases/released.js';
+import {
+  clientOf,
+  describeEachRelease,
+  hasKeys,
+  isOfLowerLevel,
+  type Released,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
 import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
 import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, EVERY_CLIENT, keysAsUids } from '../harness/load/call-load.js';
+import { LARGE_SEQ } from './own-ceilings.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);
@@ -22,7 +30,6 @@ const UIDS_PER_SECTION = 100_000;
 /** That are called on all the time: one in a section, and no more in all. */
 const BUSY_UIDS_MAX = 300;
 const BUSY_KEYS = 50;
-const LARGE_SEQ = 10n ** 12n;
 const QUIET_MS = 1_000;
 /** Of what must not be there, in the message of a failed test. */
 const SHOWN_MAX = 5;
@@ -91,7 +98,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   it('upgrades stores, then AllocSvrs, without a failed call or a jump', async function () {
     await measured(this, async () => {
       await replaceStores(newer);
-      await expectHeldBack(cluster.allocNames);
+      if (isOfLowerLevel(release)) await expectHeldBack(cluster.allocNames);
       // A key that 0.1.0 does not know.
       for (const name of cluster.allocNames)
         cluster.editConfig(name, (file) => ({ ...file, cluster: cluster.clusterId }));
@@ -99,7 +106,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       await seqctl(newer, 'cluster', 'version');
     });
     expect((await level()).level).to.equal(release.level);
-    // Below the new level a large key gets no ceiling of its own, which the released stores could not read.
+    // A large key gets a ceiling of its own only at a level at which the released stores can read it.
     if (hasKeys(release)) await withLargeKey((key) => key.advance(LARGE_SEQ));
     await seqctl(newer, 'cluster', 'level', 'hold', '--reason', 'a week of trial');
   });
@@ -114,25 +121,29 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     if (hasKeys(release)) expect(await withLargeKey((key) => key.next())).to.equal(LARGE_SEQ + 1n);
   });
 
-  it('upgrades again and raises the level, without a failed call or a jump', async function () {
-    await measured(this, async () => {
-      await replaceStores(newer);
-      await drainAndReplaceAllocs(newer);
-      expect((await level()).hold?.reason).to.include('a week of trial');
-      await seqctl(newer, 'cluster', 'level', 'release');
-      await seqctl(newer, 'cluster', 'level', 'raise', '--yes');
+  if (isOfLowerLevel(release)) {
+    it('upgrades again and raises the level, without a failed call or a jump', async function () {
+      await measured(this, async () => {
+        await replaceStores(newer);
+        await drainAndReplaceAllocs(newer);
+        expect((await level()).hold?.reason).to.include('a week of trial');
+        await seqctl(newer, 'cluster', 'level', 'release');
+        await seqctl(newer, 'cluster', 'level', 'raise', '--yes');
+      });
+      expect((await level()).level).to.equal(NEWEST_LEVEL);
     });
-    expect((await level()).level).to.equal(NEWEST_LEVEL);
-  });
 
-  it('then refuses the released version with a message, and harms no data', async function () {
-    await measured(this, async () => {
-      expect(await refusalOf('store-1')).to.match(/ended with 2: .*(use the version that wrote it|start a newer one)/s);
-      expect(await refusalOf('alloc-1')).to.match(
-        /ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs /s,
-      );
+    it('then refuses the released version with a message, and harms no data', async function () {
+      await measured(this, async () => {
+        expect(await refusalOf('store-1')).to.match(
+          /ended with 2: .*(use the version that wrote it|start a newer one)/s,
+        );
+        expect(await refusalOf('alloc-1')).to.match(
+          /ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs /s,
+        );
+      });
     });
-  });
+  }
 
   if (hasKeys(release)) {
     it('kept writes open across every restart, and no follower missed a record', async function () {

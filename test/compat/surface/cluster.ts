@@ -1,18 +1,16 @@
-import { execFile } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
-import type { ClientTls } from '../../../src/client/client.js';
 import { NodeProcess } from '../../harness/cluster/node-process.js';
 import { freePorts } from '../../harness/ports.js';
+import type { Seqctl } from '../../harness/releases/seqctl.js';
 
-const run = promisify(execFile);
-
+const HOST = '127.0.0.1';
 /** From a store's port for clients to its port for other stores, as the released `init` lays them out. */
 const PEER_PORT_OFFSET = 10;
 const STORES = ['a', 'b', 'c'];
 const ALLOC = 'x';
+const GATEWAY = 'g';
 
 export interface Question {
   readonly method?: string;
@@ -27,89 +25,133 @@ export interface Answer {
   readonly text: string;
 }
 
-/** Three StoreSvrs and an AllocSvr behind TLS, each with every port open that it can have. */
+/** A port of a node, with the files of an operator, who may do everything there. */
+export interface Port {
+  readonly host: string;
+  readonly port: number;
+  readonly tls: { readonly ca: string; readonly cert: string; readonly key: string };
+}
+
+/** The ports of an AllocSvr or a gateway. */
+export interface Ports {
+  readonly grpc: Port;
+  readonly http: Port;
+  readonly redis: Port;
+  readonly admin: Port;
+}
+
+/** Three StoreSvrs, an AllocSvr and a gateway behind TLS, each with every port open that it can have. */
 export interface Cluster {
-  /** Where its clients connect. */
-  readonly endpoint: string;
-  /** The files of an operator, who may do everything. */
-  readonly tls: ClientTls;
-  /** Admin ports: those of the stores, and that of the AllocSvr. */
-  readonly stores: readonly string[];
-  readonly alloc: string;
-  /** The HTTP gateway. */
-  readonly http: string;
-  readonly ask: (address: string, question: Question) => Promise<Answer>;
+  /** The admin ports of the stores. */
+  readonly stores: readonly Port[];
+  readonly alloc: Ports;
+  readonly gateway: Ports;
+  /** Ends all nodes at once, because nothing needs what a clean stop would hand over. */
   readonly stop: () => Promise<void>;
 }
 
-/** Starts the main file `program` with what `init` of the main file `writer` writes into `folder`, which is empty. */
-export async function startCluster(
-  folder: string,
-  { writer, program }: { readonly writer: string; readonly program: string },
-): Promise<Cluster> {
-  const names = [...STORES, ALLOC];
-  const [listen, peers, admin, [http = '']] = [
-    await addresses(4),
-    await addresses(3),
-    await addresses(4),
-    await addresses(1),
-  ];
-  const named = names.map((name, at) => `${name}=${listen[at]}`);
+export interface ClusterOptions {
+  /** Writes the config files and the certificates. */
+  readonly seqctl: Seqctl;
+  /** The main.js of the stores and the AllocSvr. */
+  readonly program: string;
+  /** The main.js of the gateway. Without it, no gateway runs and the Redis port stays closed, as before 0.3.0. */
+  readonly gatewayProgram: string | undefined;
+}
+
+/** Starts a cluster with what `init` writes into the new folder `folder`. Resolves once all nodes serve. */
+export async function startCluster(folder: string, options: ClusterOptions): Promise<Cluster> {
+  const { seqctl, program, gatewayProgram } = options;
   const out = join(folder, 'config');
-  const places = [
-    '--peers',
-    named.slice(0, -1).join(),
-    '--allocs',
-    named.slice(-1).join(),
-    '--out',
-    out,
-    '--data',
-    join(folder, 'data'),
-  ];
-  await run(process.execPath, [writer, 'init', '--tls', ...places]);
-  for (const [at, name] of names.entries()) {
-    const file = join(out, `${name}.yaml`);
-    const text = peers.reduce(
-      (rest, address, store) => rest.replaceAll(peerAddressOf(listen[store] ?? ''), address),
-      readFileSync(file, 'utf8'),
-    );
-    writeFileSync(
-      file,
-      `${text.replace(/^adminListen:.*$/m, '')}\nadminListen: ${admin[at]}\n` +
-        (name === ALLOC ? `httpListen: ${http}\n` : ''),
-    );
-  }
+  const [listen, peers, admin] = [await freePorts(3), await freePorts(3), await freePorts(3)];
+  const [allocPorts, gatewayPorts] = [await freePorts(4), await freePorts(4)];
+  const stores = STORES.map((name, at) => `${name}=${HOST}:${listen[at]}`).join();
+  const places = `--out ${out} --data ${join(folder, 'data')}`;
+  await seqctl.ok(`init --tls --peers ${stores} --allocs ${ALLOC}=${HOST}:${allocPorts[0]} ${places}`);
   const [ca = '', cert = '', key = ''] = ['ca.crt', 'admin.crt', 'admin.key'].map((file) =>
     readFileSync(join(out, 'tls', 'admin', file), 'utf8'),
   );
-  const tls = { ca, cert, key };
-  const stop = await start(names, folder, program);
-  return {
-    endpoint: listen.at(-1) ?? '',
-    tls,
-    stores: admin.slice(0, -1),
-    alloc: admin.at(-1) ?? '',
-    http,
-    ask: (...what) => ask(tls, ...what),
-    stop,
+  const portOf = (port = 0): Port => ({ host: HOST, port, tls: { ca, cert, key } });
+  const [alloc, gateway] = [allocPorts, gatewayPorts].map(([grpc, http, redis, own]) => ({
+    grpc: portOf(grpc),
+    http: portOf(http),
+    redis: portOf(redis),
+    admin: portOf(own),
+  })) as [Ports, Ports];
+
+  const peerPorts = new Map(listen.map((port, at) => [port + PEER_PORT_OFFSET, peers[at]!]));
+  for (const [at, name] of STORES.entries())
+    setPorts(join(out, `${name}.yaml`), { peerPorts, added: { adminListen: portOf(admin[at]) } });
+  const redis = gatewayProgram === undefined ? {} : { redisListen: alloc.redis };
+  const added = { adminListen: alloc.admin, httpListen: alloc.http, ...redis };
+  setPorts(join(out, `${ALLOC}.yaml`), { peerPorts, added });
+  const programs = new Map([...STORES, ALLOC].map((name) => [name, program]));
+  if (gatewayProgram !== undefined) {
+    await writeGateway(out, { seqctl, ports: gateway, endpoint: alloc.grpc });
+    programs.set(GATEWAY, gatewayProgram);
+  }
+  return { stores: admin.map((port) => portOf(port)), alloc, gateway, stop: await start(folder, programs) };
+}
+
+export function addressOf({ host, port }: Port): string {
+  return `${host}:${port}`;
+}
+
+export function ask(
+  { host, port, tls }: Port,
+  { method = 'GET', path, headers = {}, body }: Question,
+): Promise<Answer> {
+  const all = { ...(body === undefined ? {} : { 'content-type': 'application/json' }), ...headers };
+  return new Promise((resolve, reject) => {
+    const asked = request({ host, port, path, method, headers: all, ...tls }, (response) => {
+      let text = '';
+      response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk));
+      response.once('end', () => resolve({ status: response.statusCode ?? 0, text }));
+    });
+    asked.once('error', reject);
+    asked.end(body === undefined ? '' : JSON.stringify(body));
+  });
+}
+
+/** Replaces the ports that `init` has chosen, which may be in use, and adds others. */
+function setPorts(
+  file: string,
+  { peerPorts, added }: { readonly peerPorts: ReadonlyMap<number, number>; readonly added: Record<string, Port> },
+): void {
+  const text = readFileSync(file, 'utf8')
+    .replaceAll(/(?<=peer(?:Listen|Address): [\d.]+:)\d+/g, (port) => String(peerPorts.get(Number(port))))
+    .replace(/^adminListen:.*$/m, '');
+  const lines = Object.entries(added).map(([key, port]) => `${key}: ${addressOf(port)}`);
+  writeFileSync(file, [text, ...lines].join('\n'));
+}
+
+/** `init` writes no gateway, so this follows docs/gateway.md. */
+async function writeGateway(
+  out: string,
+  { seqctl, ports, endpoint }: { readonly seqctl: Seqctl; readonly ports: Ports; readonly endpoint: Port },
+): Promise<void> {
+  const [ca, own] = [join(out, 'tls', 'roots', 'callers', 'ca'), join(out, GATEWAY)];
+  const files = `--ca-cert ${ca}.crt --ca-key ${ca}.key --out ${out}`;
+  await seqctl.ok(`cert create-node --role gateway --name ${GATEWAY} --host ${HOST},localhost ${files}`);
+  const config = {
+    role: 'gateway',
+    name: GATEWAY,
+    endpoints: [addressOf(endpoint)],
+    listen: addressOf(ports.grpc),
+    httpListen: addressOf(ports.http),
+    redisListen: addressOf(ports.redis),
+    adminListen: addressOf(ports.admin),
+    tls: { ca: `${ca}.crt`, cert: `${own}.crt`, key: `${own}.key` },
   };
+  writeFileSync(`${own}.yaml`, JSON.stringify(config));
 }
 
-async function addresses(count: number): Promise<string[]> {
-  return (await freePorts(count)).map((port) => `127.0.0.1:${port}`);
-}
-
-function peerAddressOf(address: string): string {
-  const [host, port] = address.split(':');
-  return `${host}:${Number(port) + PEER_PORT_OFFSET}`;
-}
-
-/** Resolves once all serve, with what ends them at once: nobody needs what a clean stop would hand over. */
-async function start(names: readonly string[], folder: string, program: string): Promise<() => Promise<void>> {
+async function start(folder: string, programs: ReadonlyMap<string, string>): Promise<Cluster['stop']> {
   const logFolder = join(folder, 'logs');
   mkdirSync(logFolder);
-  const nodes = names.map(
-    (name) => new NodeProcess({ name, configFile: join(folder, 'config', `${name}.yaml`), logFolder, program }),
+  const nodes = [...programs].map(
+    ([name, program]) =>
+      new NodeProcess({ name, configFile: join(folder, 'config', `${name}.yaml`), logFolder, program }),
   );
   const stop = async (): Promise<void> => {
     await Promise.all(nodes.filter(({ isRunning }) => isRunning).map((node) => node.stop('SIGKILL')));
@@ -121,18 +163,4 @@ async function start(names: readonly string[], folder: string, program: string):
     await stop();
     throw error;
   }
-}
-
-function ask(tls: ClientTls, address: string, { method = 'GET', path, headers = {}, body }: Question): Promise<Answer> {
-  const [host = '', port = ''] = address.split(':');
-  const all = { ...(body === undefined ? {} : { 'content-type': 'application/json' }), ...headers };
-  return new Promise((resolve, reject) => {
-    const asked = request({ host, port, path, method, agent: false, headers: all, ...tls }, (response) => {
-      let text = '';
-      response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk));
-      response.once('end', () => resolve({ status: response.statusCode ?? 0, text }));
-    });
-    asked.once('error', reject);
-    asked.end(body === undefined ? '' : JSON.stringify(body));
-  });
 }

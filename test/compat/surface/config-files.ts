@@ -1,6 +1,6 @@
 import { stringify } from 'yaml';
 import type { ConfigKey } from '../../../src/config/keys.js';
-import { hasKeys, type Release } from '../../harness/releases/released.js';
+import { hasKeys, isAtLeast, type Release } from '../../harness/releases/released.js';
 
 /** Below everything that a value may be at its least: an election of 3ms lets a lease be 50ms. */
 const STORE = {
@@ -25,7 +25,7 @@ const STORE = {
   adminListen: '127.0.0.1:3',
   insecure: false,
   tls: { ca: 'ca', cert: 'cert', key: 'key', tokens: 'tokens', peer: { ca: 'ca', cert: 'cert', key: 'key' } },
-};
+} as const;
 const ALLOC = {
   role: 'alloc',
   name: 'alloc-1',
@@ -51,15 +51,35 @@ const ALLOC = {
   adminListen: '127.0.0.1:3000',
   insecure: false,
   tls: { ca: 'ca', cert: 'cert', key: 'key', tokens: 'tokens' },
-};
+} as const;
+const GATEWAY = {
+  role: 'gateway',
+  name: 'gateway-1',
+  cluster: STORE.cluster,
+  endpoints: ['10.0.0.1:7071'],
+  listen: '127.0.0.1:1000',
+  advertise: '10.0.0.1:1000',
+  httpListen: '127.0.0.1:2000',
+  adminListen: '127.0.0.1:3000',
+  redisListen: '127.0.0.1:4000',
+  limits: { operationsPerSecond: 1, numbersPerSecond: 2, burst: '3s' },
+  insecure: false,
+  tls: ALLOC.tls,
+} as const;
+
+export interface FullConfig {
+  readonly role: 'store' | 'alloc' | 'gateway';
+  readonly [key: string]: unknown;
+}
 
 /** Files with every key that the release knows, each with a value that is not its default where it can have one. */
-export function fullConfigsOf(release: Release): readonly object[] {
+export function fullConfigsOf(release: Release): readonly FullConfig[] {
   const store = hasKeys(release) ? { ...STORE, keySlots: 1_024, writeTimeout: '20s' } : STORE;
+  const alloc = hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC;
   return [
     { ...store, nodeId: 1 },
     { ...store, join: true },
-    hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC,
+    ...(isAtLeast(release, '0.3.0') ? [{ ...alloc, redisListen: GATEWAY.redisListen }, GATEWAY] : [alloc]),
   ];
 }
 
@@ -114,8 +134,8 @@ export function atTheEdges(
   });
 }
 
-/** Keys without which the others of a founder, or of a joiner, mean nothing. */
-const KINDS = ['nodeId', 'join', 'advertise', 'peerAdvertise'];
+/** Keys without which the others of a founder, a joiner or a gateway mean nothing. */
+const KINDS = ['nodeId', 'join', 'listen', 'advertise', 'peerAdvertise'];
 /** The longest that went with what the released program takes for granted where a file says nothing. */
 const LONGEST_WITH_DEFAULTS = { election: '749ms', heartbeat: '166ms' };
 

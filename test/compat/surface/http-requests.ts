@@ -46,7 +46,12 @@ const VALUES: Readonly<Record<string, unknown>> = {
   'Seqsvr-Timeout': '2s',
   fromSection: 1,
   limit: 2,
+  cancel: true,
+  token: '1',
 };
+/** The `items` of a request on many counters. Writers name their reservation, and readers cannot. */
+const COUNTERS = [{ uid: VALUES['uid'] }, { key: VALUES['key'] }];
+const RESERVATIONS = COUNTERS.map((counter) => ({ ...counter, id: VALUES['id'] }));
 
 /**
  * Each operation with what it must have, and again with each thing that it may have. Pure; throws for one that VALUES
@@ -72,7 +77,7 @@ export function requestsOf({ paths }: Description): Asked[] {
       return [undefined, ...all.filter((one) => !one.required)].map((extra) => {
         const parts = extra === undefined ? needed : [...needed, extra];
         const of = (place: string): [string, unknown][] =>
-          parts.filter((one) => one.in === place).map(({ name }) => [name, valueOf(name)]);
+          parts.filter((one) => one.in === place).map(({ name }) => [name, valueOf(name, path)]);
         const query = new URLSearchParams(
           of('query').map(([name, value]): [string, string] => [name, String(value)]),
         ).toString();
@@ -94,7 +99,8 @@ export function requestsOf({ paths }: Description): Asked[] {
   );
 }
 
-function valueOf(name: string): unknown {
+function valueOf(name: string, path: string): unknown {
+  if (name === 'items') return path.endsWith(':stableMany') ? COUNTERS : RESERVATIONS;
   const value = VALUES[name];
   if (value === undefined) throw new Error(`there is no value for ${name}`);
   return value;

@@ -1,15 +1,16 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { manifestOf } from './client-package.js';
 
 /**
- * The declarations behind `seqsvr/client` and `seqsvr/testing` in the package at `root`, below `dist` and without their
- * ending.
+ * The declarations behind `seqsvr/client` and `seqsvr/testing`, or behind `seqsvr-client`, in the package at `root`.
+ * They are below `dist` and without their ending.
  */
 export function entriesOf(root: string): readonly string[] {
-  const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
-    readonly exports: Readonly<Record<string, { readonly types: string }>>;
-  };
-  return ['./client', './testing'].map((name) => exports[name]!.types.slice('./dist/'.length, -'.d.ts'.length));
+  const { name, exports } = manifestOf(root);
+  return (name === 'seqsvr' ? ['./client', './testing'] : ['.']).map((entry) =>
+    (exports[entry] as { readonly types: string }).types.slice('./dist/'.length, -'.d.ts'.length),
+  );
 }
 
 /** Types without an exported name, of options for the project's own tests: nobody else has a value of them. */

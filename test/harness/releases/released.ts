@@ -14,6 +14,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { isDeepStrictEqual, promisify } from 'node:util';
 import type * as Client from '../../../src/client/client.js';
+import { CEILINGS_LEVEL } from '../../../src/model/ceilings.js';
 import { KEYS_LEVEL, NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import { isAlive } from '../processes/is-alive.js';
 import { projectRoot } from '../project-root.js';
@@ -118,6 +119,11 @@ export function describeEachRelease(
 /** Whether the release has keys, `write` and `follow`. */
 export function hasKeys({ level }: Release): boolean {
   return level >= KEYS_LEVEL;
+}
+
+/** Whether the release gives a large key a ceiling of its own. */
+export function hasOwnCeilings({ level }: Release): boolean {
+  return level >= CEILINGS_LEVEL;
 }
 
 /** Whether the release is the one of that version, or a later one. */

@@ -1,0 +1,120 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import * as thisClient from '../../../src/client/client.js';
+import { figure } from '../../harness/figure.js';
+import { ReplyError } from '../../harness/interfaces/resp.js';
+import { clientOf, type Released } from '../../harness/releases/released.js';
+import { addressOf, type Cluster, type Port } from './cluster.js';
+import { callEveryMethod, seqServiceOf } from './grpc-calls.js';
+import { COMMANDS, connectRedis, converse, REFUSED } from './redis-commands.js';
+
+const STABLE_LIMIT_MS = 30_000;
+/** By its own time, a writer that reports this is late. Only an owner that knows the reservation says otherwise. */
+const LONG_AGO_MS = 3_600_000;
+/** The distance between the uids of two uses, so that each finds its counters unused. */
+const UIDS_PER_USE = 1_000;
+
+/** The nodes of each version. Each gateway stands before the cluster of the other version. */
+export interface Versions {
+  readonly released: Released;
+  readonly old: Pick<Cluster, 'alloc' | 'gateway'>;
+  readonly today: Pick<Cluster, 'alloc' | 'gateway'>;
+}
+
+/** Adds the cases of Redis' protocol and of the gateways' gRPC port to the suite that runs these nodes. */
+export function defineGatewayCases(versionsOf: () => Versions): void {
+  let lastUid = 0;
+  const unusedUid = (): number => (lastUid += UIDS_PER_USE);
+
+  it("gives the same replies in Redis' protocol, on AllocSvrs and gateways", async function () {
+    const { released, old, today } = versionsOf();
+    const words = [...COMMANDS, ...REFUSED].flatMap((command) => command.split(' '));
+    expect(words).to.include.members(documentedWords(released.root));
+    const [before, ...others] = await Promise.all(
+      [old.alloc, today.alloc, old.gateway, today.gateway].map(({ redis }) => converse(redis, unusedUid())),
+    );
+    figure(this, `${COMMANDS.length} commands`);
+    expect(before).to.deep.include(['INCRBY $key 100', 102n]);
+    expect(before).to.deep.include(['SEQ.STABLE BLOCK 30000 EARLY UID $user 1 0', [['$user', '1', '3', 'string']]]);
+    for (const replies of others) expect(replies).to.deep.equal(before);
+  });
+
+  it('refuses the same commands of Redis, and keeps the connection', async function () {
+    const { old, today } = versionsOf();
+    for (const { redis } of [old.alloc, today.alloc, today.gateway]) {
+      const client = connectRedis(redis);
+      const replies = await Promise.all(REFUSED.map((command) => client.call(...command.split(' '))));
+      expect(REFUSED.filter((_command, at) => !(replies[at] instanceof ReplyError))).to.deep.equal([]);
+      expect([await client.send('PING\r\n'), await client.say('QUIT')]).to.deep.equal(['PONG', 'OK']);
+    }
+    figure(this, `${REFUSED.length} commands`);
+  });
+
+  it("settles and cancels the other version's tickets", async () => {
+    const { old, today } = versionsOf();
+    for (const [maker, taker] of [
+      [old.alloc, today.gateway],
+      [today.gateway, old.alloc],
+      [today.alloc, old.gateway],
+      [old.gateway, today.alloc],
+    ] as const)
+      await passTickets({ maker: maker.redis, taker: taker.redis, uid: unusedUid() });
+  });
+
+  it('answers every unary gRPC method alike at the gateways', async function () {
+    const { released, old, today } = versionsOf();
+    const service = seqServiceOf(released.root);
+    const [before = [], now] = await Promise.all(
+      [old, today].map(({ gateway }) => callEveryMethod(service, { port: gateway.grpc, uid: unusedUid() })),
+    );
+    const unary = service.methodsArray.filter(({ requestStream }) => requestStream !== true);
+    figure(this, `${unary.length} methods`);
+    expect(before.map(([name]) => name)).to.have.members(unary.map(({ name }) => name));
+    expect(before).to.deep.include(['Next', { first: '1', last: '5', epoch: 'string' }]);
+    expect(now).to.deep.equal(before);
+  });
+
+  it('serves Node clients of both versions through the gateways of both', async () => {
+    const { released, old, today } = versionsOf();
+    for (const { SeqClient } of [await clientOf(released), thisClient]) {
+      for (const { grpc } of [old.gateway, today.gateway]) {
+        await using client = await SeqClient.connect({ endpoints: [addressOf(grpc)], tls: grpc.tls });
+        const uid = unusedUid();
+        const counters = [client.uid(uid), client.key(`inbox/${uid}`)];
+        expect(await client.writeMany(counters, () => undefined)).to.deep.equal([1n, 1n]);
+        for (const counter of counters)
+          expect((await counter.follow(0n).next()).value).to.include({ after: 0n, upTo: 1n });
+        expect(await Promise.all(counters.map((counter) => counter.next()))).to.deep.equal([2n, 2n]);
+      }
+    }
+  });
+}
+
+/** The commands and options that a release's manual lists. */
+function documentedWords(root: string): string[] {
+  const sections = readFileSync(join(root, 'docs', 'redis.md'), 'utf8').split(/^## /m);
+  const commands = sections.find((section) => section.startsWith('Commands\n'))!;
+  return commands.match(/(?<=`)(?!OK)[A-Z][A-Z.]+(?=[ `])/g)!;
+}
+
+/** Reserves at one port and ends the tickets at another. Readers get on only if the owner has really ended them. */
+async function passTickets(ports: { readonly maker: Port; readonly taker: Port; readonly uid: number }): Promise<void> {
+  const [maker, taker] = [connectRedis(ports.maker), connectRedis(ports.taker)];
+  const counters = { UID: [ports.uid, ports.uid + 1].map(String), KEY: [`a:b.${ports.uid}`, `caf\u00e9/${ports.uid}`] };
+  try {
+    for (const [kind, names] of Object.entries(counters)) {
+      const reserve = async (): Promise<string> => ((await maker.call('SEQ.RESERVE', kind, ...names)) as string[])[0]!;
+      const stableOf = (name: string, after: number, waitMs: number) =>
+        maker.say(`SEQ.STABLE BLOCK ${waitMs} ${kind} ${name} ${after}`);
+      expect(await taker.say(`SEQ.SETTLE ${await reserve()} ${LONG_AGO_MS}`)).to.deep.equal([]);
+      for (const name of names) expect(await stableOf(name, 0, STABLE_LIMIT_MS)).to.deep.equal([[name, '1']]);
+      const ticket = await reserve();
+      for (const name of names) expect(await stableOf(name, 1, 0)).to.deep.equal([]);
+      expect(await taker.say(`SEQ.CANCEL ${ticket}`)).to.equal('OK');
+      for (const name of names) expect(await stableOf(name, 1, 0)).to.deep.equal([[name, '2']]);
+    }
+  } finally {
+    for (const { socket } of [maker, taker]) socket.destroy();
+  }
+}
