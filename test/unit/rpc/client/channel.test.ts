@@ -14,6 +14,8 @@ import { until, untilTrue } from '../../../harness/until.js';
 import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 import { errorOf, startServer } from '../fixture.js';
 
+const EMPTY = { routing: undefined, routingDelta: undefined, sets: undefined, unconfirmed: undefined };
+
 describe('Channel', function () {
   this.timeout(15_000);
   const toEnd: (() => unknown)[] = [];
@@ -23,12 +25,7 @@ describe('Channel', function () {
 
   it('answers', async () => {
     const channel = channelTo((await serve(() => ({}))).address);
-    expect(await get(channel)).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-      unconfirmed: undefined,
-    });
+    expect(await get(channel)).to.deep.equal(EMPTY);
   });
 
   it('brings a SeqError of the server along as it was thrown', async () => {
@@ -72,12 +69,7 @@ describe('Channel', function () {
     expect(proxy.acceptedCount).to.equal(1);
     skewMs = 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
-    expect(await get(channel)).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-      unconfirmed: undefined,
-    });
+    expect(await get(channel)).to.deep.equal(EMPTY);
     expect(proxy.acceptedCount).to.equal(2);
     await expectIdle(() => get(channel), channel, server);
   });
@@ -129,27 +121,14 @@ describe('Channel', function () {
     proxy.isWalled = false;
     skewMs += 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
-    expect(await get(channel)).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-      unconfirmed: undefined,
-    });
+    expect(await get(channel)).to.deep.equal(EMPTY);
     expect(proxy.acceptedCount).to.equal(3);
     await expectIdle(() => get(channel), channel, server);
   });
 
   it('cuts no call when it drops a stuck connection: neither one that waits there nor one on the wire', async () => {
     const answers: (() => void)[] = [];
-    const server = await serve(
-      () =>
-        new Promise(
-          (resolve) =>
-            void answers.push(() =>
-              resolve({ routing: undefined, routingDelta: undefined, sets: undefined, unconfirmed: undefined }),
-            ),
-        ),
-    );
+    const server = await serve(() => new Promise((resolve) => void answers.push(() => resolve(EMPTY))));
     const next = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
@@ -166,20 +145,10 @@ describe('Channel', function () {
     await errorOf(get(channel, { timeoutMs: 50 }));
     proxy.isWalled = false;
     proxy.target = next.address;
-    expect(await get(channel)).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-      unconfirmed: undefined,
-    });
+    expect(await get(channel)).to.deep.equal(EMPTY);
     expect(proxy.acceptedCount).to.equal(3);
     for (const answer of answers) answer();
-    expect(await onWire).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-      unconfirmed: undefined,
-    });
+    expect(await onWire).to.deep.equal(EMPTY);
     await closed;
     abort.abort();
     expect(await waiting).to.include({ code: 'ABORTED' });
@@ -198,12 +167,7 @@ describe('Channel', function () {
     expect(proxy.acceptedCount).to.equal(1);
     skewMs = SILENT_MS;
     expect(await errorOf(get(channel, { timeoutMs: 50 }))).to.include({ code: 'TIMEOUT' });
-    expect(await get(channel)).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-      unconfirmed: undefined,
-    });
+    expect(await get(channel)).to.deep.equal(EMPTY);
     expect(proxy.acceptedCount).to.equal(2);
     await expectIdle(() => get(channel), channel, server);
   });
@@ -218,11 +182,7 @@ describe('Channel', function () {
     expect(error).to.include({ code: 'UNAVAILABLE', definite: false });
     expect(tookMs).to.be.below(4_000);
     await serve(() => ({}), first.address);
-    expect(await untilAnswered(channel)).to.deep.equal({
-      routing: undefined,
-      routingDelta: undefined,
-      sets: undefined,
-    });
+    expect(await untilAnswered(channel)).to.deep.equal(EMPTY);
     await expectIdle(() => get(channel), channel);
   });
 

@@ -39,9 +39,7 @@ describe('table codec', () => {
       },
     });
     for (let asked = 0; asked < 5; asked++)
-      expect(
-        sent({ routing: watched, routingDelta: undefined, sets: undefined, unconfirmed: undefined }).routing,
-      ).to.deep.equal(TABLE);
+      expect(sent({ routing: watched, routingDelta: undefined, sets: undefined }).routing).to.deep.equal(TABLE);
     expect(readCount).to.equal(1);
   });
 });
