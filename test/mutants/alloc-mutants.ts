@@ -976,8 +976,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('owner-watch-without-timer', {
     rule: 'a watch reports what ends by time',
     file: 'alloc/api/watch.ts',
-    from: '() => this.#sweep()',
-    to: '() => undefined',
+    from: 'this.#sweep();',
+    to: '',
     test: ['alloc/api/readers.test.ts', 'reports an expiry without a further call'],
   }),
   mutant('owner-heartbeat-without-lease', {

@@ -93,7 +93,7 @@ export class Watchers {
     const address = addressOf(watcher.counter);
     this.#byCounter.set(address, (this.#byCounter.get(address) ?? new Set<Watcher>()).add(watcher));
     this.#stats.watchCount = this.#all.add(watcher).size;
-    this.#stopSweeping ??= every(this.#clock, SWEEP_EVERY_MS, () => this.#sweep());
+    this.#scheduleSweep();
   }
 
   delete(watcher: Watcher): void {
@@ -191,6 +191,18 @@ export class Watchers {
         watcher.check(now);
       }
     }
+  }
+
+  /**
+   * The interval counts from the END of a sweep. On a busy machine every turn would otherwise have one, and starve the
+   * work that goes by turns, such as installing moved sections.
+   */
+  #scheduleSweep(): void {
+    this.#stopSweeping ??= this.#clock.after(SWEEP_EVERY_MS, () => {
+      this.#stopSweeping = undefined;
+      this.#sweep();
+      if (this.#all.size > 0) this.#scheduleSweep();
+    });
   }
 
   #sweep(): void {

@@ -22,6 +22,20 @@ describe('early readers of an AllocSvr', () => {
     expect(await fixture.call('stable', { counter })).to.include({ latestStableInMs: STABLE_AFTER_MS });
   });
 
+  it('leave the time between two sweeps to other work, however long a sweep takes', async () => {
+    const { clock, node } = fixture;
+    const polled = fixture.call('stable', { counter, after: 0n, waitMs: 500 });
+    await clock.settle();
+    const execute = node.executor.execute.bind(node.executor);
+    const sweptAtMs: number[] = [];
+    node.executor.execute = (...args) => {
+      if (sweptAtMs.push(clock.nowMs()) === 1) clock.stall(60);
+      return execute(...args);
+    };
+    await Promise.all([polled, clock.elapse(500)]);
+    expect(sweptAtMs[1]! - sweptAtMs[0]!).to.equal(60 + 50);
+  });
+
   describe('a long poll with a token', () => {
     async function waitedMs({ withToken = true, after = 0n }, act: () => Promise<unknown>): Promise<number> {
       const { token } = await fixture.call('stable', { counter });
