@@ -29,8 +29,8 @@ describe('the loads', function () {
   afterEach(() => server.close());
 
   describe('CallLoad', () => {
-    /** Takes number 1, runs `disturb`, and takes another number. */
-    async function twoCalls(disturb: () => void): Promise<Skips & { readonly history: History }> {
+    /** Takes number 1, runs `disturb`, and takes another number, if `batch` is given by a `nextMany` of it. */
+    async function twoCalls(disturb: () => void, batch?: bigint[]): Promise<Skips & { readonly history: History }> {
       const history = new History();
       const clients = { planted: plantedModule() };
       const load = await CallLoad.start({
@@ -43,7 +43,7 @@ describe('the loads', function () {
       try {
         await load.next(CALLED, LIMIT_MS);
         disturb();
-        await load.next(CALLED, LIMIT_MS);
+        await (batch === undefined ? load.next(CALLED, LIMIT_MS) : load.sweep(batch));
       } finally {
         await load.close();
       }
@@ -59,6 +59,16 @@ describe('the loads', function () {
       const { history } = await twoCalls(() => inject({ type: 'error', code: 'PERMISSION_DENIED' }));
       expect(failedOf(history.operations)).to.have.length(1);
       expect([...lastSeqsOf(history.operations)]).to.deep.equal([[CALLED, 1n]]);
+    });
+
+    it('counts a gap in a batch whose retry has the reason of another item', async () => {
+      const disturb = (): void => {
+        server.setLastSeq(CALLED, 2n);
+        inject({ type: 'error', code: 'UNAVAILABLE', retryAfterMs: 10 });
+        inject(SILENCE);
+      };
+      const { gaps, jumps } = await twoCalls(disturb, [FOLLOWED, CALLED]);
+      expect([gaps.map(({ uid }) => uid), jumps]).to.deep.equal([[CALLED], []]);
     });
 
     const rows: readonly [title: string, faults: MemorySeqFault[], skippedCount: bigint, kind: keyof Skips][] = [

@@ -15,6 +15,8 @@ export class WatchedClient {
   readonly #draws: { count: number };
   #readAtDrawCount = 0;
   #timeoutCount = 0;
+  /** How often a server has fallen silent. A batch counts a retry under one reason only, which may hide a timeout. */
+  #silenceCount = 0;
   /** How often a server has refused or closed a stream or connection. */
   #breakCount = 0;
 
@@ -23,7 +25,9 @@ export class WatchedClient {
     this.#module = module;
     this.#draws = draws;
     client.on('endpoint', ({ error }) => {
-      if (error !== undefined && error.code !== 'TIMEOUT' && !error.definite) this.#breakCount += 1;
+      if (error === undefined || error.definite) return;
+      if (error.code === 'TIMEOUT') this.#silenceCount += 1;
+      else this.#breakCount += 1;
     });
   }
 
@@ -48,11 +52,13 @@ export class WatchedClient {
    * meanwhile, because a later timeout must not excuse the numbers that the break lost.
    */
   countTimeouts(): () => number {
-    const [fromMs, timeoutsBefore, breaksBefore] = [performance.now(), this.#readTimeoutCount(), this.#breakCount];
+    const fromMs = performance.now();
+    const before = { timeouts: this.#readTimeoutCount(), silences: this.#silenceCount, breaks: this.#breakCount };
     return () => {
-      if (this.#breakCount > breaksBefore) return 0;
+      if (this.#breakCount > before.breaks) return 0;
       const attemptCountMax = Math.ceil((performance.now() - fromMs) / ATTEMPT_MAX_MS);
-      return Math.min(this.#readTimeoutCount() - timeoutsBefore, attemptCountMax);
+      const seenCount = Math.max(this.#readTimeoutCount() - before.timeouts, this.#silenceCount - before.silences);
+      return Math.min(seenCount, attemptCountMax);
     };
   }
 
