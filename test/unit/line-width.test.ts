@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 
 const COLUMNS_MAX = 120;
-const FOLDERS = ['bin', 'deploy', 'examples', 'scripts', 'src', 'test', 'tools'];
+const FOLDERS = ['.ci', 'bin', 'deploy', 'examples', 'scripts', 'src', 'test', 'tools'];
 /** Prose, data and what a tool has written. */
 const NOT_CODE = [
   /\.(md|json|svg|png)$/,
@@ -12,6 +12,7 @@ const NOT_CODE = [
   /^src\/rpc\/gen$/,
   /^test\/conformance\/scenarios$/,
   /^test\/fuzz\/corpus$/,
+  /^examples\/java\/target$/,
 ];
 
 describe('the code of the project', () => {

@@ -102,7 +102,7 @@ export async function compareSends(settings: {
 }): Promise<boolean> {
   const program = findProgram('postgres');
   if (program === undefined) {
-    console.log('sends: skipped, because PostgreSQL is not installed');
+    console.log('skipped: the sends need PostgreSQL');
     return true;
   }
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-sends-'));
