@@ -161,7 +161,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     );
     await cluster.kill(victim);
     await load.untilMore(100);
-    flipABit(folder);
+    damageEndOfLog(folder);
     await cluster.start(victim);
     const status = await cluster.storeStatus(victim);
     expect(status.quarantine?.reason).to.be.a('string').that.is.not.empty;
@@ -281,17 +281,16 @@ describe('a real group of StoreSvr whose members change under load', function ()
 });
 
 /**
- * Of LevelDB's newest log, in the first record of the last block that has some length: LevelDB drops the rest of a
- * block whose checksum is wrong, so the end of the Raft log is gone. What stood further ahead may have been compacted
- * away since, and then its loss is none.
+ * Flips a bit in each of the last blocks of LevelDB's newest log. LevelDB drops a block whose checksum is wrong, so the
+ * end of the Raft log is gone. If one later block survived, its writes could replace all that was lost.
  */
-function flipABit(folder: string): void {
+function damageEndOfLog(folder: string): void {
   const path = newestLogOf(folder);
   const bytes = readFileSync(path);
   const block = Math.max(0, Math.floor((bytes.length - DAMAGED_BYTES_MIN) / LEVEL_BLOCK_BYTES)) * LEVEL_BLOCK_BYTES;
-  const at = block + LEVEL_HEADER_BYTES + 1;
-  expect(bytes.length, path).to.be.above(at);
-  bytes[at] = (bytes[at] ?? 0) ^ 4;
+  const first = block + LEVEL_HEADER_BYTES + 1;
+  expect(bytes.length, path).to.be.above(first);
+  for (let at = first; at < bytes.length; at += LEVEL_BLOCK_BYTES) bytes[at] = (bytes[at] ?? 0) ^ 4;
   writeFileSync(path, bytes);
 }
 

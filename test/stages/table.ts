@@ -5,15 +5,9 @@ const UNIT: Stage = {
   name: 'unit',
   parallel: [
     files('unit/cli/'),
-    files('unit/ (the rest)', 'unit/'),
-    files('unit/rpc/'),
-    files('unit/daemon/'),
-    files('unit/contract/'),
-    files('unit/client/'),
-    files('unit/gateway/'),
-    files('unit/alloc/'),
     files('unit/store/'),
-    files('unit/raft/'),
+    files('unit/ (the rest)', 'unit/'),
+    ...['rpc', 'alloc', 'gateway', 'daemon', 'client', 'contract', 'raft'].map((name) => files(`unit/${name}/`)),
     files(
       "the suites' own units",
       'harness/',
@@ -38,8 +32,8 @@ const SLOW_UNITS: Stage = {
 const CHECK: Stage = {
   name: 'check',
   parallel: [
-    script('check'),
     files('clients/lint'),
+    script('check'),
     files(
       'deployment files',
       ...['chart', 'compose', 'hand-over', 'image', 'k8s', 'monitoring', 'systemd', 'text'].map(

@@ -67,7 +67,7 @@ describe('the released program', () => {
   });
 
   function source(changed: Partial<ReleasedSource>): ReleasedSource {
-    return { repository, commit, cacheFolder, build: () => Promise.resolve(), ...changed };
+    return { repository, commit, cacheFolder, workFolder: cacheFolder, build: () => Promise.resolve(), ...changed };
   }
 
   function git(...args: readonly string[]): string {

@@ -88,6 +88,8 @@ export interface ReleasedSource {
   readonly commit: string;
   /** Where builds are kept. Git, linters and formatters ignore it. */
   readonly cacheFolder: string;
+  /** Where builds are made, on the same file system. Below `node_modules` the compiler cannot write all typings. */
+  readonly workFolder: string;
   /** Installs and compiles a checkout. */
   readonly build: (root: string) => Promise<void>;
 }
@@ -97,6 +99,7 @@ export function sourceOf({ commit }: Release): ReleasedSource {
     repository: projectRoot,
     commit,
     cacheFolder: join(projectRoot, 'node_modules', '.cache'),
+    workFolder: join(projectRoot, 'dist'),
     build: installAndCompile,
   };
 }
@@ -146,14 +149,14 @@ export function clientOf({ root }: Released): Promise<typeof Client> {
  * that history (a shallow clone, an unpacked tarball): nothing is fetched.
  */
 export async function releasedProgram(source: ReleasedSource): Promise<Released | undefined> {
-  const { repository, commit, cacheFolder, build } = source;
+  const { repository, commit, cacheFolder, workFolder, build } = source;
   const root = join(cacheFolder, `seqsvr-${commit.slice(0, 7)}`);
   const released = { root, main: join(root, 'dist', 'src', 'cli', 'main.js') };
   if (existsSync(root)) return released;
   if (!(await hasCommit(repository, commit))) return undefined;
   mkdirSync(cacheFolder, { recursive: true });
-  removeAbandoned(cacheFolder);
-  const unfinished = mkdtempSync(join(cacheFolder, `${UNFINISHED}${process.pid}-`));
+  removeAbandoned(workFolder);
+  const unfinished = mkdtempSync(join(workFolder, `${UNFINISHED}${process.pid}-`));
   try {
     await checkOut(repository, commit, unfinished);
     await build(unfinished);
@@ -192,10 +195,10 @@ function publish(folder: string, root: string): void {
 }
 
 /** A build whose process was killed left its folder behind. */
-function removeAbandoned(cacheFolder: string): void {
-  for (const name of readdirSync(cacheFolder)) {
+function removeAbandoned(workFolder: string): void {
+  for (const name of readdirSync(workFolder)) {
     if (name.startsWith(UNFINISHED) && !isAlive(Number.parseInt(name.slice(UNFINISHED.length), 10)))
-      rmSync(join(cacheFolder, name), { recursive: true });
+      rmSync(join(workFolder, name), { recursive: true });
   }
 }
 
@@ -206,10 +209,7 @@ async function checkOut(repository: string, commit: string, folder: string): Pro
   rmSync(archive);
 }
 
-/**
- * Compiles only the sources: the examples import the package by its name, which does not compile below a folder called
- * node_modules. The release passed its type check when it was made, so this build skips it.
- */
+/** Compiles only what the suites load. The release passed its type check when it was made, so this build skips it. */
 async function installAndCompile(root: string): Promise<void> {
   console.error('building a released version (once)...');
   const options = { cwd: root, timeout: BUILD_LIMIT_MS };
@@ -237,7 +237,7 @@ function lockedPackagesOf(root: string): readonly unknown[] {
   return Object.entries(packages).filter(([name]) => name !== '');
 }
 
-/** Makes hard links, which outlast a later update of the originals. It omits `.cache`, where the build itself lies. */
+/** Makes hard links, which outlast a later update of the originals. It omits `.cache`, which holds other builds. */
 function linkFiles(from: string, to: string): void {
   mkdirSync(to);
   for (const entry of readdirSync(from, { withFileTypes: true })) {

@@ -24,6 +24,7 @@ import { mismatches } from '../../harness/interfaces/shape.js';
 import { freePorts } from '../../harness/ports.js';
 import { readPage, type Shown } from '../../harness/interfaces/metrics-page.js';
 import { eventually } from '../../harness/until.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 /** A context whose log remembers where the admin port is. */
 class TestContext implements ProcessContext {
@@ -38,7 +39,8 @@ class TestContext implements ProcessContext {
     },
     component: () => this.log,
   };
-  readonly logThreshold = new LogThreshold({ level: 'info', clock });
+  // A real timer that reverts the level would outlive the tests.
+  readonly logThreshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
   readonly fail = (error: unknown): never => {
     throw error;
   };

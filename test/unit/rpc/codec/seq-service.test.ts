@@ -24,7 +24,8 @@ describe('table codec', () => {
 
   it('says what the generated code says, with a table and without', () => {
     for (const routing of [TABLE, undefined]) {
-      const response = { routing, routingDelta: undefined, sets: { version: 3n, home: 'a', sets: [] } };
+      const sets = { version: 3n, home: 'a', sets: [] };
+      const response = { routing, routingDelta: undefined, sets, unconfirmed: true };
       expect(sent(response)).to.deep.equal(response);
     }
   });
