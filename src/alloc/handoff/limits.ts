@@ -5,6 +5,11 @@ import type { TurnBudget } from '../../base/scheduler.js';
  * pauses its sections until both are done. `npm run scale -- --stop` shows the effect of another size.
  */
 export const BATCH_SECTIONS_MAX = 1_024;
+/**
+ * A release takes no further range once it has this many unused sections. The stores apply it in one turn, during which
+ * they renew no lease.
+ */
+export const BATCH_IDLE_SECTIONS = 2_048;
 /** A batch has at least this many sections, however many counters they have. */
 export const BATCH_SECTIONS_MIN = 32;
 /** A batch ends early at this many bytes of counters, because its sections pause while they may all be hashed again. */

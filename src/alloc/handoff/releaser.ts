@@ -8,7 +8,7 @@ import type { Assignment, ReleasedRun, ReleaseOutcome, StoreCall } from '../../s
 import { bySection, type IdleRange, type SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
-import { BATCH_SECTIONS_MAX } from './limits.js';
+import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.js';
 
 /** Total timeout of one request. The identical request is then retried. */
 const REQUEST_TIMEOUT_MS = 1_000;
@@ -48,6 +48,8 @@ export class Releaser {
   #waiting: SectionAllocator[] = [];
   #idle: IdleRange[] = [];
   #running: Promise<void> | undefined;
+  /** Whether the present run of requests includes unused ranges. */
+  #hasIdle = false;
 
   constructor(options: ReleaserOptions) {
     this.#options = options;
@@ -66,6 +68,7 @@ export class Releaser {
   releaseIdle(ranges: readonly IdleRange[]): void {
     if (ranges.length === 0) return;
     this.#idle = this.#idle.concat(ranges);
+    this.#hasIdle = true;
     this.#running ??= this.#run();
   }
 
@@ -74,9 +77,12 @@ export class Releaser {
     await this.#running;
   }
 
-  /** Resolves when less than a full batch is queued, so that sections are not sealed long before their release. */
+  /**
+   * Resolves when sections may be sealed without waiting long for their release: less than a full batch is queued, and
+   * no unused ranges are, which may take many commits.
+   */
   async room(): Promise<void> {
-    if (this.#waiting.length >= BATCH_SECTIONS_MAX) await this.#running;
+    if (this.#hasIdle || this.#waiting.length >= BATCH_SECTIONS_MAX) await this.#running;
   }
 
   get isRunning(): boolean {
@@ -114,6 +120,7 @@ export class Releaser {
       if (assignment !== undefined) this.#options.onRefused(assignment, batch);
     }
     this.#running = undefined;
+    this.#hasIdle = false;
   }
 
   /**
@@ -121,11 +128,14 @@ export class Releaser {
    * table.
    */
   #nextBatch(): ReleaseBatch {
-    let [idleCount, sealedCount] = [0, 0];
-    while (idleCount + sealedCount < BATCH_SECTIONS_MAX) {
-      const idleAt = this.#idle[idleCount]?.firstSection ?? Number.POSITIVE_INFINITY;
-      if (idleAt < (this.#waiting[sealedCount]?.section ?? Number.POSITIVE_INFINITY)) idleCount += 1;
-      else sealedCount += 1;
+    let [idleCount, idleSectionCount, sealedCount] = [0, 0, 0];
+    while (idleCount + sealedCount < BATCH_SECTIONS_MAX && idleSectionCount < BATCH_IDLE_SECTIONS) {
+      const range = this.#idle[idleCount];
+      const sealedAt = this.#waiting[sealedCount]?.section ?? Number.POSITIVE_INFINITY;
+      if (range !== undefined && range.firstSection < sealedAt) {
+        idleCount += 1;
+        idleSectionCount += range.sectionCount;
+      } else sealedCount += 1;
     }
     return { idle: this.#idle.splice(0, idleCount), sealed: this.#waiting.splice(0, sealedCount) };
   }

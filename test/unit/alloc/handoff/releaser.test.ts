@@ -1,6 +1,7 @@
 import { expect } from 'chai';
+import type { IdleRange } from '../../../../src/alloc/counters/owned-sections.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import { BATCH_SECTIONS_MAX } from '../../../../src/alloc/handoff/limits.js';
+import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from '../../../../src/alloc/handoff/limits.js';
 import { Releaser, toRanges } from '../../../../src/alloc/handoff/releaser.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
@@ -52,6 +53,33 @@ describe('Releaser', () => {
       isGivenUp: () => true,
       onError: () => log.push('error'),
     });
+  });
+
+  /** Ranges of unused sections with one other section between neighbours. */
+  const idleRanges = (count: number, sectionCount: number): IdleRange[] =>
+    Array.from({ length: count }, (_, at) => ({
+      firstSection: (at * (sectionCount + 1)) as SectionId,
+      sectionCount,
+      epoch: 1 as Epoch,
+      base: 0n as Seq,
+    }));
+
+  it('spreads many unused sections over several requests, and splits no range', async () => {
+    releaser.releaseIdle(idleRanges(5, BATCH_IDLE_SECTIONS / 2));
+    await releaser.idle();
+    releaser.releaseIdle(idleRanges(1, 10 * BATCH_IDLE_SECTIONS));
+    await releaser.idle();
+    expect(asked.map(({ length }) => length)).to.deep.equal([2, 2, 1, 1]);
+  });
+
+  it('has no room for a seal until the unused ranges are released, but has it beside a few sealed ones', async () => {
+    releaser.releaseIdle(idleRanges(5, BATCH_IDLE_SECTIONS));
+    await releaser.room();
+    expect([asked.length, releaser.isRunning]).to.deep.equal([5, false]);
+    releaser.release([sealed(0)]);
+    await releaser.room();
+    expect(releaser.isRunning).to.equal(true);
+    await releaser.idle();
   });
 
   it('keeps a quiet section apart from its neighbours', () => {
