@@ -2,10 +2,14 @@ import { SeqError } from '../../../src/base/errors.js';
 import { type Counter, SeqClient } from '../../../src/client/client.js';
 import { pause, until } from '../../harness/until.js';
 
-export const INBOX_COUNT = 1_000;
+/**
+ * Six nodes and their clients share one machine. With 1,000 inboxes and 500 writes a second, two cores are saturated
+ * before any section moves, and the times show the wait for a core.
+ */
+export const INBOX_COUNT = 250;
+const WRITES_PER_SECOND = 100;
 /** Spreads the inboxes over the default range of uids, and so over all AllocSvrs. */
-const UID_STEP = 4_000_000;
-const WRITES_PER_SECOND = 500;
+const UID_STEP = 16_000_000;
 const INSERT_MAX_MS = 30;
 const CATCH_UP_LIMIT_MS = 90_000;
 
@@ -20,7 +24,7 @@ export interface Delivery {
   shownAtMs?: number;
 }
 
-/** Even inboxes are uids, and odd ones are keys. Each `family` is another 1,000 counters in the same sections. */
+/** Even inboxes are uids, and odd ones are keys. Each `family` is as many more counters in the same sections. */
 export function inboxAt(client: SeqClient, index: number, family = 0): Counter {
   return index % 2 === 0 ? client.uid(index * UID_STEP + family) : client.key(`inbox/${family}/${index}`);
 }
