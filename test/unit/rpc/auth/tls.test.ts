@@ -18,7 +18,7 @@ import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../../../harness/fixtures/certificates.js';
-import { untilTrue } from '../../../harness/until.js';
+import { eventually, untilTrue } from '../../../harness/until.js';
 import { errorOf } from '../fixture.js';
 
 const TOKEN = 'seqsvr-token-of-bob';
@@ -261,7 +261,8 @@ describe('a gRPC port with TLS', () => {
         clock.advance(EXPIRY_CHECK_EVERY_MS + 1_000);
         expect(server.stats.connections.expiredCount).to.equal(1);
         await untilTrue(() => open() === 0);
-        await route(channel);
+        // The client may not have read the end of its connection yet.
+        await eventually('the client connects anew', () => route(channel));
         expect(open()).to.equal(1);
       });
     }
