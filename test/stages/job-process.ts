@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
 import { closeSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { constants, setPriority } from 'node:os';
+import { join } from 'node:path';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import type { Ledger } from './ledger.js';
@@ -65,5 +66,15 @@ function commandOf(job: Job, ledger: Ledger): [string, ...string[]] {
   if (job.type === 'files') return mochaCommandOf(filesOf(job));
   const [script, ...args] = job.args;
   const progress = job.isResumable ? ['--progress', ledger.fileOf(job, 'progress')] : [];
-  return ['npm', 'run', '--silent', script, '--', ...args, ...progress];
+  return [...scriptCommandOf(script), ...args, ...progress];
+}
+
+/** Returns what an npm script runs, which must be one Node program. Behind npm's shell it would miss a SIGTERM. */
+export function scriptCommandOf(name: string): [string, ...string[]] {
+  const { scripts } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as {
+    readonly scripts: Readonly<Record<string, string>>;
+  };
+  const line = scripts[name] ?? '';
+  if (!/^node( [\w./:-]+)+$/.test(line)) throw new Error(`script ${name} must run one Node program, got '${line}'`);
+  return [process.execPath, ...line.split(' ').slice(1)];
 }

@@ -1,5 +1,4 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { markdownTable } from '../harness/markdown.js';
 import type { Ledger } from './ledger.js';
 import { type Result, sumOf, type Verdict, verdictOf } from './result.js';
 import { type Job, jobsOf, type Stage } from './stage.js';
@@ -10,7 +9,7 @@ const LOG_LINES_SHOWN = 150;
 /** A stage has passed only if every one of its jobs has. */
 export function verdictOfStage(stage: Stage, ledger: Ledger): Verdict | 'unfinished' | 'not run' {
   const verdicts = resultsOf(stage, ledger).map(verdictOf);
-  if (verdicts.length === 0) return 'not run';
+  if (verdicts.length === 0 && ledger.secondsOf(stage) === 0) return 'not run';
   if (verdicts.includes('FAILED')) return 'FAILED';
   if (verdicts.length < jobsOf(stage).length) return 'unfinished';
   return verdicts.includes('skipped') ? 'skipped' : 'passed';
@@ -30,8 +29,9 @@ export function tableOf(stages: readonly Stage[], ledger: Ledger): string {
   });
   const columns = ['stage', 'result', 'passed', 'failed', 'skipped', 'minutes'];
   const widths = columns.map((_, at) => Math.max(...[columns, ...rows].map((row) => row[at]?.length ?? 0)));
-  const padded = (row: readonly string[]): string[] => row.map((cell, at) => cell.padEnd(widths[at] ?? 0));
-  return markdownTable(padded(columns), rows.map(padded));
+  return [columns, widths.map((width) => '-'.repeat(width)), ...rows]
+    .map((row) => `| ${row.map((cell, at) => cell.padEnd(widths[at] ?? 0)).join(' | ')} |`)
+    .join('\n');
 }
 
 /** Returns lines for the test files that took longest, from what the reporter has written for each job. */

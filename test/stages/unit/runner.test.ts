@@ -76,6 +76,11 @@ describe('a stage', () => {
     expect(await attempt()).to.deep.equal(['bc', 'passed']);
   });
 
+  it('is unfinished after an interruption of its first job', () => {
+    new Ledger(folder).addSeconds(STAGE, 5);
+    expect(verdictOfStage(STAGE, new Ledger(folder))).to.equal('unfinished');
+  });
+
   it('runs one serial job at a time, beside a limited number of parallel ones at low priority', async () => {
     const running = new Set<string>();
     const moments: string[] = [];

@@ -1,7 +1,5 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect } from 'chai';
-import { projectRoot } from '../../harness/project-root.js';
+import { scriptCommandOf } from '../job-process.js';
 import { isAt, jobOf, jobsOf } from '../stage.js';
 import { PLANS, STAGES } from '../table.js';
 import { testFiles } from '../test-files.js';
@@ -28,8 +26,8 @@ describe('the table of stages', () => {
 
   it('names only files and scripts that exist', () => {
     expect(paths.filter((path) => !files.some((file) => isAt(file, path)))).to.deep.equal([]);
-    const { scripts } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
-    for (const job of jobs) if (job.type === 'script') expect(scripts).to.have.property(job.args[0]);
+    for (const job of jobs) if (job.type === 'script') expect(() => scriptCommandOf(job.args[0])).not.to.throw();
+    expect(() => scriptCommandOf('docs')).to.throw('must run one Node program');
   });
 
   it('names each stage, job and path once', () => {
