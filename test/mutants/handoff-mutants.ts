@@ -47,7 +47,7 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     file: 'alloc/ownership.ts',
     from: 'this.#clusterLevel >= SPARSE_PAGES_LEVEL',
     to: 'true',
-    test: [BATCH_TEST, 'sends only pages that release 0.2.0 reads'],
+    test: [BATCH_TEST, 'sends only pages that 0.2.0 reads'],
   }),
   mutant('counters-dropped-while-fetched', {
     rule: 'a planned move makes no uid jump: the holder keeps its counters while a successor is fetching them',

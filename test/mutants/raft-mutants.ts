@@ -276,7 +276,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/log.ts',
     from: 'other.term > last.term || (other.term === last.term && other.index >= last.index)',
     to: 'other.index >= last.index',
-    test: ['raft/log.test.ts', 'a log that ends with term 1 at 9 is not as complete as one that ends with term 2 at 3'],
+    test: ['raft/log.test.ts', 'a log ending in term 1 at 9 is behind term 2 at 3'],
     isForSim: true,
   }),
   mutant('follower-commits-past-what-it-compared', {
