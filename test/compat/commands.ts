@@ -135,7 +135,16 @@ export function changesOf(release: Release): readonly Step[] {
 }
 
 /** Fields that say something else a moment later: of these only the type is compared. */
-const OF_THE_MOMENT = new Set(['tookMs', 'uptimeMs', 'leaseLeftMs', 'heardMsAgo', 'waitLeftMs', 'callsPerSecond']);
+const OF_THE_MOMENT = new Set([
+  'tookMs',
+  'uptimeMs',
+  'leaseLeftMs',
+  'heardMsAgo',
+  'waitLeftMs',
+  'callsPerSecond',
+  'dataBytes',
+  'diskFreeBytes',
+]);
 /** What these say is about this very moment, or also about the one who asks, such as its version. */
 const PASSING_KINDS = new Set(['ClusterVersion', 'DebugPages', 'Doctor']);
 
