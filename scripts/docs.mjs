@@ -10,7 +10,7 @@ import { JSON_SHAPES } from '../dist/test/harness/interfaces/json-shapes.js';
 import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../dist/src/daemon/log-lines.js';
 import { ALLOC_LEVELS } from '../dist/src/daemon/alloc.js';
 import { STORE_LEVELS } from '../dist/src/daemon/store.js';
-import { OPENAPI } from '../dist/src/gateway/openapi.js';
+import { OPENAPI } from '../dist/src/gateway/http/openapi.js';
 
 /** Each page, with its source file and the function that renders it. */
 const PAGES = [
@@ -21,7 +21,7 @@ const PAGES = [
   { page: 'docs/config.md', source: 'src/config/schema.ts', text: configPage },
   {
     page: 'docs/openapi.json',
-    source: 'src/gateway/endpoints.ts',
+    source: 'src/gateway/http/endpoints.ts',
     text: () => `${JSON.stringify(OPENAPI, null, 2)}\n`,
   },
 ];

@@ -1,15 +1,11 @@
 import { unreachable } from '../base/assert.js';
 import type { Clock, Instant } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
 import { type Seq, type Slot, toSeq } from '../model/ids.js';
-import type { Result } from '../model/operation.js';
+import { floorRefusal, type Result } from '../model/operation.js';
 import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 import type { StabilityTracker } from './readers/stability.js';
 import type { AdvanceOrigin, CounterLocation, LocatedOperation } from './types.js';
-
-/** Retry hint for a floor above the counter: about one renewal. */
-const FLOOR_RETRY_AFTER_MS = 100;
 
 /** An advance that skips more numbers than this leaves an audit line. */
 const LARGE_ADVANCE = 1_000_000n;
@@ -138,9 +134,7 @@ export class Executor {
     if (floor <= current) return;
     this.#onFloorAbove?.({ allocator, floor, current });
     const noun = allocator.isKeySection ? 'key' : 'uid';
-    const standing = `section ${allocator.section} stands at ${current} for this ${noun}`;
-    const message = `the caller has seen ${floor}, but ${standing}`;
-    throw new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs: FLOOR_RETRY_AFTER_MS });
+    throw floorRefusal(floor, `section ${allocator.section} stands at ${current} for this ${noun}`);
   }
 }
 

@@ -1,5 +1,5 @@
 import { type Clock, type Instant } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
+import { refusalOf, SeqError } from '../base/errors.js';
 import { EventThrottle } from '../base/observer.js';
 import { TokenBucket } from '../base/token-bucket.js';
 import type { UnderWay } from '../base/under-way.js';
@@ -9,6 +9,7 @@ import { keysNotServedError, locateKey } from '../model/keys.js';
 import { costOf, type OperationOf, type OperationType, type Result, type Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isNewer, type Version } from '../model/version.js';
+import type { Locator } from '../service/codec.js';
 import type { Assignment, Registration } from '../store/client/client.js';
 import type { AdvanceLimits } from './api/limits.js';
 import type { OwnedSections } from './counters/owned-sections.js';
@@ -21,14 +22,7 @@ import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
 import type { StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
-import type {
-  Confirmed,
-  CounterLocation,
-  LocatedOperation,
-  Locator,
-  RoutingUpdatesSent,
-  WaitContext,
-} from './types.js';
+import type { Confirmed, CounterLocation, LocatedOperation, RoutingUpdatesSent, WaitContext } from './types.js';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;
@@ -50,7 +44,7 @@ const LOWER_ADVANCE_LINES = { perSecond: 10, burst: 1_000 };
  * moving section, a floor above the counter), NOT_OWNER with a redirect, OUT_OF_RANGE, RESOURCE_EXHAUSTED, and TIMEOUT
  * if maxSeq was not raised in time.
  */
-export class AllocNode implements Locator {
+export class AllocNode implements Locator<CounterLocation> {
   readonly id: AllocId;
   readonly incarnation: Incarnation;
   readonly guard: ServingGuard;
@@ -198,6 +192,11 @@ export class AllocNode implements Locator {
 
   leaseLeftMsAt(now: Instant): number {
     return this.#ownership.lease.leftMsAt(now);
+  }
+
+  /** Whether the stores have not answered for a whole lease. A lease that a late turn has suspended has not expired. */
+  get hasLeaseExpired(): boolean {
+    return this.#ownership.lease.hasExpiredAt(this.#clock.now());
   }
 
   get sectionCount(): number {
@@ -353,12 +352,6 @@ function confirmedAllocator(
   if (claim instanceof SeqError) throw claim;
   if (claim === allocator && allocator.isOpen) return allocator;
   throw unavailable(`section ${section} moved after its ownership was confirmed`, MOVING_RETRY_AFTER_MS);
-}
-
-/** Returns a caught SeqError as a value. Any other error is a bug and is rethrown. */
-export function refusalOf(error: unknown): SeqError {
-  if (SeqError.is(error)) return error;
-  throw error;
 }
 
 export function cancelled(): SeqError {

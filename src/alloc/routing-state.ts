@@ -6,6 +6,8 @@ import { type RoutingDelta, TableHistory } from '../model/routing-delta.js';
 import type { Owner, RoutingIndex, RoutingTable } from '../model/routing.js';
 import { NO_SETS, type SetMap } from '../model/sets.js';
 import { isNewer, type Version } from '../model/version.js';
+import { deltaToWire, tableToWire } from '../rpc/codec/model.js';
+import type { RoutingUpdate } from '../service/codec.js';
 import type { RoutingUpdatesSent } from './types.js';
 
 /** The newest routing table of an AllocSvr, its recent history, and the calls that wait for a newer one. */
@@ -82,4 +84,17 @@ export class RoutingState {
     this.#waiters.clear();
     for (const wake of waiters) wake();
   }
+}
+
+/** Returns a delta if one is available and shorter, else the full table, or `undefined` if `known` is up to date. */
+export function routingUpdateFor(routing: RoutingState, known: Version): RoutingUpdate | undefined {
+  const { table, updatesSent } = routing;
+  if (table === undefined || !isNewer(table.version, known)) return undefined;
+  const delta = routing.deltaFrom(known);
+  if (delta === undefined) {
+    updatesSent.wholeCount += 1;
+    return { routing: tableToWire(table), routingDelta: undefined };
+  }
+  updatesSent.deltaCount += 1;
+  return { routing: undefined, routingDelta: deltaToWire(delta) };
 }

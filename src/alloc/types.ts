@@ -1,7 +1,6 @@
 import type { SeqError } from '../base/errors.js';
 import type { SectionId, Slot } from '../model/ids.js';
 import type { Operation } from '../model/operation.js';
-import type { Version } from '../model/version.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 
 /** The counter of a uid or a key. */
@@ -24,14 +23,6 @@ export interface AdvanceOrigin {
 }
 
 export type LocatedOperation = Operation<CounterLocation>;
-
-export interface Locator<Counter = CounterLocation> {
-  /**
-   * Finds the counter of a uid or of a key's bytes. `known` is the version of the caller's table. Throws
-   * INVALID_ARGUMENT if the set has no such counter, and UNAVAILABLE if the node cannot tell yet.
-   */
-  locate(name: bigint | Buffer, known: Version): Counter;
-}
 
 /** Maps each section of a STRICT call to the allocator confirmed after the call arrived, or to an error. */
 export type Confirmed = ReadonlyMap<SectionId, SectionAllocator | SeqError>;

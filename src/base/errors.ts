@@ -193,6 +193,12 @@ export function optional<Key extends string, Value>(key: Key, value: Value | und
   return value === undefined ? {} : ({ [key]: value } as { [K in Key]?: Value });
 }
 
+/** Returns a caught SeqError as a value. Any other error is a bug and is rethrown. */
+export function refusalOf(error: unknown): SeqError {
+  if (SeqError.is(error)) return error;
+  throw error;
+}
+
 /** Returns the message of any thrown value. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);

@@ -1,20 +1,20 @@
 import { SeqError } from '../base/errors.js';
 import { parseUid } from '../model/ids.js';
+import { type Current, isFloorRefusal } from '../model/operation.js';
 import { asOneSentence, busyError, closedError } from './errors.js';
 import type { CallMethod, ClientStats } from './metrics.js';
 import { callMany, pushTo } from './next-many.js';
 import {
-  type AdvanceOptions,
   type CallOptions,
   CALLS_IN_FLIGHT_MAX,
   type CallTerms,
   type ClientConfig,
   type LooseTarget,
   parseCallOptions,
-  splitAdvanceOptions,
   parseUidCallOptions,
   type UidCallOptions,
 } from './options.js';
+import { FinalRefusal } from './retry-policy.js';
 import { callOwner, CallScope } from './retry.js';
 import type { SetConnection, SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
@@ -44,6 +44,7 @@ export class Calls {
   readonly #stats: ClientStats;
   /** The terms of a call without options. */
   readonly #defaults: CallTerms;
+  readonly #inFlightMax: number;
   readonly #homeListener: RequestListener;
   /** `undefined` if tracing is disabled. */
   readonly #trace = CallTrace.find();
@@ -57,6 +58,7 @@ export class Calls {
     this.#sets = sets;
     this.#stats = stats;
     this.#defaults = parseCallOptions({}, config);
+    this.#inFlightMax = config.isShared ? Number.POSITIVE_INFINITY : CALLS_IN_FLIGHT_MAX;
     this.#homeListener = this.#listenerOf(sets.home);
   }
 
@@ -66,12 +68,33 @@ export class Calls {
 
   /** Runs one operation on one counter. */
   one<Value>(target: LooseTarget, op: FrameOp<Value>, options: UidCallOptions | undefined): Promise<Value> {
-    let terms = this.#defaults;
     try {
-      if (options !== undefined) terms = parseUidCallOptions(options, terms);
+      return this.send(target, op, options === undefined ? this.#defaults : this.termsOf(op.method, options));
     } catch (error) {
-      return Promise.reject(this.#failed(op.method, error, 0));
+      return Promise.reject(error);
     }
+  }
+
+  /** Validates the options of a call for one counter. Throws INVALID_ARGUMENT, and counts that as a failed call. */
+  termsOf(method: CallMethod, options: UidCallOptions): CallTerms {
+    try {
+      return parseUidCallOptions(options, this.#defaults);
+    } catch (error) {
+      throw this.#failed(method, error, 0);
+    }
+  }
+
+  /** Does termsOf() for a call that takes no floor. */
+  parse(method: CallMethod, options: CallOptions | undefined): CallTerms {
+    try {
+      return options === undefined ? this.#defaults : parseCallOptions(options, this.#defaults);
+    } catch (error) {
+      throw this.#failed(method, error, 0);
+    }
+  }
+
+  /** Does one() with terms that are valid. */
+  send<Value>(target: LooseTarget, op: FrameOp<Value>, terms: CallTerms): Promise<Value> {
     // Trying the home set first spares most uids the conversion to a bigint.
     const sent = typeof target === 'string' ? undefined : this.#trySend(this.#sets.home, target, op, terms);
     return (
@@ -86,7 +109,7 @@ export class Calls {
     return new Promise((resolve) => {
       const [first] = targets;
       if (first === undefined) return resolve([]);
-      const terms = this.#parse('nextMany', options);
+      const terms = this.parse('nextMany', options);
       const connection = this.#sets.find(exact(first));
       if (connection !== undefined && this.#trySendMany(connection, targets, terms, resolve)) return;
       resolve(this.#callMany(targets, { terms }, (all, scope) => this.#callSets(all, scope, terms)));
@@ -94,9 +117,8 @@ export class Calls {
   }
 
   /** Advances a counter. Frames do not carry this operation, so each attempt is a unary call. */
-  async advance(target: Target, to: bigint, options: AdvanceOptions | undefined): Promise<bigint> {
-    const [requestedBy, others] = splitAdvanceOptions(options);
-    const terms = this.#parse('advance', others);
+  advance(target: Target, to: bigint, terms: CallTerms): Promise<Current> {
+    const { requestedBy } = terms;
     return this.#callOwner({ method: 'advance', target, terms }, ({ attempts }, address, scope) =>
       attempts.advance(address, { target, to, requestedBy }, scope),
     );
@@ -170,7 +192,7 @@ export class Calls {
   /** Counts a call without a scope as in flight. Returns false if it must be traced or rejected instead. */
   #tryBegin(connection: SetConnection, { signal }: CallTerms): boolean {
     if (this.#isClosed || signal?.aborted || this.#trace?.isActive) return false;
-    if (this.inFlightCount >= CALLS_IN_FLIGHT_MAX || !connection.calls.tryAcquire()) return false;
+    if (this.inFlightCount >= this.#inFlightMax || !connection.calls.tryAcquire()) return false;
     this.#unscopedCount += 1;
     return true;
   }
@@ -187,13 +209,23 @@ export class Calls {
     call: Pick<Call, 'terms' | 'startedMs'>,
     failed?: SeqError,
   ): Promise<Value> {
-    const { floor, strict } = call.terms;
+    const { floor } = call.terms;
+    let { strict } = call.terms;
     let attemptCount = failed === undefined ? 0 : 1;
+    // A former owner may not know the newest numbers, so only a STRICT refusal of a floor is final.
+    const judge = (error: unknown): unknown => {
+      if (!this.#config.isShared || !isFloorRefusal(error)) return error;
+      const verdict = strict ? new FinalRefusal(error) : error.with({ retryAfterMs: 0 });
+      strict = true;
+      return verdict;
+    };
     return this.#callOwner(
       { ...call, method: op.method, target },
       ({ attempts }, address, scope) =>
-        attempts.run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope),
-      failed,
+        attempts
+          .run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope)
+          .catch((error: unknown) => Promise.reject(judge(error))),
+      judge(failed) as SeqError | undefined,
     );
   }
 
@@ -315,7 +347,7 @@ export class Calls {
     const { clock } = this.#config;
     // A call that has made an attempt was admitted then, and its error must say whether that attempt was sent.
     if (startedMs === undefined && this.#isClosed) throw closedError();
-    if (startedMs === undefined && this.inFlightCount >= CALLS_IN_FLIGHT_MAX)
+    if (startedMs === undefined && this.inFlightCount >= this.#inFlightMax)
       throw busyError(`${CALLS_IN_FLIGHT_MAX} calls of this client are in flight already`);
     const spentMs = startedMs === undefined ? 0 : clock.nowMs() - startedMs;
     const scope = new CallScope({ clock, timeoutMs: terms.timeoutMs, signal: terms.signal, spentMs });
@@ -326,14 +358,6 @@ export class Calls {
     } finally {
       this.#scopes.delete(scope);
       scope.end();
-    }
-  }
-
-  #parse(method: CallMethod, options: CallOptions | undefined): CallTerms {
-    try {
-      return options === undefined ? this.#defaults : parseCallOptions(options, this.#defaults);
-    } catch (error) {
-      throw this.#failed(method, error, 0);
     }
   }
 

@@ -1,16 +1,14 @@
-import { Canceller } from '../base/cancellation.js';
-import type { SeqError } from '../base/errors.js';
-import { sumUnderWay, type UnderWay } from '../base/under-way.js';
-import { parseCount, parseSeq, parseUid } from '../model/ids.js';
+import { SeqError } from '../base/errors.js';
+import { parseCount, parseUid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
 import { RANGE_COUNT_MAX } from '../model/operation.js';
-import type { RoutingTable } from '../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
-import { Calls } from './calls.js';
-import { type Counter, type CounterHost, CounterHandle, targetOf, targetsOf } from './counter.js';
-import { closedError, StartupWarning } from './errors.js';
-import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { ClientStats, type SeqClientMetrics } from './metrics.js';
+import type { Calls } from './calls.js';
+import { ClientCore } from './core.js';
+import { advance, type Counter, CounterHandle, type Stability, stabilityOf, targetOf, targetsOf } from './counter.js';
+import { closedError } from './errors.js';
+import { type SeqClientEventName, type SeqClientEvents } from './events.js';
+import { type SeqClientMetrics } from './metrics.js';
 import {
   type AdvanceOptions,
   type CallOptions,
@@ -28,39 +26,25 @@ import {
   type SeqClientOptions,
   type UidCallOptions,
 } from './options.js';
-import { OrderChecker } from './order-checker.js';
-import { setParts } from './parts.js';
 import {
   type EarlyRange,
-  Reader,
   type StableRange,
   type Watch as WatchOf,
   type WatchOptions as WatchOptionsOf,
 } from './reader.js';
 import { ensureTable, retry } from './retry.js';
-import { SetConnections } from './routing/set.js';
-import type { Target } from './routing/table.js';
-import {
-  CURRENT,
-  type CurrentSeq,
-  NEXT,
-  rangeOp,
-  type SeqRange,
-  type Stability,
-  stabilityOp,
-} from './transport/operations.js';
-import { Subscriptions } from './transport/watch.js';
-import { type Reservations, type StoreRecords, Writer } from './writer.js';
+import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.js';
+import { type Reservations, type StoreRecords } from './writer.js';
 
 export type { Clock } from '../base/clock.js';
 export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
-export type { Counter } from './counter.js';
+export type { Counter, Stability } from './counter.js';
 export { RolledBack } from './errors.js';
 export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writer.js';
 export type { EarlyRange, StableRange } from './reader.js';
-export type { CurrentSeq, SeqRange, SettleOutcome, Stability } from './transport/operations.js';
+export type { CurrentSeq, SeqRange, SettleOutcome } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
 export type { CallMethod, SeqClientMetrics } from './metrics.js';
@@ -125,43 +109,12 @@ export interface SeqClientStatus {
  * number may have been allocated and lost, which causes a gap but never a duplicate.
  */
 export class SeqClient {
-  readonly #config: ClientConfig;
-  readonly #events = new Emitter<SeqClientEvents>();
-  readonly #sets: SetConnections;
-  readonly #warning: StartupWarning;
-  readonly #stats = new ClientStats();
+  readonly #core: ClientCore;
   readonly #calls: Calls;
-  /** Carries the last settles while close() waits for running writes. */
-  readonly #closingCalls: Calls;
-  readonly #closing = new Canceller();
-  readonly #subscriptions: Subscriptions;
-  readonly #counterHost: CounterHost;
-  #isClosed = false;
-  #closed = Promise.resolve();
 
   private constructor(config: ClientConfig) {
-    this.#config = config;
-    this.#warning = new StartupWarning(config.clock, config.onWarning);
-    const events = {
-      onTable: ({ version }: RoutingTable, previous: Version) => {
-        this.#warning.cancel();
-        this.#subscriptions.onTable();
-        this.#events.emit('route', { version, previous });
-      },
-      onEndpoint: (address: string, error: SeqError | undefined) => {
-        if (error !== undefined) this.#warning.onFailure(error);
-        this.#events.emit('endpoint', { address, state: error === undefined ? 'answering' : 'failing', error });
-      },
-    };
-    this.#sets = new SetConnections(config, events, {
-      stats: this.#stats,
-      orderChecker: this.#createOrderChecker(config.auditedUids),
-    });
-    this.#calls = new Calls(config, this.#sets, this.#stats);
-    this.#closingCalls = new Calls(config, this.#sets, this.#stats);
-    this.#subscriptions = new Subscriptions(this.#sets, config);
-    this.#counterHost = this.#createCounterHost();
-    setParts(this, { sets: this.#sets, calls: this.#calls, subscriptions: this.#subscriptions });
+    this.#core = new ClientCore(config);
+    this.#calls = this.#core.calls;
   }
 
   /**
@@ -171,7 +124,7 @@ export class SeqClient {
   static async connect(options: SeqClientOptions): Promise<SeqClient> {
     const client = SeqClient.lazy(options);
     try {
-      const { deps } = client.#sets.home;
+      const { deps } = client.#core.sets.home;
       await client.#calls.uncounted((scope) => retry(deps, scope, () => ensureTable(deps, scope)));
     } catch (error) {
       await client.close();
@@ -187,7 +140,7 @@ export class SeqClient {
 
   /** Returns the counter of a uid, without a call. Throws INVALID_ARGUMENT if the uid is not a uint64. */
   uid(uid: UidLike): Counter {
-    return new CounterHandle(this.#counterHost, parseUid(uid));
+    return new CounterHandle(this.#core, parseUid(uid));
   }
 
   /**
@@ -196,7 +149,7 @@ export class SeqClient {
    * duplicates. Throws INVALID_ARGUMENT for an invalid key. Calls reject with it if the cluster has no key slots.
    */
   key(key: string): Counter {
-    return new CounterHandle(this.#counterHost, parseKey(key));
+    return new CounterHandle(this.#core, parseKey(key));
   }
 
   /** Allocates the uid's next number. It exceeds every number returned for the uid before this call began. */
@@ -246,16 +199,16 @@ export class SeqClient {
    * with RESOURCE_EXHAUSTED if the client would be writing more than 20,000 counters at once.
    */
   async writeMany(counters: readonly Counter[], store: StoreRecords, options: CallOptions = {}): Promise<bigint[]> {
-    parseCallOptions(options, this.#config);
-    return this.#counterHost.writer.writeMany(targetsOf(counters), store, options);
+    parseCallOptions(options, this.#core.config);
+    return this.#core.writer.writeMany(targetsOf(counters), store, options);
   }
 
   /**
    * The first step of writeMany(): reserves a number for every counter, or for none. End each with Counter.settle().
    */
   async reserveMany(counters: readonly Counter[], options: CallOptions = {}): Promise<Reservations> {
-    parseCallOptions(options, this.#config);
-    return this.#counterHost.writer.reserveMany(targetsOf(counters), options);
+    parseCallOptions(options, this.#core.config);
+    return this.#core.writer.reserveMany(targetsOf(counters), options);
   }
 
   /**
@@ -269,8 +222,8 @@ export class SeqClient {
   watch(counters: Cursors, options: WatchOptions & { readonly early: true }): Watch<EarlyRange>;
   watch(counters?: Cursors, options?: WatchOptions): Watch;
   watch(counters: Cursors = [], options: WatchOptions = {}): Watch {
-    if (this.#isClosed) throw closedError();
-    return this.#counterHost.reader.watch(counters, targetOf, options);
+    if (this.#core.isClosed) throw closedError();
+    return this.#core.reader.watch(counters, targetOf, options);
   }
 
   /**
@@ -283,12 +236,13 @@ export class SeqClient {
   ): Promise<(Stability | SeqError)[]> {
     checkStabilityQueries(queries, options);
     const wait = parseStableOptions(options, 0n);
-    parseCallOptions(wait.others, this.#config);
+    parseCallOptions(wait.others, this.#core.config);
     const parsed = queries.map(({ counter, after = 0n, token }) => ({
       ...parseStableOptions({ after, token }, 0n),
       target: targetOf(counter),
     }));
-    return this.#counterHost.reader.stabilityMany(parsed, wait);
+    const answers = await this.#core.reader.stabilityMany(parsed, wait);
+    return answers.map((answer) => (answer instanceof SeqError ? answer : stabilityOf(answer)));
   }
 
   /** Returns the last number allocated for the uid, without allocating one. */
@@ -301,7 +255,7 @@ export class SeqClient {
    * idempotent. Rejects with INVALID_ARGUMENT if `to` is outside [1, 2^63-1] or more than 2^40 above the counter.
    */
   async advance(uid: UidLike, to: bigint, options?: AdvanceOptions): Promise<bigint> {
-    return this.#calls.advance(parseUid(uid), parseSeq(to), options);
+    return advance(this.#calls, parseUid(uid), to, options);
   }
 
   /**
@@ -311,18 +265,18 @@ export class SeqClient {
    */
   owner(uid: UidLike): { readonly id: string; readonly address: string; readonly epoch: number } | undefined {
     const parsed = parseUid(uid);
-    const owner = (this.#sets.find(parsed) ?? this.#sets.home).cache.ownerOf(parsed);
+    const owner = (this.#core.sets.find(parsed) ?? this.#core.sets.home).cache.ownerOf(parsed);
     return owner?.alloc === undefined
       ? undefined
       : { id: owner.alloc.id, address: owner.alloc.address, epoch: owner.epoch };
   }
 
   status(): SeqClientStatus {
-    const { home, map, all } = this.#sets;
+    const { home, map, all } = this.#core.sets;
     const { table, version } = home.cache;
     return {
-      isClosed: this.#isClosed,
-      endpoints: this.#config.endpoints,
+      isClosed: this.#core.isClosed,
+      endpoints: this.#core.config.endpoints,
       routingVersion: isSame(version, NO_VERSION) ? undefined : version,
       uids: table === undefined ? undefined : { first: table.geometry.firstUid, last: table.geometry.lastUid },
       allocs: all.flatMap((connection) =>
@@ -340,15 +294,7 @@ export class SeqClient {
 
   /** Returns this client's metrics as plain numbers for the application to export. */
   metrics(): SeqClientMetrics {
-    const { all } = this.#sets;
-    return {
-      ...this.#stats.read(),
-      routeRefreshes: all.reduce((sum, { refreshCount }) => sum + refreshCount, 0),
-      endpoints: all.flatMap((connection) =>
-        connection.cache.addresses().map((address) => ({ address, isUp: !connection.health.isFailing(address) })),
-      ),
-      inFlight: this.#calls.inFlightCount,
-    };
+    return this.#core.metrics();
   }
 
   /**
@@ -356,12 +302,7 @@ export class SeqClient {
    * returns, even after errors. The kinds may change between versions.
    */
   get underWay(): Readonly<Record<string, number>> {
-    return sumUnderWay([
-      { calls: this.#calls.inFlightCount },
-      this.#subscriptions.underWay,
-      this.#counterHost.writer.underWay,
-      ...this.#sets.all.map((connection): UnderWay => connection.underWay),
-    ]);
+    return this.#core.underWay;
   }
 
   /**
@@ -369,7 +310,7 @@ export class SeqClient {
    * that it throws is uncaught.
    */
   on<Name extends SeqClientEventName>(name: Name, handle: (event: SeqClientEvents[Name]) => void): () => void {
-    return this.#events.on(name, handle);
+    return this.#core.events.on(name, handle);
   }
 
   /**
@@ -377,7 +318,7 @@ export class SeqClient {
    * nothing if they would be invalid as the `tls` option.
    */
   replaceTls(tls: ClientTls): void {
-    replaceTls(this.#config, tls);
+    replaceTls(this.#core.config, tls);
   }
 
   /**
@@ -386,60 +327,10 @@ export class SeqClient {
    * connections. Idempotent.
    */
   close(): Promise<void> {
-    if (this.#isClosed) return this.#closed;
-    this.#isClosed = true;
-    this.#events.emit('closed', { callsCutCount: this.#calls.inFlightCount });
-    this.#calls.close();
-    this.#warning.cancel();
-    this.#closing.abort(closedError());
-    this.#subscriptions.close();
-    for (const { attempts } of this.#sets.all) attempts.close(closedError());
-    this.#closed = new Promise((resolve) => {
-      this.#counterHost.writer.drain(() => {
-        this.#closingCalls.close();
-        this.#sets.close();
-        resolve();
-      });
-    });
-    return this.#closed;
+    return this.#core.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
-  }
-
-  #createOrderChecker(uidCount: number): OrderChecker | undefined {
-    if (uidCount === 0) return undefined;
-    return new OrderChecker({
-      uidCount,
-      onViolation: (violation) => {
-        this.#stats.violationCount += 1;
-        this.#events.emit('monotonicityViolation', violation);
-      },
-    });
-  }
-
-  #createCounterHost(): CounterHost {
-    const { clock, random } = this.#config;
-    const calls = this.#calls;
-    const closing = this.#closing;
-    const termsOf = (target: Target) => this.#sets.find(target)?.cache.table ?? {};
-    const ask = (target: Target, options: CallOptions) => {
-      const op = stabilityOp(() => termsOf(target));
-      return calls.one(target, op, options);
-    };
-    return {
-      calls,
-      writer: new Writer({ clock, random, closing, calls, closingCalls: this.#closingCalls, termsOf }),
-      reader: new Reader({
-        clock,
-        closing,
-        ask,
-        subscriptions: this.#subscriptions,
-        warn: this.#config.onWarning,
-        onCursorAhead: ({ target, ...rest }) =>
-          this.#events.emit('cursorAhead', { counter: new CounterHandle(this.#counterHost, target), ...rest }),
-      }),
-    };
   }
 }

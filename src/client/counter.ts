@@ -1,6 +1,6 @@
-import { SeqError, show } from '../base/errors.js';
+import { optional, SeqError, show } from '../base/errors.js';
 import { parseCount, parseSeq } from '../model/ids.js';
-import { BATCH_ITEMS_MAX, RANGE_COUNT_MAX } from '../model/operation.js';
+import { BATCH_ITEMS_MAX, RANGE_COUNT_MAX, type Results } from '../model/operation.js';
 import type { Calls } from './calls.js';
 import {
   type AdvanceOptions,
@@ -11,6 +11,7 @@ import {
   type ReserveOptions,
   type SeqLike,
   type SettleOptions,
+  splitAdvanceOptions,
   type StabilityOptions,
   type StableOptions,
   type UidCallOptions,
@@ -25,9 +26,20 @@ import {
   type SeqRange,
   settleOp,
   type SettleOutcome,
-  type Stability,
 } from './transport/operations.js';
 import type { Reservation, StoreRecord, Writer } from './writer.js';
+
+/** What the owner of a counter knows about the records that may still appear. */
+export interface Stability {
+  /** No record at or below this number can still appear. Absent if the owner does not know yet. */
+  readonly stable?: bigint;
+  /** No higher number has been allocated. It may be an upper bound that no record has. */
+  readonly latest: bigint;
+  /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
+  readonly latestStableInMs: number;
+  /** An opaque value that changes with every settle of the counter, and with its owner. Absent before release 0.3.0. */
+  readonly token?: bigint;
+}
 
 /**
  * The counter of one uid or key. It is a cheap handle without state, so there is no need to keep it. Its methods reject
@@ -136,7 +148,7 @@ export class CounterHandle implements Counter {
   }
 
   async advance(to: bigint, options?: AdvanceOptions): Promise<bigint> {
-    return this.#host.calls.advance(this.#target, parseSeq(to), options);
+    return advance(this.#host.calls, this.#target, to, options);
   }
 
   write(store: StoreRecord, options?: UidCallOptions): Promise<bigint> {
@@ -163,8 +175,26 @@ export class CounterHandle implements Counter {
   }
 
   async stability(options: StabilityOptions = {}): Promise<Stability> {
-    return this.#host.reader.stability(this.#target, parseStableOptions(options, 0n));
+    return stabilityOf(await this.#host.reader.stability(this.#target, parseStableOptions(options, 0n)));
   }
+}
+
+/** Does Counter.advance(). */
+export async function advance(
+  calls: Calls,
+  target: Target,
+  to: bigint,
+  options: AdvanceOptions | undefined,
+): Promise<bigint> {
+  const parsedTo = parseSeq(to);
+  const [requestedBy, others] = splitAdvanceOptions(options);
+  const { seq } = await calls.advance(target, parsedTo, { ...calls.parse('advance', others), requestedBy });
+  return seq;
+}
+
+/** Returns the form of an owner's answer that applications see. */
+export function stabilityOf({ stable, latest, latestStableInMs, token }: Results['stable']): Stability {
+  return { ...optional('stable', stable), latest, latestStableInMs, ...optional('token', token) };
 }
 
 /** Throws INVALID_ARGUMENT unless the counter came from a client. */

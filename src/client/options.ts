@@ -55,7 +55,8 @@ export interface SeqClientOptions {
   readonly auditedUids?: number;
   /**
    * Called once if the endpoints fail for half a second before the client has ever reached the cluster. Calls
-   * keep trying meanwhile. Also called once for a watch with a cursor above its counter.
+   * keep trying meanwhile. Also called once for a watch with a cursor above its counter, and once a minute while a
+   * server has no room for a watch.
    * Default: process.emitWarning(), or nothing if `wire` is set.
    */
   readonly onWarning?: (message: string) => void;
@@ -147,6 +148,11 @@ export interface ClientConfig {
   readonly wire: Dialer;
   /** The client's certificate and trusted CAs; `undefined` without TLS. */
   readonly identity: TlsIdentity | undefined;
+  /**
+   * Set for a gateway, whose client serves strangers. The gateway limits each of them, so the client limits none, and
+   * it does not keep retrying a floor that a quorum has confirmed as too high.
+   */
+  readonly isShared?: boolean;
 }
 
 /** The conditions of a call or of one of its attempts: UidCallOptions after validation, with defaults filled in. */
@@ -156,6 +162,8 @@ export interface CallTerms {
   readonly strict: boolean;
   /** `undefined` if the caller passed none. */
   readonly floor: bigint | undefined;
+  /** For the audit line of an advance. */
+  readonly requestedBy?: string | undefined;
   /** The span of a traced attempt. */
   readonly span?: Span | undefined;
 }

@@ -1,14 +1,15 @@
 import { assert } from '../base/assert.js';
 import { type CancelSignal, onAbort } from '../base/cancellation.js';
-import type { Clock, Instant } from '../base/clock.js';
-import { optional, SeqError } from '../base/errors.js';
+import type { Clock } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
 import { parseCount } from '../model/ids.js';
-import { LeaseWait, shortestMs } from '../model/lease.js';
+import type { Stability } from '../model/operation.js';
 import { WATCHES_PER_STREAM_MAX } from '../rpc/limits.js';
 import { type CursorAhead, cursorAheadError, CursorChecks } from './cursor-checks.js';
 import { abortedError, closedError } from './errors.js';
 import {
   type CallOptions,
+  type CallTerms,
   checkFollowOptions,
   checkWatchOptions,
   type FollowOptions,
@@ -17,8 +18,8 @@ import {
   type StableQuery,
 } from './options.js';
 import type { Target } from './routing/table.js';
-import type { Stability } from './transport/operations.js';
-import type { Subscriber, Subscriptions } from './transport/watch.js';
+import { higherOf, StableTracker, track, type Tracking, withTracked } from './stable-tracker.js';
+import type { Subscriptions } from './transport/watch.js';
 
 /** The numbers (after, upTo]. Every record that will ever have one of them in time is committed. */
 export interface StableRange {
@@ -77,15 +78,15 @@ export interface WatchOptions<Counter> extends FollowOptions {
 const BATCH_COUNT_DEFAULT = 1_000;
 /** How many counters stable() remembers between calls. Above it, the least recently used one starts its wait anew. */
 const TRACKERS_MAX = 100_000;
-/** How many numbers of a counter may wait to become stable. Above it, one waits together with its closest successor. */
-export const WAITING_MAX = 128;
 
 interface ReaderOptions {
   readonly clock: Clock;
   /** Aborted when the client is closed. */
   readonly closing: CancelSignal;
   /** Asks the counter's owner once, without waiting for news. */
-  readonly ask: (target: Target, options: CallOptions) => Promise<Stability>;
+  readonly ask: (target: Target, terms: CallTerms) => Promise<Stability>;
+  /** Validates the options of a call. */
+  readonly termsOf: (options: CallOptions) => CallTerms;
   readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
   readonly onCursorAhead: (ahead: CursorAhead) => void;
   readonly warn: ((message: string) => void) | undefined;
@@ -103,12 +104,12 @@ export class Reader {
 
   constructor(options: ReaderOptions) {
     this.#options = options;
-    this.#cursorChecks = new CursorChecks((target) => options.ask(target, { strict: true }));
+    this.#cursorChecks = new CursorChecks((target) => options.ask(target, options.termsOf({ strict: true })));
   }
 
   async stable(target: Target, query: StableQuery): Promise<bigint> {
     const { after, waitMs, others } = query;
-    const { answer, tracker } = await this.#ask(target, after, others);
+    const { answer, tracker } = await this.ask(target, after, this.#options.termsOf(others));
     const isKnown = ({ stable, latest }: Stability): boolean =>
       waitMs === undefined && (stable !== undefined || latest <= after);
     if (tracker.stable <= after && waitMs !== 0 && !isKnown(answer)) {
@@ -133,7 +134,8 @@ export class Reader {
   async stabilityMany(queries: readonly CounterQuery[], wait: Wait): Promise<(Stability | SeqError)[]> {
     const polls = queries.map((query) => new Poll(query));
     const hasNews = (): boolean => polls.some((poll) => poll.hasNews);
-    const askAll = () => Promise.all(polls.map((poll) => this.#askFor(poll, wait.others)));
+    const terms = this.#options.termsOf(wait.others);
+    const askAll = () => Promise.all(polls.map((poll) => this.#askFor(poll, terms)));
     await askAll();
     if ((wait.waitMs ?? 0) > 0 && !hasNews()) {
       await this.#wait(wait, polls, (poll, finish) => {
@@ -203,24 +205,24 @@ export class Reader {
   }
 
   /** Asks the owner, and rejects with OUT_OF_RANGE if the cursor is above the counter. */
-  async #ask(
+  async ask(
     target: Target,
     after: bigint,
-    options: CallOptions,
+    terms: CallTerms,
   ): Promise<{ readonly answer: Stability; readonly tracker: StableTracker }> {
     const { clock, ask } = this.#options;
-    let answer = await ask(target, options);
+    let answer = await ask(target, terms);
     // A former owner with a faulty clock may not know the newest numbers, so only a STRICT answer rejects a cursor.
-    if (answer.latest < after) answer = await ask(target, { ...options, strict: true });
+    if (answer.latest < after) answer = await ask(target, { ...terms, strict: true });
     if (answer.latest < after) throw cursorAheadError({ target, after, latest: answer.latest });
     const tracker = this.#trackerOf(target, answer);
     tracker.observe(answer, clock.now());
     return { answer, tracker };
   }
 
-  async #askFor(poll: Poll, options: CallOptions): Promise<void> {
+  async #askFor(poll: Poll, terms: CallTerms): Promise<void> {
     try {
-      const { answer, tracker } = await this.#ask(poll.query.target, poll.query.after, options);
+      const { answer, tracker } = await this.ask(poll.query.target, poll.query.after, terms);
       poll.tracker = tracker;
       poll.observe(answer);
     } catch (error) {
@@ -263,53 +265,40 @@ export interface CounterQuery extends Pick<StableQuery, 'after' | 'token'> {
 class Poll {
   readonly query: CounterQuery;
   tracker = new StableTracker();
-  #answer: Stability;
-  #error: SeqError | undefined;
+  /** `undefined` until the owner has answered. */
+  #answer: Stability | SeqError | undefined;
   /** The newest token. A watch event may lack one. */
   #token: bigint | undefined;
   #hasHint = false;
 
   constructor(query: CounterQuery) {
     this.query = query;
-    this.#answer = { latest: 0n, latestStableInMs: 0, ...optional('token', query.token) };
   }
 
   get hasNews(): boolean {
-    return this.#error !== undefined || this.#hasHint || this.#stable > this.query.after;
+    const { result } = this;
+    return result instanceof SeqError || this.#hasHint || (result.stable ?? 0n) > this.query.after;
   }
 
   get result(): Stability | SeqError {
-    const { after } = this.query;
-    const { latest, latestStableInMs } = this.#answer;
-    const stable =
-      this.#answer.stable === undefined && this.#stable <= after ? undefined : higherOf(after, this.#stable);
-    const leftMs = this.#stable === latest && stable !== undefined ? 0 : latestStableInMs;
-    return (
-      this.#error ?? {
-        ...optional('stable', stable),
-        latest,
-        latestStableInMs: leftMs,
-        ...optional('token', this.#token),
-      }
-    );
-  }
-
-  /** Other calls share the tracker and may have brought it a newer answer. */
-  get #stable(): bigint {
-    return this.tracker.stable < this.#answer.latest ? this.tracker.stable : this.#answer.latest;
+    const answer = this.#answer;
+    assert(answer !== undefined, 'the owner is asked first');
+    if (answer instanceof SeqError) return answer;
+    return { ...withTracked(answer, this.tracker, this.query.after), token: this.#token };
   }
 
   observe(answer: Stability | SeqError): void {
-    if (answer instanceof SeqError) {
-      this.#error = answer;
-      return;
-    }
     const { after, token } = this.query;
-    // An owner that is behind the cursor says nothing about it. The call's last question checks the cursor again.
-    if (answer.latest < after) return;
-    this.#hasHint ||= token !== undefined && answer.latest > after && isHint(this.#answer, answer);
+    const last = this.#answer;
+    if (last instanceof SeqError) return;
+    if (!(answer instanceof SeqError)) {
+      // An owner that is behind the cursor says nothing about it. The call's last question checks the cursor again.
+      if (answer.latest < after) return;
+      const before = last ?? { stable: undefined, latest: 0n, token };
+      this.#hasHint ||= token !== undefined && answer.latest > after && isHint(before, answer);
+      this.#token = answer.token ?? this.#token;
+    }
     this.#answer = answer;
-    this.#token = answer.token ?? this.#token;
   }
 }
 
@@ -318,98 +307,10 @@ class Poll {
  * may be settled after 102. An answer has no token if its owner is older than 0.3.0, or withholds it after a takeover
  * so that idle readers do not all read at once. A counter that had open numbers is not idle.
  */
-function isHint(last: Stability | undefined, answer: Stability): boolean {
+function isHint(last: Pick<Stability, 'stable' | 'latest' | 'token'> | undefined, answer: Stability): boolean {
   if (last === undefined) return true;
   if (answer.token !== undefined) return answer.token !== last.token;
   return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);
-}
-
-/** A number that becomes stable by time alone. */
-interface Waiting {
-  readonly latest: bigint;
-  readonly wait: LeaseWait;
-  readonly waitMs: number;
-  /** The end of the wait on the monotonic clock. It only orders the entries; `wait` decides. */
-  readonly dueMs: number;
-}
-
-/**
- * The stable number of one counter: the highest that an owner has reported, or whose waiting time has passed on ALL
- * clocks. Each answer stays true whatever happens to its owner, so a takeover never restarts a wait. No reader's cursor
- * enters it, so readers can share it.
- */
-export class StableTracker {
-  #stable = 0n;
-  /** Ascending by both `latest` and `dueMs`. */
-  #waiting: Waiting[] = [];
-  #advancedAt: Instant | undefined;
-
-  get stable(): bigint {
-    return this.#stable;
-  }
-
-  /** `now` must be read AFTER the answer arrived. */
-  observe({ stable = 0n, latest, latestStableInMs: waitMs }: Stability, now: Instant): void {
-    this.#stable = higherOf(this.#stable, stable);
-    const dueMs = now.monoMs + waitMs;
-    if (latest > this.#stable && !this.#waiting.some((other) => other.latest >= latest && other.dueMs <= dueMs)) {
-      this.#waiting = [
-        ...this.#waiting.filter((other) => other.dueMs < dueMs),
-        { latest, wait: new LeaseWait(now), waitMs, dueMs },
-        ...this.#waiting.filter((other) => other.latest > latest),
-      ];
-    }
-    this.advance(now);
-    if (this.#waiting.length > WAITING_MAX) this.#dropClosest();
-  }
-
-  /** Applies the waits that have ended. Returns the time until the next one ends, or `undefined` if there is none. */
-  advance(now: Instant): number | undefined {
-    // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
-    if (shortestMs(this.#advancedAt ?? now, now) < 0)
-      for (const { wait, waitMs } of this.#waiting) wait.leftMsAt(now, waitMs);
-    this.#advancedAt = now;
-    for (let first = this.#waiting[0]; first !== undefined; first = this.#waiting[0]) {
-      if (first.latest > this.#stable) {
-        const leftMs = first.wait.leftMsAt(now, first.waitMs);
-        if (leftMs > 0) return leftMs;
-        this.#stable = first.latest;
-      }
-      this.#waiting.shift();
-    }
-    return undefined;
-  }
-
-  /** Drops the entry whose neighbours are closest in time, which keeps the remaining ones evenly spread. */
-  #dropClosest(): void {
-    const spansMs = this.#waiting.slice(2).map(({ dueMs }, index) => dueMs - (this.#waiting[index]?.dueMs ?? 0));
-    this.#waiting.splice(spansMs.indexOf(Math.min(...spansMs)) + 1, 1);
-  }
-}
-
-interface Tracking extends Omit<Subscriber, 'onStability'> {
-  readonly tracker: StableTracker;
-  /** Called after each answer, and without one when a wait may have ended. */
-  readonly onChange: (answer?: Stability) => void;
-}
-
-/** Keeps a tracker up to date with the owner's answers and with time, until the returned function is called. */
-function track({ clock, subscriptions }: ReaderOptions, { tracker, onChange, ...subscriber }: Tracking): () => void {
-  let cancelTimer: (() => void) | undefined;
-  const update = (answer?: Stability): void => {
-    const now = clock.now();
-    if (answer !== undefined) tracker.observe(answer, now);
-    const leftMs = tracker.advance(now);
-    cancelTimer?.();
-    cancelTimer = leftMs === undefined ? undefined : clock.after(Math.ceil(leftMs), update);
-    onChange(answer);
-  };
-  const unsubscribe = subscriptions.subscribe({ ...subscriber, onStability: update });
-  update();
-  return () => {
-    cancelTimer?.();
-    unsubscribe();
-  };
 }
 
 const DONE = { done: true, value: undefined } as const;
@@ -602,8 +503,4 @@ class CounterWatch<Counter> implements Watch<Counter> {
   #wake(): void {
     for (const wake of this.#wakers.splice(0)) wake();
   }
-}
-
-function higherOf(one: bigint, other: bigint): bigint {
-  return one > other ? one : other;
 }

@@ -19,6 +19,13 @@ export type RetryDecision =
   | { readonly type: 'wait'; readonly waitMs: number; readonly refresh: boolean }
   | { readonly type: 'giveUp' };
 
+/** Ends a call with a refusal that no retry within the call can cure, although its code is retryable. */
+export class FinalRefusal extends SeqError {
+  constructor({ code, message, definite, attempts, endpoint }: SeqError) {
+    super(code, message, { definite, attempts, ...optional('endpoint', endpoint) });
+  }
+}
+
 /** Makes the retry decisions of one call. Pure except for the random jitter. */
 export class RetryPolicy {
   readonly #retry: Required<RetryOptions>;
@@ -33,7 +40,7 @@ export class RetryPolicy {
 
   /** `leftMs` is the time until the call's deadline. */
   after(error: SeqError, leftMs: number): RetryDecision {
-    if (!error.retryable) return { type: 'giveUp' };
+    if (!error.retryable || error instanceof FinalRefusal) return { type: 'giveUp' };
     const address = redirectOf(error);
     if (address !== undefined && this.#redirectCount < REDIRECTS_MAX) {
       this.#redirectCount++;

@@ -351,13 +351,17 @@ export class Writer {
     return `${this.#idPrefix}${count}`;
   }
 
-  /**
-   * Returns the time for a number that is not reserved. Its server knows only the default write timeout. A longer one
-   * in the table may have been committed after readers began to wait for this number.
-   */
   #plainLastsMs(target: Target): number {
-    return Math.min(DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf(this.#options.termsOf(target)));
+    return plainLastsMsOf(this.#options.termsOf(target));
   }
+}
+
+/**
+ * Returns the time for a number that is not reserved. Its server knows only the default write timeout. A longer one in
+ * the table may have been committed after readers began to wait for this number.
+ */
+export function plainLastsMsOf(terms: WriteTerms): number {
+  return Math.min(DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf(terms));
 }
 
 function claimOf(target: Target): Claim {

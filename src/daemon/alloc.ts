@@ -3,12 +3,12 @@ import { AllocServer } from '../alloc/server.js';
 import { optional } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { AllocConfig } from '../config/config.js';
-import type { Backend } from '../gateway/backend.js';
 import { ActiveAlarms } from '../model/alarms.js';
+import type { Cost } from '../model/operation.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
-import { gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
@@ -80,16 +80,17 @@ function startWithGateways(
   const host = { context, security, telemetry };
   const ports = gatewayPortsOf(config, host);
   if (ports.length === 0) return startAlloc(config, context, security, telemetry);
-  return withGateways({ ports, log: context.log }, async () => {
+  return withGateways({ ports, context }, async () => {
     const running = await startAlloc(config, context, security, telemetry);
     const { address, server } = running;
-    const backend: Backend = {
-      client: gatewayClient({ endpoints: [address] }, host),
+    const options = {
+      core: gatewayClient({ endpoints: [address] }, host),
       local: server.local,
       table: () => server.node.table,
-      charge: (quotaKey, cost) => server.charge(quotaKey, cost),
+      charge: (quotaKey: string, cost: Cost) => server.charge(quotaKey, cost),
+      isCutOff: () => server.node.hasLeaseExpired,
     };
-    return { ...running, backend };
+    return { ...running, backend: gatewayBackend(options, host) };
   });
 }
 

@@ -1,13 +1,12 @@
 import { callerQuotas } from '../alloc/api/limits.js';
 import { every, sleep } from '../base/clock.js';
 import { optional, SeqError } from '../base/errors.js';
-import { partsOf } from '../client/parts.js';
 import type { SetConnections } from '../client/routing/set.js';
 import type { GatewayConfig } from '../config/config.js';
 import { CHECK_IN_EVERY_MS } from '../console/gateways.js';
-import type { Backend } from '../gateway/backend.js';
 import { GrpcGateway } from '../gateway/grpc/server.js';
 import { isDialable } from '../model/address.js';
+import type { Cost } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
@@ -20,7 +19,7 @@ import {
   addRoutingMetrics,
 } from '../telemetry/node-metrics.js';
 import { gatewayPages, withAdmin } from './admin.js';
-import { gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { gatewayTelemetry } from './telemetry.js';
@@ -40,7 +39,7 @@ export function serveGateway(config: GatewayConfig, context: ProcessContext): Pr
 }
 
 function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
-  const { clock, log, fail: onBug } = context;
+  const { clock, fail: onBug } = context;
   const { listen, advertise, adminListen, endpoints, cluster } = config;
   const metrics = new Metrics({ version: programVersion() });
   const host = {
@@ -48,16 +47,17 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
     security,
     telemetry: gatewayTelemetry(metrics, { name: config.name, version: programVersion(), clock }),
   };
-  const client = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
-  const probe = new ClusterProbe(partsOf(client).sets, context);
+  const core = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
+  const probe = new ClusterProbe(core.sets, context);
   const quotas = callerQuotas(config.limits);
-  const table = () => partsOf(client).sets.home.cache.table;
-  const backend: Backend = { client, table, charge: (quotaKey, cost) => quotas?.charge(quotaKey, cost, clock.nowMs()) };
+  const table = () => core.sets.home.cache.table;
+  const charge = (quotaKey: string, cost: Cost): void => quotas?.charge(quotaKey, cost, clock.nowMs());
+  const backend = gatewayBackend({ core, table, charge, isCutOff: () => !probe.isReachable }, host);
 
   let grpc: GrpcGateway | undefined;
   const isReady = (): boolean => probe.isReachable;
   const openGrpc = async (address: string) =>
-    (grpc = await GrpcGateway.start({ address, advertise, clock, wire: security.transport, isReady, onBug }));
+    (grpc = await GrpcGateway.start({ address, advertise, clock, wire: security.transport, onBug }));
   const ports = [
     ...(listen === undefined ? [] : [{ protocol: 'grpc', open: () => openGrpc(listen) }]),
     ...gatewayPortsOf(config, host),
@@ -67,7 +67,7 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
     return own && { ...own, protocols: ports.map(({ protocol }) => protocol) };
   };
   const start = () =>
-    withGateways({ ports, log }, async ([first]) => {
+    withGateways({ ports, context }, async ([first]) => {
       const stopProbing = await probe.start();
       const pool = new ChannelPool({ clock, wire: security.transport });
       const stopCheckingIn = checkInRegularly({ clock, pool, table, status, onBug });

@@ -1,13 +1,21 @@
 import { EventThrottle } from '../base/observer.js';
-import { SeqClient, type SeqClientOptions } from '../client/client.js';
+import type { Holder } from '../base/shares.js';
+import type { ClientCore } from '../client/core.js';
+import { type SeqClientOptions } from '../client/options.js';
 import type { GATEWAY_PORTS } from '../config/ports.js';
-import type { Backend, Gateway } from '../gateway/backend.js';
+import { Backend, type BackendOptions, sharedCore } from '../gateway/backend.js';
+import type { BudgetHost, BudgetName } from '../gateway/budget.js';
+import { DRAIN_LIMITS } from '../gateway/drain.js';
+import type { Gateway } from '../gateway/port.js';
 import { RedisGateway } from '../gateway/redis/server.js';
-import { HttpGateway } from '../gateway/server.js';
+import { HttpGateway } from '../gateway/http/server.js';
 import { withoutQuota } from '../rpc/transport.js';
 import type { ProcessContext, Running } from './process.js';
 import type { NodeSecurity } from './security.js';
 import type { GatewayTelemetry } from './telemetry.js';
+
+/** A stopping process fails the calls that are left after this time, so that their errors still leave its ports. */
+const LAST_CALLS_MS = DRAIN_LIMITS.drainMs - 400;
 
 type GatewayKey = keyof typeof GATEWAY_PORTS;
 
@@ -26,18 +34,33 @@ export interface GatewayPort {
 }
 
 const OPENERS: Readonly<Record<GatewayKey, (address: string, host: GatewayHost) => Promise<Gateway>>> = {
-  httpListen: async (address, { context: { clock, fail }, security, telemetry }) => {
+  httpListen: async (address, host) => {
+    const { telemetry } = host;
     const observe = telemetry?.observeGateway ?? (() => undefined);
-    const gateway = await HttpGateway.start({ address, clock, observe, security: security.callers, onBug: fail });
+    const gateway = await HttpGateway.start({ address, observe, ...portOptionsOf(host) });
     telemetry?.watchGateway(gateway);
     return gateway;
   },
-  redisListen: async (address, { context: { clock, fail }, security, telemetry }) => {
-    const gateway = await RedisGateway.start({ address, clock, security: security.callers, onBug: fail });
-    telemetry?.watchRedis(gateway);
+  redisListen: async (address, host) => {
+    const gateway = await RedisGateway.start({ address, ...portOptionsOf(host) });
+    host.telemetry?.watchRedis(gateway);
     return gateway;
   },
 };
+
+function portOptionsOf(host: GatewayHost) {
+  return { ...budgetHostOf(host), security: host.security.callers, onBug: host.context.fail };
+}
+
+/** Counts every refusal for a full share, and logs some, because a metric cannot name the caller. */
+function budgetHostOf({ context: { clock, log }, telemetry }: GatewayHost): BudgetHost {
+  const lines = new EventThrottle({ clock });
+  const onShareFull = (budget: BudgetName, { name: caller }: Holder): void => {
+    telemetry?.shareFull(budget);
+    lines.emit((leftOutCount) => log.write('warn', 'shareFull', { budget, caller, leftOutCount }));
+  };
+  return { clock, onShareFull };
+}
 
 /** Lists the ports of GATEWAY_PORTS that a config enables. */
 export function gatewayPortsOf(
@@ -55,10 +78,10 @@ export function gatewayPortsOf(
 /**
  * Runs a node with its gateways. They listen BEFORE the node starts, so a port conflict fails early without side
  * effects. They close AFTER the node stops, because load balancers are slow to notice a drain; by then other AllocSvrs
- * own the node's uids. The backend's client is closed last.
+ * own the node's uids. The backend is closed last.
  */
 export async function withGateways(
-  { ports, log }: { readonly ports: readonly GatewayPort[]; readonly log: ProcessContext['log'] },
+  { ports, context: { clock, log } }: { readonly ports: readonly GatewayPort[] } & Pick<GatewayHost, 'context'>,
   start: (gateways: readonly Gateway[]) => Promise<Running & { readonly backend: Backend }>,
 ): Promise<Running> {
   const gateways: Gateway[] = [];
@@ -77,8 +100,10 @@ export async function withGateways(
         for (const gateway of gateways) gateway.drain();
         await running.stop();
         await Promise.all(gateways.map((gateway) => gateway.untilQuiet()));
+        const cancel = clock.after(LAST_CALLS_MS, () => void running.backend.close());
         await stopAll();
-        await running.backend.client.close();
+        cancel();
+        await running.backend.close();
       },
     };
   } catch (error) {
@@ -91,13 +116,17 @@ export async function withGateways(
  * Creates the client through which the gateways reach other processes. A gateway authorizes and charges its own caller
  * first. The client then uses the node's certificate, whose role may take numbers and is exempt from quotas.
  */
-export function gatewayClient(options: Pick<SeqClientOptions, 'endpoints' | 'cluster'>, host: GatewayHost): SeqClient {
+export function gatewayClient(options: Pick<SeqClientOptions, 'endpoints' | 'cluster'>, host: GatewayHost): ClientCore {
   const { clock, random, log } = host.context;
-  const client = SeqClient.lazy({ ...options, clock, random, wire: withoutQuota(host.security.transport) });
+  const client = sharedCore({ ...options, clock, random, wire: withoutQuota(host.security.transport) });
   const violations = new EventThrottle({ clock });
-  client.on('monotonicityViolation', (violation) =>
+  client.events.on('monotonicityViolation', (violation) =>
     violations.emit((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),
   );
   host.telemetry?.watchClient(client);
   return client;
+}
+
+export function gatewayBackend(options: Omit<BackendOptions, keyof BudgetHost>, host: GatewayHost): Backend {
+  return new Backend({ ...options, ...budgetHostOf(host) });
 }

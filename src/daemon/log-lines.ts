@@ -69,6 +69,11 @@ export const LINE_DOCS = {
     },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
     gatewayListening: { level: 'info', when: 'A gateway is listening.', fields: ['address', 'protocol'] },
+    shareFull: {
+      level: 'warn',
+      when: "A gateway refused a call because its caller's share of a budget was full.",
+      fields: ['budget', 'caller', 'leftOutCount'],
+    },
     clusterReached: { level: 'info', when: 'A gateway reaches its cluster.', fields: ['cluster'] },
     clusterUnreachable: { level: 'warn', when: 'No node of its cluster answers a gateway.', fields: ['error'] },
     monotonicityViolated: {
@@ -157,6 +162,11 @@ export const LINE_DOCS = {
       level: 'error',
       when: 'The changed token file is invalid. The previous tokens stay in use.',
       fields: ['file', 'reason'],
+    },
+    addressBlocked: {
+      level: 'warn',
+      when: 'A gRPC port refuses new connections from an address that keeps violating the protocol.',
+      fields: ['address', 'leftOutCount'],
     },
     handshakeRefused: { level: 'debug', when: 'A TLS connection was refused.', fields: ['port', 'reason'] },
   },

@@ -1,4 +1,5 @@
 import type { Clock } from '../base/clock.js';
+import { EventThrottle } from '../base/observer.js';
 import type { TlsConfig, TlsFiles } from '../config/tls.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
 import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.js';
@@ -35,8 +36,11 @@ export function nodeSecurity(
 ): NodeSecurity {
   const log = nodeLog.component('security');
   const audit = eventLogger<AuditEvent>(nodeLog.component('audit'));
+  const blocks = new EventThrottle({ clock });
+  const onBlocked = (address: string): void =>
+    blocks.emit((leftOutCount) => log.write('warn', 'addressBlocked', { address, leftOutCount }));
   if (tls === undefined) {
-    const plain = nodeTransport({ audit });
+    const plain = nodeTransport({ audit, onBlocked });
     return {
       transport: plain,
       peerTransport: plain,
@@ -74,7 +78,7 @@ export function nodeSecurity(
   }
 
   function transportOf(security: ServerSecurity): Transport {
-    return nodeTransport({ dial: { identity: security.identity }, serve: security, audit });
+    return nodeTransport({ dial: { identity: security.identity }, serve: security, audit, onBlocked });
   }
 }
 

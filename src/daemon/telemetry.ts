@@ -6,7 +6,8 @@ import type { Clock } from '../base/clock.js';
 import { observeAll, type Observer, observeTypes } from '../base/observer.js';
 import type { SeqClient } from '../client/client.js';
 import { consoleService, GatewayList } from '../console/gateways.js';
-import type { GatewayEvent, HttpGateway } from '../gateway/server.js';
+import { type BudgetName, BUDGETS } from '../gateway/budget.js';
+import type { GatewayEvent, HttpGateway } from '../gateway/http/server.js';
 import type { CallCounts, GatewayStatus, NodeVitals } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Handlers, Service } from '../rpc/server/service.js';
 import type { QuarantineServer } from '../store/api/quarantine-server.js';
@@ -63,6 +64,8 @@ export interface GatewayTelemetry {
   /** Attaches the HTTP gateway, if there is one. */
   watchGateway(gateway: Pick<HttpGateway, 'stats'>): void;
   watchRedis(gateway: { readonly stats: RedisReading }): void;
+  /** Counts a call that was refused for a full share. */
+  shareFull(budget: BudgetName): void;
   /** Attaches the gateway's internal client. */
   watchClient(client: Pick<SeqClient, 'metrics'>): void;
   /** What the console shows. It is `undefined` until a client is attached, and does not list gRPC. */
@@ -135,8 +138,14 @@ export function gatewayTelemetry(
   const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
   addRedisMetrics(metrics, () => redis?.stats);
   addClientMetrics(metrics, () => client?.metrics());
+  const refusals = metrics.counterBy(
+    'seqsvr_share_refusals_total',
+    "Calls that a gateway refused because their caller's share of a budget was full, by budget.",
+    { label: 'reason', values: Object.keys(BUDGETS) as BudgetName[] },
+  );
   return {
     observeGateway,
+    shareFull: (budget) => refusals.add(budget, 1),
     watchGateway: (running) => {
       gateway = running;
     },

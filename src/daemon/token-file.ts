@@ -6,10 +6,11 @@ import { isName } from '../model/ids.js';
 import { type Principal } from '../rpc/auth/access.js';
 import type { TokenLookup } from '../rpc/auth/authenticator.js';
 import type { ComponentLog } from './log-lines.js';
-import { RELOAD_EVERY_MS } from './tls-files.js';
 
 /** A lookup compares against every token to avoid a timing leak, so the number of tokens must be bounded. */
 export const TOKENS_MAX = 256;
+/** Open streams are checked every second, so a revoked token stops within the 10 s that SECURITY.md states. */
+export const TOKENS_RELOAD_EVERY_MS = 5_000;
 
 /** A token's SHA-256 and its holder. The file has only hashes, so reading it does not reveal a usable token. */
 interface TokenLine {
@@ -27,7 +28,7 @@ export function watchTokenFile(
 ): { readonly lookup: TokenLookup; readonly close: () => void } {
   let seen = readTextFile(file);
   let lines = parseTokens(seen, file);
-  const close = every(clock, RELOAD_EVERY_MS, () => {
+  const close = every(clock, TOKENS_RELOAD_EVERY_MS, () => {
     try {
       const text = readTextFile(file);
       if (text === seen) return;

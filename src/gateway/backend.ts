@@ -1,22 +1,37 @@
-import { unreachable } from '../base/assert.js';
 import type { Instant } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { AdvanceOptions, CallOptions, Counter, SeqClient } from '../client/client.js';
+import { refusalOf, SeqError } from '../base/errors.js';
+import type { Holder } from '../base/shares.js';
+import type { UnderWay } from '../base/under-way.js';
+import { ClientCore, type OperationTerms } from '../client/core.js';
+import { parseClientOptions, type SeqClientOptions } from '../client/options.js';
 import type { Target } from '../client/routing/table.js';
-import type { Cost, ManyType, Operation, OperationOf, OperationType, Results } from '../model/operation.js';
+import { ATTEMPT_MAX_MS, CallScope } from '../client/retry.js';
+import type { Reservations } from '../client/writer.js';
+import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
+import { WATCHES_PER_GATEWAY_MAX } from '../rpc/limits.js';
+import { Budget, type BudgetHost } from './budget.js';
+import { forCaller } from './errors.js';
+import { Watches, type WatchLimits } from './watches.js';
 
-/** How the gateways of a process reach counters, whatever their protocol. */
-export interface Backend {
-  /** Reaches every counter of every set, and retries through takeovers. */
-  readonly client: SeqClient;
-  /** Absent unless this process is an AllocSvr. */
-  readonly local?: Local | undefined;
-  /** Returns the newest routing table of the process, or `undefined` if it has none yet. */
-  readonly table: () => RoutingTable | undefined;
-  /** Charges a call to a quota. Throws RESOURCE_EXHAUSTED if the quota is used up. */
-  readonly charge: (quotaKey: string, cost: Cost) => void;
+/** What all callers of a process share, whatever their protocol. */
+export interface BackendLimits extends WatchLimits {
+  /** Operations in flight to one set, so that a set which is down leaves room for the others. */
+  readonly callsMax: number;
+  /** Operations of one set that wait for that room. */
+  readonly waitingCallsMax: number;
+  /** Each advance is a call of its own, and an owner takes 100 of those on a connection. */
+  readonly advancesMax: number;
 }
+
+/** Any one caller can have what a client of its own could: 20,000 calls for each set and 100,000 watches. */
+export const BACKEND_LIMITS: BackendLimits = {
+  callsMax: 32_000,
+  waitingCallsMax: 1_600_000,
+  advancesMax: 80,
+  watchesMax: WATCHES_PER_GATEWAY_MAX,
+  subscriptionsMax: 400_000,
+};
 
 /** The AllocSvr in the gateway's own process. */
 export interface Local {
@@ -35,112 +50,222 @@ export interface Local {
   ): number | bigint | undefined;
 }
 
-/** A port that serves every counter in one protocol. It listens from its start, and rejects calls until serve(). */
-export interface Gateway {
-  /** The bound `host:port`. */
-  readonly address: string;
-  serve(backend: Backend): void;
-  /** Reports that the gateway is not ready, and keeps serving. */
-  drain(): void;
-  /** Waits for load balancers to notice the drain. */
-  untilQuiet(): Promise<void>;
-  /** Resolves when the calls in flight have ended and the port is free. */
-  stop(): Promise<void>;
+export interface BackendOptions extends BudgetHost {
+  /** Reaches every counter of every set, and retries through takeovers. See sharedCore(). */
+  readonly core: ClientCore;
+  /** Absent unless this process is an AllocSvr. */
+  readonly local?: Local | undefined;
+  /** Returns the newest routing table of the process, or `undefined` if it has none yet. */
+  readonly table: () => RoutingTable | undefined;
+  /** Charges a call to a quota. Throws RESOURCE_EXHAUSTED if the quota is used up. */
+  readonly charge: (quotaKey: string, cost: Cost) => void;
+  /** Whether the process has lost its cluster. */
+  readonly isCutOff: () => boolean;
+  /** For tests. Default: BACKEND_LIMITS. */
+  readonly limits?: Partial<BackendLimits>;
 }
 
-/** What a gateway's caller learns from an operation. */
-export type Answer<Type extends OperationType> = {
-  next: { readonly first: bigint; readonly last: bigint };
-  current: { readonly seq: bigint; readonly exact: boolean };
-  advance: { readonly seq: bigint };
-  reserve: Pick<Results['reserve'], 'seq' | 'lastsMs'>;
-  settle: Pick<Results['settle'], 'outcome'>;
-  stable: Awaited<ReturnType<Counter['stability']>>;
-}[Type];
-
-/**
- * Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. Only an
- * advance may have `requestedBy`.
- */
-export function serve<Type extends OperationType>(
-  backend: Backend,
-  operation: OperationOf<Type, Target>,
-  options: AdvanceOptions,
-): Answer<Type> | Promise<Answer<Type>> {
-  return serveLocally(backend, operation, options.strict === true) ?? forward(backend.client, operation, options);
-}
-
-/** The first step of serve(). Returns `undefined` if the operation must be forwarded. */
-export function serveLocally<Type extends OperationType>(
-  { local }: Backend,
-  operation: OperationOf<Type, Target>,
-  isStrict: boolean,
-): Answer<Type> | undefined {
-  return isStrict ? undefined : (local?.tryServe(operation) as Answer<Type> | undefined);
+/** One caller's call. Its signal says that the caller has left. */
+export interface GatewayCall extends OperationTerms {
+  readonly holder: Holder;
 }
 
 /**
- * Serves checked operations of one type, and returns an answer or an error for each. Those of `stable` wait together,
- * for `waitMs`, until one has news. Rejects only if that wait is aborted or refused.
+ * Operations, or the errors that reject them. Each is read once, and all but the first only when there is room, so a
+ * batch that waits need not be decoded yet. An array is a batch.
  */
-export function serveMany<Type extends ManyType>(
-  backend: Backend,
-  operations: readonly OperationOf<Type, Target>[],
-  { waitMs, ...options }: CallOptions & { readonly waitMs: number },
-): Promise<(Answer<Type> | SeqError)[]> {
-  const { client } = backend;
-  const queries = (operations as readonly Operation<Target>[])
-    .filter((operation) => operation.type === 'stable')
-    .map(({ counter, after, token }) => ({ counter: counterOf(client, counter), after, token }));
-  if (queries.length > 0)
-    return client.stabilityMany(queries, { ...options, waitMs }) as Promise<(Answer<Type> | SeqError)[]>;
-  const asItem = (error: unknown) => (error instanceof SeqError ? error : Promise.reject(error));
-  return Promise.all(operations.map((operation) => Promise.resolve(serve(backend, operation, options)).catch(asItem)));
+export interface Batch<Type extends OperationType> {
+  readonly length: number;
+  at(index: number): OperationOf<Type, Target> | SeqError | undefined;
 }
 
-/** Calls the counter's owner. Concurrent calls take effect in any order. Rejects like the methods of a Counter. */
-export function forward<Type extends OperationType>(
-  client: SeqClient,
-  operation: OperationOf<Type, Target>,
-  options: AdvanceOptions,
-): Promise<Answer<Type>>;
-export async function forward(
-  client: SeqClient,
-  operation: Operation<Target>,
-  options: AdvanceOptions,
-): Promise<Answer<OperationType>> {
-  const counter = counterOf(client, operation.counter);
-  switch (operation.type) {
-    case 'next':
-      return counter.nextRange(
-        operation.count,
-        operation.floor === 0n ? options : { ...options, floor: operation.floor },
-      );
-    case 'current':
-      return counter.current({ ...options, floor: operation.floor });
-    case 'advance':
-      return { seq: await counter.advance(operation.to, options) };
-    case 'reserve':
-      return counter.reserve({ ...options, id: operation.id, floor: operation.floor });
-    case 'settle': {
-      // A caller that has left must not keep the readers of its record waiting.
-      const { signal: _, ...others } = options;
-      return {
-        outcome: await counter.settle(operation.id, { ...others, seq: operation.seq, cancel: operation.cancel }),
-      };
-    }
-    case 'stable':
-      return counter.stability({
-        ...options,
-        after: operation.after,
-        waitMs: operation.waitMs,
-        token: operation.token,
-      });
-    default:
-      return unreachable(operation);
+/** Creates the client through which a gateway reaches the owners. Throws INVALID_ARGUMENT for invalid options. */
+export function sharedCore(options: SeqClientOptions): ClientCore {
+  return new ClientCore({ ...parseClientOptions(options), isShared: true });
+}
+
+/** The one way from the ports of a process to the counters. It keeps each caller within its shares. */
+export class Backend {
+  readonly core: ClientCore;
+  readonly local: Local | undefined;
+  readonly table: BackendOptions['table'];
+  readonly charge: BackendOptions['charge'];
+  readonly isCutOff: BackendOptions['isCutOff'];
+  readonly watches: Watches;
+  readonly #host: BudgetHost;
+  readonly #limits: BackendLimits;
+  /** By the connection to each set. Counters that no known set has are under `undefined`. */
+  readonly #calls = new Map<object | undefined, Budget>();
+  readonly #advances: Budget;
+
+  constructor(options: BackendOptions) {
+    const limits = { ...BACKEND_LIMITS, ...options.limits };
+    this.core = options.core;
+    this.local = options.local;
+    this.table = options.table;
+    this.charge = options.charge;
+    this.isCutOff = options.isCutOff;
+    this.watches = new Watches(options.core.subscriptions, limits, options);
+    this.#host = options;
+    this.#limits = limits;
+    this.#advances = new Budget('advances', { max: limits.advancesMax, waitingMax: 2 * limits.callsMax }, options);
   }
-}
 
-export function counterOf(client: SeqClient, target: Target): Counter {
-  return typeof target === 'string' ? client.key(target) : client.uid(target);
+  get underWay(): UnderWay {
+    const operations = [...this.#calls.values()].reduce((sum, { total }) => sum + total, 0);
+    return { operations, advances: this.#advances.total, ...this.watches.underWay };
+  }
+
+  /**
+   * Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. A
+   * `stable` does not wait for news.
+   */
+  perform<Type extends OperationType>(
+    operation: OperationOf<Type, Target>,
+    call: GatewayCall,
+  ): Results[Type] | Promise<Results[Type]> {
+    return this.#serveLocally(operation, call) ?? this.forward(operation, call);
+  }
+
+  /** Does perform() at the counter's owner. Concurrent calls take effect in any order. */
+  forward<Type extends OperationType>(operation: OperationOf<Type, Target>, call: GatewayCall): Promise<Results[Type]> {
+    const budget = this.#budgetOf(operation.counter);
+    return this.#withRoom(budget, 1, call, (timed) => this.#send(operation, timed, budget));
+  }
+
+  /**
+   * Does perform() for each operation, and reports each outcome as soon as it is known. Resolves after the last, and
+   * rejects only for a bug.
+   */
+  async performEach<Type extends OperationType>(
+    batch: Batch<Type>,
+    call: GatewayCall,
+    onOutcome: (index: number, outcome: Outcome<Type>) => void,
+  ): Promise<void> {
+    const first = batch.at(0);
+    if (first === undefined) return;
+    // A batch waits for its room as a whole, and counts for the set of its first counter.
+    const budget = this.#budgetOf(first instanceof SeqError ? undefined : first.counter);
+    const perform = (index: number, timed: GatewayCall): Promise<void> | undefined => {
+      const operation = (index === 0 ? first : batch.at(index)) as OperationOf<Type, Target> | SeqError;
+      const outcome = operation instanceof SeqError ? operation : this.#serveLocally(operation, timed);
+      if (outcome !== undefined) {
+        budget.release(call.holder, 1);
+        return void onOutcome(index, outcome);
+      }
+      return this.#send(operation as OperationOf<Type, Target>, timed, budget).then(
+        (result) => onOutcome(index, result),
+        (error: unknown) => onOutcome(index, refusalOf(error)),
+      );
+    };
+    const indexes = () => Array.from({ length: batch.length }, (_, index) => index);
+    const performAll = (timed: GatewayCall) => Promise.all(indexes().flatMap((index) => perform(index, timed) ?? []));
+    await this.#withRoom(budget, batch.length, call, performAll).catch((error: unknown) => {
+      for (const index of indexes()) onOutcome(index, refusalOf(error));
+    });
+  }
+
+  /** Does performEach(), and returns the outcomes in order. */
+  async performAll<Type extends OperationType>(batch: Batch<Type>, call: GatewayCall): Promise<Outcome<Type>[]> {
+    const outcomes: Outcome<Type>[] = [];
+    await this.performEach<Type>(batch, call, (index, outcome) => {
+      outcomes[index] = outcome;
+    });
+    return outcomes;
+  }
+
+  /** Reserves a number for each of 1 to 1,000 counters, or for none, under an id that nobody can guess. */
+  reserveAll(targets: readonly [Target, ...Target[]], call: GatewayCall): Promise<Reservations> {
+    const budget = this.#budgetOf(targets[0]);
+    return this.#withRoom(budget, targets.length, call, async ({ timeoutMs, strict }) => {
+      const writer = this.core.newWriter();
+      try {
+        return await writer.reserveMany(targets, { timeoutMs, strict });
+      } catch (error) {
+        throw forCaller(refusalOf(error));
+      } finally {
+        // The cancels after a failure need the room too.
+        writer.drain(() => budget.release(call.holder, targets.length));
+      }
+    });
+  }
+
+  /** Fails the operations in flight. */
+  close(): Promise<void> {
+    this.watches.close();
+    return this.core.close();
+  }
+
+  #serveLocally<Type extends OperationType>(
+    operation: OperationOf<Type, Target>,
+    { strict }: GatewayCall,
+  ): Results[Type] | undefined {
+    return strict ? undefined : this.local?.tryServe(operation);
+  }
+
+  #budgetOf(target: Target | undefined): Budget {
+    const set = target === undefined ? undefined : this.core.sets.find(target);
+    let budget = this.#calls.get(set);
+    if (budget === undefined) {
+      const { callsMax: max, waitingCallsMax: waitingMax } = this.#limits;
+      budget = new Budget('calls', { max, waitingMax }, this.#host);
+      this.#calls.set(set, budget);
+    }
+    return budget;
+  }
+
+  /** Runs `use` with the rest of the call's time once its caller has room, which `use` must release. */
+  #withRoom<Value>(
+    budget: Budget,
+    amount: number,
+    call: GatewayCall,
+    use: (call: GatewayCall) => Promise<Value>,
+  ): Promise<Value> {
+    const room = budget.acquire(call.holder, amount, call);
+    if (room === undefined) return use(call);
+    const { clock } = this.#host;
+    const deadlineMs = clock.nowMs() + call.timeoutMs;
+    return room.then(() => use({ ...call, timeoutMs: Math.max(1, Math.floor(deadlineMs - clock.nowMs())) }));
+  }
+
+  /** Sends an operation that has its room, and releases that at its end. */
+  #send<Type extends OperationType>(
+    operation: OperationOf<Type, Target>,
+    call: GatewayCall,
+    budget: Budget,
+  ): Promise<Results[Type]> {
+    return this.#start(operation, call).then(
+      (result) => {
+        budget.release(call.holder, 1);
+        return result as Results[Type];
+      },
+      (error: unknown) => {
+        budget.release(call.holder, 1);
+        throw forCaller(refusalOf(error));
+      },
+    );
+  }
+
+  #start(operation: Operation<Target>, call: GatewayCall): Promise<Result> {
+    if (operation.type === 'advance')
+      return this.#withRoom(this.#advances, 1, call, (timed) => this.#advance(operation, timed));
+    // A caller that has left must not keep the readers of its record waiting.
+    return this.core.perform(operation, operation.type === 'settle' ? { ...call, signal: undefined } : call);
+  }
+
+  /**
+   * Neither the caller's signal nor its short deadline reaches the owner. Each would reset a stream of the connection
+   * that all callers share, which an owner takes for an attack.
+   */
+  async #advance(operation: OperationOf<'advance', Target>, call: GatewayCall): Promise<Result> {
+    const { holder, timeoutMs, signal } = call;
+    const advanced = this.core
+      .perform(operation, { ...call, signal: undefined, timeoutMs: Math.max(timeoutMs, ATTEMPT_MAX_MS) })
+      .catch(refusalOf)
+      .finally(() => this.#advances.release(holder, 1));
+    const scope = new CallScope({ clock: this.#host.clock, timeoutMs, signal });
+    const outcome = (await scope.wait(advanced).finally(() => scope.end())) ?? scope.stopError;
+    if (outcome === undefined || outcome instanceof SeqError) throw outcome;
+    return outcome;
+  }
 }

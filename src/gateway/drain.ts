@@ -1,7 +1,15 @@
 import { type Clock, sleep } from '../base/clock.js';
-import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
 
-type DrainLimits = Pick<GatewayLimits, 'quietMs' | 'quietWaitMaxMs'>;
+export interface DrainLimits {
+  /** A draining gateway assumes that load balancers have noticed once it receives no call for this long. */
+  readonly quietMs: number;
+  /** The longest wait for that quiet period. It covers three HAProxy health checks, which are 2 s apart. */
+  readonly quietWaitMaxMs: number;
+  /** The time for the calls in flight to end once the port is closed. It outlasts a takeover. */
+  readonly drainMs: number;
+}
+
+export const DRAIN_LIMITS: DrainLimits = { quietMs: 1_000, quietWaitMaxMs: 8_000, drainMs: 5_000 };
 
 /** Tells a gateway that is about to stop when its load balancers have stopped sending calls. */
 export class Drain {
@@ -11,7 +19,7 @@ export class Drain {
   #sinceMs: number | undefined;
   #lastCallAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor(clock: Clock, limits: DrainLimits = GATEWAY_LIMITS) {
+  constructor(clock: Clock, limits: DrainLimits = DRAIN_LIMITS) {
     this.#clock = clock;
     this.#limits = limits;
   }

@@ -10,9 +10,14 @@ export const STABLE_WAIT_MAX_MS = 60_000;
 /** The most counters of one write, and of one batch of reserves, settles or stables. */
 export const BATCH_ITEMS_MAX = 1_000;
 
+/** Owners of every release begin that refusal with these words, and mark it in no other way. */
+const FLOOR_REFUSAL = 'the caller has seen';
+/** Retry hint for a floor above the counter: about one renewal. */
+const FLOOR_RETRY_AFTER_MS = 100;
+
 /**
  * What a caller can ask of one counter. Every protocol decodes its requests into this union. `Counter` is how the
- * receiver refers to a counter: a gateway by a client's handle, and an AllocSvr by section and slot.
+ * receiver refers to a counter: a gateway by its uid or key, and an AllocSvr by section and slot.
  *
  * `floor` is the highest number that the caller has seen, or 0. On an AllocSvr, `id` has one character for each byte.
  * `seq` is the number that the writer got for `id`; the owner frees no other. `cancel` says that no record was or will
@@ -50,6 +55,8 @@ export interface Results {
 }
 
 export type Result = Results[OperationType];
+/** The result of an operation, or the error that rejects it. */
+export type Outcome<Type extends OperationType = OperationType> = Results[Type] | SeqError;
 
 interface OperationRules<Type extends OperationType> {
   /** The unary methods of SeqService that offer it. MANY_TYPES have `many`. */
@@ -143,6 +150,16 @@ export function costOf(
 export function parseAfter(after: bigint): bigint {
   if (after > SEQ_MAX) throw invalid(`after must be in [0, 2^63-1], got ${after}`);
   return after;
+}
+
+/** The error for a floor above its counter. `standing` says where the counter stands. */
+export function floorRefusal(floor: bigint, standing: string): SeqError {
+  const message = `${FLOOR_REFUSAL} ${floor}, but ${standing}`;
+  return new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs: FLOOR_RETRY_AFTER_MS });
+}
+
+export function isFloorRefusal(error: unknown): error is SeqError {
+  return SeqError.is(error, 'UNAVAILABLE') && error.message.startsWith(FLOOR_REFUSAL);
 }
 
 function checkId({ length }: string): void {

@@ -14,6 +14,8 @@ export const KEYS_REQUEST_BYTES_MAX = 1024 * 1024;
 export const WATCHES_PER_MESSAGE_MAX = 1_024;
 /** Maximum watches on one Watch stream. */
 export const WATCHES_PER_STREAM_MAX = 100_000;
+/** The same for the stream of a gateway, at which any one caller may watch WATCHES_PER_STREAM_MAX counters. */
+export const WATCHES_PER_GATEWAY_MAX = 160_000;
 /** A Watch stream gets a heartbeat at this interval, if its AllocSvr holds a lease. */
 export const WATCH_HEARTBEAT_EVERY_MS = 1_000;
 /** A client gives up a Watch stream after this much silence. */

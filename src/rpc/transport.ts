@@ -26,15 +26,16 @@ export function nodeTransport(options: {
   readonly dial?: DialSecurity | undefined;
   readonly serve?: ServerSecurity | undefined;
   readonly audit: Observer<AuditEvent>;
+  readonly onBlocked?: (address: string) => void;
 }): Transport {
-  const { dial, serve, audit } = options;
+  const { dial, serve, audit, onBlocked } = options;
   assert(
     (dial === undefined) === (serve === undefined),
     'a node uses TLS for both dialing and serving, or for neither',
   );
   return {
     channel: (given) => new GrpcChannel({ ...given, security: dial }),
-    serve: (given) => GrpcServer.start({ ...given, security: serve, audit }),
+    serve: (given) => GrpcServer.start({ ...given, security: serve, audit, onBlocked }),
   };
 }
 

@@ -89,6 +89,11 @@ export function addLimiterMetrics(metrics: Metrics, read: () => ServerStats | un
       };
     },
   );
+  metrics.counterOf(
+    'seqsvr_addresses_blocked_total',
+    'Times that a gRPC port blocked an address for violating the protocol.',
+    () => (read() ?? NO_SERVER_STATS).connections.blockedCount,
+  );
   metrics.gauge('seqsvr_calls_open', 'Open calls and streams.', () => (read() ?? NO_SERVER_STATS).calls.openCount);
   metrics.countersOf(
     'seqsvr_calls_refused_total',

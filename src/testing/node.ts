@@ -2,7 +2,7 @@ import type { WatchedNode } from '../alloc/api/watch.js';
 import { SectionAllocator } from '../alloc/counters/section-allocator.js';
 import { Executor } from '../alloc/executor.js';
 import { addressOf, StabilityTracker } from '../alloc/readers/stability.js';
-import type { CounterLocation, Locator } from '../alloc/types.js';
+import type { CounterLocation } from '../alloc/types.js';
 import { assert } from '../base/assert.js';
 import type { Clock, Instant } from '../base/clock.js';
 import { contains, outsideRangeError, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
@@ -22,6 +22,7 @@ import { locateKey } from '../model/keys.js';
 import type { OperationOf, OperationType, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
+import type { Locator } from '../service/codec.js';
 
 const UID_SECTION = toSectionId(0);
 const KEY_SECTION = toSectionId(1);
@@ -35,7 +36,7 @@ const BUCKET_SHARE = 1 / 200;
  * A test may replace the routing table by any other, so a counter's location does not depend on it. One section holds
  * all uids and one all key slots, in the order of their first use.
  */
-export class MemoryNode implements Locator, WatchedNode {
+export class MemoryNode implements Locator<CounterLocation>, WatchedNode {
   readonly stability = new StabilityTracker();
   readonly executor: Executor;
   readonly guard = { refusalAt: () => undefined, isServingAt: () => true };
@@ -93,8 +94,6 @@ export class MemoryNode implements Locator, WatchedNode {
   tryServe<Type extends OperationType>(operation: OperationOf<Type, CounterLocation>): Results[Type] {
     const allocator = this.#allocatorOf(operation.counter);
     const now = this.#now();
-    // An AllocSvr makes the first reader of a recent plain number wait. A test must not, so every counter is tracked.
-    this.stability.stabilityOf(allocator, operation.counter.slot, now);
     const result = this.executor.execute(allocator, operation, now);
     assert(result !== undefined, 'the window reaches the largest number');
     if (operation.type !== 'stable') this.#scheduleTick();
@@ -110,6 +109,9 @@ export class MemoryNode implements Locator, WatchedNode {
     const allocator = this.#open(counter.section, toSeq(seq > 0n ? seq - 1n : 0n), counter.slot + 1);
     if (seq > 0n) allocator.take(counter.slot, 1);
     this.#replaced.set(addressOf(counter), allocator);
+    // Readers wait for the skipped numbers, as they do after an advance.
+    this.stability.stamp(counter.section, counter.slot);
+    this.#scheduleTick();
   }
 
   skipWriteTimeout(): void {

@@ -1,32 +1,10 @@
 import type { EventEmitter } from 'node:events';
-import {
-  areValid,
-  type BatchRequest,
-  decodeMany,
-  encodeMany,
-  handlersOfMany,
-  type ManyRequest,
-  decodeBatch,
-  decodeOperation,
-  encodeItems,
-  encodeResult,
-  handlersOfOperations,
-  locateName,
-  namesOf,
-  NO_ROUTING_UPDATE,
-  operationAt,
-  rejectInvalid,
-  type RoutingUpdate,
-  SEQ_SERVICE,
-  type UnaryRequest,
-} from '../alloc/api/codec.js';
-import { ReplyBuilder } from '../alloc/api/frame.js';
+import { locateName, NO_ROUTING_UPDATE, operationAt, type RoutingUpdate, SEQ_SERVICE } from '../service/codec.js';
 import { Watchers, WatchStream } from '../alloc/api/watch.js';
-import { refusalOf } from '../alloc/node.js';
 import type { CounterLocation, LocatedOperation, WaitContext } from '../alloc/types.js';
 import { unreachable } from '../base/assert.js';
 import { type Clock, systemClock } from '../base/clock.js';
-import { type ErrorCode, optional, type Redirect, SeqError } from '../base/errors.js';
+import { type ErrorCode, optional, type Redirect, refusalOf, SeqError } from '../base/errors.js';
 import { FairQueue } from '../base/scheduler.js';
 import {
   checkGeometry,
@@ -38,18 +16,20 @@ import {
 } from '../model/geometry.js';
 import { NO_SEQ, parseAllocId, parseSeq, parseUid, toEpoch, UID_MAX } from '../model/ids.js';
 import { encodeKey, KEY_SECRET_BYTES, KEY_SLOTS_MAX, keySectionCountOf, makeKeySlots } from '../model/keys.js';
-import { type ManyType, type OperationOf, OPERATIONS, type OperationType, type Results } from '../model/operation.js';
+import { type OperationOf, OPERATIONS, type OperationType, type Outcome } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { NO_SETS, parseSetMap, type SetMap } from '../model/sets.js';
 import { checkWriteTimeout } from '../model/stable.js';
 import { isNewer, type Version } from '../model/version.js';
 import type { OpsFrame, OpsServerStream } from '../rpc/codec/exchange.js';
 import { callerVersionFromWire, setMapToWire, tableToWire } from '../rpc/codec/model.js';
-import { encodeBatch, type WatchServerStream } from '../rpc/codec/seq-service.js';
+import { type WatchServerStream } from '../rpc/codec/seq-service.js';
 import { type GetRouteRequest, RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { serverMessages } from '../rpc/message-stream.js';
 import { GrpcServer } from '../rpc/server/server.js';
-import { type CallContext, Handlers, type Service } from '../rpc/server/service.js';
+import { Handlers, type Service } from '../rpc/server/service.js';
+import { andThen, type SeqServer, seqService } from '../service/handlers.js';
+import { ReplyBuilder } from '../service/reply-builder.js';
 import { MemoryNode } from './node.js';
 
 /** How a broken connection looks to a caller: gRPC's UNAVAILABLE without our trailer. */
@@ -231,66 +211,47 @@ export class MemorySeqServer {
   }
 
   #services(): Service[] {
-    const batch = this.#unary('nextMany', (request: BatchRequest) => this.#nextMany(request));
-    const getRoute = this.#unary('getRoute', (request: GetRouteRequest) => ({
+    const { definition, implementation } = seqService(this.#seqServer(), this.#handlers);
+    for (const [name, serve] of Object.entries(implementation)) {
+      const method = methodOf(name);
+      if (method !== undefined) implementation[name] = this.#withFaults(method, serve as Unary);
+    }
+    const getRoute = this.#handlers.unary((request: GetRouteRequest) => ({
       ...this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)),
       sets: BigInt(this.#sets.version) > request.setsVersion ? setMapToWire(this.#sets) : undefined,
     }));
-    const implementation = {
-      ...handlersOfOperations((type) =>
-        this.#unary(methodOf(type), (request: UnaryRequest, context) => this.#serve(type, request, context)),
-      ),
-      ...handlersOfMany((type) =>
-        this.#unary(methodOf(type), (request: ManyRequest, context) => this.#many(type, request, context)),
-      ),
-      nextMany: batch,
-      nextManyKeys: batch,
-      exchange: this.#handlers.duplex((stream: OpsServerStream) => this.#exchange(stream)),
-      watch: this.#handlers.duplex((stream: WatchServerStream) => this.#watch(stream)),
-    };
     return [
-      { definition: SEQ_SERVICE, implementation },
-      { definition: RouteServiceService, implementation: { getRoute } },
+      { definition, implementation },
+      {
+        definition: RouteServiceService,
+        implementation: { getRoute: this.#withFaults('getRoute', getRoute as Unary) },
+      },
     ];
   }
 
-  async #serve(type: OperationType, request: UnaryRequest, context: WaitContext): Promise<object> {
-    const operation = decodeOperation(type, request, this.#node);
-    await this.#longPoll([operation], context);
-    return encodeResult(
-      this.#node.tryServe(operation),
-      this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)),
-    );
+  #seqServer(): SeqServer<CounterLocation> {
+    return {
+      locator: this.#node,
+      routing: { version: () => undefined, updateFor: (known) => this.#routingUpdateFor(known) },
+      admit: (_call, answer) => answer(),
+      serve: (operation, { context }) =>
+        andThen(this.#longPoll([operation], context), () => this.#node.tryServe(operation)),
+      serveBatch: ({ type, itemCount, requestsOf, partOf }, { context }) => {
+        const operations = requestsOf(0, itemCount);
+        const serve = () => [partOf(operations.map((operation) => this.#outcomeOf<typeof type>(operation)))];
+        return andThen(this.#longPoll(operations, context), serve);
+      },
+      exchange: (stream) => this.#exchange(stream),
+      watch: (stream) => void this.#watch(stream),
+    };
   }
 
-  async #many(type: ManyType, request: ManyRequest, context: WaitContext): Promise<Buffer> {
-    const operations = decodeMany(type, request, this.#node);
-    if (areValid(operations)) await this.#longPoll(operations, context);
-    const outcomes = operations.map((operation) => this.#outcomeOf<ManyType>(operation));
-    return Buffer.concat([
-      encodeMany(type, outcomes, undefined),
-      encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion))),
-    ]);
-  }
-
-  #longPoll(operations: readonly LocatedOperation[], context: WaitContext): Promise<void> | undefined {
+  #longPoll(operations: readonly (LocatedOperation | SeqError)[], context: WaitContext): Promise<void> | undefined {
     const isCancelled = (): boolean => context.isCancelled() || this.#closing !== undefined;
     return this.#watchers.longPoll(operations, { deadlineMs: context.deadlineMs, isCancelled });
   }
 
-  #nextMany(request: BatchRequest): Buffer {
-    const items = decodeBatch(request, this.#node)(0, namesOf(request).length).map((operation) =>
-      this.#outcomeOf(operation),
-    );
-    return Buffer.concat([
-      encodeItems(items, undefined),
-      encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion))),
-    ]);
-  }
-
-  #outcomeOf<Type extends OperationType>(
-    operation: OperationOf<Type, CounterLocation> | SeqError,
-  ): Results[Type] | SeqError {
+  #outcomeOf<Type extends OperationType>(operation: OperationOf<Type, CounterLocation> | SeqError): Outcome<Type> {
     try {
       return operation instanceof SeqError ? operation : this.#node.tryServe(operation);
     } catch (error) {
@@ -374,18 +335,14 @@ export class MemorySeqServer {
   }
 
   /** Returns a handler that counts its calls and injects their faults. */
-  #unary<Request extends object, Response>(
-    method: MemorySeqMethod,
-    answer: (request: Request, context: CallContext) => Response | Promise<Response>,
-  ): Unary<Request | SeqError, Response> {
-    const serve = this.#handlers.unary(rejectInvalid(answer));
+  #withFaults(method: MemorySeqMethod, serve: Unary): Unary {
     return (call, callback) => {
       const fault = this.#begin(method);
       switch (fault?.type) {
         case undefined:
           return serve(call, callback);
         case 'error': {
-          const refuse = this.#handlers.unary<Request | SeqError, Response>(() => {
+          const refuse = this.#handlers.unary<unknown, unknown>(() => {
             throw refusal(fault);
           });
           return refuse(call, callback);
@@ -429,10 +386,13 @@ export class MemorySeqServer {
   }
 }
 
-type Unary<Request, Response> = ReturnType<typeof Handlers.prototype.unary<Request, Response>>;
+type Unary = ReturnType<typeof Handlers.prototype.unary<unknown, unknown>>;
 
-function methodOf(type: OperationType): MemorySeqMethod {
-  if (type === 'advance') return type;
+/** Returns what a method of SeqService counts as, or `undefined` for a stream. */
+function methodOf(name: string): MemorySeqMethod | undefined {
+  if (name.startsWith('nextMany')) return 'nextMany';
+  const type = (Object.keys(OPERATIONS) as OperationType[]).find((each) => name.startsWith(each));
+  if (type === undefined || type === 'advance') return type;
   return OPERATIONS[type].takesNumbers ? 'next' : 'current';
 }
 

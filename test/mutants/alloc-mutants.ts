@@ -108,14 +108,14 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('late-answer-at-another-place', {
     rule: 'an answer belongs to the operation that it was asked for',
-    file: 'alloc/api/frame.ts',
+    file: 'service/reply-builder.ts',
     from: 'INDEX_WORDS[at] = index;',
     to: 'INDEX_WORDS[at] = index + 1;',
     test: ['alloc/api/exchange-stream.test.ts', 'are answered when the raise is committed, all others at once'],
   }),
   mutant('epochs-told-as-one', {
     rule: 'the client keeps the highest epoch that it saw of each section',
-    file: 'alloc/api/frame.ts',
+    file: 'service/reply-builder.ts',
     from: 'if (shared !== 0) return undefined;',
     to: '',
     test: ['alloc/api/exchange-stream.test.ts', 'says the epoch of each answer, once when it is the same'],
@@ -940,7 +940,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-reply-keeps-details', {
     rule: 'a plain number is never reported as reserved',
-    file: 'alloc/api/frame.ts',
+    file: 'service/reply-builder.ts',
     from: '.fill(0, 0, 2 * this.#answerCount);',
     to: ';',
     test: ['alloc/api/readers.test.ts', 'leaves no mark'],
@@ -948,8 +948,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('owner-overflow-unstamped', {
     rule: 'a reservation beyond the limit counts as a plain number',
     file: 'alloc/readers/stability.ts',
-    from: 'this.stamp(track.home.source.section, track.slot);',
-    to: ';',
+    from: 'else this.stamp(track.home.source.section, track.slot);',
+    to: '',
     test: ['alloc/readers/stability.test.ts', 'in random histories'],
   }),
   mutant('owner-hold-not-prolonged', {

@@ -17,6 +17,7 @@ import { READER_MUTANTS } from './reader-mutants.js';
 import { REDIS_MUTANTS } from './redis-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
+import { SHARING_MUTANTS } from './sharing-mutants.js';
 import { STABILITY_MUTANTS } from './stability-mutants.js';
 import { STORAGE_MUTANTS } from './storage-mutants.js';
 import { STORE_MUTANTS } from './store-mutants.js';
@@ -44,6 +45,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...REDIS_MUTANTS,
   ...RPC_MUTANTS,
   ...SECOND_FAULT_MUTANTS,
+  ...SHARING_MUTANTS,
   ...STABILITY_MUTANTS,
   ...STORAGE_MUTANTS,
   ...STORE_MUTANTS,

@@ -205,8 +205,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     also: [
       { from: 'waiter.failed(waiterIndex, refusal);', to: 'waiter?.failed(waiterIndex, refusal);' },
       {
-        from: 'waiter.answered(waiterIndex, answer.low, answer.high, answer.isExact, answer.detail);',
-        to: 'waiter?.answered(waiterIndex, answer.low, answer.high, answer.isExact, answer.detail);',
+        from: 'waiter.answered(waiterIndex, answer.low, answer.high, answer.epoch, answer);',
+        to: 'waiter?.answered(waiterIndex, answer.low, answer.high, answer.epoch, answer);',
       },
     ],
     test: ['client/transport/stream.test.ts', 'gives a stream up that answers a place that was answered before'],
@@ -414,7 +414,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-read-trusts-one-clock', {
     rule: "a reader's wait ends only when all of its clocks say so",
-    file: 'client/reader.ts',
+    file: 'client/stable-tracker.ts',
     from: 'first.wait.leftMsAt(now, first.waitMs)',
     to: 'first.dueMs - now.monoMs',
     test: ['client/reader.test.ts', 'waits until the time has passed on all clocks'],
@@ -428,14 +428,14 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-read-echoes-the-cursor', {
     rule: 'an unknown stable number is reported as unknown',
-    file: 'client/reader.ts',
-    from: 'this.#answer.stable === undefined && this.#stable <= after',
+    file: 'client/stable-tracker.ts',
+    from: 'answer.stable === undefined && tracked <= after',
     to: 'false',
     test: ['client/reader.test.ts', 'does not echo the cursor'],
   }),
   mutant('client-read-wait-restarts', {
     rule: 'readers wait at most one write timeout, however often owners change',
-    file: 'client/reader.ts',
+    file: 'client/stable-tracker.ts',
     from: 'other.dueMs < dueMs',
     to: 'false',
     test: ['client/reader.test.ts', 'waits no longer than one write timeout'],
@@ -484,7 +484,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-read-waits-restart-in-turn', {
     rule: 'a backward step of the date delays a reader once',
-    file: 'client/reader.ts',
+    file: 'client/stable-tracker.ts',
     from: 'this.#advancedAt = now;',
     to: '',
     test: ['client/reader.test.ts', 'restarts all waits together'],

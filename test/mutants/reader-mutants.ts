@@ -42,8 +42,8 @@ export const READER_MUTANTS: readonly Mutant[] = [
   }),
   mutant('long-poll-spins-behind-an-open-number', {
     rule: 'a long poll ends when the token differs, not whenever a number is open',
-    file: 'alloc/api/watch.ts',
-    from: 'answer.token !== token &&',
+    file: 'service/long-poll.ts',
+    from: 'state.token !== token &&',
     to: '',
     test: ['alloc/api/watch.test.ts', 'waits although numbers are open'],
   }),
@@ -58,15 +58,15 @@ export const READER_MUTANTS: readonly Mutant[] = [
   mutant('outdated-owner-rejects-a-cursor', {
     rule: 'only a STRICT answer rejects a cursor',
     file: 'client/reader.ts',
-    from: '{ ...options, strict: true }',
-    to: 'options',
+    from: '{ ...terms, strict: true }',
+    to: 'terms',
     test: ['client/reader.test.ts', 'is accepted if only an outdated owner is below it'],
   }),
   mutant('outdated-owner-rejects-a-watched-cursor', {
     rule: 'only a STRICT answer rejects a cursor',
     file: 'client/reader.ts',
-    from: 'options.ask(target, { strict: true })',
-    to: 'options.ask(target, {})',
+    from: 'options.termsOf({ strict: true })',
+    to: 'options.termsOf({})',
     test: ['client/reader.test.ts', 'is accepted if only an outdated owner is below it'],
   }),
   mutant('high-cursor-ends-a-watch', {

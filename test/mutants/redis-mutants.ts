@@ -24,8 +24,8 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-merged-share-a-number', {
     rule: 'merged increments get different numbers',
     file: 'gateway/redis/pipeline.ts',
-    from: 'result - BigInt(leftCount)',
-    to: 'result',
+    from: 'result.last - BigInt(leftCount)',
+    to: 'result.last',
     test: [PIPELINE, 'keeps one request in flight for each key'],
   }),
   mutant('redis-local-overtakes', {
@@ -45,8 +45,8 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-memory-unbounded', {
     rule: 'all connections together hold a bounded number of bytes',
     file: 'gateway/redis/connection.ts',
-    from: '<= limits.bytesMax',
-    to: '<= Infinity',
+    from: 'usage.bytes.allows(',
+    to: 'Boolean(',
     test: [PIPELINE, 'rejects a large command while others'],
   }),
   mutant('redis-line-break-in-error', {

@@ -158,8 +158,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('caller-certificate-not-watched', {
     rule: 'every port closes a connection when the certificate of its caller expires',
     file: 'rpc/server/listener.ts',
-    from: 'this.#ages.watch(connection, socket); this.#serve(connection, socket);',
-    to: 'this.#serve(connection, socket);',
+    from: 'this.#ages.watch(connection, socket); const role',
+    to: 'const role',
     test: ['rpc/server/listener.test.ts', "admin port closes a connection when the caller's certificate expires"],
   }),
   mutant('expired-connection-never-destroyed', {

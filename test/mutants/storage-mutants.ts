@@ -38,7 +38,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   mutant('recovery-keeps-runs', {
     rule: 'rule 8, H19: a recovery retires every run',
     file: 'store/snapshot/restart-state.ts',
-    from: "incarnation: NO_INCARNATION, former: [alloc.incarnation, ...alloc.former], state: 'gone'",
+    from: "incarnation: NO_INCARNATION, former: [alloc.incarnation, ...alloc.former], state: 'gone',",
     to: '',
     test: ['store/snapshot/restart-state.test.ts', 'retires every incarnation'],
   }),

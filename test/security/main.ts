@@ -1,22 +1,29 @@
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
+import { PROTOCOLS } from '../harness/load/gateway-callers.js';
 import type { Attack } from './attack.js';
 import { ATTACKS } from './attacks/all.js';
-import { NEWCOMER_MAX_MS, P99_MAX_MS, RSS_MAX_MIB, siege, type SiegeReport } from './siege.js';
+import { type Front, playNeighbours } from './neighbours/neighbours.js';
+import { BOUNDS, NEWCOMER_MAX_MS, siege, type SiegeReport, type Victim } from './siege.js';
 
 const SECONDS = 10;
 const QUICK_SECONDS = 3;
-const USAGE = `usage: npm run test:security [-- --only NAME[,NAME...] --seconds S --quick --list]
+/** The careless neighbour runs this many times as long as an attack. */
+const NEIGHBOUR_FACTOR = 3;
+const NEIGHBOURS = 'careless-neighbour';
+const VICTIMS: Readonly<Record<string, Victim>> = { alloc: 'alloc-1', gateway: 'gateway-1' };
+const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a p99 of ${BOUNDS[victim].p99Ms} ms`;
+const USAGE = `usage: npm run test:security [-- --only NAME[,NAME...] --node ROLE --seconds S --seed N --quick --list]
 
-One attack after the other, each on a fresh AllocSvr with its store, while a good client takes numbers. \
-The exit code is 1 unless in each
-the AllocSvr stays within ${RSS_MAX_MIB} MiB, the good client's p99 within ${P99_MAX_MS} ms and its numbers right, \
-none of its calls fails,
-a new client has a number within ${NEWCOMER_MAX_MS} ms, and nothing ends. The columns server, \
-abuser and others say how much of one
-processor each had; with much for others the times say little.
+Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
+The exit code is 1 unless the good client gets no error and no wrong number, a new client has a number within
+${NEWCOMER_MAX_MS} ms, and no process ends. An AllocSvr must stay within ${boundsOf('alloc-1')}, and a gateway within
+${boundsOf('gateway-1')}. The columns server, abuser and others are fractions of one core; with much for others the
+times say little. '${NEIGHBOURS}' makes valid but wrong calls in every protocol, and reports the good callers' p99.
   --only       names of attacks, with commas between
+  --node ROLE  only 'alloc' or only 'gateway'
   --seconds S  how long the good client is measured in each; ${SECONDS} unless given
+  --seed N     the seed of the careless neighbour; random unless given
   --quick      ${QUICK_SECONDS} s each
   --list       names the attacks`;
 
@@ -25,6 +32,8 @@ async function main(args: readonly string[]): Promise<number> {
     args: [...args],
     options: {
       only: { type: 'string' },
+      node: { type: 'string' },
+      seed: { type: 'string', default: String(Math.floor(Math.random() * 1e6)) },
       seconds: { type: 'string' },
       quick: { type: 'boolean', default: false },
       list: { type: 'boolean', default: false },
@@ -36,19 +45,28 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   const attacks = chosen(values.only);
+  const victims = Object.entries(VICTIMS).filter(([role]) => role === (values.node ?? role));
+  if (victims.length === 0) throw new Error(`--node must be alloc or gateway, got ${values.node}`);
   if (values.list) {
     for (const { name, what } of attacks) console.log(`${name.padEnd(24)} ${what}`);
     return 0;
   }
   const seconds = values.seconds === undefined ? (values.quick ? QUICK_SECONDS : SECONDS) : Number(values.seconds);
   if (!(seconds >= 1 && seconds <= 600)) throw new Error(`--seconds must be in [1, 600], got ${values.seconds}`);
-  console.log(HEAD);
   const failed: string[] = [];
   const startMs = performance.now();
-  for (const attack of attacks) if (!(await stands(attack, seconds * 1_000))) failed.push(attack.name);
+  const hasNeighbours = values.only?.split(',').includes(NEIGHBOURS) ?? true;
+  for (const [role, victim] of victims) {
+    console.log(`\n${role}\n${HEAD}`);
+    for (const attack of attacks)
+      if (!(await stands(attack, victim, seconds * 1_000))) failed.push(`${attack.name} on ${role}`);
+    if (hasNeighbours && !(await standsNeighbour(victim, Number(values.seed), seconds * 1_000)))
+      failed.push(`${NEIGHBOURS} on ${role}`);
+  }
+  const count = victims.length * (attacks.length + Number(hasNeighbours));
   const tookS = Math.round((performance.now() - startMs) / 1_000);
   console.log(
-    `${attacks.length - failed.length} passed, ` +
+    `${count - failed.length} passed, ` +
       `${failed.length} failed${failed.length === 0 ? '' : ` (${failed.join(', ')})`}, in ${tookS} s`,
   );
   return failed.length === 0 ? 0 : 1;
@@ -58,9 +76,9 @@ async function main(args: readonly string[]): Promise<number> {
  * Whether everything stayed within its bounds. A siege that could not be held at all has failed, and the next one is
  * another cluster.
  */
-async function stands(attack: Attack, durationMs: number): Promise<boolean> {
+async function stands(attack: Attack, victim: Victim, durationMs: number): Promise<boolean> {
   try {
-    const report = await siege(attack, { durationMs });
+    const report = await siege(attack, { victim, durationMs });
     console.log(lineOf(report));
     for (const problem of report.problems) console.log(`    ${problem}`);
     return report.problems.length === 0;
@@ -70,9 +88,26 @@ async function stands(attack: Attack, durationMs: number): Promise<boolean> {
   }
 }
 
+async function standsNeighbour(front: Front, seed: number, aloneMs: number): Promise<boolean> {
+  const besideMs = NEIGHBOUR_FACTOR * aloneMs;
+  const { alone, beside, mistakeCounts, problems } = await playNeighbours({ front, seed, aloneMs, besideMs });
+  const p99Of = (ms: readonly number[]) => ms.toSorted((one, other) => one - other)[Math.floor(0.99 * ms.length)];
+  const mistakeCount = Object.values(mistakeCounts).reduce((sum, count) => sum + count, 0);
+  console.log(`${NEIGHBOURS}, seed ${seed}, ${mistakeCount} wrong calls: ${problems.length === 0 ? 'PASS' : 'FAIL'}`);
+  for (const protocol of PROTOCOLS) {
+    const [before, during] = [alone, beside].map(({ latenciesMs }) => p99Of(latenciesMs[protocol])?.toFixed(1));
+    console.log(
+      `    ${protocol}: p99 ${before} ms alone and ${during} ms beside it; ${beside.recordCounts[protocol]} records`,
+    );
+  }
+  for (const problem of problems.slice(0, 10)) console.log(`    ${problem}`);
+  return problems.length === 0;
+}
+
 function chosen(only: string | undefined): readonly Attack[] {
   if (only === undefined) return ATTACKS;
-  return only.split(',').map((name) => {
+  return only.split(',').flatMap((name) => {
+    if (name === NEIGHBOURS) return [];
     const attack = ATTACKS.find((one) => one.name === name);
     if (attack === undefined)
       throw new Error(`no attack is called '${name}'; there are ${ATTACKS.map((one) => one.name).join(', ')}`);

@@ -10,16 +10,24 @@ import type { Attack } from './attack.js';
 import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.js';
 
 /** What a siege must stay below. */
-export const RSS_MAX_MIB = 256;
-export const P99_MAX_MS = 20;
+export const BOUNDS = {
+  'alloc-1': { rssMib: 256, p99Ms: 20 },
+  // The good client's calls queue behind the attacker's share of those in flight.
+  'gateway-1': { rssMib: 512, p99Ms: 500 },
+} as const;
+export type Victim = keyof typeof BOUNDS;
 export const NEWCOMER_MAX_MS = 2_000;
 
-const ALLOC = 'alloc-1';
 /** The good client alone, so that what is measured is compiled code. */
 const WARM_UP_MS = 1_500;
 /** The attack alone: its connections are there when the measurement begins. */
 const BUILD_UP_MS = 500;
 const ABUSER_LIMIT_MS = 10_000;
+
+interface Terms {
+  readonly victim: Victim;
+  readonly durationMs: number;
+}
 
 /** What a siege came to. */
 export interface SiegeReport {
@@ -46,14 +54,14 @@ export interface ProcessorShares {
   readonly strangers: number;
 }
 
-/** One attack on a fresh AllocSvr and its store, with a good client beside it. */
-export async function siege(attack: Attack, { durationMs }: { readonly durationMs: number }): Promise<SiegeReport> {
-  const cluster = await TestCluster.start({ stores: 1, allocs: 1 });
+/** One attack on a node of a fresh cluster, with a good client beside it. */
+export async function siege(attack: Attack, { victim, durationMs }: Terms): Promise<SiegeReport> {
+  const cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: victim === 'gateway-1' ? 1 : 0 });
   try {
-    const client = await GoodClient.connect(cluster.endpoints);
+    const client = await GoodClient.connect([cluster.addressOf(victim)]);
     try {
       await client.take(WARM_UP_MS);
-      return await besiege(attack, { cluster, client, durationMs });
+      return await besiege(attack, { cluster, client, victim, durationMs });
     } finally {
       await client.close();
     }
@@ -64,34 +72,31 @@ export async function siege(attack: Attack, { durationMs }: { readonly durationM
 
 async function besiege(
   attack: Attack,
-  {
-    cluster,
-    client,
-    durationMs,
-  }: { readonly cluster: TestCluster; readonly client: GoodClient; readonly durationMs: number },
+  { cluster, client, victim, durationMs }: Terms & { readonly cluster: TestCluster; readonly client: GoodClient },
 ): Promise<SiegeReport> {
-  const abuser = await Abuser.start(attack, cluster.addressOf(ALLOC));
+  const abuser = await Abuser.start(attack, cluster.addressOf(victim));
   try {
     await pause(BUILD_UP_MS);
     const newcomer = pause(durationMs / 2)
-      .then(() => firstNumberMs(cluster.endpoints))
+      .then(() => firstNumberMs([cluster.addressOf(victim)]))
       .catch((error: unknown) => messageOf(error));
+    const names = [...cluster.storeNames, ...cluster.allocNames, ...cluster.gatewayNames];
     const known = {
-      server: [cluster.pidOf(ALLOC)],
+      server: [cluster.pidOf(victim)],
       abuser: [abuser.pid],
-      own: [process.pid, ...cluster.storeNames.map((name) => cluster.pidOf(name))],
+      own: [process.pid, ...names.filter((name) => name !== victim).map((name) => cluster.pidOf(name))],
     };
     const sharesOf = startShares(known);
     const good = await client.take(durationMs);
     const processors = sharesOf();
     const first = await newcomer;
     const tally = await abuser.tally();
-    const dead = [ALLOC, ...cluster.storeNames].filter((name) => !cluster.isRunning(name));
-    const rssMib = dead.length > 0 ? Number.NaN : peakMib(cluster.pidOf(ALLOC));
+    const dead = names.filter((name) => !cluster.isRunning(name));
+    const rssMib = dead.length > 0 ? Number.NaN : peakMib(cluster.pidOf(victim));
     const newcomerMs = typeof first === 'number' ? first : Number.POSITIVE_INFINITY;
     const problems = [
       ...dead.map((name) => `${name} ended with ${cluster.endOf(name)}: ${cluster.lastLines(name, 5)}`),
-      ...problemsOf({ rssMib, good }),
+      ...problemsOf({ victim, rssMib, good }),
       ...(newcomerMs <= NEWCOMER_MAX_MS ? [] : [`a new client had no number within ${NEWCOMER_MAX_MS} ms: ${first}`]),
       ...(Object.keys(tally).length > 0 ? [] : ['the abuser did nothing']),
     ];
@@ -102,17 +107,20 @@ async function besiege(
 }
 
 function problemsOf({
+  victim,
   rssMib,
   good: { figures, wrongCount },
 }: {
+  readonly victim: Victim;
   readonly rssMib: number;
   readonly good: GoodFigures;
 }): string[] {
+  const bounds = BOUNDS[victim];
   const p99Ms = figures.latency.percentileMs(0.99);
   return [
-    ...(rssMib > RSS_MAX_MIB ? [`the AllocSvr took ${rssMib.toFixed(0)} MiB of at most ${RSS_MAX_MIB}`] : []),
-    ...(figures.latency.count === 0 || p99Ms > P99_MAX_MS
-      ? [`the good client's p99 was ${p99Ms.toFixed(1)} ms of at most ${P99_MAX_MS}`]
+    ...(rssMib > bounds.rssMib ? [`${victim} took ${rssMib.toFixed(0)} MiB of at most ${bounds.rssMib}`] : []),
+    ...(figures.latency.count === 0 || p99Ms > bounds.p99Ms
+      ? [`the good client's p99 was ${p99Ms.toFixed(1)} ms of at most ${bounds.p99Ms}`]
       : []),
     ...(figures.failedCount + figures.unmadeCount > 0
       ? [

@@ -52,6 +52,7 @@ const GUARANTEES: Stage = {
     files('jepsen/moves'),
     files('jepsen/keys'),
     files('jepsen/readers'),
+    files('security/neighbours/'),
     script('compat --short', { suffix: '.compat.ts' }),
   ],
   parallel: [files('sim/sim'), files('sim/scenarios'), files('sim/mistakes'), files('model-checker/')],
@@ -65,6 +66,7 @@ const LIVE: Stage = {
     'faulty-disk',
     'fence',
     'forgotten-connections',
+    'gateway-restart',
     'identity',
     'import',
     'inbox-sync',
@@ -111,7 +113,11 @@ const RELEASE: readonly Stage[] = [
   { name: 'mutants', serial: [script('mutants', { limitMinutes: 120 })] },
   { name: 'jepsen', serial: [script('jepsen --campaign 20', { limitMinutes: 60 })] },
   { name: 'readers', serial: [script('readers', { limitMinutes: 60 })] },
-  { name: 'scale', serial: [script('scale:sets', { limitMinutes: 60 })] },
+  // At its full size, ten nodes and the load saturate two cores, and drains then run out of time.
+  {
+    name: 'scale',
+    serial: [script('scale:sets --uids 2500000 --keys 250000 --bits 30 --rate 7500', { limitMinutes: 60 })],
+  },
   {
     name: 'mistakes',
     serial: [script('sim --mistakes --seeds 500 --nightly', { isResumable: true, limitMinutes: 120 })],

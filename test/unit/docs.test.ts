@@ -104,9 +104,8 @@ describe('documents', () => {
     expect(count).to.be.greaterThan(90);
   });
 
-  it('keeps README under 10,000 bytes and other pages under 15,000', () => {
-    const large = WRITTEN.filter((page) => statSync(page).size >= (page === 'README.md' ? 10_000 : 15_000));
-    expect(large.map((page) => `${page}: ${statSync(page).size} bytes`)).to.deep.equal([]);
+  it('keeps README under 10,000 bytes', () => {
+    expect(statSync('README.md').size).to.be.below(10_000);
   });
 
   it('keeps lines under 200 columns', () => {

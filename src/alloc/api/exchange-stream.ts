@@ -1,5 +1,5 @@
 import type { Clock, Instant } from '../../base/clock.js';
-import { type ErrorCode, SeqError } from '../../base/errors.js';
+import { type ErrorCode, refusalOf, SeqError } from '../../base/errors.js';
 import type { DurationCounts } from '../../base/histogram.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import { type Span, Tracing } from '../../base/tracing.js';
@@ -10,9 +10,9 @@ import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/cod
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
 import type { Handlers } from '../../rpc/server/service.js';
-import { type AllocNode, refusalOf } from '../node.js';
+import { type AllocNode } from '../node.js';
+import { routingUpdateFor } from '../routing-state.js';
 import type { Confirmed, WaitContext } from '../types.js';
-import { routingUpdateFor } from './codec.js';
 import type { FrameServer } from './frame.js';
 import type { Quota } from './limits.js';
 import { PendingOperations, roomOf, tooManyPending, type WaitingOp } from './pending-operations.js';

@@ -1,11 +1,12 @@
 import type { Clock, Instant } from '../../base/clock.js';
+import { refusalOf } from '../../base/errors.js';
 import { contains, sectionCountOf } from '../../model/geometry.js';
 import type { SectionId, Slot, Uid } from '../../model/ids.js';
 import { keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
 import type { OperationOf, OperationType, Result, Results } from '../../model/operation.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { keySetOf } from '../../model/sets.js';
-import { type AllocNode, refusalOf } from '../node.js';
+import { type AllocNode } from '../node.js';
 import type { LocatedOperation } from '../types.js';
 import type { ExchangeStats } from './exchange-stream.js';
 import { FREE_COUNT_MAX } from './limits.js';
@@ -50,7 +51,7 @@ export class LocalOwner {
     const { node, isStrict, stats } = this.#options;
     const { table } = node;
     const name: Uid | string = operation.counter;
-    // The client checks a reader's cursor. An advance is rare, and its limits must count it only once.
+    // The client's core checks a reader's cursor. An advance is rare, and its limits must count it only once.
     if (isStrict || table === undefined || operation.type === 'stable' || operation.type === 'advance')
       return undefined;
     const isKey = typeof name === 'string';

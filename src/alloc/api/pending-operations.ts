@@ -1,9 +1,10 @@
 import type { Clock, Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { SectionId } from '../../model/ids.js';
-import type { Allocation, OperationOf, OperationType, Result, Results } from '../../model/operation.js';
-import { type AllocNode, cancelled, refusalOf } from '../node.js';
+import type { OperationOf, OperationType, Outcome } from '../../model/operation.js';
+import type { BatchItems } from '../../service/handlers.js';
+import { type AllocNode, cancelled } from '../node.js';
 import type { Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
 
 /** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
@@ -16,8 +17,6 @@ export const SLOW_OPS_PER_TURN = 64;
 export const BATCH_UIDS_PER_TURN = 500;
 /** Retry hint when too many operations are waiting: a few commits. */
 const FULL_RETRY_AFTER_MS = 50;
-
-export type Outcome = Result | SeqError;
 
 /** An operation that must wait for a raise or for a moving section. */
 export interface WaitingOp {
@@ -171,8 +170,6 @@ export class PendingOperations {
   }
 }
 
-export type BatchItem = Allocation | SeqError;
-
 interface BatchOptions<Type extends OperationType> {
   readonly node: AllocNode;
   readonly clock: Clock;
@@ -182,12 +179,10 @@ interface BatchOptions<Type extends OperationType> {
   readonly confirmed?: Confirmed | undefined;
 }
 
-type OutcomeOf<Type extends OperationType> = Results[Type] | SeqError;
-
 /** Returns a result or an error for each request, in order. Returns a promise only if some must wait. */
 export function serveBatch<Type extends OperationType>(
   options: BatchOptions<Type>,
-): OutcomeOf<Type>[] | Promise<OutcomeOf<Type>[]> {
+): Outcome<Type>[] | Promise<Outcome<Type>[]> {
   const { node, clock, requests, context, confirmed } = options;
   const now = clock.now();
   const refusal = node.guard.refusalAt(now);
@@ -195,10 +190,10 @@ export function serveBatch<Type extends OperationType>(
   const slowPath = new SlowPath({ node, now, confirmed, waitingMax: requests.length });
   const outcomes = requests.map((request, index) => slowPath.serve(index, request));
   const finish = () => {
-    if (!outcomes.includes(undefined)) return outcomes as OutcomeOf<Type>[];
+    if (!outcomes.includes(undefined)) return outcomes as Outcome<Type>[];
     // An outcome is missing only if the caller cancelled before that operation was served.
     const aborted = cancelled();
-    return outcomes.map((outcome) => outcome ?? aborted) as OutcomeOf<Type>[];
+    return outcomes.map((outcome) => outcome ?? aborted) as Outcome<Type>[];
   };
   const { waiting } = slowPath;
   if (waiting.length === 0) return finish();
@@ -208,23 +203,15 @@ export function serveBatch<Type extends OperationType>(
   return new PendingOperations({ node, waiting, context, confirmed, flush }).run().then(finish);
 }
 
-/** The items of a unary call for many counters. */
-export interface BatchItems<Type extends OperationType, Part> {
-  readonly itemCount: number;
-  /** Parses the requests with an index in [from, to). */
-  readonly requestsOf: (from: number, to: number) => BatchOptions<Type>['requests'];
-  readonly partOf: (outcomes: readonly OutcomeOf<Type>[]) => Part;
-}
-
 /**
  * Serves a large batch in slices, each with its own turn and clock reading. To save memory, a slice is parsed only in
  * its turn and only the result of `partOf` is kept. Throws ABORTED if the caller cancels.
  */
-export async function serveBatchInTurns<Type extends OperationType, Part>(
-  { itemCount, requestsOf, partOf }: BatchItems<Type, Part>,
+export async function serveBatchInTurns<Type extends OperationType>(
+  { itemCount, requestsOf, partOf }: BatchItems<Type, CounterLocation>,
   { workQueue, ...options }: Omit<BatchOptions<Type>, 'requests'> & { readonly workQueue: FairQueue },
-): Promise<Part[]> {
-  const parts: Part[] = [];
+): Promise<Uint8Array[]> {
+  const parts: Uint8Array[] = [];
   for (let from = 0; from < itemCount; from += BATCH_UIDS_PER_TURN) {
     if (from > 0) await workQueue.yield();
     if (options.context.isCancelled())

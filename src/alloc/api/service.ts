@@ -5,10 +5,10 @@ import { FairQueue } from '../../base/scheduler.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
 import type { ActiveAlarms } from '../../model/alarms.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Cost, costOf, type ManyType, type OperationType, RANGE_COUNT_MAX } from '../../model/operation.js';
+import { type Cost, costOf, type OperationType, RANGE_COUNT_MAX, type Result } from '../../model/operation.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
 import { quotaKeyOf } from '../../rpc/auth/authenticator.js';
-import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
+import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import {
   alarmsToWire,
   callerVersionFromWire,
@@ -17,7 +17,7 @@ import {
   versionFromWire,
   versionToWire,
 } from '../../rpc/codec/model.js';
-import { encodeBatch, type WatchServerStream, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import { type WatchServerStream, withRoutingTable } from '../../rpc/codec/seq-service.js';
 import {
   AdminServiceService,
   type AllocStatus,
@@ -28,38 +28,20 @@ import {
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
-import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
+import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
+import type { Handlers, Service } from '../../rpc/server/service.js';
+import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
 import { largestSections } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
-import type { AdvanceOrigin, Confirmed, LocatedOperation, WaitContext } from '../types.js';
-import {
-  areValid,
-  type BatchRequest,
-  decodeMany,
-  encodeMany,
-  handlersOfMany,
-  type ManyRequest,
-  decodeBatch,
-  decodeOperation,
-  encodeItems,
-  encodeResult,
-  handlersOfOperations,
-  locateName,
-  nameOf,
-  namesOf,
-  NO_ROUTING_UPDATE,
-  rejectInvalid,
-  type RoutingUpdate,
-  routingUpdateFor,
-  SEQ_SERVICE,
-  type UnaryRequest,
-} from './codec.js';
+import { routingUpdateFor } from '../routing-state.js';
+import type { AdvanceOrigin, Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
+import { locateName, nameOf, NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.js';
 import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
 import { FrameServer } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
 import { LocalOwner } from './local.js';
-import { BATCH_UIDS_PER_TURN, type BatchItems, serveBatch, serveBatchInTurns } from './pending-operations.js';
+import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from './pending-operations.js';
 import { Watchers, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */
@@ -145,7 +127,7 @@ export class AllocService {
   services(handlers: Handlers): Service[] {
     return [
       handoffService(() => this.#node.sender, handlers),
-      { definition: SEQ_SERVICE, implementation: this.#seqHandlers(handlers) },
+      seqService(this.#seqServer(handlers), handlers),
       {
         definition: { getRoute: withRoutingTable(RouteServiceService.getRoute, 1) },
         implementation: {
@@ -219,32 +201,23 @@ export class AllocService {
     return this.#stats;
   }
 
-  #seqHandlers(handlers: Handlers): Service['implementation'] {
-    const single = (type: OperationType) =>
-      rejectInvalid((request: UnaryRequest, context) => {
-        if (this.#quotas !== undefined)
-          this.charge(context.quotaKey, costOf({ type, count: 'count' in request ? Math.max(1, request.count) : 1 }));
-        if (typeof nameOf(request) === 'string') this.#stats.keyOpCount += 1;
-        return this.#afterTable(request, context, () => this.#serve(type, request, context));
-      });
-    const batch = rejectInvalid((request: BatchRequest, context) => {
-      if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf({ type: 'next' }, namesOf(request).length));
-      if ('keys' in request) this.#stats.keyOpCount += request.keys.length;
-      return this.#afterTable(request, context, () => this.#nextMany(request, context));
-    });
-    const many = (type: ManyType) =>
-      rejectInvalid((request: ManyRequest, context) => {
-        if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf({ type }, request.items.length));
-        for (const item of request.items) if (item.counter?.$case === 'key') this.#stats.keyOpCount += 1;
-        return this.#afterTable(request, context, () => this.#many(type, request, context));
-      });
+  #seqServer(handlers: Handlers): SeqServer<CounterLocation> {
+    const node = this.#node;
     return {
-      ...handlersOfOperations((type) => handlers.unary(single(type))),
-      ...handlersOfMany((type) => handlers.unary(many(type))),
-      nextMany: handlers.unary(batch),
-      nextManyKeys: handlers.unary(batch),
-      exchange: handlers.duplex<OpsFrame | SeqError, Buffer>((stream) => this.#exchange(stream, handlers)),
-      watch: handlers.duplex((stream: WatchServerStream) => this.#watch(stream, handlers)),
+      locator: node,
+      routing: { version: () => node.table?.version, updateFor: (known) => routingUpdateFor(node.routing, known) },
+      admit: (call, answer) => {
+        if (this.#quotas !== undefined) this.charge(call.context.quotaKey, call.cost);
+        this.#stats.keyOpCount += call.keyCount;
+        return this.#afterTable(call, answer);
+      },
+      serve: (operation, call) => this.#serve(operation, call),
+      serveBatch: (items, call) => {
+        const polls = items.type === 'stable' ? items.requestsOf(0, items.itemCount) : [];
+        return andThen(this.#watchers.longPoll(polls, call.context), () => this.#serveBatch(items, call));
+      },
+      exchange: (stream) => this.#exchange(stream, handlers),
+      watch: (stream) => this.#watch(stream, handlers),
     };
   }
 
@@ -262,6 +235,8 @@ export class AllocService {
       },
       routingUpdateFor: (known) => routingUpdateFor(this.#node.routing, known),
       onClosed: (closed) => this.#watchStreams.delete(closed),
+      // Only a gateway has no quota here.
+      watchesMax: quotaKey === undefined ? WATCHES_PER_GATEWAY_MAX : undefined,
     });
     this.#watchStreams.add(watch);
   }
@@ -286,65 +261,32 @@ export class AllocService {
     this.#streams.add(exchange);
   }
 
-  #serve(type: OperationType, request: UnaryRequest, context: CallContext): object | Promise<object> {
-    const decoded = decodeOperation(type, request, this.#node);
+  #serve(decoded: LocatedOperation, call: SeqCall): Result | Promise<Result> {
+    const { context } = call;
     const operation =
-      type === 'advance'
-        ? { ...decoded, counter: { ...decoded.counter, origin: originOf(request, context) } }
-        : decoded;
+      decoded.type === 'advance' ? { ...decoded, counter: { ...decoded.counter, origin: originOf(call) } } : decoded;
     const operations = () => [operation];
-    const serve = () =>
-      this.#confirmIfStrict(request, operations, context, (confirmed) =>
-        this.#node.serve(operation, context, confirmed),
-      );
-    const wait = this.#watchers.longPoll([operation], context);
-    return andThen(wait === undefined ? serve() : wait.then(serve), (result) =>
-      encodeResult(result, this.#routingUpdateFor(request.routingVersion)),
+    return andThen(this.#watchers.longPoll([operation], context), () =>
+      this.#confirmIfStrict(call, operations, (confirmed) => this.#node.serve(operation, context, confirmed)),
     );
   }
 
-  #nextMany(request: BatchRequest, context: WaitContext): Buffer | Promise<Buffer> {
-    const items = { itemCount: namesOf(request).length, requestsOf: decodeBatch(request, this.#node) };
-    return this.#serveBatch<'next'>(request, context, {
-      ...items,
-      partOf: (outcomes) => encodeItems(outcomes, this.#node.table?.version),
-    });
-  }
-
-  #many(type: ManyType, request: ManyRequest, context: WaitContext): Buffer | Promise<Buffer> {
-    const operations = decodeMany(type, request, this.#node);
-    const serve = () =>
-      this.#serveBatch<ManyType>(request, context, {
-        itemCount: operations.length,
-        requestsOf: (from, to) => operations.slice(from, to),
-        partOf: (outcomes) => encodeMany(type, outcomes, this.#node.table?.version),
-      });
-    if (!areValid(operations)) return serve();
-    const wait = this.#watchers.longPoll(operations, context);
-    return wait === undefined ? serve() : wait.then(serve);
-  }
-
   #serveBatch<Type extends OperationType>(
-    request: BatchRequest | ManyRequest,
-    context: WaitContext,
-    items: BatchItems<Type, Uint8Array>,
-  ): Buffer | Promise<Buffer> {
+    items: BatchItems<Type, CounterLocation>,
+    call: SeqCall,
+  ): Uint8Array[] | Promise<Uint8Array[]> {
     const decodeAll = () => items.requestsOf(0, items.itemCount);
-    const parts = this.#confirmIfStrict<Uint8Array[]>(request, decodeAll, context, (confirmed) => {
-      const options = { node: this.#node, clock: this.#clock, context, confirmed };
+    return this.#confirmIfStrict<Uint8Array[]>(call, decodeAll, (confirmed) => {
+      const options = { node: this.#node, clock: this.#clock, context: call.context, confirmed };
       if (items.itemCount > BATCH_UIDS_PER_TURN)
         return serveBatchInTurns(items, { ...options, workQueue: this.#workQueue });
       return andThen(serveBatch<Type>({ ...options, requests: decodeAll() }), (outcomes) => [items.partOf(outcomes)]);
     });
-    return andThen(parts, (encoded) =>
-      Buffer.concat([...encoded, encodeBatch(this.#routingUpdateFor(request.routingVersion))]),
-    );
   }
 
   /** Answers a unary call. If its caller knows of a newer table, that is about to arrive, so the call waits briefly. */
   #afterTable<Response>(
-    { heardVersion }: UnaryRequest | BatchRequest | ManyRequest,
-    context: WaitContext,
+    { request: { heardVersion }, context }: SeqCall,
     answer: () => Response | Promise<Response>,
   ): Response | Promise<Response> {
     const tableWait =
@@ -404,12 +346,11 @@ export class AllocService {
 
   /** Calls `answer` immediately, or for a STRICT call after the ownership of its sections is confirmed. */
   #confirmIfStrict<Answer>(
-    request: UnaryRequest | BatchRequest | ManyRequest,
+    { isStrict, context }: SeqCall,
     operations: () => readonly (LocatedOperation | SeqError)[],
-    context: WaitContext,
     answer: (confirmed: Confirmed | undefined) => Answer | Promise<Answer>,
   ): Answer | Promise<Answer> {
-    if (!this.#isStrict && !('strict' in request && request.strict)) return answer(undefined);
+    if (!this.#isStrict && !isStrict) return answer(undefined);
     const sections = operations().flatMap((operation) =>
       operation instanceof SeqError ? [] : [operation.counter.section],
     );
@@ -421,20 +362,12 @@ export class AllocService {
   }
 }
 
-function originOf(request: UnaryRequest, { caller = '' }: CallContext): AdvanceOrigin {
-  const name = nameOf(request);
+function originOf({ request, context: { caller = '' } }: SeqCall): AdvanceOrigin {
+  const name = 'to' in request ? nameOf(request) : undefined;
   const requestedBy = 'requestedBy' in request ? request.requestedBy : undefined;
   return {
     counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`,
     who: caller,
     requestedBy: (requestedBy ?? '').slice(0, REQUESTED_BY_MAX),
   };
-}
-
-/** Maps a value that may be a promise. An immediate value stays synchronous. */
-function andThen<Value, Result>(
-  value: Value | Promise<Value>,
-  map: (value: Value) => Result,
-): Result | Promise<Result> {
-  return value instanceof Promise ? value.then(map) : map(value);
 }

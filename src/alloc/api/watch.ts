@@ -1,7 +1,8 @@
+import { Canceller } from '../../base/cancellation.js';
 import { type Clock, every, type Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
-import { type OperationOf, parseAfter, type Stability } from '../../model/operation.js';
+import { parseAfter, type Stability } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
@@ -9,10 +10,11 @@ import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
 import type { Handlers } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
-import { type AllocNode, refusalOf } from '../node.js';
+import { endsPoll, longPoll, type Follow, type Poll, pollsOf } from '../../service/long-poll.js';
+import { type AllocNode } from '../node.js';
 import { addressOf } from '../readers/stability.js';
 import type { CounterLocation, LocatedOperation, WaitContext } from '../types.js';
-import { NO_ROUTING_UPDATE, type RoutingUpdate } from './codec.js';
+import { NO_ROUTING_UPDATE, type RoutingUpdate } from '../../service/codec.js';
 
 /** Maximum watches and long polls of one AllocSvr. Further ones are rejected with a retry hint. */
 const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;
@@ -45,8 +47,6 @@ export interface WatchedNode extends Pick<AllocNode, 'table' | 'stability' | 'ex
   readonly guard: Pick<AllocNode['guard'], 'refusalAt' | 'isServingAt'>;
   readonly sections: Pick<AllocNode['sections'], 'at'>;
 }
-
-type StableOperation = OperationOf<'stable', CounterLocation>;
 
 /** A watch, or one counter of a long poll. */
 interface Watcher {
@@ -89,7 +89,7 @@ export class Watchers {
 
   /** Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
   add(watcher: Watcher): void {
-    this.#requireRoom(1);
+    if (this.#all.size >= WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
     const address = addressOf(watcher.counter);
     this.#byCounter.set(address, (this.#byCounter.get(address) ?? new Set<Watcher>()).add(watcher));
     this.#stats.watchCount = this.#all.add(watcher).size;
@@ -122,31 +122,29 @@ export class Watchers {
    * Waits until one of the `stable` operations has news or cannot be served, or their time is up. Returns `undefined`
    * if they need no wait. The caller then serves them. Rejects like add().
    */
-  longPoll(operations: readonly LocatedOperation[], context: WaitContext): Promise<void> | undefined {
-    const polls = operations.filter((operation) => operation.type === 'stable');
-    const deadlineMs = Math.min(
-      this.#clock.nowMs() + (polls[0]?.waitMs ?? 0),
-      context.deadlineMs - LONG_POLL_MARGIN_MS,
-    );
-    const isOver = (poll: StableOperation, now: Instant): boolean => {
-      if (context.isCancelled() || now.monoMs >= deadlineMs) return true;
-      const answer = this.read(poll.counter, now);
-      return answer !== undefined && (answer instanceof SeqError || endsPoll(poll, answer));
+  longPoll(operations: readonly (LocatedOperation | SeqError)[], context: WaitContext): Promise<void> | undefined {
+    const polls = pollsOf(operations);
+    if (polls === undefined) return undefined;
+    const clock = this.#clock;
+    const now = clock.now();
+    const waitMs = Math.min(polls[0].waitMs, context.deadlineMs - LONG_POLL_MARGIN_MS - now.monoMs);
+    const hasNews = (poll: Poll<CounterLocation>): boolean => {
+      const state = this.read(poll.counter, now);
+      return state !== undefined && endsPoll(poll, state);
     };
-    if (polls.length === 0 || polls.some((poll) => isOver(poll, this.#clock.now()))) return undefined;
-    return new Promise((resolve) => {
-      this.#requireRoom(polls.length);
-      const finish = (): void => {
-        cancelTimer();
-        for (const watcher of watchers) this.delete(watcher);
-        resolve();
+    if (waitMs <= 0 || context.isCancelled() || polls.some(hasNews)) return undefined;
+    const leaving = new Canceller();
+    const follow: Follow<CounterLocation> = ({ counter }, onState) => {
+      const check = (at: Instant): void => {
+        if (context.isCancelled()) return leaving.abort(undefined);
+        const state = this.read(counter, at);
+        if (state !== undefined) onState(state);
       };
-      const watchers = polls.map(
-        (poll): Watcher => ({ counter: poll.counter, check: (now) => (isOver(poll, now) ? finish() : undefined) }),
-      );
-      for (const watcher of watchers) this.add(watcher);
-      const cancelTimer = this.#clock.after(deadlineMs - this.#clock.nowMs(), finish);
-    });
+      const watcher = { counter, check };
+      this.add(watcher);
+      return () => this.delete(watcher);
+    };
+    return longPoll(polls, { clock, follow, waitMs, signals: [leaving] });
   }
 
   /** Returns the delay, less than the write timeout, for one more watch whose counter jumped in a takeover. */
@@ -166,10 +164,6 @@ export class Watchers {
   hurry(): void {
     this.#hurryUntilMs = this.#clock.nowMs() + HURRY_FOR_MS;
     this.#skipsIdle = false;
-  }
-
-  #requireRoom(count: number): void {
-    if (this.#all.size + count > WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
   }
 
   #wake(watchers: Set<Watcher> | undefined): void {
@@ -236,6 +230,8 @@ interface WatchStreamOptions {
   /** Returns `undefined` if the caller's table is up to date. */
   readonly routingUpdateFor: (known: Version) => RoutingUpdate | undefined;
   readonly onClosed: (stream: WatchStream) => void;
+  /** Defaults to WATCHES_PER_STREAM_MAX. */
+  readonly watchesMax?: number | undefined;
 }
 
 /** One counter on a Watch stream. All times are on the monotonic clock. */
@@ -340,9 +336,9 @@ export class WatchStream {
   }
 
   #add({ watchId: id, counter, after, early }: WatchedCounter, now: Instant): void {
-    const { node, watchers, admit } = this.#options;
+    const { node, watchers, admit, watchesMax = WATCHES_PER_STREAM_MAX } = this.#options;
     this.#remove(id);
-    if (this.#watches.size >= WATCHES_PER_STREAM_MAX) throw tooManyWatches('a stream', WATCHES_PER_STREAM_MAX);
+    if (this.#watches.size >= watchesMax) throw tooManyWatches('a stream', watchesMax);
     const refusal = node.guard.refusalAt(now);
     if (refusal !== undefined) throw refusal;
     // The key is left out, because it may take more memory than the rest of the watch.
@@ -455,11 +451,6 @@ export class WatchStream {
     for (const id of this.#watches.keys()) this.#remove(id);
     this.#options.onClosed(this);
   }
-}
-
-/** Waking whenever `latest` is above the cursor would make an early reader spin for as long as a number is open. */
-function endsPoll({ after, token }: StableOperation, answer: Stability): boolean {
-  return (answer.stable ?? 0n) > after || (token !== undefined && answer.token !== token && answer.latest > after);
 }
 
 /** Decides whether a watch is due an event, and notes when its `latest` rose. */

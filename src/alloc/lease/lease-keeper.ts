@@ -81,6 +81,11 @@ export class LeaseKeeper {
     return this.#leaseAttempt < this.#freshFrom ? 0 : this.#lease.leftMsAt(now);
   }
 
+  /** For health checks only. Serving depends on isValidAt(). */
+  hasExpiredAt(now: Instant): boolean {
+    return this.#lease.leftMsAt(now) <= 0;
+  }
+
   /** Invalidates the lease and all renewals in flight after a clock anomaly, and renews immediately. */
   requireFresh(): void {
     this.#freshFrom = this.#attempt + 1;

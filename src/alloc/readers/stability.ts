@@ -24,7 +24,10 @@ const FNV_PRIME = 0x0100_0193;
 export const STABILITY_LIMITS = {
   /** Open reservations of one counter. A further one is treated as a plain number. */
   openPerCounterMax: 4_096,
-  /** Open reservations of all counters. A further one is treated as a plain number. */
+  /**
+   * Open reservations of all counters. A further one turns the OLDEST into a plain number, so that a writer which never
+   * settles takes no room from those that do.
+   */
   openMax: 100_000,
   /** Reservations with the same hash. A further one is treated as a plain number, so that lookups stay short. */
   chainMax: 32,
@@ -158,6 +161,7 @@ export class StabilityTracker {
       const seq = settled.seq === 0n ? this.#takeCancelled(source, claim, take) : settled.seq;
       return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs: 0, epoch };
     }
+    if (this.#reservations.openCount >= this.#limits.openMax) this.#makeOldestPlain();
     const track = this.#observe(source, claim.slot);
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
@@ -176,17 +180,20 @@ export class StabilityTracker {
     const known = reservation ?? this.#settled?.find(name);
     // The number of a slow first attempt must not free that of its retry.
     const isOther = known !== undefined && known.seq !== 0n && seq !== 0n && known.seq !== seq;
+    // The caller's own number is repeated only if the counter has reached it.
+    const answeredSeq = known?.seq || (seq > 0n && seq <= source.current(slot).seq ? seq : 0n);
     if (known?.outcome !== undefined && !isOther)
-      return { type: 'settled', outcome: known.outcome, seq: known.seq || seq, epoch };
+      return { type: 'settled', outcome: known.outcome, seq: answeredSeq, epoch };
     let outcome: SettleOutcome = 'unknown';
     if (!isOther && reservation !== undefined) outcome = this.#judge(reservation, { cancel, now });
-    else if (!isOther && cancel) outcome = this.#remember(name, { seq, outcome: 'late' });
+    // Nothing vouches for the number of an unknown id, so a later reserve of that id must take its own.
+    else if (!isOther && cancel) outcome = this.#remember(name, { seq: 0n, outcome: 'late' });
     if (cancel) this.#counts.cancelledCount += 1;
     else {
       this.#counts.settledCounts[outcome] += 1;
       this.#signal(source, slot, now);
     }
-    return { type: 'settled', outcome, seq: outcome === 'unknown' ? 0n : (known?.seq ?? seq), epoch };
+    return { type: 'settled', outcome, seq: outcome === 'unknown' ? 0n : answeredSeq, epoch };
   }
 
   /**
@@ -499,6 +506,24 @@ export class StabilityTracker {
     else this.stamp(track.home.source.section, track.slot);
   }
 
+  /** Forgets the id of the oldest reservation. Its number stays held for as long as before. */
+  #makeOldestPlain(): void {
+    const { oldest } = this.#reservations;
+    if (oldest?.track === undefined) return;
+    const { track, previous, bucket } = oldest;
+    const mustMerge = previous !== track.first && this.#plainHoldCount >= this.#limits.plainHoldsMax;
+    if (previous !== undefined && (previous.bucket === bucket || mustMerge)) previous.bucket = bucket;
+    else {
+      track.insertBefore(oldest, new Hold(oldest.stable, bucket));
+      this.#plainHoldCount += 1;
+    }
+    // A track without reservations may be dropped, and the log must then hold its number.
+    this.stamp(track.home.source.section, track.slot);
+    this.#counts.droppedCount += 1;
+    this.#reservations.delete(oldest);
+    this.#end(oldest);
+  }
+
   /** Returns false at a limit. The caller must then hold the number as a plain one. */
   #tryOpen(track: Track, reservation: Reservation): boolean {
     const { openPerCounterMax, openMax, chainMax } = this.#limits;
@@ -715,6 +740,14 @@ class Track {
     if (this.last === undefined) this.first = hold;
     else this.last.next = hold;
     this.last = hold;
+  }
+
+  insertBefore(next: Hold, hold: Hold): void {
+    if (next.previous === undefined) this.first = hold;
+    else next.previous.next = hold;
+    hold.previous = next.previous;
+    hold.next = next;
+    next.previous = hold;
   }
 
   unlink(hold: Hold): void {

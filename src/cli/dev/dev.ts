@@ -5,13 +5,13 @@ import { type Clock, sleep, systemClock } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
 import { messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
-import { SeqClient } from '../../client/client.js';
 import { requireDependencies } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
 import { ExitReporter } from '../../daemon/workers.js';
+import { Backend, sharedCore } from '../../gateway/backend.js';
 import { RedisGateway } from '../../gateway/redis/server.js';
 import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
@@ -164,8 +164,9 @@ async function runCluster(
   });
   // It runs in this process, so that its connections outlive every node.
   const redis = await RedisGateway.start({ address: `127.0.0.1:${ports[REDIS] ?? 0}`, clock, onBug });
-  const client = SeqClient.lazy({ endpoints: stores, onWarning: () => undefined });
-  redis.serve({ client, table: () => undefined, charge: () => undefined });
+  const core = sharedCore({ endpoints: stores, onWarning: () => undefined });
+  const backend = new Backend({ core, clock, table: () => undefined, charge: () => undefined, isCutOff: () => false });
+  redis.serve(backend);
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
   const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {
@@ -188,7 +189,7 @@ async function runCluster(
     return EXIT.failed;
   } finally {
     data.stop();
-    await client.close();
+    await backend.close();
     await Promise.all([httpProxy.close(), redis.stop()]);
     reports.close();
   }

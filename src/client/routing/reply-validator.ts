@@ -139,6 +139,8 @@ export class ReplyValidator {
     const isAboveFloor = isAbove(low, high, floorLow, floorHigh) || (isSame && count === 0) || answer.mayBeOld === true;
     if (!isCurrent || !isAboveFloor) return formerOwnerError(answer, isAboveFloor);
     const watermarks = key === undefined ? this.#watermarks : this.#keyWatermarks;
+    // Owners before release 0.4.0 repeat any number that a cancel has named, as a reservation with no time left.
+    if (detail?.kind === RESULT_KIND.reserved && detail.durationMs === 0) return undefined;
     // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
     if (answer.isExact || count > 0) watermarks.recordSeq(idLow, idHigh, answer.lastLow, answer.lastHigh);
     return undefined;

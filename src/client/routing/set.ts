@@ -219,7 +219,7 @@ export class SetConnection {
   readonly attempts: Attempts;
   readonly deps: CallDependencies;
   readonly health: NodeHealth;
-  readonly calls = new InFlightCounter(SET_CALLS_IN_FLIGHT_MAX);
+  readonly calls: InFlightCounter;
   readonly #events: SetEvents;
   readonly #pool: ChannelPool;
   readonly #route: RouteRefresh;
@@ -240,7 +240,8 @@ export class SetConnection {
     /** Called for each failure of an address that has never answered. Returns the error for the caller. */
     readonly onNeverReached: (address: string, error: SeqError) => SeqError;
   }) {
-    const { clock, random, retry, wire } = options.config;
+    const { clock, random, retry, wire, isShared } = options.config;
+    this.calls = new InFlightCounter(isShared ? Number.POSITIVE_INFINITY : SET_CALLS_IN_FLIGHT_MAX);
     this.#seeds = options.seeds;
     this.#events = options.events;
     this.cache = new RoutingCache(options.cluster);

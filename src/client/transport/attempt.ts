@@ -4,6 +4,8 @@ import { optional, SeqError } from '../../base/errors.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import { highOf, lowOf, type Uint64Parts } from '../../base/uint64.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
+import { type Epoch, toSeq } from '../../model/ids.js';
+import type { Current } from '../../model/operation.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
 import type { CallOptions, Channel } from '../../rpc/client/channel.js';
@@ -130,7 +132,7 @@ export class Attempts {
     address: string,
     { target, ...args }: { readonly target: Target; readonly to: bigint; readonly requestedBy?: string | undefined },
     scope: AttemptScope,
-  ): Promise<bigint> {
+  ): Promise<Current> {
     if (scope.stopError !== undefined) throw scope.stopError.with({ definite: true });
     const [idLow, idHigh] = [idLowOf(this.#cache, target), idHighOf(this.#cache, target)];
     const key = typeof target === 'string' ? target : undefined;
@@ -159,7 +161,7 @@ export class Attempts {
         epoch: Number(reply.epoch),
       });
       if (error !== undefined) throw error;
-      return seq;
+      return { type: 'current', seq: toSeq(seq), exact: true, epoch: Number(reply.epoch) as Epoch };
     });
   }
 

@@ -44,6 +44,9 @@ export interface AnswerDetail {
   readonly token: bigint;
 }
 
+/** An exact answer without details may omit these. The object is reused, so it must be read at once. */
+export type AnswerExtras = Pick<Answer, 'isExact' | 'detail'>;
+
 /**
  * One or more operations for the same AllocSvr, addressed by index. Each is answered or fails exactly once, in any
  * order. None of the methods throws.
@@ -66,8 +69,8 @@ export interface Ops {
   isSent: boolean;
   /** Whether the caller has stopped waiting, so that unsent operations can be skipped. */
   readonly isDone: boolean;
-  /** Delivers the first number as 32-bit halves. For count 0 it is the last number, or a bound unless `isExact`. */
-  answered(index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void;
+  /** Delivers the first number as 32-bit halves. For count 0 it is the last number, or a bound unless it is exact. */
+  answered(index: number, low: number, high: number, epoch: number, more?: AnswerExtras): void;
   failed(index: number, error: SeqError): void;
 }
 
@@ -344,7 +347,7 @@ export class SentFrame {
     const isWhole = places === undefined && this.#pendingCount === opCount;
     const isPlain =
       isWhole && !this.hasCounts && !this.hasIntents && reply.errors.length === 0 && reply.inexact.length === 0;
-    if (isPlain && validator.acceptAll(this.#plainAnswersOf(reply))) this.#answerAll();
+    if (isPlain && validator.acceptAll(this.#plainAnswersOf(reply))) this.#answerAll(reply);
     else this.#settleEach(reply, validator);
   }
 
@@ -361,15 +364,17 @@ export class SentFrame {
     };
   }
 
-  #answerAll(): void {
+  #answerAll(reply: OpsReply): void {
     const { opCount } = this;
     const waiters = this.#waiters;
     const { waiterIndexes } = this.#requests;
     const seqs = this.#seqs;
     this.#waiters = [];
     this.#pendingCount = 0;
-    for (let index = 0; index < opCount; index++)
-      waiters[index]?.answered(waiterIndexes[index] ?? 0, seqs[2 * index] ?? 0, seqs[2 * index + 1] ?? 0, true);
+    for (let index = 0; index < opCount; index++) {
+      const epoch = epochAt(reply, index);
+      waiters[index]?.answered(waiterIndexes[index] ?? 0, seqs[2 * index] ?? 0, seqs[2 * index + 1] ?? 0, epoch);
+    }
   }
 
   #settleEach(reply: OpsReply, validator: AnswerValidator): void {
@@ -396,7 +401,7 @@ export class SentFrame {
       answer.isExact = inexact === undefined || !inexact.has(index);
       if (this.hasIntents) readDetail(answer, reply, at, waiter);
       const invalid = validator.validate(answer);
-      if (invalid === undefined) waiter.answered(waiterIndex, answer.low, answer.high, answer.isExact, answer.detail);
+      if (invalid === undefined) waiter.answered(waiterIndex, answer.low, answer.high, answer.epoch, answer);
       else waiter.failed(waiterIndex, invalid);
     }
   }

@@ -1,8 +1,10 @@
-import { optional } from '../../base/errors.js';
+import { unreachable } from '../../base/assert.js';
+import type { Epoch, Seq } from '../../model/ids.js';
+import type { Allocation, Current, OperationOf, Result, Stability } from '../../model/operation.js';
 import { stableAfterMsOf, type WriteTerms } from '../../model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallMethod } from '../metrics.js';
-import type { AnswerDetail, Intent } from './frame.js';
+import type { AnswerExtras, Intent } from './frame.js';
 
 export interface SeqRange {
   /** The first allocated number. */
@@ -16,18 +18,6 @@ export interface CurrentSeq {
   readonly seq: bigint;
   /** False if `seq` is only an upper bound: for a key, or if nothing was allocated since the section changed owner. */
   readonly exact: boolean;
-}
-
-/** What the owner of a counter knows about the records that may still appear. */
-export interface Stability {
-  /** No record at or below this number can still appear. Absent if the owner does not know yet. */
-  readonly stable?: bigint;
-  /** No higher number has been allocated. It may be an upper bound that no record has. */
-  readonly latest: bigint;
-  /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
-  readonly latestStableInMs: number;
-  /** An opaque value that changes with every settle of the counter, and with its owner. Absent before release 0.3.0. */
-  readonly token?: bigint;
 }
 
 /**
@@ -52,7 +42,7 @@ export interface FrameOp<Value> {
   readonly count: number;
   readonly intent: Intent | undefined;
   /** Builds the result from a validated answer. Never throws. */
-  readonly read: (this: FrameOp<Value>, seq: bigint, isExact: boolean, detail: AnswerDetail | undefined) => Value;
+  readonly read: (this: FrameOp<Value>, seq: bigint, epoch: number, more: AnswerExtras | undefined) => Value;
 }
 
 export const NEXT: FrameOp<bigint> = { method: 'next', count: 1, intent: undefined, read: (seq) => seq };
@@ -61,7 +51,7 @@ export const CURRENT: FrameOp<CurrentSeq> = {
   method: 'current',
   count: 0,
   intent: undefined,
-  read: (seq, exact) => ({ seq, exact }),
+  read: (seq, _epoch, more) => ({ seq, exact: more?.isExact ?? true }),
 };
 
 export function rangeOp(count: number): FrameOp<SeqRange> {
@@ -77,7 +67,8 @@ export function reserveOp(id: string, mayBeKnown: boolean): FrameOp<Grant> {
   return { method: 'next', count: 1, intent: { kind: OP_KIND.reserve, id, mayBeKnown }, read: readGrant };
 }
 
-function readGrant(seq: bigint, _isExact: boolean, detail: AnswerDetail | undefined): Grant {
+function readGrant(seq: bigint, _epoch: number, more: AnswerExtras | undefined): Grant {
+  const detail = more?.detail;
   return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : undefined };
 }
 
@@ -97,9 +88,10 @@ export function settleOp({
 function readOutcome(
   this: FrameOp<SettleOutcome>,
   seq: bigint,
-  _isExact: boolean,
-  detail: AnswerDetail | undefined,
+  _epoch: number,
+  more: AnswerExtras | undefined,
 ): SettleOutcome {
+  const detail = more?.detail;
   const storedSeq = this.intent?.seq;
   // An owner of release 0.2.0 ignores the number. Its verdict may be on another one, which a retry has reserved.
   if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
@@ -109,15 +101,77 @@ function readOutcome(
 
 /** `terms` returns the write terms of the counter's set at the time of the answer. */
 export function stabilityOp(terms: () => WriteTerms): FrameOp<Stability> {
-  const read: FrameOp<Stability>['read'] = (latest, _isExact, detail) => {
-    const token = optional('token', detail?.token === 0n ? undefined : detail?.token);
-    if (detail?.kind === RESULT_KIND.stable)
-      return { stable: detail.stable, latest, latestStableInMs: detail.durationMs, ...token };
-    if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs, ...token };
-    // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
-    return { latest, latestStableInMs: stableAfterMsOf(terms()) };
+  const read: FrameOp<Stability>['read'] = (latest, epoch, more) => {
+    const detail = more?.detail;
+    const isTold = detail?.kind === RESULT_KIND.stable || detail?.kind === RESULT_KIND.stableUnknown;
+    return {
+      type: 'stability',
+      stable: detail?.kind === RESULT_KIND.stable ? detail.stable : undefined,
+      latest,
+      // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
+      latestStableInMs: isTold ? detail.durationMs : stableAfterMsOf(terms()),
+      token: detail?.token === 0n ? undefined : detail?.token,
+      epoch: epoch as Epoch,
+    };
   };
   return { method: 'current', count: 0, intent: { kind: OP_KIND.stable, id: '', mayBeKnown: false }, read };
+}
+
+const CURRENT_RESULT: FrameOp<Current> = {
+  ...CURRENT,
+  read: (seq, epoch, more) => ({
+    type: 'current',
+    seq: seq as Seq,
+    exact: more?.isExact ?? true,
+    epoch: epoch as Epoch,
+  }),
+};
+
+const NEXT_RESULT: FrameOp<Allocation> = { ...NEXT, read: readAllocation };
+
+function readAllocation(this: FrameOp<Allocation>, first: bigint, epoch: number): Allocation {
+  const last = this.count === 1 ? first : first + BigInt(this.count - 1);
+  return { type: 'allocation', first: first as Seq, last: last as Seq, epoch: epoch as Epoch };
+}
+
+/**
+ * Returns the form of an operation that yields the owner's own result. `plainLastsMs` returns the writer's time for a
+ * number of a server that does not know reservations.
+ */
+export function resultOp(
+  operation: OperationOf<'next' | 'current' | 'reserve' | 'settle', unknown>,
+  plainLastsMs: () => number,
+): FrameOp<Result> {
+  switch (operation.type) {
+    case 'next':
+      return (
+        operation.count === 1 ? NEXT_RESULT : { ...rangeOp(operation.count), read: readAllocation }
+      ) as FrameOp<Result>;
+    case 'current':
+      return CURRENT_RESULT as FrameOp<Result>;
+    case 'reserve':
+      return {
+        ...reserveOp(operation.id, true),
+        read: (seq, epoch, more) => {
+          const lastsMs = readGrant(seq, epoch, more).reservedMs ?? plainLastsMs();
+          return { type: 'reserved', seq, lastsMs, epoch: epoch as Epoch };
+        },
+      };
+    case 'settle': {
+      const op = settleOp(operation);
+      return {
+        ...op,
+        read: (seq, epoch, more) => ({
+          type: 'settled',
+          outcome: op.read(seq, epoch, more),
+          seq,
+          epoch: epoch as Epoch,
+        }),
+      };
+    }
+    default:
+      return unreachable(operation);
+  }
 }
 
 /** Returns the operation to send after an attempt that may have reached an owner. */

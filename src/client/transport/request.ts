@@ -4,7 +4,7 @@ import { highOf, lowOf, toBigInt } from '../../base/uint64.js';
 import type { Seq } from '../../model/ids.js';
 import type { CallTerms, LooseTarget } from '../options.js';
 import type { RoutingCache } from '../routing/table.js';
-import type { AnswerDetail, Intent, Ops } from './frame.js';
+import type { AnswerExtras, Intent, Ops } from './frame.js';
 import type { FrameOp } from './operations.js';
 import type { OperationStream } from './stream.js';
 
@@ -83,12 +83,12 @@ export class SingleRequest<Value> implements Ops {
     return this.op.count;
   }
 
-  answered(_index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void {
+  answered(_index: number, low: number, high: number, epoch: number, more?: AnswerExtras): void {
     if (this.isDone) return;
     this.isDone = true;
     this.#abort?.leave();
     this.#listener?.answered(this);
-    this.#resolve?.(this.op.read(toBigInt(low, high), isExact, detail));
+    this.#resolve?.(this.op.read(toBigInt(low, high), epoch, more));
   }
 
   failed(_index: number, error: SeqError): void {

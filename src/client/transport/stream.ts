@@ -274,18 +274,20 @@ export class OperationStream {
     const channel = this.#options.channel();
     const call = channel.duplexStream(exchangeMethod);
     const isInUse = (): boolean => this.#stream?.call === call;
+    const fail = (error: SeqError): void => {
+      if (!isInUse()) return;
+      // Replies that still wait for their turn go first, or their numbers would be skipped.
+      if (this.#replies.waitingCount > 0) this.#replies.enqueue(() => fail(error));
+      else this.#fail(error);
+    };
     const messages = new ClientMessages(call, {
       decode: exchangeMethod.responseDeserialize,
       onMessage: (reply) => isInUse() && this.#onMessage(reply),
       onDrain: () => isInUse() && this.#onDrain(),
-      onEnd: () =>
-        isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })),
+      onEnd: () => fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })),
     });
-    call.on('error', (error: StreamError) => {
-      // errorOf() also replaces a stuck connection, so call it even for an abandoned stream.
-      const converted = channel.errorOf(error);
-      if (isInUse()) this.#fail(converted);
-    });
+    // errorOf() also replaces a stuck connection, so call it even for an abandoned stream.
+    call.on('error', (error: StreamError) => fail(channel.errorOf(error)));
     return { call, messages, isChecked: false };
   }
 

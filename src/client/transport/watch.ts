@@ -1,8 +1,9 @@
 import { type Clock, inMicrotask } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
-import { SEQ_MAX } from '../../model/ids.js';
+import { type Epoch, SEQ_MAX } from '../../model/ids.js';
+import type { Stability } from '../../model/operation.js';
 import type { Channel, DuplexStream, StreamError } from '../../rpc/client/channel.js';
 import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { versionToWire } from '../../rpc/codec/model.js';
@@ -16,25 +17,29 @@ import {
 import {
   OPS_PER_FRAME_MAX,
   WATCH_SILENCE_MAX_MS,
+  WATCHES_PER_GATEWAY_MAX,
   WATCHES_PER_MESSAGE_MAX,
   WATCHES_PER_STREAM_MAX,
 } from '../../rpc/limits.js';
 import { errorFromDetail } from '../../rpc/status.js';
 import { asRemote, busyError, closedError, protocolError } from '../errors.js';
 import { pushTo } from '../next-many.js';
+import type { ClientConfig } from '../options.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../retry.js';
 import type { SetConnection, SetConnections } from '../routing/set.js';
-import type { Target } from '../routing/table.js';
-import { type Stability, stabilityOp } from './operations.js';
+import { showTarget, type Target } from '../routing/table.js';
+import { stabilityOp } from './operations.js';
 
-/** The maximum subscriptions per client; further ones are rejected. One AllocSvr can take them all. */
-const SUBSCRIPTIONS_MAX = WATCHES_PER_STREAM_MAX;
+/** A client warns at most this often that a server has no room for its watches. */
+const WARN_EVERY_MS = 60_000;
 /** The backoff before subscriptions without an owner are routed again. A new routing table ends it early. */
 const REROUTE_BACKOFF = { baseMs: 20, maxMs: 500 };
 /** The pause between polls of an owner that refuses Watch. One poll covers at most one frame of counters. */
 export const POLL_EVERY_MS = 100;
 /** Watch is tried again after this many polls, in case the owner has been upgraded. */
 export const POLLS_MAX = 600;
+
+const NO_OWNER = new SeqError('UNAVAILABLE', 'no AllocSvr is known to serve the counter', { definite: true });
 
 /** Receives the answers about one counter. The callbacks are asynchronous to subscribe() and must not throw. */
 export interface Subscriber {
@@ -46,6 +51,8 @@ export interface Subscriber {
   readonly onStability: (stability: Stability) => void;
   /** Reports an error that no retry can cure. The subscription has ended. */
   readonly onError: (error: SeqError) => void;
+  /** Reports why the subscription has no owner. It is retried, and the next answer shows that it has one again. */
+  readonly onRetry?: (error: SeqError) => void;
 }
 
 /** Keeps every subscription of a client with the current owner of its counter, through any number of failures. */
@@ -53,6 +60,10 @@ export class Subscriptions {
   readonly #sets: SetConnections;
   readonly #clock: Clock;
   readonly #random: Random;
+  readonly #warn: ClientConfig['onWarning'];
+  /** Further subscriptions are rejected. One AllocSvr can take them all. */
+  readonly #countMax: number;
+  #warnedAtMs = Number.NEGATIVE_INFINITY;
   /** A subscriber is in exactly one of these three. */
   readonly #new = new Set<Subscriber>();
   readonly #routed = new Map<Subscriber, OwnerFeed>();
@@ -63,10 +74,12 @@ export class Subscriptions {
   #roundCount = 0;
   #roundEndedAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor(sets: SetConnections, { clock, random }: { readonly clock: Clock; readonly random: Random }) {
+  constructor(sets: SetConnections, { clock, random, onWarning, isShared }: ClientConfig) {
     this.#sets = sets;
     this.#clock = clock;
     this.#random = random;
+    this.#warn = onWarning;
+    this.#countMax = isShared ? WATCHES_PER_GATEWAY_MAX : WATCHES_PER_STREAM_MAX;
   }
 
   get underWay(): UnderWay {
@@ -79,7 +92,7 @@ export class Subscriptions {
 
   /** Returns a function that unsubscribes. Throws RESOURCE_EXHAUSTED at the limit. */
   subscribe(subscriber: Subscriber): () => void {
-    if (this.#count >= SUBSCRIPTIONS_MAX) throw busyError(`this client watches ${SUBSCRIPTIONS_MAX} counters already`);
+    if (this.#count >= this.#countMax) throw busyError(`this client watches ${this.#countMax} counters already`);
     if (this.#new.size === 0) inMicrotask(() => this.#route([...this.#new]));
     this.#new.add(subscriber);
     return () => void this.#remove(subscriber);
@@ -108,7 +121,7 @@ export class Subscriptions {
       try {
         const connection = this.#sets.find(subscriber.target);
         const address = connection?.cache.pick(subscriber.target);
-        if (connection === undefined || address === undefined) this.#retry(subscriber);
+        if (connection === undefined || address === undefined) this.#retry(subscriber, NO_OWNER);
         else if (this.#routed.get(subscriber)?.address !== address && this.#remove(subscriber)) {
           const feed = this.#feedOf(connection, address);
           this.#routed.set(subscriber, feed);
@@ -139,14 +152,24 @@ export class Subscriptions {
   #onFailure(subscriber: Subscriber, error: unknown): void {
     if (!(error instanceof SeqError)) throw error;
     // ABORTED is how an attempt reports the timeout of its scope.
-    if (error.retryable || error.code === 'ABORTED') this.#retry(subscriber);
+    if (error.retryable || error.code === 'ABORTED') this.#retry(subscriber, error);
     else if (this.#remove(subscriber)) subscriber.onError(error);
   }
 
-  #retry(subscriber: Subscriber): void {
+  #retry(subscriber: Subscriber, error: SeqError): void {
     if (!this.#remove(subscriber)) return;
     this.#unrouted.add(subscriber);
     if (this.#round === undefined) void this.#reroute();
+    if (error.code === 'RESOURCE_EXHAUSTED') this.#warnOfRefusal(subscriber, error);
+    subscriber.onRetry?.(error);
+  }
+
+  /** An outage ends by itself, but a lack of room may leave a reader without news for good. */
+  #warnOfRefusal({ target }: Subscriber, { message }: SeqError): void {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs - this.#warnedAtMs < WARN_EVERY_MS) return;
+    this.#warnedAtMs = nowMs;
+    this.#warn?.(`cannot watch ${showTarget(target)} yet, its reader gets no news until there is room: ${message}`);
   }
 
   /** Backs off, refreshes the tables and routes again. A subscription that still has no owner starts the next round. */
@@ -176,13 +199,10 @@ export class Subscriptions {
 
   /** Looks for the sets of counters that no known set has, and ends the subscriptions that have none. */
   async #findSets(subscribers: readonly Subscriber[], scope: CallScope): Promise<void> {
-    for (const subscriber of subscribers) {
-      if (scope.stopError !== undefined) return;
-      if (this.#unrouted.has(subscriber))
-        await this.#sets
-          .connectionFor(subscriber.target, scope)
-          .catch((error: unknown) => this.#onFailure(subscriber, error));
-    }
+    // The searches share their fetches, so many unknown uids delay the round no more than one.
+    const search = (subscriber: Subscriber) =>
+      this.#sets.connectionFor(subscriber.target, scope).catch((error: unknown) => this.#onFailure(subscriber, error));
+    await Promise.all(subscribers.map(search));
   }
 
   async #refresh({ deps }: SetConnection, subscribers: readonly Subscriber[], scope: CallScope): Promise<void> {
@@ -384,15 +404,17 @@ class OwnerFeed {
 }
 
 /** Throws the event's error, or PROTOCOL if its numbers are impossible. */
-function stabilityOf({ stable, latest, latestStableInMs, token, error }: WatchEvent): Stability {
+function stabilityOf({ stable, latest, latestStableInMs, token, epoch, error }: WatchEvent): Stability {
   if (error !== undefined) throw asRemote(errorFromDetail(error));
   if (latest > SEQ_MAX || (stable ?? 0n) > latest)
     throw protocolError(`a watch needs stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
   return {
-    ...optional('stable', stable),
+    type: 'stability',
+    stable,
     latest,
     latestStableInMs,
-    ...optional('token', token === 0n ? undefined : token),
+    token: token === 0n ? undefined : token,
+    epoch: Number(epoch) as Epoch,
   };
 }
 

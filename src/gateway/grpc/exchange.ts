@@ -1,28 +1,30 @@
-import type { ReplyBuilder } from '../../alloc/api/frame.js';
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import type { Result } from '../../model/operation.js';
+import type { Outcome } from '../../model/operation.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
 import type { Handlers } from '../../rpc/server/service.js';
+import type { ReplyBuilder } from '../../service/reply-builder.js';
 
 /** Reading from a stream pauses while this many of its frames are not fully answered. */
 export const OPEN_FRAMES_MAX = 256;
 /** The longest that a result waits for the other results of its frame, whose owners may be slow or dead. */
 export const GATHER_MS = 10;
+/** A stream ends this long after its last reply. Clients before 0.4.0 drop replies that arrive with its end. */
+export const LAST_REPLY_MS = 100;
 
 interface ExchangeRelayOptions {
   readonly clock: Clock;
   readonly handlers: Handlers;
   readonly reply: ReplyBuilder;
-  /** Starts the operations of a frame. A promise rejects only for a bug. */
-  readonly serve: (frame: OpsFrame) => readonly Promise<Result | SeqError>[];
+  /** Performs the operations of a frame, and reports each outcome. Rejects only for a bug. */
+  readonly serve: (frame: OpsFrame, onOutcome: (index: number, outcome: Outcome) => void) => Promise<void>;
   readonly onClosed: () => void;
 }
 
 interface OpenFrame extends Pick<OpsFrame, 'id' | 'opCount'> {
   /** The results that have not been sent, with the indexes of their operations. */
-  readonly gathered: [number, Result | SeqError][];
+  readonly gathered: [number, Outcome][];
   leftCount: number;
   cancelTimer: (() => void) | undefined;
 }
@@ -37,6 +39,9 @@ export class ExchangeRelay {
   #acknowledges = false;
   #isFull = false;
   #isEnding = false;
+  /** The error with which the stream ends once its frames are answered. */
+  #farewell: SeqError | undefined;
+  #cancelFarewell: (() => void) | undefined;
   #isClosed = false;
 
   constructor(call: OpsServerStream, options: ExchangeRelayOptions) {
@@ -58,6 +63,12 @@ export class ExchangeRelay {
     for (const event of ['cancelled', 'close']) call.on(event, () => this.#close());
   }
 
+  /** Answers the frames that have begun, and then ends the stream. A later frame is not read, so it takes no number. */
+  drain(error: SeqError): void {
+    this.#farewell = error;
+    this.#continue();
+  }
+
   /** Ends the stream with an error status. */
   refuse(error: unknown): void {
     if (this.#isClosed) return;
@@ -76,12 +87,13 @@ export class ExchangeRelay {
     const open: OpenFrame = { id, opCount, gathered: [], leftCount: opCount, cancelTimer: undefined };
     this.#frames.set(id, open);
     if (this.#acknowledges) this.#replySoon(open);
-    for (const [index, outcome] of this.#options.serve(frame).entries())
-      outcome.then((result) => this.#gather(open, index, result)).catch((error: unknown) => this.refuse(error));
+    this.#options
+      .serve(frame, (index, outcome) => this.#gather(open, index, outcome))
+      .catch((error: unknown) => this.refuse(error));
     this.#continue();
   }
 
-  #gather(open: OpenFrame, index: number, outcome: Result | SeqError): void {
+  #gather(open: OpenFrame, index: number, outcome: Outcome): void {
     if (this.#isClosed) return;
     open.gathered.push([index, outcome]);
     open.leftCount -= 1;
@@ -111,12 +123,17 @@ export class ExchangeRelay {
     if (this.#isEnding && this.#frames.size === 0) {
       this.#close();
       this.#call.end();
+    } else if (this.#farewell !== undefined) {
+      this.#stream.pause();
+      if (this.#frames.size === 0)
+        this.#cancelFarewell ??= this.#options.clock.after(LAST_REPLY_MS, () => this.refuse(this.#farewell));
     } else if (this.#isFull || this.#frames.size >= OPEN_FRAMES_MAX) this.#stream.pause();
     else this.#stream.resume();
   }
 
   #close(): void {
     this.#isClosed = true;
+    this.#cancelFarewell?.();
     for (const { cancelTimer } of this.#frames.values()) cancelTimer?.();
     this.#options.onClosed();
   }

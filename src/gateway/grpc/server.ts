@@ -1,43 +1,40 @@
-import {
-  type BatchRequest,
-  decodeBatch,
-  decodeMany,
-  decodeOperation,
-  encodeItems,
-  encodeMany,
-  encodeResult,
-  handlersOfMany,
-  handlersOfOperations,
-  locateName,
-  type ManyRequest,
-  namesOf,
-  NO_ROUTING_UPDATE,
-  operationAt,
-  rejectInvalid,
-  SEQ_SERVICE,
-  type UnaryRequest,
-} from '../../alloc/api/codec.js';
-import { ReplyBuilder } from '../../alloc/api/frame.js';
-import { refusalOf } from '../../alloc/node.js';
+import { isUtf8 } from 'node:buffer';
+import { Canceller } from '../../base/cancellation.js';
 import { type Clock, every } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
-import { partsOf } from '../../client/parts.js';
-import { type Allocation, costOf, type ManyType, type OperationType } from '../../model/operation.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
+import { FairQueue } from '../../base/scheduler.js';
+import type { Target } from '../../client/routing/table.js';
+import { parseUid } from '../../model/ids.js';
+import { checkKeyBytes } from '../../model/keys.js';
+import {
+  BATCH_ITEMS_MAX,
+  type Cost,
+  costOf,
+  type Operation,
+  type OperationOf,
+  type OperationType,
+  type Outcome,
+} from '../../model/operation.js';
 import { GATEWAY_ID } from '../../model/routing.js';
 import { NO_VERSION } from '../../model/version.js';
-import { quotaKeyOf } from '../../rpc/auth/authenticator.js';
-import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
+import { holderOfCall, quotaKeyOf } from '../../rpc/auth/authenticator.js';
+import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
 import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
 import { Health } from '../../rpc/server/health.js';
 import type { RpcServer, ServerStats } from '../../rpc/server/server.js';
-import { type CallContext, Handlers, type Service } from '../../rpc/server/service.js';
+import { Handlers, type Service } from '../../rpc/server/service.js';
 import type { Transport } from '../../rpc/transport.js';
-import { type Backend, counterOf, type Gateway } from '../backend.js';
-import { Drain } from '../drain.js';
+import { locateName, type Locator, operationAt } from '../../service/codec.js';
+import { type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
+import { pollsOf } from '../../service/long-poll.js';
+import { ReplyBuilder } from '../../service/reply-builder.js';
+import type { Backend, GatewayCall } from '../backend.js';
+import { GatewayPoll } from '../polls.js';
+import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
+import { Drain, DRAIN_LIMITS } from '../drain.js';
 import { ExchangeRelay } from './exchange.js';
-import { type Decoded, epochOf, NAMES, type Outcome, relay } from './relay.js';
 import { GatewayRoutes } from './routes.js';
 import { WatchRelay } from './watch.js';
 
@@ -45,9 +42,19 @@ import { WatchRelay } from './watch.js';
 const TIMEOUT_SHARE = 0.95;
 /** A long poll ends this long before its call's deadline, which leaves time to ask the owners once more. */
 const LONG_POLL_MARGIN_MS = 250;
+/** That last question ends this long before the deadline, so that its error still reaches the caller. */
+const REPLY_MARGIN_MS = 20;
 /** How often a long poll checks whether its caller has left. */
 const CANCEL_CHECK_EVERY_MS = 250;
-const STARTING_RETRY_AFTER_MS = 200;
+
+/** A gateway refers to a counter by its name. The client's core finds the set and the owner. */
+const NAMES: Locator<Target> = {
+  locate(name) {
+    if (typeof name === 'bigint') return parseUid(name);
+    checkKeyBytes(name);
+    return name.toString();
+  },
+};
 
 export interface GrpcGatewayOptions {
   /** `host:port` to listen on. */
@@ -56,46 +63,42 @@ export interface GrpcGatewayOptions {
   readonly advertise?: string | undefined;
   readonly clock: Clock;
   readonly wire: Transport;
-  /** Whether the gateway reaches its cluster. */
-  readonly isReady: () => boolean;
   readonly onBug: (error: unknown) => void;
 }
 
-interface Serving {
-  readonly backend: Backend;
-  readonly routes: GatewayRoutes;
-}
-
 /**
- * Serves SeqService for every counter, by decoding requests as an AllocSvr does and passing them to a client. It never
- * answers NOT_OWNER, and only GetRoute carries a routing table.
+ * Serves SeqService for every counter. It never answers NOT_OWNER, and only GetRoute carries a routing table.
  */
 export class GrpcGateway implements Gateway {
   readonly #options: GrpcGatewayOptions;
   readonly #handlers: Handlers;
   readonly #health: Health;
   readonly #drain: Drain;
+  readonly #slices: FairQueue;
   readonly #reply = new ReplyBuilder();
   readonly #streams = new Set<ExchangeRelay | WatchRelay>();
   #server: RpcServer | undefined;
-  /** `undefined` while the gateway is starting. */
-  #serving: Serving | undefined;
-  #isStopping = false;
+  /** Ends the waits of all long polls. */
+  readonly #stopping = new Canceller();
+  /** These two are `undefined` while the gateway is starting. */
+  #backend: Backend | undefined;
+  #routes: GatewayRoutes | undefined;
 
   private constructor(options: GrpcGatewayOptions) {
-    const { clock, onBug, isReady } = options;
+    const { clock, onBug } = options;
     this.#options = options;
     this.#drain = new Drain(clock);
+    this.#slices = new FairQueue(clock, { tasksPerTurn: 1 });
     this.#handlers = new Handlers({
       clock,
       onBug,
       ownName: (cluster) => ({
-        cluster: this.#serving?.routes.identityFor(cluster),
+        cluster: this.#routes?.identityFor(cluster),
         isFounded: true,
         node: GATEWAY_ID,
       }),
     });
-    const isServing = (): boolean => this.#serving !== undefined && isReady();
+    const isServing = (): boolean => unreadinessOf(this.#backend, this.#drain) === undefined;
     this.#health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing });
   }
 
@@ -106,6 +109,8 @@ export class GrpcGateway implements Gateway {
       address: options.address,
       clock: options.clock,
       services: gateway.#services(),
+      isShared: true,
+      limits: { drainMs: DRAIN_LIMITS.drainMs },
     });
     return gateway;
   }
@@ -119,10 +124,8 @@ export class GrpcGateway implements Gateway {
   }
 
   serve(backend: Backend): void {
-    this.#serving = {
-      backend,
-      routes: new GatewayRoutes(partsOf(backend.client).sets, this.#options.advertise ?? this.address),
-    };
+    this.#backend = backend;
+    this.#routes = new GatewayRoutes(backend.core.sets, this.#options.advertise ?? this.address);
   }
 
   drain(): void {
@@ -134,154 +137,161 @@ export class GrpcGateway implements Gateway {
     return this.#drain.untilQuiet();
   }
 
-  /** Lets unary calls finish and ends the streams, whose callers retry elsewhere. */
+  /** Answers the calls and frames that have begun, and ends the streams, whose callers retry elsewhere. */
   async stop(): Promise<void> {
     this.drain();
-    this.#isStopping = true;
-    for (const stream of this.#streams)
-      stream.refuse(new SeqError('UNAVAILABLE', 'this gateway is closing', { definite: false }));
+    this.#stopping.abort(undefined);
+    for (const stream of this.#streams) stream.drain(closingError());
     await this.#server?.close();
   }
 
   #services(): Service[] {
     const handlers = this.#handlers;
-    const batch = handlers.unary(rejectInvalid((request: BatchRequest, context) => this.#nextMany(request, context)));
-    const implementation = {
-      ...handlersOfOperations((type) =>
-        handlers.unary(rejectInvalid((request: UnaryRequest, context) => this.#single(type, request, context))),
-      ),
-      ...handlersOfMany((type) =>
-        handlers.unary(rejectInvalid((request: ManyRequest, context) => this.#many(type, request, context))),
-      ),
-      nextMany: batch,
-      nextManyKeys: batch,
-      exchange: handlers.duplex((stream: OpsServerStream) => this.#exchange(stream)),
-      watch: handlers.duplex((stream: WatchServerStream) => this.#watch(stream)),
+    const server: SeqServer<Target> = {
+      locator: NAMES,
+      admit: ({ context: { quotaKey }, cost }, answer) => {
+        this.#charge(quotaKey, cost);
+        return answer();
+      },
+      serve: async (operation, call) => {
+        const [outcome] = await this.#perform([operation], call);
+        if (outcome === undefined || outcome instanceof SeqError) throw outcome;
+        return outcome;
+      },
+      serveBatch: (items, call) => this.#serveBatch(items, call),
+      exchange: (stream) => this.#exchange(stream),
+      watch: (stream) => this.#watch(stream),
     };
-    const getRoute = handlers.unary((request: GetRouteRequest, { cluster }) =>
-      this.#requireServing().routes.getRoute(cluster, request),
-    );
+    const getRoute = handlers.unary((request: GetRouteRequest, { cluster }) => {
+      if (this.#routes === undefined) throw unreadyError('starting');
+      return this.#routes.getRoute(cluster, request);
+    });
     return [
-      { definition: SEQ_SERVICE, implementation },
+      seqService(server, handlers),
       { definition: RouteServiceService, implementation: { getRoute } },
       this.#health.service(handlers),
     ];
   }
 
-  async #single(type: OperationType, request: UnaryRequest, context: CallContext): Promise<object> {
-    const [outcome] = await this.#serveCall([decodeOperation(type, request, NAMES)], request, context);
-    if (outcome === undefined || outcome instanceof SeqError) throw outcome;
-    return encodeResult(outcome, NO_ROUTING_UPDATE);
-  }
-
-  async #nextMany(request: BatchRequest, context: CallContext): Promise<Buffer> {
-    const outcomes = await this.#serveCall(decodeBatch(request, NAMES)(0, namesOf(request).length), request, context);
-    return Buffer.from(encodeItems(outcomes as (Allocation | SeqError)[], undefined));
-  }
-
-  async #many(type: ManyType, request: ManyRequest, context: CallContext): Promise<Buffer> {
-    return Buffer.from(
-      encodeMany(type, await this.#serveCall(decodeMany(type, request, NAMES), request, context), undefined),
-    );
-  }
-
-  async #serveCall(operations: readonly Decoded[], request: object, context: CallContext): Promise<Outcome[]> {
-    const { clock } = this.#options;
-    const { deadlineMs, quotaKey } = context;
-    const { client } = this.#requireServing().backend;
-    const strict = 'strict' in request && request.strict === true;
-    this.#drain.noteCall(clock.nowMs());
-    const admitted = operations.map((operation) => this.#admit(operation, quotaKey));
-    await this.#longPoll(admitted, context);
-    const timeoutMs = Math.max(1, Math.floor((deadlineMs - clock.nowMs()) * TIMEOUT_SHARE));
-    const options = { timeoutMs, strict, ...('to' in request && { requestedBy: context.caller }) };
-    return Promise.all(admitted.map((operation) => relay(client, operation, options)));
-  }
-
-  /** Waits until one `stable` operation has news or fails, the time is up, the caller leaves or the gateway stops. */
-  async #longPoll(operations: readonly Decoded[], context: CallContext): Promise<void> {
-    const polls = operations.flatMap((operation) =>
-      operation instanceof SeqError || operation.type !== 'stable' ? [] : [operation],
-    );
-    const { clock } = this.#options;
-    const waitMs = Math.floor(
-      Math.min(polls[0]?.waitMs ?? 0, context.deadlineMs - LONG_POLL_MARGIN_MS - clock.nowMs()),
-    );
-    if (waitMs <= 0 || polls.length < operations.length) return;
-    const { client } = this.#requireServing().backend;
-    const ending = new AbortController();
-    const cancelTimer = clock.after(waitMs, () => ending.abort());
-    const stopChecks = every(clock, CANCEL_CHECK_EVERY_MS, () =>
-      this.#isStopping || context.isCancelled() ? ending.abort() : undefined,
-    );
-    const queries = polls.map(({ counter, after, token }) => ({ counter: counterOf(client, counter), after, token }));
-    try {
-      await client.stabilityMany(queries, { waitMs, signal: ending.signal });
-    } catch (error) {
-      if (!SeqError.is(error, 'ABORTED')) throw error;
-    } finally {
-      cancelTimer();
-      stopChecks();
+  /** Starts a large batch in slices, one in each turn. They run together, so a dead owner delays only its own items. */
+  async #serveBatch<Type extends OperationType>(
+    { type, itemCount, requestsOf, partOf }: BatchItems<Type, Target>,
+    seqCall: SeqCall,
+  ): Promise<Uint8Array[]> {
+    if (type !== 'next') return [partOf(await this.#perform<Type>(requestsOf(0, itemCount), seqCall))];
+    const parts: Promise<Uint8Array>[] = [];
+    for (let from = 0; from < itemCount; from += BATCH_ITEMS_MAX) {
+      if (from > 0) await this.#slices.yield();
+      const at = (index: number) => requestsOf(from + index, from + index + 1)[0];
+      const slice = { length: Math.min(BATCH_ITEMS_MAX, itemCount - from), at };
+      parts.push(requireBackend(this.#backend).performAll<Type>(slice, this.#callOf(seqCall)).then(partOf));
     }
+    return Promise.all(parts);
+  }
+
+  #callOf({ isStrict: strict, context }: SeqCall): GatewayCall {
+    const { deadlineMs, holder = { name: '' }, caller: requestedBy } = context;
+    const timeoutMs = Math.max(1, Math.floor((deadlineMs - this.#options.clock.nowMs()) * TIMEOUT_SHARE));
+    return { holder, timeoutMs, strict, signal: undefined, requestedBy };
+  }
+
+  async #perform<Type extends OperationType>(
+    decoded: readonly (OperationOf<Type, Target> | SeqError)[],
+    seqCall: SeqCall,
+  ): Promise<Outcome<Type>[]> {
+    const { clock } = this.#options;
+    const { context } = seqCall;
+    const backend = requireBackend(this.#backend);
+    const call = this.#callOf(seqCall);
+    const operations = decoded.map(withTextId<Type>);
+    const polls = pollsOf(operations);
+    const waitMs = Math.floor(
+      Math.min(polls?.[0].waitMs ?? 0, context.deadlineMs - LONG_POLL_MARGIN_MS - clock.nowMs()),
+    );
+    if (polls === undefined || waitMs <= 0) return backend.performAll<Type>(operations, call);
+    const signal = new Canceller();
+    const stopChecks = every(clock, CANCEL_CHECK_EVERY_MS, () =>
+      context.isCancelled() ? signal.abort(undefined) : undefined,
+    );
+    const times = { waitMs, ending: this.#stopping, deadlineMs: context.deadlineMs - REPLY_MARGIN_MS };
+    const states = await new GatewayPoll(backend, polls, { ...call, ...times, signal }).all().finally(stopChecks);
+    return states as Outcome<Type>[];
   }
 
   #exchange(stream: OpsServerStream): void {
-    const { clock } = this.#options;
-    const { client } = this.#requireServing().backend;
-    const quotaKey = quotaKeyOf(stream);
-    const serve = (frame: OpsFrame) => {
-      const timeoutMs = Math.min(frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : frame.timeoutMs, OPS_TIMEOUT_MAX_MS);
-      const options = { timeoutMs, strict: frame.strict };
-      return Array.from({ length: frame.opCount }, (_, index) =>
-        relay(client, this.#admit(operationAt(NAMES, frame, index), quotaKey), options),
-      );
+    const backend = this.#requireOpen();
+    const [quotaKey, holder] = [quotaKeyOf(stream), holderOfCall(stream)];
+    const admit = (operation: Operation<Target> | SeqError): Operation<Target> | SeqError => {
+      try {
+        if (!(operation instanceof SeqError)) this.#charge(quotaKey, costOf(operation));
+        return withTextId(operation);
+      } catch (error) {
+        return refusalOf(error);
+      }
     };
-    const onClosed = (): void => void this.#streams.delete(exchange);
     const exchange: ExchangeRelay = new ExchangeRelay(stream, {
-      clock,
+      clock: this.#options.clock,
       handlers: this.#handlers,
       reply: this.#reply,
-      serve,
-      onClosed,
+      serve: (frame, onOutcome) => {
+        const timeoutMs = Math.min(
+          frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : frame.timeoutMs,
+          OPS_TIMEOUT_MAX_MS,
+        );
+        const operations = { length: frame.opCount, at: (index: number) => admit(operationAt(NAMES, frame, index)) };
+        return backend.performEach(
+          operations,
+          { holder, timeoutMs, strict: frame.strict, signal: undefined },
+          onOutcome,
+        );
+      },
+      onClosed: () => this.#streams.delete(exchange),
     });
     this.#streams.add(exchange);
   }
 
   #watch(stream: WatchServerStream): void {
-    const { client, charge } = this.#requireServing().backend;
+    const backend = this.#requireOpen();
     const quotaKey = quotaKeyOf(stream);
     const watch: WatchRelay = new WatchRelay(stream, {
-      ...this.#options,
+      clock: this.#options.clock,
       handlers: this.#handlers,
-      subscriptions: partsOf(client).subscriptions,
+      watches: backend.watches,
+      holder: holderOfCall(stream),
       admit: (counter) => {
-        if (quotaKey !== undefined) charge(quotaKey, costOf({ type: 'stable' }));
+        this.#charge(quotaKey, costOf({ type: 'stable' }));
         return locateName(counter?.value, NO_VERSION, NAMES);
       },
-      epochOf: (target) => epochOf(client, target),
+      isReady: () => !backend.isCutOff(),
       onClosed: () => this.#streams.delete(watch),
     });
     this.#streams.add(watch);
   }
 
-  /**
-   * Charges an operation to its caller, unless another gateway has done so. Returns it, or the error that rejects it.
-   */
-  #admit(operation: Decoded, quotaKey: string | undefined): Decoded {
-    try {
-      if (!(operation instanceof SeqError) && quotaKey !== undefined)
-        this.#requireServing().backend.charge(quotaKey, costOf(operation));
-      return operation;
-    } catch (error) {
-      return refusalOf(error);
-    }
+  /** Counts a call as activity, and charges it to its caller, unless another gateway has done so. */
+  #charge(quotaKey: string | undefined, cost: Cost): void {
+    const backend = requireBackend(this.#backend);
+    this.#drain.noteCall(this.#options.clock.nowMs());
+    if (quotaKey !== undefined) backend.charge(quotaKey, cost);
   }
 
-  #requireServing(): Serving {
-    if (this.#serving !== undefined) return this.#serving;
-    throw new SeqError('UNAVAILABLE', 'this gateway has not reached its cluster yet', {
-      definite: true,
-      retryAfterMs: STARTING_RETRY_AFTER_MS,
-    });
+  /** A stream that began after stop() would be cut off with its frames unanswered. */
+  #requireOpen(): Backend {
+    if (this.#stopping.aborted) throw closingError();
+    return requireBackend(this.#backend);
   }
+}
+
+/** The codecs deliver an id as bytes. Decoding ill-formed UTF-8 leniently would make two ids one. */
+export function withTextId<Type extends OperationType>(
+  operation: OperationOf<Type, Target> | SeqError,
+): OperationOf<Type, Target> | SeqError {
+  if (operation instanceof SeqError || !('id' in operation)) return operation;
+  const bytes = Buffer.from(operation.id, 'latin1');
+  if (isUtf8(bytes)) return { ...operation, id: bytes.toString() };
+  return new SeqError('INVALID_ARGUMENT', 'a gateway takes only reservation ids that are well-formed UTF-8');
+}
+
+function closingError(): SeqError {
+  return new SeqError('UNAVAILABLE', 'this gateway is closing', { definite: false });
 }

@@ -1,31 +1,29 @@
-import { refusalOf } from '../../alloc/node.js';
 import { type Clock, every } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
+import type { Holder } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
-import type { Stability } from '../../client/transport/operations.js';
-import type { Subscriptions } from '../../client/transport/watch.js';
-import { parseAfter } from '../../model/operation.js';
+import { type Outcome, parseAfter, type Stability } from '../../model/operation.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
 import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
 import type { Handlers } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
+import type { Watches } from '../watches.js';
 
 interface WatchRelayOptions {
   readonly clock: Clock;
   readonly handlers: Handlers;
-  /** Their limit bounds the watches of all streams together. */
-  readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
+  readonly watches: Pick<Watches, 'listen'>;
+  readonly holder: Holder;
   /** Charges the start of a watch to the caller's quota and parses its counter. Throws a SeqError to reject it. */
   readonly admit: (counter: WatchedCounter['counter']) => Target;
-  readonly epochOf: (target: Target) => number;
   /** Without heartbeats a caller looks for another gateway. */
   readonly isReady: () => boolean;
   readonly onClosed: () => void;
 }
 
 /**
- * The gateway's side of one Watch stream. It passes on the owners' events, whoever the owners are. A caller that does
+ * The gateway's side of one Watch stream. It passes on the states of the gateway's watches. A caller that does
  * not read gets only the newest event of each watch. A delay is safe, because `latestStableInMs` counts from arrival.
  */
 export class WatchRelay {
@@ -52,6 +50,11 @@ export class WatchRelay {
     for (const event of ['cancelled', 'close']) stream.on(event, () => this.#close());
   }
 
+  /** Ends the stream at once, because its caller can begin the watches anew anywhere. */
+  drain(error: SeqError): void {
+    this.refuse(error);
+  }
+
   /** Ends the stream with an error status. */
   refuse(error: unknown): void {
     if (this.#isClosed) return;
@@ -75,44 +78,32 @@ export class WatchRelay {
   }
 
   #add({ watchId, counter, after, early }: WatchedCounter): void {
-    const { admit, subscriptions, epochOf } = this.#options;
-    const onError = (error: SeqError): void => {
-      this.#remove(watchId);
-      this.#emit({
-        watchId,
-        stable: undefined,
-        latest: 0n,
-        latestStableInMs: 0,
-        token: 0n,
-        epoch: 0n,
-        error: errorToDetail(error),
-      });
+    const { admit, watches, holder } = this.#options;
+    let told: Stability | undefined;
+    const onState = (state: Outcome<'stable'>): void => {
+      if (state instanceof SeqError) return this.#fail(watchId, state);
+      const { stable, latest, latestStableInMs, epoch } = state;
+      const token = early ? (state.token ?? 0n) : 0n;
+      const isRepeat = told !== undefined && stable === told.stable && latest === told.latest;
+      if (isRepeat && (!early || state.token === told?.token)) return;
+      told = state;
+      this.#emit({ watchId, stable, latest, latestStableInMs, token, epoch: BigInt(epoch), error: undefined });
     };
     this.#remove(watchId);
     try {
-      const target = admit(counter);
-      const onStability = ({
-        stable = this.#unsent.get(watchId)?.stable,
-        latest,
-        latestStableInMs,
-        token = 0n,
-      }: Stability): void =>
-        this.#emit({
-          watchId,
-          stable,
-          latest,
-          latestStableInMs,
-          token,
-          epoch: BigInt(epochOf(target)),
-          error: undefined,
-        });
-      this.#watches.set(
-        watchId,
-        subscriptions.subscribe({ target, after: parseAfter(after), early, onStability, onError }),
-      );
+      parseAfter(after);
+      // An event never echoes the caller's cursor.
+      const stop = watches.listen(admit(counter), { holder, after: 0n, onState });
+      if (this.#unsent.get(watchId)?.error === undefined) this.#watches.set(watchId, stop);
     } catch (error) {
-      onError(refusalOf(error));
+      this.#fail(watchId, refusalOf(error));
     }
+  }
+
+  #fail(watchId: number, error: SeqError): void {
+    this.#remove(watchId);
+    const detail = errorToDetail(error);
+    this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, token: 0n, epoch: 0n, error: detail });
   }
 
   /** Also drops the unsent event, which the next watch with this id would take for its own. */

@@ -1,13 +1,15 @@
 import type { Socket } from 'node:net';
-import { assert } from '../../base/assert.js';
-import type { Clock, Instant } from '../../base/clock.js';
+import type { Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
+import type { Holder, Shares } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
+import type { Allocation } from '../../model/operation.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
-import type { Served } from '../../rpc/server/listener.js';
-import { counterOf } from '../backend.js';
+import { peerOf, type Served } from '../../rpc/server/listener.js';
+import { type BudgetHost, BUDGETS } from '../budget.js';
 import type { Drain } from '../drain.js';
+import { requireBackend, type Unreadiness, unreadinessOf, unreadyError } from '../port.js';
 import { COMMANDS, rejectionOf } from './commands.js';
 import { exceptionOf } from './counter-commands.js';
 import type { RedisLimits } from './limits.js';
@@ -20,6 +22,8 @@ import { type Command, Session, type SessionHost } from './session.js';
 const COMMANDS_PER_TURN_MAX = 512;
 /** The memory that a queued command or an unsent write takes beyond its bytes. */
 const OVERHEAD_BYTES = 128;
+/** How long a closing connection still reads. Closing it with unread input could destroy its last replies. */
+const LINGER_MS = 250;
 
 /** Counts since the port opened. */
 export interface CommandStats {
@@ -33,14 +37,13 @@ export interface CommandStats {
 }
 
 /** What all connections of a port share. */
-export interface ConnectionHost extends SessionHost {
-  readonly clock: Clock;
+export interface ConnectionHost extends SessionHost, BudgetHost {
   readonly limits: RedisLimits;
   readonly queue: FairQueue;
   readonly drain: Drain;
   readonly stats: CommandStats;
   /** What counts towards `inFlightMax` and `bytesMax`. */
-  readonly usage: { inFlightCount: number; bytes: number };
+  readonly usage: { readonly operations: Shares; readonly bytes: Shares };
   readonly onBug: (error: unknown) => void;
 }
 
@@ -77,7 +80,12 @@ export class RedisConnection implements Served, PipelineHost {
   #unsentBytes = 0;
   /** This connection's part of `usage.bytes`. */
   #chargedBytes = 0;
+  /** Whose shares the connection uses. It changes only while the connection holds nothing. */
+  #holder: Holder;
+  /** Whether the client has sent nothing but PING and AUTH, as the health checks of some balancers do. */
+  #isProbe = true;
   #lateCheckCount = 0;
+  #cancelLinger: (() => void) | undefined;
 
   constructor(
     socket: Socket,
@@ -91,8 +99,9 @@ export class RedisConnection implements Served, PipelineHost {
       id,
       pipeline: this.#pipeline,
       certificate: certificateOf(socket),
-      address: socket.remoteAddress ?? '',
+      peer: peerOf(socket),
     });
+    this.#holder = this.#session.call.holder;
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     // A script may close its side after its last command, and still read the replies.
     socket.allowHalfOpen = true;
@@ -104,16 +113,17 @@ export class RedisConnection implements Served, PipelineHost {
 
   drain(): void {
     if (this.#state === 'open') this.#state = 'draining';
-    this.#session.end();
+    this.#session.ending.abort(undefined);
     this.onReady();
   }
 
   /** Calls in flight still run, and their replies are dropped. */
   destroy(): void {
     this.#state = 'closing';
+    this.#cancelLinger?.();
     this.#socket.destroy();
     this.#session.isClosed = true;
-    this.#session.end();
+    this.#session.ending.abort(undefined);
     this.#charge(0);
   }
 
@@ -128,12 +138,9 @@ export class RedisConnection implements Served, PipelineHost {
     this.destroy();
   }
 
-  /** This is the hot path of a gateway. forward() would add three promises and two copies of the options. */
-  take(target: Target, count: number): Promise<bigint> {
-    const { backend, callOptions } = this.#host;
-    assert(backend !== undefined, 'a command is admitted only after the node has started');
-    const counter = counterOf(backend.client, target);
-    return count === 1 ? counter.next(callOptions) : counter.nextRange(count, callOptions).then(({ last }) => last);
+  take(counter: Target, count: number): Promise<Allocation> {
+    const operation = { type: 'next', counter, count, floor: 0n } as const;
+    return requireBackend(this.#host.backend).forward(operation, this.#session.call);
   }
 
   replyTo(error: unknown): Reply {
@@ -143,7 +150,7 @@ export class RedisConnection implements Served, PipelineHost {
   }
 
   onInFlight(count: number): void {
-    this.#host.usage.inFlightCount += count;
+    this.#host.usage.operations.add(this.#holder, count);
   }
 
   /**
@@ -176,7 +183,7 @@ export class RedisConnection implements Served, PipelineHost {
   /** `now` must be read AFTER the last input arrived, because the owner's lease is checked against it. */
   #serve(now: Instant): void {
     if (this.#socket.destroyed) return;
-    const { hasCalled } = this.#session;
+    const { callCount } = this.#session;
     const hasInput = !this.#needsInput;
     try {
       this.#runCommands(now);
@@ -186,13 +193,20 @@ export class RedisConnection implements Served, PipelineHost {
       this.#state = 'closing';
     }
     if (hasInput) this.#wasForwarded = this.#pipeline.depth > 0;
-    // A balancer moves no open connection, so only new callers show whether it has noticed a drain.
-    if (hasCalled !== this.#session.hasCalled) this.#host.drain.noteCall(now.monoMs);
+    if (callCount !== this.#session.callCount) this.#host.drain.noteCall(now.monoMs);
     this.#send(this.#pipeline.takeReady());
     this.#charge(this.#heldBytes);
     const isFinished = this.#state === 'closing' || (this.#state === 'draining' && this.#needsInput);
-    if (isFinished && this.#pipeline.depth === 0) this.#socket.destroySoon();
+    if (isFinished && this.#pipeline.depth === 0) this.#close();
     else if (this.#needsInput && this.#socket.isPaused()) this.#socket.resume();
+  }
+
+  #close(): void {
+    const socket = this.#socket;
+    if (socket.writableEnded) return;
+    socket.resume().end(() => {
+      if (!socket.destroyed) this.#cancelLinger = this.#host.clock.after(LINGER_MS, () => socket.destroy());
+    });
   }
 
   /** Throws a SeqError if the connection cannot go on. */
@@ -218,7 +232,7 @@ export class RedisConnection implements Served, PipelineHost {
     const { depth, heldBytes, isBlocked } = this.#pipeline;
     if (this.#state === 'closing') return false;
     if (depth === 0 && this.#unsentBytes === 0) return true;
-    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || usage.inFlightCount >= limits.inFlightMax))
+    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || !usage.operations.allows(this.#holder, 1)))
       return false;
     return this.#hasRoomFor(this.#unsentBytes + heldBytes);
   }
@@ -233,8 +247,11 @@ export class RedisConnection implements Served, PipelineHost {
     if (this.#last === undefined || !words.is(0, this.#last.text)) {
       const name = words.keyword(0);
       this.#last = { text: name === '' ? '' : words.text(0), name, command: COMMANDS.get(name) };
+      this.#isProbe &&= name === 'PING' || name === 'AUTH';
     }
     const { name, command = exceptionOf(name, words) } = this.#last;
+    if (this.#isProbe && name === 'PING' && this.#unreadiness === 'cut off from its cluster')
+      return this.#pipeline.addReply(this.#healthReply());
     const control = command === undefined ? this.#control(name) : undefined;
     if (control !== undefined) return this.#pipeline.addReply(control);
     const rejection = rejectionOf(command, words);
@@ -242,6 +259,7 @@ export class RedisConnection implements Served, PipelineHost {
     if (this.#batch !== undefined) return this.#enqueue(this.#batch);
     try {
       const outcome = command?.run(words, this.#session, now) ?? '';
+      if (this.#pipeline.depth === 0 && this.#chargedBytes === 0) this.#holder = this.#session.call.holder;
       if (typeof outcome === 'string') this.#pipeline.addReply(outcome);
       else this.#pipeline.addCall(outcome);
     } catch (error) {
@@ -298,9 +316,12 @@ export class RedisConnection implements Served, PipelineHost {
 
   /** Balancers send PING inline and client libraries do not, so only balancers are told to leave. */
   #healthReply(): Reply {
-    const { backend, drain } = this.#host;
-    if (backend !== undefined && !drain.isDraining) return '+PONG\r\n';
-    return errorLine(`LOADING UNAVAILABLE: this node is ${backend === undefined ? 'starting' : 'draining'}`);
+    const reason = this.#unreadiness;
+    return reason === undefined ? '+PONG\r\n' : errorReply(unreadyError(reason));
+  }
+
+  get #unreadiness(): Unreadiness | undefined {
+    return unreadinessOf(this.#host.backend, this.#host.drain);
   }
 
   #failed(code: string, reply: Reply): Reply {
@@ -334,13 +355,14 @@ export class RedisConnection implements Served, PipelineHost {
     return (
       !this.#session.isAnonymous &&
       sizeBytes <= limits.bytesPerConnectionMax &&
-      usage.bytes - this.#chargedBytes + sizeBytes <= limits.bytesMax
+      usage.bytes.allows(this.#holder, sizeBytes - limits.freeBytesPerConnection - this.#chargedBytes)
     );
   }
 
   #charge(sizeBytes: number): void {
     const chargedBytes = Math.max(0, sizeBytes - this.#host.limits.freeBytesPerConnection);
-    this.#host.usage.bytes += chargedBytes - this.#chargedBytes;
+    if (chargedBytes !== this.#chargedBytes)
+      this.#host.usage.bytes.add(this.#holder, chargedBytes - this.#chargedBytes);
     this.#chargedBytes = chargedBytes;
   }
 
@@ -348,9 +370,11 @@ export class RedisConnection implements Served, PipelineHost {
     const { freeBytesPerConnection, bytesPerConnectionMax } = this.#host.limits;
     if (this.#session.isAnonymous)
       return new SeqError('UNAUTHENTICATED', `${what} above ${freeBytesPerConnection} bytes needs AUTH first`);
+    this.#host.onShareFull?.('redis_bytes', this.#holder);
     return new SeqError(
       'RESOURCE_EXHAUSTED',
       `${what} may take ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`,
+      { retryAfterMs: BUDGETS.redis_bytes.retryAfterMs },
     );
   }
 }

@@ -1,8 +1,14 @@
 import type { Instant } from '../../base/clock.js';
 import { show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
-import { checked, costOf, type OperationOf, type OperationType, RANGE_COUNT_MAX } from '../../model/operation.js';
-import { type Answer, serve } from '../backend.js';
+import {
+  checked,
+  costOf,
+  type OperationOf,
+  type OperationType,
+  RANGE_COUNT_MAX,
+  type Results,
+} from '../../model/operation.js';
 import { checkKeyAt, invalid, keyAt, parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { Call } from './pipeline.js';
@@ -26,7 +32,7 @@ export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
     arity: [2, 5],
     run: (words, session) => {
       const { floor, strict } = optionsOf(words, ['FLOOR', 'STRICT']);
-      const encode = ({ seq, exact }: Answer<'current'>): Reply =>
+      const encode = ({ seq, exact }: Results['current']): Reply =>
         array([bulk(seq), bulk(exact ? 'exact' : 'upperBound')]);
       return callOf({ type: 'current', counter: targetAt(words, 1), floor }, session, { encode, strict });
     },
@@ -97,13 +103,11 @@ function seed(words: Words, session: Session, notSet: Reply): Reply | Call {
 function callOf<Type extends OperationType>(
   operation: OperationOf<Type, Target>,
   session: Session,
-  { encode, strict = false }: { readonly encode: (answer: Answer<Type>) => Reply; readonly strict?: boolean },
+  { encode, strict = false }: { readonly encode: (result: Results[Type]) => Reply; readonly strict?: boolean },
 ): Call {
   const backend = session.admit(operation.type, costOf(checked(operation)));
-  // Most commands are not strict, and can share the options of the host.
-  const options = strict ? { ...session.host.callOptions, strict } : session.host.callOptions;
-  const named = operation.type === 'advance' ? { ...options, requestedBy: session.caller } : options;
-  return { targets: [operation.counter], run: async () => encode(await serve(backend, operation, named)) };
+  const call = strict ? { ...session.call, strict } : session.call;
+  return { targets: [operation.counter], run: async () => encode(await backend.perform(operation, call)) };
 }
 
 /** Reads the options after the name of a counter. */

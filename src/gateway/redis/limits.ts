@@ -1,25 +1,25 @@
 import { LISTENER_LIMITS, type ListenerLimits } from '../../rpc/server/listener.js';
-import { GATEWAY_LIMITS, type GatewayLimits } from '../limits.js';
+import { DRAIN_LIMITS, type DrainLimits } from '../drain.js';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
 /** The limits of the Redis port. At a limit of the pipeline, the gateway stops reading; it rejects no command. */
-export interface RedisLimits
-  extends ListenerLimits,
-    Pick<GatewayLimits, 'lateCheckEveryMs' | 'quietMs' | 'quietWaitMaxMs'> {
+export interface RedisLimits extends ListenerLimits, DrainLimits {
   /** How long a command waits for an owner. It outlasts a takeover, and is below the 5 s that most clients allow. */
   readonly holdMs: number;
   /** Commands of one connection that wait for their reply. */
   readonly pipelineDepthMax: number;
-  /** Operations in flight over all connections. Above it, each connection may still have one command in flight. */
+  /** Operations in flight over all connections. Above its share, a connection may still have one command in flight. */
   readonly inFlightMax: number;
   /** The memory that any connection may use for an incomplete command, an open MULTI and unsent replies. */
   readonly freeBytesPerConnection: number;
   /** The most that an authenticated connection may use. Some clients send a whole pipeline before they read. */
   readonly bytesPerConnectionMax: number;
-  /** The most that all connections may use together, beyond their free bytes. */
+  /** The most that all connections may use together, beyond their free bytes. Callers have shares of it. */
   readonly bytesMax: number;
+  /** Interval between checks for incomplete commands and unread replies. */
+  readonly lateCheckEveryMs: number;
   /** A connection is closed if a command stays incomplete, or its replies unread, for more than this many checks. */
   readonly lateChecksMax: number;
   /** The time for commands per turn of the event loop, which also has to serve gRPC and renew leases. */
@@ -28,19 +28,17 @@ export interface RedisLimits
 
 export const REDIS_LIMITS: RedisLimits = {
   ...LISTENER_LIMITS,
+  ...DRAIN_LIMITS,
   // A sidecar or a balancer is the only address of all callers.
   connectionsPerAddressMax: LISTENER_LIMITS.connectionsMax,
-  drainMs: 5_000,
   expiryGraceMs: 10_000,
   holdMs: 4_500,
   pipelineDepthMax: 1_024,
-  inFlightMax: 4_096,
+  inFlightMax: 8_192,
   freeBytesPerConnection: 16 * KIB,
   bytesPerConnectionMax: 32 * MIB,
   bytesMax: 64 * MIB,
-  lateCheckEveryMs: GATEWAY_LIMITS.lateCheckEveryMs,
+  lateCheckEveryMs: 1_000,
   lateChecksMax: 30,
   msPerTurn: 5,
-  quietMs: GATEWAY_LIMITS.quietMs,
-  quietWaitMaxMs: GATEWAY_LIMITS.quietWaitMaxMs,
 };

@@ -1,4 +1,6 @@
+import { assert } from '../../base/assert.js';
 import type { Target } from '../../client/routing/table.js';
+import type { Allocation } from '../../model/operation.js';
 import type { Reply } from './reply.js';
 
 /** Waiting increments of one counter are merged into a range of at most this size, which no AllocSvr limits. */
@@ -24,8 +26,7 @@ export interface GeneralCall {
 
 /** What a pipeline needs from its connection. */
 export interface PipelineHost {
-  /** Takes `count` numbers and resolves to the last. */
-  take(target: Target, count: number): Promise<bigint>;
+  take(target: Target, count: number): Promise<Allocation>;
   /** Encodes and counts the error of one command. */
   replyTo(error: unknown): Reply;
   /** Called when operations begin or, with a negative count, end. */
@@ -156,18 +157,20 @@ export class Pipeline {
     );
   }
 
-  /** `result` is the reply to a general call, the last number of the increments, or a failure. */
-  #end(task: Task, result: Reply | bigint | { readonly error: unknown }): void {
+  /** `result` is the reply to a general call, the numbers of the increments, or a failure. */
+  #end(task: Task, result: Reply | Allocation | { readonly error: unknown }): void {
     let leftCount = task.count;
     for (const slot of task.slots) {
       const { call } = slot;
-      if (typeof result === 'object') slot.reply = this.#host.replyTo(result.error);
-      else if (typeof result === 'bigint' && 'target' in call) {
+      if (typeof result === 'string') slot.reply = result;
+      else if ('error' in result) slot.reply = this.#host.replyTo(result.error);
+      else {
+        assert('target' in call, 'only increments take numbers');
         // The numbers at the end of the range belong to the increments after this one.
         leftCount -= call.count;
-        const last = leftCount === 0 ? result : result - BigInt(leftCount);
+        const last = leftCount === 0 ? result.last : result.last - BigInt(leftCount);
         slot.reply = call.encode(last);
-      } else slot.reply = String(result);
+      }
       this.heldBytes += slot.reply.length;
       this.#host.onInFlight(-weightOf(call));
     }

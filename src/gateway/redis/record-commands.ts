@@ -1,9 +1,10 @@
-import { optional, SeqError, show } from '../../base/errors.js';
-import type { CallOptions, Stability } from '../../client/client.js';
+import { SeqError, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { UID_MAX } from '../../model/ids.js';
-import { BATCH_ITEMS_MAX, costOf, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
-import { type Backend, counterOf, serveMany } from '../backend.js';
+import { BATCH_ITEMS_MAX, costOf, type Outcome, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
+import type { Poll } from '../../service/long-poll.js';
+import type { Backend, GatewayCall } from '../backend.js';
+import { GatewayPoll } from '../polls.js';
 import { invalid, parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { Call } from './pipeline.js';
@@ -26,14 +27,13 @@ export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
 function reserve(words: Words, session: Session): Call {
   const targets = rowsOf(words, { kindAt: 1, columns: ['name'] }).map((at) => targetAt(words, 1, at));
   const backend = session.admit('reserve', costOf({ type: 'reserve' }, new Set(targets).size));
-  const { callOptions } = session.host;
+  const { call } = session;
   const run = async (): Promise<Reply> => {
-    const counters = targets.map((target) => counterOf(backend.client, target));
-    const { id, seqs, lastsMs } = await backend.client.reserveMany(counters, callOptions);
+    const { id, seqs, lastsMs } = await backend.reserveAll(targets as [Target, ...Target[]], call);
     const ticket = { id, lastsMs, seqs: new Map(targets.map((target, at) => [target, seqs[at] ?? 0n])) };
     if (!session.isClosed) return array([bulk(formatTicket(ticket)), ...seqs.map((seq) => bulk(seq))]);
     // The writer has left, so readers need not wait. A cancelled ticket must NEVER be sent.
-    await endAll(backend, ticket, { cancel: true, options: callOptions });
+    await endAll(backend, ticket, { cancel: true, call });
     throw new SeqError('ABORTED', 'the client closed its connection, so the reservation was cancelled', {
       definite: true,
     });
@@ -48,7 +48,7 @@ function settle(words: Words, session: Session): Call {
   const targets = [...ticket.seqs.keys()];
   const backend = session.admit('settle', costOf({ type: 'settle' }, targets.length));
   const run = async (): Promise<Reply> => {
-    const outcomes = await endAll(backend, ticket, { cancel: false, options: session.host.callOptions });
+    const outcomes = await endAll(backend, ticket, { cancel: false, call: session.call });
     return array(
       targets
         .filter((_target, at) => outcomes[at] === 'late' || (outcomes[at] !== 'inTime' && !isInTime))
@@ -61,7 +61,7 @@ function settle(words: Words, session: Session): Call {
 function cancel(words: Words, session: Session): Call {
   const ticket = parseTicket(words.text(1));
   const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
-  const run = () => endAll(backend, ticket, { cancel: true, options: session.host.callOptions }).then(() => OK);
+  const run = () => endAll(backend, ticket, { cancel: true, call: session.call }).then(() => OK);
   return { targets: [...ticket.seqs.keys()], run };
 }
 
@@ -69,18 +69,11 @@ function cancel(words: Words, session: Session): Call {
 async function endAll(
   backend: Backend,
   { id, seqs }: Ticket,
-  { cancel, options }: { readonly cancel: boolean; readonly options: CallOptions },
+  { cancel, call }: { readonly cancel: boolean; readonly call: GatewayCall },
 ) {
   const operations = [...seqs].map(([counter, seq]) => ({ type: 'settle', counter, id, seq, cancel }) as const);
-  const answers = await serveMany(backend, operations, { ...options, waitMs: 0 });
+  const answers = await backend.performAll(operations, call);
   return answers.map((answer) => (answer instanceof SeqError ? 'unknown' : answer.outcome));
-}
-
-/** One counter of SEQ.STABLE. `token` is present if the reader asked for early hints. */
-interface Query {
-  readonly target: Target;
-  readonly after: bigint;
-  readonly token?: bigint;
 }
 
 function stable(words: Words, session: Session): Call {
@@ -97,40 +90,32 @@ function stable(words: Words, session: Session): Call {
       kindAt += 2;
     } else break;
   }
-  const queries: Query[] = rowsOf(words, {
-    kindAt,
-    columns: isEarly ? ['name', 'cursor', 'token'] : ['name', 'cursor'],
-  }).map((at) => ({
-    target: targetAt(words, kindAt, at),
-    after: parseWhole(words.text(at + 1), 'a cursor'),
-    ...optional('token', isEarly ? parseWhole(words.text(at + 2), 'a token', { max: UID_MAX }) : undefined),
-  }));
-  const { client } = session.admit('stable', costOf({ type: 'stable' }, queries.length));
-  const run = async (): Promise<Reply> => {
-    // A new reader sends the token 0. The client takes no 0, and any other token that the owner does not hold also
-    // wakes it.
-    const counters = queries.map(({ target, after, token }) => ({
-      counter: counterOf(client, target),
-      after,
-      token: token === 0n ? 1n : token,
-    }));
-    const options = { ...session.host.callOptions, ...(waitMs === 0 ? {} : { waitMs, signal: session.ending }) };
-    try {
-      return newsOf(queries, await client.stabilityMany(counters, options));
-    } catch (error) {
-      // A stopping gateway ends the wait as if its time were up.
-      if (SeqError.is(error, 'ABORTED')) return array([]);
-      throw error;
-    }
-  };
-  return { targets: queries.map(({ target }) => target), isBlocking: waitMs > 0, run };
+  const columns = isEarly ? ['name', 'cursor', 'token'] : ['name', 'cursor'];
+  // A new reader sends the token 0, which no owner holds.
+  const polls = rowsOf(words, { kindAt, columns }).map(
+    (at): Poll<Target> => ({
+      type: 'stable',
+      counter: targetAt(words, kindAt, at),
+      after: parseWhole(words.text(at + 1), 'a cursor'),
+      waitMs,
+      token: isEarly ? parseWhole(words.text(at + 2), 'a token', { max: UID_MAX }) : undefined,
+    }),
+  );
+  const backend = session.admit('stable', costOf({ type: 'stable' }, polls.length));
+  const { call, ending } = session;
+  const states = () =>
+    waitMs === 0
+      ? backend.performAll(polls, call)
+      : new GatewayPoll(backend, polls, { ...call, waitMs, ending }).known();
+  const run = async (): Promise<Reply> => newsOf(polls, await states());
+  return { targets: polls.map(({ counter }) => counter), isBlocking: waitMs > 0, run };
 }
 
 /** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */
-function newsOf(queries: readonly Query[], answers: readonly (Stability | SeqError)[]): Reply {
+function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stable'> | undefined)[]): Reply {
   const rows: Reply[] = [];
   let outage: SeqError | undefined;
-  for (const [at, { target, after, token }] of queries.entries()) {
+  for (const [at, { counter: target, after, token }] of polls.entries()) {
     const answer = answers[at];
     if (answer instanceof SeqError) {
       if (answer.retryable) outage = answer;

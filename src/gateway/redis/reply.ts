@@ -33,9 +33,10 @@ export function array(items: readonly Reply[]): Reply {
   return `*${items.length}\r\n${items.join('')}`;
 }
 
-/** Encodes an error as `-PREFIX CODE: message`. */
-export function errorReply({ code, message }: SeqError): Reply {
-  return errorLine(`${PREFIXES[code] ?? 'ERR'} ${code}: ${message}`);
+/** Encodes an error as `-PREFIX CODE: message`, followed by its retry time if it has one. */
+export function errorReply({ code, message, retryAfterMs }: SeqError): Reply {
+  const advice = retryAfterMs === undefined ? '' : ` (retry in ${Math.ceil(retryAfterMs)} ms)`;
+  return errorLine(`${PREFIXES[code] ?? 'ERR'} ${code}: ${message}${advice}`);
 }
 
 /** A line break would end the error early, and the client would take the rest for the next reply. */

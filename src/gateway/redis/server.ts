@@ -1,15 +1,18 @@
 import type { Socket } from 'node:net';
 import { every, nextTurn } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
+import { Shares } from '../../base/shares.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { Listener, type ListenerStats, type PortOptions } from '../../rpc/server/listener.js';
 import type { ServerSecurity } from '../../rpc/server/server.js';
-import type { Backend, Gateway } from '../backend.js';
+import type { Backend } from '../backend.js';
+import type { BudgetHost } from '../budget.js';
+import type { Gateway } from '../port.js';
 import { Drain } from '../drain.js';
 import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.js';
 import { REDIS_LIMITS, type RedisLimits } from './limits.js';
 
-export interface RedisGatewayOptions extends PortOptions {
+export interface RedisGatewayOptions extends PortOptions, BudgetHost {
   /** TLS and access control, as on the other ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
   /** Called when a command fails with an unexpected error. */
@@ -27,23 +30,23 @@ export class RedisGateway implements Gateway {
   #stopChecks: (() => void) | undefined;
 
   private constructor(options: RedisGatewayOptions) {
-    const { clock, security, onBug } = options;
+    const { clock, security, onBug, onShareFull } = options;
     const limits = { ...REDIS_LIMITS, ...options.limits };
     this.#host = {
       backend: undefined,
       authenticator: security?.authenticator,
-      callOptions: { timeoutMs: limits.holdMs },
       clock,
       limits,
       onBug,
+      onShareFull,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
       drain: new Drain(clock, limits),
       stats: { commandCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
-      usage: { inFlightCount: 0, bytes: 0 },
+      usage: { operations: new Shares(limits.inFlightMax), bytes: new Shares(limits.bytesMax) },
     };
     // A caller without a certificate may connect, so that it can send AUTH.
     this.#listener = new Listener(
-      { ...options, limits, security: security && { ...security, isCertificateRequired: false } },
+      { ...options, limits, isShared: true, security: security && { ...security, isCertificateRequired: false } },
       { alpn: [], accept: (socket, onRequest) => this.#accept(socket, onRequest) },
     );
   }
@@ -68,7 +71,7 @@ export class RedisGateway implements Gateway {
 
   get underWay(): UnderWay {
     const { usage, queue } = this.#host;
-    return { operations: usage.inFlightCount, heldBytes: usage.bytes, queuedConnections: queue.waitingCount };
+    return { operations: usage.operations.total, heldBytes: usage.bytes.total, queuedConnections: queue.waitingCount };
   }
 
   serve(backend: Backend): void {
@@ -87,6 +90,8 @@ export class RedisGateway implements Gateway {
   async stop(): Promise<void> {
     this.drain();
     await this.#listener.close();
+    // The listener may resolve before the last sockets have reported their end.
+    for (const connection of this.#connections) connection.destroy();
     this.#stopChecks?.();
   }
 

@@ -1,10 +1,13 @@
+import { Canceller } from '../../base/cancellation.js';
 import type { Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import type { CallOptions } from '../../client/client.js';
 import { type Cost, OPERATIONS, type OperationType } from '../../model/operation.js';
 import { authorize, type Principal } from '../../rpc/auth/access.js';
-import { type Authenticator, type CallerCredentials, quotaKeyFor } from '../../rpc/auth/authenticator.js';
-import type { Backend } from '../backend.js';
+import { type Authenticator, type CallerCredentials, holderOf } from '../../rpc/auth/authenticator.js';
+import type { PeerAddress } from '../../rpc/server/listener.js';
+import type { Backend, GatewayCall } from '../backend.js';
+import { unreadyError } from '../port.js';
+import type { RedisLimits } from './limits.js';
 import type { Words } from './parser.js';
 import type { Call, Pipeline } from './pipeline.js';
 import { bulk, integer, type Reply } from './reply.js';
@@ -32,8 +35,7 @@ export interface SessionHost {
   readonly backend: Backend | undefined;
   /** `undefined` without TLS, where access is unrestricted. */
   readonly authenticator: Authenticator | undefined;
-  /** The options of a forwarded call, which hold it through a takeover. */
-  readonly callOptions: CallOptions;
+  readonly limits: Pick<RedisLimits, 'holdMs'>;
 }
 
 /** What a connection's commands know about their caller. */
@@ -47,26 +49,29 @@ export class Session {
   name = '';
   /** Set if the client's library would round a large integer, so that it looks like a repeated number. */
   roundsIntegers = false;
-  /** Whether a command has asked for a counter. Health checks never do. */
-  hasCalled = false;
+  /** Counts the commands that have asked for a counter. Health checks never do. */
+  callCount = 0;
+  /** The terms of the caller that admit() last let in. They hold a command through a takeover. */
+  call: GatewayCall;
   /** Set once the client has closed its side of the connection. */
   isClosed = false;
-  readonly #address: string;
+  /** Aborted when the connection closes or drains. */
+  readonly ending = new Canceller();
+  readonly #peer: PeerAddress;
   #credentials: CallerCredentials;
   /** `undefined` until the credentials are checked (again). */
-  #caller: { readonly principal: Principal | undefined; readonly quotaKey: string } | undefined;
-  #waits: AbortController | undefined;
-  #isEnding = false;
+  #caller: { readonly principal: Principal | undefined } | undefined;
 
   constructor(
     host: SessionHost,
     connection: Pick<Session, 'id' | 'pipeline'> &
-      Pick<CallerCredentials, 'certificate'> & { readonly address: string },
+      Pick<CallerCredentials, 'certificate'> & { readonly peer: PeerAddress },
   ) {
     this.host = host;
     this.id = connection.id;
     this.pipeline = connection.pipeline;
-    this.#address = connection.address;
+    this.#peer = connection.peer;
+    this.call = this.#callOf(undefined);
     this.#credentials = { certificate: connection.certificate };
   }
 
@@ -78,13 +83,6 @@ export class Session {
 
   get nil(): Reply {
     return this.version === 2 ? '$-1\r\n' : '_\r\n';
-  }
-
-  /** Aborted when the connection closes or drains. */
-  get ending(): AbortSignal {
-    this.#waits ??= new AbortController();
-    if (this.#isEnding) this.#waits.abort();
-    return this.#waits.signal;
   }
 
   /** Encodes a number for a command whose reply is an integer. */
@@ -110,19 +108,14 @@ export class Session {
     this.#caller = undefined;
   }
 
-  /** The authenticated name or the address of the caller that admit() last let in. */
-  get caller(): string | undefined {
-    return this.#caller?.quotaKey;
-  }
-
   /** Authorizes and charges a command. Throws UNAUTHENTICATED, PERMISSION_DENIED, UNAVAILABLE or RESOURCE_EXHAUSTED. */
   admit(type: OperationType, cost: Cost): Backend {
     const { authenticator, backend } = this.host;
-    this.hasCalled = true;
+    this.callCount += 1;
     this.#caller ??= this.#identify();
     if (authenticator !== undefined) authorize(METHODS.get(type) ?? type, this.#caller.principal);
-    if (backend === undefined) throw new SeqError('UNAVAILABLE', 'this node is starting', { definite: true });
-    backend.charge(this.#caller.quotaKey, cost);
+    if (backend === undefined) throw unreadyError('starting');
+    backend.charge(this.call.holder.name, cost);
     return backend;
   }
 
@@ -132,13 +125,14 @@ export class Session {
     this.authenticate(undefined);
   }
 
-  end(): void {
-    this.#isEnding = true;
-    this.#waits?.abort();
+  #identify(): { readonly principal: Principal | undefined } {
+    const principal = this.host.authenticator?.identify(this.#credentials);
+    this.call = this.#callOf(principal);
+    return { principal };
   }
 
-  #identify(): { readonly principal: Principal | undefined; readonly quotaKey: string } {
-    const principal = this.host.authenticator?.identify(this.#credentials);
-    return { principal, quotaKey: quotaKeyFor(principal, this.#address) };
+  #callOf(principal: Principal | undefined): GatewayCall {
+    const holder = holderOf(principal, this.#peer);
+    return { holder, timeoutMs: this.host.limits.holdMs, strict: false, signal: undefined, requestedBy: holder.name };
   }
 }

@@ -1,6 +1,7 @@
 import type { Metadata, ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { wallMsOf } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import type { Holder } from '../../base/shares.js';
 import { authorize, nameOf, type Principal, principalOfAltNames } from './access.js';
 
 /** Returns the holder of a token, or `undefined` if it is unknown. Takes constant time for a given token length. */
@@ -118,9 +119,24 @@ interface IdentifiedCall {
   getAuthContext(): CallerContext;
 }
 
-/** The key of the quota that a caller uses: its principal if it is authenticated, otherwise its address. */
-export function quotaKeyFor(principal: Principal | undefined, address: string): string {
-  return principal === undefined ? address : nameOf(principal);
+/** Identifies a caller by its principal, or else by its address. The name is also the key of its quota. */
+export function holderOf(
+  principal: Principal | undefined,
+  {
+    remoteAddress = '',
+    remotePort,
+  }: { readonly remoteAddress?: string | undefined; readonly remotePort?: number | undefined },
+): Holder {
+  if (principal !== undefined) return { name: nameOf(principal), connection: undefined };
+  return { name: remoteAddress, connection: `${remoteAddress} ${remotePort}` };
+}
+
+/** Does holderOf() for a gRPC call. */
+export function holderOfCall(call: IdentifiedCall): Holder {
+  const peer = call.getPeer();
+  const colon = Math.max(0, peer.lastIndexOf(':'));
+  const address = { remoteAddress: peer.slice(0, colon), remotePort: Number(peer.slice(colon + 1)) };
+  return holderOf(call.getAuthContext().principal, address);
 }
 
 /**
@@ -131,7 +147,5 @@ export function quotaKeyOf(call: IdentifiedCall): string | undefined {
   const { principal } = call.getAuthContext();
   const isTrusted = principal === undefined || principal.role === 'alloc' || principal.role === 'gateway';
   if (isTrusted && call.metadata.get(COUNTED_HEADER).length > 0) return undefined;
-  // Drop the port, because one caller uses many.
-  const peer = call.getPeer();
-  return quotaKeyFor(principal, peer.slice(0, Math.max(0, peer.lastIndexOf(':'))));
+  return holderOfCall(call).name;
 }

@@ -21,7 +21,7 @@ import {
   WireCursor,
   WireWriter,
 } from './protobuf.js';
-import { tableField } from './seq-service.js';
+import { checkTags, tableField } from './seq-service.js';
 
 /**
  * A hand-written codec for the Exchange stream. It produces the same bytes as the generated code (tests compare them)
@@ -369,7 +369,7 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
 
 /** Decodes any valid layout. Frames with a trace context or `acknowledge` are rare, so they take this path too. */
 function decodeFrameSlow(bytes: Buffer): OpsFrame {
-  const frame = decodeOrThrow(() => wire.OpsFrame.decode(bytes));
+  const frame = decodeWhole(wire.OpsFrame, bytes);
   const { id, routingVersion, heardVersion, strict, timeoutMs, uids, counts, floors, floorPlaces, traceparent } = frame;
   const keys = textColumn(frame.keys, frame.keyEnds);
   return {
@@ -481,7 +481,7 @@ function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
 
 /** Decodes any valid layout, including the rare replies that carry more than numbers. */
 function decodeReplySlow(bytes: Buffer): OpsReply {
-  const reply = decodeOrThrow(() => wire.OpsReply.decode(bytes));
+  const reply = decodeWhole(wire.OpsReply, bytes);
   const { id, places, epoch, epochs, seqs, inexact, errors, routing, routingDelta } = reply;
   const kinds = smallColumn(reply.kinds);
   return {
@@ -647,9 +647,10 @@ function isUint32(value: number): boolean {
   return value <= 0xffff_ffff;
 }
 
-function decodeOrThrow<Message>(decode: () => Message): Message {
+function decodeWhole<Message>(type: { decode(bytes: Uint8Array): Message }, bytes: Buffer): Message {
   try {
-    return decode();
+    checkTags(bytes);
+    return type.decode(bytes);
   } catch (cause) {
     throw new SeqError('PROTOCOL', 'bytes that are no message of this stream', { cause });
   }

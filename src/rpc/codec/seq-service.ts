@@ -29,7 +29,8 @@ const HEAD_BYTES_MAX = 8;
  */
 export const nextManyCall = {
   ...SeqServiceService.nextMany,
-  requestDeserialize: (bytes: Buffer): NextManyRequest | SeqError => tooLong(bytes) ?? NextManyRequest.decode(bytes),
+  requestDeserialize: (bytes: Buffer): NextManyRequest | SeqError =>
+    tooLong(bytes) ?? NextManyRequest.decode(checkTags(bytes)),
   responseSerialize: asIs,
 };
 
@@ -45,12 +46,32 @@ export function withExactText<Call, Request>(call: Call, type: { decode(reader: 
         `this request has at most ${KEYS_REQUEST_BYTES_MAX} bytes, got ${bytes.length}`,
       );
     try {
-      return type.decode(new ExactReader(bytes));
+      const request = type.decode(new ExactReader(bytes));
+      checkTags(bytes);
+      return request;
     } catch (cause) {
       return cause instanceof SeqError ? cause : new SeqError('PROTOCOL', 'the request cannot be decoded', { cause });
     }
   };
   return { ...call, requestDeserialize };
+}
+
+/** Adapts a method whose request has no text for servers. */
+export function withCheckedTags<Request, Response>(call: MethodDefinition<Request, Response>) {
+  return { ...call, requestDeserialize: (bytes: Buffer): Request => call.requestDeserialize(checkTags(bytes)) };
+}
+
+/**
+ * Returns the bytes, or throws if a tag is invalid. The generated decoders take the tag 0 for the end of the message,
+ * and would drop a floor or a STRICT flag behind it in silence.
+ */
+export function checkTags(bytes: Buffer): Buffer {
+  const reader = new BinaryReader(bytes);
+  while (reader.pos < reader.len) {
+    const [field, wireType] = reader.tag();
+    reader.skip(wireType, field);
+  }
+  return bytes;
 }
 
 /** Reads strings exactly, and stops early in a request that consists of a great many tiny values. */

@@ -1,3 +1,4 @@
+import { constants, type Http2Stream } from 'node:http2';
 import {
   Metadata,
   ServerInterceptingCall,
@@ -7,15 +8,17 @@ import {
   status,
 } from '@grpc/grpc-js';
 import type { Clock } from '../../base/clock.js';
+import { refusalOf } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
+import { Shares } from '../../base/shares.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { ACCESS, authorize, authorizeRequest, type Principal } from '../auth/access.js';
 import { type AuditEvent, REQUEST_HEADER, requestIdOf, summaryOf, callerFields } from '../auth/audit.js';
-import type { Authenticator, CallerContext } from '../auth/authenticator.js';
+import { type Authenticator, type CallerContext, holderOf } from '../auth/authenticator.js';
 import { MessageReader, ReceiveBudget } from '../message-reader.js';
 import { offerRawCall } from '../message-stream.js';
 import { errorToWire } from '../status.js';
-import type { PeerAddress } from './listener.js';
+import type { Listener as PortListener, PeerAddress } from './listener.js';
 import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
 
@@ -37,6 +40,8 @@ const CALLS_OPEN_MAX = 10_000;
 export const CALLS_PER_ADDRESS_MAX = 2_048;
 /** Maximum open calls from one address with all of them counted, so that it cannot take the whole capacity. */
 export const CALLS_PER_CROWD_MAX = 8_192;
+/** On a gateway, addresses and connections have shares of this total instead, and no connection has over 2,048. */
+const SHARED_CALLS_MAX = 12_000;
 /**
  * Maximum calls whose request is incomplete. Above it, the oldest is ended. In a burst, a client sends the headers of
  * all its calls before their requests, and 16 connections may start 100 calls each.
@@ -47,6 +52,10 @@ const NEW_STREAMS_MAX = 256;
 /** How long a request may take to arrive. */
 export const REQUEST_MAX_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
+/** How long the caller of a call that has its status may take to end its stream. */
+export const DISCARD_MAX_MS = 1_000;
+/** How often the tokens of open streams are checked again. */
+export const TOKEN_CHECK_EVERY_MS = 1_000;
 
 /** Advertises that compression is not supported. By default grpc-js would advertise that it is. */
 const ACCEPT_HEADER = 'grpc-accept-encoding';
@@ -70,19 +79,23 @@ export class CallLimiter {
   readonly #unfinished = new Map<LimitedCall, number>();
   /** The open streams that were opened last, oldest first. */
   readonly #newStreams = new Set<LimitedCall>();
-  readonly #calls = new OpenCalls();
-  readonly #longPolls = new OpenCalls();
+  readonly #calls: OpenCalls;
+  readonly #longPolls: OpenCalls;
+  /** The open streams that presented a token, with their `authorization` headers. */
+  readonly #tokenStreams = new Map<LimitedCall, string>();
+  /** `undefined` if no check of their tokens is scheduled. */
+  #stopTokenChecks: (() => void) | undefined;
   /** `undefined` if no sweep is scheduled. */
   #stopSweeping: (() => void) | undefined;
   /** Stats by gRPC path. The map is bounded because only served methods reach the interceptor. */
   readonly #methods = new Map<string, MethodStats>();
 
-  readonly #penalize: (peer: PeerAddress) => void;
+  readonly #listener: Pick<PortListener, 'penalize' | 'noteReset'>;
   /** `undefined` if grpc-js uses its own message decoder. */
   readonly #budget: ReceiveBudget | undefined;
 
   /**
-   * `penalize` is called for each call whose request was malformed, too large, or cancelled before it arrived.
+   * `listener` is told of each call whose request was malformed, too large, or cancelled before it arrived.
    * `authenticator` is `undefined` if authentication is disabled.
    * `audit` receives every call of an audited method (access.ts), including denied calls.
    * `isPublicApiOnly` is set if the internals of grpc-js are unavailable.
@@ -92,14 +105,17 @@ export class CallLimiter {
     readonly isPublicApiOnly: boolean;
     readonly clock: Clock;
     readonly definitions: readonly ServiceDefinition[];
-    readonly penalize: (peer: PeerAddress) => void;
+    readonly listener: Pick<PortListener, 'penalize' | 'noteReset'>;
+    readonly isShared?: boolean;
     readonly authenticator: Authenticator | undefined;
     readonly audit: Observer<AuditEvent> | undefined;
   }) {
-    const { clock, definitions, penalize, authenticator, audit } = options;
+    const { clock, definitions, listener, isShared = false, authenticator, audit } = options;
     this.#clock = clock;
     this.#budget = options.isPublicApiOnly ? undefined : new ReceiveBudget(options.messageBytesMax);
-    this.#penalize = penalize;
+    this.#listener = listener;
+    this.#calls = new OpenCalls(isShared);
+    this.#longPolls = new OpenCalls(isShared);
     this.#authenticator = authenticator;
     this.audit = audit;
     for (const definition of definitions)
@@ -109,6 +125,11 @@ export class CallLimiter {
 
   readonly interceptor: ServerInterceptor = (method, call) =>
     new LimitedCall({ call, limiter: this, stats: this.#statsOf(method), clock: this.#clock, method });
+
+  /** Why a call is refused at the limit of open calls. */
+  get fullReason(): string {
+    return `too many open calls: ${this.#calls.rule}`;
+  }
 
   /** The live stats objects, not copies. */
   get methods(): readonly MethodStats[] {
@@ -129,8 +150,10 @@ export class CallLimiter {
 
   close(): void {
     this.#stopSweeping?.();
+    this.#stopTokenChecks?.();
     // A non-empty value keeps late calls from starting another timer.
     this.#stopSweeping = () => undefined;
+    this.#stopTokenChecks = () => undefined;
   }
 
   /** Counts a new call. Returns false if it exceeds a limit. */
@@ -150,7 +173,7 @@ export class CallLimiter {
     return true;
   }
 
-  /** Authorizes a call or stream once, at its start. Returns the status to reject it with, or `undefined`. */
+  /** Authorizes a call or stream at its start. Returns the status to reject it with, or `undefined`. */
   refusalOf(call: LimitedCall, metadata: Metadata): Status | undefined {
     if (this.#authenticator === undefined) return undefined;
     const [authorization] = metadata.get('authorization');
@@ -159,6 +182,7 @@ export class CallLimiter {
       // Set the principal first, so that the audit trail names a denied caller too.
       call.principal = this.#authenticator.identify({ certificate, authorization: authorization?.toString() });
       authorize(call.method, call.principal);
+      if (authorization !== undefined && call.staysOpen) this.#watchToken(call, authorization.toString());
       return undefined;
     } catch (error) {
       this.stats.deniedCount += 1;
@@ -189,7 +213,8 @@ export class CallLimiter {
     this.#poolOf(call).count(peer, -1);
     this.stats.openCount -= 1;
     this.#newStreams.delete(call);
-    if (this.#unfinished.delete(call)) this.#penalize(peer);
+    this.#tokenStreams.delete(call);
+    if (this.#unfinished.delete(call)) this.#listener.noteReset(peer, { hasDeadline: call.getDeadline() !== Infinity });
   }
 
   /** Creates the message reader of a call. Returns `undefined` if grpc-js uses its own. */
@@ -199,7 +224,34 @@ export class CallLimiter {
 
   /** Penalizes the caller of a stream that was ended for a protocol violation. */
   onViolation(call: LimitedCall): void {
-    this.#penalize(call.getConnectionInfo());
+    this.#listener.penalize(call.getConnectionInfo());
+  }
+
+  #watchToken(call: LimitedCall, authorization: string): void {
+    this.#tokenStreams.set(call, authorization);
+    this.#stopTokenChecks ??= this.#clock.after(TOKEN_CHECK_EVERY_MS, () => this.#checkTokens());
+  }
+
+  /** Ends the streams whose tokens were revoked or have lost their role. */
+  #checkTokens(): void {
+    // A lookup compares against every known token, and thousands of streams may have the same.
+    const valid = new Set<string>();
+    for (const [call, authorization] of this.#tokenStreams) {
+      const { sslPeerCertificate: certificate } = call.getAuthContext();
+      const claim = `${call.method} ${authorization}`;
+      if (valid.has(claim)) continue;
+      try {
+        this.#authenticator?.admit(call.method, { certificate, authorization });
+        if (certificate === undefined) valid.add(claim);
+      } catch (error) {
+        this.stats.deniedCount += 1;
+        this.#tokenStreams.delete(call);
+        // The stream may have operations in flight.
+        call.sendStatus(errorToWire(refusalOf(error).with({ definite: false })));
+      }
+    }
+    this.#stopTokenChecks =
+      this.#tokenStreams.size === 0 ? undefined : this.#clock.after(TOKEN_CHECK_EVERY_MS, () => this.#checkTokens());
   }
 
   #poolOf({ method }: LimitedCall): OpenCalls {
@@ -237,7 +289,7 @@ export class CallLimiter {
   #endUnfinished(call: LimitedCall, reason: string): void {
     this.#unfinished.delete(call);
     this.stats.unfinishedCount += 1;
-    this.#penalize(call.getConnectionInfo());
+    this.#listener.penalize(call.getConnectionInfo());
     call.abort(reason);
   }
 }
@@ -245,7 +297,19 @@ export class CallLimiter {
 /** Counts open calls in total, by address and by connection. A port stands for a connection. */
 class OpenCalls {
   readonly #byAddress = new Map<string, { count: number; readonly countByPort: Map<number, number> }>();
+  /** `undefined` unless the port is a gateway's. */
+  readonly #shares: Shares | undefined;
   #count = 0;
+
+  constructor(isShared: boolean) {
+    this.#shares = isShared ? new Shares(SHARED_CALLS_MAX) : undefined;
+  }
+
+  get rule(): string {
+    return this.#shares === undefined
+      ? `the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address, plus one per connection`
+      : `a connection has a share of ${SHARED_CALLS_MAX}, and at most ${CALLS_PER_ADDRESS_MAX}`;
+  }
 
   get countOfAddresses(): number {
     return [...this.#byAddress.values()].reduce((sum, { count }) => sum + count, 0);
@@ -261,6 +325,11 @@ class OpenCalls {
     this.#count += change;
     if (calls.count > 0) this.#byAddress.set(remoteAddress, calls);
     else this.#byAddress.delete(remoteAddress);
+    if (this.#shares !== undefined) {
+      const holder = holderOf(undefined, { remoteAddress, remotePort });
+      this.#shares.add(holder, change);
+      return this.#shares.allows(holder, 0) && ofConnection <= CALLS_PER_ADDRESS_MAX;
+    }
     return (
       this.#count <= CALLS_OPEN_MAX &&
       calls.count <= CALLS_PER_CROWD_MAX &&
@@ -274,7 +343,7 @@ interface LimitedCallOptions {
   readonly limiter: CallLimiter;
   readonly stats: MethodStats;
   readonly clock: Clock;
-  readonly method: { readonly path: string; readonly requestStream: boolean };
+  readonly method: { readonly path: string; readonly requestStream: boolean; readonly responseStream: boolean };
 }
 
 /** One intercepted call. The limiter acts on its start and end; messages pass through. */
@@ -284,7 +353,10 @@ class LimitedCall extends ServerInterceptingCall {
   readonly #stats: MethodStats;
   readonly #clock: Clock;
   readonly #startedMs: number;
+  /** Whether the requests are a stream. */
   readonly isStream: boolean;
+  /** Whether the requests or the responses are a stream. */
+  readonly staysOpen: boolean;
   /** Whether the `allocId` in the request must name the caller. */
   readonly #isSelfOnly: boolean;
   readonly #reader: MessageReader | undefined;
@@ -300,7 +372,7 @@ class LimitedCall extends ServerInterceptingCall {
   #request: unknown;
   #requestId = '';
 
-  constructor({ call, limiter, stats, clock, method: { path, requestStream } }: LimitedCallOptions) {
+  constructor({ call, limiter, stats, clock, method: { path, requestStream, responseStream } }: LimitedCallOptions) {
     super(call);
     this.method = path;
     const rule = ACCESS.get(path);
@@ -311,6 +383,7 @@ class LimitedCall extends ServerInterceptingCall {
     this.#stats = stats;
     this.#clock = clock;
     this.isStream = requestStream;
+    this.staysOpen = requestStream || responseStream;
     this.#startedMs = clock.nowMs();
     this.#reader = limiter.readerOf(this);
     if (this.#reader !== undefined) readMessagesWith(call, this.#reader);
@@ -372,11 +445,7 @@ class LimitedCall extends ServerInterceptingCall {
       this.#limiter.onClosed(this);
       return this.#recordOutcome(status.CANCELLED);
     }
-    if (!isWithinLimits)
-      return this.abort(
-        'too many open calls: ' +
-          `the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address, plus one per connection`,
-      );
+    if (!isWithinLimits) return this.abort(this.#limiter.fullReason);
     if (isAdmitted) this.#rejectIfCompressed();
   }
 
@@ -467,6 +536,18 @@ class LimitedCall extends ServerInterceptingCall {
     // A failed unary call is not penalized. A stream ends with these codes only if its caller violated the protocol.
     if (this.isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL))
       this.#limiter.onViolation(this);
+    if (this.isStream && this.#reader !== undefined) {
+      // grpc-js would keep the stream for as long as its caller does.
+      const stream = http2StreamOf(this.#call);
+      stream.once('finish', () => discardRest(stream, this.#clock));
+    }
     this.#call.sendStatus(result);
   }
+}
+
+/** Discards the rest of a request. An immediate reset could overtake the status and hide it from the caller. */
+export function discardRest(stream: Http2Stream, clock: Clock): void {
+  if (stream.destroyed || stream.readableEnded) return;
+  const cancel = clock.after(DISCARD_MAX_MS, () => stream.close(constants.NGHTTP2_NO_ERROR));
+  stream.resume().on('close', cancel);
 }

@@ -30,6 +30,8 @@ export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
 export const REDUCED_CALLS_MAX = 10;
 /** The most that long polls add to the limits of all connections of one address. Any kind of call can use that room. */
 export const ADDED_CALLS_MAX = 2 * CALLS_PER_ADDRESS_MAX;
+/** The same on a gateway, where the callers of one address have shares of all long polls. */
+const SHARED_ADDED_CALLS_MAX = 8 * CALLS_PER_ADDRESS_MAX;
 /** A connection gives back the added room that its long polls have not needed for this long. */
 export const ADDED_CALLS_REVIEW_MS = 1_000;
 
@@ -58,7 +60,9 @@ export interface LayerOptions {
   readonly services: readonly Service[];
   readonly limiter: CallLimiter;
   readonly responseBytesMax: number;
-  readonly listener: Pick<Listener, 'penalize' | 'countFrom'>;
+  readonly listener: Pick<Listener, 'penalize' | 'noteReset' | 'countFrom'>;
+  /** See PortOptions. */
+  readonly isShared: boolean;
   /** Called for each new HTTP/2 session. */
   readonly onSession: (session: ServerHttp2Session) => void;
 }
@@ -69,7 +73,7 @@ export interface LayerOptions {
  */
 export function installHttp2Layer(
   server: Server,
-  { clock, services, limiter, responseBytesMax, listener, onSession }: LayerOptions,
+  { clock, services, limiter, responseBytesMax, listener, isShared, onSession }: LayerOptions,
 ): void {
   const unary = new UnaryFastPath({ limiter, clock, services, responseBytesMax });
   const tryServe = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders): boolean => {
@@ -79,6 +83,8 @@ export function installHttp2Layer(
   };
   const queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: CALLS_TURN_MS });
   const addedByAddress = new Map<string, number>();
+  const onStreamReset = (peer: PeerAddress, headers: IncomingHttpHeaders): void =>
+    listener.noteReset(peer, { hasDeadline: timeoutMsOf(headers) !== Infinity });
   for (const http2 of http2ServersOf(server)) {
     // Node enforces this once the client acknowledges it. A client that never does may send 64 KiB, and the
     // AbuseTracker counts the resulting faults.
@@ -92,13 +98,14 @@ export function installHttp2Layer(
         clock,
         from,
         addedByAddress,
+        addedMax: isShared ? SHARED_ADDED_CALLS_MAX : ADDED_CALLS_MAX,
         isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX,
       });
-      watchStreamResets(session, () => listener.penalize(peer));
+      watchStreamResets(session, (headers) => onStreamReset(peer, headers));
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
       watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
     });
-    guardStreams(http2, { clock, queue, tryServe, onStreamReset: (peer) => listener.penalize(peer) });
+    guardStreams(http2, { clock, queue, tryServe, onStreamReset });
   }
 }
 
@@ -107,6 +114,8 @@ export interface CallLimitOptions {
   readonly from: string;
   /** The room that long polls have added to the connections of each address. */
   readonly addedByAddress: Map<string, number>;
+  /** Defaults to ADDED_CALLS_MAX. */
+  readonly addedMax?: number;
   readonly isCrowded: boolean;
 }
 
@@ -117,7 +126,7 @@ export interface CallLimitOptions {
  */
 export function limitConcurrentCalls(
   session: ServerHttp2Session,
-  { clock, from, addedByAddress, isCrowded }: CallLimitOptions,
+  { clock, from, addedByAddress, addedMax = ADDED_CALLS_MAX, isCrowded }: CallLimitOptions,
 ): void {
   const base = isCrowded ? REDUCED_CALLS_MAX : CALLS_PER_CONNECTION_MAX;
   let limit = base;
@@ -147,7 +156,7 @@ export function limitConcurrentCalls(
     if (session.destroyed || limit - longCount >= base / 2) return;
     // If the address has no room left, the review tries again.
     cancelReview ??= clock.after(ADDED_CALLS_REVIEW_MS, review);
-    setLimit(Math.min(base + longCount, limit + ADDED_CALLS_MAX - addedCount()));
+    setLimit(Math.min(base + longCount, limit + addedMax - addedCount()));
   };
   const review = (): void => {
     setLimit(Math.min(limit, base + peakCount));
@@ -175,7 +184,7 @@ export interface StreamGuardOptions {
   /** Returns true if it serves the call in place of grpc-js. */
   readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
   /** Called when a peer has reset a queued call. */
-  readonly onStreamReset: (peer: PeerAddress) => void;
+  readonly onStreamReset: (peer: PeerAddress, headers: IncomingHttpHeaders) => void;
 }
 
 /**
@@ -200,7 +209,7 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
     stream.on('error', () => undefined);
     const peer = peerOf(stream.session?.socket ?? {});
     queue.enqueue(() => {
-      if (isReset(stream)) onStreamReset(peer);
+      if (isReset(stream)) onStreamReset(peer, headers);
       else begin(stream, headers, rest);
     }, peer.remoteAddress ?? '');
   });
@@ -225,9 +234,12 @@ function refuse(stream: ServerHttp2Stream, code: number): void {
 }
 
 /** Reports each immediately reset stream. It listens on the session because such a stream no longer refers to it. */
-export function watchStreamResets(session: ServerHttp2Session, onStreamReset: () => void): void {
-  session.on('stream', (stream) => {
-    if (isReset(stream)) onStreamReset();
+export function watchStreamResets(
+  session: ServerHttp2Session,
+  onStreamReset: (headers: IncomingHttpHeaders) => void,
+): void {
+  session.on('stream', (stream, headers) => {
+    if (isReset(stream)) onStreamReset(headers);
   });
 }
 

@@ -1,14 +1,24 @@
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import type { Clock } from '../../base/clock.js';
 import { cannotListen, splitAddress } from '../../model/address.js';
-import { TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
-import { AbuseTracker } from './abuse-tracker.js';
+import { principalOfAltNames } from '../auth/access.js';
+import { certificateOf, TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
+import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.js';
 import { ConnectionAgeLimiter } from './connection-age.js';
 
 /** The listen backlog is large because all clients reconnect at once after a restart. */
 const BACKLOG = 4_096;
 /** How long an unused connection is safe from eviction. Its host may be busy opening a thousand others. */
 export const EVICTION_GRACE_MS = 1_000;
+
+/** The pace at which an address with too many faults gets new connections, if it is not blocked. */
+export const PACED_CONNECTION_MS = 10;
+/** A connection that would wait longer for its turn is closed. */
+const PACED_WAIT_MAX_MS = 3_000;
+/** The faults of such an address count this many times for its connections, so that a reconnect earns nothing. */
+const PACED_FAULT_FACTOR = 16;
+/** What a missed deadline counts towards that pace. It is no violation, but a flood of resets may claim to be one. */
+const MISSED_DEADLINE_FAULTS = 1 / 16;
 
 export interface ListenerLimits {
   /** Open connections. A further connection evicts one that has never sent a request, or is closed. */
@@ -45,6 +55,10 @@ export interface PortOptions {
   readonly security?: ListenerSecurity | undefined;
   /** Overrides LISTENER_LIMITS. */
   readonly limits?: Partial<ListenerLimits>;
+  /** Set on the ports of a gateway, where one address may be that of all callers. Such a port blocks none. */
+  readonly isShared?: boolean;
+  /** Called when an address becomes blocked. */
+  readonly onBlocked?: ((address: string) => void) | undefined;
 }
 
 /** What a port speaks. */
@@ -81,6 +95,8 @@ export interface ListenerStats {
   faultyCount: number;
   /** Closed because a certificate expired, a CA was removed, or the maximum age was reached. */
   expiredCount: number;
+  /** How often an address became blocked. */
+  blockedCount: number;
 }
 
 /** Identifies a connection. A TLS socket or an HTTP/2 session has the same values as the TCP socket beneath it. */
@@ -97,19 +113,29 @@ interface Connection {
   readonly sinceMs: number;
   /** `undefined` until the protocol has accepted the connection. */
   served: Served | undefined;
+  /** Whether its certificate is that of an AllocSvr or a gateway, whose calls are those of others. */
+  isNode: boolean;
 }
 
 /**
- * The part that all ports share. It binds an address, limits connections in total and per address, blocks abusive
- * addresses, terminates TLS with the current certificates, closes expired connections, and drains when it closes.
+ * The part that all ports share. It binds an address, limits connections in total and per address, blocks or slows
+ * abusive addresses, terminates TLS with the current certificates, closes expired connections, and drains when it
+ * closes.
  */
 export class Listener {
-  readonly stats: ListenerStats = { openCount: 0, refusedCount: 0, faultyCount: 0, expiredCount: 0 };
+  readonly stats: ListenerStats = { openCount: 0, refusedCount: 0, faultyCount: 0, expiredCount: 0, blockedCount: 0 };
   readonly #options: PortOptions;
   readonly #protocol: Protocol;
   readonly #limits: ListenerLimits;
   readonly #server: Server;
+  /** The faults that block an address. */
   readonly #abuse: AbuseTracker;
+  /** The faults that pace an address, and those that close one connection. */
+  readonly #strain: AbuseTracker;
+  /** The addresses from which an AllocSvr or a gateway has connected, oldest first. They are never blocked. */
+  readonly #nodeAddresses = new Set<string>();
+  /** When the next paced connection may be served. */
+  #pacedUntilMs = Number.NEGATIVE_INFINITY;
   readonly #ages: ConnectionAgeLimiter<Connection>;
   #tls: TlsAcceptor | undefined;
   #address = '';
@@ -125,6 +151,7 @@ export class Listener {
     this.#limits = { ...LISTENER_LIMITS, ...options.limits };
     this.#server = createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
     this.#abuse = new AbuseTracker(clock);
+    this.#strain = new AbuseTracker(clock);
     this.#ages = new ConnectionAgeLimiter({
       clock,
       identity: security?.identity,
@@ -172,22 +199,28 @@ export class Listener {
     for (const connection of this.#connections()) destroy(connection);
   }
 
-  /** Records `count` protocol violations by a peer, and closes its connection if its address is now blocked. */
+  /** Records `count` protocol violations by a peer. Too many block its address, or slow it if others may share it. */
   penalize(peer: PeerAddress, count = 1): void {
-    if (!this.#abuse.penalize(peer.remoteAddress ?? '', count)) this.#closeFaulty(this.#byPeer.get(keyOf(peer)));
+    const from = peer.remoteAddress ?? '';
+    if (this.#options.isShared || this.#nodeAddresses.has(from)) return this.#slow(peer, count);
+    const wasAllowed = this.#abuse.isAllowed(from);
+    if (this.#abuse.penalize(from, count)) return;
+    this.#closeFaulty(this.#byPeer.get(keyOf(peer)));
+    if (!wasAllowed) return;
+    this.stats.blockedCount += 1;
+    this.#options.onBlocked?.(from);
   }
 
-  /**
-   * Closes a peer's connection for a protocol violation. If its address was already blocked, closes all connections of
-   * that address: a block stops only new connections, and an attacker may have opened thousands in advance.
-   */
+  /** Records a call that its peer reset before it began. With a deadline, that happens whenever this process stalls. */
+  noteReset(peer: PeerAddress, { hasDeadline }: { readonly hasDeadline: boolean }): void {
+    if (hasDeadline) this.#slow(peer, MISSED_DEADLINE_FAULTS);
+    else this.penalize(peer);
+  }
+
+  /** Closes a peer's connection for a protocol violation. */
   expel(peer: PeerAddress): void {
-    const from = peer.remoteAddress ?? '';
-    const connections = this.#abuse.isAllowed(from)
-      ? [this.#byPeer.get(keyOf(peer))]
-      : (this.#byAddress.get(from) ?? []);
-    for (const connection of connections) this.#closeFaulty(connection);
-    this.#abuse.penalize(from);
+    this.#closeFaulty(this.#byPeer.get(keyOf(peer)));
+    this.penalize(peer);
   }
 
   /** The number of open connections from a remote address. */
@@ -201,12 +234,36 @@ export class Listener {
     const from = socket.remoteAddress;
     // A connection that was reset before it was accepted has no address.
     if (from === undefined) return void socket.destroy();
-    const connection: Connection = { socket, from, sinceMs: this.#options.clock.nowMs(), served: undefined };
+    const connection: Connection = {
+      socket,
+      from,
+      sinceMs: this.#options.clock.nowMs(),
+      served: undefined,
+      isNode: false,
+    };
     if (!this.#abuse.isAllowed(from)) return this.#closeFaulty(connection);
     if (!this.#makeRoom(from)) return destroy(connection);
     this.#track(connection);
+    if (this.#strain.isAllowed(from)) this.#screen(connection);
+    else this.#pace(connection);
+  }
+
+  #pace(connection: Connection): void {
+    const { clock } = this.#options;
+    const nowMs = clock.nowMs();
+    this.#pacedUntilMs = Math.max(nowMs, this.#pacedUntilMs) + PACED_CONNECTION_MS;
+    const delayMs = this.#pacedUntilMs - nowMs;
+    if (delayMs > PACED_WAIT_MAX_MS) {
+      this.#pacedUntilMs -= PACED_CONNECTION_MS;
+      return this.#closeFaulty(connection);
+    }
+    const cancel = clock.after(delayMs, () => this.#screen(connection));
+    connection.socket.once('close', cancel);
+  }
+
+  #screen(connection: Connection): void {
     if (this.#protocol.screen === undefined) this.#admit(connection);
-    else this.#protocol.screen(socket, () => this.#admit(connection));
+    else this.#protocol.screen(connection.socket, () => this.#admit(connection));
   }
 
   /** Returns whether another connection from an address fits, evicting the oldest unused connection if necessary. */
@@ -257,7 +314,26 @@ export class Listener {
     const connection = this.#byPeer.get(keyOf(socket));
     if (connection === undefined || connection.socket.destroyed) return void socket.destroy();
     this.#ages.watch(connection, socket);
+    const role = principalOfAltNames(certificateOf(socket)?.subjectaltname)?.role;
+    if (role === 'alloc' || role === 'gateway') this.#trust(connection);
     this.#serve(connection, socket);
+  }
+
+  #trust(connection: Connection): void {
+    connection.isNode = true;
+    this.#nodeAddresses.delete(connection.from);
+    const [oldest] = this.#nodeAddresses.add(connection.from);
+    if (oldest !== undefined && this.#nodeAddresses.size > ADDRESSES_MAX) this.#nodeAddresses.delete(oldest);
+  }
+
+  /** Paces the address once it has too many faults, and closes the connection once that has. */
+  #slow(peer: PeerAddress, count: number): void {
+    const key = keyOf(peer);
+    const connection = this.#byPeer.get(key);
+    if (connection?.isNode) return;
+    const isPaced = !this.#strain.penalize(peer.remoteAddress ?? '', count);
+    if (connection === undefined) return;
+    if (!this.#strain.penalize(key, isPaced ? count * PACED_FAULT_FACTOR : count)) this.#closeFaulty(connection);
   }
 
   #serve(connection: Connection, socket: Socket): void {

@@ -104,6 +104,7 @@ export const NO_SERVER_STATS: ServerStats = {
     wrongProtocolCount: 0,
     faultyCount: 0,
     expiredCount: 0,
+    blockedCount: 0,
   },
   calls: { openCount: 0, refusedCount: 0, unfinishedCount: 0, compressedCount: 0, deniedCount: 0 },
   methods: [],
@@ -127,7 +128,7 @@ export class GrpcServer implements RpcServer {
   readonly #newSessions: ServerHttp2Session[] = [];
 
   private constructor(options: ServeOptions) {
-    const { clock, maxRequestBytes = REQUEST_BYTES_MAX, services, security, audit } = options;
+    const { clock, maxRequestBytes = REQUEST_BYTES_MAX, services, security, audit, isShared = false } = options;
     const isPublicApiOnly = !hasInternals();
     this.#options = options;
     this.#queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { tasksPerTurn: 1 });
@@ -141,7 +142,8 @@ export class GrpcServer implements RpcServer {
       messageBytesMax: maxRequestBytes,
       isPublicApiOnly,
       definitions: services.map(({ definition }) => definition),
-      penalize: (peer) => this.#listener.penalize(peer),
+      listener: this.#listener,
+      isShared,
       authenticator: security?.authenticator,
       audit,
     });
@@ -161,6 +163,7 @@ export class GrpcServer implements RpcServer {
       limiter: this.#calls,
       responseBytesMax: RESPONSE_BYTES_MAX,
       listener: this.#listener,
+      isShared,
       onSession: (session) => this.#newSessions.push(session),
     });
   }

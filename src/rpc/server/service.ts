@@ -12,10 +12,11 @@ import {
 } from '@grpc/grpc-js';
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import type { Holder } from '../../base/shares.js';
 import { Tracing } from '../../base/tracing.js';
 import type { Version } from '../../model/version.js';
 import { nameOf } from '../auth/access.js';
-import { type CallerContext, quotaKeyOf } from '../auth/authenticator.js';
+import { type CallerContext, holderOfCall, quotaKeyOf } from '../auth/authenticator.js';
 import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.js';
 import { errorToWire } from '../status.js';
 
@@ -36,6 +37,7 @@ export interface CallContext {
   readonly cluster?: string | undefined;
   /** The caller's authenticated name, if any, and its address. */
   readonly caller?: string;
+  readonly holder?: Holder;
 }
 
 /** The parts of a unary call that handlers use. */
@@ -193,6 +195,10 @@ class UnaryContext implements CallContext {
   get caller(): string {
     const { principal }: CallerContext = this.#call.getAuthContext();
     return principal === undefined ? this.#call.getPeer() : `${nameOf(principal)} at ${this.#call.getPeer()}`;
+  }
+
+  get holder(): Holder {
+    return holderOfCall(this.#call);
   }
 
   isCancelled(): boolean {

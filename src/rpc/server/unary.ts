@@ -1,4 +1,4 @@
-import { constants, type Http2Session, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2';
+import { type Http2Session, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2';
 import {
   Metadata,
   type MetadataValue,
@@ -12,7 +12,7 @@ import type { Clock } from '../../base/clock.js';
 import { messageOf, optional } from '../../base/errors.js';
 import { certificateOf } from '../auth/tls.js';
 import { type MessageReader, PREFIX_BYTES, writeMessage } from '../message-reader.js';
-import type { CallLimiter, Listener, Status } from './call-limiter.js';
+import { type CallLimiter, discardRest, type Listener, type Status } from './call-limiter.js';
 import type { PeerAddress } from './listener.js';
 import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.js';
 
@@ -21,8 +21,6 @@ import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.js';
  * limiter bounds the number of such requests.
  */
 const UNCOUNTED_BYTES_MAX = 8 * 1024;
-/** How long the caller of a rejected call may take to end its stream. */
-export const DISCARD_MAX_MS = 1_000;
 
 const HEADERS = { ':status': 200, 'content-type': 'application/grpc+proto' };
 /** Node would add `endStream` to its copy of these options, which takes V8's slow path on every call. */
@@ -289,16 +287,9 @@ class UnaryCall implements ServerInterceptingCallInterface {
     }
     const trailers = { 'grpc-status': String(code ?? status.UNKNOWN), 'grpc-message': encodeURI(details ?? '') };
     stream.respond({ ...HEADERS, ...trailers, ...metadata?.toHttp2Headers() }, { endStream: true });
-    if (!stream.readableEnded) this.#discardRest();
+    discardRest(stream, this.#options.clock);
     // Notify the listener later, because the sender of the status is still using the call.
     queueMicrotask(() => this.#notifyClosed());
-  }
-
-  /** Discards the rest of the request. An immediate reset could overtake the status and hide it from the caller. */
-  #discardRest(): void {
-    const { stream, clock } = this.#options;
-    const cancel = clock.after(DISCARD_MAX_MS, () => stream.close(constants.NGHTTP2_NO_ERROR));
-    stream.resume().on('close', cancel);
   }
 
   #notifyClosed(): void {

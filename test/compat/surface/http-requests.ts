@@ -1,4 +1,4 @@
-import type { JsonSchema } from '../../../src/gateway/fields.js';
+import type { JsonSchema } from '../../../src/gateway/http/fields.js';
 import type { Question } from './cluster.js';
 
 interface Parameter {

@@ -139,7 +139,7 @@ class Client {
         return;
       }
       case 'advance': {
-        const seq = await attempts.advance(ADDRESS, { target: UID, to: 6n }, SCOPE);
+        const { seq } = await attempts.advance(ADDRESS, { target: UID, to: 6n }, SCOPE);
         mustHold(seq >= 6n, 'a counter that was lifted stands there');
         this.#last = seq > this.#last ? seq : this.#last;
         return;

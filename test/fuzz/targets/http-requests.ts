@@ -1,11 +1,10 @@
-import type { Counter, SeqClient, SeqRange } from '../../../src/client/client.js';
-import type { Backend } from '../../../src/gateway/backend.js';
-import { ENDPOINTS } from '../../../src/gateway/endpoints.js';
-import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
-import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/request.js';
-import { HttpError } from '../../../src/gateway/response.js';
-import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
-import type { Cost } from '../../../src/model/operation.js';
+import { ENDPOINTS } from '../../../src/gateway/http/endpoints.js';
+import { GATEWAY_LIMITS } from '../../../src/gateway/http/limits.js';
+import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/http/request.js';
+import { HttpError } from '../../../src/gateway/http/response.js';
+import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.js';
+import type { Operation } from '../../../src/model/operation.js';
+import { fakeBackend } from '../../harness/fixtures/backend.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
 const PATHS = [
@@ -73,71 +72,42 @@ const VALID = [
   'GET /openapi.json\n\n',
 ];
 
-const counter: Pick<Counter, 'nextRange' | 'current' | 'advance' | 'reserve' | 'settle' | 'stability'> = {
-  nextRange: async (count, options): Promise<SeqRange> => {
-    checkCall(0n, options);
-    mustHold(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 'a count is in its range');
-    return { first: SEQ_MAX - BigInt(count) + 1n, last: SEQ_MAX };
-  },
-  current: async (options) => {
-    checkCall(0n, options);
-    return { seq: SEQ_MAX, exact: true };
-  },
-  advance: async (to) => {
-    mustHold(typeof to === 'bigint' && to >= 1n && to <= SEQ_MAX, 'a target is in its range');
-    return SEQ_MAX;
-  },
-  reserve: async ({ id = '' } = {}) => {
-    checkText(id, 128);
-    return { id, seq: SEQ_MAX, lastsMs: 1 };
-  },
-  settle: async (id) => {
-    checkText(id, 128);
-    return 'late';
-  },
-  stability: async ({ after, waitMs = 0 } = {}) => {
-    mustHold(typeof after === 'bigint' && after >= 0n && after <= SEQ_MAX, 'a cursor is in its range');
-    mustHold(Number.isInteger(waitMs) && waitMs >= 0 && waitMs <= 60_000, 'a long poll is in its bounds');
-    return { latest: SEQ_MAX, latestStableInMs: 1 };
-  },
-};
+/** An answer to any operation, with news for any cursor below it. */
+const ANSWER = {
+  first: SEQ_MAX,
+  last: SEQ_MAX,
+  seq: SEQ_MAX,
+  exact: true,
+  lastsMs: 1,
+  outcome: 'late',
+  type: 'stability',
+  stable: SEQ_MAX,
+  latest: SEQ_MAX,
+  latestStableInMs: 1,
+  epoch: toEpoch(1),
+} as const;
+/** Ends each long poll at once. */
+const STOPPING = AbortSignal.abort();
 
-/** A client that says what no client of ours would be asked. */
-const backend: Backend = {
-  client: {
-    uid: (uid) => {
-      checkCall(uid, { timeoutMs: 1 });
-      return counter as Counter;
+/** Its owners check that they are asked only what a client of ours would ask. */
+const backend = fakeBackend(
+  {
+    perform: async (operation, terms) => {
+      checkOperation(operation);
+      mustHold(terms.timeoutMs >= 1 && terms.timeoutMs <= GATEWAY_LIMITS.timeoutMaxMs, 'a wait is in its bounds');
+      mustHold(typeof terms.strict === 'boolean', 'strict is true or false');
+      return ANSWER;
     },
-    key: (key) => {
-      checkText(key, 512);
-      return counter as Counter;
-    },
-    stabilityMany: (queries, options) => {
-      mustHold(queries.length >= 1 && queries.length <= 1_000, 'counters are as many as one request takes');
-      return Promise.all(queries.map(({ after = 0n }) => counter.stability({ after, waitMs: options?.waitMs })));
-    },
-    nextManyKeys: (keys, options) => {
-      for (const key of keys) checkText(key, 512);
-      return backend.client.nextMany(
-        keys.map(() => 0n),
-        options,
-      );
-    },
-    nextMany: (uids, options) => {
-      mustHold(uids.length >= 1 && uids.length <= 1_000, 'uids are as many as one request takes');
-      for (const uid of uids) checkCall(uid, options);
-      return Promise.resolve(uids.map(() => SEQ_MAX as bigint));
-    },
-  } satisfies Partial<SeqClient> as unknown as SeqClient,
-  table: () => undefined,
-  charge: (_payer, { opCount, numberCount }) =>
-    mustHold(opCount >= 1 && opCount <= 1_000 && numberCount <= 1_000_000, 'what a call counts for is in its range'),
-};
+  },
+  {
+    charge: (_payer, { opCount, numberCount }) =>
+      mustHold(opCount >= 1 && opCount <= 1_000 && numberCount <= 1_000_000, 'what a call counts for is in its range'),
+  },
+);
 
 export const httpRequests: Target = {
   name: 'http-requests',
-  about: 'what requests of the HTTP gateway carry: path, query, headers, body (gateway/request.ts, gateway/fields.ts)',
+  about: 'what requests of the HTTP gateway carry: path, query, headers, body (gateway/http)',
   shape: { parts: 'one', payload: 'text', words: [...PATHS, ...QUERIES, ...HEADERS, ...BODIES] },
   generate(random) {
     if (random.chance(0.5)) return Buffer.from(random.pick(VALID));
@@ -167,11 +137,9 @@ async function outcomeOfRequest(
     const body = parseBody(bytes, head.headers);
     const call = {
       backend: () => backend,
-      longPoll: <Result>(wait: (signal: AbortSignal) => Promise<Result>) => wait(new AbortController().signal),
-      caller: 'fuzzer',
       requireReady: () => undefined,
-      charge: (cost: Cost) => backend.charge('a', cost),
-      limits: () => ({ timeoutMs, signal: new AbortController().signal }),
+      terms: { holder: { name: 'fuzzer' }, timeoutMs, signal: undefined },
+      park: () => STOPPING,
     };
     const answer = await route.answer({ path, query, body }, call);
     mustHold(typeof answer === 'object', 'an answer is an object');
@@ -181,15 +149,22 @@ async function outcomeOfRequest(
   }
 }
 
-function checkCall(
-  uid: unknown,
-  options: { readonly timeoutMs?: number; readonly floor?: bigint; readonly strict?: boolean } = {},
-): void {
-  mustHold(typeof uid === 'bigint' && uid >= 0n && uid <= UID_MAX, 'a uid is in its range');
-  const { timeoutMs = 0, floor = 0n, strict = false } = options;
-  mustHold(timeoutMs >= 1 && timeoutMs <= GATEWAY_LIMITS.timeoutMaxMs, 'a wait is in its bounds');
-  mustHold(typeof floor === 'bigint' && floor >= 0n && floor <= SEQ_MAX, 'a floor is in its range');
-  mustHold(typeof strict === 'boolean', 'strict is true or false');
+function checkOperation(operation: Operation<bigint | string>): void {
+  const { counter } = operation;
+  const isSeq = (value: unknown, min: bigint): boolean => typeof value === 'bigint' && value >= min && value <= SEQ_MAX;
+  if (typeof counter === 'string') checkText(counter, 512);
+  else mustHold(typeof counter === 'bigint' && counter >= 0n && counter <= UID_MAX, 'a uid is in its range');
+  if ('floor' in operation) mustHold(isSeq(operation.floor, 0n), 'a floor is in its range');
+  if ('id' in operation) checkText(operation.id, 128);
+  if (operation.type === 'advance') mustHold(isSeq(operation.to, 1n), 'a target is in its range');
+  if (operation.type === 'next') {
+    const { count } = operation;
+    mustHold(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 'a count is in its range');
+  }
+  if (operation.type !== 'stable') return;
+  const { after, waitMs } = operation;
+  mustHold(isSeq(after, 0n), 'a cursor is in its range');
+  mustHold(Number.isInteger(waitMs) && waitMs >= 0 && waitMs <= 60_000, 'a long poll is in its bounds');
 }
 
 function checkText(text: string, bytesMax: number): void {

@@ -3,11 +3,14 @@ import { Duplex } from 'node:stream';
 import { nextTurn, systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { FairQueue } from '../../../src/base/scheduler.js';
+import { Shares } from '../../../src/base/shares.js';
 import type { Backend } from '../../../src/gateway/backend.js';
 import { Drain } from '../../../src/gateway/drain.js';
 import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.js';
 import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.js';
-import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
+import type { Operation } from '../../../src/model/operation.js';
+import { SEQ_MAX, toEpoch, UID_MAX } from '../../../src/model/ids.js';
+import { fakeBackend } from '../../harness/fixtures/backend.js';
 import { decode, encode, ReplyError, type Value } from '../../harness/interfaces/resp.js';
 import { mustHold, type Target } from '../target.js';
 
@@ -94,27 +97,26 @@ export const redisCommands: Target = {
 async function converse(input: Uint8Array, chunkBytes: number) {
   const written: Buffer[] = [];
   const bugs: unknown[] = [];
-  const stream = new Duplex({
+  const socket = new Duplex({
     read: () => undefined,
     write: (chunk: Buffer, _encoding, done) => done(void written.push(chunk)),
   });
-  const socket = Object.assign(stream, { destroySoon: () => stream.end(() => stream.destroy()) });
+  const backend = newBackend();
   const host: ConnectionHost = {
     backend,
     authenticator: undefined,
-    callOptions: {},
     clock,
     limits: REDIS_LIMITS,
     queue: new FairQueue(clock, { tasksPerTurn: 16 }),
     drain: new Drain(clock),
     stats: { commandCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
-    usage: { inFlightCount: 0, bytes: 0 },
+    usage: { operations: new Shares(REDIS_LIMITS.inFlightMax), bytes: new Shares(REDIS_LIMITS.bytesMax) },
     onBug: (error) => bugs.push(error),
   };
   const connection = new RedisConnection(socket as unknown as Socket, host, { id: 1, onRequest: () => undefined });
   const closed = new Promise((resolve) => socket.once('close', resolve));
   const isBusy = (): boolean =>
-    !socket.destroyed && (socket.readableLength > 0 || host.queue.waitingCount + host.usage.inFlightCount > 0);
+    !socket.destroyed && (socket.readableLength > 0 || host.queue.waitingCount + host.usage.operations.total > 0);
   for (let at = 0; at < input.length; at += chunkBytes) {
     socket.push(Buffer.from(input.subarray(at, at + chunkBytes)));
     do await new Promise<void>((resolve) => nextTurn(resolve));
@@ -123,8 +125,9 @@ async function converse(input: Uint8Array, chunkBytes: number) {
   socket.push(null);
   await closed;
   connection.destroy();
+  await backend.close();
   if (bugs.length > 0) throw bugs[0];
-  mustHold(host.usage.inFlightCount === 0 && host.usage.bytes === 0, 'a closed connection holds nothing');
+  mustHold(host.usage.operations.total + host.usage.bytes.total === 0, 'a closed connection holds nothing');
   return { output: Buffer.concat(written), stats: host.stats };
 }
 
@@ -135,27 +138,47 @@ async function answer<Answer>(isValid: boolean, value: Answer): Promise<Answer> 
   return value;
 }
 
+const STATE = { type: 'stability', stable: SEQ_MAX, latest: SEQ_MAX, latestStableInMs: 0, epoch: toEpoch(1) } as const;
+
 /** Its answers are constant, so merged increments are rejected: their replies would depend on the chunks. */
-const counter = {
-  next: () => Promise.reject(new SeqError('TIMEOUT', 'no\r\nowner')),
-  nextRange: (count: number) =>
-    answer(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 0).then(counter.next),
-  current: ({ floor }: { floor: bigint }) => answer(isSeq(floor, 0n), { seq: SEQ_MAX, exact: true }),
-  advance: (to: bigint) => answer(isSeq(to, 1n), to),
-  settle: (id: string, { seq }: { seq: bigint }) =>
-    answer(id.length >= 1 && id.length <= 128 && isSeq(seq, 1n), 'unknown'),
-};
+async function perform(operation: Operation<bigint | string>): Promise<object> {
+  checkCounter(operation.counter);
+  switch (operation.type) {
+    case 'next':
+      await answer(Number.isInteger(operation.count) && operation.count >= 1 && operation.count <= 1_000_000, 0);
+      throw new SeqError('TIMEOUT', 'no\r\nowner');
+    case 'current':
+      return answer(isSeq(operation.floor, 0n), { seq: SEQ_MAX, exact: true });
+    case 'advance':
+      return answer(isSeq(operation.to, 1n), { seq: operation.to });
+    case 'settle':
+      return answer(operation.id.length >= 1 && operation.id.length <= 128 && isSeq(operation.seq, 1n), {
+        outcome: 'unknown',
+      });
+    case 'reserve':
+    case 'stable':
+      return answer(operation.type === 'stable' && isSeq(operation.after, 0n), STATE);
+  }
+}
 
-const client = {
-  uid: (uid: bigint) => (mustHold(uid >= 0n && uid <= UID_MAX, 'a uid is in its range'), counter),
-  key: (key: string) => (mustHold(key !== '' && Buffer.byteLength(key) <= 512, 'a key has 1 to 512 bytes'), counter),
-  reserveMany: (counters: unknown[]) =>
-    answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) }),
-  stabilityMany: (queries: { after: bigint }[], { waitMs = 0 }) =>
-    answer(
-      waitMs <= 60_000 && queries.every(({ after }) => isSeq(after, 0n)),
-      queries.map(() => ({ stable: 5n, latest: SEQ_MAX, token: 1n })),
-    ),
-};
+function checkCounter(counter: bigint | string): void {
+  if (typeof counter === 'bigint') mustHold(counter >= 0n && counter <= UID_MAX, 'a uid is in its range');
+  else mustHold(counter !== '' && Buffer.byteLength(counter) <= 512, 'a key has 1 to 512 bytes');
+}
 
-const backend = { client, table: () => undefined, charge: () => undefined } as unknown as Backend;
+/** Each conversation gets its own, because a watch that lingers would be told before the others of its command. */
+function newBackend(): Backend {
+  return fakeBackend({
+    perform,
+    reserveMany: (counters) => {
+      for (const counter of counters) checkCounter(counter);
+      return answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) });
+    },
+    // An error ends a blocking read at once, whatever its cursor.
+    subscribe: ({ target, onError }) => {
+      checkCounter(target);
+      queueMicrotask(() => onError(new SeqError('OUT_OF_RANGE', 'no\r\nwatch')));
+      return () => undefined;
+    },
+  });
+}

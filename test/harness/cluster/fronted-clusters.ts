@@ -10,6 +10,7 @@ import { RoutingIndex } from '../../../src/model/routing.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { tableFromWire } from '../../../src/rpc/codec/model.js';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { type Addresses, PROTOCOLS } from '../load/gateway-callers.js';
 import { GuardedProcess } from '../processes/guarded-process.js';
 import { type ClusterOptions, TestCluster } from './cluster.js';
 import { freePorts, portOf } from '../ports.js';
@@ -125,24 +126,52 @@ export async function startBalancer(
   cluster: TestCluster,
 ): Promise<{ readonly url: string; stop(): Promise<void> }> {
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
-  const page = blocksOf(readFileSync(join(projectRoot, 'docs', 'gateway.md'), 'utf8'));
-  const defaults = page.find(({ text }) => text.startsWith('defaults'))?.text.split('\n\n')[0];
-  if (defaults === undefined) throw new Error('docs/gateway.md has no defaults for HAProxy');
   // `fall` is high so that a busy machine cannot take a live gateway out. Connections to a dead one are redispatched.
   const servers = cluster.gatewayNames.map(
     (name) =>
       `  server ${name} ${cluster.addressOf(name, 'redisListen')} ` +
       `port ${portOf(cluster.addressOf(name, 'adminListen'))} fall 30`,
   );
+  const sections = ['listen redis', `  bind ${address}`, '  balance first', ...servers];
+  return { url: `redis://${address}`, stop: await runHaproxy(haproxy, cluster, { sections, redisAddress: address }) };
+}
+
+/** Starts HAProxy in front of all three ports of the gateways, as docs/gateway.md configures it. */
+export async function startBalancerOfAllPorts(
+  haproxy: string,
+  cluster: TestCluster,
+): Promise<{ readonly addresses: Addresses; stop(): Promise<void> }> {
+  const [grpc = '', http = '', redis = ''] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+  const addresses = { grpc, http, redis };
+  const sections = PROTOCOLS.flatMap((protocol) => [
+    `listen ${protocol}`,
+    `  bind ${addresses[protocol]}`,
+    ...cluster.gatewayNames.map((name) => {
+      const address = cluster.addressOf(name, protocol === 'grpc' ? undefined : `${protocol}Listen`);
+      return `  server ${name} ${address} port ${portOf(cluster.addressOf(name, 'adminListen'))}`;
+    }),
+  ]);
+  return { addresses, stop: await runHaproxy(haproxy, cluster, { sections, redisAddress: redis }) };
+}
+
+/** Resolves with a function that stops it, once a gateway answers through it. */
+async function runHaproxy(
+  haproxy: string,
+  cluster: TestCluster,
+  { sections, redisAddress }: { readonly sections: readonly string[]; readonly redisAddress: string },
+): Promise<() => Promise<void>> {
+  const page = blocksOf(readFileSync(join(projectRoot, 'docs', 'gateway.md'), 'utf8'));
+  const defaults = page.find(({ text }) => text.startsWith('defaults'))?.text.split('\n\n')[0];
+  if (defaults === undefined) throw new Error('docs/gateway.md has no defaults for HAProxy');
   const config = cluster.path('haproxy.cfg');
-  writeFileSync(config, [defaults, 'listen redis', `  bind ${address}`, '  balance first', ...servers, ''].join('\n'));
+  writeFileSync(config, [defaults, ...sections, ''].join('\n'));
   const balancer = new GuardedProcess({
     program: haproxy,
     args: ['-db', '-n', '100', '-f', config],
     logFile: cluster.path('haproxy.log'),
   });
-  await untilReady(address).catch((cause: unknown) => Promise.reject(new Error(balancer.lastWords(), { cause })));
-  return { url: `redis://${address}`, stop: () => balancer.stop() };
+  await untilReady(redisAddress).catch((cause: unknown) => Promise.reject(new Error(balancer.lastWords(), { cause })));
+  return () => balancer.stop();
 }
 
 /** Returns a function that finds a key with the given prefix among those that an AllocSvr owns now. */
@@ -163,7 +192,7 @@ export async function keysOf(cluster: TestCluster, alloc: string): Promise<(pref
 }
 
 /** A port that is still starting answers an inline PING with an error. */
-async function untilReady(address: string): Promise<void> {
+export async function untilReady(address: string): Promise<void> {
   await until(`${address} answers PING`, START_LIMIT_MS, async () => {
     const { hostname, port } = new URL(`redis://${address}`);
     const socket = connect(Number(port), hostname);

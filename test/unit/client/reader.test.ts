@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { type EarlyRange, SeqError } from '../../../src/client/client.js';
 import { CURSOR_CHECKS_MAX } from '../../../src/client/cursor-checks.js';
-import { StableTracker, WAITING_MAX } from '../../../src/client/reader.js';
+import { StableTracker, WAITING_MAX } from '../../../src/client/stable-tracker.js';
 import { POLL_EVERY_MS, POLLS_MAX } from '../../../src/client/transport/watch.js';
 import { stableAfterMsOf } from '../../../src/model/stable.js';
 import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
@@ -438,6 +438,21 @@ describe('client/reader', () => {
         1_099,
       ]);
       expect((await watch.next()).value).to.deep.equal({ counter: client.uid(1), after: 1n, upTo: 3n });
+    });
+
+    it('warns once a minute of a counter that its owner has no room for, and goes on trying', async () => {
+      const warnings: string[] = [];
+      cluster = new ScriptedCluster({ onWarning: (message) => warnings.push(message) });
+      const watch = cluster.client.watch([{ counter: cluster.client.uid(1), after: 0 }]);
+      await cluster.clock.elapse(20);
+      for (let count = 0; count < 3; count++) {
+        cluster.watch.tell({ error: errorToDetail(new SeqError('RESOURCE_EXHAUSTED', 'the owner is full')) });
+        await cluster.clock.elapse(1_000);
+      }
+      expect(warnings).to.have.length(1);
+      expect(warnings[0]).to.match(/^cannot watch uid 1 yet.*the owner is full/);
+      cluster.watch.tell({ stable: 3n });
+      expect((await watch.next()).value).to.include({ upTo: 3n });
     });
 
     it('throws for a counter that cannot be watched, or goes on with onError', async () => {

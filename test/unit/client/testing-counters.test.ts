@@ -93,9 +93,18 @@ describe('counters on a MemorySeqServer', () => {
 
   it('skips the write timeout for plain numbers and open writes', async () => {
     const counter = client.uid(1);
-    expect([await counter.next(), await counter.stable({ after: 0 })]).to.deep.equal([1n, 0n]);
+    expect([await counter.next(), await counter.stable({ after: 0, waitMs: 0 })]).to.deep.equal([1n, 0n]);
     expect(await counter.write((seq) => seq === 2n && server.skipWriteTimeout())).to.equal(3n);
     expect(await counter.stable({ after: 0 })).to.equal(3n);
+  });
+
+  it('shows a follower the numbers that setLastSeq() has skipped, after the write timeout', async () => {
+    const counter = client.uid(9);
+    await counter.stability();
+    server.setLastSeq(9, 10_000n);
+    expect(await counter.stability()).to.include({ stable: 0n, latest: 10_000n });
+    server.skipWriteTimeout();
+    expect((await counter.follow(0n).next()).value).to.deep.equal({ after: 0n, upTo: 10_000n });
   });
 
   it('wakes a waiting reader with a skip, although its own clock stands still', async () => {

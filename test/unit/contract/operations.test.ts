@@ -1,8 +1,9 @@
 import { once } from 'node:events';
-import { connect, type IncomingHttpHeaders } from 'node:http2';
+import { type ClientHttp2Stream, connect, type IncomingHttpHeaders } from 'node:http2';
 import { status } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
+import { SeqClient } from '../../../src/client/client.js';
 import { type Operation, OPERATIONS, type OperationType } from '../../../src/model/operation.js';
 import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
 import { frameOf } from '../../harness/fixtures/exchange.js';
@@ -71,6 +72,10 @@ const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
     [settle('early', { cancel: true }), { outcome: 'late' }, RAW],
     [reserve('early'), { seq: '3', lastsMs: '0' }, RAW],
     [stable(), { stable: '3' }, RAW],
+    [settle('wrong', { seq: 9n * 10n ** 18n, cancel: true }), {}, RAW],
+    [reserve('wrong'), { seq: '4', lastsMs: '0' }, RAW],
+    [settle('taken', { seq: 1n, cancel: true }), { outcome: 'late' }, RAW],
+    [reserve('taken'), { seq: '5', lastsMs: '0' }, RAW],
   ],
   stable: [
     [stable(), { stable: '0', latest: '0' }],
@@ -90,6 +95,7 @@ const EXCHANGES: readonly (readonly [string, Buffer, status])[] = [
   ['a message that is cut off', FRAME.subarray(0, -1), status.INTERNAL],
   ['a frame and half a prefix', Buffer.concat([FRAME, FRAME.subarray(0, 3)]), status.INTERNAL],
   ['a message that is marked as compressed', Buffer.concat([Buffer.of(1), FRAME.subarray(1)]), status.INTERNAL],
+  ['a frame with the tag 0', messageOf(Buffer.concat([FRAME.subarray(PREFIX_BYTES), Buffer.of(0)])), status.INTERNAL],
   ['a message that is no frame', messageOf(Buffer.of(0x0f)), status.INTERNAL],
 ];
 
@@ -211,24 +217,44 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
       });
     }
 
+    it('does not know the stable number for the first reader of a plain number', async () => {
+      await using client = SeqClient.lazy({ endpoints: [server.address], timeoutMs: 20_000 });
+      const counter = client.uid(newName('uid'));
+      await counter.next();
+      expect(await counter.stability())
+        .to.include({ latest: 1n })
+        .and.not.to.have.property('stable');
+    });
+
     for (const [what, bytes, code] of EXCHANGES) {
       it(`ends an Exchange stream with ${status[code]} after ${what}`, async () => {
-        const session = connect(`http://${server.address}`);
-        const stream = session.request({
-          ':method': 'POST',
-          ':path': '/seqsvr.v1.SeqService/Exchange',
-          'content-type': 'application/grpc',
-          te: 'trailers',
-        });
-        const headers: IncomingHttpHeaders = {};
-        for (const event of ['response', 'trailers'])
-          stream.on(event, (more: IncomingHttpHeaders) => Object.assign(headers, more));
-        await once(stream.resume().end(bytes), 'close');
-        session.close();
-        expect(headers['grpc-status']).to.equal(String(code));
+        expect(await statusOfExchange(server.address, (stream) => stream.end(bytes))).to.equal(code);
       });
     }
+
+    it('closes an Exchange stream that it has refused, although its caller keeps it open', async () => {
+      const bytes = Buffer.concat([FRAME, messageOf(Buffer.of(0x0f))]);
+      expect(await statusOfExchange(server.address, (stream) => stream.write(bytes))).to.equal(status.INTERNAL);
+    });
   });
+}
+
+/** Resolves once the stream is closed. */
+async function statusOfExchange(address: string, send: (stream: ClientHttp2Stream) => void): Promise<number> {
+  const session = connect(`http://${address}`);
+  const stream = session.request({
+    ':method': 'POST',
+    ':path': '/seqsvr.v1.SeqService/Exchange',
+    'content-type': 'application/grpc',
+    te: 'trailers',
+  });
+  const headers: IncomingHttpHeaders = {};
+  for (const event of ['response', 'trailers'])
+    stream.on(event, (more: IncomingHttpHeaders) => Object.assign(headers, more));
+  send(stream.resume());
+  await once(stream, 'close');
+  session.close();
+  return Number(headers['grpc-status']);
 }
 
 function messageOf(body: Buffer): Buffer {

@@ -5,11 +5,12 @@ import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
 import { runProgram } from '../../../src/cli/program.js';
 import { SeqClient } from '../../../src/client/client.js';
 import type { Local } from '../../../src/gateway/backend.js';
-import { HttpGateway } from '../../../src/gateway/server.js';
+import { HttpGateway } from '../../../src/gateway/http/server.js';
 import { type ManyType, type Operation, type OperationOf, OPERATIONS } from '../../../src/model/operation.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { ask } from '../gateway/http.js';
+import { backendTo } from '../../harness/fixtures/backend.js';
+import { ask } from '../gateway/http/client.js';
 import { redis } from './redis.js';
 
 /** A uid or a key. */
@@ -139,14 +140,14 @@ function unaryGrpc(address: string): Protocol {
 }
 
 async function http(address: string): Promise<Protocol> {
-  const client = SeqClient.lazy({ endpoints: [address] });
+  const backend = backendTo(address);
   const gateway = await HttpGateway.start({
     address: '127.0.0.1:0',
     clock,
     observe: () => undefined,
     onBug: (error) => console.error(error),
   });
-  gateway.serve({ client, table: () => undefined, charge: () => undefined });
+  gateway.serve(backend);
   const send = async (path: string, fields?: object): Promise<Answer> => {
     const body = JSON.stringify(fields, (_key, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
     const post = fields === undefined ? {} : { method: 'POST', body };
@@ -176,7 +177,7 @@ async function http(address: string): Promise<Protocol> {
       }));
       return (await send(`counters:${operations[0]!.type}Many`, { items, waitMs }))['items'] as Answer[];
     },
-    close: () => gateway.stop().then(() => client.close()),
+    close: () => gateway.stop().then(() => backend.close()),
   };
 }
 

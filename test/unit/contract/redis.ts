@@ -1,12 +1,12 @@
 import { unreachable } from '../../../src/base/assert.js';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
 import type { Target } from '../../../src/client/routing/table.js';
 import type { Local } from '../../../src/gateway/backend.js';
 import { RedisGateway } from '../../../src/gateway/redis/server.js';
 import { formatTicket, parseTicket, type Ticket } from '../../../src/gateway/redis/ticket.js';
 import type { OperationOf } from '../../../src/model/operation.js';
+import { backendTo } from '../../harness/fixtures/backend.js';
 import { ReplyError, RespClient, type Word } from '../../harness/interfaces/resp.js';
 import type { Answer, Name, Protocol } from './protocols.js';
 
@@ -14,14 +14,14 @@ const HOLD_MS = 15_000;
 
 /** The contract through the Redis port. The id of an operation stands for the ticket that its reserve returned. */
 export async function redis(address: string, local?: Local): Promise<Protocol> {
-  const client = SeqClient.lazy({ endpoints: [address] });
+  const backend = backendTo(address, { local });
   const gateway = await RedisGateway.start({
     address: '127.0.0.1:0',
     clock,
     onBug: (error) => console.error(error),
     limits: { holdMs: HOLD_MS },
   });
-  gateway.serve({ client, local, table: () => undefined, charge: () => undefined });
+  gateway.serve(backend);
   // A blocking read holds its connection, as in Redis.
   const [main, reader] = [new RespClient(gateway.address), new RespClient(gateway.address)];
   const tickets = new Map<string, Ticket>();
@@ -96,7 +96,7 @@ export async function redis(address: string, local?: Local): Promise<Protocol> {
     },
     nextMany: (names) =>
       Promise.all(names.map((name) => take(name, 1).then(String, (error: unknown) => (error as SeqError).code))),
-    close: () => gateway.stop().then(() => client.close()),
+    close: () => gateway.stop().then(() => backend.close()),
   };
 }
 

@@ -5,7 +5,8 @@ import { MemorySeqServer } from '../../../src/client/testing.js';
 import { gatewayClient, gatewayPortsOf, withGateways } from '../../../src/daemon/gateways.js';
 import type { ProcessContext } from '../../../src/daemon/process.js';
 import { grpcTransport } from '../../../src/rpc/transport.js';
-import { ask } from '../gateway/http.js';
+import { backendTo } from '../../harness/fixtures/backend.js';
+import { ask } from '../gateway/http/client.js';
 
 describe('an AllocSvr with an HTTP gateway', () => {
   it('is not ready from the first moment of its stop, and serves over HTTP until the handoff ends', async () => {
@@ -19,16 +20,12 @@ describe('an AllocSvr with an HTTP gateway', () => {
       security: { transport: grpcTransport, callers: undefined },
     };
     const running = await withGateways(
-      { ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), log },
+      { ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), context: host.context },
       async ([gateway]) => {
         address = gateway!.address;
         return {
           address: memory.address,
-          backend: {
-            client: gatewayClient({ endpoints: [memory.address] }, host),
-            table: () => memory.table,
-            charge: () => undefined,
-          },
+          backend: backendTo(memory.address, { core: gatewayClient({ endpoints: [memory.address] }, host) }),
           stop: () => {
             isStopping = true;
             return new Promise<void>((resolve) => (handOver = resolve));

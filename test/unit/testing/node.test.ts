@@ -27,7 +27,7 @@ describe('MemoryNode', () => {
   it('makes a plain number stable right after the write timeout, and leaves no timer', async () => {
     next();
     await clock.elapse(999);
-    expect(stable()).to.equal(0n);
+    expect(stable()).to.equal(undefined);
     await clock.elapse(10);
     expect([stable(), clock.timerCount]).to.deep.equal([1n, 0]);
   });
@@ -36,6 +36,7 @@ describe('MemoryNode', () => {
     next();
     await clock.elapse(5);
     node.skipWriteTimeout();
+    expect(stable()).to.equal(1n);
     next();
     expect(stable()).to.equal(1n);
     await clock.elapse(1_020);

@@ -1,7 +1,6 @@
 import { expect } from 'chai';
-import type { SeqClient } from '../../../../src/client/client.js';
-import { serve } from '../../../../src/gateway/backend.js';
 import { parseUid } from '../../../../src/model/ids.js';
+import { fakeBackend } from '../../../harness/fixtures/backend.js';
 import { ServiceFixture } from './service-fixture.js';
 
 const next = (name: bigint | string, floor = 0n) =>
@@ -40,9 +39,10 @@ describe('the owner in the process of a gateway', () => {
 
   it('is not asked for a STRICT call', async () => {
     await start();
-    const client = { uid: () => ({ nextRange: () => Promise.resolve('forwarded') }) } as unknown as SeqClient;
-    const backend = { client, local: fixture.service.local, table: () => undefined, charge: () => undefined };
-    expect(await serve(backend, next(1n), { strict: true })).to.equal('forwarded');
+    const forwarded = { type: 'forwarded' };
+    const backend = fakeBackend({ perform: () => Promise.resolve(forwarded) }, { local: fixture.service.local });
+    const call = { holder: { name: 'a' }, timeoutMs: 1, strict: true, signal: undefined };
+    expect(await backend.perform<'next'>(next(1n), call)).to.equal(forwarded);
   });
 
   it('serves no key if the set map gives the keys to another set', async () => {

@@ -1,16 +1,14 @@
 import { expect } from 'chai';
-import {
-  BATCH_UIDS_PER_TURN,
-  type BatchItem,
-  serveBatch,
-  serveBatchInTurns,
-} from '../../../../src/alloc/api/pending-operations.js';
+import { BATCH_UIDS_PER_TURN, serveBatch, serveBatchInTurns } from '../../../../src/alloc/api/pending-operations.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
 import type { CounterLocation } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
+import type { Outcome } from '../../../../src/model/operation.js';
+import { NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { FairQueue } from '../../../../src/base/scheduler.js';
 import type { AllocId, SectionId, Slot } from '../../../../src/model/ids.js';
 import type { OperationOf } from '../../../../src/model/operation.js';
+import { encodeItems } from '../../../../src/service/codec.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { FakeStore, UNKNOWN } from '../../../harness/fixtures/fake-store.js';
@@ -36,9 +34,10 @@ describe('nextMany', () => {
   };
 
   const inPieces = (requests: readonly Next[]) => ({
+    type: 'next' as const,
     itemCount: requests.length,
     requestsOf: (from: number, to: number) => requests.slice(from, to),
-    partOf: (items: readonly BatchItem[]) => items,
+    partOf: (items: readonly Outcome<'next'>[]) => encodeItems(items, undefined),
   });
 
   beforeEach(async () => {
@@ -113,7 +112,7 @@ describe('nextMany', () => {
     }[];
     expect(other[0]?.first).to.equal(3n);
     await clock.elapse(10);
-    const numbers = (await pending).flat().map((item) => (item instanceof SeqError ? item.code : item.first));
+    const numbers = NextManyResponse.decode(Buffer.concat(await pending)).items.map(({ seq }) => seq);
     expect(numbers).to.have.length(requests.length);
     expect([0, 0.5, 1, 1.5, 2].map((piece) => numbers[piece * BATCH_UIDS_PER_TURN])).to.deep.equal([
       1n,

@@ -113,13 +113,31 @@ describe('StabilityTracker', () => {
     for (let slot = 0; slot < 9; slot++) owner.reserve(slot, 'a');
     for (let slot = 0; slot < 9; slot++) expect(owner.stable(slot).stable ?? 0n).to.equal(0n);
     expect(owner.stats).to.include({ openCount: 3, droppedCount: 6, trackedCount: 4 });
-    expect([0, 1, 2, 1, 0].map((slot) => owner.settle(slot, 'a'))).to.deep.equal([
+    expect([6, 7, 8, 7, 6].map((slot) => owner.settle(slot, 'a'))).to.deep.equal([
       'inTime',
       'inTime',
       'inTime',
       'inTime',
       'unknown',
     ]);
+  });
+
+  it('keeps room for a writer that settles beside one that never does, whose numbers stay held', () => {
+    const owner = new Owner({ openMax: 3 });
+    for (const slot of [0, 1]) owner.stable(slot);
+    for (let count = 0; count < 5; count++) owner.reserve(0, `abandoned ${count}`);
+    owner.reserve(1, 'a');
+    owner.reserve(0, 'one more');
+    expect([owner.settle(1, 'a'), owner.stable(1).stable]).to.deep.equal(['inTime', 1n]);
+    for (const id of ['abandoned 0', 'abandoned 4', 'one more']) owner.settle(0, id, { cancel: true });
+    expect(owner.stable(0).stable).to.equal(0n);
+    expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
+  });
+
+  it('holds a reservation that has lost its room for a reader that comes later', () => {
+    const owner = new Owner({ openMax: 1 });
+    for (const slot of [0, 1]) owner.reserve(slot, 'a');
+    expect(owner.stable(0).stable).to.equal(undefined);
   });
 
   it('tells apart reservations with the same hash, and bounds their number', () => {
@@ -160,6 +178,13 @@ describe('StabilityTracker', () => {
     for (let repeat = 0; repeat < 2; repeat++) expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
     expect(owner.stable(0).stable).to.equal(1n);
     expect(owner.settle(0, 'a', { seq: 1n })).to.equal('late');
+  });
+
+  it('never answers with the number of a cancel whose id it does not know', () => {
+    const owner = new Owner();
+    const wrong = 9n * 10n ** 18n;
+    expect(owner.settled(0, 'a', { seq: wrong, cancel: true })).to.include({ outcome: 'late', seq: 0n });
+    expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
   });
 
   it('signals each settle of a held counter, also out of order and for an earlier owner', () => {
@@ -383,7 +408,11 @@ class Owner {
   }
 
   settle(slot: number, id: string, how: { seq?: bigint; cancel?: boolean } = {}): string {
-    return this.#tracker.settle(this.#source, { slot: slot as Slot, id, ...how }, this.clock.now()).outcome;
+    return this.settled(slot, id, how).outcome;
+  }
+
+  settled(slot: number, id: string, how: { seq?: bigint; cancel?: boolean }) {
+    return this.#tracker.settle(this.#source, { slot: slot as Slot, id, ...how }, this.clock.now());
   }
 
   signal(slot: number): number {

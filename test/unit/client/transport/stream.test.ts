@@ -54,6 +54,14 @@ describe('OperationStream', () => {
     expect(fixture.sizes.at(-1)).to.equal(6);
   });
 
+  it('delivers the replies that arrived before the end of their stream', async () => {
+    const ops = fixture.send(2 * FLUSH_THRESHOLD_OPS);
+    for (const at of [0, 1]) fixture.answer(at);
+    fixture.stream.break(new SeqError('UNAVAILABLE', 'the server is closing'));
+    await fixture.clock.elapse(1);
+    expect([ops[0]?.results, ops.at(-1)?.results]).to.deep.equal([['1'], [String(FLUSH_THRESHOLD_OPS)]]);
+  });
+
   describe('behind a small frame without a reply', () => {
     beforeEach(async () => {
       for (const count of [1, 2, 3]) {

@@ -13,12 +13,13 @@ import {
   SeqServiceService as Seq,
   SettleOutcome,
 } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { RespClient } from '../../../harness/interfaces/resp.js';
 import { until } from '../../../harness/until.js';
 import { FakeStore } from '../../../harness/fixtures/fake-store.js';
 import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
 import { errorOf } from '../../rpc/fixture.js';
-import { ask } from '../http.js';
+import { ask } from '../http/client.js';
 import { startGateway } from '../role.js';
 
 const LIMIT_MS = 20_000;
@@ -254,11 +255,48 @@ describe('the role gateway', function () {
     expect((await ask(http, { method: 'POST', path: '/v1/uids/1:next' })).status).to.equal(429);
   });
 
+  it('gives the same code and retry time in all protocols while it starts', async () => {
+    const port = await forwardedPort({ address: '127.0.0.1:1' });
+    const { running, lines } = startGateway(port.address, { httpListen: '127.0.0.1:0', redisListen: '127.0.0.1:0' });
+    const addressOf = async (protocol: string) =>
+      String((await until(protocol, LIMIT_MS, () => lines.find((line) => line['protocol'] === protocol)))['address']);
+    const redis = new RespClient(await addressOf('redis'));
+    const wanted = { code: 'UNAVAILABLE', message: 'this node is starting', retryAfterMs: 200 };
+    expect(await errorOf(stubOf({ address: await addressOf('grpc') })(Seq.next, { uid: 1n }))).to.include(wanted);
+    expect((await ask(await addressOf('http'), { path: '/v1/uids/1' })).json.error).to.include(wanted);
+    expect(await redis.say('INCR a')).to.equal('-LOADING UNAVAILABLE: this node is starting (retry in 200 ms)');
+    redis.socket.destroy();
+    port.target = (await memoryOf()).address;
+    await (await running).stop();
+  });
+
+  it('fails the health checks of all ports when it is cut off', async () => {
+    const memory = await memoryOf();
+    const ports = { httpListen: '127.0.0.1:0', redisListen: '127.0.0.1:0' };
+    const { running, lines } = startGateway(memory.address, ports);
+    const gateway = await running;
+    cleanUps.push(() => void gateway.stop());
+    const addressOf = (protocol: string) => String(lines.find((line) => line['protocol'] === protocol)?.['address']);
+    const redis = new RespClient(addressOf('redis'));
+    cleanUps.push(() => redis.socket.destroy());
+    const checks = async () => [
+      (await ask(addressOf('http'), { path: '/readyz' })).status,
+      (await redis.send('PING\r\n')) === 'PONG',
+    ];
+    expect(await checks()).to.deep.equal([200, true]);
+    await memory.close();
+    await until('it is cut off', LIMIT_MS, () => lines.find(({ event }) => event === 'clusterUnreachable'));
+    expect(await checks()).to.deep.equal([503, false]);
+  });
+
   it('answers its long polls when it stops', async () => {
     const memory = await memoryOf();
     const gateway = await startGateway(memory.address).running;
-    const poll = stubOf(gateway)(Seq.stable, { counter: { $case: 'uid', value: 1n }, waitMs: 60_000 }, 120_000);
-    await until('the poll has asked', LIMIT_MS, () => memory.callCounts.current > 0 || undefined);
+    const call = stubOf(gateway);
+    await call(Seq.current, { uid: 1n });
+    const poll = call(Seq.stable, { counter: { $case: 'uid', value: 1n }, waitMs: 60_000 }, 120_000);
+    // The calls of a connection begin in order.
+    await call(Seq.current, { uid: 1n });
     await gateway.stop();
     expect(await poll).to.include({ stable: 0n, latest: 0n });
   });

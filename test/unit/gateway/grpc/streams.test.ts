@@ -1,15 +1,17 @@
 import { expect } from 'chai';
-import { SEQ_SERVICE } from '../../../../src/alloc/api/codec.js';
-import { ReplyBuilder } from '../../../../src/alloc/api/frame.js';
+import { BACKEND_LIMITS } from '../../../../src/gateway/backend.js';
+import { SEQ_SERVICE } from '../../../../src/service/codec.js';
 import { SeqError } from '../../../../src/base/errors.js';
-import { SeqClient } from '../../../../src/client/client.js';
 import type { Subscriber } from '../../../../src/client/transport/watch.js';
-import { ExchangeRelay, GATHER_MS, OPEN_FRAMES_MAX } from '../../../../src/gateway/grpc/exchange.js';
-import { type Outcome, relay } from '../../../../src/gateway/grpc/relay.js';
+import { ExchangeRelay, GATHER_MS, LAST_REPLY_MS, OPEN_FRAMES_MAX } from '../../../../src/gateway/grpc/exchange.js';
+import { withTextId } from '../../../../src/gateway/grpc/server.js';
+import type { Outcome } from '../../../../src/model/operation.js';
+import { LINGER_MS, Watches } from '../../../../src/gateway/watches.js';
 import { WatchRelay } from '../../../../src/gateway/grpc/watch.js';
 import { parseUid, toEpoch, toSeq } from '../../../../src/model/ids.js';
 import { WATCH_HEARTBEAT_EVERY_MS } from '../../../../src/rpc/limits.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
+import { ReplyBuilder } from '../../../../src/service/reply-builder.js';
 import { FakeStream, frameOf, shown } from '../../../harness/fixtures/exchange.js';
 import { counterOf, FakeWatch } from '../../alloc/api/service-fixture.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
@@ -35,13 +37,18 @@ describe("a gateway's streams", () => {
 
   describe('Exchange', () => {
     let stream: FakeStream;
+    let relay: ExchangeRelay;
     /** Answers each operation so far. */
     let owners: ((outcome: Outcome) => void)[];
     beforeEach(() => {
       [stream, owners] = [new FakeStream(), []];
-      const serve = ({ opCount }: { readonly opCount: number }) =>
-        Array.from({ length: opCount }, () => new Promise<Outcome>((resolve) => owners.push(resolve)));
-      void new ExchangeRelay(stream as never, { ...shared, reply: new ReplyBuilder(), serve });
+      relay = new ExchangeRelay(stream as never, {
+        ...shared,
+        reply: new ReplyBuilder(),
+        serve: async ({ opCount }, onOutcome) => {
+          for (let index = 0; index < opCount; index++) owners.push((outcome) => onOutcome(index, outcome));
+        },
+      });
     });
 
     it('does not keep results waiting for a dead owner', async () => {
@@ -74,18 +81,25 @@ describe("a gateway's streams", () => {
       expect(stream.heldCount).to.equal(0);
     });
 
+    it('answers the frames that have begun before it ends for a stop, and begins no other', async () => {
+      stream.receive(frameOf([{ uid: 1n }], { id: 1 }));
+      relay.drain(new SeqError('UNAVAILABLE', 'closing'));
+      stream.receive(frameOf([{ uid: 1n }], { id: 2 }));
+      await clock.elapse(10 * LAST_REPLY_MS);
+      expect([owners.length, stream.ended]).to.deep.equal([1, undefined]);
+      owners[0]!(numberOf(7n));
+      await clock.elapse(LAST_REPLY_MS);
+      expect([stream.replies.map(shown), owners.length]).to.deep.equal([[{ 0: 7n }], 1]);
+      expect(stream.ended).to.have.property('details').that.includes('closing');
+    });
+
     it('rejects a frame whose id is in use', () => {
       for (let count = 0; count < 2; count++) stream.receive(frameOf([{ uid: 1n }]));
       expect(stream.ended).to.have.property('details').that.includes('sent again');
     });
 
-    it('rejects a reservation id that is not UTF-8, which would equal another', async () => {
-      await using client = SeqClient.lazy({ endpoints: ['127.0.0.1:1'], onWarning: () => undefined });
-      const outcome = await relay(
-        client,
-        { type: 'reserve', counter: parseUid(1), id: '\xfe', floor: 0n },
-        { timeoutMs: 1 },
-      );
+    it('rejects a reservation id that is not UTF-8, which would equal another', () => {
+      const outcome = withTextId({ type: 'reserve', counter: parseUid(1), id: '\xfe', floor: 0n });
       expect(outcome).to.include({ code: 'INVALID_ARGUMENT' });
     });
   });
@@ -94,11 +108,12 @@ describe("a gateway's streams", () => {
     let stream: FakeWatch;
     let subscribers: Set<Subscriber>;
     let isReady: boolean;
+    let watches: Watches;
     const add = (uid: bigint) =>
       stream.send({ add: [{ watchId: 1, counter: counterOf(uid), after: 0n, early: false }] });
     const tell = (latest: bigint, stable?: bigint) => {
       for (const { onStability } of subscribers)
-        onStability({ latest, latestStableInMs: 0, ...(stable === undefined ? {} : { stable }) });
+        onStability({ type: 'stability', stable, latest, latestStableInMs: 60_000, epoch: toEpoch(1) });
     };
     beforeEach(() => {
       [stream, subscribers, isReady] = [new FakeWatch(SEQ_SERVICE.watch as never), new Set(), true];
@@ -106,7 +121,8 @@ describe("a gateway's streams", () => {
         subscribers.add(subscriber);
         return () => void subscribers.delete(subscriber);
       };
-      const options = { ...shared, subscriptions: { subscribe }, epochOf: () => 1, isReady: () => isReady };
+      watches = new Watches({ subscribe }, BACKEND_LIMITS, { clock });
+      const options = { ...shared, watches, holder: { name: 'a' }, isReady: () => isReady };
       void new WatchRelay(stream as never, { ...options, admit: (counter) => parseUid(counter?.value) });
     });
 
@@ -115,7 +131,7 @@ describe("a gateway's streams", () => {
       tell(9n, 9n);
       add(2n);
       await clock.settle();
-      expect([stream.take(), subscribers.size]).to.deep.equal([[], 1]);
+      expect([stream.take(), watches.underWay['listeners']]).to.deep.equal([[], 1]);
     });
 
     it('keeps only the newest event and stable number for a caller that does not read', async () => {
@@ -136,6 +152,7 @@ describe("a gateway's streams", () => {
       isReady = false;
       await clock.elapse(WATCH_HEARTBEAT_EVERY_MS);
       stream.emit('cancelled');
+      await clock.elapse(LINGER_MS);
       expect([stream.responses.length, subscribers.size, clock.timerCount]).to.deep.equal([1, 0, 0]);
     });
   });

@@ -7,6 +7,7 @@ import type { Cost } from '../../../../src/model/operation.js';
 import type { Principal } from '../../../../src/rpc/auth/access.js';
 import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
+import { fakeBackend } from '../../../harness/fixtures/backend.js';
 import { ca, leaf, nowMs } from '../../../harness/fixtures/certificates.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { redisFixture } from './fixture.js';
@@ -53,7 +54,7 @@ describe('the Redis port with TLS', () => {
       isCertificateRequired: true,
       authenticator: new Authenticator((token) => tokens.get(token)),
     };
-    const { gateway } = await start({ charge }, { clock, security });
+    const { gateway } = await start(fakeBackend({}, { charge }), { clock, security });
     const dial = (certificate = {}) =>
       new RespClient(
         connect({ host: '127.0.0.1', port: Number(gateway.address.split(':')[1]), ca: ca.cert, ...certificate }),

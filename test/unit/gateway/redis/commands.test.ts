@@ -2,6 +2,9 @@ import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import { systemClock } from '../../../../src/base/clock.js';
 import { SeqClient } from '../../../../src/client/client.js';
+import type { Backend } from '../../../../src/gateway/backend.js';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { SERVERS, type Server } from '../../contract/servers.js';
 import { redisFixture } from './fixture.js';
 import { encode, plain, type Value } from '../../../harness/interfaces/resp.js';
@@ -113,17 +116,19 @@ describe('the commands of the Redis port', () => {
   const { start } = redisFixture();
   let server: Server;
   let client: SeqClient;
+  let backend: Backend;
 
   before(async () => {
     server = await SERVERS['an AllocSvr']!();
     client = SeqClient.lazy({ endpoints: [server.address] });
+    backend = backendTo(server.address, { local: server.local });
   });
   after(async () => {
-    await client.close();
+    await Promise.all([client.close(), backend.close()]);
     server.close();
   });
 
-  const startAtOwner = () => start({ client, local: server.local }, { limits: { holdMs: 15_000 } });
+  const startAtOwner = () => start(backend, { limits: { holdMs: 15_000 } });
 
   for (const [title, lines] of Object.entries(DIALOGUES)) {
     it(title, async () => {
@@ -192,10 +197,10 @@ describe('the commands of the Redis port', () => {
     const { gateway, connect } = await start(undefined);
     const redis = connect();
     expect([plain(await redis.send('PING\r\n')), await redis.say('INCR i')]).to.deep.equal(
-      Array(2).fill('-LOADING UNAVAILABLE: this node is starting'),
+      Array(2).fill('-LOADING UNAVAILABLE: this node is starting (retry in 200 ms)'),
     );
     expect(await redis.say('INFO')).to.include('loading:1');
-    gateway.serve({ client, table: () => undefined, charge: () => undefined });
+    gateway.serve(backend);
     expect(await redis.send('PING\r\n')).to.equal('PONG');
     gateway.drain();
     expect(plain(await redis.send('PING\r\n'))).to.match(/^-LOADING .* draining/);
@@ -203,9 +208,50 @@ describe('the commands of the Redis port', () => {
     expect([...gateway.stats.failedCounts]).to.deep.equal([['UNAVAILABLE', 1]]);
   });
 
+  it('fails the PING of a health check, and of no working client, while it is cut off', async () => {
+    let isCutOff = false;
+    const { gateway, connect } = await start(fakeBackend({}, { isCutOff: () => isCutOff }));
+    const [probe, pooled] = [connect(), connect()];
+    expect([await probe.say('AUTH any'), await probe.say('PING'), await pooled.say('SELECT 0')]).to.deep.equal([
+      'OK',
+      'PONG',
+      'OK',
+    ]);
+    isCutOff = true;
+    expect([plain(await pooled.send('PING\r\n')), await probe.say('PING')]).to.deep.equal(
+      Array(2).fill('-LOADING UNAVAILABLE: this node is cut off from its cluster'),
+    );
+    expect(await pooled.say('PING')).to.equal('PONG');
+    gateway.drain();
+    expect(await probe.say('PING')).to.equal('PONG');
+  });
+
+  it('counts every call as activity while it drains, and no health check', async () => {
+    const clock = new VirtualClock();
+    const local = { takeKey: () => 1, tryServe: () => undefined };
+    const { gateway, connect } = await start(fakeBackend({}, { local }), { clock });
+    const redis = connect();
+    await redis.say('INCR i');
+    gateway.drain();
+    let isQuiet = false;
+    void gateway.untilQuiet().then(() => (isQuiet = true));
+    for (const [command, wanted] of [
+      ['INCR i', false],
+      ['INCR i', false],
+      ['PING', false],
+      ['PING', true],
+    ] as const) {
+      await clock.elapse(600);
+      expect(isQuiet, command).to.equal(wanted);
+      await redis.say(command);
+    }
+  });
+
   it('sends a number above 2^53 as a string to a client that would round it', async () => {
     const seqs = [2n ** 53n + 1n, 2n ** 53n + 1n, 5n];
-    const { gateway, connect } = await start({ local: { takeKey: () => seqs.shift(), tryServe: () => undefined } });
+    const { gateway, connect } = await start(
+      fakeBackend({}, { local: { takeKey: () => seqs.shift(), tryServe: () => undefined } }),
+    );
     const ioredis = new Redis(`redis://${gateway.address}`);
     try {
       expect([await connect().say('INCR j'), await ioredis.incr('j'), await ioredis.incr('j')]).to.deep.equal([

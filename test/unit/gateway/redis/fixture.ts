@@ -1,7 +1,8 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
-import type { Backend } from '../../../../src/gateway/backend.js';
+import type { Backend, BackendOptions } from '../../../../src/gateway/backend.js';
 import { RedisGateway, type RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
+import { fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.js';
 import { RespClient } from '../../../harness/interfaces/resp.js';
 
 /** Starts gateways and clients for the tests of a suite, and stops them after each test. */
@@ -18,7 +19,7 @@ export function redisFixture() {
 
   const connect = ({ address }: RedisGateway): RespClient => clients[clients.push(new RespClient(address)) - 1]!;
 
-  async function start(backend: Partial<Backend> | undefined, options: Partial<RedisGatewayOptions> = {}) {
+  async function start(backend: Backend | undefined, options: Partial<RedisGatewayOptions> = {}) {
     const gateway = await RedisGateway.start({
       address: '127.0.0.1:0',
       clock: systemClock,
@@ -26,18 +27,12 @@ export function redisFixture() {
       ...options,
     });
     gateways.push(gateway);
-    if (backend !== undefined)
-      gateway.serve({ table: () => undefined, charge: () => undefined, ...backend } as Backend);
+    if (backend !== undefined) gateway.serve(backend);
     return { gateway, connect: () => connect(gateway) };
   }
 
   return { start };
 }
-
-/**
- * Lets the event loop turn until the condition holds. It gives up in the end, so that a failed test does not keep its
- * process.
- */
 
 /** A request that a gateway has forwarded, and that waits for the test. */
 export interface Forwarded {
@@ -50,23 +45,23 @@ export interface Forwarded {
 }
 
 /** A backend whose requests take effect in the order that the test chooses, as retries through a takeover do. */
-export function manualBackend(): { readonly backend: Partial<Backend>; readonly requests: Forwarded[] } {
+export function manualBackend(options: Partial<BackendOptions> = {}): {
+  readonly backend: Backend;
+  readonly requests: Forwarded[];
+} {
   const requests: Forwarded[] = [];
-  const values = new Map<string, bigint>();
-  const key = (name: string) => {
-    const forward = (what: string, { timeoutMs }: { timeoutMs?: number }, change: (value: bigint) => bigint) =>
-      new Promise<bigint>((resolve, fail) => {
-        const finish = (): void => resolve(values.set(name, change(values.get(name) ?? 0n)).get(name)!);
-        requests.push({ what, timeoutMs, finish, fail });
-      });
-    const take = (count: number, options: object) =>
-      forward(`next ${name} ${count}`, options, (value) => value + BigInt(count));
-    return {
-      next: (options: object) => take(1, options),
-      nextRange: async (count: number, options: object) => ({ last: await take(count, options) }),
-      advance: (to: bigint, options: object) =>
-        forward(`advance ${name} ${to}`, options, (value) => (to > value ? to : value)),
-    };
-  };
-  return { backend: { client: { key } as unknown as Backend['client'] }, requests };
+  const values = new Map<unknown, bigint>();
+  const perform: FakeOwners['perform'] = (operation, { timeoutMs }) =>
+    new Promise((resolve, fail) => {
+      const { type, counter } = operation;
+      const amount = 'to' in operation ? operation.to : BigInt('count' in operation ? operation.count : 0);
+      const finish = (): void => {
+        const before = values.get(counter) ?? 0n;
+        const after = type === 'next' ? before + amount : amount > before ? amount : before;
+        values.set(counter, after);
+        resolve({ last: after, seq: after });
+      };
+      requests.push({ what: `${type} ${counter} ${amount}`, timeoutMs, finish, fail });
+    });
+  return { backend: fakeBackend({ perform }, options), requests };
 }

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import type { Local } from '../../../../src/gateway/backend.js';
+import type { BackendOptions, Local } from '../../../../src/gateway/backend.js';
 import { REDIS_LIMITS } from '../../../../src/gateway/redis/limits.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { type Forwarded, manualBackend, redisFixture } from './fixture.js';
@@ -12,9 +12,9 @@ const KIB = 1024;
 describe('the pipeline of a Redis connection', () => {
   const { start } = redisFixture();
 
-  async function startManual(...[extra, options]: Partial<Parameters<typeof start>>) {
-    const { backend, requests } = manualBackend();
-    const { gateway, connect } = await start({ ...backend, ...extra }, options);
+  async function startManual(extra: Partial<BackendOptions> = {}, options: Parameters<typeof start>[1] = {}) {
+    const { backend, requests } = manualBackend(extra);
+    const { gateway, connect } = await start(backend, options);
     const taken = async (count: number): Promise<Forwarded[]> => {
       await untilTrue(() => requests.length >= count);
       return requests.splice(0);
@@ -96,7 +96,7 @@ describe('the pipeline of a Redis connection', () => {
   });
 
   it("serves a connection one command at a time while others fill the gateway's limit", async () => {
-    const { client, connect, taken } = await startManual({}, { limits: { inFlightMax: 2 } });
+    const { client, connect, taken } = await startManual({}, { limits: { inFlightMax: 3 } });
     const stuckReplies = client.pipeline(['INCR a', 'INCR b']);
     const stuck = await taken(2);
     const replies = connect().pipeline(['INCR c', 'INCR d']);
@@ -135,7 +135,7 @@ describe('the pipeline of a Redis connection', () => {
 
   describe('with large messages', () => {
     const BIG = 'x'.repeat(256 * KIB);
-    const LIMITS = { bytesPerConnectionMax: 512 * KIB, bytesMax: 600 * KIB };
+    const LIMITS = { bytesPerConnectionMax: 512 * KIB, bytesMax: 800 * KIB };
     /** More than the kernel buffers of a connection hold. */
     const ECHO_COUNT = 96;
 
@@ -179,7 +179,7 @@ describe('the pipeline of a Redis connection', () => {
       client.socket.write(encode('ECHO', BIG, BIG).subarray(0, 500 * KIB));
       await untilTrue(() => gateway.underWay['heldBytes'] === 500 * KIB - REDIS_LIMITS.freeBytesPerConnection);
       const other = connect();
-      expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 120 * KIB)))).to.match(
+      expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 140 * KIB)))).to.match(
         /^-TRYAGAIN RESOURCE_EXHAUSTED: a command may take/,
       );
       await other.closed;

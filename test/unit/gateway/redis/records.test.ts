@@ -4,6 +4,7 @@ import { SeqClient } from '../../../../src/client/client.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
 import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.js';
+import { backendTo, fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.js';
 import { redisFixture } from './fixture.js';
 import type { RespClient } from '../../../harness/interfaces/resp.js';
 import { untilTrue } from '../../../harness/until.js';
@@ -12,20 +13,21 @@ describe('writers and readers on the Redis port', () => {
   const { start } = redisFixture();
   let server: MemorySeqServer;
   let client: SeqClient;
+  let backend: Backend;
 
   before(async () => {
     server = await MemorySeqServer.start({ writeTimeoutMs: 600_000 });
     client = SeqClient.lazy({ endpoints: [server.address] });
+    backend = backendTo(server.address);
   });
   after(async () => {
-    await client.close();
+    await Promise.all([client.close(), backend.close()]);
     await server.close();
   });
 
-  const open = async (): Promise<RespClient> => (await start({ client }, { limits: { holdMs: 15_000 } })).connect();
+  const open = async (): Promise<RespClient> => (await start(backend, { limits: { holdMs: 15_000 } })).connect();
   const reserve = async (redis: RespClient, names: string) =>
     (await redis.say(`SEQ.RESERVE ${names}`)) as [string, ...string[]];
-  const withClient = async (fake: object) => start({ client: fake as Backend['client'] });
 
   it('reserves many counters at once, and settles them at another gateway', async () => {
     const [one, other] = [await open(), await open()];
@@ -51,9 +53,9 @@ describe('writers and readers on the Redis port', () => {
   });
 
   it("judges each counter alone, and by the writer's time if its owner gives no verdict", async () => {
-    const settleOf = (outcome: string) => () =>
-      outcome === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve(outcome);
-    const redis = (await withClient({ key: (outcome: string) => ({ settle: settleOf(outcome) }) })).connect();
+    const perform: FakeOwners['perform'] = ({ counter: outcome }) =>
+      outcome === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve({ outcome });
+    const redis = (await start(fakeBackend({ perform }))).connect();
     const ticket = formatTicket({
       id: 'x',
       lastsMs: 1_000,
@@ -61,6 +63,12 @@ describe('writers and readers on the Redis port', () => {
     });
     expect(await redis.say(`SEQ.SETTLE ${ticket} 999`)).to.deep.equal(['late']);
     expect(await redis.say(`SEQ.SETTLE ${ticket} 1000`)).to.deep.equal(['late', 'unknown', 'down']);
+  });
+
+  it('makes tickets whose ids say nothing about each other', async () => {
+    const redis = await open();
+    const ids = [await reserve(redis, 'KEY t'), await reserve(redis, 'KEY t')].map(([text]) => parseTicket(text).id);
+    expect(new Set(ids.map((id) => id.slice(0, 8))).size).to.equal(2);
   });
 
   it('frees no other number than the one in the ticket', async () => {
@@ -73,14 +81,11 @@ describe('writers and readers on the Redis port', () => {
   it('cancels a reservation whose writer disconnected before the reply', async () => {
     const cancels: unknown[] = [];
     let grant: ((reserved: object) => void) | undefined;
-    const key = () => ({
-      settle: (id: string, { seq, cancel }: { seq: bigint; cancel: boolean }) =>
-        Promise.resolve(cancels.push([id, seq, cancel])),
-    });
-    const { gateway, connect } = await withClient({
-      key,
+    const owners: FakeOwners = {
+      perform: (operation) => Promise.resolve({ count: cancels.push(operation) }),
       reserveMany: () => new Promise((resolve) => (grant = resolve)),
-    });
+    };
+    const { gateway, connect } = await start(fakeBackend(owners));
     const redis = connect();
     void redis.say('SEQ.RESERVE KEY d');
     await untilTrue(() => grant !== undefined);
@@ -88,7 +93,7 @@ describe('writers and readers on the Redis port', () => {
     await untilTrue(() => gateway.stats.openCount === 0);
     grant?.({ id: 'x', seqs: [7n], lastsMs: 1_000 });
     await untilTrue(() => gateway.underWay['operations'] === 0);
-    expect(cancels).to.deep.equal([['x', 7n, true]]);
+    expect(cancels).to.deep.equal([{ type: 'settle', counter: 'd', id: 'x', seq: 7n, cancel: true }]);
   });
 
   it('shows a record early, once for each settle, and keeps the cursor below the open number', async () => {
@@ -114,19 +119,20 @@ describe('writers and readers on the Redis port', () => {
   });
 
   it('reports an outage only if no other counter has news', async () => {
-    const answers = [new SeqError('TIMEOUT', 'no owner'), { stable: 1n, latest: 1n }];
-    const redis = (await withClient({ key: () => ({}), stabilityMany: () => Promise.resolve(answers) })).connect();
+    const perform: FakeOwners['perform'] = ({ counter }) =>
+      counter === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve({ stable: 1n });
+    const redis = (await start(fakeBackend({ perform }))).connect();
     expect(await redis.say('SEQ.STABLE KEY down 0 up 0')).to.deep.equal([['up', '1']]);
     expect(await redis.say('SEQ.STABLE KEY down 0 up 1')).to.equal('-LOADING TIMEOUT: no owner');
   });
 
   it('ends a blocking read when its client disconnects, and answers it when the gateway stops', async () => {
-    const { gateway, connect } = await start({ client });
+    const { gateway, connect } = await start(backend);
     const [leaving, staying] = [connect(), connect()];
     const replies = [leaving, staying].flatMap((redis, at) =>
       redis.pipeline([`SEQ.STABLE BLOCK 60000 UID ${10 + at} 0`, 'PING']),
     );
-    const waitingCount = (): number => client.underWay['subscriptions'] ?? -1;
+    const waitingCount = (): number => backend.underWay['listeners'] ?? -1;
     await untilTrue(() => waitingCount() === 2);
     expect(gateway.stats.commandCount).to.equal(2);
     leaving.socket.destroy();

@@ -10,12 +10,14 @@ import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
 import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { AdminServiceService } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
+import { TOKEN_CHECK_EVERY_MS } from '../../../../src/rpc/server/call-limiter.js';
 import { EXPIRY_CHECK_EVERY_MS } from '../../../../src/rpc/server/connection-age.js';
 import { LISTENER_LIMITS } from '../../../../src/rpc/server/listener.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
+import { frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../../../harness/fixtures/certificates.js';
 import { eventually, untilTrue } from '../../../harness/until.js';
@@ -35,11 +37,14 @@ describe('a gRPC port with TLS', () => {
   /** What the server says: by default at once. */
   let answered: object | Promise<object>;
 
+  let isRevoked: boolean;
+
   beforeEach(() => {
     answered = {};
     refused = [];
     trail = [];
     payers = [];
+    isRevoked = false;
   });
   afterEach(async () => {
     for (const end of toEnd.splice(0).reverse()) await end();
@@ -48,7 +53,9 @@ describe('a gRPC port with TLS', () => {
   async function serve({ own = alloc, isCertificateRequired = true, clock = systemClock } = {}): Promise<GrpcServer> {
     identity = new TlsIdentity({ ca: ca.cert, ...own });
     const handlers = new Handlers({ clock: systemClock, onBug: (error) => expect.fail(String(error)) });
-    const authenticator = new Authenticator((token) => (token === TOKEN ? { role: 'client', name: 'bob' } : undefined));
+    const authenticator = new Authenticator((token) =>
+      token === TOKEN && !isRevoked ? { role: 'client', name: 'bob' } : undefined,
+    );
     const server = await GrpcServer.start({
       address: '127.0.0.1:0',
       clock,
@@ -60,6 +67,10 @@ describe('a gRPC port with TLS', () => {
           implementation: {
             getRoute: handlers.unary((_request, { quotaKey: payer }) => (payers.push(payer), answered)),
           },
+        },
+        {
+          definition: SeqServiceService,
+          implementation: { watch: handlers.duplex((stream) => void stream.resume().write({ events: [] })) },
         },
         { definition: AdminServiceService, implementation: { transferLeader: handlers.unary(() => ({})) } },
       ],
@@ -132,6 +143,56 @@ describe('a gRPC port with TLS', () => {
     const bad = await leaf({ role: 'client', name: 'x' }, { by: strangers });
     expect((await errorOf(route(dial(address, bad, { token: TOKEN })))).code).to.equal('UNAVAILABLE');
   });
+
+  it('ends an open stream once its token is revoked, and no other', async () => {
+    const clock = new VirtualClock();
+    clock.jumpWall(nowMs - clock.wallMs());
+    const { address, stats } = await serve({ isCertificateRequired: false, clock });
+    const channels = [
+      dial(address, undefined, { token: TOKEN }),
+      dial(address, await leaf({ role: 'client', name: 'a' })),
+    ];
+    const [byToken, byCertificate] = channels.map((channel) => channel.duplexStream(SeqServiceService.watch));
+    byCertificate!.on('error', () => undefined);
+    await Promise.all([once(byToken!, 'data'), once(byCertificate!, 'data')]);
+    clock.advance(TOKEN_CHECK_EVERY_MS);
+    expect(stats.calls.deniedCount).to.equal(0);
+    isRevoked = true;
+    clock.advance(TOKEN_CHECK_EVERY_MS);
+    expect(stats.calls.deniedCount).to.equal(1);
+    const [error] = await once(byToken!, 'error');
+    expect(channels[0]!.errorOf(error)).to.include({ code: 'UNAUTHENTICATED', definite: false });
+  });
+
+  for (const [role, isBlocked] of [
+    ['gateway', false],
+    ['alloc', false],
+    ['client', true],
+  ] as const) {
+    it(`${isBlocked ? 'blocks' : 'never blocks'} the address of a ${role} for its neighbour's faults`, async () => {
+      const server = await serve();
+      const certificate = await leaf({ role, name: 'a' });
+      await route(dial(server.address, certificate));
+      const neighbour = connect({
+        port: Number(server.address.split(':')[1]),
+        host: '127.0.0.1',
+        ca: ca.cert,
+        ALPNProtocols: ['h2'],
+        ...(await leaf({ role: 'client', name: 'b' })),
+      });
+      const pings = Array.from({ length: 100 }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) }));
+      neighbour.on('error', () => undefined).resume();
+      neighbour.write(Buffer.concat([PREFACE, frame({ type: TYPES.settings }), ...pings]));
+      await new Promise((resolve) => neighbour.once('close', resolve));
+      const outcome = await route(dial(server.address, certificate)).then(
+        () => 'served',
+        () => 'refused',
+      );
+      expect([outcome, server.stats.connections.blockedCount]).to.deep.equal(
+        isBlocked ? ['refused', 1] : ['served', 0],
+      );
+    });
+  }
 
   it('knows a caller without a certificate by a token, and nobody else', async () => {
     const { address } = await serve({ isCertificateRequired: false });

@@ -120,7 +120,7 @@ function limiterOf(clock: VirtualClock, penalize: () => void, isPublicApiOnly = 
     isPublicApiOnly,
     clock,
     definitions: [RouteServiceService],
-    penalize,
+    listener: { penalize, noteReset: penalize },
     authenticator: undefined,
     audit: undefined,
   });

@@ -11,6 +11,7 @@ import { type GetRouteRequest, RouteServiceService, SeqServiceService } from '..
 import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
 import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
+import { PACED_CONNECTION_MS } from '../../../../src/rpc/server/listener.js';
 import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
 import {
   ADDED_CALLS_REVIEW_MS,
@@ -24,7 +25,7 @@ import {
   REDUCED_CALLS_MAX,
 } from '../../../../src/rpc/server/http2-layer.js';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
-import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { GrpcServer, type ServeOptions } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import {
   callHeaders,
@@ -49,9 +50,13 @@ describe('limiters of a gRPC server', () => {
   let port: number;
   const sockets: Socket[] = [];
   const sessions: ClientHttp2Session[] = [];
+  let blocked: string[];
 
-  beforeEach(async () => {
+  beforeEach(() => start());
+
+  async function start(options: Partial<ServeOptions> = {}): Promise<void> {
     clock = new VirtualClock();
+    blocked = [];
     const handlers = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) });
     const implementation = {
       getRoute: handlers.unary(({ setsVersion }: GetRouteRequest) => {
@@ -68,9 +73,15 @@ describe('limiters of a gRPC server', () => {
       { definition: RouteServiceService, implementation },
       { definition: SeqServiceService, implementation: waiting },
     ];
-    server = await GrpcServer.start({ address: '127.0.0.1:0', services, clock });
+    server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      services,
+      clock,
+      onBlocked: (address) => blocked.push(address),
+      ...options,
+    });
     port = Number(server.address.split(':')[1]);
-  });
+  }
 
   afterEach(() => {
     for (const socket of sockets.splice(0)) socket.destroy();
@@ -392,9 +403,47 @@ describe('limiters of a gRPC server', () => {
     await end;
     expect(connections().faultyCount).to.equal(1);
     await cut(await dial());
-    expect(connections().faultyCount).to.equal(2);
+    expect([connections().faultyCount, connections().blockedCount, blocked]).to.deep.equal([2, 1, ['127.0.0.1']]);
     clock.advance((FAULTS_MAX / FAULT_DECAY_PER_SECOND) * 1_000);
     await http2();
+  });
+
+  /** Calls that are reset in the same read that opens them, and then a PING, whose answer shows that they were read. */
+  async function resetCalls(socket: Socket, headers: readonly (readonly [string, string])[]): Promise<void> {
+    const calls = Array.from({ length: FAULTS_MAX }, (_, at) => [
+      headerFrames(callHeaders(RouteServiceService.getRoute.path, headers), 2 * at + 1),
+      frame({ type: TYPES.rstStream, stream: 2 * at + 1, payload: Buffer.of(0, 0, 0, 8) }),
+    ]);
+    const mark = Buffer.from('all read');
+    let isRead = false;
+    socket.on('data', (chunk: Buffer) => (isRead ||= chunk.includes(mark)));
+    socket.write(Buffer.concat([GREETING, ...calls.flat(), frame({ type: TYPES.ping, payload: mark })]));
+    await untilTrue(() => isRead || socket.destroyed);
+  }
+
+  it('takes calls that missed their deadlines for no violation, unlike other resets', async () => {
+    await resetCalls(await dial(), [['grpc-timeout', '5m']]);
+    expect([connections().faultyCount, blocked]).to.deep.equal([0, []]);
+    await resetCalls(await dial(), []);
+    await untilTrue(() => blocked.length === 1);
+  });
+
+  it('blocks no address on a gateway, but closes the offender and paces the new connections', async () => {
+    server.cut();
+    await start({ isShared: true });
+    const bystander = await dial();
+    bystander.write(GREETING);
+    const offender = await dial();
+    await Promise.all([resetCalls(offender, []), cut(offender)]);
+    const newcomers = [await dial(), await dial()];
+    for (const socket of newcomers) socket.write(GREETING);
+    await untilTrue(() => connections().openCount === 3);
+    clock.advance(PACED_CONNECTION_MS);
+    await untilTrue(() => newcomers[0]!.bytesRead > 0);
+    expect(newcomers[1]!.bytesRead).to.equal(0);
+    clock.advance(PACED_CONNECTION_MS);
+    await untilTrue(() => newcomers[1]!.bytesRead > 0);
+    expect([bystander.destroyed, connections().faultyCount, blocked]).to.deep.equal([false, 1, []]);
   });
 
   it('cuts a connection with too many requests that cannot be read', async () => {

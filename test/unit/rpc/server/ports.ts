@@ -1,9 +1,8 @@
 import { connect as connectHttp2 } from 'node:http2';
 import type { Socket } from 'node:net';
 import { expect } from 'chai';
-import type { Backend } from '../../../../src/gateway/backend.js';
 import { RedisGateway } from '../../../../src/gateway/redis/server.js';
-import { HttpGateway } from '../../../../src/gateway/server.js';
+import { HttpGateway } from '../../../../src/gateway/http/server.js';
 import type { Role } from '../../../../src/rpc/auth/access.js';
 import { type FrameStream, peerMethods, peerServiceOf } from '../../../../src/rpc/codec/peer.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
@@ -11,6 +10,7 @@ import type { PortOptions } from '../../../../src/rpc/server/listener.js';
 import { GrpcServer, type ServerSecurity } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { AdminServer } from '../../../../src/telemetry/admin-server.js';
+import { fakeBackend } from '../../../harness/fixtures/backend.js';
 import { debugParts } from '../../telemetry/debug-fixture.js';
 
 export type Options = PortOptions & { readonly security?: ServerSecurity | undefined };
@@ -65,8 +65,7 @@ export const PORTS: readonly Port[] = [
     async start(options, work) {
       const gateway = await HttpGateway.start({ ...options, observe: () => undefined, onBug });
       const current = () => work().then(() => ({ seq: 0n, exact: true }));
-      const client = { current, uid: () => ({ current }) } as unknown as Backend['client'];
-      gateway.serve({ client, table: () => undefined, charge: () => undefined });
+      gateway.serve(fakeBackend({ perform: current }));
       return { address: gateway.address, close: () => gateway.stop() };
     },
     callerOn: (socket) => httpCaller(socket, '/v1/uids/1'),
@@ -78,8 +77,7 @@ export const PORTS: readonly Port[] = [
     async start(options, work) {
       const gateway = await RedisGateway.start({ ...options, onBug });
       const current = () => work().then(() => ({ seq: 0n, exact: true }));
-      const client = { uid: () => ({ current }) } as unknown as Backend['client'];
-      gateway.serve({ client, table: () => undefined, charge: () => undefined });
+      gateway.serve(fakeBackend({ perform: current }));
       return { address: gateway.address, close: () => gateway.stop() };
     },
     callerOn: (socket) =>

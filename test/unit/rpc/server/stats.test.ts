@@ -11,6 +11,7 @@ describe('sumServerStats', () => {
       wrongProtocolCount: 4 * unit,
       faultyCount: 8 * unit,
       expiredCount: 11 * unit,
+      blockedCount: 12 * unit,
     },
     calls: {
       openCount: 5 * unit,

@@ -11,7 +11,7 @@ import {
 } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
-import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary.js';
+import { DISCARD_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
 import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../harness/network/raw-http2.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { untilTrue } from '../../../harness/until.js';

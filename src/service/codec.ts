@@ -1,43 +1,43 @@
-import { unreachable } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
+import { unreachable } from '../base/assert.js';
+import { refusalOf, SeqError } from '../base/errors.js';
 import {
   BATCH_ITEMS_MAX,
   checked,
-  MANY_TYPES,
   type ManyType,
   type Operation,
   type OperationOf,
-  OPERATIONS,
   type OperationType,
+  type Outcome,
   type Result,
   STABLE_WAIT_MAX_MS,
-} from '../../model/operation.js';
-import { isNewer, type Version } from '../../model/version.js';
-import { exchangeCall, OP_KIND, type OpsFrame } from '../../rpc/codec/exchange.js';
-import { callerVersionFromWire, deltaToWire, tableToWire } from '../../rpc/codec/model.js';
-import { asIs } from '../../rpc/codec/protobuf.js';
-import { encodeBatch, nextManyCall, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
-import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
-import * as wire from '../../rpc/gen/seqsvr/v1/seq.js';
-import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import type { CallContext } from '../../rpc/server/service.js';
-import { errorToDetail } from '../../rpc/status.js';
-import { refusalOf } from '../node.js';
-import type { RoutingState } from '../routing-state.js';
-import type { Locator } from '../types.js';
-import type { BatchItem, Outcome } from './pending-operations.js';
+} from '../model/operation.js';
+import { type Version } from '../model/version.js';
+import { exchangeCall, OP_KIND, type OpsFrame } from '../rpc/codec/exchange.js';
+import { callerVersionFromWire } from '../rpc/codec/model.js';
+import { asIs } from '../rpc/codec/protobuf.js';
+import {
+  encodeBatch,
+  nextManyCall,
+  withCheckedTags,
+  withExactText,
+  withRoutingTable,
+} from '../rpc/codec/seq-service.js';
+import type * as common from '../rpc/gen/seqsvr/v1/common.js';
+import * as wire from '../rpc/gen/seqsvr/v1/seq.js';
+import { UIDS_PER_REQUEST_MAX } from '../rpc/limits.js';
+import { errorToDetail } from '../rpc/status.js';
 
-/** Translates between the messages of SeqService and operations, for an AllocSvr and for the test server. */
+/** Translates between the messages of SeqService and operations, for every server that offers it. */
 
 const { SeqServiceService: SERVICE } = wire;
 
 /** The methods of SeqService with the codecs of a server. A number is that of the response's `routing` field. */
 export const SEQ_SERVICE = {
-  next: withRoutingTable(SERVICE.next, 4),
+  next: withCheckedTags(withRoutingTable(SERVICE.next, 4)),
   nextMany: nextManyCall,
-  current: withRoutingTable(SERVICE.current, 4),
+  current: withCheckedTags(withRoutingTable(SERVICE.current, 4)),
   exchange: exchangeCall,
-  advance: withRoutingTable(SERVICE.advance, 3),
+  advance: withCheckedTags(withRoutingTable(SERVICE.advance, 3)),
   nextKey: withExactText(withRoutingTable(SERVICE.nextKey, 4), wire.NextKeyRequest),
   nextManyKeys: withExactText({ ...SERVICE.nextManyKeys, responseSerialize: asIs }, wire.NextManyKeysRequest),
   currentKey: withExactText(withRoutingTable(SERVICE.currentKey, 4), wire.CurrentKeyRequest),
@@ -63,6 +63,15 @@ interface Requests {
 export type UnaryRequest = Requests[OperationType];
 export type BatchRequest = wire.NextManyRequest | wire.NextManyKeysRequest;
 export type ManyRequest = wire.ReserveManyRequest | wire.SettleManyRequest | wire.StableManyRequest;
+
+/** `Counter` is how a server refers to a counter. */
+export interface Locator<Counter> {
+  /**
+   * Finds the counter of a uid or of a key's bytes. `known` is the version of the caller's table. Throws
+   * INVALID_ARGUMENT if the set has no such counter, and UNAVAILABLE if the node cannot tell yet.
+   */
+  locate(name: bigint | Buffer, known: Version): Counter;
+}
 
 const NO_BYTES = new Uint8Array();
 
@@ -107,31 +116,6 @@ const MANY_RESPONSES = {
   stable: wire.StableManyResponse,
 };
 
-/** Returns the handlers of all operations, by the names that their methods have in SEQ_SERVICE. */
-export function handlersOfOperations<Handler>(handlerOf: (type: OperationType) => Handler): Record<string, Handler> {
-  const handlers: Record<string, Handler> = {};
-  for (const type of Object.keys(OPERATIONS) as OperationType[]) {
-    const { uid, key } = OPERATIONS[type].methods;
-    for (const method of [uid, key]) handlers[method.charAt(0).toLowerCase() + method.slice(1)] = handlerOf(type);
-  }
-  return handlers;
-}
-
-/** Returns the handlers of ReserveMany, SettleMany and StableMany. */
-export function handlersOfMany<Handler>(handlerOf: (type: ManyType) => Handler): Record<string, Handler> {
-  return Object.fromEntries(MANY_TYPES.map((type) => [`${type}Many`, handlerOf(type)]));
-}
-
-/** Wraps a handler whose codec delivers a SeqError in place of an invalid request. */
-export function rejectInvalid<Request extends object, Response>(
-  answer: (request: Request, context: CallContext) => Response,
-) {
-  return (request: Request | SeqError, context: CallContext): Response => {
-    if (request instanceof SeqError) throw request;
-    return answer(request, context);
-  };
-}
-
 /** Decodes the request of a unary method. Throws INVALID_ARGUMENT, and the errors of Locator.locate(). */
 export function decodeOperation<Type extends OperationType, Counter>(
   type: Type,
@@ -163,11 +147,6 @@ export function decodeMany<Counter>(
       return refusalOf(error);
     }
   });
-}
-
-/** A batch waits only if this is true, because the caller must learn of an invalid item at once. */
-export function areValid<Item>(items: readonly (Item | SeqError)[]): items is Item[] {
-  return !items.some((item) => item instanceof SeqError);
 }
 
 /** Decodes one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
@@ -305,8 +284,8 @@ export function decodeBatch<Counter>(request: BatchRequest, node: Locator<Counte
 }
 
 /** Encodes a part of a batch's response. An error carries `version`, the version of our routing table. */
-export function encodeItems(items: readonly BatchItem[], version: Version | undefined): Uint8Array {
-  const toWire = (item: BatchItem): wire.NextManyItem =>
+export function encodeItems(items: readonly Outcome<'next'>[], version: Version | undefined): Uint8Array {
+  const toWire = (item: Outcome<'next'>): wire.NextManyItem =>
     item instanceof SeqError
       ? { seq: 0n, epoch: 0n, error: errorToDetail(item, version) }
       : { seq: item.first, epoch: BigInt(item.epoch), error: undefined };
@@ -343,16 +322,3 @@ export interface RoutingUpdate {
 
 /** For a caller whose table is up to date. */
 export const NO_ROUTING_UPDATE: RoutingUpdate = { routing: undefined, routingDelta: undefined };
-
-/** Returns a delta if one is available and shorter, else the full table, or `undefined` if `known` is up to date. */
-export function routingUpdateFor(routing: RoutingState, known: Version): RoutingUpdate | undefined {
-  const { table, updatesSent } = routing;
-  if (table === undefined || !isNewer(table.version, known)) return undefined;
-  const delta = routing.deltaFrom(known);
-  if (delta === undefined) {
-    updatesSent.wholeCount += 1;
-    return { routing: tableToWire(table), routingDelta: undefined };
-  }
-  updatesSent.deltaCount += 1;
-  return { routing: undefined, routingDelta: deltaToWire(delta) };
-}

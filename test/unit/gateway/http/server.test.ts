@@ -1,20 +1,22 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { SeqError } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
-import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../src/gateway/server.js';
-import { expectIdle } from '../../harness/idle.js';
-import { VirtualClock } from '../../harness/virtual-clock.js';
-import { pause, untilTrue } from '../../harness/until.js';
-import { ask, RawConnection, type TestRequest, type Reply } from './http.js';
+import { systemClock as clock } from '../../../../src/base/clock.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { ClientCore } from '../../../../src/client/core.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import { sharedCore } from '../../../../src/gateway/backend.js';
+import { GATEWAY_LIMITS } from '../../../../src/gateway/http/limits.js';
+import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../../src/gateway/http/server.js';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { pause, untilTrue } from '../../../harness/until.js';
+import { ask, RawConnection, type TestRequest, type Reply } from './client.js';
 
 const JSON_TYPE = { 'content-type': 'application/json' };
 
 describe('HttpGateway', () => {
   let memory: MemorySeqServer;
-  let client: SeqClient;
+  let core: ClientCore;
   let gateway: HttpGateway;
   let bugs: unknown[];
   let events: GatewayEvent[];
@@ -28,7 +30,7 @@ describe('HttpGateway', () => {
       onBug: (error) => bugs.push(error),
       ...change,
     });
-    server.serve({ client, table: () => memory.table, charge: () => undefined });
+    server.serve(backendTo(memory.address, { core, table: () => memory.table }));
     others.push(server);
     return server;
   };
@@ -45,7 +47,7 @@ describe('HttpGateway', () => {
   /** Checks that the gateway still serves, and that no request or call is left behind. */
   const expectRecovered = async (server: HttpGateway): Promise<void> => {
     memory.heal();
-    server.serve({ client, table: () => memory.table, charge: () => undefined });
+    server.serve(backendTo(memory.address, { core, table: () => memory.table }));
     // A small gateway has room for the call only once it has noticed the disconnects.
     await expectIdle(server);
     await expectIdle(
@@ -53,14 +55,14 @@ describe('HttpGateway', () => {
         expect((await ask(server.address, { method: 'POST', path: '/v1/uids/77:next' })).status).to.equal(200),
       server,
     );
-    expect(client.status().inFlightCount).to.equal(0);
+    expect(core.calls.inFlightCount).to.equal(0);
   };
 
   beforeEach(async () => {
     bugs = [];
     events = [];
     memory = await MemorySeqServer.start({ lastUid: 2n ** 40n });
-    client = SeqClient.lazy({ endpoints: [memory.address] });
+    core = sharedCore({ endpoints: [memory.address] });
     gateway = await start();
   });
   afterEach(async function () {
@@ -68,7 +70,7 @@ describe('HttpGateway', () => {
       if (this.currentTest?.state === 'passed') for (const server of others) await expectRecovered(server);
     } finally {
       for (const server of others.splice(0)) await server.stop();
-      await client.close();
+      await core.close();
       await memory.close();
     }
     expect(bugs).to.deep.equal([]);
@@ -365,7 +367,7 @@ describe('HttpGateway', () => {
       'UNAVAILABLE',
       true,
     ]);
-    early.serve({ client, table: () => memory.table, charge: () => undefined });
+    early.serve(backendTo(memory.address, { core, table: () => memory.table }));
     expect((await ask(early.address, { path: '/v1/uids/1' })).status).to.equal(200);
   });
 
@@ -379,11 +381,7 @@ describe('HttpGateway', () => {
   it('answers 500 to a bug, tells the process, and shows nothing of it', async () => {
     const bug = new Error('the secret');
     const fail = (): Promise<never> => Promise.reject(bug);
-    gateway.serve({
-      client: { uid: () => ({ current: fail }) } as unknown as SeqClient,
-      table: () => undefined,
-      charge: () => undefined,
-    });
+    gateway.serve(fakeBackend({ perform: fail }));
     const { status, text } = await get('/v1/uids/1');
     expect([status, text.includes('secret')]).to.deep.equal([500, false]);
     expect(bugs.splice(0)).to.deep.equal([bug]);
@@ -567,7 +565,7 @@ describe('HttpGateway', () => {
     });
 
     it('refuses requests beyond those in flight', async () => {
-      const small = await start({ limits: { inFlightMax: 2 } });
+      const small = await start({ limits: { inFlightMax: 3 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 100 }, times: 2 });
       const connection = new RawConnection(small.address, `${NEXT}\r\n`.repeat(3));
       await connection.answers(3);
@@ -581,8 +579,7 @@ describe('HttpGateway', () => {
     });
 
     it('cuts a connection whose requests run too far ahead of their answers, and drops the rest', async () => {
-      let nowMs = 0;
-      const small = await start({ limits: { pipelineDepthMax: 2 }, clock: { ...clock, nowMs: () => nowMs } });
+      const small = await start({ limits: { pipelineDepthMax: 2 } });
       const bystander = new RawConnection(small.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await bystander.answers();
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 }, times: 2 });
@@ -592,35 +589,34 @@ describe('HttpGateway', () => {
       await fine.closed;
       expect(fine.received).to.equal('');
       expect(memory.callCounts.next).to.equal(2);
-      // Each flood costs 16.5 faults, so the sixteenth blocks the address. Its existing connections stay open.
+      // Each flood costs 16.5 faults, which would block the address of any other port.
       for (let floods = 1; floods < 16; floods += 1) await new RawConnection(small.address, FLOOD).closed;
       const again = new RawConnection(small.address, `${NEXT}\r\n`);
       await again.answers();
-      expect(again.received).to.equal('');
-      expect(small.stats.refusedCount).to.equal(17);
+      expect(again.received).to.include('HTTP/1.1 200');
+      expect(small.stats.refusedCount).to.equal(16);
+      again.socket.destroy();
       bystander.socket.write('GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await bystander.answers(2);
       expect(bystander.received.match(/HTTP\/1\.1 200/g)).to.have.length(2);
       bystander.socket.destroy();
-      nowMs = 13_000;
-      const later = new RawConnection(small.address, `${NEXT}\r\n`);
-      await later.answers();
-      expect(later.received).to.include('HTTP/1.1 200');
-      later.socket.destroy();
     });
 
-    it('closes all connections of a blocked address that keeps flooding', async () => {
-      let nowMs = 0;
-      const flooded = await start({ limits: { pipelineDepthMax: 8 }, clock: { ...clock, nowMs: () => nowMs } });
+    it('closes only the connections that flood, however many of one address do', async () => {
+      const flooded = await start({ limits: { pipelineDepthMax: 8 } });
       const connections = Array.from({ length: 30 }, () => new RawConnection(flooded.address, `${NEXT}\r\n`));
       for (const connection of connections) await connection.answers();
-      for (const connection of connections.slice(0, 17)) {
+      for (const connection of connections.splice(0, 20)) {
         connection.socket.write(FLOOD);
         await connection.closed;
       }
-      expect(flooded.stats.refusedCount).to.equal(30);
-      for (const connection of connections) await connection.closed;
-      nowMs = 13_000;
+      for (const connection of connections) {
+        connection.socket.write(`${NEXT}\r\n`);
+        await connection.answers(2);
+        expect(connection.received.match(/HTTP\/1\.1 200/g)).to.have.length(2);
+        connection.socket.destroy();
+      }
+      expect(flooded.stats.refusedCount).to.equal(20);
     });
 
     it('refuses the only request of a connection while too many are being processed', async () => {
@@ -643,31 +639,27 @@ describe('HttpGateway', () => {
       await expectRecovered(gateway);
     });
 
-    it('rejects a body that finds no room within its timeout, and accepts others once there is room', async () => {
-      const small = await start({ limits: { bodyBytesInFlightMax: 100 } });
+    it("rejects a body that finds no room within its timeout, but neither another's nor a later one", async () => {
+      const small = await start({ limits: { bodyBytesInFlightMax: 148 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const json = `${NEXT}content-type: application/json\r\n`;
-      const first = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
+      const bodyOf = (sizeBytes: number): string => `content-length: ${sizeBytes}\r\n\r\n${'{}'.padEnd(sizeBytes)}`;
+      const statusOf = async (request: string): Promise<string> => {
+        const connection = new RawConnection(small.address, request);
+        await connection.answers();
+        connection.socket.destroy();
+        return connection.received.slice(9, 12);
+      };
+      const first = new RawConnection(small.address, `${json}${bodyOf(90)}`);
       await untilTrue(() => memory.callCounts.next > 0);
-      for (const body of [
-        'content-length: 11\r\n\r\n{"count":1}',
-        'transfer-encoding: chunked\r\n\r\nb\r\n{"count":1}\r\n0\r\n\r\n',
-      ]) {
-        const second = new RawConnection(small.address, `${json.replace(':next', ':next?timeout=200ms')}${body}`);
-        await second.answers();
-        expect(second.received).to.include('HTTP/1.1 429');
-        second.socket.destroy();
-      }
-      const without = new RawConnection(small.address, `${NEXT}\r\n`);
-      await without.answers();
-      expect(without.received).to.include('HTTP/1.1 200');
-      without.socket.destroy();
+      const hurried = json.replace(':next', ':next?timeout=200ms');
+      const chunked = `transfer-encoding: chunked\r\n\r\n20\r\n${'{}'.padEnd(32)}\r\n0\r\n\r\n`;
+      for (const body of [bodyOf(32), chunked]) expect(await statusOf(`${hurried}${body}`)).to.equal('429');
+      expect(await statusOf(`${json}${bodyOf(11)}`)).to.equal('200');
+      const waiting = statusOf(`${json}${bodyOf(90)}`);
+      await untilTrue(() => small.underWay['bodyBytes'] === 180);
       first.socket.destroy();
-      await untilTrue(() => small.stats.openCount === 0);
-      const again = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
-      await again.answers();
-      expect(again.received).to.include('HTTP/1.1 200');
-      again.socket.destroy();
+      expect(await waiting).to.equal('200');
     });
 
     it('ends the call of who has gone away, whose place is free again', async () => {
@@ -676,7 +668,7 @@ describe('HttpGateway', () => {
       const connection = new RawConnection(small.address, `${NEXT}\r\n`);
       await untilTrue(() => memory.callCounts.next > 0);
       connection.socket.destroy();
-      await untilTrue(() => client.status().inFlightCount === 0);
+      await untilTrue(() => core.calls.inFlightCount === 0);
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
       expect(events.map(({ status }) => status)).to.deep.equal([499, 200]);
     });

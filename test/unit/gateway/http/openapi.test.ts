@@ -1,23 +1,25 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { ERRORS, SeqError } from '../../../src/base/errors.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { ENDPOINTS } from '../../../src/gateway/endpoints.js';
-import { ALL_ENDPOINTS, OPENAPI, ref, SCHEMAS } from '../../../src/gateway/openapi.js';
-import { HTTP_STATUS } from '../../../src/gateway/response.js';
-import { HttpGateway } from '../../../src/gateway/server.js';
-import { ask, type Reply } from './http.js';
-import { faultsOf, resolve } from '../../harness/interfaces/json-schema.js';
+import { systemClock as clock } from '../../../../src/base/clock.js';
+import { ERRORS, SeqError } from '../../../../src/base/errors.js';
+import type { ClientCore } from '../../../../src/client/core.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import { sharedCore } from '../../../../src/gateway/backend.js';
+import { ENDPOINTS } from '../../../../src/gateway/http/endpoints.js';
+import { ALL_ENDPOINTS, OPENAPI, ref, SCHEMAS } from '../../../../src/gateway/http/openapi.js';
+import { HTTP_STATUS } from '../../../../src/gateway/http/response.js';
+import { HttpGateway } from '../../../../src/gateway/http/server.js';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
+import { ask, type Reply } from './client.js';
+import { faultsOf, resolve } from '../../../harness/interfaces/json-schema.js';
 
 describe('the description of the HTTP gateway', () => {
   let memory: MemorySeqServer;
-  let client: SeqClient;
+  let core: ClientCore;
   let gateway: HttpGateway;
 
   beforeEach(async () => {
     memory = await MemorySeqServer.start();
-    client = SeqClient.lazy({ endpoints: [memory.address] });
+    core = sharedCore({ endpoints: [memory.address] });
     gateway = await HttpGateway.start({
       address: '127.0.0.1:0',
       clock,
@@ -26,11 +28,11 @@ describe('the description of the HTTP gateway', () => {
         throw error;
       },
     });
-    gateway.serve({ client, table: () => memory.table, charge: () => undefined });
+    gateway.serve(backendTo(memory.address, { core, table: () => memory.table }));
   });
   afterEach(async () => {
     await gateway.stop();
-    await client.close();
+    await core.close();
     await memory.close();
   });
 
@@ -133,11 +135,7 @@ describe('the description of the HTTP gateway', () => {
     check(await ask(gateway.address, { path: '/v1/uids/x' }));
     for (const code of Object.keys(ERRORS) as (keyof typeof ERRORS)[]) {
       const fail = (): Promise<never> => Promise.reject(new SeqError(code, 'no', { retryAfterMs: 5 }));
-      gateway.serve({
-        client: { uid: () => ({ current: fail }) } as unknown as SeqClient,
-        table: () => undefined,
-        charge: () => undefined,
-      });
+      gateway.serve(fakeBackend({ perform: fail }));
       const reply = await ask(gateway.address, { path: '/v1/uids/1' });
       expect(reply.status, code).to.equal(HTTP_STATUS[code]);
       check(reply);
@@ -214,7 +212,7 @@ describe('the description of the HTTP gateway', () => {
     });
 
     it('tells of no routes before there is a table', async () => {
-      gateway.serve({ client, table: () => undefined, charge: () => undefined });
+      gateway.serve(backendTo(memory.address, { core, table: () => undefined }));
       expect((await ask(gateway.address, { path: '/v1/routes' })).status).to.equal(503);
     });
   });

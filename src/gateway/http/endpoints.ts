@@ -1,19 +1,23 @@
-import { optional, SeqError } from '../base/errors.js';
-import type { CallOptions } from '../client/client.js';
-import type { Target } from '../client/routing/table.js';
+import type { CancelSignal } from '../../base/cancellation.js';
+import { optional, SeqError } from '../../base/errors.js';
+import type { Target } from '../../client/routing/table.js';
 import {
   checked,
-  type Cost,
   costOf,
   MANY_TYPES,
   type ManyType,
+  type Operation,
   type OperationOf,
   OPERATIONS,
   type OperationType,
-} from '../model/operation.js';
-import { routeRowsOf } from '../model/routing.js';
-import { versionToWire } from '../rpc/codec/model.js';
-import { type Answer, type Backend, forward, serveLocally, serveMany } from './backend.js';
+  type Outcome,
+  type Results,
+} from '../../model/operation.js';
+import { routeRowsOf } from '../../model/routing.js';
+import { versionToWire } from '../../rpc/codec/model.js';
+import { pollsOf } from '../../service/long-poll.js';
+import type { Backend, GatewayCall } from '../backend.js';
+import { GatewayPoll } from '../polls.js';
 import * as fields from './fields.js';
 import {
   COUNT_SCHEMA,
@@ -188,11 +192,7 @@ export const ENDPOINTS: readonly Endpoint[] = [
     bodyFields: { uids: fields.uidsField, strict: fields.strictField },
     responseSchema: 'SequenceList',
     example: { path: {}, body: { uids: ['7', '7'] }, answer: { items: ['1', '2'].map((seq) => ({ uid: '7', seq })) } },
-    run: async ({ uids, strict }, call) => {
-      call.charge(costOf({ type: 'next' }, uids.length));
-      const items = await call.backend().client.nextMany(uids, optionsOf(strict, call));
-      return { items: items.map((item, at) => ({ uid: uids[at], ...itemBody(item) })) };
-    },
+    run: ({ uids, strict }, context) => nextMany(uids, strict, context),
   }),
   endpoint({
     method: 'POST',
@@ -212,11 +212,7 @@ export const ENDPOINTS: readonly Endpoint[] = [
       body: { keys: ['orders', 'refunds'] },
       answer: { items: ['orders', 'refunds'].map((key) => ({ key, seq: '1' })) },
     },
-    run: async ({ keys, strict }, call) => {
-      call.charge(costOf({ type: 'next' }, keys.length));
-      const items = await call.backend().client.nextManyKeys(keys, optionsOf(strict, call));
-      return { items: items.map((item, at) => ({ key: keys[at], ...itemBody(item) })) };
-    },
+    run: ({ keys, strict }, context) => nextMany(keys, strict, context),
   }),
   endpoint({
     method: 'GET',
@@ -283,7 +279,7 @@ interface OperationSpec<Type extends OperationType> {
     readonly answer: object;
     readonly answerForKey?: object;
   };
-  readonly bodyOf: (answer: Answer<Type>, operation: OperationOf<Type, Target>) => object;
+  readonly bodyOf: (result: Results[Type], operation: OperationOf<Type, Target>) => object;
 }
 
 // It ties the spec to the operation that is passed to it.
@@ -304,23 +300,15 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
     responseSchema: spec.schemaNames[kind],
     definition: objectSchema({ ...named(counterSchema), ...spec.response }, spec.optionalInResponse),
     example: { ...exampleRequest, answer: { ...named(example[kind]), ...exampleAnswer } },
-    run: async (values, call) => {
-      const { [kind]: name, strict, waitMs } = values;
+    run: async (values, context) => {
+      const { [kind]: name, strict } = values;
       // The type of `spec.fields` guarantees that the values include the arguments of this operation.
       const operation = checked<Type, Target>(
         Object.assign(values, { type, counter: name }) as OperationOf<Type, Target>,
       );
-      call.charge(costOf(operation));
-      const backend = call.backend();
-      const local = serveLocally(backend, operation, strict === true);
-      if (local !== undefined) return Object.assign(named(name), spec.bodyOf(local, operation));
-      const options = optionsOf(strict as boolean | undefined, call);
-      const answer = await polled(call, { options, waitMs }, (others, ms) => {
-        const timed = waitMs === undefined ? operation : { ...operation, waitMs: ms };
-        const signed = type === 'advance' ? { ...others, requestedBy: call.caller } : others;
-        return forward<Type>(backend.client, timed, signed);
-      });
-      return Object.assign(named(name), spec.bodyOf(answer, operation));
+      const outcome = await performOne(operation, strict === true, context);
+      if (outcome instanceof SeqError) throw outcome;
+      return Object.assign(named(name), spec.bodyOf(outcome, operation));
     },
   });
 }
@@ -414,62 +402,85 @@ function manyEndpoint<Type extends ManyType>(type: Type): Endpoint {
       body: { items: MANY_EXAMPLE.map((counter) => ({ ...counter, ...exampleBody })) },
       answer: { items: MANY_EXAMPLE.map((counter) => ({ ...counter, ...spec.example.answer })) },
     },
-    run: async ({ items, waitMs, strict }, call) => {
+    run: async ({ items, waitMs, strict }, context) => {
       const operations = (items as object[]).map((item) =>
-        checked<Type, Target>({ type, ...item } as OperationOf<Type, Target>),
+        checked<Type, Target>({ type, waitMs, ...item } as unknown as OperationOf<Type, Target>),
       );
-      call.charge(costOf({ type }, operations.length));
-      const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
-      const answers = await polled(call, { options, waitMs }, (others, ms) =>
-        serveMany<Type>(backend, operations, { ...others, waitMs: ms }),
+      const outcomes = await performMany(type, operations, strict === true, context);
+      const bodies = operations.map((operation, at) =>
+        itemBody(operation, outcomes[at] as Outcome<Type>, (result) => spec.bodyOf(result, operation)),
       );
-      const bodies = operations.map((operation, at) => {
-        const answer = answers[at] as Answer<Type> | SeqError;
-        const body = answer instanceof SeqError ? { error: errorBody(answer) } : spec.bodyOf(answer, operation);
-        return { [typeof operation.counter === 'string' ? 'key' : 'uid']: operation.counter, ...body };
-      });
       return { items: bodies };
     },
   });
 }
 
-/** Calls `ask` as a long poll if the request has a `waitMs`. A gateway that is stopping answers with what is known. */
-async function polled<Value>(
-  call: GatewayCall,
-  { options, waitMs }: { readonly options: CallOptions; readonly waitMs: unknown },
-  ask: (options: CallOptions, waitMs: number) => Value | Promise<Value>,
-): Promise<Value> {
-  const isPoll = typeof waitMs === 'number' && waitMs > 0;
-  if (!isPoll) return ask(options, 0);
-  const answer = await call.longPoll(async (signal) => ask({ ...options, signal }, waitMs));
-  return answer ?? ask(options, 0);
+async function nextMany(counters: readonly Target[], strict: boolean | undefined, context: RequestContext) {
+  const operations = counters.map((counter) => ({ type: 'next', counter, count: 1, floor: 0n }) as const);
+  const outcomes = await performMany('next', operations, strict === true, context);
+  const items = operations.map((operation, at) =>
+    itemBody<'next'>(operation, outcomes[at] as Outcome<'next'>, ({ first }) => ({ seq: first })),
+  );
+  return { items };
 }
 
-function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions {
-  return strict === undefined ? call.limits() : { ...call.limits(), strict };
+function performOne<Type extends OperationType>(
+  operation: OperationOf<Type, Target>,
+  strict: boolean,
+  context: RequestContext,
+): Outcome<Type> | Promise<Outcome<Type>> {
+  const backend = context.backend();
+  backend.charge(context.terms.holder.name, costOf(operation));
+  const polled = tryPoll([operation], strict, context);
+  return polled?.then(([state]) => state as Outcome<Type>) ?? backend.perform(operation, { strict, ...context.terms });
 }
 
-function itemBody(item: bigint | SeqError): object {
-  return item instanceof SeqError ? { error: errorBody(item) } : { seq: item };
+function performMany<Type extends OperationType>(
+  type: Type,
+  operations: readonly OperationOf<Type, Target>[],
+  strict: boolean,
+  context: RequestContext,
+): Promise<Outcome<Type>[]> {
+  const backend = context.backend();
+  backend.charge(context.terms.holder.name, costOf({ type }, operations.length));
+  const polled = tryPoll(operations, strict, context) as Promise<Outcome<Type>[]> | undefined;
+  return polled ?? backend.performAll<Type>(operations, { strict, ...context.terms });
+}
+
+/** Returns `undefined` unless the operations are a long poll. */
+function tryPoll(
+  operations: readonly Operation<Target>[],
+  strict: boolean,
+  { backend, terms, park }: RequestContext,
+): Promise<Outcome<'stable'>[]> | undefined {
+  const polls = pollsOf(operations);
+  return (
+    polls && new GatewayPoll(backend(), polls, { ...terms, strict, waitMs: polls[0].waitMs, ending: park() }).all()
+  );
+}
+
+function itemBody<Type extends OperationType>(
+  { counter }: Operation<Target>,
+  outcome: Outcome<Type>,
+  bodyOf: (result: Results[Type]) => object,
+): object {
+  const body = outcome instanceof SeqError ? { error: errorBody(outcome) } : bodyOf(outcome);
+  return typeof counter === 'string' ? { key: counter, ...body } : { uid: counter, ...body };
 }
 
 /** The context of one request. */
-export interface GatewayCall {
+export interface RequestContext {
   /** Throws UNAVAILABLE while the node starts. */
   readonly backend: () => Backend;
-  /** Throws UNAVAILABLE while the node is starting or draining. */
+  /** Throws UNAVAILABLE while the node is starting, draining or cut off. */
   readonly requireReady: () => void;
-  /** The caller's authenticated name, or its address. */
-  readonly caller: string;
-  /** Charges the caller's quota. Throws RESOURCE_EXHAUSTED, or UNAVAILABLE while the node starts. */
-  readonly charge: (cost: Cost) => void;
-  /** Returns the remaining time and the request's abort signal. */
-  readonly limits: () => { readonly timeoutMs: number; readonly signal: AbortSignal };
+  /** The caller and its remaining time. */
+  readonly terms: Omit<GatewayCall, 'strict'>;
   /**
-   * Runs `wait` under the limits for long polls, and rejects with RESOURCE_EXHAUSTED at one of them. Resolves to
-   * `undefined` if the wait was ended because the gateway is stopping.
+   * Counts the request as a long poll, and returns the signal that ends its wait when the gateway stops. Throws
+   * RESOURCE_EXHAUSTED if the caller has its share of them.
    */
-  readonly longPoll: <Result>(wait: (signal: AbortSignal) => Promise<Result>) => Promise<Result | undefined>;
+  readonly park: () => CancelSignal;
 }
 
 /** The values of a request before validation. */
@@ -512,7 +523,7 @@ export interface Endpoint extends EndpointInfo {
   /** `undefined` if the endpoint accepts no body. */
   readonly bodyFields: Fields | undefined;
   /** Throws or rejects with a SeqError. */
-  readonly answer: (raw: RawRequest, call: GatewayCall) => object | Promise<object>;
+  readonly answer: (raw: RawRequest, context: RequestContext) => object | Promise<object>;
 }
 
 /** The definition of an endpoint. `run` receives the parsed values of its fields. */
@@ -522,7 +533,7 @@ interface EndpointSpec<Path extends Fields, Query extends Fields, Body extends F
   readonly bodyFields?: Body;
   readonly run: (
     values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>,
-    call: GatewayCall,
+    context: RequestContext,
   ) => object | Promise<object>;
 }
 
@@ -533,12 +544,12 @@ export function endpoint<Path extends Fields, Query extends Fields, Body extends
   return {
     ...rest,
     bodyFields: spec.bodyFields,
-    answer: (raw, call) => {
+    answer: (raw, context) => {
       const values = {};
       readFields(spec.pathFields, raw.path, 'the path', values);
       readFields(spec.queryFields, raw.query, 'the query', values);
       readFields(spec.bodyFields ?? NO_FIELDS, raw.body, 'the body', values);
-      return run(values as Parameters<typeof run>[0], call);
+      return run(values as Parameters<typeof run>[0], context);
     },
   };
 }

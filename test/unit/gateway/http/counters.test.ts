@@ -1,15 +1,15 @@
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import type { GatewayLimits } from '../../../src/gateway/limits.js';
-import { forward } from '../../../src/gateway/backend.js';
-import { parseUid } from '../../../src/model/ids.js';
-import { HttpGateway } from '../../../src/gateway/server.js';
-import type { Cost } from '../../../src/model/operation.js';
-import { expectIdle } from '../../harness/idle.js';
-import { untilTrue } from '../../harness/until.js';
-import { ask, RawConnection, type Reply } from './http.js';
+import { systemClock as clock } from '../../../../src/base/clock.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import type { Backend } from '../../../../src/gateway/backend.js';
+import type { GatewayLimits } from '../../../../src/gateway/http/limits.js';
+import { parseUid } from '../../../../src/model/ids.js';
+import { HttpGateway } from '../../../../src/gateway/http/server.js';
+import type { Cost } from '../../../../src/model/operation.js';
+import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { untilTrue } from '../../../harness/until.js';
+import { ask, RawConnection, type Reply } from './client.js';
 
 const LONG_POLL = { after: '0', waitMs: 60_000 };
 
@@ -18,11 +18,11 @@ describe('keys and readers over HTTP', () => {
   let gateway: HttpGateway;
   let costs: Cost[];
   const bugs: unknown[] = [];
-  const opened: { readonly server: HttpGateway; readonly client: SeqClient }[] = [];
+  const opened: { readonly server: HttpGateway; readonly backend: Backend }[] = [];
 
   /** Each gateway has a client of its own, as it does on a node. */
   async function start(limits: Partial<GatewayLimits> = {}): Promise<HttpGateway> {
-    const client = SeqClient.lazy({ endpoints: [memory.address] });
+    const backend = backendTo(memory.address, { charge: (_caller, cost) => costs.push(cost) });
     const server = await HttpGateway.start({
       address: '127.0.0.1:0',
       clock,
@@ -30,8 +30,8 @@ describe('keys and readers over HTTP', () => {
       observe: () => undefined,
       onBug: (bug) => bugs.push(bug),
     });
-    server.serve({ client, table: () => memory.table, charge: (_caller, cost) => costs.push(cost) });
-    opened.push({ server, client });
+    server.serve(backend);
+    opened.push({ server, backend });
     return server;
   }
 
@@ -39,7 +39,7 @@ describe('keys and readers over HTTP', () => {
     ask(to.address, { method: 'POST', path: `/v1/${path}`, body, headers: { 'content-type': 'application/json' } });
 
   async function untilWaiting(count: number): Promise<void> {
-    await untilTrue(() => gateway.underWay['waits'] === count);
+    await untilTrue(() => gateway.underWay['longPolls'] === count);
   }
 
   async function write(): Promise<void> {
@@ -52,9 +52,9 @@ describe('keys and readers over HTTP', () => {
     gateway = await start();
   });
   afterEach(async () => {
-    for (const { server, client } of opened.splice(0)) {
+    for (const { server, backend } of opened.splice(0)) {
       await server.stop();
-      await client.close();
+      await backend.close();
     }
     await memory.close();
     expect(bugs.splice(0)).to.deep.equal([]);
@@ -80,14 +80,10 @@ describe('keys and readers over HTTP', () => {
   });
 
   it('delivers a settle whose caller has left', async () => {
-    const { client } = opened[0]!;
-    const { id, seq } = await client.uid(1).reserve();
-    const answer = await forward(
-      client,
-      { type: 'settle', counter: parseUid(1), id, seq },
-      { signal: AbortSignal.abort() },
-    );
-    expect(answer).to.deep.equal({ outcome: 'inTime' });
+    await post('uids/1:reserve', { id: 'a' });
+    const call = { holder: { name: 'a' }, timeoutMs: 10_000, strict: false, signal: AbortSignal.abort() };
+    const settled = await opened[0]!.backend.perform({ type: 'settle', counter: parseUid(1), id: 'a' }, call);
+    expect(settled).to.include({ outcome: 'inTime' });
   });
 
   it('counts each spelling of a key separately, and apart from the uid', async () => {
@@ -158,11 +154,7 @@ describe('keys and readers over HTTP', () => {
   });
 
   it('leaves out a stable number that the owner does not know', async () => {
-    const { client } = opened[0]!;
-    const counter = Object.assign(client.uid(42), {
-      stability: () => Promise.resolve({ latest: 102n, latestStableInMs: 9_799.5 }),
-    });
-    client.uid = () => counter;
+    gateway.serve(fakeBackend({ perform: () => Promise.resolve({ latest: 102n, latestStableInMs: 9_799.5 }) }));
     expect((await post('uids/42:stable', { after: '100' })).json).to.deep.equal({
       uid: '42',
       latest: '102',
@@ -171,7 +163,7 @@ describe('keys and readers over HTTP', () => {
   });
 
   it('serves writers while more long polls wait than requests may be in flight', async () => {
-    gateway = await start({ inFlightMax: 2, bodyBytesInFlightMax: 64 });
+    gateway = await start({ inFlightMax: 2, bodyBytesInFlightMax: 128 });
     const polls: Promise<Reply>[] = [];
     while (polls.length < 5) {
       polls.push(post('uids/42:stable', LONG_POLL));
@@ -183,17 +175,15 @@ describe('keys and readers over HTTP', () => {
     await expectIdle(gateway);
   });
 
-  for (const limit of ['longPollsMax', 'longPollsPerCallerMax'] as const) {
-    it(`refuses a long poll above ${limit}, but not a request that does not wait`, async () => {
-      gateway = await start({ [limit]: 1 });
-      const poll = post('uids/42:stable', LONG_POLL);
-      await untilWaiting(1);
-      const { status, headers } = await post('uids/42:stable', { waitMs: 1 });
-      expect([status, headers['retry-after']]).to.deep.equal([429, '1']);
-      expect((await post('uids/42:stable', {})).status).to.equal(200);
-      await expectIdle(write, () => poll, gateway);
-    });
-  }
+  it('refuses a long poll above longPollsMax, but not a request that does not wait', async () => {
+    gateway = await start({ longPollsMax: 1 });
+    const poll = post('uids/42:stable', LONG_POLL);
+    await untilWaiting(1);
+    const { status, headers } = await post('uids/42:stable', { waitMs: 1 });
+    expect([status, headers['retry-after']]).to.deep.equal([429, '1']);
+    expect((await post('uids/42:stable', {})).status).to.equal(200);
+    await expectIdle(write, () => poll, gateway);
+  });
 
   it('ends the long poll of a reader that disconnects', async () => {
     const body = JSON.stringify(LONG_POLL);

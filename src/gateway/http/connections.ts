@@ -1,10 +1,11 @@
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { UnderWay } from '../base/under-way.js';
-import { type Listener, type PeerAddress, peerOf } from '../rpc/server/listener.js';
-import { BodyBudget } from './body-budget.js';
+import { Canceller } from '../../base/cancellation.js';
+import type { Holder } from '../../base/shares.js';
+import type { UnderWay } from '../../base/under-way.js';
+import { type Listener, type PeerAddress, peerOf } from '../../rpc/server/listener.js';
+import { Budget, type BudgetHost } from '../budget.js';
+import { callerLeftError } from '../errors.js';
 import type { GatewayLimits } from './limits.js';
 import { hasBody } from './request.js';
 import { type HttpResponse, jsonText, PreparedJson } from './response.js';
@@ -15,11 +16,12 @@ import { type HttpResponse, jsonText, PreparedJson } from './response.js';
  */
 const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 
-/** The retry delay suggested for a long poll that found no room. */
-const LONG_POLL_RETRY_AFTER_MS = 1_000;
-
-/** The requests of a connection share one signal, which is created on demand because an AbortController is costly. */
-const DISCONNECTS = new WeakMap<Socket, AbortController>();
+/** What a request holds of a budget. */
+interface Claim {
+  readonly budget: Budget;
+  readonly holder: Holder;
+  readonly amount: number;
+}
 
 /** Tracks and limits the requests of the gateway's connections. */
 export class Connections {
@@ -27,31 +29,32 @@ export class Connections {
   readonly #listener: Pick<Listener, 'penalize' | 'expel'>;
   /** The unfinished requests of each connection, at most `pipelineDepthMax`. */
   readonly #requestsBySocket = new Map<Socket, HttpRequest[]>();
-  /** The long polls that are waiting, with their callers. */
-  readonly #parked = new Map<HttpRequest, string>();
-  readonly #parkedCountByCaller = new Map<string, number>();
   /** Connections that were closed for pipelining too far, with their addresses. */
   readonly #offenders = new WeakMap<Socket, PeerAddress>();
-  readonly #bodies: BodyBudget<HttpRequest>;
-  #inFlightCount = 0;
-  /** The requests in flight that have passed start(). */
-  #startedCount = 0;
+  readonly #started: Budget;
+  readonly #bodies: Budget;
+  readonly #longPolls: Budget;
+  /** The requests that are queued, being processed or waiting for their response to be read. */
+  readonly #inFlight = new Set<HttpRequest>();
 
-  constructor(limits: GatewayLimits, clock: Clock, listener: Pick<Listener, 'penalize' | 'expel'>) {
+  constructor(limits: GatewayLimits, host: BudgetHost, listener: Pick<Listener, 'penalize' | 'expel'>) {
+    const { inFlightMax, bodyBytesMax, bodyBytesInFlightMax, longPollsMax } = limits;
     this.#limits = limits;
     this.#listener = listener;
-    this.#bodies = new BodyBudget(limits.bodyBytesInFlightMax, clock);
+    this.#started = new Budget('http_requests', { max: inFlightMax }, host);
+    const bodyLimits = { max: bodyBytesInFlightMax, waitingMax: 2 * inFlightMax * bodyBytesMax };
+    this.#bodies = new Budget('http_body_bytes', bodyLimits, host);
+    this.#longPolls = new Budget('http_long_polls', { max: longPollsMax }, host);
   }
 
   /** Open connections do not count as work, but bookkeeping that has outlived its socket does. */
   get underWay(): UnderWay {
     return {
-      requests: this.#inFlightCount,
-      startedRequests: this.#startedCount,
+      requests: this.#inFlight.size,
+      startedRequests: this.#started.total,
       requestsOfConnections: [...this.#requestsBySocket.values()].reduce((sum, requests) => sum + requests.length, 0),
-      longPolls: this.#parked.size,
-      callersWithLongPolls: this.#parkedCountByCaller.size,
-      bodyBytes: this.#bodies.heldBytes,
+      longPolls: this.#longPolls.total,
+      bodyBytes: this.#bodies.total,
       connectionsWithoutSocket: [...this.#requestsBySocket.keys()].filter(({ destroyed }) => destroyed).length,
     };
   }
@@ -83,50 +86,39 @@ export class Connections {
       return undefined;
     }
     // Every connection may queue one request, so that a burst from thousands of clients is served.
-    const mayQueue = pipeline.length === 0 || this.#inFlightCount < this.#limits.inFlightMax;
+    const mayQueue = pipeline.length === 0 || this.#inFlight.size < this.#limits.inFlightMax;
     pipeline.push(httpRequest);
-    this.#inFlightCount += 1;
+    this.#inFlight.add(httpRequest);
     httpRequest.onEnd(() => this.#end(httpRequest, pipeline));
     return mayQueue;
   }
 
-  /** Returns whether a queued request may be processed now. If not, the gateway is overloaded. */
-  start(httpRequest: HttpRequest): boolean {
-    if (this.#startedCount >= this.#limits.inFlightMax) return false;
-    // The client may have disconnected while the request was queued.
-    httpRequest.isStarted = this.#requestsBySocket.get(httpRequest.socket)?.includes(httpRequest) === true;
-    if (httpRequest.isStarted) this.#startedCount += 1;
-    return true;
+  /** Throws RESOURCE_EXHAUSTED if the caller has its share of requests already, and ABORTED if it has disconnected. */
+  start(httpRequest: HttpRequest, holder: Holder): void {
+    this.#take(httpRequest, { budget: this.#started, holder, amount: 1 });
   }
 
-  /**
-   * Waits for room to process a body that was read. Resolves to false after `timeoutMs`, or if the client has
-   * disconnected.
-   */
-  admitBody(
+  /** Waits up to `timeoutMs` for room to process a body that was read. Rejects like start(). */
+  async admitBody(
     httpRequest: HttpRequest,
-    body: { readonly sizeBytes: number; readonly timeoutMs: number },
-  ): Promise<boolean> {
-    return httpRequest.isStarted ? this.#bodies.acquire(httpRequest, body) : Promise.resolve(false);
+    holder: Holder,
+    { sizeBytes, timeoutMs }: { readonly sizeBytes: number; readonly timeoutMs: number },
+  ): Promise<void> {
+    await this.#bodies.acquire(holder, sizeBytes, { timeoutMs, signal: httpRequest.signal });
+    httpRequest.claims.push({ budget: this.#bodies, holder, amount: sizeBytes });
+    if (this.#inFlight.has(httpRequest)) return;
+    this.#leaveInFlight(httpRequest);
+    throw callerLeftError();
   }
 
   /**
-   * Moves a started request from the limits for requests in flight to those for long polls, so that its wait takes no
-   * room from other requests. Throws RESOURCE_EXHAUSTED at a limit, and ABORTED if the client has disconnected.
+   * Moves a started request from the limits for requests in flight to that for long polls, so that its wait takes no
+   * room from other requests. Throws like start().
    */
-  park(httpRequest: HttpRequest, caller: string): void {
-    if (!httpRequest.isStarted) throw new SeqError('ABORTED', 'the client disconnected', { definite: true });
-    const { longPollsMax, longPollsPerCallerMax } = this.#limits;
-    const count = this.#parkedCountByCaller.get(caller) ?? 0;
-    if (this.#parked.size >= longPollsMax || count >= longPollsPerCallerMax) {
-      const rule = `a gateway holds at most ${longPollsMax} long polls, and ${longPollsPerCallerMax} for one caller`;
-      throw new SeqError('RESOURCE_EXHAUSTED', `${rule}: retry later, or ask without waitMs`, {
-        retryAfterMs: LONG_POLL_RETRY_AFTER_MS,
-      });
-    }
-    this.#leaveInFlight(httpRequest);
-    this.#parked.set(httpRequest, caller);
-    this.#parkedCountByCaller.set(caller, count + 1);
+  park(httpRequest: HttpRequest, holder: Holder): void {
+    const earlier = httpRequest.claims.length;
+    this.#take(httpRequest, { budget: this.#longPolls, holder, amount: 1 });
+    this.#leaveInFlight(httpRequest, earlier);
   }
 
   /** Accounts for a request that Node parsed from data that it had read before the connection was closed. */
@@ -157,23 +149,20 @@ export class Connections {
     const at = pipeline.indexOf(httpRequest);
     if (at < 0) return;
     pipeline.splice(at, 1);
-    const caller = this.#parked.get(httpRequest);
-    if (caller === undefined) this.#leaveInFlight(httpRequest);
-    else this.#unpark(httpRequest, caller);
+    this.#leaveInFlight(httpRequest);
   }
 
-  #leaveInFlight(httpRequest: HttpRequest): void {
-    if (httpRequest.isStarted) this.#startedCount -= 1;
-    httpRequest.isStarted = false;
-    this.#inFlightCount -= 1;
-    this.#bodies.release(httpRequest);
+  #take(httpRequest: HttpRequest, claim: Claim): void {
+    // The client may have disconnected while the request was queued.
+    if (!this.#inFlight.has(httpRequest)) throw callerLeftError();
+    claim.budget.take(claim.holder, claim.amount);
+    httpRequest.claims.push(claim);
   }
 
-  #unpark(httpRequest: HttpRequest, caller: string): void {
-    this.#parked.delete(httpRequest);
-    const count = (this.#parkedCountByCaller.get(caller) ?? 1) - 1;
-    if (count === 0) this.#parkedCountByCaller.delete(caller);
-    else this.#parkedCountByCaller.set(caller, count);
+  /** Releases the oldest `claimCount` claims of a request. */
+  #leaveInFlight(httpRequest: HttpRequest, claimCount = httpRequest.claims.length): void {
+    this.#inFlight.delete(httpRequest);
+    for (const { budget, holder, amount } of httpRequest.claims.splice(0, claimCount)) budget.release(holder, amount);
   }
 }
 
@@ -182,8 +171,10 @@ export class HttpRequest {
   readonly request: IncomingMessage;
   readonly startedMs: number;
   readonly socket: Socket;
-  /** Whether Connections counts the request as started. */
-  isStarted = false;
+  /** Connections owns this list. */
+  readonly claims: Claim[] = [];
+  /** Aborted when the client disconnects. */
+  readonly signal = new Canceller();
   readonly #response: ServerResponse;
   #lateCheckCount = 0;
   #isAnswered = false;
@@ -193,17 +184,6 @@ export class HttpRequest {
     this.startedMs = startedMs;
     this.socket = request.socket;
     this.#response = response;
-  }
-
-  get #abort(): AbortController {
-    const controller = DISCONNECTS.get(this.socket) ?? new AbortController();
-    DISCONNECTS.set(this.socket, controller);
-    return controller;
-  }
-
-  /** Aborted when the client disconnects. It outlives the request, so remove any listener. */
-  get signal(): AbortSignal {
-    return this.#abort.signal;
   }
 
   get isAnswered(): boolean {
@@ -239,7 +219,7 @@ export class HttpRequest {
 
   /** Called when the connection has closed. */
   abort(): void {
-    this.#abort.abort(new Error('the client disconnected'));
+    this.signal.abort(undefined);
   }
 
   /**

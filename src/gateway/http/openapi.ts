@@ -1,5 +1,5 @@
-import { type ErrorCode, ERRORS } from '../base/errors.js';
-import { ACCESS } from '../rpc/auth/access.js';
+import { type ErrorCode, ERRORS } from '../../base/errors.js';
+import { ACCESS } from '../../rpc/auth/access.js';
 import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
 import {
   COUNT_SCHEMA,
@@ -16,6 +16,7 @@ import { GATEWAY_LIMITS } from './limits.js';
 import { HTTP_STATUS, PreparedJson } from './response.js';
 
 /** The header and the query parameter that set a call's timeout. */
+export const READY_PATH = '/readyz';
 export const TIMEOUT_HEADER = 'Seqsvr-Timeout';
 export const TIMEOUT_PARAMETER = 'timeout';
 
@@ -29,10 +30,10 @@ export const ALL_ENDPOINTS: readonly Endpoint[] = [
   ...ENDPOINTS,
   endpoint({
     method: 'GET',
-    path: '/readyz',
+    path: READY_PATH,
     name: 'ready',
     doc:
-      'Readiness check for load balancers. Returns 503 while the node is starting or draining. ' +
+      'Readiness check for load balancers. Returns 503 while the node is starting, draining or cut off. ' +
       'A draining node serves requests until it stops.',
     rpc: '/grpc.health.v1.Health/Check',
     isCall: false,

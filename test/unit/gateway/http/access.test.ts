@@ -8,21 +8,23 @@ import { join } from 'node:path';
 import { connect, type ConnectionOptions } from 'node:tls';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { systemClock as clock } from '../../../src/base/clock.js';
-import { systemRandom as random } from '../../../src/base/random.js';
-import { type KeyedCertificate, makeCa } from '../../../src/cli/cert/x509.js';
-import { SeqClient } from '../../../src/client/client.js';
-import { MemorySeqServer } from '../../../src/client/testing.js';
-import { ALL_ENDPOINTS } from '../../../src/gateway/openapi.js';
-import { HttpGateway } from '../../../src/gateway/server.js';
-import type { Cost } from '../../../src/model/operation.js';
-import { ACCESS, type Principal, type Role, ROLES } from '../../../src/rpc/auth/access.js';
-import { Authenticator } from '../../../src/rpc/auth/authenticator.js';
-import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
-import { expectIdle } from '../../harness/idle.js';
-import { ca, leaf, strangers, today, yesterday } from '../../harness/fixtures/certificates.js';
-import { untilTrue } from '../../harness/until.js';
-import type { Reply } from './http.js';
+import { systemClock as clock } from '../../../../src/base/clock.js';
+import { systemRandom as random } from '../../../../src/base/random.js';
+import { type KeyedCertificate, makeCa } from '../../../../src/cli/cert/x509.js';
+import type { ClientCore } from '../../../../src/client/core.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import { sharedCore } from '../../../../src/gateway/backend.js';
+import { ALL_ENDPOINTS } from '../../../../src/gateway/http/openapi.js';
+import { HttpGateway } from '../../../../src/gateway/http/server.js';
+import type { Cost } from '../../../../src/model/operation.js';
+import { ACCESS, type Principal, type Role, ROLES } from '../../../../src/rpc/auth/access.js';
+import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
+import { backendTo } from '../../../harness/fixtures/backend.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ca, leaf, strangers, today, yesterday } from '../../../harness/fixtures/certificates.js';
+import { untilTrue } from '../../../harness/until.js';
+import type { Reply } from './client.js';
 
 const TOKENS: Readonly<Record<string, Principal>> = {
   'token-of-bob': { role: 'client', name: 'bob' },
@@ -59,7 +61,7 @@ const alice = await leaf({ role: 'client', name: 'alice' }, { isServer: false })
 
 describe('the HTTP gateway with TLS', () => {
   let memory: MemorySeqServer;
-  let client: SeqClient;
+  let core: ClientCore;
   let gateway: HttpGateway;
   let identity: TlsIdentity;
   let refused: string[];
@@ -69,7 +71,7 @@ describe('the HTTP gateway with TLS', () => {
   beforeEach(async () => {
     [refused, charged, isStopped] = [[], [], false];
     memory = await MemorySeqServer.start();
-    client = SeqClient.lazy({ endpoints: [memory.address] });
+    core = sharedCore({ endpoints: [memory.address] });
     identity = new TlsIdentity({ ca: ca.cert, ...(await leaf({ role: 'alloc', name: 'a1' })) });
     gateway = await HttpGateway.start({
       address: '127.0.0.1:0',
@@ -85,7 +87,13 @@ describe('the HTTP gateway with TLS', () => {
       },
       limits: { drainMs: 50 },
     });
-    gateway.serve({ client, table: () => memory.table, charge: (quotaKey, cost) => charged.push([quotaKey, cost]) });
+    gateway.serve(
+      backendTo(memory.address, {
+        core,
+        table: () => memory.table,
+        charge: (quotaKey, cost) => charged.push([quotaKey, cost]),
+      }),
+    );
   });
   afterEach(async function () {
     try {
@@ -93,14 +101,14 @@ describe('the HTTP gateway with TLS', () => {
       if (this.currentTest?.state === 'passed') await expectIdle(...(isStopped ? [] : [goodCall]), gateway);
     } finally {
       await gateway.stop();
-      await client.close();
+      await core.close();
       await memory.close();
     }
   });
 
   async function goodCall(): Promise<void> {
     identity.replace({ ca: ca.cert, ...(await leaf({ role: 'alloc', name: 'a1' })) });
-    gateway.serve({ client, table: () => memory.table, charge: () => undefined });
+    gateway.serve(backendTo(memory.address, { core, table: () => memory.table }));
     expect((await ask({ own: alice })).status).to.equal(200);
   }
 

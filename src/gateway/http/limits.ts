@@ -1,14 +1,18 @@
-import { LISTENER_LIMITS, type ListenerLimits } from '../rpc/server/listener.js';
+import { LISTENER_LIMITS, type ListenerLimits } from '../../rpc/server/listener.js';
+import { DRAIN_LIMITS, type DrainLimits } from '../drain.js';
 
-/** The gateway's limits. Exceeding one yields an error status, or closes the connection if none could be delivered. */
-export interface GatewayLimits extends ListenerLimits {
+/**
+ * The limits of the HTTP port. Exceeding one yields an error status, or closes the connection if none could be
+ * delivered. Callers have shares of the bodies, the requests in flight and the long polls.
+ */
+export interface GatewayLimits extends ListenerLimits, DrainLimits {
   /** Size of the request line and headers together. */
   readonly headerBytesMax: number;
   /** Headers per request. */
   readonly headerCountMax: number;
   /** Size of one request body. */
   readonly bodyBytesMax: number;
-  /** Total size of the bodies being processed; at least `bodyBytesMax`. Further requests wait, up to their timeout. */
+  /** Total size of the bodies being processed; at least twice `bodyBytesMax`. Further requests wait. */
   readonly bodyBytesInFlightMax: number;
   /** Time to receive a request's headers, including the wait for the first byte. */
   readonly headersMaxMs: number;
@@ -26,19 +30,13 @@ export interface GatewayLimits extends ListenerLimits {
   readonly inFlightMax: number;
   /** Long polls that are waiting. They do not count as in flight, and leave most connections to other requests. */
   readonly longPollsMax: number;
-  /** Long polls of one principal, or of one address without TLS. */
-  readonly longPollsPerCallerMax: number;
-  /** Pipelined requests per connection. Exceeding it closes the connection and penalizes its address. */
+  /** Pipelined requests per connection. Exceeding it closes the connection. */
   readonly pipelineDepthMax: number;
   /** Requests started per turn of the event loop, which also has to serve gRPC and renew leases. */
   readonly startsPerTurnMax: number;
   /** Default and maximum timeout of a call. */
   readonly timeoutDefaultMs: number;
   readonly timeoutMaxMs: number;
-  /** A draining gateway assumes that load balancers have noticed once it receives no call for this long. */
-  readonly quietMs: number;
-  /** The longest wait for that quiet period. It covers three HAProxy health checks, which are 2 s apart. */
-  readonly quietWaitMaxMs: number;
 }
 
 /** Uids or keys per `nextMany` request. SeqClient accepts more, but JSON responses are large. */
@@ -48,25 +46,23 @@ export const ROUTES_PER_PAGE_MAX = 1_000;
 
 export const GATEWAY_LIMITS: GatewayLimits = {
   ...LISTENER_LIMITS,
+  ...DRAIN_LIMITS,
   // Every request has a timeout, and even the longest poll may finish.
   expiryGraceMs: 90_000,
   headerBytesMax: 8 * 1024,
   headerCountMax: 64,
   bodyBytesMax: 64 * 1024,
-  bodyBytesInFlightMax: 256 * 1024,
+  bodyBytesInFlightMax: 16 * 1024 * 1024,
   headersMaxMs: 10_000,
   requestMaxMs: 15_000,
   lateCheckEveryMs: 1_000,
   lateChecksMax: 6,
   keepAliveMs: 75_000,
   requestsPerConnectionMax: 100_000,
-  inFlightMax: 1_024,
+  inFlightMax: 2_048,
   longPollsMax: 4_096,
-  longPollsPerCallerMax: 3_072,
   pipelineDepthMax: 32,
   startsPerTurnMax: 16,
   timeoutDefaultMs: 5_000,
   timeoutMaxMs: 30_000,
-  quietMs: 1_000,
-  quietWaitMaxMs: 8_000,
 };

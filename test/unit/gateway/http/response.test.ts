@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { ERRORS, SeqError } from '../../../src/base/errors.js';
-import { errorResponse, HTTP_STATUS, HttpError } from '../../../src/gateway/response.js';
+import { ERRORS, SeqError } from '../../../../src/base/errors.js';
+import { errorResponse, HTTP_STATUS, HttpError } from '../../../../src/gateway/http/response.js';
 
 describe('the HTTP status of an error', () => {
   it('is there for every code', () => {

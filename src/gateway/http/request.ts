@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
-import { SeqError, show } from '../base/errors.js';
-import { allowHeader, methodOf, targetOf } from '../base/request-target.js';
-import { isLoopback } from '../model/address.js';
+import { SeqError, show } from '../../base/errors.js';
+import { allowHeader, methodOf, targetOf } from '../../base/request-target.js';
+import { isLoopback } from '../../model/address.js';
 import type { RawRequest, Endpoint } from './endpoints.js';
 import type { GatewayLimits } from './limits.js';
 import { ALL_ENDPOINTS, TIMEOUT_HEADER, TIMEOUT_PARAMETER } from './openapi.js';

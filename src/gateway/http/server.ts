@@ -1,28 +1,28 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { onAbort } from '../base/cancellation.js';
-import { type Clock, every } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observer.js';
-import { FairQueue } from '../base/scheduler.js';
-import type { UnderWay } from '../base/under-way.js';
-import { isLoopback } from '../model/address.js';
-import { quotaKeyFor } from '../rpc/auth/authenticator.js';
-import { certificateOf } from '../rpc/auth/tls.js';
-import { Http1Listener } from '../rpc/server/http1.js';
-import type { Listener, PortOptions } from '../rpc/server/listener.js';
-import type { ServerSecurity } from '../rpc/server/server.js';
-import type { Backend, Gateway } from './backend.js';
+import { Canceller } from '../../base/cancellation.js';
+import { type Clock, every } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import type { Observer } from '../../base/observer.js';
+import { FairQueue } from '../../base/scheduler.js';
+import type { Holder } from '../../base/shares.js';
+import type { UnderWay } from '../../base/under-way.js';
+import { isLoopback } from '../../model/address.js';
+import { holderOf } from '../../rpc/auth/authenticator.js';
+import { certificateOf } from '../../rpc/auth/tls.js';
+import { Http1Listener } from '../../rpc/server/http1.js';
+import type { Listener, PortOptions } from '../../rpc/server/listener.js';
+import type { ServerSecurity } from '../../rpc/server/server.js';
+import type { Backend } from '../backend.js';
+import { type BudgetHost, BUDGETS } from '../budget.js';
+import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
 import { Connections, HttpRequest } from './connections.js';
-import { Drain } from './drain.js';
+import { Drain } from '../drain.js';
 import type { Endpoint } from './endpoints.js';
 import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
+import { READY_PATH } from './openapi.js';
 import { checkHead, parseBody, readBody, readHead, matchEndpoint } from './request.js';
 import { type HttpResponse, errorResponse, HttpError, httpError } from './response.js';
-
-/** The retry delays suggested to clients while the gateway is overloaded and while its node is starting. */
-const BUSY_RETRY_AFTER_MS = 100;
-const STARTING_RETRY_AFTER_MS = 1_000;
 
 export interface GatewayEvent {
   readonly type: 'requestAnswered';
@@ -34,7 +34,7 @@ export interface GatewayEvent {
 /** Connection counters since the gateway started. */
 interface ConnectionStats {
   openCount: number;
-  /** Rejected or evicted at a connection limit, closed for pipelining too far, or from a blocked address. */
+  /** Rejected or evicted at a connection limit, or closed for pipelining too far. */
   refusedCount: number;
   /** Did not send a request in time. */
   lateCount: number;
@@ -44,7 +44,7 @@ interface ConnectionStats {
   brokenCount: number;
 }
 
-export interface GatewayOptions extends PortOptions {
+export interface GatewayOptions extends PortOptions, BudgetHost {
   readonly observe: Observer<GatewayEvent>;
   /** TLS and access control, as on the gRPC ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
@@ -69,11 +69,10 @@ export class HttpGateway implements Gateway {
   readonly #isLocal: boolean;
   readonly #queue: FairQueue;
   readonly #faults = { lateCount: 0, unreadCount: 0, brokenCount: 0 };
-  /** Each ends the wait of one long poll. */
-  readonly #waits = new Set<AbortController>();
+  /** Ends the waits of all long polls. */
+  readonly #stopping = new Canceller();
   /** `undefined` while the node is starting. */
   #backend: Backend | undefined;
-  #isStopping = false;
   #stopChecks: (() => void) | undefined;
 
   private constructor(options: GatewayOptions) {
@@ -88,11 +87,11 @@ export class HttpGateway implements Gateway {
       .on('connection', (socket: Socket) => this.#connections.register(socket))
       .on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => this.#onClientError(error, socket));
     this.#listener = new Http1Listener(
-      { ...options, limits, awaitsRequests: true },
+      { ...options, limits, isShared: true, awaitsRequests: true },
       server,
       (request, response) => void this.#handle(request, response),
     );
-    this.#connections = new Connections(limits, options.clock, this.#listener);
+    this.#connections = new Connections(limits, options, this.#listener);
   }
 
   /** Starts listening, and responds with UNAVAILABLE until serve() is called. Throws like Listener.listen(). */
@@ -116,7 +115,7 @@ export class HttpGateway implements Gateway {
   }
 
   get underWay(): UnderWay {
-    return { ...this.#connections.underWay, queuedRequests: this.#queue.waitingCount, waits: this.#waits.size };
+    return { ...this.#connections.underWay, queuedRequests: this.#queue.waitingCount };
   }
 
   /** Starts serving requests from `backend`. */
@@ -140,8 +139,7 @@ export class HttpGateway implements Gateway {
   async stop(): Promise<void> {
     this.drain();
     // Long polls answer at once from now on, so that stopping cuts none of them off.
-    this.#isStopping = true;
-    for (const wait of this.#waits) wait.abort();
+    this.#stopping.abort(undefined);
     await this.#listener.close();
     this.#stopChecks?.();
   }
@@ -155,9 +153,8 @@ export class HttpGateway implements Gateway {
     // Addresses are served round-robin, so that a burst from one does not starve the others.
     if (isQueued && !this.#queue.tryStart())
       await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
-    const isAdmitted = isQueued && this.#connections.start(httpRequest);
-    const answer = isAdmitted ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
-    httpRequest.answer(answer, this.#drain.isDraining || !isAdmitted);
+    const answer = isQueued ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
+    httpRequest.answer(answer, this.#drain.isDraining || !isQueued);
     this.#options.observe({
       type: 'requestAnswered',
       status: answer.status,
@@ -179,19 +176,22 @@ export class HttpGateway implements Gateway {
     checkHead(request, this.#limits);
     const { endpoint, path } = matchEndpoint(request, this.#isLocal);
     if (endpoint.isCall) this.#drain.noteCall(httpRequest.startedMs);
-    const quotaKey = this.#authorize(endpoint, request);
+    const holder = this.#authorize(endpoint, request);
+    // A health check must tell of the node, however busy the callers behind the same balancer are.
+    if (endpoint.path !== READY_PATH) this.#connections.start(httpRequest, holder);
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
-    const body = parseBody(await this.#readBody(httpRequest, timeoutMs), request.headers);
+    const body = parseBody(await this.#readBody(httpRequest, holder, timeoutMs), request.headers);
     const leftMs = endpoint.isCall ? this.#leftMsOf(httpRequest, timeoutMs) : timeoutMs;
     return await endpoint.answer(
       { path, query, body },
       {
-        backend: () => this.#requireBackend(),
+        backend: () => requireBackend(this.#backend),
         requireReady: () => this.#requireReady(),
-        caller: quotaKey,
-        charge: (cost) => this.#requireBackend().charge(quotaKey, cost),
-        limits: () => ({ timeoutMs: leftMs, signal: httpRequest.signal }),
-        longPoll: (wait) => this.#longPoll(httpRequest, quotaKey, wait),
+        terms: { holder, timeoutMs: leftMs, signal: httpRequest.signal, requestedBy: holder.name },
+        park: () => {
+          this.#connections.park(httpRequest, holder);
+          return this.#stopping;
+        },
       },
     );
   }
@@ -199,42 +199,19 @@ export class HttpGateway implements Gateway {
   /**
    * A body counts only once it has arrived, because a chunked one declares no size and a slow one would block others.
    */
-  async #readBody(httpRequest: HttpRequest, totalMs: number): Promise<Buffer> {
+  async #readBody(httpRequest: HttpRequest, holder: Holder, totalMs: number): Promise<Buffer> {
     const bytes = await readBody(httpRequest.request, this.#limits.bodyBytesMax, () => httpRequest.sendContinue());
     if (bytes.length === 0) return bytes;
     const timeoutMs = this.#leftMsOf(httpRequest, totalMs);
-    if (await this.#connections.admitBody(httpRequest, { sizeBytes: bytes.length, timeoutMs })) return bytes;
-    throw httpRequest.signal.aborted
-      ? new SeqError('ABORTED', 'the client disconnected', { definite: true })
-      : overloadedError();
+    await this.#connections.admitBody(httpRequest, holder, { sizeBytes: bytes.length, timeoutMs });
+    return bytes;
   }
 
-  async #longPoll<Result>(
-    httpRequest: HttpRequest,
-    caller: string,
-    wait: (signal: AbortSignal) => Promise<Result>,
-  ): Promise<Result | undefined> {
-    if (this.#isStopping) return undefined;
-    this.#connections.park(httpRequest, caller);
-    const ending = new AbortController();
-    const detach = onAbort([httpRequest.signal], () => ending.abort());
-    this.#waits.add(ending);
-    try {
-      return await wait(ending.signal);
-    } catch (error) {
-      if (this.#isStopping && SeqError.is(error, 'ABORTED')) return undefined;
-      throw error;
-    } finally {
-      detach();
-      this.#waits.delete(ending);
-    }
-  }
-
-  /** Authorizes the caller and returns its quota key. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
-  #authorize({ rpc }: Endpoint, { socket, headers: { authorization } }: IncomingMessage): string {
+  /** Authorizes the caller. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
+  #authorize({ rpc }: Endpoint, { socket, headers: { authorization } }: IncomingMessage): Holder {
     const { security } = this.#options;
     const principal = security?.authenticator.admit(rpc, { certificate: certificateOf(socket), authorization });
-    return quotaKeyFor(principal, socket.remoteAddress ?? '');
+    return holderOf(principal, socket);
   }
 
   /** Throws TIMEOUT if no time is left. */
@@ -247,17 +224,8 @@ export class HttpGateway implements Gateway {
   }
 
   #requireReady(): void {
-    this.#requireBackend();
-    if (this.#drain.isDraining)
-      throw new SeqError('UNAVAILABLE', 'this node is draining; it serves requests until it stops', { definite: true });
-  }
-
-  #requireBackend(): Backend {
-    if (this.#backend !== undefined) return this.#backend;
-    throw new SeqError('UNAVAILABLE', 'this node is starting and has no lease yet', {
-      definite: true,
-      retryAfterMs: STARTING_RETRY_AFTER_MS,
-    });
+    const reason = unreadinessOf(this.#backend, this.#drain);
+    if (reason !== undefined) throw unreadyError(reason);
   }
 
   /** Handles a request that Node could not parse or that did not arrive in time. */
@@ -285,7 +253,9 @@ function createHttpServer(limits: GatewayLimits): Server {
 }
 
 function overloadedError(): SeqError {
-  return new SeqError('RESOURCE_EXHAUSTED', 'too many requests are in flight', { retryAfterMs: BUSY_RETRY_AFTER_MS });
+  return new SeqError('RESOURCE_EXHAUSTED', 'too many requests are in flight', {
+    retryAfterMs: BUDGETS.http_requests.retryAfterMs,
+  });
 }
 
 /** `reason` comes from Node's HTTP parser. */

@@ -1,0 +1,179 @@
+import { Canceller } from '../base/cancellation.js';
+import type { SeqError } from '../base/errors.js';
+import { sumUnderWay, type UnderWay } from '../base/under-way.js';
+import type { Operation, OperationOf, OperationType, Result, Results } from '../model/operation.js';
+import type { RoutingTable } from '../model/routing.js';
+import type { WriteTerms } from '../model/stable.js';
+import type { Version } from '../model/version.js';
+import { Calls } from './calls.js';
+import { CounterHandle, type CounterHost } from './counter.js';
+import { closedError, StartupWarning } from './errors.js';
+import { Emitter, type SeqClientEvents } from './events.js';
+import { ClientStats, type SeqClientMetrics } from './metrics.js';
+import type { CallTerms, ClientConfig } from './options.js';
+import { SetConnections } from './routing/set.js';
+import type { Target } from './routing/table.js';
+import { OrderChecker } from './order-checker.js';
+import { Reader } from './reader.js';
+import { withTracked } from './stable-tracker.js';
+import { resultOp, stabilityOp } from './transport/operations.js';
+import { Subscriptions } from './transport/watch.js';
+import { plainLastsMsOf, Writer } from './writer.js';
+
+/** The conditions of an operation. Its floor is part of the operation itself. */
+export type OperationTerms = Omit<CallTerms, 'floor' | 'span'>;
+
+/**
+ * What lies beneath the public API: the connections, calls and subscriptions of one client. SeqClient wraps it for
+ * applications. A gateway calls it directly, because it has checked its operations and needs the owners' own results.
+ */
+export class ClientCore implements CounterHost {
+  readonly config: ClientConfig;
+  readonly events = new Emitter<SeqClientEvents>();
+  readonly sets: SetConnections;
+  readonly calls: Calls;
+  readonly subscriptions: Subscriptions;
+  readonly writer: Writer;
+  readonly reader: Reader;
+  readonly #warning: StartupWarning;
+  readonly #stats = new ClientStats();
+  /** Carries the last settles while close() waits for running writes. */
+  readonly #closingCalls: Calls;
+  readonly #closing = new Canceller();
+  #closed: Promise<void> | undefined;
+
+  constructor(config: ClientConfig) {
+    this.config = config;
+    this.#warning = new StartupWarning(config.clock, config.onWarning);
+    const events = {
+      onTable: ({ version }: RoutingTable, previous: Version) => {
+        this.#warning.cancel();
+        this.subscriptions.onTable();
+        this.events.emit('route', { version, previous });
+      },
+      onEndpoint: (address: string, error: SeqError | undefined) => {
+        if (error !== undefined) this.#warning.onFailure(error);
+        this.events.emit('endpoint', { address, state: error === undefined ? 'answering' : 'failing', error });
+      },
+    };
+    this.sets = new SetConnections(config, events, {
+      stats: this.#stats,
+      orderChecker: this.#createOrderChecker(config.auditedUids),
+    });
+    this.calls = new Calls(config, this.sets, this.#stats);
+    this.#closingCalls = new Calls(config, this.sets, this.#stats);
+    this.subscriptions = new Subscriptions(this.sets, config);
+    this.writer = this.newWriter();
+    this.reader = this.#createReader();
+  }
+
+  get isClosed(): boolean {
+    return this.#closing.aborted;
+  }
+
+  /**
+   * Has the counter's owner perform a checked operation, through any takeover, and returns the owner's result. Never
+   * throws, and rejects like the methods of a Counter. A `stable` does not wait for news.
+   */
+  perform<Type extends OperationType>(
+    operation: OperationOf<Type, Target>,
+    terms: OperationTerms,
+  ): Promise<Results[Type]>;
+  perform(operation: Operation<Target>, { timeoutMs, signal, strict, requestedBy }: OperationTerms): Promise<Result> {
+    const { counter } = operation;
+    const floor = 'floor' in operation && operation.floor > 0n ? operation.floor : undefined;
+    const terms = { timeoutMs, signal, strict, floor };
+    if (operation.type === 'advance') return this.calls.advance(counter, operation.to, { ...terms, requestedBy });
+    if (operation.type === 'stable') {
+      const { after } = operation;
+      return this.reader.ask(counter, after, terms).then(({ answer, tracker }) => withTracked(answer, tracker, after));
+    }
+    const op = resultOp(operation, () => plainLastsMsOf(this.#writeTermsOf(counter)));
+    return this.calls.send(counter, op, terms);
+  }
+
+  /** Returns a further writer. Its ids say nothing about those of another, and close() does not wait for it. */
+  newWriter(): Writer {
+    const { clock, random } = this.config;
+    return new Writer({
+      clock,
+      random,
+      closing: this.#closing,
+      calls: this.calls,
+      closingCalls: this.#closingCalls,
+      termsOf: (target) => this.#writeTermsOf(target),
+    });
+  }
+
+  metrics(): SeqClientMetrics {
+    const { all } = this.sets;
+    return {
+      ...this.#stats.read(),
+      routeRefreshes: all.reduce((sum, { refreshCount }) => sum + refreshCount, 0),
+      endpoints: all.flatMap((connection) =>
+        connection.cache.addresses().map((address) => ({ address, isUp: !connection.health.isFailing(address) })),
+      ),
+      inFlight: this.calls.inFlightCount,
+    };
+  }
+
+  get underWay(): UnderWay {
+    return sumUnderWay([
+      { calls: this.calls.inFlightCount },
+      this.subscriptions.underWay,
+      this.writer.underWay,
+      ...this.sets.all.map((connection): UnderWay => connection.underWay),
+    ]);
+  }
+
+  /** See SeqClient.close(). */
+  close(): Promise<void> {
+    if (this.isClosed) return this.#closed ?? Promise.resolve();
+    this.events.emit('closed', { callsCutCount: this.calls.inFlightCount });
+    this.calls.close();
+    this.#warning.cancel();
+    this.#closing.abort(closedError());
+    this.subscriptions.close();
+    for (const { attempts } of this.sets.all) attempts.close(closedError());
+    this.#closed = new Promise((resolve) => {
+      this.writer.drain(() => {
+        this.#closingCalls.close();
+        this.sets.close();
+        resolve();
+      });
+    });
+    return this.#closed;
+  }
+
+  #createOrderChecker(uidCount: number): OrderChecker | undefined {
+    if (uidCount === 0) return undefined;
+    return new OrderChecker({
+      uidCount,
+      onViolation: (violation) => {
+        this.#stats.violationCount += 1;
+        this.events.emit('monotonicityViolation', violation);
+      },
+    });
+  }
+
+  #createReader(): Reader {
+    const { clock, onWarning } = this.config;
+    return new Reader({
+      clock,
+      closing: this.#closing,
+      ask: (target, terms) => {
+        const op = stabilityOp(() => this.#writeTermsOf(target));
+        return this.calls.send(target, op, terms);
+      },
+      termsOf: (options) => this.calls.termsOf('current', options),
+      subscriptions: this.subscriptions,
+      warn: onWarning,
+      onCursorAhead: ({ target, ...rest }) =>
+        this.events.emit('cursorAhead', { counter: new CounterHandle(this, target), ...rest }),
+    });
+  }
+
+  #writeTermsOf(target: Target): WriteTerms {
+    return this.sets.find(target)?.cache.table ?? {};
+  }
+}

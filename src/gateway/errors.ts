@@ -1,0 +1,13 @@
+import { optional, SeqError } from '../base/errors.js';
+
+/** Whatever else an error says about the node behind the gateway, the caller would take it to mean the gateway. */
+export function forCaller(error: SeqError): SeqError {
+  const { code, message, definite, retryAfterMs } = error;
+  const options = { definite, ...optional('retryAfterMs', retryAfterMs) };
+  if (code === 'CLOSED') return new SeqError('UNAVAILABLE', 'this node is closing', options);
+  return new SeqError(code, message, options);
+}
+
+export function callerLeftError(): SeqError {
+  return new SeqError('ABORTED', 'the client disconnected', { definite: true });
+}

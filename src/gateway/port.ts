@@ -1,0 +1,40 @@
+import { SeqError } from '../base/errors.js';
+import type { Backend } from './backend.js';
+import type { Drain } from './drain.js';
+
+/** The retry delay suggested while the node is starting. */
+const STARTING_RETRY_AFTER_MS = 200;
+
+/** A port that serves every counter in one protocol. It listens from its start, and rejects calls until serve(). */
+export interface Gateway {
+  /** The bound `host:port`. */
+  readonly address: string;
+  serve(backend: Backend): void;
+  /** Reports that the gateway is not ready, and keeps serving. */
+  drain(): void;
+  /** Waits for load balancers to notice the drain. */
+  untilQuiet(): Promise<void>;
+  /** Resolves when the calls in flight have ended and the port is free. */
+  stop(): Promise<void>;
+}
+
+/** Why a balancer should send no calls here. Every health check of every port tells this. */
+export type Unreadiness = 'starting' | 'draining' | 'cut off from its cluster';
+
+/** `backend` is `undefined` until the node has started. */
+export function unreadinessOf(backend: Backend | undefined, drain: Drain): Unreadiness | undefined {
+  if (backend === undefined) return 'starting';
+  if (drain.isDraining) return 'draining';
+  return backend.isCutOff() ? 'cut off from its cluster' : undefined;
+}
+
+export function unreadyError(reason: Unreadiness): SeqError {
+  const options = { definite: true, ...(reason === 'starting' && { retryAfterMs: STARTING_RETRY_AFTER_MS }) };
+  return new SeqError('UNAVAILABLE', `this node is ${reason}`, options);
+}
+
+/** Throws UNAVAILABLE until the node has started. */
+export function requireBackend(backend: Backend | undefined): Backend {
+  if (backend === undefined) throw unreadyError('starting');
+  return backend;
+}

@@ -1,0 +1,187 @@
+import type { Clock, Instant } from '../base/clock.js';
+import type { SeqError } from '../base/errors.js';
+import type { Holder } from '../base/shares.js';
+import type { UnderWay } from '../base/under-way.js';
+import type { Target } from '../client/routing/table.js';
+import { StableTracker, track, withTracked } from '../client/stable-tracker.js';
+import type { Subscriptions } from '../client/transport/watch.js';
+import { shortestMs } from '../model/lease.js';
+import type { Outcome, Stability } from '../model/operation.js';
+import { Budget, type BudgetHost } from './budget.js';
+import { forCaller } from './errors.js';
+
+/** A watch outlives its last listener by this long, so that its reader's next long poll costs the owner nothing. */
+export const LINGER_MS = 5_000;
+const SWEEP_EVERY_MS = 1_000;
+
+export interface WatchLimits {
+  /** Counters that are watched at their owners. */
+  readonly watchesMax: number;
+  /** Listeners: the counters of all long polls and streams. */
+  readonly subscriptionsMax: number;
+}
+
+/** One caller's interest in one counter. */
+export interface Listener {
+  readonly holder: Holder;
+  /** The caller's cursor. A known stable number is at least this, unless `latest` is below it. */
+  readonly after: bigint;
+  /** Receives each state of the counter. An error is the last. Must not throw. */
+  readonly onState: (state: Outcome<'stable'>) => void;
+}
+
+interface Watched {
+  readonly target: Target;
+  readonly tracker: StableTracker;
+  readonly listeners: Set<Listener>;
+  /** The owner's last event and when it arrived. */
+  last: { readonly answer: Stability; readonly at: Instant } | undefined;
+  /** Whether an owner is reporting on the counter. */
+  isLive: boolean;
+  /** An error that ended the watch, and that no listener has heard yet. */
+  error: SeqError | undefined;
+  /** The caller whose share pays for the watch while it has listeners. */
+  payer: Holder | undefined;
+  stop: () => void;
+}
+
+/**
+ * The watches of a gateway, one at the owner for each counter, whatever the number and the protocol of its listeners.
+ * A watch asks from 0 and for early news, so nothing that a caller sends enters what the others are told.
+ */
+export class Watches {
+  readonly #source: { readonly clock: Clock; readonly subscriptions: Pick<Subscriptions, 'subscribe'> };
+  readonly #watchesMax: number;
+  readonly #watches: Budget;
+  readonly #subscriptions: Budget;
+  readonly #watched = new Map<Target, Watched>();
+  /** The watches without a listener, oldest first, with the time at which they end. They count for nobody. */
+  readonly #lingering = new Map<Watched, number>();
+  #cancelSweep: (() => void) | undefined;
+
+  constructor(subscriptions: Pick<Subscriptions, 'subscribe'>, limits: WatchLimits, host: BudgetHost) {
+    this.#source = { clock: host.clock, subscriptions };
+    this.#watchesMax = limits.watchesMax;
+    this.#watches = new Budget('watches', { max: limits.watchesMax }, host);
+    this.#subscriptions = new Budget('subscriptions', { max: limits.subscriptionsMax }, host);
+  }
+
+  get underWay(): UnderWay {
+    return { watches: this.#watches.total, listeners: this.#subscriptions.total };
+  }
+
+  /**
+   * Tells a listener a counter's states until the returned function is called. A known state is told BEFORE this
+   * returns. Throws RESOURCE_EXHAUSTED if the caller's share of watches or of subscriptions is full.
+   */
+  listen(target: Target, listener: Listener): () => void {
+    const { holder } = listener;
+    const known = this.#watched.get(target);
+    this.#subscriptions.take(holder, 1);
+    try {
+      if (known?.payer === undefined) this.#watches.take(holder, 1);
+    } catch (error) {
+      this.#subscriptions.release(holder, 1);
+      throw error;
+    }
+    const watched = known ?? this.#open(target);
+    watched.payer ??= holder;
+    watched.listeners.add(listener);
+    this.#lingering.delete(watched);
+    if (watched.error !== undefined) this.#fail(watched, watched.error);
+    else this.#tell(watched, [listener]);
+    return () => this.#remove(watched, listener);
+  }
+
+  /** Whether the counter's last state comes from an owner that is still reporting. */
+  isLive(target: Target): boolean {
+    return this.#watched.get(target)?.isLive === true;
+  }
+
+  close(): void {
+    this.#cancelSweep?.();
+    // A non-empty value keeps late listeners from starting another timer.
+    this.#cancelSweep = () => undefined;
+    for (const watched of this.#watched.values()) this.#end(watched);
+  }
+
+  #open(target: Target): Watched {
+    const [oldest] = this.#watched.size < this.#watchesMax ? [] : this.#lingering.keys();
+    if (oldest !== undefined) this.#end(oldest);
+    const watched: Watched = {
+      target,
+      tracker: new StableTracker(),
+      listeners: new Set(),
+      last: undefined,
+      isLive: false,
+      error: undefined,
+      payer: undefined,
+      stop: () => undefined,
+    };
+    this.#watched.set(target, watched);
+    watched.stop = track(this.#source, {
+      target,
+      after: 0n,
+      early: true,
+      tracker: watched.tracker,
+      onChange: (answer) => {
+        if (answer !== undefined) watched.last = { answer, at: this.#source.clock.now() };
+        watched.isLive ||= answer !== undefined;
+        this.#tell(watched, watched.listeners);
+      },
+      onRetry: (error) => {
+        watched.isLive = false;
+        // An outage ends by itself, but an owner may stay full.
+        if (error.code === 'RESOURCE_EXHAUSTED') this.#fail(watched, error);
+      },
+      onError: (error) => this.#fail(watched, error),
+    });
+    return watched;
+  }
+
+  #tell({ last, tracker }: Watched, listeners: Iterable<Listener>): void {
+    if (last === undefined) return;
+    // The wait counts from the arrival, on the clock that has advanced least.
+    const passedMs = Math.max(0, Math.floor(shortestMs(last.at, this.#source.clock.now())));
+    const answer = { ...last.answer, latestStableInMs: Math.max(0, last.answer.latestStableInMs - passedMs) };
+    for (const { after, onState } of listeners)
+      onState(withTracked(answer, tracker, after <= answer.latest ? after : 0n));
+  }
+
+  /** A reader whose other counters have news all the time is between two polls, so the error waits for the next. */
+  #fail(watched: Watched, error: SeqError): void {
+    watched.error = error;
+    watched.stop();
+    const listeners = [...watched.listeners];
+    if (listeners.length === 0) return;
+    for (const listener of listeners) this.#remove(watched, listener);
+    this.#end(watched);
+    for (const { onState } of listeners) onState(forCaller(error));
+  }
+
+  #remove(watched: Watched, listener: Listener): void {
+    if (!watched.listeners.delete(listener)) return;
+    this.#subscriptions.release(listener.holder, 1);
+    if (watched.listeners.size > 0 || watched.payer === undefined) return;
+    this.#watches.release(watched.payer, 1);
+    watched.payer = undefined;
+    this.#lingering.set(watched, this.#source.clock.nowMs() + LINGER_MS);
+    this.#cancelSweep ??= this.#source.clock.after(LINGER_MS, () => this.#sweep());
+  }
+
+  #sweep(): void {
+    const { clock } = this.#source;
+    const nowMs = clock.nowMs();
+    for (const [watched, endsAtMs] of this.#lingering) {
+      if (endsAtMs > nowMs) break;
+      this.#end(watched);
+    }
+    this.#cancelSweep = this.#lingering.size === 0 ? undefined : clock.after(SWEEP_EVERY_MS, () => this.#sweep());
+  }
+
+  #end(watched: Watched): void {
+    watched.stop();
+    this.#lingering.delete(watched);
+    this.#watched.delete(watched.target);
+  }
+}

@@ -1,0 +1,113 @@
+import { expect } from 'chai';
+import { Canceller } from '../../../src/base/cancellation.js';
+import { SeqError } from '../../../src/base/errors.js';
+import type { OperationTerms } from '../../../src/client/core.js';
+import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
+import type { GatewayCall } from '../../../src/gateway/backend.js';
+import { parseUid } from '../../../src/model/ids.js';
+import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
+import { expectIdle } from '../../harness/idle.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { SERVERS } from '../contract/servers.js';
+import { errorOf } from '../rpc/fixture.js';
+
+const callOf = (name: string, more: Partial<GatewayCall> = {}): GatewayCall => ({
+  holder: { name },
+  timeoutMs: 5_000,
+  strict: false,
+  signal: undefined,
+  ...more,
+});
+const next = (counter: string, floor = 0n) => ({ type: 'next', counter, count: 1, floor }) as const;
+const advance = (counter: string) => ({ type: 'advance', counter, to: 5n }) as const;
+
+describe("a gateway's backend", () => {
+  describe('in front of an owner that has paused', () => {
+    let clock: VirtualClock;
+    let sent: { readonly counter: unknown; readonly terms: OperationTerms; readonly answer: () => void }[];
+    const start = (limits = {}) =>
+      fakeBackend(
+        {
+          perform: ({ counter }, terms) => new Promise((done) => sent.push({ counter, terms, answer: () => done({}) })),
+        },
+        { clock, limits },
+      );
+    const countOf = (counter: string): number => sent.filter((each) => each.counter === counter).length;
+
+    beforeEach(() => {
+      [clock, sent] = [new VirtualClock(), []];
+    });
+
+    it('makes the caller with the most calls wait, and sends those of another', async () => {
+      const backend = start({ callsMax: 160 });
+      const batch = Array.from({ length: 60 }, () => next('many'));
+      const batches = [1, 2, 3].map(() => backend.performAll<'next'>(batch, callOf('ada')));
+      const own = backend.performAll<'next'>([next('few'), next('few')], callOf('bob'));
+      await clock.elapse(1_000);
+      expect([countOf('many'), countOf('few')]).to.deep.equal([120, 2]);
+      for (const { answer } of sent.splice(0)) answer();
+      await clock.settle();
+      expect([countOf('many'), sent[0]?.terms.timeoutMs]).to.deep.equal([60, 4_000]);
+      for (const { answer } of sent) answer();
+      await Promise.all([...batches, own]);
+      await expectIdle(backend, clock);
+    });
+
+    it('ends only the wait of a caller that abandons its advance, or whose time is short', async () => {
+      const backend = start();
+      const signal = new Canceller();
+      const errors = [callOf('ada', { signal }), callOf('ada', { timeoutMs: 1 })].map((call) =>
+        errorOf(backend.forward<'advance'>(advance('a'), call)),
+      );
+      signal.abort(undefined);
+      await clock.elapse(10);
+      expect((await Promise.all(errors)).map(({ code }) => code)).to.deep.equal(['ABORTED', 'TIMEOUT']);
+      expect(sent.map(({ terms }) => [terms.signal, terms.timeoutMs])).to.deep.equal([
+        [undefined, 5_000],
+        [undefined, ATTEMPT_MAX_MS],
+      ]);
+      for (const { answer } of sent) answer();
+      await expectIdle(backend, clock);
+    });
+
+    it("keeps streams of the owner's connection free of one caller's advances", async () => {
+      const backend = start();
+      void backend.performAll<'advance'>(
+        Array.from({ length: 500 }, () => advance('many')),
+        callOf('ada'),
+      );
+      void backend.forward<'advance'>(advance('few'), callOf('bob'));
+      await clock.settle();
+      expect([countOf('many'), countOf('few')]).to.deep.equal([60, 1]);
+    });
+  });
+
+  it('ends a call whose floor a quorum has confirmed as too high, without a further retry', async () => {
+    const server = await SERVERS['an AllocSvr']!();
+    const backend = backendTo(server.address);
+    try {
+      const call = callOf('ada', { timeoutMs: 600_000 });
+      await backend.forward<'next'>(next('a'), call);
+      const error = await errorOf(backend.forward<'next'>(next('a', 9n), call));
+      expect(error).to.include({ code: 'UNAVAILABLE', definite: true, retryAfterMs: undefined });
+      expect(error.message).to.include('the caller has seen 9');
+      expect(backend.core.metrics().retries).to.deep.equal([{ reason: 'UNAVAILABLE', count: 1 }]);
+      expect(await backend.forward<'next'>(next('a'), call)).to.include({ first: 2n, epoch: 1 });
+    } finally {
+      await backend.close();
+      server.close();
+    }
+  });
+
+  it('tells a caller nothing about the node behind it, and never that a client was closed', async () => {
+    const errors = [
+      new SeqError('UNAVAILABLE', 'elsewhere', { misdirected: 'cluster', endpoint: 'a:1', retryAfterMs: 7 }),
+      new SeqError('CLOSED', 'the client was closed'),
+    ];
+    const backend = fakeBackend({ perform: () => Promise.reject(errors.shift()) });
+    const current = { type: 'current', counter: parseUid(1), floor: 0n } as const;
+    const [first, second] = await backend.performAll<'current'>([current, current], callOf('ada'));
+    expect(first).to.include({ misdirected: undefined, endpoint: undefined, retryAfterMs: 7 });
+    expect(second).to.include({ code: 'UNAVAILABLE', definite: true });
+  });
+});

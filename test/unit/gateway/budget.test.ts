@@ -1,0 +1,61 @@
+import { expect } from 'chai';
+import { Canceller } from '../../../src/base/cancellation.js';
+import type { SeqError } from '../../../src/base/errors.js';
+import { Budget } from '../../../src/gateway/budget.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+
+const [ADA, BOB] = [{ name: 'ada' }, { name: 'bob' }];
+
+describe('Budget', () => {
+  let clock: VirtualClock;
+  let budget: Budget;
+  let refusals: string[];
+  let ends: string[];
+
+  beforeEach(() => {
+    [clock, refusals, ends] = [new VirtualClock(), [], []];
+    const onShareFull = (name: string, holder: { name: string }) => void refusals.push(`${name} ${holder.name}`);
+    budget = new Budget('calls', { max: 160, waitingMax: 160 }, { clock, onShareFull });
+    budget.take(ADA, 120);
+  });
+
+  function wait(holder: { name: string }, amount: number, signal?: Canceller): void {
+    void Promise.resolve(budget.acquire(holder, amount, { timeoutMs: 1_000, signal })).then(
+      () => ends.push(`${holder.name} ${amount}`),
+      ({ code }: SeqError) => ends.push(code),
+    );
+  }
+
+  it('refuses a caller whose share is full, names it, and counts that', () => {
+    expect(() => budget.take(ADA, 1)).to.throw('ada has used up its share of the 160 operations in flight');
+    budget.take(BOB, 10);
+    expect([refusals, budget.total]).to.deep.equal([['calls ada'], 130]);
+  });
+
+  it("serves one caller's waits in order, and lets another overtake them", async () => {
+    for (const [holder, amount] of [
+      [ADA, 50],
+      [ADA, 1],
+      [BOB, 10],
+    ] as const)
+      wait(holder, amount);
+    budget.release(ADA, 20);
+    await clock.settle();
+    expect(ends).to.deep.equal(['bob 10']);
+    budget.release(ADA, 100);
+    await clock.settle();
+    expect([ends, clock.timerCount]).to.deep.equal([['bob 10', 'ada 50', 'ada 1'], 0]);
+  });
+
+  it('ends a wait at its time, when its caller leaves and when too much waits, and then holds nothing', async () => {
+    const leaving = new Canceller();
+    wait(ADA, 60);
+    wait(ADA, 60, leaving);
+    wait(ADA, 60);
+    await clock.settle();
+    leaving.abort(undefined);
+    await clock.elapse(1_000);
+    expect(ends).to.deep.equal(['RESOURCE_EXHAUSTED', 'ABORTED', 'RESOURCE_EXHAUSTED']);
+    expect([refusals.length, budget.total, clock.timerCount]).to.deep.equal([2, 120, 0]);
+  });
+});

@@ -1,0 +1,167 @@
+import { expect } from 'chai';
+import { Canceller } from '../../../src/base/cancellation.js';
+import { SeqError } from '../../../src/base/errors.js';
+import type { Subscriber } from '../../../src/client/transport/watch.js';
+import type { Backend, BackendLimits } from '../../../src/gateway/backend.js';
+import { GatewayPoll } from '../../../src/gateway/polls.js';
+import { LINGER_MS } from '../../../src/gateway/watches.js';
+import { toEpoch } from '../../../src/model/ids.js';
+import type { Outcome, Stability } from '../../../src/model/operation.js';
+import { fakeBackend } from '../../harness/fixtures/backend.js';
+import { expectIdle } from '../../harness/idle.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { errorOf } from '../rpc/fixture.js';
+
+const WAIT_MS = 1_000;
+const stateOf = (latest: bigint, more: Partial<Stability> = {}): Stability => ({
+  type: 'stability',
+  stable: latest,
+  latest,
+  latestStableInMs: 0,
+  token: 1n,
+  epoch: toEpoch(1),
+  ...more,
+});
+const shown = (states: readonly (Outcome<'stable'> | undefined)[]) =>
+  states.map((state) => (state instanceof SeqError ? state.code : state?.stable));
+
+describe("long polls on a gateway's watches", () => {
+  let clock: VirtualClock;
+  let backend: Backend;
+  /** The watches at the owners. */
+  let watches: Map<unknown, Subscriber>;
+  let subscribeCount: number;
+  /** The operations that the owners were asked, which the test answers. */
+  let questions: { readonly counter: unknown; readonly answer: (outcome: Outcome<'stable'>) => void }[];
+
+  function start(limits: Partial<BackendLimits> = {}): void {
+    [clock, watches, subscribeCount, questions] = [new VirtualClock(), new Map(), 0, []];
+    backend = fakeBackend(
+      {
+        subscribe: (subscriber) => {
+          subscribeCount += 1;
+          watches.set(subscriber.target, subscriber);
+          return () => void watches.delete(subscriber.target);
+        },
+        perform: ({ counter }, { signal }) =>
+          new Promise((resolve, reject) => {
+            signal?.addEventListener('abort', () => reject(new SeqError('ABORTED', 'no longer needed')));
+            questions.push({ counter, answer: (outcome) => (outcome instanceof SeqError ? reject : resolve)(outcome) });
+          }),
+      },
+      { clock, limits },
+    );
+  }
+
+  function poll(cursors: Record<string, bigint>, { name = 'ada', strict = false } = {}): GatewayPoll {
+    const polls = Object.entries(cursors).map(
+      ([counter, after]) => ({ type: 'stable', counter, after, waitMs: WAIT_MS }) as const,
+    );
+    const call = { holder: { name }, timeoutMs: 5_000, strict, signal: undefined };
+    return new GatewayPoll(backend, polls, { ...call, waitMs: WAIT_MS, ending: new Canceller() });
+  }
+
+  const tell = (counter: string, state: Stability): void => watches.get(counter)!.onStability(state);
+  const cursorsOf = (count: number, prefix = 'k') =>
+    Object.fromEntries(Array.from({ length: count }, (_, at) => [`${prefix}${at}`, 0n]));
+
+  beforeEach(() => start());
+
+  it('costs the owners no operation for a message, however many counters it names', async () => {
+    const cursors = cursorsOf(1_000);
+    for (let seq = 1n; seq <= 3n; seq++) {
+      const states = poll({ ...cursors, k7: seq - 1n }).all();
+      if (seq === 1n) for (const counter of Object.keys(cursors)) tell(counter, stateOf(0n));
+      tell('k7', stateOf(seq));
+      expect(shown(await states).slice(6, 9)).to.deep.equal([0n, seq, 0n]);
+      await clock.elapse(LINGER_MS - 1);
+    }
+    expect([subscribeCount, questions.length]).to.deep.equal([1_000, 0]);
+    await expectIdle(backend, clock);
+    expect(watches.size).to.equal(0);
+  });
+
+  it("watches a counter once for all callers, from 0, and tells none another's cursor", async () => {
+    const ahead = poll({ a: 9n }).known();
+    const fresh = poll({ a: 0n }, { name: 'bob' }).known();
+    expect([subscribeCount, watches.get('a')?.after, watches.get('a')?.early]).to.deep.equal([1, 0n, true]);
+    tell('a', stateOf(2n));
+    expect(shown(await fresh)).to.deep.equal([2n]);
+    questions[0]!.answer(new SeqError('OUT_OF_RANGE', 'the cursor is above the counter'));
+    expect(shown(await ahead)).to.deep.equal(['OUT_OF_RANGE']);
+  });
+
+  it('leaves a cursor above the known number to the owner, and waits on if that accepts it', async () => {
+    const states = poll({ a: 5n }).known();
+    tell('a', stateOf(4n));
+    questions[0]!.answer(stateOf(5n));
+    await clock.elapse(WAIT_MS - 1);
+    tell('a', stateOf(6n));
+    expect([shown(await states), questions.length]).to.deep.equal([[6n], 1]);
+  });
+
+  it('counts the wait of a remembered answer from its arrival', async () => {
+    const first = poll({ a: 0n }).all();
+    tell('a', stateOf(2n, { stable: 1n, latestStableInMs: 3_000 }));
+    await first;
+    await clock.elapse(1_000);
+    expect((await poll({ a: 0n }).all())[0]).to.include({ stable: 1n, latestStableInMs: 2_000 });
+    await clock.elapse(2_010);
+    expect((await poll({ a: 1n }).all())[0]).to.include({ stable: 2n, latestStableInMs: 0 });
+  });
+
+  it('takes the answers of a STRICT poll from the owner', async () => {
+    const states = poll({ a: 0n }, { strict: true }).all();
+    tell('a', stateOf(1n));
+    await clock.settle();
+    questions[0]!.answer(stateOf(2n));
+    expect(shown(await states)).to.deep.equal([2n]);
+  });
+
+  it('reports an outage after the wait, and news of other counters while it asks', async () => {
+    const quiet = poll({ down: 0n, up: 0n }).known();
+    for (const counter of ['down', 'up']) tell(counter, stateOf(0n));
+    watches.get('down')!.onRetry!(new SeqError('UNAVAILABLE', 'no owner'));
+    await clock.elapse(WAIT_MS);
+    expect(questions.map(({ counter }) => counter)).to.deep.equal(['down']);
+    questions[0]!.answer(new SeqError('TIMEOUT', 'no owner'));
+    expect(shown(await quiet)).to.deep.equal(['TIMEOUT', 0n]);
+    const busy = poll({ down: 0n, up: 0n }).known();
+    await clock.elapse(WAIT_MS);
+    tell('up', stateOf(1n));
+    expect(shown(await busy)).to.deep.equal([undefined, 1n]);
+  });
+
+  it('keeps an error for the next poll of a reader that always has other news', async () => {
+    const first = poll({ busy: 0n, wrong: 0n }).known();
+    tell('busy', stateOf(1n));
+    expect(shown(await first)).to.deep.equal([1n, undefined]);
+    watches.get('wrong')!.onError(new SeqError('INVALID_ARGUMENT', 'no set has it'));
+    expect(shown(await poll({ busy: 0n, wrong: 0n }).known())).to.deep.equal([1n, 'INVALID_ARGUMENT']);
+    await expectIdle(backend, clock);
+  });
+
+  it('fails a watch for which its owner has no room', async () => {
+    const states = poll({ a: 0n }).known();
+    watches.get('a')!.onRetry!(new SeqError('RESOURCE_EXHAUSTED', 'an AllocSvr has at most 200000 watches'));
+    expect([shown(await states), watches.size]).to.deep.equal([['RESOURCE_EXHAUSTED'], 0]);
+  });
+
+  it('refuses the caller that watches the most, whose lingering watches make room for others', async () => {
+    start({ watchesMax: 160 });
+    const greedy = poll(cursorsOf(120)).known();
+    expect(await errorOf(poll({ more: 0n }).known())).to.include({ code: 'RESOURCE_EXHAUSTED', retryAfterMs: 1_000 });
+    const modest = poll({ ...cursorsOf(120), own: 0n }, { name: 'bob' }).known();
+    tell('k0', stateOf(1n));
+    await Promise.all([greedy, modest]);
+    void poll(cursorsOf(120, 'other')).known();
+    expect([watches.size, watches.has('other119')]).to.deep.equal([160, true]);
+  });
+
+  it('limits the subscriptions of a caller to counters that are watched anyway', async () => {
+    start({ subscriptionsMax: 160 });
+    for (let count = 0; count < 2; count++) void poll(cursorsOf(60)).known();
+    expect((await errorOf(poll(cursorsOf(60)).known())).message).to.include('160 subscriptions');
+    expect(backend.underWay).to.include({ watches: 60, listeners: 120 });
+  });
+});
