@@ -11,9 +11,9 @@
 
   <dependencies>
     <dependency>
-      <groupId>redis.clients</groupId>
-      <artifactId>jedis</artifactId>
-      <version>8.0.2</version>
+      <groupId>seqsvr</groupId>
+      <artifactId>seqsvr</artifactId>
+      <version>0.4.0</version>
     </dependency>
   </dependencies>
 

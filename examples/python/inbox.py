@@ -2,94 +2,42 @@
 
 import os
 import sys
-import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
 
 import redis
-from redis.backoff import ConstantBackoff
-from redis.retry import Retry
 
-client = redis.Redis.from_url(
-    os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078"),
-    decode_responses=True,
-    socket_timeout=6,  # The server holds a command for up to 4.5 s during a takeover.
-    retry=Retry(ConstantBackoff(0.2), 50),  # A repeat can cause a gap, but never a duplicate.
-)
+import seqsvr
 
-
-class RolledBack(Exception):
-    """Raised by `store` only after its ROLLBACK has succeeded."""
-
-
-def write(key: str, store: Callable[[int], None]) -> int:
-    """Stores a record so that no follower misses it. After an error, write the record again.
-
-    `store` must commit an upsert by the record's id, because it runs again if it was late.
-    """
-    for _ in range(5):
-        steady, wall = time.monotonic(), time.time()  # The first stops during a suspend.
-        ticket, seq = client.execute_command("SEQ.RESERVE", "KEY", key)
-        try:
-            store(int(seq))  # Any other error leaves the outcome unknown: let the ticket expire.
-        except RolledBack:
-            client.execute_command("SEQ.CANCEL", ticket)
-            raise
-        elapsed_ms = int(max(time.monotonic() - steady, time.time() - wall) * 1000) + 1
-        late_keys = client.execute_command("SEQ.SETTLE", ticket, elapsed_ms)
-        if not late_keys:
-            return int(seq)
-    raise TimeoutError("the record was late five times")
-
-
-def follow(key: str, cursor: int) -> Iterator[tuple[int, int]]:
-    """Yields adjacent ranges (after, up_to] in which no further record can appear."""
-    while True:
-        for _, up_to in client.execute_command("SEQ.STABLE", "BLOCK", 1000, "KEY", key, cursor):
-            if isinstance(up_to, Exception):
-                raise up_to
-            yield cursor, int(up_to)
-            cursor = int(up_to)
-
-
+url = os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078")
+client = seqsvr.Client(redis.Redis.from_url(url, socket_timeout=6))
+inbox = os.environ.get("INBOX", "inbox/guido")
 rows: dict[uuid.UUID, tuple[int, str]] = {}  # Stands for your database.
 
 
-def send(inbox: str, text: str) -> int:
-    record_id = uuid.uuid4()
-
+def send(record_id: uuid.UUID, text: str) -> int:
     def store(seq: int) -> None:
         if not text:
-            raise RolledBack("the text is empty")
-        rows[record_id] = (seq, text)
+            raise seqsvr.RolledBack("the text is empty")
+        # Keep the higher number, or a delayed attempt would move the record behind a cursor.
+        rows[record_id] = max(rows.get(record_id, (0, "")), (seq, text))
 
-    return write(inbox, store)
+    return client.write(inbox, store)
 
 
-def main() -> None:
-    inbox = os.environ.get("INBOX", "inbox/guido")
-    print("next", client.incr("tickets"), flush=True)
-    last_seq, cursor = 0, 0
+def receive(new: seqsvr.Range) -> None:
+    for seq, text in sorted(row for row in rows.copy().values() if new.after < row[0] <= new.up_to):
+        print("received", seq, text, flush=True)
+    # A real reader saves new.up_to here, never the highest number that it has read.
 
-    def receive() -> None:
-        nonlocal cursor
-        for after, up_to in follow(inbox, cursor):
-            for seq, text in sorted(row for row in rows.copy().values() if after < row[0] <= up_to):
-                print("received", seq, text, flush=True)
-            cursor = up_to  # Save this, never the highest number that you have read.
 
-    follower = threading.Thread(target=receive, daemon=True)
-    follower.start()
+print("next", client.next("tickets"), flush=True)
+with seqsvr.Follower(client) as follower:
+    reader, last_seq = follower.add(inbox, 0, receive), 0
     for line in sys.stdin:
         try:
-            last_seq = send(inbox, line.strip())
-        except RolledBack as error:
+            last_seq = send(uuid.uuid4(), line.strip())
+        except seqsvr.RolledBack as error:
             print("rolled back:", error, file=sys.stderr)
-    while cursor < last_seq and follower.is_alive():
+    while reader.cursor < last_seq:
         time.sleep(0.05)
-    sys.exit(0 if follower.is_alive() else 1)
-
-
-if __name__ == "__main__":
-    main()

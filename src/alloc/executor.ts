@@ -37,8 +37,8 @@ interface ExecutorOptions {
 export class Executor {
   /** Numbers handed out since the process started. FrameServer adds those of the fast path. */
   handedOutCount = 0;
-  /** Called after each settle, which may have raised the counter's stable number. */
-  onSettled: (counter: CounterLocation) => void = () => undefined;
+  /** Called for each reserve and each settle, which may be news to the counter's readers. */
+  onReservation: (counter: CounterLocation) => void = () => undefined;
   readonly advanceLimiter: AdvanceLimiter;
   readonly #stability: StabilityTracker;
   readonly #onFloorAbove: ExecutorOptions['onFloorAbove'];
@@ -83,6 +83,7 @@ export class Executor {
         return { type: 'current', seq, exact: true, epoch };
       }
       case 'reserve':
+        this.onReservation(operation.counter);
         return this.#stability.reserve(allocator, claimOf(operation), now, () =>
           this.#take(allocator, slot, { count: 1, floor: operation.floor }),
         );
@@ -93,7 +94,7 @@ export class Executor {
           { slot, id, seq: operation.seq, cancel: operation.cancel },
           now,
         );
-        this.onSettled(operation.counter);
+        this.onReservation(operation.counter);
         return settled;
       }
       case 'stable': {

@@ -212,21 +212,24 @@ export class Calls {
     const { floor } = call.terms;
     let { strict } = call.terms;
     let attemptCount = failed === undefined ? 0 : 1;
-    // A former owner may not know the newest numbers, so only a STRICT refusal of a floor is final.
-    const judge = (error: unknown): unknown => {
+    /**
+     * A former owner may not know the newest numbers, so a gateway asks again with STRICT, and takes that refusal of a
+     * floor for final. Returns `undefined` if the attempt is to be repeated at once.
+     */
+    const judge = <Failure>(error: Failure): Failure | SeqError | undefined => {
       if (!this.#config.isShared || !isFloorRefusal(error)) return error;
-      const verdict = strict ? new FinalRefusal(error) : error.with({ retryAfterMs: 0 });
+      const verdict = strict ? new FinalRefusal(error) : undefined;
       strict = true;
       return verdict;
     };
-    return this.#callOwner(
-      { ...call, method: op.method, target },
-      ({ attempts }, address, scope) =>
-        attempts
-          .run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope)
-          .catch((error: unknown) => Promise.reject(judge(error))),
-      judge(failed) as SeqError | undefined,
-    );
+    const send = (connection: SetConnection, address: string, scope: CallScope): Promise<Value> =>
+      connection.attempts
+        .run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope)
+        .catch((error: unknown) => {
+          const verdict = judge(error);
+          return verdict === undefined ? send(connection, address, scope) : Promise.reject(verdict);
+        });
+    return this.#callOwner({ ...call, method: op.method, target }, send, judge(failed));
   }
 
   /** Routes a call for one counter to its set, and within the set to its owner. */

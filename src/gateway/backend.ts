@@ -1,5 +1,6 @@
 import type { Instant } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
+import { FairQueue } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import { ClientCore, type OperationTerms } from '../client/core.js';
@@ -14,12 +15,18 @@ import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
 import { Watches, type WatchLimits } from './watches.js';
 
+/** One turn of the event loop starts this many operations of large batches. Their replies cost far more than that. */
+export const SLICE_OPERATIONS = 256;
+const SMALL_BATCH_MAX = 64;
+
 /** What all callers of a process share, whatever their protocol. */
 export interface BackendLimits extends WatchLimits {
   /** Operations in flight to one set, so that a set which is down leaves room for the others. */
   readonly callsMax: number;
   /** Operations of one set that wait for that room. */
   readonly waitingCallsMax: number;
+  /** Operations of large batches in flight. Small calls queue behind them on the way to an owner. */
+  readonly batchedCallsMax: number;
   /** Each advance is a call of its own, and an owner takes 100 of those on a connection. */
   readonly advancesMax: number;
 }
@@ -28,6 +35,7 @@ export interface BackendLimits extends WatchLimits {
 export const BACKEND_LIMITS: BackendLimits = {
   callsMax: 32_000,
   waitingCallsMax: 1_600_000,
+  batchedCallsMax: 2_000,
   advancesMax: 80,
   watchesMax: WATCHES_PER_GATEWAY_MAX,
   subscriptionsMax: 400_000,
@@ -97,6 +105,8 @@ export class Backend {
   /** By the connection to each set. Counters that no known set has are under `undefined`. */
   readonly #calls = new Map<object | undefined, Budget>();
   readonly #advances: Budget;
+  readonly #slices: Budget;
+  readonly #turns: FairQueue;
 
   constructor(options: BackendOptions) {
     const limits = { ...BACKEND_LIMITS, ...options.limits };
@@ -108,12 +118,14 @@ export class Backend {
     this.watches = new Watches(options.core.subscriptions, limits, options);
     this.#host = options;
     this.#limits = limits;
+    this.#slices = new Budget('batches', { max: limits.batchedCallsMax, waitingMax: limits.waitingCallsMax }, options);
+    this.#turns = new FairQueue(options.clock, { tasksPerTurn: 1 });
     this.#advances = new Budget('advances', { max: limits.advancesMax, waitingMax: 2 * limits.callsMax }, options);
   }
 
   get underWay(): UnderWay {
     const operations = [...this.#calls.values()].reduce((sum, { total }) => sum + total, 0);
-    return { operations, advances: this.#advances.total, ...this.watches.underWay };
+    return { operations, batched: this.#slices.total, advances: this.#advances.total, ...this.watches.underWay };
   }
 
   /**
@@ -146,23 +158,44 @@ export class Backend {
     if (first === undefined) return;
     // A batch waits for its room as a whole, and counts for the set of its first counter.
     const budget = this.#budgetOf(first instanceof SeqError ? undefined : first.counter);
+    const { holder } = call;
+    const isLarge = batch.length > SMALL_BATCH_MAX;
+    const report = (index: number, outcome: Outcome<Type>): void => {
+      if (isLarge) this.#slices.release(holder, 1);
+      onOutcome(index, outcome);
+    };
     const perform = (index: number, timed: GatewayCall): Promise<void> | undefined => {
       const operation = (index === 0 ? first : batch.at(index)) as OperationOf<Type, Target> | SeqError;
       const outcome = operation instanceof SeqError ? operation : this.#serveLocally(operation, timed);
       if (outcome !== undefined) {
-        budget.release(call.holder, 1);
-        return void onOutcome(index, outcome);
+        budget.release(holder, 1);
+        return void report(index, outcome);
       }
       return this.#send(operation as OperationOf<Type, Target>, timed, budget).then(
-        (result) => onOutcome(index, result),
-        (error: unknown) => onOutcome(index, refusalOf(error)),
+        (result) => report(index, result),
+        (error: unknown) => report(index, refusalOf(error)),
       );
     };
-    const indexes = () => Array.from({ length: batch.length }, (_, index) => index);
-    const performAll = (timed: GatewayCall) => Promise.all(indexes().flatMap((index) => perform(index, timed) ?? []));
-    await this.#withRoom(budget, batch.length, call, performAll).catch((error: unknown) => {
-      for (const index of indexes()) onOutcome(index, refusalOf(error));
-    });
+    const deadlineMs = this.#host.clock.nowMs() + call.timeoutMs;
+    const room = budget.acquire(holder, batch.length, call);
+    let refusal = room && (await room.catch(refusalOf));
+    const hasRoom = refusal === undefined;
+    const pending: Promise<void>[] = [];
+    for (let from = 0; from < batch.length; from += SLICE_OPERATIONS) {
+      const indexes = Array.from({ length: Math.min(SLICE_OPERATIONS, batch.length - from) }, (_, at) => from + at);
+      if (isLarge) {
+        refusal ??= await this.#slices.acquire(holder, indexes.length, this.#until(deadlineMs, call))?.catch(refusalOf);
+        await this.#takeTurn(holder);
+      }
+      if (refusal === undefined) {
+        const timed = this.#until(deadlineMs, call);
+        pending.push(...indexes.flatMap((index) => perform(index, timed) ?? []));
+      } else {
+        if (hasRoom) budget.release(holder, indexes.length);
+        for (const index of indexes) onOutcome(index, refusal);
+      }
+    }
+    await Promise.all(pending);
   }
 
   /** Does performEach(), and returns the outcomes in order. */
@@ -223,9 +256,18 @@ export class Backend {
   ): Promise<Value> {
     const room = budget.acquire(call.holder, amount, call);
     if (room === undefined) return use(call);
-    const { clock } = this.#host;
-    const deadlineMs = clock.nowMs() + call.timeoutMs;
-    return room.then(() => use({ ...call, timeoutMs: Math.max(1, Math.floor(deadlineMs - clock.nowMs())) }));
+    const deadlineMs = this.#host.clock.nowMs() + call.timeoutMs;
+    return room.then(() => use(this.#until(deadlineMs, call)));
+  }
+
+  #until(deadlineMs: number, call: GatewayCall): GatewayCall {
+    return { ...call, timeoutMs: Math.max(1, Math.floor(deadlineMs - this.#host.clock.nowMs())) };
+  }
+
+  /** The event loop is shared too. */
+  #takeTurn({ name, connection }: Holder): Promise<void> | undefined {
+    if (this.#turns.tryStart()) return undefined;
+    return new Promise((resolve) => this.#turns.enqueue(resolve, connection ?? name));
   }
 
   /** Sends an operation that has its room, and releases that at its end. */

@@ -7,6 +7,7 @@ import { callerLeftError } from './errors.js';
 /** The budgets that a gateway's callers share, by their label in metrics. */
 export const BUDGETS = {
   calls: { what: 'operations in flight', retryAfterMs: 100 },
+  batches: { what: 'operations of large batches in flight', retryAfterMs: 100 },
   advances: { what: 'advances in flight', retryAfterMs: 100 },
   watches: { what: 'watched counters', retryAfterMs: 1_000 },
   subscriptions: { what: 'subscriptions', retryAfterMs: 1_000 },

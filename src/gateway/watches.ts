@@ -1,5 +1,5 @@
 import type { Clock, Instant } from '../base/clock.js';
-import type { SeqError } from '../base/errors.js';
+import { SeqError } from '../base/errors.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import type { Target } from '../client/routing/table.js';
@@ -12,6 +12,8 @@ import { forCaller } from './errors.js';
 
 /** A watch outlives its last listener by this long, so that its reader's next long poll costs the owner nothing. */
 export const LINGER_MS = 5_000;
+/** Listeners learn of an outage after this time without the counter's owner. A takeover is much shorter. */
+export const OUTAGE_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
 
 export interface WatchLimits {
@@ -28,6 +30,8 @@ export interface Listener {
   readonly after: bigint;
   /** Receives each state of the counter. An error is the last. Must not throw. */
   readonly onState: (state: Outcome<'stable'>) => void;
+  /** Receives UNAVAILABLE once in each outage. The next state means that the owner is back, or that time has passed. */
+  readonly onOutage?: (error: SeqError) => void;
 }
 
 interface Watched {
@@ -36,8 +40,8 @@ interface Watched {
   readonly listeners: Set<Listener>;
   /** The owner's last event and when it arrived. */
   last: { readonly answer: Stability; readonly at: Instant } | undefined;
-  /** Whether an owner is reporting on the counter. */
-  isLive: boolean;
+  /** Set while no owner is reporting on the counter. It has an error once that has lasted for OUTAGE_MS. */
+  outage: { readonly cancel: () => void; error?: SeqError } | undefined;
   /** An error that ended the watch, and that no listener has heard yet. */
   error: SeqError | undefined;
   /** The caller whose share pays for the watch while it has listeners. */
@@ -90,12 +94,13 @@ export class Watches {
     this.#lingering.delete(watched);
     if (watched.error !== undefined) this.#fail(watched, watched.error);
     else this.#tell(watched, [listener]);
+    if (watched.outage?.error !== undefined) listener.onOutage?.(watched.outage.error);
     return () => this.#remove(watched, listener);
   }
 
   /** Whether the counter's last state comes from an owner that is still reporting. */
   isLive(target: Target): boolean {
-    return this.#watched.get(target)?.isLive === true;
+    return this.#watched.has(target) && this.#watched.get(target)?.outage === undefined;
   }
 
   close(): void {
@@ -113,30 +118,48 @@ export class Watches {
       tracker: new StableTracker(),
       listeners: new Set(),
       last: undefined,
-      isLive: false,
+      outage: undefined,
       error: undefined,
       payer: undefined,
       stop: () => undefined,
     };
     this.#watched.set(target, watched);
+    this.#noteOutage(watched);
     watched.stop = track(this.#source, {
       target,
       after: 0n,
       early: true,
       tracker: watched.tracker,
       onChange: (answer) => {
-        if (answer !== undefined) watched.last = { answer, at: this.#source.clock.now() };
-        watched.isLive ||= answer !== undefined;
+        if (answer !== undefined) {
+          watched.last = { answer, at: this.#source.clock.now() };
+          this.#endOutage(watched);
+        }
         this.#tell(watched, watched.listeners);
       },
       onRetry: (error) => {
-        watched.isLive = false;
+        this.#noteOutage(watched);
         // An outage ends by itself, but an owner may stay full.
         if (error.code === 'RESOURCE_EXHAUSTED') this.#fail(watched, error);
       },
       onError: (error) => this.#fail(watched, error),
     });
     return watched;
+  }
+
+  #noteOutage(watched: Watched): void {
+    watched.outage ??= {
+      cancel: this.#source.clock.after(OUTAGE_MS, () => {
+        const error = new SeqError('UNAVAILABLE', `the owner has not answered for ${OUTAGE_MS} ms`);
+        watched.outage = { cancel: () => undefined, error };
+        for (const { onOutage } of watched.listeners) onOutage?.(error);
+      }),
+    };
+  }
+
+  #endOutage(watched: Watched): void {
+    watched.outage?.cancel();
+    watched.outage = undefined;
   }
 
   #tell({ last, tracker }: Watched, listeners: Iterable<Listener>): void {
@@ -181,6 +204,7 @@ export class Watches {
 
   #end(watched: Watched): void {
     watched.stop();
+    this.#endOutage(watched);
     this.#lingering.delete(watched);
     this.#watched.delete(watched.target);
   }

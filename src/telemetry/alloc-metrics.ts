@@ -529,6 +529,7 @@ export function addGatewayMetrics(
 export interface RedisReading extends Omit<GatewayReading, 'unreadCount'> {
   readonly faultyCount: number;
   readonly commandCount: number;
+  readonly channelCount: number;
   readonly failedCounts: ReadonlyMap<string, number>;
 }
 
@@ -544,6 +545,11 @@ export function addRedisMetrics(metrics: Metrics, read: () => RedisReading | und
     "Commands in Redis' protocol that failed, by error code.",
     ['code'],
     () => [...(read()?.failedCounts ?? [])].map(([code, count]) => ({ labels: { code }, count })),
+  );
+  metrics.gauge(
+    'seqsvr_redis_channels_open',
+    'Subscribed channels of all connections.',
+    () => read()?.channelCount ?? 0,
   );
   metrics.gauge('seqsvr_redis_connections_open', "Open connections in Redis' protocol.", () => read()?.openCount ?? 0);
   metrics.countersOf(

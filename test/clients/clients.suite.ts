@@ -124,6 +124,17 @@ describe('real clients', function () {
         checkWriting(await connected(urlOf('gateway-1'))),
       );
 
+      for (const protocol of [undefined, 'resp2'] as const) {
+        itIn(language, `subscribes to a counter${protocol === undefined ? '' : ' in RESP2'}`, async () => {
+          const [driver, key] = [await connected(urlOf('gateway-1'), protocol), `ключ/${newKey()}`];
+          await driver.subscribe(`stable:key:${key}`);
+          expect(await driver.message()).to.deep.equal([`stable:key:${key}`, '0']);
+          const seq = await client.key(key).write(() => undefined);
+          expect(await driver.message()).to.deep.equal([`stable:key:${key}`, String(seq)]);
+          await driver.unsubscribe();
+        });
+      }
+
       itIn(language, 'is told why GET is refused, and keeps its connection', async () => {
         const driver = await connected(urlOf('gateway-1'));
         expect(await errorOf(driver.get(newKey()))).to.match(/GET is not supported.*SEQ\.CURRENT/);
@@ -158,8 +169,8 @@ describe('real clients', function () {
       );
       const { documentedExample } = language;
       if (documentedExample !== undefined)
-        itIn(language, 'does so when its own build file starts it (long)', () =>
-          checkExample(startExample(documentedExample(), urlOf('gateway-1'))),
+        itIn(language, 'does so when its own build file starts it (long)', async () =>
+          checkExample(startExample(await documentedExample(), urlOf('gateway-1'))),
         );
 
       itIn(language, 'stores a record again if readers have passed its number (long)', async () => {

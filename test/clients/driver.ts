@@ -14,6 +14,7 @@ export class LibraryError extends Error {
  * - `incr KEY`, `incrby KEY COUNT` and `get KEY` send one command.
  * - `pipeline KEY...` and `multi KEY...` send an INCR for each key.
  * - `call COMMAND ARGUMENT...` sends a command that the library does not know.
+ * - `subscribe CHANNEL` uses its pub/sub API, `message` waits for a channel and a text, and `unsubscribe` ends it.
  */
 export class Driver extends Program {
   async connect(url: string, protocol: 'default' | 'resp2' = 'default'): Promise<void> {
@@ -37,6 +38,18 @@ export class Driver extends Program {
 
   call(...words: readonly (string | number | bigint)[]): Promise<string[]> {
     return this.#request(['call', ...words]);
+  }
+
+  async subscribe(channel: string): Promise<void> {
+    await this.#request(['subscribe', channel]);
+  }
+
+  message(): Promise<string[]> {
+    return this.#request(['message']);
+  }
+
+  async unsubscribe(): Promise<void> {
+    await this.#request(['unsubscribe']);
   }
 
   async #request(words: readonly (string | number | bigint)[]): Promise<string[]> {

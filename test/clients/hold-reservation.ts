@@ -2,13 +2,14 @@ import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 
 /**
- * Starts a proxy that withholds the reply to the first SEQ.RESERVE until `until` settles. Returns a function that
- * closes it.
+ * Starts a proxy that withholds the reply to the first SEQ.RESERVE until `until` settles. It then delivers the
+ * reply, or with `isLost` cuts the connection. Returns a function that closes it.
  */
 export async function holdFirstReservation(options: {
   port: number;
   targetPort: number;
   until: Promise<unknown>;
+  isLost?: boolean;
 }): Promise<() => Promise<void>> {
   const sockets: Socket[] = [];
   let hasHeld = false;
@@ -21,7 +22,7 @@ export async function holdFirstReservation(options: {
       if (hasHeld || !bytes.includes('SEQ.RESERVE')) return;
       hasHeld = true;
       far.pause();
-      void Promise.allSettled([options.until]).then(() => far.resume());
+      void Promise.allSettled([options.until]).then(() => (options.isLost ? near.destroy() : far.resume()));
     });
   });
   await once(server.listen(options.port, '127.0.0.1'), 'listening');

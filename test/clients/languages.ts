@@ -1,4 +1,4 @@
-import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { projectRoot } from '../harness/project-root.js';
 import { type Command, type Env, run } from '../harness/processes/run.js';
@@ -6,6 +6,7 @@ import { type Command, type Env, run } from '../harness/processes/run.js';
 const FETCH_LIMIT_MS = 180_000;
 const HERE = join(projectRoot, 'test', 'clients');
 const EXAMPLES = join(projectRoot, 'examples');
+const LIBRARIES = join(projectRoot, 'clients');
 /** Installed libraries and compiled programs, kept between runs. */
 const WORK = join(projectRoot, 'dist', 'client-libraries');
 /** These programs are short-lived, so a quick start counts for more than fast code. */
@@ -29,9 +30,11 @@ export interface Language {
   readonly lint?: () => Promise<void>;
   /** The command of each library's driver. */
   readonly drivers: Readonly<Record<string, Command>>;
+  /** The command of the driver of our own library. */
+  readonly library?: Command;
   readonly example?: Command;
   /** Returns the command that the example's README gives, if the one above is a shortcut. */
-  readonly documentedExample?: () => Command;
+  readonly documentedExample?: () => Promise<Command>;
 }
 
 export const LANGUAGES: readonly Language[] = [node(), python(), go(), java()];
@@ -86,31 +89,48 @@ function node(): Language {
 
 function python(): Language {
   const folder = join(WORK, 'python');
-  const sources = [join(HERE, 'python'), join(EXAMPLES, 'python')];
-  const pins = sources.map((source) => join(source, 'requirements.txt'));
+  const sources = [join(HERE, 'python'), join(EXAMPLES, 'python'), join(LIBRARIES, 'python')];
+  const pins = [join(HERE, 'python/requirements.txt')];
   const ruff = (...args: string[]) =>
     run([join(folder, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
-  const script = (file: string): Command => ['env', `PYTHONPATH=${folder}`, 'python3', file];
+  const installed = join(WORK, 'python-library');
+  const pip = (target: string, ...args: string[]) =>
+    run(
+      [
+        'python3',
+        '-m',
+        'pip',
+        'install',
+        '--quiet',
+        '--disable-pip-version-check',
+        '--no-compile',
+        '--target',
+        target,
+        ...args,
+      ],
+      { limitMs: FETCH_LIMIT_MS },
+    );
+  const script = (...args: string[]): Command => ['env', `PYTHONPATH=${folder}:${installed}`, 'python3', '-B', ...args];
   return {
     name: 'Python',
     fetch: () =>
-      installOnce(folder, pins, async () => {
-        const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
-        await run(['python3', '-m', 'pip', 'install', ...flags, ...pins.flatMap((file) => ['-r', file])], {
-          limitMs: FETCH_LIMIT_MS,
-        });
-      }),
+      installOnce(folder, pins, async () => void (await pip(folder, ...pins.flatMap((file) => ['-r', file])))),
+    build: async () => void (await pip(installed, '--upgrade', '--no-deps', join(LIBRARIES, 'python'))),
     lint: async () => {
       await ruff('format', '--diff');
       await ruff('check');
+      const typed = [join(LIBRARIES, 'python/seqsvr'), join(EXAMPLES, 'python'), join(HERE, 'python/library.py')];
+      await run(script('-m', 'mypy', '--strict', '--cache-dir', join(WORK, 'mypy'), ...typed));
     },
     drivers: { 'redis-py': script(join(HERE, 'python/driver.py')) },
+    library: script(join(HERE, 'python/library.py')),
     example: script(join(EXAMPLES, 'python/inbox.py')),
   };
 }
 
 function go(): Language {
-  const modules = { driver: join(HERE, 'go'), example: join(EXAMPLES, 'go') };
+  const programs = { driver: join(HERE, 'go'), library: join(HERE, 'go/library'), example: join(EXAMPLES, 'go') };
+  const modules = { ...programs, chat: join(EXAMPLES, 'chat'), ours: join(LIBRARIES, 'go') };
   const binary = (name: string): string => join(WORK, 'go', name);
   return {
     name: 'Go',
@@ -118,7 +138,7 @@ function go(): Language {
       for (const cwd of Object.values(modules)) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
     },
     build: async () => {
-      for (const [name, cwd] of Object.entries(modules))
+      for (const [name, cwd] of Object.entries(programs))
         await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
     },
     lint: async () => {
@@ -127,6 +147,7 @@ function go(): Language {
       for (const cwd of Object.values(modules)) await run(['go', 'vet', '.'], { cwd, env: QUICK_GO });
     },
     drivers: { 'go-redis': [binary('driver')] },
+    library: [binary('library')],
     example: [binary('example')],
   };
 }
@@ -134,7 +155,11 @@ function go(): Language {
 function java(): Language {
   const folder = join(WORK, 'java');
   const pom = join(HERE, 'java', 'pom.xml');
-  const sources = [join(HERE, 'java/Driver.java'), join(EXAMPLES, 'java/src/main/java/Inbox.java')];
+  const sources = [
+    join(HERE, 'java'),
+    join(EXAMPLES, 'java/src/main/java'),
+    join(LIBRARIES, 'java/src/main/java/seqsvr'),
+  ].flatMap((from) => readdirSync(from).flatMap((name) => (name.endsWith('.java') ? [join(from, name)] : [])));
   const argumentFile = join(folder, 'class-path-arguments');
   const classPath = `@${argumentFile}`;
   const main = (...args: string[]): Command => ['java', ...QUICK_JVM, classPath, ...args];
@@ -177,9 +202,15 @@ function java(): Language {
       Lettuce: main('Driver', 'lettuce'),
       "Spring's StringRedisTemplate": main('Driver', 'spring'),
     },
+    library: main('LibraryDriver'),
     example: main('Inbox'),
-    documentedExample: () => {
-      // Maven builds beside the sources, so it gets a copy.
+    documentedExample: async () => {
+      // Maven builds beside the sources, so it gets copies.
+      cpSync(join(LIBRARIES, 'java'), join(folder, 'library'), { recursive: true });
+      await run(['mvn', '-B', '-q', '-f', join(folder, 'library', 'pom.xml'), 'install'], {
+        env: MAVEN_ENV,
+        limitMs: FETCH_LIMIT_MS,
+      });
       cpSync(join(EXAMPLES, 'java'), join(folder, 'example'), { recursive: true });
       return ['mvn', '-B', '-q', '-f', join(folder, 'example', 'pom.xml'), 'compile', 'exec:java'];
     },

@@ -6,7 +6,7 @@ import { projectRoot } from '../harness/project-root.js';
 
 const USAGE = `npm run test:clients -- [--short | --only TEXT]
 
-Runs real Redis libraries and the examples in Go, Java and Python against real clusters.
+Runs real Redis libraries, and our libraries and examples in Go, Java and Python, against real clusters.
 A language is skipped if its toolchain or registry is absent.
   --short  all but the cases marked "(long)"
   --only   the cases whose titles contain this text
@@ -27,7 +27,9 @@ async function main(args: readonly string[]): Promise<number> {
   const mocha = new Mocha({ reporter, failZero: true });
   if (values.short) mocha.fgrep(LONG).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
-  await mocha.addFile(join(projectRoot, 'dist', 'test', 'clients', 'clients.suite.js')).loadFilesAsync();
+  for (const name of ['clients', 'libraries'])
+    mocha.addFile(join(projectRoot, 'dist/test/clients', `${name}.suite.js`));
+  await mocha.loadFilesAsync();
   return new Promise((resolve) => void mocha.run((failures) => resolve(failures === 0 ? 0 : 1)));
 }
 

@@ -28,6 +28,11 @@ export class Program {
     return this.#errorText;
   }
 
+  /** Its output, for a reader that waits without a limit. */
+  get lines(): AsyncIterable<string> {
+    return { [Symbol.asyncIterator]: () => this.#lines };
+  }
+
   write(line: string): void {
     this.#child.stdin.write(`${line}\n`);
   }

@@ -962,8 +962,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('owner-settle-wakes-nobody', {
     rule: 'a settle wakes its readers at once',
     file: 'alloc/executor.ts',
-    from: 'this.onSettled(operation.counter);',
-    to: '',
+    from: 'this.onReservation(operation.counter); return settled;',
+    to: 'return settled;',
     test: ['alloc/api/readers.test.ts', 'ends in the instant'],
   }),
   mutant('owner-watch-ignores-after', {

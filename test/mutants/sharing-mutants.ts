@@ -149,4 +149,11 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     to: ';',
     test: ['client/reader.test.ts', 'has no room for'],
   }),
+  mutant('large-batch-keeps-its-turn', {
+    rule: 'large batches take turns',
+    file: 'gateway/backend.ts',
+    from: 'await this.#takeTurn(holder);',
+    to: '',
+    test: ['gateway/backend.test.ts', 'take turns in slices'],
+  }),
 ];

@@ -1,6 +1,8 @@
 import { UNSPREAD_WATCHES_MAX } from '../../src/alloc/api/watch.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
 import { optional, SeqError } from '../../src/base/errors.js';
+import type { SeqClientOptions } from '../../src/client/options.js';
+import { Backend, sharedCore } from '../../src/gateway/backend.js';
 import { SeqClient } from '../../src/client/client.js';
 import { parseAllocId } from '../../src/model/ids.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf } from '../../src/model/stable.js';
@@ -123,24 +125,33 @@ export class SimCluster implements Witness {
   }
 
   newClient(process: SimProcess): SeqClient {
-    const { clock, random, name } = process;
-    const endpoints = [...this.allocs, ...this.#configuredStores].map(({ address }) => address);
-    const wire = simWire(process, this.net, this.#listeners, { isUpgraded: false });
-    // A client whose first address belongs to another cluster has no other way to notice.
-    const client = SeqClient.lazy({
-      endpoints,
-      clock,
-      random,
-      wire,
-      timeoutMs: CALL_TIMEOUT_MS,
-      ...optional('cluster', this.foreign && CLUSTER_ID),
-    });
+    const { name } = process;
+    const client = SeqClient.lazy(this.#clientOptionsOf(process));
     // Its order checker must be silent whatever happens: only clocks beyond their bounds may break the order.
     if (!this.options.isBeyondDrift)
       client.on('monotonicityViolation', ({ uid, seq, earlier }) =>
         this.onBug(name, new Error(`the client's order checker: uid ${uid} got ${seq} after ${earlier.seq}`)),
       );
     return client;
+  }
+
+  /** What a gateway's ports call. It runs in the process of its caller, and dies with it. */
+  newGateway(process: SimProcess): Backend {
+    const core = sharedCore(this.#clientOptionsOf(process));
+    const unlimited = { table: () => undefined, charge: () => undefined, isCutOff: () => false };
+    return new Backend({ core, clock: process.clock, ...unlimited });
+  }
+
+  #clientOptionsOf(process: SimProcess): SeqClientOptions {
+    return {
+      endpoints: [...this.allocs, ...this.#configuredStores].map(({ address }) => address),
+      clock: process.clock,
+      random: process.random,
+      wire: simWire(process, this.net, this.#listeners, { isUpgraded: false }),
+      timeoutMs: CALL_TIMEOUT_MS,
+      // A client whose first address belongs to another cluster has no other way to notice.
+      ...optional('cluster', this.foreign && CLUSTER_ID),
+    };
   }
 
   /** Starts a joiner at an address that no config names. */

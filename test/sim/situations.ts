@@ -92,6 +92,8 @@ export const SITUATIONS: readonly string[] = [
   'writer.storedOnce',
   'writer.storedSomeAgain',
   'writer.twinGotOtherNumber',
+  'writer.ticketResent',
+  'writer.ticketHadNoTime',
   'writer.unknownOutcome',
 ];
 

@@ -1,8 +1,11 @@
 import { sleep } from '../../src/base/clock.js';
 import { SeqError } from '../../src/base/errors.js';
 import { type Counter, RolledBack, type SeqClient } from '../../src/client/client.js';
+import { reserveWithId, settleTicket } from '../../src/gateway/redis/record-commands.js';
+import { parseUid } from '../../src/model/ids.js';
+import { longestMs } from '../../src/model/lease.js';
 import type { App } from './app-host.js';
-import { counterAt, type CounterId } from './counter-id.js';
+import { counterAt, type CounterId, showCounter } from './counter-id.js';
 import type { SyncOptions } from './options.js';
 import type { HeldNumber } from './reading-check.js';
 
@@ -32,7 +35,8 @@ export async function runWriter(app: App, counters: readonly CounterId[], sync: 
     else if (random.chance(0.4)) watchOver(app, write.withWrite([]));
     else if (random.chance(0.5))
       watchOver(app, write.withWrite([random.pick(counters), random.pick(counters), random.pick(app.cluster.uids)]));
-    else watchOver(app, sync.troubleShare > 0 && random.chance(0.4) ? write.withTwins() : write.withReserve());
+    else if (sync.troubleShare === 0 || !random.chance(0.4)) watchOver(app, write.withReserve());
+    else watchOver(app, random.chance(0.7) ? write.withTwins() : write.withTickets(random.pick(counters)));
   }
 }
 
@@ -160,6 +164,51 @@ class Write {
     );
     await sleep(clock, delayMs);
     await attempt({ signal: secondRequest.signal }, () => undefined);
+  }
+
+  /**
+   * Acts like a Redis client that loses the reply to SEQ.RESERVE ID, and resends it to another gateway while the first
+   * may still be at work. A careless writer then uses the id for a second record.
+   */
+  async withTickets(other: CounterId): Promise<void> {
+    const { cluster, process } = this.#app;
+    const { random, clock, world } = process;
+    const id = random.id128();
+    const counters = [this.#id, other].map((counter) => (typeof counter === 'string' ? counter : parseUid(counter)));
+    const call = { holder: { name: 'writer' }, timeoutMs: 4_500, strict: false, signal: undefined };
+    const [first, second] = [cluster.newGateway(process), cluster.newGateway(process)];
+    const recorded = new Set<string>();
+    const write = async (): Promise<void> => {
+      const askedAt = clock.now();
+      this.#askedMs = world.nowMs;
+      const ticket = await reserveWithId(second, counters, { id, call });
+      const held = new Map<unknown, HeldNumber>();
+      for (const [target, seq] of ticket.seqs) {
+        const name = `${showCounter(target)} ${seq}`;
+        if (!recorded.has(name)) this.#record(seq, target);
+        recorded.add(name);
+        held.set(target, this.#hold(seq, ticket.lastsMs, target));
+      }
+      await this.#insert(...held.values());
+      const late = await settleTicket(second, ticket, { elapsedMs: longestMs(askedAt, clock.now()), call });
+      for (const target of late) held.delete(target);
+      for (const record of held.values()) cluster.reading.acknowledge(record);
+      cluster.reached(ticket.lastsMs === 0 ? 'writer.ticketHadNoTime' : 'writer.ticketResent');
+    };
+    // The first gateway may give up on a name that the second reserves.
+    const hasty = { ...call, timeoutMs: random.pick([5, INSERT_MS, call.timeoutMs]) };
+    watchOver(
+      this.#app,
+      reserveWithId(first, counters, { id, call: hasty }).then(() => undefined),
+    );
+    try {
+      await sleep(clock, random.below(INSERT_MS));
+      await write();
+      await sleep(clock, random.below(10 * INSERT_MS));
+      if (random.chance(0.5)) await write();
+    } finally {
+      await Promise.all([first.close(), second.close()]);
+    }
   }
 
   /** Acts like a caller of the HTTP gateway, whose request a proxy sometimes repeats, perhaps to another owner. */

@@ -24,6 +24,8 @@ const SWEEP_EVERY_MS = 50;
 /** The sweep checks idle watchers after this time for each watcher, so that they take about 5 % of a core. */
 const IDLE_CHECK_MS_PER_WATCHER = 0.1;
 export const IDLE_CHECK_EVERY_MAX_MS = 500;
+/** Without a plain number or a new table, an idle watcher has no news that a reserve or a settle has not announced. */
+const QUIET_CHECK_EVERY_MS = 10_000;
 /** How long the sweep skips nothing after a new table, which covers a handoff, or after a backlog. */
 const HURRY_FOR_MS = 1_000;
 /** Watchers that are checked in one turn, a millisecond or two of work. */
@@ -67,12 +69,14 @@ export class Watchers {
   /** Whether the sweep's current pass over all watchers skips the idle ones. */
   #skipsIdle = false;
   #idleCheckedAtMs = Number.NEGATIVE_INFINITY;
+  /** The node's count of plain numbers at that time. */
+  #checkedPlainCount = 0;
   #hurryUntilMs = Number.NEGATIVE_INFINITY;
   #sweptTable: WatchedNode['table'];
   #stopSweeping: (() => void) | undefined;
   /** Keyed by addressOf(). */
   readonly #byCounter = new Map<number, Set<Watcher>>();
-  /** The watchers of the counters that were settled in this turn. */
+  /** The watchers of the counters that were reserved or settled in this turn. */
   readonly #due = new Set<Set<Watcher>>();
   #spread = { count: 0, lastAtMs: Number.NEGATIVE_INFINITY };
 
@@ -84,7 +88,7 @@ export class Watchers {
     this.#node = node;
     this.#clock = clock;
     this.#stats = stats;
-    node.executor.onSettled = (counter) => this.#wake(this.#byCounter.get(addressOf(counter)));
+    node.executor.onReservation = (counter) => this.#wake(this.#byCounter.get(addressOf(counter)));
   }
 
   /** Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
@@ -211,10 +215,12 @@ export class Watchers {
   }
 
   #beginPass(nowMs: number): void {
-    const idleEveryMs = Math.min(IDLE_CHECK_EVERY_MAX_MS, this.#all.size * IDLE_CHECK_MS_PER_WATCHER);
+    const { plainCount } = this.#node.stability;
+    const busyEveryMs = Math.min(IDLE_CHECK_EVERY_MAX_MS, this.#all.size * IDLE_CHECK_MS_PER_WATCHER);
+    const idleEveryMs = plainCount === this.#checkedPlainCount ? QUIET_CHECK_EVERY_MS : busyEveryMs;
     this.#sweepCursor = this.#all.values();
     this.#skipsIdle = nowMs >= this.#hurryUntilMs && nowMs - this.#idleCheckedAtMs < idleEveryMs;
-    if (!this.#skipsIdle) this.#idleCheckedAtMs = nowMs;
+    if (!this.#skipsIdle) [this.#idleCheckedAtMs, this.#checkedPlainCount] = [nowMs, plainCount];
   }
 }
 
@@ -366,6 +372,7 @@ export class WatchStream {
 
   #check(watch: Watch, now: Instant): void {
     const { watchers, clock } = this.#options;
+    watch.isIdle = false;
     if (watch.cancelTimer !== undefined || !this.#maySendAt(now)) return;
     const answer = watchers.read(watch.counter, now);
     if (answer instanceof SeqError) return this.#fail(watch.id, answer);

@@ -41,6 +41,11 @@ export class PlainLog {
     this.#chainMax = chainMax;
   }
 
+  /** The entries that were ever added. */
+  get count(): number {
+    return this.#count;
+  }
+
   add(section: SectionId, slot: Slot): void {
     const entry = ++this.#count;
     if (

@@ -144,6 +144,11 @@ export class StabilityTracker {
     this.#plain.add(section, slot);
   }
 
+  /** Grows with each stamp(). */
+  get plainCount(): number {
+    return this.#plain.count;
+  }
+
   /**
    * Reserves the number that `take` hands out, or repeats the answer for a known id without calling it. Returns
    * `undefined` if `take` does.

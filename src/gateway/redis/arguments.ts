@@ -24,6 +24,12 @@ export function keyAt(words: Words, index: number): string {
   return words.bytes.toString('utf8', words.from(index), words.to(index));
 }
 
+/** Throws INVALID_ARGUMENT unless the bytes are a valid key. */
+export function keyOf(bytes: Buffer): string {
+  checkKeyBytes(bytes);
+  return bytes.toString();
+}
+
 /** Reads the name at `index` as a key or as a uid, whichever the word at `kindIndex` says. */
 export function targetAt(words: Words, kindIndex: number, index = kindIndex + 1): Target {
   const kind = words.keyword(kindIndex);

@@ -14,11 +14,7 @@ const WRONG_TOKEN = errorLine('WRONGPASS UNAUTHENTICATED: the password must be a
 
 /** What clients send when they connect or check their connection. None of it needs credentials. */
 const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
-  PING: {
-    usage: '[message]',
-    arity: [0, 1],
-    run: (words) => (words.count === 1 ? '+PONG\r\n' : bulkBytes(words.text(1))),
-  },
+  PING: { usage: '[message]', arity: [0, 1], run: ping },
   ECHO: { usage: 'message', arity: [1, 1], run: (words) => bulkBytes(words.text(1)) },
   HELLO: { usage: '[2|3 [AUTH user token] [SETNAME name]]', arity: [0, 6], run: hello },
   AUTH: {
@@ -74,7 +70,8 @@ const REFUSALS: ReadonlyMap<string, string> = new Map(
     WATCH: 'counters have different owners and share no transaction; use INCR, which is atomic, or SEQ.ADVANCE',
     'CLUSTER SENTINEL':
       'any gateway serves every key; use a standalone client, with a sidecar or a balancer as its address',
-    'SUBSCRIBE PSUBSCRIBE': 'there are no channels; use SEQ.STABLE BLOCK to wait for new records',
+    'PSUBSCRIBE SSUBSCRIBE': 'keys are not stored, so no pattern can match them; use SUBSCRIBE stable:key:NAME',
+    'PUBLISH SPUBLISH': 'a channel tells the stable number of its counter; use SEQ.RESERVE and SEQ.SETTLE to move that',
   }).flatMap(([names, reason]) => names.split(' ').map((name) => [name, reason] as const)),
 );
 
@@ -93,6 +90,11 @@ export function rejectionOf(command: Command | undefined, words: Words): Reply |
 function unknown(words: Words): Reply {
   const name = words.count > 1 && COMMANDS.has(words.keyword(0)) ? `${words.text(0)} ${words.text(1)}` : words.text(0);
   return errorLine(`ERR unknown command ${show(name)}: this is seqsvr, which has INCR, INCRBY and SEQ.* commands`);
+}
+
+function ping(words: Words, { version, channels }: Session): Reply {
+  if (version === 2 && channels.isSubscribed) return array([bulk('pong'), bulkBytes(words.text(1))]);
+  return words.count === 1 ? '+PONG\r\n' : bulkBytes(words.text(1));
 }
 
 /** Changes nothing unless the whole command is valid. */

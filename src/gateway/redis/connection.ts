@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { Instant } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { refusalOf, SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { Holder, Shares } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
@@ -10,6 +10,7 @@ import { peerOf, type Served } from '../../rpc/server/listener.js';
 import { type BudgetHost, BUDGETS } from '../budget.js';
 import type { Drain } from '../drain.js';
 import { requireBackend, type Unreadiness, unreadinessOf, unreadyError } from '../port.js';
+import type { ChannelHost } from './channels.js';
 import { COMMANDS, rejectionOf } from './commands.js';
 import { exceptionOf } from './counter-commands.js';
 import type { RedisLimits } from './limits.js';
@@ -18,8 +19,10 @@ import { Pipeline, type PipelineHost } from './pipeline.js';
 import { errorLine, errorReply, OK, type Reply } from './reply.js';
 import { type Command, Session, type SessionHost } from './session.js';
 
-/** After this many commands, a connection lets the others have their turn. */
-const COMMANDS_PER_TURN_MAX = 512;
+/** After commands with this many words, a connection lets the others have their turn. */
+const WORDS_PER_TURN_MAX = 1_000;
+/** What a subscribed connection may send in RESP2, where a client cannot tell other replies from messages. */
+const SUBSCRIBER_COMMANDS = new Set(['SUBSCRIBE', 'UNSUBSCRIBE', 'PING', 'QUIT', 'RESET']);
 /** The memory that a queued command or an unsent write takes beyond its bytes. */
 const OVERHEAD_BYTES = 128;
 /** How long a closing connection still reads. Closing it with unread input could destroy its last replies. */
@@ -28,6 +31,8 @@ const LINGER_MS = 250;
 /** Counts since the port opened. */
 export interface CommandStats {
   commandCount: number;
+  /** The channels that connections are subscribed to now. */
+  channelCount: number;
   /** The commands that got an error, by its code. An unknown or unsupported command has the code UNSUPPORTED. */
   readonly failedCounts: Map<string, number>;
   /** Connections that were closed for a command that was malformed or too large. */
@@ -59,7 +64,7 @@ interface Batch {
  * Serves one client. It reads commands only while their calls and replies fit the limits, so TCP slows a client that
  * is further ahead. Only its own calls and writes can stop a connection, and their end wakes it.
  */
-export class RedisConnection implements Served, PipelineHost {
+export class RedisConnection implements Served, PipelineHost, ChannelHost {
   readonly #socket: Socket;
   readonly #host: ConnectionHost;
   readonly #parser = new CommandParser();
@@ -69,6 +74,8 @@ export class RedisConnection implements Served, PipelineHost {
   /** Pipelines repeat one command, so its name is decoded only once. */
   #last: { readonly text: string; readonly name: string; readonly command: Command | undefined } | undefined;
   #batch: Batch | undefined;
+  /** The commands of an EXEC that have not run yet. No message may come between their replies. */
+  #execLeftCount = 0;
   /** `draining` runs the commands that have arrived, and `closing` only sends the replies that are due. */
   #state: 'open' | 'draining' | 'closing' = 'open';
   #isScheduled = false;
@@ -95,12 +102,16 @@ export class RedisConnection implements Served, PipelineHost {
     this.#socket = socket;
     this.#host = host;
     this.#onRequest = onRequest;
-    this.#session = new Session(host, {
-      id,
-      pipeline: this.#pipeline,
-      certificate: certificateOf(socket),
-      peer: peerOf(socket),
-    });
+    this.#session = new Session(
+      host,
+      {
+        id,
+        pipeline: this.#pipeline,
+        certificate: certificateOf(socket),
+        peer: peerOf(socket),
+      },
+      this,
+    );
     this.#holder = this.#session.call.holder;
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     // A script may close its side after its last command, and still read the replies.
@@ -124,15 +135,20 @@ export class RedisConnection implements Served, PipelineHost {
     this.#socket.destroy();
     this.#session.isClosed = true;
     this.#session.ending.abort(undefined);
+    this.#session.channels.close();
     this.#charge(0);
   }
 
   /** Called at regular intervals. Closes the connection if its client has kept it waiting for too long. */
   check(): void {
     this.#session.forgetCaller();
-    const isIncomplete = this.#needsInput && (this.#parser.unreadBytes > 0 || this.#chargedBytes > 0);
-    const isWaiting = isIncomplete || this.#socket.writableLength > 0;
-    this.#lateCheckCount = isWaiting ? this.#lateCheckCount + 1 : 0;
+    const { isSubscribed } = this.#session.channels;
+    if (isSubscribed && !this.#canTellNews()) this.drain();
+    // A slow subscriber only gets fewer messages.
+    const isUnread = this.#socket.writableLength > 0 && !(isSubscribed && this.#state === 'open');
+    const isIncomplete =
+      this.#needsInput && (this.#parser.unreadBytes > 0 || (this.#chargedBytes > 0 && !isSubscribed));
+    this.#lateCheckCount = isIncomplete || isUnread ? this.#lateCheckCount + 1 : 0;
     if (this.#lateCheckCount <= this.#host.limits.lateChecksMax) return;
     this.#host.stats.lateCount += 1;
     this.destroy();
@@ -151,6 +167,15 @@ export class RedisConnection implements Served, PipelineHost {
 
   onInFlight(count: number): void {
     this.#host.usage.operations.add(this.#holder, count);
+  }
+
+  onChannels(count: number): void {
+    this.#host.stats.channelCount += count;
+  }
+
+  onFailure(code: string): void {
+    const { failedCounts } = this.#host.stats;
+    failedCounts.set(code, (failedCounts.get(code) ?? 0) + 1);
   }
 
   /**
@@ -194,11 +219,32 @@ export class RedisConnection implements Served, PipelineHost {
     }
     if (hasInput) this.#wasForwarded = this.#pipeline.depth > 0;
     if (callCount !== this.#session.callCount) this.#host.drain.noteCall(now.monoMs);
+    if (this.#session.channels.hasMessages) this.#addMessages();
     this.#send(this.#pipeline.takeReady());
     this.#charge(this.#heldBytes);
     const isFinished = this.#state === 'closing' || (this.#state === 'draining' && this.#needsInput);
     if (isFinished && this.#pipeline.depth === 0) this.#close();
     else if (this.#needsInput && this.#socket.isPaused()) this.#socket.resume();
+  }
+
+  /** Messages stay with their channels, where newer ones replace them, until the client has read the earlier ones. */
+  #addMessages(): void {
+    const { channels } = this.#session;
+    const isBehind = this.#unsentBytes > 0 || this.#pipeline.heldBytes > this.#host.limits.freeBytesPerConnection;
+    if (isBehind || this.#execLeftCount > 0 || this.#state === 'closing') return;
+    this.#pipeline.addReply(channels.takeMessages());
+    if (channels.hasMessages) this.onReady();
+  }
+
+  /** A follower must never be left in silence, so its connection closes otherwise. */
+  #canTellNews(): boolean {
+    try {
+      this.#session.authorize('stable');
+    } catch (error) {
+      this.onFailure(refusalOf(error).code);
+      return false;
+    }
+    return this.#unreadiness === undefined && !this.#session.channels.isStranded;
   }
 
   #close(): void {
@@ -211,8 +257,8 @@ export class RedisConnection implements Served, PipelineHost {
 
   /** Throws a SeqError if the connection cannot go on. */
   #runCommands(now: Instant): void {
-    for (let count = 0; !this.#needsInput && this.#mayRunCommand(); count++) {
-      if (count === COMMANDS_PER_TURN_MAX) return this.onReady();
+    for (let count = 0; !this.#needsInput && this.#mayRunCommand(); count += Math.max(2, this.#parser.count)) {
+      if (count >= WORDS_PER_TURN_MAX) return this.onReady();
       const form = this.#parser.next();
       if (form === undefined) {
         this.#needsInput = true;
@@ -252,6 +298,9 @@ export class RedisConnection implements Served, PipelineHost {
     const { name, command = exceptionOf(name, words) } = this.#last;
     if (this.#isProbe && name === 'PING' && this.#unreadiness === 'cut off from its cluster')
       return this.#pipeline.addReply(this.#healthReply());
+    if (this.#execLeftCount > 0) this.#execLeftCount -= 1;
+    const misplaced = this.#whyMisplaced(name);
+    if (misplaced !== undefined) return this.#reject(this.#failed('UNSUPPORTED', errorLine(`ERR ${misplaced}`)));
     const control = command === undefined ? this.#control(name) : undefined;
     if (control !== undefined) return this.#pipeline.addReply(control);
     const rejection = rejectionOf(command, words);
@@ -263,8 +312,16 @@ export class RedisConnection implements Served, PipelineHost {
       if (typeof outcome === 'string') this.#pipeline.addReply(outcome);
       else this.#pipeline.addCall(outcome);
     } catch (error) {
-      this.#pipeline.addReply(this.replyTo(error));
+      this.#reject(this.replyTo(error));
     }
+  }
+
+  #whyMisplaced(name: string): string | undefined {
+    const { version, channels } = this.#session;
+    if (channels.isSubscribed && version === 2 && !SUBSCRIBER_COMMANDS.has(name))
+      return `Can't execute '${name.toLowerCase()}': only (UN)SUBSCRIBE / PING / QUIT / RESET are allowed here`;
+    if (this.#batch === undefined || !name.endsWith('SUBSCRIBE')) return undefined;
+    return `${name} is not allowed inside MULTI`;
   }
 
   /** Runs a command that acts on the connection itself, even inside MULTI. Returns `undefined` for any other. */
@@ -280,6 +337,7 @@ export class RedisConnection implements Served, PipelineHost {
         if (batch.source === undefined) return errorLine('EXECABORT Transaction discarded because of previous errors.');
         // The commands now run like a pipeline, and their replies become the items of this array.
         this.#parser.insert(Buffer.from(batch.source, 'latin1'));
+        this.#execLeftCount = batch.count;
         return `*${batch.count}\r\n`;
       case 'DISCARD':
         this.#batch = undefined;
@@ -311,6 +369,8 @@ export class RedisConnection implements Served, PipelineHost {
   /** A rejected command discards its batch, so that a rate limiter's INCR does not run without its EXPIRE. */
   #reject(reply: Reply): void {
     if (this.#batch !== undefined) this.#batch = { source: undefined, count: 0, sizeBytes: 0 };
+    // The other parts of the command would each get an error too, which the client would take for later replies.
+    if (this.#parser.isPartial) this.#state = 'closing';
     this.#pipeline.addReply(reply);
   }
 
@@ -325,8 +385,7 @@ export class RedisConnection implements Served, PipelineHost {
   }
 
   #failed(code: string, reply: Reply): Reply {
-    const { failedCounts } = this.#host.stats;
-    failedCounts.set(code, (failedCounts.get(code) ?? 0) + 1);
+    this.onFailure(code);
     return reply;
   }
 

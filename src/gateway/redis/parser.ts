@@ -4,6 +4,11 @@ import { SeqError } from '../../base/errors.js';
 export const COMMAND_BYTES_MAX = 1024 * 1024;
 /** The words of one command. The longest valid one has three for each of 1,000 counters. */
 export const WORDS_MAX = 4_096;
+/**
+ * A longer SUBSCRIBE or UNSUBSCRIBE is read as several commands with this many channels, so it has no limit. Clients
+ * name all their channels at once when they reconnect.
+ */
+export const CHANNELS_PER_PART = 1_000;
 
 const [CR, LF, DOLLAR, STAR, ZERO] = [0x0d, 0x0a, 0x24, 0x2a, 0x30];
 const LENGTH_DIGITS_MAX = 10;
@@ -43,10 +48,17 @@ export class CommandParser implements Words {
   #wantedCount = 0;
   /** The beginning and end of each word, relative to `#start`. */
   #bounds: number[] = [];
+  /** The header for the channels that the current command has left to its next part. */
+  #nextPart: string | undefined;
 
   /** The bytes that belong to no returned command yet. */
   get unreadBytes(): number {
     return this.#end - (this.#wantedCount === 0 ? this.#at : this.#start);
+  }
+
+  /** Whether the current command is a part of a longer one, and not the last. */
+  get isPartial(): boolean {
+    return this.#nextPart !== undefined;
   }
 
   /** The current command as it was sent, with one character for each byte. */
@@ -107,6 +119,10 @@ export class CommandParser implements Words {
    * the input cannot become a command within the limits; the parser is then unusable.
    */
   next(): 'command' | 'inlinePing' | undefined {
+    if (this.#wantedCount === 0 && this.#nextPart !== undefined) {
+      this.insert(Buffer.from(this.#nextPart));
+      this.#nextPart = undefined;
+    }
     while (this.#wantedCount === 0) {
       this.#start = this.#at;
       this.count = 0;
@@ -114,7 +130,6 @@ export class CommandParser implements Words {
       if (this.bytes[this.#at] === STAR) {
         const wantedCount = this.#readLength();
         if (wantedCount === INCOMPLETE) return undefined;
-        if (wantedCount > WORDS_MAX) throw malformed(`a command has at most ${WORDS_MAX} words, got ${wantedCount}`);
         this.#wantedCount = wantedCount;
       } else {
         const line = this.#readInline();
@@ -122,9 +137,22 @@ export class CommandParser implements Words {
         if (line.startsWith('PING')) return 'inlinePing';
       }
     }
-    while (this.count < this.#wantedCount) if (!this.#readWord()) return undefined;
+    while (this.count < this.#wantedCount) {
+      if (!this.#readWord()) return undefined;
+      if (this.count === 1 && this.#wantedCount > 1 + CHANNELS_PER_PART) this.#limitWords();
+    }
     this.#wantedCount = 0;
     return 'command';
+  }
+
+  /** Called once the name of a long command is known. */
+  #limitWords(): void {
+    const name = this.keyword(0);
+    if (name === 'SUBSCRIBE' || name === 'UNSUBSCRIBE') {
+      this.#nextPart = `*${this.#wantedCount - CHANNELS_PER_PART}\r\n$${name.length}\r\n${name}\r\n`;
+      this.#wantedCount = 1 + CHANNELS_PER_PART;
+    } else if (this.#wantedCount > WORDS_MAX)
+      throw malformed(`a command has at most ${WORDS_MAX} words, got ${this.#wantedCount}`);
   }
 
   #readWord(): boolean {

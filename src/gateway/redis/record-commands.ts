@@ -10,11 +10,11 @@ import type { Words } from './parser.js';
 import type { Call } from './pipeline.js';
 import { array, bulk, errorReply, OK, type Reply } from './reply.js';
 import type { Command, Session } from './session.js';
-import { formatTicket, parseTicket, type Ticket } from './ticket.js';
+import { formatTicket, parseId, parseTicket, type Ticket } from './ticket.js';
 
-/** The commands of writers and readers. They keep no state, so each may go to any connection of any gateway. */
+/** The commands of writers and readers. Those of SEQ.* keep no state, so each may go to any gateway. */
 export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
-  'SEQ.RESERVE': { usage: 'KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
+  'SEQ.RESERVE': { usage: '[ID id] KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
   'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
   'SEQ.CANCEL': { usage: 'ticket', arity: [1, 1], run: cancel },
   'SEQ.STABLE': {
@@ -22,16 +22,27 @@ export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
     arity: [3, Infinity],
     run: stable,
   },
+  SUBSCRIBE: { usage: 'channel ...', arity: [1, Infinity], run: (words, { channels }) => channels.subscribe(words) },
+  UNSUBSCRIBE: {
+    usage: '[channel ...]',
+    arity: [0, Infinity],
+    run: (words, { channels }) => channels.unsubscribe(words),
+  },
 };
 
 function reserve(words: Words, session: Session): Call {
-  const targets = rowsOf(words, { kindAt: 1, columns: ['name'] }).map((at) => targetAt(words, 1, at));
+  const ownId = words.keyword(1) === 'ID' ? parseId(words.text(2)) : undefined;
+  const kindAt = ownId === undefined ? 1 : 3;
+  const targets = rowsOf(words, { kindAt, columns: ['name'] }).map((at) => targetAt(words, kindAt, at));
   const backend = session.admit('reserve', costOf({ type: 'reserve' }, new Set(targets).size));
   const { call } = session;
+  const replyOf = (ticket: Ticket): Reply =>
+    array([bulk(formatTicket(ticket)), ...targets.map((target) => bulk(ticket.seqs.get(target) ?? 0n))]);
   const run = async (): Promise<Reply> => {
+    if (ownId !== undefined) return replyOf(await reserveWithId(backend, targets, { id: ownId, call }));
     const { id, seqs, lastsMs } = await backend.reserveAll(targets as [Target, ...Target[]], call);
     const ticket = { id, lastsMs, seqs: new Map(targets.map((target, at) => [target, seqs[at] ?? 0n])) };
-    if (!session.isClosed) return array([bulk(formatTicket(ticket)), ...seqs.map((seq) => bulk(seq))]);
+    if (!session.isClosed) return replyOf(ticket);
     // The writer has left, so readers need not wait. A cancelled ticket must NEVER be sent.
     await endAll(backend, ticket, { cancel: true, call });
     throw new SeqError('ABORTED', 'the client closed its connection, so the reservation was cancelled', {
@@ -41,21 +52,49 @@ function reserve(words: Words, session: Session): Call {
   return { targets, run };
 }
 
-/** An owner that does not know the reservation, or does not answer, leaves the verdict to the writer's own time. */
+/**
+ * Reserves under the writer's own id, and rejects with the first error. It NEVER cancels, whatever fails: a resend at
+ * another gateway may hold the same numbers.
+ */
+export async function reserveWithId(
+  backend: Backend,
+  targets: readonly Target[],
+  { id, call }: { readonly id: string; readonly call: GatewayCall },
+): Promise<Ticket> {
+  const operations = [...new Set(targets)].map((counter) => ({ type: 'reserve', counter, id, floor: 0n }) as const);
+  const seqs = new Map<Target, bigint>();
+  let lastsMs = Number.POSITIVE_INFINITY;
+  for (const [at, outcome] of (await backend.performAll<'reserve'>(operations, call)).entries()) {
+    if (outcome instanceof SeqError) throw outcome.with({ definite: outcome.definite && operations.length === 1 });
+    seqs.set(operations[at]?.counter as Target, outcome.seq);
+    lastsMs = Math.min(lastsMs, Math.floor(outcome.lastsMs));
+  }
+  return { id, lastsMs, seqs };
+}
+
 function settle(words: Words, session: Session): Call {
   const ticket = parseTicket(words.text(1));
-  const isInTime = parseWhole(words.text(2), 'the elapsed time in ms') < ticket.lastsMs;
-  const targets = [...ticket.seqs.keys()];
-  const backend = session.admit('settle', costOf({ type: 'settle' }, targets.length));
-  const run = async (): Promise<Reply> => {
-    const outcomes = await endAll(backend, ticket, { cancel: false, call: session.call });
-    return array(
-      targets
-        .filter((_target, at) => outcomes[at] === 'late' || (outcomes[at] !== 'inTime' && !isInTime))
-        .map((target) => bulk(target)),
-    );
-  };
-  return { targets, run };
+  const elapsedMs = Number(parseWhole(words.text(2), 'the elapsed time in ms'));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
+  const { call } = session;
+  const run = async (): Promise<Reply> => array((await settleTicket(backend, ticket, { elapsedMs, call })).map(bulk));
+  return { targets: [...ticket.seqs.keys()], run };
+}
+
+/**
+ * Returns the counters whose records were late. An owner that does not know the reservation, or does not answer,
+ * leaves the verdict to the writer's own time.
+ */
+export async function settleTicket(
+  backend: Backend,
+  ticket: Ticket,
+  { elapsedMs, call }: { readonly elapsedMs: number; readonly call: GatewayCall },
+): Promise<Target[]> {
+  const outcomes = await endAll(backend, ticket, { cancel: false, call });
+  // A ticket without time may be that of a finished reservation, whose owner repeats the verdict on an earlier record.
+  const isLate = (at: number): boolean =>
+    ticket.lastsMs === 0 || (outcomes[at] === 'unknown' ? elapsedMs >= ticket.lastsMs : outcomes[at] === 'late');
+  return [...ticket.seqs.keys()].filter((_target, at) => isLate(at));
 }
 
 function cancel(words: Words, session: Session): Call {

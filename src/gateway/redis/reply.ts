@@ -34,9 +34,12 @@ export function array(items: readonly Reply[]): Reply {
 }
 
 /** Encodes an error as `-PREFIX CODE: message`, followed by its retry time if it has one. */
-export function errorReply({ code, message, retryAfterMs }: SeqError): Reply {
-  const advice = retryAfterMs === undefined ? '' : ` (retry in ${Math.ceil(retryAfterMs)} ms)`;
-  return errorLine(`${PREFIXES[code] ?? 'ERR'} ${code}: ${message}${advice}`);
+export function errorReply(error: SeqError): Reply {
+  return errorLine(`${PREFIXES[error.code] ?? 'ERR'} ${error.code}: ${errorText(error)}`);
+}
+
+export function errorText({ message, retryAfterMs }: SeqError): string {
+  return retryAfterMs === undefined ? message : `${message} (retry in ${Math.ceil(retryAfterMs)} ms)`;
 }
 
 /** A line break would end the error early, and the client would take the rest for the next reply. */

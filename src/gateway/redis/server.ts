@@ -41,7 +41,7 @@ export class RedisGateway implements Gateway {
       onShareFull,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
       drain: new Drain(clock, limits),
-      stats: { commandCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
+      stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
       usage: { operations: new Shares(limits.inFlightMax), bytes: new Shares(limits.bytesMax) },
     };
     // A caller without a certificate may connect, so that it can send AUTH.
@@ -70,8 +70,13 @@ export class RedisGateway implements Gateway {
   }
 
   get underWay(): UnderWay {
-    const { usage, queue } = this.#host;
-    return { operations: usage.operations.total, heldBytes: usage.bytes.total, queuedConnections: queue.waitingCount };
+    const { usage, queue, stats } = this.#host;
+    return {
+      operations: usage.operations.total,
+      heldBytes: usage.bytes.total,
+      queuedConnections: queue.waitingCount,
+      channels: stats.channelCount,
+    };
   }
 
   serve(backend: Backend): void {

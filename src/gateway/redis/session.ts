@@ -6,7 +6,8 @@ import { authorize, type Principal } from '../../rpc/auth/access.js';
 import { type Authenticator, type CallerCredentials, holderOf } from '../../rpc/auth/authenticator.js';
 import type { PeerAddress } from '../../rpc/server/listener.js';
 import type { Backend, GatewayCall } from '../backend.js';
-import { unreadyError } from '../port.js';
+import { requireBackend } from '../port.js';
+import { type ChannelHost, Channels } from './channels.js';
 import type { RedisLimits } from './limits.js';
 import type { Words } from './parser.js';
 import type { Call, Pipeline } from './pipeline.js';
@@ -43,6 +44,7 @@ export class Session {
   readonly id: number;
   readonly host: SessionHost;
   readonly pipeline: Pick<Pipeline, 'depth' | 'isBusy'>;
+  readonly channels: Channels;
   /** The version of the protocol. */
   version: 2 | 3 = 2;
   /** The client's name for itself, with one character for each byte. */
@@ -66,10 +68,12 @@ export class Session {
     host: SessionHost,
     connection: Pick<Session, 'id' | 'pipeline'> &
       Pick<CallerCredentials, 'certificate'> & { readonly peer: PeerAddress },
+    channelHost: ChannelHost,
   ) {
     this.host = host;
     this.id = connection.id;
     this.pipeline = connection.pipeline;
+    this.channels = new Channels(this, channelHost);
     this.#peer = connection.peer;
     this.call = this.#callOf(undefined);
     this.#credentials = { certificate: connection.certificate };
@@ -110,18 +114,23 @@ export class Session {
 
   /** Authorizes and charges a command. Throws UNAUTHENTICATED, PERMISSION_DENIED, UNAVAILABLE or RESOURCE_EXHAUSTED. */
   admit(type: OperationType, cost: Cost): Backend {
-    const { authenticator, backend } = this.host;
     this.callCount += 1;
-    this.#caller ??= this.#identify();
-    if (authenticator !== undefined) authorize(METHODS.get(type) ?? type, this.#caller.principal);
-    if (backend === undefined) throw unreadyError('starting');
+    this.authorize(type);
+    const backend = requireBackend(this.host.backend);
     backend.charge(this.call.holder.name, cost);
     return backend;
+  }
+
+  /** Throws UNAUTHENTICATED or PERMISSION_DENIED. */
+  authorize(type: OperationType): void {
+    this.#caller ??= this.#identify();
+    if (this.host.authenticator !== undefined) authorize(METHODS.get(type) ?? type, this.#caller.principal);
   }
 
   reset(): void {
     this.version = 2;
     this.name = '';
+    this.channels.close();
     this.authenticate(undefined);
   }
 

@@ -1,10 +1,10 @@
 import { show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { parseSeq, parseUid } from '../../model/ids.js';
-import { checkKeyBytes } from '../../model/keys.js';
 import { BATCH_ITEMS_MAX } from '../../model/operation.js';
-import { invalid } from './arguments.js';
+import { invalid, keyOf } from './arguments.js';
 
+const ID = /^[\w-]{1,128}$/;
 const HEAD = /^([\w-]{1,128})\.(\d{1,10})$/;
 const COUNTER = /^(\d{1,19})\.(?:u(\d{1,20})|k([\w-]+))$/;
 
@@ -37,9 +37,10 @@ export function parseTicket(text: string): Ticket {
   return { id, lastsMs: Number(lastsMs), seqs };
 }
 
-function keyOf(bytes: Buffer): string {
-  checkKeyBytes(bytes);
-  return bytes.toString();
+/** Throws INVALID_ARGUMENT unless a ticket can hold the id. */
+export function parseId(text: string): string {
+  if (ID.test(text)) return text;
+  throw invalid(`a reservation's id has 1 to 128 letters, digits, '_' and '-', got ${show(text)}`);
 }
 
 function notATicket(text: string): Error {

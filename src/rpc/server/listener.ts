@@ -13,6 +13,8 @@ export const EVICTION_GRACE_MS = 1_000;
 
 /** The pace at which an address with too many faults gets new connections, if it is not blocked. */
 export const PACED_CONNECTION_MS = 10;
+/** Each offender that is closed delays the next paced connection by this much, to outlast the work that it caused. */
+export const PACED_OFFENCE_MS = 150;
 /** A connection that would wait longer for its turn is closed. */
 const PACED_WAIT_MAX_MS = 3_000;
 /** The faults of such an address count this many times for its connections, so that a reconnect earns nothing. */
@@ -332,8 +334,12 @@ export class Listener {
     const connection = this.#byPeer.get(key);
     if (connection?.isNode) return;
     const isPaced = !this.#strain.penalize(peer.remoteAddress ?? '', count);
-    if (connection === undefined) return;
-    if (!this.#strain.penalize(key, isPaced ? count * PACED_FAULT_FACTOR : count)) this.#closeFaulty(connection);
+    if (connection === undefined || connection.socket.destroyed) return;
+    if (this.#strain.penalize(key, isPaced ? count * PACED_FAULT_FACTOR : count)) return;
+    this.#closeFaulty(connection);
+    const nowMs = this.#options.clock.nowMs();
+    const delayMs = Math.max(0, this.#pacedUntilMs - nowMs) + PACED_OFFENCE_MS;
+    if (delayMs <= PACED_WAIT_MAX_MS / 2) this.#pacedUntilMs = nowMs + delayMs;
   }
 
   #serve(connection: Connection, socket: Socket): void {

@@ -4,6 +4,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -14,7 +15,10 @@ import (
 
 const lineBytesMax = 1 << 24
 
-var client *redis.Client
+var (
+	client *redis.Client
+	pubsub *redis.PubSub
+)
 
 func main() {
 	lines := bufio.NewScanner(os.Stdin)
@@ -43,6 +47,14 @@ func run(ctx context.Context, verb string, args []string) (any, error) {
 		return client.IncrBy(ctx, args[0], count).Result()
 	case "get":
 		return client.Get(ctx, args[0]).Result()
+	case "subscribe":
+		pubsub = client.Subscribe(ctx, args[0])
+		return "subscribed", nil
+	case "message":
+		message := <-pubsub.Channel()
+		return []any{message.Channel, message.Payload}, nil
+	case "unsubscribe":
+		return "unsubscribed", errors.Join(pubsub.Unsubscribe(ctx), pubsub.Close())
 	case "pipeline":
 		return incrAll(ctx, client.Pipeline(), args)
 	case "multi":

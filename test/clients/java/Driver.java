@@ -8,10 +8,14 @@ import io.lettuce.core.codec.StringCodec;
 import io.lettuce.core.output.NestedMultiOutput;
 import io.lettuce.core.protocol.CommandArgs;
 import io.lettuce.core.protocol.ProtocolVersion;
+import io.lettuce.core.pubsub.RedisPubSubAdapter;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.net.URI;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.springframework.core.NestedExceptionUtils;
@@ -22,14 +26,20 @@ import org.springframework.data.redis.core.RedisCallback;
 import org.springframework.data.redis.core.RedisOperations;
 import org.springframework.data.redis.core.SessionCallback;
 import org.springframework.data.redis.core.StringRedisTemplate;
+import org.springframework.data.redis.listener.ChannelTopic;
+import org.springframework.data.redis.listener.RedisMessageListenerContainer;
 import org.springframework.data.redis.support.atomic.RedisAtomicLong;
 import redis.clients.jedis.CommandArguments;
 import redis.clients.jedis.DefaultJedisClientConfig;
+import redis.clients.jedis.JedisPubSub;
 import redis.clients.jedis.RedisClient;
 import redis.clients.jedis.Response;
 
 /** Runs the requests of driver.ts with the library that the first argument names. */
 public final class Driver {
+  private static final BlockingQueue<List<String>> MESSAGES = new LinkedBlockingQueue<>();
+  private static Runnable unsubscribe;
+
   private Driver() {}
 
   private interface Library {
@@ -44,6 +54,9 @@ public final class Driver {
     Object multi(List<String> keys);
 
     Object call(String name, List<String> args);
+
+    /** Returns what unsubscribes. */
+    Runnable subscribe(String channel);
 
     void close();
   }
@@ -79,8 +92,15 @@ public final class Driver {
     };
   }
 
-  private static Object run(Library library, String verb, List<String> args) {
+  private static Object run(Library library, String verb, List<String> args)
+      throws InterruptedException {
     return switch (verb) {
+      case "subscribe" -> unsubscribe = library.subscribe(args.get(0));
+      case "message" -> MESSAGES.take();
+      case "unsubscribe" -> {
+        unsubscribe.run();
+        yield verb;
+      }
       case "incr" -> library.incr(args.get(0));
       case "incrby" -> library.incrBy(args.get(0), Long.parseLong(args.get(1)));
       case "get" -> library.get(args.get(0));
@@ -149,6 +169,22 @@ public final class Driver {
     }
 
     @Override
+    public Runnable subscribe(String channel) {
+      var pubsub =
+          new JedisPubSub() {
+            @Override
+            public void onMessage(String name, String text) {
+              MESSAGES.add(List.of(name, text));
+            }
+          };
+      var listening = CompletableFuture.runAsync(() -> client.subscribe(pubsub, channel));
+      return () -> {
+        pubsub.unsubscribe();
+        listening.join();
+      };
+    }
+
+    @Override
     public void close() {
       client.close();
     }
@@ -197,6 +233,23 @@ public final class Driver {
       var output = new NestedMultiOutput<>(StringCodec.UTF8);
       var values = new CommandArgs<>(StringCodec.UTF8).addValues(args);
       return connection.sync().dispatch(() -> name.getBytes(UTF_8), output, values);
+    }
+
+    @Override
+    public Runnable subscribe(String channel) {
+      var pubsub = client.connectPubSub();
+      pubsub.addListener(
+          new RedisPubSubAdapter<String, String>() {
+            @Override
+            public void message(String name, String text) {
+              MESSAGES.add(List.of(name, text));
+            }
+          });
+      pubsub.sync().subscribe(channel);
+      return () -> {
+        pubsub.sync().unsubscribe();
+        pubsub.close();
+      };
     }
 
     @Override
@@ -264,6 +317,22 @@ public final class Driver {
       try (var connection = (LettuceConnection) factory.getConnection()) {
         return connection.execute(name, new NestedMultiOutput<>(ByteArrayCodec.INSTANCE), values);
       }
+    }
+
+    @Override
+    public Runnable subscribe(String channel) {
+      var container = new RedisMessageListenerContainer();
+      container.setConnectionFactory(factory);
+      container.addMessageListener(
+          (message, pattern) ->
+              MESSAGES.add(
+                  List.of(
+                      new String(message.getChannel(), UTF_8),
+                      new String(message.getBody(), UTF_8))),
+          new ChannelTopic(channel));
+      container.afterPropertiesSet();
+      container.start();
+      return container::stop;
     }
 
     @Override

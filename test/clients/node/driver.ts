@@ -1,4 +1,4 @@
-import { once } from 'node:events';
+import { EventEmitter, on, once } from 'node:events';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -17,6 +17,8 @@ interface Library {
   get(key: string): Promise<unknown>;
   incrAll(keys: readonly string[], kind: 'pipeline' | 'multi'): Promise<unknown>;
   readonly call: (words: readonly string[]) => Promise<unknown>;
+  /** Resolves with a function that unsubscribes. */
+  subscribe(channel: string): Promise<() => Promise<unknown>>;
   close(): void;
 }
 
@@ -27,9 +29,15 @@ interface NodeRedis extends Pick<Library, 'incr' | 'incrBy' | 'get'> {
   connect(): Promise<unknown>;
   multi(): { incr(key: string): unknown; exec(): Promise<unknown>; execAsPipeline(): Promise<unknown> };
   sendCommand(words: readonly string[]): Promise<unknown>;
+  duplicate(): NodeRedis;
+  subscribe(channel: string, listener: (text: string, channel: string) => void): Promise<unknown>;
+  unsubscribe(): Promise<unknown>;
   destroy(): void;
 }
 
+const subscriber = new EventEmitter();
+const messages = on(subscriber, 'message');
+let unsubscribe: (() => Promise<unknown>) | undefined;
 let library: Library | undefined;
 for await (const line of createInterface({ input: process.stdin })) {
   const [verb = '', ...args] = line.split(' ');
@@ -44,6 +52,9 @@ async function run(verb: string, args: readonly string[]): Promise<unknown> {
     return connect(first, second === 'resp2');
   }
   if (library === undefined) throw new Error('connect first');
+  if (verb === 'subscribe') return void (unsubscribe = await library.subscribe(first));
+  if (verb === 'message') return (await messages.next()).value;
+  if (verb === 'unsubscribe') return unsubscribe?.();
   if (verb === 'incr') return library.incr(first);
   if (verb === 'incrby') return library.incrBy(first, Number(second));
   if (verb === 'get') return library.get(first);
@@ -75,6 +86,11 @@ function openIoredis(url: string, isResp2: boolean, onError: (error: unknown) =>
       });
     },
     call: ([name = '', ...args]) => client.call(name, ...args),
+    subscribe: async (channel) => {
+      const own = client.duplicate().on('message', (...message) => subscriber.emit('message', ...message));
+      await own.subscribe(channel);
+      return () => own.unsubscribe().then(() => own.quit());
+    },
     close: () => client.disconnect(),
   };
 }
@@ -96,6 +112,12 @@ function openNodeRedis(url: string, isResp2: boolean, onError: (error: unknown) 
       return kind === 'multi' ? batch.exec() : batch.execAsPipeline();
     },
     call: (words) => client.sendCommand(words),
+    subscribe: async (channel) => {
+      const own = client.duplicate();
+      await own.connect();
+      await own.subscribe(channel, (text, name) => subscriber.emit('message', name, text));
+      return () => own.unsubscribe().then(() => own.destroy());
+    },
     close: () => client.isOpen && client.destroy(),
   };
 }

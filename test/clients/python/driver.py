@@ -3,6 +3,7 @@
 import sys
 
 import redis
+from redis.client import PubSub
 
 
 def flatten(reply: object) -> list[str]:
@@ -11,7 +12,15 @@ def flatten(reply: object) -> list[str]:
     return [str(reply)]
 
 
-def run(client: redis.Redis, verb: str, args: list[str]) -> object:
+def run(client: redis.Redis, pubsub: PubSub, verb: str, args: list[str]) -> object:
+    if verb == "subscribe":
+        return pubsub.subscribe(args[0])
+    if verb == "message":
+        message = next(pubsub.listen())
+        return [message["channel"], message["data"]]
+    if verb == "unsubscribe":
+        pubsub.unsubscribe()
+        return list(pubsub.listen())
     if verb == "incr":
         return client.incr(args[0])
     if verb == "incrby":
@@ -28,6 +37,7 @@ def run(client: redis.Redis, verb: str, args: list[str]) -> object:
 
 def main() -> None:
     client = redis.Redis()
+    pubsub = client.pubsub()
     for line in sys.stdin:
         verb, *args = line.split()
         try:
@@ -35,8 +45,9 @@ def main() -> None:
                 client.close()
                 options = {"protocol": 2} if args[1] == "resp2" else {}
                 client = redis.Redis.from_url(args[0], decode_responses=True, **options)
+                pubsub = client.pubsub(ignore_subscribe_messages=True)
                 verb, args = "call", ["ECHO", "connected"]
-            print("ok", *flatten(run(client, verb, args)), flush=True)
+            print("ok", *flatten(run(client, pubsub, verb, args)), flush=True)
         except redis.RedisError as error:
             print("error", type(error).__name__, error, flush=True)
 

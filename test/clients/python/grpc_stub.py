@@ -3,6 +3,7 @@
 import sys
 
 import grpc
+
 from seqsvr.v1 import seq_pb2, seq_pb2_grpc
 
 # An optional field must still tell 0 from "unknown" after the files were rewritten.

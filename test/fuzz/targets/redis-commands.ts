@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
+import { isDeepStrictEqual } from 'node:util';
 import { nextTurn, systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { FairQueue } from '../../../src/base/scheduler.js';
@@ -24,6 +25,11 @@ const COMMANDS = [
   'SEQ.CURRENT KEY \u{1f600}',
   'SEQ.ADVANCE KEY a 9223372036854775807',
   'SEQ.RESERVE KEY a b a',
+  'SEQ.RESERVE ID own-id UID 1 2 1',
+  'SUBSCRIBE stable:key:a early:uid:7 __Booksleeve_MasterChanged',
+  'UNSUBSCRIBE stable:key:a',
+  'UNSUBSCRIBE',
+  'PING',
   'SEQ.SETTLE id.1000:1.kYQ:2.u7 999',
   'SEQ.CANCEL id.1000:1.kYQ',
   'SEQ.STABLE BLOCK 60000 KEY a 0 b 5',
@@ -76,15 +82,10 @@ export const redisCommands: Target = {
   async feed(input) {
     const whole = await converse(input, input.length);
     const cut = await converse(input, 1 + Math.floor(input.length / 50) + ((input[1] ?? 0) % 7));
-    mustHold(whole.output.equals(cut.output), 'the replies do not depend on how the input is cut');
-    const replies: Value[] = [];
-    for (let at = 0; at < whole.output.length; ) {
-      const reply = decode(whole.output, at);
-      mustHold(reply !== undefined, 'every reply is complete');
-      replies.push(reply[0]);
-      at = reply[1];
-    }
-    mustHold(replies.length <= whole.stats.commandCount + whole.stats.brokenCount, 'no command gets two replies');
+    const replies = repliesOf(whole.output);
+    mustHold(isDeepStrictEqual(replies, repliesOf(cut.output)), 'the replies do not depend on how the input is cut');
+    const plainCount = replies.filter((reply) => !isPush(reply, 'subscribe') && !isPush(reply, 'unsubscribe')).length;
+    mustHold(plainCount <= whole.stats.commandCount + whole.stats.brokenCount, 'no command gets two replies');
     mustHold(
       !/^[A-Z]+ \S+ HTTP/.test(Buffer.from(input).toString('latin1')) || whole.stats.commandCount === 0,
       'an HTTP request runs nothing',
@@ -92,6 +93,22 @@ export const redisCommands: Target = {
     return replies.length === 0 ? 'ok' : replies.map((reply) => (reply instanceof ReplyError ? reply.message : 'ok'));
   },
 };
+
+/** Messages are left out, because their place among the replies depends on time. */
+function repliesOf(output: Buffer): Value[] {
+  const replies: Value[] = [];
+  for (let at = 0; at < output.length; ) {
+    const reply = decode(output, at);
+    mustHold(reply !== undefined, 'every reply is complete');
+    if (!isPush(reply[0], 'message')) replies.push(reply[0]);
+    at = reply[1];
+  }
+  return replies;
+}
+
+function isPush(reply: Value, kind: string): boolean {
+  return Array.isArray(reply) && reply.length === 3 && reply[0] === kind;
+}
 
 /** Sends the input in chunks, closes the client's side, and returns what came back until the gateway closed too. */
 async function converse(input: Uint8Array, chunkBytes: number) {
@@ -109,7 +126,7 @@ async function converse(input: Uint8Array, chunkBytes: number) {
     limits: REDIS_LIMITS,
     queue: new FairQueue(clock, { tasksPerTurn: 16 }),
     drain: new Drain(clock),
-    stats: { commandCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
+    stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
     usage: { operations: new Shares(REDIS_LIMITS.inFlightMax), bytes: new Shares(REDIS_LIMITS.bytesMax) },
     onBug: (error) => bugs.push(error),
   };
@@ -127,7 +144,10 @@ async function converse(input: Uint8Array, chunkBytes: number) {
   connection.destroy();
   await backend.close();
   if (bugs.length > 0) throw bugs[0];
-  mustHold(host.usage.operations.total + host.usage.bytes.total === 0, 'a closed connection holds nothing');
+  mustHold(
+    host.usage.operations.total + host.usage.bytes.total + host.stats.channelCount === 0,
+    'a closed connection holds nothing',
+  );
   return { output: Buffer.concat(written), stats: host.stats };
 }
 
@@ -156,8 +176,9 @@ async function perform(operation: Operation<bigint | string>): Promise<object> {
         outcome: 'unknown',
       });
     case 'reserve':
+      return answer(/^[\w-]{1,128}$/.test(operation.id), { seq: SEQ_MAX, lastsMs: 1_000 });
     case 'stable':
-      return answer(operation.type === 'stable' && isSeq(operation.after, 0n), STATE);
+      return answer(isSeq(operation.after, 0n), STATE);
   }
 }
 
@@ -174,10 +195,11 @@ function newBackend(): Backend {
       for (const counter of counters) checkCounter(counter);
       return answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) });
     },
-    // An error ends a blocking read at once, whatever its cursor.
-    subscribe: ({ target, onError }) => {
+    // Both end a blocking read at once. They come at once too, so that no reply depends on time.
+    subscribe: ({ target, onStability, onError }) => {
       checkCounter(target);
-      queueMicrotask(() => onError(new SeqError('OUT_OF_RANGE', 'no\r\nwatch')));
+      if (target === 7n) onStability(STATE);
+      else onError(new SeqError('OUT_OF_RANGE', 'no\r\nwatch'));
       return () => undefined;
     },
   });

@@ -32,7 +32,7 @@ export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefi
     return bytes.length < end + Number(line) + 2
       ? undefined
       : [bytes.toString('utf8', end, end + Number(line)), end + Number(line) + 2];
-  if (type !== '*' && type !== '%') throw new Error(`a reply begins with '${type}${line}'`);
+  if (!['*', '>', '%'].includes(type)) throw new Error(`a reply begins with '${type}${line}'`);
   const items: Value[] = [];
   while (items.length < Number(line) * (type === '%' ? 2 : 1)) {
     const item = decode(bytes, end);
@@ -40,7 +40,7 @@ export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefi
     items.push(item[0]);
     end = item[1];
   }
-  if (type === '*') return [items, end];
+  if (type !== '%') return [items, end];
   return [
     Object.fromEntries(items.flatMap((key, index) => (index % 2 === 0 ? [[key as string, items[index + 1]!]] : []))),
     end,
@@ -51,6 +51,8 @@ export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefi
 export class RespClient {
   readonly socket: Socket;
   readonly closed: Promise<void>;
+  /** What has arrived while no reply was awaited, such as messages. */
+  readonly unasked: Value[] = [];
   readonly #waiting: ((value: Value) => void)[] = [];
   #received = Buffer.alloc(0);
 
@@ -93,7 +95,11 @@ export class RespClient {
       at = reply[1];
     }
     this.#received = this.#received.subarray(at);
-    for (const [index, resolve] of this.#waiting.splice(0, values.length).entries()) resolve(values[index] ?? null);
+    for (const value of values) {
+      const resolve = this.#waiting.shift();
+      if (resolve === undefined) this.unasked.push(value);
+      else resolve(value);
+    }
   }
 }
 

@@ -3,6 +3,7 @@ import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/st
 import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../harness/cluster/metered-cluster.js';
 import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
+import { compareChats } from './chat.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
 import { compareSends } from './sends.js';
 import { connect, COUNTER_COUNT, startCluster } from './service.js';
@@ -19,6 +20,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
       load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
 drains and pauses; the same with plain next
       sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
+      chat                    examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --records N             the least number of records in the load (default 1000000)
   --write-timeout-ms N    the cluster's write timeout (default ${DEFAULT_WRITE_TIMEOUT_MS})
@@ -73,6 +75,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     return missedCount === 0;
   }),
   sends: compareSends,
+  chat: compareChats,
   cost: measureCost,
 };
 

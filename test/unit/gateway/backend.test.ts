@@ -3,7 +3,7 @@ import { Canceller } from '../../../src/base/cancellation.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { OperationTerms } from '../../../src/client/core.js';
 import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
-import type { GatewayCall } from '../../../src/gateway/backend.js';
+import { type GatewayCall, SLICE_OPERATIONS } from '../../../src/gateway/backend.js';
 import { parseUid } from '../../../src/model/ids.js';
 import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
 import { expectIdle } from '../../harness/idle.js';
@@ -53,6 +53,33 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
+    it('lets large batches take turns in slices, and a small call pass them', async () => {
+      const backend = start({ batchedCallsMax: 10_000 });
+      const calls = ['ada', 'bob'].map((name) =>
+        backend.performAll<'next'>(Array(4 * SLICE_OPERATIONS).fill(next(name)), callOf(name)),
+      );
+      calls.push(backend.performAll<'next'>([next('small')], callOf('ada')));
+      await clock.settle();
+      const order = sent.map(({ counter }) => counter).filter((counter, at, all) => counter !== all[at - 1]);
+      expect(order.slice(0, 2)).to.include('small');
+      expect(order.length).to.be.at.least(6);
+      for (const { answer } of sent) answer();
+      await Promise.all(calls);
+      await expectIdle(backend, clock);
+    });
+
+    it('keeps the operations of large batches within their share, and refuses those that wait too long', async () => {
+      const backend = start();
+      const outcomes = backend.performAll<'next'>(Array(10_000).fill(next('a')), callOf('ada'));
+      await clock.elapse(4_999);
+      expect(sent.length).to.equal(5 * SLICE_OPERATIONS);
+      await clock.elapse(10);
+      for (const { answer } of sent) answer();
+      const refused = (await outcomes).filter((outcome) => SeqError.is(outcome, 'RESOURCE_EXHAUSTED'));
+      expect(refused.length).to.equal(10_000 - sent.length);
+      await expectIdle(backend, clock);
+    });
+
     it('ends only the wait of a caller that abandons its advance, or whose time is short', async () => {
       const backend = start();
       const signal = new Canceller();
@@ -78,7 +105,7 @@ describe("a gateway's backend", () => {
       );
       void backend.forward<'advance'>(advance('few'), callOf('bob'));
       await clock.settle();
-      expect([countOf('many'), countOf('few')]).to.deep.equal([60, 1]);
+      expect([countOf('many'), countOf('few')]).to.deep.equal([59, 1]);
     });
   });
 
@@ -91,7 +118,7 @@ describe("a gateway's backend", () => {
       const error = await errorOf(backend.forward<'next'>(next('a', 9n), call));
       expect(error).to.include({ code: 'UNAVAILABLE', definite: true, retryAfterMs: undefined });
       expect(error.message).to.include('the caller has seen 9');
-      expect(backend.core.metrics().retries).to.deep.equal([{ reason: 'UNAVAILABLE', count: 1 }]);
+      expect(backend.core.metrics().retries).to.deep.equal([]);
       expect(await backend.forward<'next'>(next('a'), call)).to.include({ first: 2n, epoch: 1 });
     } finally {
       await backend.close();

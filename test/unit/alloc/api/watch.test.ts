@@ -141,7 +141,7 @@ describe('thousands of idle watches', () => {
     return fixture.finish();
   });
 
-  it('are checked twice a second, not continuously', async () => {
+  it('are checked only after a plain number, and then twice a second', async () => {
     const { executor } = fixture.node;
     const execute = executor.execute.bind(executor);
     let checkCount = 0;
@@ -150,7 +150,18 @@ describe('thousands of idle watches', () => {
       return execute(...args);
     };
     await fixture.clock.elapse(2 * IDLE_CHECK_EVERY_MAX_MS);
-    expect(checkCount).to.be.within(WATCH_COUNT, 2.5 * WATCH_COUNT);
+    expect(checkCount).to.be.below(WATCH_COUNT);
+    for (let count = 0; count < 10; count++) {
+      await fixture.call('next', { uid: 7n });
+      await fixture.clock.elapse(IDLE_CHECK_EVERY_MAX_MS / 5);
+    }
+    expect(checkCount).to.be.within(WATCH_COUNT, 3 * WATCH_COUNT);
+  });
+
+  it('hear of a reservation that is never settled', async () => {
+    await fixture.call('reserve', { counter: counterOf(7n), id: 'a' });
+    await fixture.clock.elapse(IDLE_CHECK_EVERY_MAX_MS);
+    expect(stream.take()).to.have.length(WATCH_COUNT / 1_000);
   });
 
   it('hear at once that their section has moved', async () => {

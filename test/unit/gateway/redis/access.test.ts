@@ -107,6 +107,16 @@ describe('the Redis port with TLS', () => {
     expect(await prefixesOf(redis, ['INCR a'])).to.deep.equal(['-NOAUTH']);
   });
 
+  it('lets only a caller with a role subscribe, and closes its connection once its token is revoked', async () => {
+    const { clock, tokens, dial } = await startSecure();
+    const redis = dial();
+    expect(await prefixesOf(redis, ['SUBSCRIBE stable:key:a', 'AUTH token-of-bob'])).to.deep.equal(['-NOAUTH', 'OK']);
+    expect(await redis.say('SUBSCRIBE stable:key:a')).to.deep.equal(['subscribe', 'stable:key:a', 1n]);
+    tokens.delete('token-of-bob');
+    clock.advance(REDIS_LIMITS.lateCheckEveryMs);
+    await redis.closed;
+  });
+
   it('keeps no large command of a caller without credentials', async () => {
     const redis = (await startSecure()).dial();
     const partial = encode('ECHO', 'x'.repeat(100_000)).subarray(0, REDIS_LIMITS.freeBytesPerConnection + 1);

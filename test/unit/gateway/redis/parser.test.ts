@@ -50,7 +50,7 @@ describe('CommandParser', () => {
     ['*1\r\n$00000000001', 'a length must be'],
     ['*1\r\n:1\r\n', 'must be a bulk string'],
     ['*1\r\n$1\r\nab\r\n', 'must end with CR LF'],
-    [`*${WORDS_MAX + 1}\r\n`, `at most ${WORDS_MAX} words`],
+    [`*${WORDS_MAX + 1}\r\n$4\r\nINCR\r\n`, `at most ${WORDS_MAX} words`],
     [`*1\r\n$${COMMAND_BYTES_MAX}\r\n`, `at most ${COMMAND_BYTES_MAX} bytes`],
   ] as const) {
     it(`rejects ${JSON.stringify(input)} without waiting for more`, () => {

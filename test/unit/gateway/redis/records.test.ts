@@ -6,7 +6,7 @@ import type { Backend } from '../../../../src/gateway/backend.js';
 import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.js';
 import { backendTo, fakeBackend, type FakeOwners } from '../../../harness/fixtures/backend.js';
 import { redisFixture } from './fixture.js';
-import type { RespClient } from '../../../harness/interfaces/resp.js';
+import { encode, type RespClient } from '../../../harness/interfaces/resp.js';
 import { untilTrue } from '../../../harness/until.js';
 
 describe('writers and readers on the Redis port', () => {
@@ -42,6 +42,41 @@ describe('writers and readers on the Redis port', () => {
       ['a', '1'],
       ['b', '2'],
     ]);
+  });
+
+  it("gives a resend with the writer's id the same numbers, also after a hang-up", async () => {
+    const [gone, redis] = [await open(), await open()];
+    gone.socket.end(encode('SEQ.RESERVE', 'ID', 'own-1', 'KEY', 'resent/a', 'resent/b'));
+    await gone.closed;
+    const [ticket, ...seqs] = await reserve(redis, 'ID own-1 KEY resent/b resent/a resent/b');
+    expect(seqs).to.deep.equal(['1', '1', '1']);
+    expect(await redis.say('SEQ.STABLE KEY resent/a 0 resent/b 0')).to.deep.equal([]);
+    expect(await redis.say(`SEQ.SETTLE ${ticket} 5`)).to.deep.equal([]);
+  });
+
+  it("cancels nothing under the writer's id when one of the names fails", async () => {
+    const asked: string[] = [];
+    const perform: FakeOwners['perform'] = ({ type, counter }) => {
+      asked.push(type);
+      return counter === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve({ seq: 1n });
+    };
+    const redis = (await start(fakeBackend({ perform }))).connect();
+    expect(await redis.say('SEQ.RESERVE ID x KEY up down')).to.match(/^-LOADING TIMEOUT/);
+    expect(asked).to.deep.equal(['reserve', 'reserve']);
+  });
+
+  it('settles a ticket without time as late, although the owner remembers its id as in time', async () => {
+    const redis = await open();
+    const [first] = await reserve(redis, 'ID used KEY reused');
+    expect(await redis.say(`SEQ.SETTLE ${first} 5`)).to.deep.equal([]);
+    const [second] = await reserve(redis, 'ID used KEY reused');
+    expect(await redis.say(`SEQ.SETTLE ${second} 5`)).to.deep.equal(['reused']);
+  });
+
+  it('rejects an id that no ticket can hold', async () => {
+    const redis = await open();
+    for (const id of ['a.b', 'x'.repeat(129)])
+      expect(await redis.say(`SEQ.RESERVE ID ${id} KEY a`)).to.include('1 to 128 letters');
   });
 
   it('frees the numbers of a cancelled ticket, and calls a record under them late', async () => {

@@ -11,7 +11,7 @@ import { type GetRouteRequest, RouteServiceService, SeqServiceService } from '..
 import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
 import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
-import { PACED_CONNECTION_MS } from '../../../../src/rpc/server/listener.js';
+import { PACED_CONNECTION_MS, PACED_OFFENCE_MS } from '../../../../src/rpc/server/listener.js';
 import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
 import {
   ADDED_CALLS_REVIEW_MS,
@@ -438,7 +438,7 @@ describe('limiters of a gRPC server', () => {
     const newcomers = [await dial(), await dial()];
     for (const socket of newcomers) socket.write(GREETING);
     await untilTrue(() => connections().openCount === 3);
-    clock.advance(PACED_CONNECTION_MS);
+    clock.advance(PACED_OFFENCE_MS + PACED_CONNECTION_MS);
     await untilTrue(() => newcomers[0]!.bytesRead > 0);
     expect(newcomers[1]!.bytesRead).to.equal(0);
     clock.advance(PACED_CONNECTION_MS);

@@ -1,0 +1,253 @@
+package seqsvr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	pingEvery   = time.Second
+	silenceMax  = 5 * time.Second
+	rereadAfter = time.Second
+)
+
+// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip new records. Start it from 0.
+var ErrCursorAhead = errors.New("seqsvr: the cursor is above its counter")
+
+// Range tells a reader what to read from its primary database: the records above After, up to ShowUpTo. UpTo is its
+// next cursor. ShowUpTo equals UpTo, except in FollowEarly, where the records between them come again.
+type Range struct{ After, UpTo, ShowUpTo int64 }
+
+// Follow calls read with adjacent ranges from cursor on, in which no record can appear any more. A new reader starts
+// at 0. If read fails, its range comes again after a second. Each device of a user makes a call of its own.
+//
+// Follow outlasts any outage. It returns the cause of ctx, ErrClosed, ErrCursorAhead, or why the counter is invalid.
+func (c *Client) Follow(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
+	return c.follow(ctx, counter, cursor, false, read)
+}
+
+// FollowEarly is Follow, and also calls read whenever a record was committed behind one that is still being written.
+func (c *Client) FollowEarly(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
+	return c.follow(ctx, counter, cursor, true, read)
+}
+
+func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, early bool, read func(Range) error) error {
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	defer context.AfterFunc(c.follower.ctx, func() { end(ErrClosed) })()
+	channel, leave := c.follower.join("early:" + counter.kind + ":" + counter.name)
+	defer leave()
+	for isChecked := false; ctx.Err() == nil; {
+		now := c.follower.stateOf(channel)
+		if now.err != nil {
+			return now.err
+		}
+		var err error
+		if now.isKnown && !isChecked && cursor > now.showUpTo {
+			// The gateway may lag, so only the owner can reject the cursor.
+			if err = c.checkCursor(ctx, counter, cursor); errors.Is(err, ErrCursorAhead) {
+				return err
+			}
+		}
+		isChecked = isChecked || (now.isKnown && err == nil)
+		next := Range{After: cursor, UpTo: max(cursor, now.upTo), ShowUpTo: max(cursor, now.upTo)}
+		if early {
+			next.ShowUpTo = max(cursor, now.showUpTo)
+		}
+		if next.ShowUpTo > cursor {
+			err = read(next)
+		}
+		if err != nil {
+			if sleep(ctx, rereadAfter) == nil {
+				warn("a read of "+counter.name+" failed, and is repeated", err)
+			}
+			continue
+		}
+		cursor = next.UpTo
+		select {
+		case <-now.outdated:
+		case <-ctx.Done():
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (c *Client) checkCursor(ctx context.Context, counter Counter, cursor int64) error {
+	rows, err := c.do(ctx, "SEQ.STABLE", counter.kind, counter.name, cursor).Slice()
+	for _, row := range rows {
+		if refusal, isRefused := row.([]any)[1].(error); isRefused {
+			return fmt.Errorf("%w: %v", ErrCursorAhead, refusal)
+		}
+	}
+	return err
+}
+
+// state is the newest message of a channel. outdated is closed when the next one arrives, even if that is equal.
+type state struct {
+	isKnown        bool
+	upTo, showUpTo int64
+	err            error
+	outdated       chan struct{}
+}
+
+type channel struct {
+	state
+	readerCount int
+}
+
+// follower keeps one connection subscribed to the channels that have readers.
+type follower struct {
+	ctx   context.Context
+	stop  context.CancelFunc
+	start func()
+	wake  chan struct{}
+
+	lock     sync.Mutex
+	channels map[string]*channel
+	// changed has the channels that the connection must subscribe to, or unsubscribe from if they have no reader.
+	changed map[string]bool
+}
+
+func newFollower(rdb *redis.Client) *follower {
+	f := &follower{wake: make(chan struct{}, 1), channels: map[string]*channel{}, changed: map[string]bool{}}
+	f.ctx, f.stop = context.WithCancel(context.Background())
+	f.start = sync.OnceFunc(func() {
+		go func() {
+			for f.ctx.Err() == nil {
+				if err := f.serve(rdb.Subscribe(f.ctx)); sleep(f.ctx, resendEvery) == nil {
+					warn("the follower connects again", err)
+				}
+			}
+		}()
+	})
+	return f
+}
+
+func (f *follower) join(name string) (joined *channel, leave func()) {
+	f.start()
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	if f.channels[name] == nil {
+		f.channels[name] = &channel{state: state{outdated: make(chan struct{})}}
+		f.noteChange(name)
+	}
+	joined = f.channels[name]
+	joined.readerCount++
+	return joined, func() {
+		f.lock.Lock()
+		defer f.lock.Unlock()
+		if joined.readerCount--; joined.readerCount == 0 && f.channels[name] == joined {
+			delete(f.channels, name)
+			f.noteChange(name)
+		}
+	}
+}
+
+func (f *follower) stateOf(channel *channel) state {
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	return channel.state
+}
+
+func (f *follower) noteChange(name string) {
+	f.changed[name] = true
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+}
+
+// serve uses one connection until it fails or falls silent.
+func (f *follower) serve(pubsub *redis.PubSub) error {
+	ctx, fail := context.WithCancelCause(f.ctx)
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	f.lock.Lock()
+	for name := range f.channels {
+		f.noteChange(name)
+	}
+	f.lock.Unlock()
+	sender.Go(func() {
+		fail(f.send(ctx, pubsub))
+		pubsub.Close()
+	})
+	for ctx.Err() == nil {
+		reply, err := pubsub.ReceiveTimeout(ctx, silenceMax)
+		if err != nil {
+			fail(err)
+		} else if message, isMessage := reply.(*redis.Message); isMessage {
+			f.receive(message.Channel, message.Payload)
+		}
+	}
+	fail(nil)
+	return context.Cause(ctx)
+}
+
+func (f *follower) send(ctx context.Context, pubsub *redis.PubSub) (err error) {
+	pings := time.NewTicker(pingEvery)
+	defer pings.Stop()
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-pings.C:
+			err = pubsub.Ping(ctx)
+		case <-f.wake:
+		}
+		added, removed := f.takeChanges()
+		if err == nil && len(removed) > 0 {
+			err = pubsub.Unsubscribe(ctx, removed...)
+		}
+		if err == nil && len(added) > 0 {
+			err = pubsub.Subscribe(ctx, added...)
+		}
+	}
+	return err
+}
+
+func (f *follower) takeChanges() (added, removed []string) {
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	for name := range f.changed {
+		if f.channels[name] != nil {
+			added = append(added, name)
+		} else {
+			removed = append(removed, name)
+		}
+	}
+	clear(f.changed)
+	return added, removed
+}
+
+func (f *follower) receive(name, text string) {
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	channel := f.channels[name]
+	next := state{isKnown: true, outdated: make(chan struct{})}
+	switch _, err := fmt.Sscan(text, &next.upTo, &next.showUpTo); {
+	case channel == nil:
+		return
+	case strings.HasPrefix(text, "error UNAVAILABLE"):
+		warn(name+" waits for its owner", text)
+		return
+	case strings.HasPrefix(text, "error RESOURCE_EXHAUSTED"):
+		warn(name+" waits for room", text)
+		f.changed[name] = true // It is sent with the next PING at the latest.
+		return
+	case err != nil:
+		next.err = fmt.Errorf("seqsvr: %s: %s", name, text)
+		delete(f.channels, name)
+		f.noteChange(name)
+	}
+	close(channel.outdated)
+	channel.state = next
+}
+
+func warn(what string, cause any) { slog.Warn("seqsvr: "+what, "cause", cause) }

@@ -1,0 +1,175 @@
+import { refusalOf, SeqError, show } from '../../base/errors.js';
+import type { Target } from '../../client/routing/table.js';
+import { higherOf } from '../../client/stable-tracker.js';
+import { parseUid } from '../../model/ids.js';
+import { costOf, type Outcome } from '../../model/operation.js';
+import type { Backend } from '../backend.js';
+import { requireBackend } from '../port.js';
+import { invalid, keyOf } from './arguments.js';
+import type { Words } from './parser.js';
+import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.js';
+import type { Session } from './session.js';
+
+const CHANNEL = /^(stable|early):(key|uid):/;
+/** StackExchange.Redis subscribes to this channel when it connects. */
+const SILENT_CHANNEL = '__Booksleeve_MasterChanged';
+/** After this many messages, a connection lets the others have their turn. */
+const MESSAGES_PER_TURN_MAX = 2_048;
+
+/** What the channels of a connection need from it. */
+export interface ChannelHost {
+  /** Called when a message is waiting. */
+  onReady(): void;
+  /** Called when channels begin or, with a negative count, end. */
+  onChannels(count: number): void;
+  onFailure(code: string): void;
+}
+
+type Caller = Pick<Session, 'authorize' | 'call' | 'host' | 'nil' | 'version'>;
+
+/**
+ * The subscriptions of one connection. A message is the state of a counter, so only the newest of each channel waits
+ * to be sent. Names have one character for each byte.
+ */
+export class Channels {
+  /** From the first SUBSCRIBE until an UNSUBSCRIBE reports that no channel is left. */
+  isSubscribed = false;
+  /** Whether a channel was confirmed before the node had started. It stays silent, so the client must connect anew. */
+  isStranded = false;
+  readonly #caller: Caller;
+  readonly #host: ChannelHost;
+  /** The function that ends each channel. */
+  readonly #stops = new Map<string, () => void>();
+  readonly #unsent = new Map<string, string>();
+
+  constructor(caller: Caller, host: ChannelHost) {
+    this.#caller = caller;
+    this.#host = host;
+  }
+
+  get hasMessages(): boolean {
+    return this.#unsent.size > 0;
+  }
+
+  /**
+   * Throws only for a wrong name or missing rights. Any other error is a message, because clients that subscribe again
+   * by themselves would not pass the error of the command on.
+   */
+  subscribe(words: Words): Reply {
+    const names = namesOf(words);
+    const wanted = names.filter((name) => name !== SILENT_CHANNEL);
+    const wrong = wanted.find((name) => !CHANNEL.test(name));
+    if (wrong !== undefined)
+      throw invalid(`a channel is stable:key:NAME, stable:uid:N, early:key:NAME or early:uid:N, got ${show(wrong)}`);
+    if (wanted.length > 0) this.#caller.authorize('stable');
+    const confirm = (name: string): Reply => {
+      this.#end(name);
+      const confirmation = this.#push('subscribe', bulkBytes(name), integer(this.#stops.size + 1));
+      if (name !== SILENT_CHANNEL) this.#begin(name);
+      return confirmation;
+    };
+    return names.map(confirm).join('');
+  }
+
+  /** Without a name, it ends all channels. */
+  unsubscribe(words: Words): Reply {
+    const names = words.count > 1 ? namesOf(words) : [...this.#stops.keys()];
+    const replies = names.map((name) => {
+      this.#end(name);
+      return this.#push('unsubscribe', bulkBytes(name), integer(this.#stops.size));
+    });
+    if (this.#stops.size === 0) this.close();
+    return replies.join('') || this.#push('unsubscribe', this.#caller.nil, integer(0));
+  }
+
+  /** Removes and returns the oldest messages. */
+  takeMessages(): Reply {
+    let [messages, count] = ['', 0];
+    for (const [name, text] of this.#unsent) {
+      if (++count > MESSAGES_PER_TURN_MAX) break;
+      this.#unsent.delete(name);
+      messages += this.#push('message', bulkBytes(name), bulk(text));
+    }
+    return messages;
+  }
+
+  close(): void {
+    for (const name of this.#stops.keys()) this.#end(name);
+    this.#unsent.clear();
+    this.isSubscribed = false;
+  }
+
+  #begin(name: string): void {
+    const { host, call } = this.#caller;
+    this.isSubscribed = true;
+    this.isStranded ||= host.backend === undefined;
+    try {
+      const backend = requireBackend(host.backend);
+      backend.charge(call.holder.name, costOf({ type: 'stable' }));
+      this.#listen(name, backend);
+    } catch (error) {
+      this.#fail(name, refusalOf(error));
+    }
+  }
+
+  #listen(name: string, { watches }: Backend): void {
+    const [prefix = '', form, kind] = CHANNEL.exec(name) ?? [];
+    const text = name.slice(prefix.length);
+    const target: Target = kind === 'uid' ? parseUid(text) : keyOf(Buffer.from(text, 'latin1'));
+    let [upTo, lastToken] = [0n, 0n];
+    /** Whether the subscriber has yet to hear the state: at first, and after an outage. */
+    let isDue = true;
+    let hasFailed = false;
+    const onState = (state: Outcome<'stable'>): void => {
+      hasFailed = state instanceof SeqError;
+      if (state instanceof SeqError) return this.#fail(name, state);
+      const { stable, latest, token = lastToken } = state;
+      const hasRisen = stable !== undefined && stable > upTo;
+      upTo = higherOf(upTo, stable ?? 0n);
+      // The token changes with each settle. Equal numbers say nothing: 101 may have been committed after 102.
+      const hasEarlyRecord = token !== lastToken && latest > upTo;
+      lastToken = token;
+      const isNews = isDue || hasRisen;
+      if (!(form === 'early' ? isNews || hasEarlyRecord : isNews && stable !== undefined)) return;
+      isDue = false;
+      this.#tell(name, form === 'early' ? `${upTo} ${higherOf(upTo, latest)}` : `${upTo}`);
+    };
+    const onOutage = (error: SeqError): void => {
+      isDue = true;
+      this.#tellError(name, error);
+    };
+    const stop = watches.listen(target, { holder: this.#caller.call.holder, after: 0n, onState, onOutage });
+    if (hasFailed) return;
+    this.#stops.set(name, stop);
+    this.#host.onChannels(1);
+  }
+
+  #fail(name: string, error: SeqError): void {
+    this.#end(name);
+    this.#tellError(name, error);
+  }
+
+  #end(name: string): void {
+    this.#stops.get(name)?.();
+    this.#unsent.delete(name);
+    if (this.#stops.delete(name)) this.#host.onChannels(-1);
+  }
+
+  #tellError(name: string, error: SeqError): void {
+    this.#host.onFailure(error.code);
+    this.#tell(name, `error ${error.code} ${errorText(error)}`);
+  }
+
+  #tell(name: string, text: string): void {
+    this.#unsent.set(name, text);
+    this.#host.onReady();
+  }
+
+  #push(kind: string, name: Reply, value: Reply): Reply {
+    return `${this.#caller.version === 2 ? '*' : '>'}3\r\n$${kind.length}\r\n${kind}\r\n${name}${value}`;
+  }
+}
+
+function namesOf(words: Words): string[] {
+  return Array.from({ length: words.count - 1 }, (_, at) => words.text(at + 1));
+}

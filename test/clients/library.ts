@@ -1,0 +1,91 @@
+import { expect } from 'chai';
+import type { Command, Env } from '../harness/processes/run.js';
+import { until } from '../harness/until.js';
+import { Program } from './program.js';
+
+/** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
+export const PROMPT_MS = 6_000;
+
+type Word = string | number | bigint;
+
+/**
+ * One of the libraries in `clients`, in a process of its own language. Each line of its input and output begins with
+ * the id of a call, and calls run concurrently. A name of digits is a uid.
+ *
+ * - `next NAME`, `write NAME...` and `follow|followEarly NAME CURSOR` begin a call. `hangUp` makes its caller leave.
+ * - A callback prints `store SEQ...` or `read AFTER UPTO SHOWUPTO`, and waits for `reply ok|rollBack|fail`.
+ * - A call ends with `ok SEQ...`, or with `error` and `rolledBack`, `late`, `cursorAhead` or a message.
+ */
+export class Library extends Program {
+  readonly #calls = new Map<string, LibraryCall>();
+
+  constructor(command: Command, url: string, env: Env = {}) {
+    super(command, { ...env, SEQSVR_URL: url });
+    void this.#dispatch();
+  }
+
+  begin(verb: 'next' | 'write' | 'follow' | 'followEarly', ...args: readonly Word[]): LibraryCall {
+    const id = String(this.#calls.size);
+    const call = new LibraryCall((line) => this.write(`${id} ${line}`));
+    this.#calls.set(id, call);
+    this.write([id, verb, ...args].join(' '));
+    return call;
+  }
+
+  /** Commits a record each time that it is asked to, and returns its first number. */
+  async commit(name: Word, limitMs = PROMPT_MS): Promise<bigint> {
+    const write = this.begin('write', name);
+    for (;;) {
+      const [event, seq = ''] = (await write.take(limitMs)).split(' ');
+      if (event === 'ok') return BigInt(seq);
+      expect(event, seq).to.equal('store');
+      write.reply('ok');
+    }
+  }
+
+  async #dispatch(): Promise<void> {
+    for await (const line of this.lines) {
+      const [id = '', ...words] = line.split(' ');
+      this.#calls.get(id)?.events.push(words.join(' '));
+    }
+  }
+}
+
+export class LibraryCall {
+  /** What it has printed, and the test has not taken yet. */
+  readonly events: string[] = [];
+  readonly #send: (line: string) => void;
+
+  constructor(send: (line: string) => void) {
+    this.#send = send;
+  }
+
+  take(limitMs = PROMPT_MS): Promise<string> {
+    return until('the call prints its next event', limitMs, () => this.events.shift());
+  }
+
+  /** Checks the next event, and replies if it is a callback. */
+  async expect(event: string, reply?: 'ok' | 'rollBack' | 'fail', limitMs?: number): Promise<void> {
+    expect(await this.take(limitMs)).to.equal(event);
+    if (reply !== undefined) this.reply(reply);
+  }
+
+  /** Reads adjacent ranges from `cursor` until `seq` is stable, and returns the new cursor. */
+  async readUpTo(cursor: bigint, seq: bigint, limitMs = PROMPT_MS): Promise<bigint> {
+    while (cursor < seq) {
+      const [event, after = '', upTo = ''] = (await this.take(limitMs)).split(' ');
+      expect([event, after]).to.deep.equal(['read', String(cursor)]);
+      cursor = BigInt(upTo);
+      this.reply('ok');
+    }
+    return cursor;
+  }
+
+  reply(outcome: 'ok' | 'rollBack' | 'fail'): void {
+    this.#send(`reply ${outcome}`);
+  }
+
+  hangUp(): void {
+    this.#send('hangUp');
+  }
+}

@@ -1,0 +1,251 @@
+import { expect } from 'chai';
+import { systemClock } from '../../../../src/base/clock.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { Subscriber } from '../../../../src/client/transport/watch.js';
+import type { BackendOptions } from '../../../../src/gateway/backend.js';
+import type { RedisGatewayOptions } from '../../../../src/gateway/redis/server.js';
+import { OUTAGE_MS } from '../../../../src/gateway/watches.js';
+import { toEpoch } from '../../../../src/model/ids.js';
+import { fakeBackend } from '../../../harness/fixtures/backend.js';
+import { encode, plain, type RespClient } from '../../../harness/interfaces/resp.js';
+import { nextTurn, untilTrue } from '../../../harness/until.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
+import { redisFixture } from './fixture.js';
+
+const OFTEN = { limits: { lateCheckEveryMs: 5, lateChecksMax: 2 } };
+
+describe('subscriptions on the Redis port', () => {
+  const { start } = redisFixture();
+  /** The watches at the owners. */
+  let watches: Map<unknown, Subscriber>;
+  let clock: VirtualClock;
+
+  async function open(options: Partial<BackendOptions> = {}, portOptions: Partial<RedisGatewayOptions> = {}) {
+    [watches, clock] = [new Map(), new VirtualClock()];
+    const subscribe = (subscriber: Subscriber) => {
+      watches.set(subscriber.target, subscriber);
+      return () => void watches.delete(subscriber.target);
+    };
+    const backend = fakeBackend({ subscribe, perform: () => Promise.resolve({ last: 1n }) }, { clock, ...options });
+    const { gateway, connect } = await start(backend, portOptions);
+    return { gateway, connect, backend, redis: connect() };
+  }
+
+  function tell(counter: unknown, stable: bigint | undefined, latest = stable ?? 0n, token = 1n): void {
+    const state = { type: 'stability', stable, latest, token, latestStableInMs: 60_000, epoch: toEpoch(1) } as const;
+    watches.get(counter)!.onStability(state);
+  }
+
+  /** Sends commands, and returns what has arrived up to the answer to a PING, each item joined by spaces. */
+  async function heard(redis: RespClient, ...commands: string[]): Promise<string[]> {
+    const lines = () => redis.unasked.map((value) => [plain(value)].flat().join(' '));
+    redis.socket.write(Buffer.concat(commands.map((command) => encode(...command.split(' ')))));
+    // Messages follow the replies of their turn, so only the second PING comes after them.
+    for (const mark of ['first-mark', 'second-mark']) {
+      redis.socket.write(encode('PING', mark));
+      await untilTrue(() => [plain(redis.unasked.findLast(isMark) ?? '')].flat().includes(mark));
+    }
+    const all = lines().filter((line) => !line.endsWith('-mark'));
+    redis.unasked.length = 0;
+    return all;
+  }
+  const isMark = (value: unknown): boolean => String(value).endsWith('-mark');
+
+  it('tells the stable number once it is known, whenever it rises, and again for each SUBSCRIBE', async () => {
+    const { redis } = await open();
+    expect(await heard(redis, 'SUBSCRIBE stable:key:é stable:uid:7')).to.deep.equal([
+      'subscribe stable:key:é 1',
+      'subscribe stable:uid:7 2',
+    ]);
+    tell('é', undefined, 5n);
+    tell(7n, 0n);
+    expect(await heard(redis)).to.deep.equal(['message stable:uid:7 0']);
+    tell('é', 5n);
+    tell(7n, 0n, 2n, 2n);
+    expect(await heard(redis)).to.deep.equal(['message stable:key:é 5']);
+    expect(await heard(redis, 'SUBSCRIBE stable:key:é')).to.deep.equal([
+      'subscribe stable:key:é 2',
+      'message stable:key:é 5',
+    ]);
+  });
+
+  it('tells an early reader of each commit behind an open number, although the messages are equal', async () => {
+    const { redis } = await open();
+    await heard(redis, 'SUBSCRIBE early:key:a');
+    const seen: string[] = [];
+    for (const [stable, latest, token] of [
+      [undefined, 99n, 1n],
+      [99n, 102n, 2n],
+      [99n, 102n, 3n],
+      [99n, 103n, 3n],
+    ] as const) {
+      tell('a', stable, latest, token);
+      seen.push(...(await heard(redis)));
+    }
+    expect(seen).to.deep.equal(['0 99', '99 102', '99 102'].map((text) => `message early:key:a ${text}`));
+  });
+
+  it('watches a counter once for all subscribers, and holds nothing once they have left', async () => {
+    const { redis, connect, backend, gateway } = await open();
+    const other = connect();
+    await heard(redis, 'SUBSCRIBE stable:key:a stable:key:b');
+    await heard(other, 'SUBSCRIBE early:key:a');
+    expect([watches.size, gateway.stats.channelCount]).to.deep.equal([2, 3]);
+    expect(await heard(redis, 'UNSUBSCRIBE stable:key:b nothing', 'UNSUBSCRIBE', 'UNSUBSCRIBE')).to.deep.equal([
+      'unsubscribe stable:key:b 1',
+      'unsubscribe nothing 1',
+      'unsubscribe stable:key:a 0',
+      'unsubscribe  0',
+    ]);
+    other.socket.destroy();
+    await untilTrue(() => gateway.stats.channelCount === 0);
+    expect(backend.underWay).to.include({ watches: 0, listeners: 0 });
+  });
+
+  it('ends only the channel that fails', async () => {
+    const { redis } = await open();
+    expect((await heard(redis, 'SUBSCRIBE stable:uid:x stable:uid:1 stable:key:a')).at(-1)).to.match(
+      /^message stable:uid:x error INVALID_ARGUMENT /,
+    );
+    watches.get(1n)!.onError(new SeqError('INVALID_ARGUMENT', 'no set has uid 1'));
+    tell('a', 3n);
+    expect(await heard(redis)).to.deep.equal([
+      'message stable:uid:1 error INVALID_ARGUMENT no set has uid 1',
+      'message stable:key:a 3',
+    ]);
+  });
+
+  it('reports an outage after 10 s, also to a newcomer, and the state when the owner is back', async () => {
+    const { redis, connect } = await open();
+    await heard(redis, 'SUBSCRIBE stable:key:a');
+    tell('a', 3n);
+    await heard(redis);
+    watches.get('a')!.onRetry!(new SeqError('UNAVAILABLE', 'killed'));
+    await clock.elapse(OUTAGE_MS - 1);
+    expect(await heard(redis)).to.deep.equal([]);
+    await clock.elapse(2);
+    const outage = /^message stable:key:a error UNAVAILABLE /;
+    expect((await heard(redis)).join()).to.match(outage);
+    expect((await heard(connect(), 'SUBSCRIBE stable:key:a'))[1]).to.match(outage);
+    tell('a', 3n);
+    expect(await heard(redis)).to.deep.equal(['message stable:key:a 3']);
+  });
+
+  it('tells a channel that finds no quota or no share so, and the others their state', async () => {
+    let leftCount = 9;
+    const charge = (): void => {
+      if (leftCount-- <= 0) throw new SeqError('RESOURCE_EXHAUSTED', 'over quota', { retryAfterMs: 50 });
+    };
+    const { redis, gateway } = await open({ charge, limits: { watchesMax: 10 } });
+    const names = Array.from({ length: 10 }, (_, at) => `stable:uid:${at}`);
+    const errors = (await heard(redis, `SUBSCRIBE ${names.join(' ')}`)).slice(names.length);
+    expect(errors[0]).to.match(/error RESOURCE_EXHAUSTED .* its share of the 10 watched counters/);
+    expect(errors.at(-1)).to.equal('message stable:uid:9 error RESOURCE_EXHAUSTED over quota (retry in 50 ms)');
+    expect(gateway.stats.failedCounts.get('RESOURCE_EXHAUSTED')).to.equal(names.length - watches.size);
+  });
+
+  it('follows 50,000 counters that one command names', async () => {
+    // The virtual clock is too slow for so many timers.
+    const { redis, gateway, backend } = await open({ clock: systemClock });
+    const names = Array.from({ length: 50_000 }, (_, at) => `stable:key:inbox/${at}`);
+    const confirmations = await heard(redis, `SUBSCRIBE ${names.join(' ')}`);
+    expect([confirmations.length, confirmations.at(-1)]).to.deep.equal([50_000, `subscribe ${names.at(-1)} 50000`]);
+    for (const counter of watches.keys()) tell(counter, 1n);
+    await untilTrue(() => redis.unasked.length === 50_000);
+    await heard(redis, `UNSUBSCRIBE ${names.slice(1).join(' ')}`);
+    expect(gateway.stats.channelCount).to.equal(1);
+    await backend.close();
+  });
+
+  it('keeps only the newest message for a reader that does not read, and does not cut it off', async () => {
+    const { redis, gateway } = await open({}, OFTEN);
+    const keys = Array.from({ length: 500 }, (_, at) => `${at}`.padEnd(500, 'k'));
+    for (const key of keys) redis.socket.write(encode('SUBSCRIBE', `stable:key:${key}`));
+    await heard(redis);
+    redis.socket.pause();
+    let seq = 0n;
+    const raiseAll = async (): Promise<void> => {
+      seq += 1n;
+      for (const key of keys) tell(key, seq);
+      await nextTurn();
+    };
+    while (gateway.underWay['heldBytes'] === 0) await raiseAll();
+    for (let round = 0; round < 200; round++) await raiseAll();
+    expect(gateway.underWay['heldBytes']).to.be.below(1_000_000);
+    redis.socket.resume();
+    await untilTrue(
+      () => keys.length === redis.unasked.slice(-500).filter((it) => String(it).endsWith(`,${seq}`)).length,
+    );
+    expect(gateway.stats.lateCount).to.equal(0);
+  });
+
+  it('allows only the commands of a subscriber in RESP2, until RESET', async () => {
+    const { redis } = await open();
+    const lines = await heard(redis, 'SUBSCRIBE stable:key:a', 'INCR a', 'PING', 'RESET', 'INCR a');
+    expect(lines[1]).to.match(/^-ERR Can't execute 'incr'/);
+    expect(lines.slice(2)).to.deep.equal(['pong ', 'RESET', '1']);
+  });
+
+  it('pushes in RESP3, beside other commands but never inside the reply to EXEC', async () => {
+    const { redis } = await open();
+    const chunks: Buffer[] = [];
+    redis.socket.on('data', (chunk: Buffer) => chunks.push(chunk));
+    await heard(redis, 'HELLO 3', 'SUBSCRIBE stable:key:a');
+    let seq = 0n;
+    redis.socket.write(Buffer.concat([encode('MULTI'), ...Array(5_000).fill(encode('ECHO', 'x')), encode('EXEC')]));
+    const isExec = (value: unknown): boolean => Array.isArray(value) && value.length === 5_000;
+    await untilTrue(() => (tell('a', ++seq), redis.unasked.some(isExec)));
+    expect([...new Set(redis.unasked.find(isExec) as string[])]).to.deep.equal(['x']);
+    expect(Buffer.concat(chunks).toString()).to.include('>3\r\n$7\r\nmessage\r\n$12\r\nstable:key:a\r\n');
+  });
+
+  for (const [command, error] of [
+    ['SUBSCRIBE stable:key:a news', /a channel is stable:key:NAME.* got 'news'/],
+    ['PSUBSCRIBE stable:*', /PSUBSCRIBE is not supported/],
+    ['PUBLISH stable:key:a 5', /PUBLISH is not supported/],
+  ] as const) {
+    it(`refuses ${command}`, async () => {
+      const { redis } = await open();
+      expect(await redis.say(command)).to.match(error);
+      expect(watches.size).to.equal(0);
+    });
+  }
+
+  it('refuses SUBSCRIBE in MULTI, and closes the connection after a long one that is refused', async () => {
+    const { redis } = await open();
+    expect((await heard(redis, 'MULTI', 'SUBSCRIBE stable:key:a', 'EXEC')).join()).to.match(/not allowed.*EXECABORT/);
+    expect(await redis.say(`SUBSCRIBE${' wrong'.repeat(3_000)}`)).to.include("got 'wrong'");
+    await redis.closed;
+    expect(redis.unasked).to.deep.equal([]);
+  });
+
+  it("confirms StackExchange.Redis' own channel, and does not count its connection as subscribed", async () => {
+    const { redis } = await open();
+    expect(await heard(redis, 'SUBSCRIBE __Booksleeve_MasterChanged', 'INCR a')).to.deep.equal([
+      'subscribe __Booksleeve_MasterChanged 1',
+      '1',
+    ]);
+  });
+
+  for (const reason of ['is cut off', 'drains']) {
+    it(`closes its subscribers, and no other connection, when it ${reason}`, async () => {
+      let isCutOff = false;
+      const { redis, connect, gateway } = await open({ isCutOff: () => isCutOff }, OFTEN);
+      const writer = connect();
+      await Promise.all([heard(redis, 'SUBSCRIBE stable:key:a'), writer.say('INCR a')]);
+      if (reason === 'drains') gateway.drain();
+      else isCutOff = true;
+      await redis.closed;
+      expect(await writer.say('INCR a')).to.equal(1n);
+    });
+  }
+
+  it('closes a connection that subscribed while it was starting', async () => {
+    const { gateway, connect } = await start(undefined, { limits: { lateCheckEveryMs: 200 } });
+    const redis = connect();
+    expect(await redis.say('SUBSCRIBE stable:key:a')).to.deep.equal(['subscribe', 'stable:key:a', 1n]);
+    gateway.serve(fakeBackend({}));
+    await redis.closed;
+    expect(String(redis.unasked)).to.include('error UNAVAILABLE this node is starting');
+  });
+});
