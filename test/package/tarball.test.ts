@@ -74,7 +74,8 @@ describe('the package, as npm pack makes it', function () {
           String.raw`^(bin\/(seqsvr|seqctl|program\.cjs|package\.json)` +
             String.raw`|dist\/bundle\/(main\.js|LICENSES\.txt|chunks\/[\w-]+\.js)` +
             String.raw`|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+` +
-            String.raw`|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$`,
+            String.raw`|src\/rpc\/proto\/.+\.proto|(clients|deploy|docs|examples)\/.+` +
+            String.raw`|[A-Z]+\.md|LICENSE|package\.json)$`,
         ).test(path),
     );
     expect(strange).to.deep.equal([]);

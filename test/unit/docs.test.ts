@@ -10,7 +10,7 @@ const PROOF = /`(test\/[\w/.-]+\.ts)`\s+"([^"]+)"/g;
 /** Further names in the file named last. */
 const MORE = /^,\s+"([^"]+)"/;
 
-const FOLDERS = ['.', 'docs', ...foldersIn('docs'), 'deploy', ...foldersIn('examples')];
+const FOLDERS = ['.', 'docs', ...foldersIn('docs'), 'deploy', 'clients', ...foldersIn('examples')];
 const PAGES = FOLDERS.flatMap((folder) => pagesIn(folder));
 /** The references that scripts/docs.mjs generates are as long as their tables. */
 const GENERATED = new Set(['cli', 'commands', 'config', 'errors', 'events'].map((name) => join('docs', `${name}.md`)));
