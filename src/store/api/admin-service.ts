@@ -43,7 +43,7 @@ import type { LeaseAuthority, PlacementPort } from '../arbiter-port.js';
 import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
 import type { MembershipAdmin, MemberView } from '../membership.js';
-import { isRecovered, NO_INCARNATION } from '../snapshot/restart-state.js';
+import { isRecovered, wasRemoved } from '../snapshot/restart-state.js';
 import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
 import type { StoreState } from '../state/state.js';
 import type { Identity } from '../storage/data-dir.js';
@@ -339,7 +339,8 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     sectionCount: state.sections.length,
     ...optional('keySectionCount', state.cluster?.keySlots && keySectionCountOf(state.cluster.keySlots)),
     unassignedCount: state.unownedCount,
-    allocs: state.allocs.map(({ id, address, zone, incarnation, dead, state: standing }): AllocMember => {
+    allocs: state.allocs.map((alloc): AllocMember => {
+      const { id, address, zone, incarnation, state: standing } = alloc;
       const heardMsAgo = authority.heardMsAgo(incarnation);
       const sectionCount = owned.get(incarnation) ?? 0;
       return {
@@ -349,8 +350,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
         state: standing === 'draining' && sectionCount === 0 ? 'gone' : standing,
         sectionCount,
         heardMsAgo: BigInt(Math.round(heardMsAgo ?? -1)),
-        // A reported exit and a restore also leave an AllocSvr gone.
-        isRemoved: standing === 'gone' && !dead.includes(incarnation) && incarnation !== NO_INCARNATION,
+        isRemoved: wasRemoved(alloc),
       };
     }),
     members: members.map(memberToWire),

@@ -6,7 +6,7 @@ import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.j
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
 import { type ImportedSpan, importedInto, withSpans } from '../state/imports.js';
-import { AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
+import { type Alloc, AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
 import { isJoiningMember } from '../storage/data-dir.js';
 import type { Growth } from './growth.js';
 
@@ -77,6 +77,11 @@ export interface BumpEstimate {
    * keeps its average rate, unless the snapshot is older than the cluster was when it was taken.
    */
   readonly importedPercent: number;
+}
+
+/** Whether an operator has removed an AllocSvr. A reported exit and a restore also leave one gone. */
+export function wasRemoved({ state, dead, incarnation }: Alloc): boolean {
+  return state === 'gone' && !dead.includes(incarnation) && incarnation !== NO_INCARNATION;
 }
 
 /**
@@ -248,6 +253,11 @@ function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions
   }
   state.setImports(withSpans(state.imports, spans, state.sections));
   for (const alloc of state.allocs) {
+    // It would otherwise count as absent, and no store could stop until it came back.
+    if (wasRemoved(alloc)) {
+      state.removeAlloc(alloc.id);
+      continue;
+    }
     // No existing incarnation may return. A new incarnation registers as usual.
     state.setAlloc({
       ...alloc,

@@ -190,8 +190,9 @@ describe('readers of an AllocSvr', () => {
 
     it('ends in the instant of the settle', async () => {
       const polled = poll(500);
+      await fixture.call('reserve', { counter, id: 'a' });
       await fixture.clock.elapse(120);
-      await write('a');
+      await fixture.call('settle', { counter, id: 'a' });
       await fixture.clock.elapse(500);
       expect(await polled).to.deep.equal([1n, 120]);
     });

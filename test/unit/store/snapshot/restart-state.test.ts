@@ -58,6 +58,14 @@ describe('forced recovery', () => {
     expect(store.register(run('a1', 2)).type).to.equal('done');
   });
 
+  it('forgets an AllocSvr that was removed, so that nobody waits for its return', () => {
+    const store = used();
+    store.register(run('a2'));
+    store.run({ type: 'removeAlloc', allocId: run('a2').allocId, reason: '', atMs: 1 });
+    recoverState(store.state, recovery);
+    expect(store.state.allocs.map(({ id }) => id)).to.deep.equal([A.allocId]);
+  });
+
   it('refuses a generation that does not grow, a section without room, and a cluster that never was', () => {
     expect(() => recoverState(used().state, { ...recovery, generation: GENERATION })).to.throw(
       SeqError,
