@@ -169,7 +169,8 @@ export class Backend {
       const outcome = operation instanceof SeqError ? operation : this.#serveLocally(operation, timed);
       if (outcome !== undefined) {
         budget.release(holder, 1);
-        return void report(index, outcome);
+        report(index, outcome);
+        return undefined;
       }
       return this.#send(operation as OperationOf<Type, Target>, timed, budget).then(
         (result) => report(index, result),

@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 import { isDeepStrictEqual } from 'node:util';
+import { unreachable } from '../../../src/base/assert.js';
 import { nextTurn, systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { FairQueue } from '../../../src/base/scheduler.js';
@@ -179,6 +180,8 @@ async function perform(operation: Operation<bigint | string>): Promise<object> {
       return answer(/^[\w-]{1,128}$/.test(operation.id), { seq: SEQ_MAX, lastsMs: 1_000 });
     case 'stable':
       return answer(isSeq(operation.after, 0n), STATE);
+    default:
+      return unreachable(operation);
   }
 }
 

@@ -193,6 +193,7 @@ describe('keys and readers over HTTP', () => {
     const reader = new RawConnection(gateway.address, `${head}\r\n\r\n${body}`);
     await untilWaiting(1);
     reader.socket.destroy();
+    await untilTrue(() => opened.at(-1)!.backend.underWay['listeners'] === 0);
     await expectIdle(gateway);
     await expectIdle(write, gateway);
   });

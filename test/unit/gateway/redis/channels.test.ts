@@ -7,12 +7,14 @@ import type { RedisGatewayOptions } from '../../../../src/gateway/redis/server.j
 import { OUTAGE_MS } from '../../../../src/gateway/watches.js';
 import { toEpoch } from '../../../../src/model/ids.js';
 import { fakeBackend } from '../../../harness/fixtures/backend.js';
-import { encode, plain, type RespClient } from '../../../harness/interfaces/resp.js';
+import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.js';
 import { nextTurn, untilTrue } from '../../../harness/until.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { redisFixture } from './fixture.js';
 
 const OFTEN = { limits: { lateCheckEveryMs: 5, lateChecksMax: 2 } };
+
+const lineOf = (value: Value): string => ([plain(value)].flat() as string[]).join(' ');
 
 describe('subscriptions on the Redis port', () => {
   const { start } = redisFixture();
@@ -38,7 +40,7 @@ describe('subscriptions on the Redis port', () => {
 
   /** Sends commands, and returns what has arrived up to the answer to a PING, each item joined by spaces. */
   async function heard(redis: RespClient, ...commands: string[]): Promise<string[]> {
-    const lines = () => redis.unasked.map((value) => [plain(value)].flat().join(' '));
+    const lines = () => redis.unasked.map(lineOf);
     redis.socket.write(Buffer.concat(commands.map((command) => encode(...command.split(' ')))));
     // Messages follow the replies of their turn, so only the second PING comes after them.
     for (const mark of ['first-mark', 'second-mark']) {
@@ -174,7 +176,7 @@ describe('subscriptions on the Redis port', () => {
     expect(gateway.underWay['heldBytes']).to.be.below(1_000_000);
     redis.socket.resume();
     await untilTrue(
-      () => keys.length === redis.unasked.slice(-500).filter((it) => String(it).endsWith(`,${seq}`)).length,
+      () => keys.length === redis.unasked.slice(-500).filter((it) => lineOf(it).endsWith(` ${seq}`)).length,
     );
     expect(gateway.stats.lateCount).to.equal(0);
   });
@@ -246,6 +248,6 @@ describe('subscriptions on the Redis port', () => {
     expect(await redis.say('SUBSCRIBE stable:key:a')).to.deep.equal(['subscribe', 'stable:key:a', 1n]);
     gateway.serve(fakeBackend({}));
     await redis.closed;
-    expect(String(redis.unasked)).to.include('error UNAVAILABLE this node is starting');
+    expect(redis.unasked.map(lineOf).join()).to.include('error UNAVAILABLE this node is starting');
   });
 });

@@ -438,6 +438,13 @@ describe('limiters of a gRPC server', () => {
     const newcomers = [await dial(), await dial()];
     for (const socket of newcomers) socket.write(GREETING);
     await untilTrue(() => connections().openCount === 3);
+    // Three PINGs of the bystander take longer than the greeting of a newcomer would.
+    for (let count = 0; count < 3; count++) {
+      const { bytesRead } = bystander;
+      bystander.write(Buffer.from([0, 0, 8, 6, 0, 0, 0, 0, 0, ...Buffer.alloc(8)]));
+      await untilTrue(() => bystander.bytesRead > bytesRead);
+    }
+    expect(newcomers.map(({ bytesRead }) => bytesRead)).to.deep.equal([0, 0]);
     clock.advance(PACED_OFFENCE_MS + PACED_CONNECTION_MS);
     await untilTrue(() => newcomers[0]!.bytesRead > 0);
     expect(newcomers[1]!.bytesRead).to.equal(0);
