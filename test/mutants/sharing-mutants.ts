@@ -63,7 +63,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'base/shares.ts',
     from: 'Math.floor((ofName + ofConnection) * LEFT_PER_HELD + kept)',
     to: '0',
-    test: ['gateway/backend.test.ts', 'makes the caller with the most calls wait'],
+    test: ['base/shares.test.ts', 'refuses the holder that has the most'],
   }),
   mutant('nothing-kept-for-the-small', {
     rule: 'a part of each budget is kept for small callers',

@@ -7,6 +7,7 @@ import { type GatewayCall, SLICE_OPERATIONS } from '../../../src/gateway/backend
 import { parseUid } from '../../../src/model/ids.js';
 import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
 import { expectIdle } from '../../harness/idle.js';
+import { nextTurn } from '../../harness/until.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { SERVERS } from '../contract/servers.js';
 import { errorOf } from '../rpc/fixture.js';
@@ -59,6 +60,8 @@ describe("a gateway's backend", () => {
         backend.performAll<'next'>(Array(4 * SLICE_OPERATIONS).fill(next(name)), callOf(name)),
       );
       calls.push(backend.performAll<'next'>([next('small')], callOf('ada')));
+      await nextTurn();
+      expect(sent).to.have.length(SLICE_OPERATIONS + 1);
       await clock.settle();
       const order = sent.map(({ counter }) => counter).filter((counter, at, all) => counter !== all[at - 1]);
       expect(order.slice(0, 2)).to.include('small');

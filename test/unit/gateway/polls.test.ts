@@ -85,7 +85,7 @@ describe("long polls on a gateway's watches", () => {
     const ahead = poll({ a: 9n }).known();
     const fresh = poll({ a: 0n }, { name: 'bob' }).known();
     expect([subscribeCount, watches.get('a')?.after, watches.get('a')?.early]).to.deep.equal([1, 0n, true]);
-    tell('a', stateOf(2n));
+    tell('a', stateOf(3n, { stable: 2n, latestStableInMs: 5_000 }));
     expect(shown(await fresh)).to.deep.equal([2n]);
     questions[0]!.answer(new SeqError('OUT_OF_RANGE', 'the cursor is above the counter'));
     expect(shown(await ahead)).to.deep.equal(['OUT_OF_RANGE']);
