@@ -3,12 +3,11 @@ import type { Target } from '../../client/routing/table.js';
 import { higherOf } from '../../client/stable-tracker.js';
 import { parseUid } from '../../model/ids.js';
 import { costOf, type Outcome } from '../../model/operation.js';
-import type { Backend } from '../backend.js';
+import type { Backend, GatewayCall } from '../backend.js';
 import { requireBackend } from '../port.js';
 import { invalid, keyOf } from './arguments.js';
 import type { Words } from './parser.js';
 import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.js';
-import type { Session } from './session.js';
 
 const CHANNEL = /^(stable|early):(key|uid):/;
 /** StackExchange.Redis subscribes to this channel when it connects. */
@@ -25,7 +24,14 @@ export interface ChannelHost {
   onFailure(code: string): void;
 }
 
-type Caller = Pick<Session, 'authorize' | 'call' | 'host' | 'nil' | 'version'>;
+/** What they need from its session. */
+interface Caller {
+  readonly host: { readonly backend: Backend | undefined };
+  readonly call: GatewayCall;
+  readonly version: 2 | 3;
+  readonly nil: Reply;
+  authorize(type: 'stable'): void;
+}
 
 /**
  * The subscriptions of one connection. A message is the state of a counter, so only the newest of each channel waits
