@@ -101,7 +101,8 @@ class Follower:
         with self._lock:
             readers = self._channels.get(name, _Channel()).readers
             readers.discard(reader)
-            if not readers and self._channels.pop(name, None):
+            if not readers and name in self._channels:
+                del self._channels[name]
                 self._changed.add(name)
 
     def close(self) -> None:
@@ -121,7 +122,7 @@ class Follower:
     def _run(self) -> None:
         while not self._closed.is_set():
             try:
-                with self._redis.pubsub() as pubsub:  # type: ignore[no-untyped-call]
+                with self._redis.pubsub() as pubsub:
                     self._serve(pubsub)
             except (redis.RedisError, OSError) as error:
                 log.warning("the follower connects again: %s", error)
