@@ -105,6 +105,8 @@ export class PendingOperations {
   #settled: SettledOp[] = [];
   /** Operations served since the last yield. */
   #servedCount = 0;
+  /** The turn for which sections are waiting. They share it: a frame may have a thousand, and a turn may be long. */
+  #turn: Promise<void> | undefined;
 
   constructor(options: PendingOperationsOptions) {
     this.#options = options;
@@ -127,7 +129,7 @@ export class PendingOperations {
     let timeout: SeqError | undefined;
     for (const { index, request } of ops) {
       if (this.#options.context.isCancelled()) return;
-      if (this.#servedCount >= SLOW_OPS_PER_TURN) await this.#yield();
+      while (this.#servedCount >= SLOW_OPS_PER_TURN) await this.#yield();
       let outcome: Outcome | Promise<Outcome> = timeout ?? this.#serve(request);
       if (outcome instanceof Promise) {
         outcome = await outcome;
@@ -140,9 +142,12 @@ export class PendingOperations {
     }
   }
 
-  async #yield(): Promise<void> {
-    await this.#options.workQueue?.yield();
-    this.#servedCount = 0;
+  #yield(): Promise<void> {
+    this.#turn ??= Promise.resolve(this.#options.workQueue?.yield()).then(() => {
+      this.#turn = undefined;
+      this.#servedCount = 0;
+    });
+    return this.#turn;
   }
 
   #serve(request: LocatedOperation): Outcome | Promise<Outcome> {

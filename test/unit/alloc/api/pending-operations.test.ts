@@ -10,37 +10,49 @@ const FRAMES = 30;
 
 describe('pending operations', () => {
   it('of many frames that wait for one thing resume one frame per turn, between other callers', async () => {
-    let raise = (): void => undefined;
-    const raised = new Promise<void>((resolve) => (raise = resolve));
-    const taken: Allocation = { type: 'allocation', first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };
-    const node = { serve: (() => raised.then(() => taken)) as AllocNode['serve'] };
-    // Turns of the real event loop, and no time: what is counted does not depend on how fast they are.
-    let turn = 0;
-    let isOver = false;
-    const count = (): void => {
-      turn += 1;
-      if (!isOver) systemClock.defer(count);
-    };
-    systemClock.defer(count);
-    const answeredIn: number[] = [];
-    const waiting: WaitingOp[] = [
-      {
-        index: 0,
-        request: { type: 'next', counter: { section: 0 as SectionId, slot: 0 as Slot }, count: 1, floor: 0n },
-      },
-    ];
-    const workQueue = new FairQueue(systemClock, { tasksPerTurn: 1 });
-    const flush = (): void => {
-      answeredIn.push(turn);
-    };
-    const context = { deadlineMs: Number.POSITIVE_INFINITY, isCancelled: () => false };
-    const frames = Array.from({ length: FRAMES }, () =>
-      new PendingOperations({ node, workQueue, waiting, context, confirmed: undefined, flush }).run(),
-    );
-    raise();
-    await Promise.all(frames);
-    isOver = true;
+    const answeredIn = await turnsOfReplies({ frameCount: FRAMES, sectionCount: 1 });
     expect(answeredIn).to.have.length(FRAMES);
     expect(new Set(answeredIn).size).to.equal(FRAMES);
   });
+
+  // Their numbers are taken already, and would be skipped if the caller gave up meanwhile.
+  it('of one frame are answered within a few turns, however many sections they waited for', async () => {
+    expect(Math.max(...(await turnsOfReplies({ frameCount: 1, sectionCount: 1_000 })))).to.be.at.most(5);
+  });
 });
+
+/** Lets frames wait with one operation for each section, ends all waits at once, and returns the turn of each reply. */
+async function turnsOfReplies({ frameCount, sectionCount }: { frameCount: number; sectionCount: number }) {
+  let raise = (): void => undefined;
+  const raised = new Promise<void>((resolve) => (raise = resolve));
+  const taken: Allocation = { type: 'allocation', first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };
+  const node = { serve: (() => raised.then(() => taken)) as AllocNode['serve'] };
+  // Turns of the real event loop, and no time: what is counted does not depend on how fast they are.
+  let turn = 0;
+  let isOver = false;
+  const count = (): void => {
+    turn += 1;
+    if (!isOver) systemClock.defer(count);
+  };
+  systemClock.defer(count);
+  const answeredIn: number[] = [];
+  const waiting = Array.from(
+    { length: sectionCount },
+    (_, index): WaitingOp => ({
+      index,
+      request: { type: 'next', counter: { section: index as SectionId, slot: 0 as Slot }, count: 1, floor: 0n },
+    }),
+  );
+  const workQueue = new FairQueue(systemClock, { tasksPerTurn: 1 });
+  const flush = (): void => {
+    answeredIn.push(turn);
+  };
+  const context = { deadlineMs: Number.POSITIVE_INFINITY, isCancelled: () => false };
+  const frames = Array.from({ length: frameCount }, () =>
+    new PendingOperations({ node, workQueue, waiting, context, confirmed: undefined, flush }).run(),
+  );
+  raise();
+  await Promise.all(frames);
+  isOver = true;
+  return answeredIn;
+}
