@@ -35,7 +35,7 @@ export interface BackendLimits extends WatchLimits {
 export const BACKEND_LIMITS: BackendLimits = {
   callsMax: 32_000,
   waitingCallsMax: 1_600_000,
-  batchedCallsMax: 2_000,
+  batchedCallsMax: 1_280,
   advancesMax: 80,
   watchesMax: WATCHES_PER_GATEWAY_MAX,
   subscriptionsMax: 400_000,
@@ -184,10 +184,10 @@ export class Backend {
     const pending: Promise<void>[] = [];
     for (let from = 0; from < batch.length; from += SLICE_OPERATIONS) {
       const indexes = Array.from({ length: Math.min(SLICE_OPERATIONS, batch.length - from) }, (_, at) => from + at);
-      if (isLarge) {
+      if (isLarge)
         refusal ??= await this.#slices.acquire(holder, indexes.length, this.#until(deadlineMs, call))?.catch(refusalOf);
-        await this.#takeTurn(holder);
-      }
+      // A steady caller's frames grow after a stall. Queueing them behind every other connection would prolong it.
+      if (batch.length > SLICE_OPERATIONS) await this.#takeTurn(holder);
       if (refusal === undefined) {
         const timed = this.#until(deadlineMs, call);
         pending.push(...indexes.flatMap((index) => perform(index, timed) ?? []));

@@ -71,11 +71,26 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
+    it('starts a batch of one slice without waiting for the turns of other connections', async () => {
+      const backend = start({ batchedCallsMax: 100_000 });
+      const send = (name: string, count: number) =>
+        backend.performAll<'next'>(Array(count).fill(next(name)), callOf(name));
+      const calls = [
+        ...['a', 'b', 'c'].map((name) => send(name, 2 * SLICE_OPERATIONS)),
+        send('steady', SLICE_OPERATIONS),
+      ];
+      await nextTurn();
+      expect([countOf('steady'), countOf('c')]).to.deep.equal([SLICE_OPERATIONS, 0]);
+      await clock.settle();
+      for (const { answer } of sent) answer();
+      await Promise.all(calls);
+    });
+
     it('keeps the operations of large batches within their share, and refuses those that wait too long', async () => {
       const backend = start();
       const outcomes = backend.performAll<'next'>(Array(10_000).fill(next('a')), callOf('ada'));
       await clock.elapse(4_999);
-      expect(sent.length).to.equal(5 * SLICE_OPERATIONS);
+      expect(sent.length).to.equal(3 * SLICE_OPERATIONS);
       await clock.elapse(10);
       for (const { answer } of sent) answer();
       const refused = (await outcomes).filter((outcome) => SeqError.is(outcome, 'RESOURCE_EXHAUSTED'));
