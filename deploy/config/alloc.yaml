@@ -81,6 +81,10 @@ limits:
 # and tokens as `listen`.
 # redisListen: 127.0.0.1:7094
 
+# Makes EXPIRE and its family succeed and do nothing on that port, for keys that expire only to clean up. A rate limiter
+# there would stay locked for good. Default false.
+redisIgnoreExpire: false
+
 # Allows ports without TLS to be reachable from other machines. Without this or `tls`, a node starts only if it listens
 # on loopback. Keep such ports on a network that only your services can reach. Default false.
 insecure: true

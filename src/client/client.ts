@@ -252,7 +252,8 @@ export class SeqClient {
 
   /**
    * Advances the uid's counter to at least `to` and returns its value; the next number will be larger. The call is
-   * idempotent. Rejects with INVALID_ARGUMENT if `to` is outside [1, 2^63-1] or more than 2^40 above the counter.
+   * idempotent. Rejects with INVALID_ARGUMENT if `to` is outside [1, 2^63-1] or further above the counter than the
+   * owner's `limits.advanceMax`, by default 2^40.
    */
   async advance(uid: UidLike, to: bigint, options?: AdvanceOptions): Promise<bigint> {
     return advance(this.#calls, parseUid(uid), to, options);

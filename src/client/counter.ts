@@ -60,7 +60,7 @@ export interface Counter {
   nextRange(count: number, options?: UidCallOptions): Promise<SeqRange>;
   /** Returns the last allocated number. For a key it is always an upper bound, because keys may share a counter. */
   current(options?: UidCallOptions): Promise<CurrentSeq>;
-  /** Advances the counter to at least `to`, by at most 2^40, and returns its value. Idempotent. */
+  /** Advances the counter to at least `to`, by at most 2^40 by default, and returns its value. Idempotent. */
   advance(to: bigint, options?: AdvanceOptions): Promise<bigint>;
 
   /**

@@ -80,6 +80,8 @@ export interface AllocConfig extends ListenAddresses<'alloc'> {
   readonly cluster: string | undefined;
   /** The address that clients dial. If `undefined`, they dial `listen`. */
   readonly advertise: string | undefined;
+  /** Whether the Redis port lets the commands that set an expiry succeed and do nothing. */
+  readonly redisIgnoreExpire: boolean;
   /** Failure domain; '' means none. */
   readonly zone: string;
   /** The addresses of the stores to contact first. */
@@ -107,7 +109,7 @@ export interface AllocConfig extends ListenAddresses<'alloc'> {
 /** The config of one gateway process. */
 export interface GatewayConfig
   extends ListenAddresses<'gateway'>,
-    Pick<AllocConfig, 'name' | 'advertise' | 'insecure' | 'tls'> {
+    Pick<AllocConfig, 'name' | 'advertise' | 'redisIgnoreExpire' | 'insecure' | 'tls'> {
   readonly role: 'gateway';
   /** The cluster id. If `undefined`, the gateway keeps to the first cluster that answers. */
   readonly cluster: string | undefined;
@@ -249,6 +251,7 @@ function toAllocConfig(raw: AllocSettings): AllocConfig {
     name: raw.name,
     cluster: raw.cluster,
     ...listenAddressesOf('alloc', raw),
+    redisIgnoreExpire: raw.redisIgnoreExpire,
     advertise: raw.advertise,
     zone: raw.zone,
     stores: raw.stores,
@@ -272,6 +275,7 @@ function toGatewayConfig(raw: GatewaySettings): GatewayConfig {
     cluster,
     endpoints,
     ...ports,
+    redisIgnoreExpire: raw.redisIgnoreExpire,
     advertise,
     limits: toLimits(raw.limits),
     insecure,

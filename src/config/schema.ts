@@ -1,5 +1,6 @@
 import * as z from 'zod';
 import { DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX } from '../alloc/api/limits.js';
+import { ADVANCE_MAX } from '../alloc/counters/counters.js';
 import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.js';
 import { show } from '../base/errors.js';
 import { ENDPOINTS_MAX } from '../model/address.js';
@@ -80,15 +81,23 @@ const quotasSchema = z.strictObject({
     .describe('The burst allowance: a caller may use the quota for this much time at once.'),
 });
 
+const redisIgnoreExpire = fields
+  .booleanOr(false)
+  .describe(
+    'Makes `EXPIRE` and its family succeed and do nothing on the Redis port, for keys that expire only to clean up. ' +
+      'A rate limiter on that port would then stay locked for good.',
+  );
+
 /** The `limits` block of an AllocSvr's config file. */
 const limitsSchema = quotasSchema.extend({
   rangeMax: fields
     .integerOr(defaultLimits.rangeMax, { from: FREE_COUNT_MAX, to: defaultLimits.rangeMax })
     .describe('Maximum numbers that one call may take for one uid. Larger requests fail with INVALID_ARGUMENT.'),
   advanceMax: fields
-    .integerOr(defaultLimits.advanceMax, { from: 1, to: defaultLimits.advanceMax })
+    .integerOr(defaultLimits.advanceMax, { from: 1, to: Number(ADVANCE_MAX) })
     .describe(
-      'Maximum distance by which one `advance` may move a counter. Larger requests fail with INVALID_ARGUMENT.',
+      'Maximum distance by which one `advance` may move a counter. Larger requests fail with INVALID_ARGUMENT. ' +
+        'A seed such as the time in milliseconds needs more than the default.',
     ),
   uidLiftPerSecond: fields
     .integerOr(defaultLimits.uidLiftPerSecond, { from: 0, to: NUMBERS_MAX })
@@ -236,6 +245,7 @@ export const allocSchema = z.strictObject({
     )
     .optional(),
   ...portFields('alloc'),
+  redisIgnoreExpire,
   advertise: fields.dialField
     .describe(
       'The address that clients dial to reach `listen`. ' +
@@ -303,6 +313,7 @@ export const gatewaySchema = z.strictObject({
         'One reachable node is enough.',
     ),
   ...portFields('gateway'),
+  redisIgnoreExpire,
   advertise: fields.dialField
     .describe('The address that Node clients before 0.3.0 dial to reach `listen`. Defaults to `listen`.')
     .optional(),

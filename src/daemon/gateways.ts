@@ -18,6 +18,8 @@ import type { GatewayTelemetry } from './telemetry.js';
 const LAST_CALLS_MS = DRAIN_LIMITS.drainMs - 400;
 
 type GatewayKey = keyof typeof GATEWAY_PORTS;
+type GatewaysConfig = { readonly [Key in GatewayKey]?: string | undefined } & { readonly redisIgnoreExpire?: boolean };
+type Opener = (address: string, host: GatewayHost, config: GatewaysConfig) => Promise<Gateway>;
 
 /** What the gateways need from their process. */
 export interface GatewayHost {
@@ -33,7 +35,7 @@ export interface GatewayPort {
   readonly open: () => Promise<Gateway>;
 }
 
-const OPENERS: Readonly<Record<GatewayKey, (address: string, host: GatewayHost) => Promise<Gateway>>> = {
+const OPENERS: Readonly<Record<GatewayKey, Opener>> = {
   httpListen: async (address, host) => {
     const { telemetry } = host;
     const observe = telemetry?.observeGateway ?? (() => undefined);
@@ -41,8 +43,8 @@ const OPENERS: Readonly<Record<GatewayKey, (address: string, host: GatewayHost) 
     telemetry?.watchGateway(gateway);
     return gateway;
   },
-  redisListen: async (address, host) => {
-    const gateway = await RedisGateway.start({ address, ...portOptionsOf(host) });
+  redisListen: async (address, host, { redisIgnoreExpire: ignoresExpire }) => {
+    const gateway = await RedisGateway.start({ address, ignoresExpire, ...portOptionsOf(host) });
     host.telemetry?.watchRedis(gateway);
     return gateway;
   },
@@ -63,15 +65,12 @@ function budgetHostOf({ context: { clock, log }, telemetry }: GatewayHost): Budg
 }
 
 /** Lists the ports of GATEWAY_PORTS that a config enables. */
-export function gatewayPortsOf(
-  config: { readonly [Key in GatewayKey]?: string | undefined },
-  host: GatewayHost,
-): GatewayPort[] {
+export function gatewayPortsOf(config: GatewaysConfig, host: GatewayHost): GatewayPort[] {
   return (Object.keys(OPENERS) as GatewayKey[]).flatMap((key) => {
     const address = config[key];
     return address === undefined
       ? []
-      : [{ protocol: key.replace('Listen', ''), open: () => OPENERS[key](address, host) }];
+      : [{ protocol: key.replace('Listen', ''), open: () => OPENERS[key](address, host, config) }];
   });
 }
 

@@ -5,6 +5,7 @@ import { checkHistory, showViolations } from '../../src/verify/check-history.js'
 import { findProgram } from '../harness/processes/find-program.js';
 import type { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
+import { encode, RespClient, type Value } from '../harness/interfaces/resp.js';
 import { freePorts, portOf } from '../harness/ports.js';
 import { until } from '../harness/until.js';
 import { keysOf, startBalancer, startPlainCluster, TlsCluster } from '../harness/cluster/fronted-clusters.js';
@@ -204,6 +205,29 @@ describe('real clients', function () {
       keys,
     });
     expect(numbers.map((seq) => seq > SEED)).to.deep.equal([true, true]);
+  });
+
+  it('one connection follows 50,000 counters, and hears of a write to each that it tries (long)', async () => {
+    const keys = Array.from({ length: 50_000 }, (_, at) => `followed/${at}`);
+    const follower = new RespClient(cluster.addressOf('gateway-2', 'redisListen'));
+    const states = new Map<Value | undefined, Value | undefined>();
+    const untilHeard = (what: string, isHeard: () => boolean) =>
+      until(what, CASE_LIMIT_MS / 2, () => {
+        for (const [kind, channel, text] of follower.unasked.splice(0) as Value[][])
+          if (kind === 'message') states.set(channel, text);
+        return isHeard() || undefined;
+      });
+    try {
+      follower.socket.write(encode('SUBSCRIBE', ...keys.map((key) => `stable:key:${key}`)));
+      await untilHeard('every state is known', () => states.size === keys.length);
+      expect([...states.values()].filter((text) => !/^\d+$/.test(text as string))).to.deep.equal([]);
+      for (const key of keys.filter((_, at) => at % 5_000 === 0)) {
+        const seq = await client.key(key).write(() => undefined);
+        await untilHeard(`${key} is at ${seq}`, () => states.get(`stable:key:${key}`) === String(seq));
+      }
+    } finally {
+      follower.socket.destroy();
+    }
   });
 
   describe('behind HAProxy', () => {

@@ -32,12 +32,14 @@ export interface Language {
   readonly drivers: Readonly<Record<string, Command>>;
   /** The command of the driver of our own library. */
   readonly library?: Command;
+  /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
+  readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;
   readonly example?: Command;
   /** Returns the command that the example's README gives, if the one above is a shortcut. */
   readonly documentedExample?: () => Promise<Command>;
 }
 
-export const LANGUAGES: readonly Language[] = [node(), python(), go(), java()];
+export const LANGUAGES: readonly Language[] = [node(), python(), go(), java(), php(), ruby()];
 
 /** Returns the environment in which every language trusts a CA. Java needs its own form of the file. */
 export async function trustIn(caFile: string, { hasJava }: { readonly hasJava: boolean }): Promise<Env> {
@@ -123,6 +125,7 @@ function python(): Language {
       await run(script('-m', 'mypy', '--strict', '--cache-dir', join(WORK, 'mypy'), ...typed));
     },
     drivers: { 'redis-py': script(join(HERE, 'python/driver.py')) },
+    patterns: (url, key, lines) => script(join(HERE, 'python/patterns.py'), url, key, ...lines),
     library: script(join(HERE, 'python/library.py')),
     example: script(join(EXAMPLES, 'python/inbox.py')),
   };
@@ -202,6 +205,11 @@ function java(): Language {
       Lettuce: main('Driver', 'lettuce'),
       "Spring's StringRedisTemplate": main('Driver', 'spring'),
     },
+    patterns: (url, key, lines) => {
+      const source = join(folder, 'Lines.java');
+      writeFileSync(source, javaOf(lines));
+      return main(source, url, key);
+    },
     library: main('LibraryDriver'),
     example: main('Inbox'),
     documentedExample: async () => {
@@ -214,6 +222,36 @@ function java(): Language {
       cpSync(join(EXAMPLES, 'java'), join(folder, 'example'), { recursive: true });
       return ['mvn', '-B', '-q', '-f', join(folder, 'example', 'pom.xml'), 'compile', 'exec:java'];
     },
+  };
+}
+
+function javaOf(lines: readonly string[]): string {
+  return `import org.redisson.client.codec.StringCodec;
+    import org.springframework.data.redis.support.atomic.RedisAtomicLong;
+    class Lines extends Patterns {
+      Lines(String[] args) { super(args[0], args[1]); ${lines.map((line) => `show(() -> ${line});`).join(' ')} }
+      public static void main(String[] args) { new Lines(args); System.exit(0); }
+    }`;
+}
+
+/** PHP and Ruby take their libraries from the system's packages. */
+function php(): Language {
+  return {
+    name: 'PHP',
+    fetch: async () => void (await run(['php', '--ri', 'redis'])),
+    lint: async () => void (await run(['phpcs', '--standard=PSR12', join(HERE, 'php')])),
+    drivers: { phpredis: ['php', join(HERE, 'php/driver.php')] },
+    patterns: (url, key, lines) => ['php', join(HERE, 'php/patterns.php'), url, key, ...lines],
+  };
+}
+
+function ruby(): Language {
+  return {
+    name: 'Ruby',
+    fetch: async () => void (await run(['ruby', '-e', "require 'redis'"])),
+    lint: async () => void (await run(['rubocop', '--cache', 'false', join(HERE, 'ruby')])),
+    drivers: { 'redis-rb': ['ruby', join(HERE, 'ruby/driver.rb')] },
+    patterns: (url, key, lines) => ['ruby', join(HERE, 'ruby/patterns.rb'), url, key, ...lines],
   };
 }
 

@@ -27,7 +27,7 @@ async function main(args: readonly string[]): Promise<number> {
   const mocha = new Mocha({ reporter, failZero: true });
   if (values.short) mocha.fgrep(LONG).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
-  for (const name of ['clients', 'libraries'])
+  for (const name of ['clients', 'libraries', 'patterns', 'differences'])
     mocha.addFile(join(projectRoot, 'dist/test/clients', `${name}.suite.js`));
   await mocha.loadFilesAsync();
   return new Promise((resolve) => void mocha.run((failures) => resolve(failures === 0 ? 0 : 1)));

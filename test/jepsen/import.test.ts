@@ -7,6 +7,8 @@ import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import type { Context } from 'mocha';
 import { SeqClient } from '../../src/client/client.js';
+import { blocksOf } from '../harness/blocks.js';
+import { RespClient } from '../harness/interfaces/resp.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { startPostgresServer } from '../harness/processes/postgres.js';
 import { startRedis } from '../harness/processes/redis.js';
@@ -45,7 +47,7 @@ describe('seqctl import into a real cluster', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: KEYS - 1, uidsPerSection: 10_000 };
-    cluster = await TestCluster.start({ stores: 1, allocs: 2, storeConfig: { geometry } });
+    cluster = await TestCluster.start({ stores: 1, allocs: 2, storeConfig: { geometry }, extraPorts: ['redisListen'] });
     client = await SeqClient.connect({ endpoints: cluster.endpoints });
   });
 
@@ -137,6 +139,34 @@ describe('seqctl import into a real cluster', function () {
       }
     } finally {
       other.disconnect();
+      await redis.stop();
+    }
+  });
+
+  it("from Redis by the manual's steps, so that the application changes only its address", async function () {
+    const [program] = programs(this, 'redis-server', 'redis-server');
+    const redis = await startRedis(program, folder('application'));
+    const [old, port] = [`127.0.0.1:${redis.port}`, cluster.addressOf('alloc-1', 'redisListen')];
+    const [before, after] = [new RespClient(old), new RespClient(port)];
+    const steps = blocksOf(manual()).filter(({ text }) => text.includes("--match 'id:*'"));
+    const run = (at: number) =>
+      runShell(`set -e; seqctl() { ${commandOf([])} "$@"; }\n${steps[at]!.text.replaceAll('HOST:PORT', old)}`);
+    try {
+      await Promise.all(before.pipeline(['SET id:order 5000', 'SET id:42 70', 'SET id:note text', 'SET hits 9']));
+      const shortened = await seqctl('--from', 'redis', '--redis', old, '--keys', '--prefix', 'id:o', '--dry-run');
+      expect(shortened.stderr).to.match(/--prefix is removed.*'id:order' becomes key 'rder'.*--match 'id:o\*'/);
+      const early = await run(0);
+      expect([early.code, early.stdout.includes('NO OVERLAP')], early.stderr).to.deep.equal([0, true]);
+      expect(early.stderr).not.to.include('callers must');
+      const last = (await before.say('INCRBY id:order 3000000')) as bigint;
+      const shadow = await seqctl('--from', 'redis', '--redis', old, '--match', 'id:*', '--shadow');
+      expect([shadow.code, shadow.stdout.includes("key 'id:order'")], shadow.stdout).to.deep.equal([1, true]);
+      const final = await run(1);
+      expect(final.code, final.stderr).to.equal(0);
+      const [order, other, hits] = await Promise.all(after.pipeline(['INCR id:order', 'INCR id:42', 'INCR hits']));
+      expect([order, (other as bigint) > 70n, hits === 10n]).to.deep.equal([last + 1n, true, false]);
+    } finally {
+      for (const { socket } of [before, after]) socket.destroy();
       await redis.stop();
     }
   });

@@ -59,9 +59,23 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-http-line-skipped', {
     rule: 'an HTTP request executes nothing',
     file: 'gateway/redis/parser.ts',
-    from: 'const line = INLINE_LINES.find((known) => text.startsWith(known));',
-    to: 'const line = text.slice(0, 1);',
+    from: "(name !== '' && !isAllowed) || line.includes(' HTTP/')",
+    to: 'false',
     test: [COMMANDS, 'runs nothing of an HTTP request'],
+  }),
+  mutant('redis-quiet-refusal', {
+    rule: 'a refusal of a command on data does not begin with ERR',
+    file: 'gateway/redis/refusals.ts',
+    from: "isOnData ? REFUSED : 'ERR'",
+    to: "'ERR'",
+    test: [COMMANDS, 'refuses what a sequence cannot do'],
+  }),
+  mutant('redis-expiry-always-ignored', {
+    rule: 'an expiry is refused unless the config says otherwise',
+    file: 'gateway/redis/counter-commands.ts',
+    from: 'ignoresExpire && setsExpiry',
+    to: 'setsExpiry',
+    test: [COMMANDS, 'runs nothing of a MULTI'],
   }),
   mutant('redis-lenient-key', {
     rule: 'bytes that are not UTF-8 name no counter',

@@ -3,7 +3,7 @@ import { SeqError } from '../../base/errors.js';
 import { TokenBucket } from '../../base/token-bucket.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../model/ids.js';
 import { type Cost, RANGE_COUNT_MAX } from '../../model/operation.js';
-import { ADVANCE_MAX } from '../counters/counters.js';
+import { ADVANCE_MAX, DEFAULT_ADVANCE_MAX } from '../counters/counters.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 
 /** Maximum number of tracked callers. Above it, the least recently seen caller is evicted and starts afresh. */
@@ -121,7 +121,7 @@ export interface AdvanceLimits {
 
 export const DEFAULT_ADVANCE_LIMITS: AdvanceLimits = {
   rangeMax: RANGE_COUNT_MAX,
-  advanceMax: Number(ADVANCE_MAX),
+  advanceMax: Number(DEFAULT_ADVANCE_MAX),
   uidLiftPerSecond: DEFAULT_LIFT_PER_SECOND,
   sectionLiftPerSecond: DEFAULT_LIFT_PER_SECOND,
 };

@@ -22,8 +22,10 @@ import {
   UID_PAGES,
 } from './page.js';
 
-/** The largest step of one advance. It equals the largest step of one raise. */
-export const ADVANCE_MAX = 2n ** 40n;
+/** The largest step of one advance that a config can allow. It takes 64 raises. */
+export const ADVANCE_MAX = 2n ** 46n;
+/** The largest step of one advance by default. It takes one raise. */
+export const DEFAULT_ADVANCE_MAX = 2n ** 40n;
 
 /** A uid section is handed off in SPARSE_UID_PAGES if it has at least this many uids for each one in memory. */
 const UIDS_PER_SPARSE_COUNTER = 16;

@@ -86,7 +86,7 @@ export class Preallocator {
   }): Seq | undefined {
     if (needed <= maxSeq && maxSeq - trueMax > this.lowWater) return undefined;
     const from = needed > trueMax ? needed : trueMax;
-    // Stay within the store's limit for one raise. ADVANCE_MAX and RANGE_COUNT_MAX keep `needed` within it.
+    // Stay within the store's limit for one raise. A longer advance keeps waiting, and so causes the next.
     const to = min(SEQ_MAX, min(from + this.#ahead, maxSeq + RAISE_DELTA_MAX));
     return to > maxSeq ? (to as Seq) : undefined;
   }

@@ -12,7 +12,7 @@ const CALL_TIMEOUT_DEFAULT = '30s';
 /** Flags that accumulate when repeated. */
 const REPEATABLE: ReadonlySet<string> = new Set(['file', 'command', 'except']);
 /** Flags that select the source. Repeating one would silently skip a source. */
-const SOURCE_FLAGS = [`from`, 'redis', 'redis-db', 'prefix', 'columns'];
+const SOURCE_FLAGS = [`from`, 'redis', 'redis-db', 'prefix', 'match', 'columns'];
 
 /** `seqctl import` */
 export function importCommand(streams: Streams, choose: Choose): Command {
@@ -72,10 +72,17 @@ export function importCommand(streams: Streams, choose: Choose): Command {
           requiresArg: true,
         })
         .option('redis-key', { type: 'string', describe: 'Client private key file for Redis (PEM)', requiresArg: true })
+        .option('match', {
+          type: 'string',
+          describe: "Redis keys to import under their own names, such as 'seq:*' (a pattern of SCAN); implies --keys",
+          requiresArg: true,
+        })
         .option('prefix', {
           type: 'string',
           default: '',
-          describe: 'Redis key prefix that precedes the uid or key, and is not imported',
+          describe:
+            'Redis key prefix that is removed: with seq:, seq:42 becomes uid 42, or seq:order key order, ' +
+            'and callers must use the new name',
           requiresArg: true,
         })
         .option('except', {
@@ -97,11 +104,11 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         })
         .options({ 'dry-run': DRY_RUN, yes: YES, ...LONG_RUNNING_OPTIONS })
         .example(
-          '$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --margin 100000 --yes',
+          `$0 import --from redis --redis 10.0.0.9:6379 --match 'seq:*' --margin 100000 --yes`,
           'Import while Redis is still in use',
         )
         .example(
-          '$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --shadow',
+          `$0 import --from redis --redis 10.0.0.9:6379 --match 'seq:*' --shadow`,
           'Verify before switching clients over',
         )
         .example('$0 import --from csv --file counters.csv --dry-run', 'Validate a file without importing it')
@@ -118,7 +125,7 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         const origin = args.from === 'csv' ? 'unknown' : 'database';
         const what = {
           source,
-          keys: args.keys ? origin : undefined,
+          keys: args.keys || args.match !== undefined ? origin : undefined,
           hasVerbatimKeys: args['verbatim-keys'],
           mode,
           margin: parseMargin(args.margin),
@@ -157,9 +164,11 @@ interface TableFlags {
   readonly command?: string | undefined;
   readonly file: string;
   readonly columns?: string | undefined;
+  readonly match?: string | undefined;
 }
 
-function tableSourceOf({ command, file, columns: columnList }: TableFlags): ImportSource {
+function tableSourceOf({ command, file, columns: columnList, match }: TableFlags): ImportSource {
+  if (match !== undefined) throw new SeqError('INVALID_ARGUMENT', '--match is only for --from redis');
   const [commands, files] = [allOf(command), allOf(file)];
   const columns = columnList?.split(',').map((name) => name.trim());
   if (commands.length === 0) return { type: 'files', files, columns };
@@ -176,7 +185,10 @@ function redisSourceOf(
     args.command !== undefined ? 'command' : allOf(args.file).some((file) => file !== '-') ? 'file' : undefined;
   if (other !== undefined)
     throw new SeqError('INVALID_ARGUMENT', `--${other} is not for redis: that is --redis HOST:PORT`);
-  return { type: 'redis', redis: { ...parseRedis(args), prefix: args.prefix, except: allOf(args.except) } };
+  const { prefix, match } = args;
+  if (match !== undefined && prefix !== '')
+    throw new SeqError('INVALID_ARGUMENT', '--match keeps the names and --prefix shortens them: give one of them');
+  return { type: 'redis', redis: { ...parseRedis(args), prefix, match, except: allOf(args.except) } };
 }
 
 function parseMargin(text: string): bigint {

@@ -117,7 +117,7 @@ function addAdvance(group: Argv<ConnectionFlags>, { output }: Streams, choose: C
           type: 'string',
           demandOption: true,
           requiresArg: true,
-          describe: 'New value, at most 2^40 above the current one',
+          describe: 'New value, by default at most 2^40 above the current one',
         })
         .example('$0 seq advance --key order-2026 --to 5000', 'Make the next number of a key at least 5001'),
     (args) => choose(async () => seqAdvance({ ...parseCounterArgs(args), to: parseSeqText('--to', args.to) }, output)),

@@ -1,4 +1,4 @@
-import { ADVANCE_MAX } from '../../alloc/counters/counters.js';
+import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.js';
 import { every, systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
 import type { Counter, SeqClient } from '../../client/client.js';
@@ -11,9 +11,9 @@ import { print } from '../output.js';
 import { recordImport } from '../snapshot/import-record.js';
 import { confirm, type Streams } from '../terminal.js';
 import type { CounterKind } from './columns.js';
-import { type Pair, type SourceCounter, SourceCounters } from './counters.js';
+import { type Pair, quotedOrPlaceholder, type SourceCounter, SourceCounters } from './counters.js';
 import { readFileChunks, readCommandOutput } from './input.js';
-import { redisName } from './redis-options.js';
+import { patternOf, redisName } from './redis-options.js';
 import type { RedisSource } from './redis.js';
 import { forecastOf, type SetSurvey, surveyImport } from './survey.js';
 import type { KeyOrigin } from './tables.js';
@@ -25,7 +25,7 @@ const BATCH_SIZE = 1_000;
  * numbers irreversibly.
  */
 const STEPS_MAX = 64;
-const TOTAL_ADVANCE_MAX = ADVANCE_MAX * BigInt(STEPS_MAX);
+const TOTAL_ADVANCE_MAX = DEFAULT_ADVANCE_MAX * BigInt(STEPS_MAX);
 /** A gap up to this size is closed by allocating and discarding numbers. A larger gap is closed by advance(). */
 const SKIP_MAX = 4n * BigInt(RANGE_COUNT_MAX);
 const EXAMPLES_MAX = 10;
@@ -83,6 +83,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
   try {
     const tables = await tablesOf(args, state);
     await readAll(tables, state);
+    if (source.type === 'redis') warnOfNewNames(source.redis.prefix, state);
     if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
     const surveys = mode === 'shadow' ? [] : await forecast(state.counters, args, voices);
     if (mode === 'apply') {
@@ -119,6 +120,18 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
   const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
   print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
   return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
+}
+
+/** NO OVERLAP holds for the imported names. A caller that keeps the name it used in Redis would start at 1. */
+function warnOfNewNames(prefix: string, state: ImportState): void {
+  const [first] = state.counters;
+  if (first === undefined || (first.key !== undefined && prefix === '')) return;
+  const old = show(`${prefix}${first.key ?? first.uid}`);
+  const change = `${prefix === '' ? '' : '--prefix is removed, so '}Redis key ${old} becomes ${showCounter(first)}`;
+  state.warn(
+    `${change}, and callers must use that. INCR ${old} counts another counter, which starts at 1; ` +
+      `to keep the names, import with --match ${quotedOrPlaceholder(patternOf(prefix))} instead`,
+  );
 }
 
 /** Says how far a crash could lift other counters after the import, and returns the surveys that show it. */
@@ -369,8 +382,10 @@ function showCounter({ uid, key }: CounterName): string {
 
 /** Describes the source for messages. */
 function nameOf({ source, keys }: ImportArgs): string {
-  if (source.type === 'redis')
-    return `${redisName(source.redis)}, keys ${source.redis.prefix}${keys === undefined ? 'UID' : 'KEY'}`;
+  if (source.type === 'redis') {
+    const { match, prefix } = source.redis;
+    return `${redisName(source.redis)}, keys ${match ?? `${prefix}${keys === undefined ? 'UID' : 'KEY'}`}`;
+  }
   if (source.type === 'commands')
     return source.commands.length === 1 ? 'the command' : `${source.commands.length} commands`;
   return source.files.map((file) => (file === '-' ? 'standard input' : file)).join(', ');
@@ -382,7 +397,7 @@ async function advanceTo(counter: Counter, to: bigint): Promise<bigint> {
   while (current < to)
     current =
       to - current > SKIP_MAX
-        ? await counter.advance(min(to, current + ADVANCE_MAX))
+        ? await counter.advance(min(to, current + DEFAULT_ADVANCE_MAX))
         : await skipNumbers(counter, to - current);
   return current;
 }

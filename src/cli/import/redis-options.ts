@@ -89,3 +89,8 @@ function readTlsFile(file: string | undefined): string | undefined {
 function invalid(message: string): SeqError {
   return new SeqError('INVALID_ARGUMENT', message);
 }
+
+/** Returns the pattern of SCAN for the keys that begin with a literal prefix. */
+export function patternOf(prefix: string): string {
+  return `${prefix.replaceAll(/[*?[\]\\^-]/g, (char) => `\\${char}`)}*`;
+}

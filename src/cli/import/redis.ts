@@ -3,7 +3,7 @@ import { Cluster, Redis, ReplyError } from 'ioredis';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { ExternalSystemError } from '../../daemon/exit.js';
 import { type Pair, parseKeyPair, parsePair, parseSourceKey, quotedOrPlaceholder } from './counters.js';
-import { type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
+import { patternOf, type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
 
 /** The COUNT hint of SCAN, which bounds how long each call blocks Redis. */
 const SCAN_COUNT = 2_000;
@@ -34,6 +34,8 @@ const NOT_A_STRING = Symbol('no string');
 export interface RedisSource extends RedisOptions {
   /** A counter's key is this prefix followed by the uid. */
   readonly prefix: string;
+  /** A pattern of SCAN that selects the keys in place of a prefix. They keep their names. */
+  readonly match?: string | undefined;
   /** If true, the text after the prefix is imported as a key instead of a uid. */
   readonly hasKeys?: boolean;
   /** Keys to skip because they are not counters, without the prefix. `*` matches any text. */
@@ -229,7 +231,7 @@ async function slotsOf(masters: readonly Connection[]): Promise<string> {
 }
 
 async function* scanServer(connection: Connection, source: RedisSource): AsyncGenerator<Pair> {
-  const pattern = `${escaped(source.prefix)}*`;
+  const pattern = source.match ?? patternOf(source.prefix);
   const except = source.except.map(
     (glob) => new RegExp(`^${glob.replaceAll(/[$()+.?[\\\]^{|}]/g, '\\$&').replaceAll('*', '.*')}$`, 's'),
   );
@@ -340,11 +342,6 @@ async function requireNoCounter(
 /** Also accepts a uid in braces, which is a Redis Cluster hash tag. */
 function uidIn(name: string): string | undefined {
   return /^(\d{1,20}|\{\d{1,20}\})$/.exec(name)?.[1]?.replaceAll(/[{}]/g, '');
-}
-
-/** The prefix is literal, but MATCH takes a glob pattern. */
-function escaped(prefix: string): string {
-  return prefix.replaceAll(/[*?[\]\\^-]/g, (char) => `\\${char}`);
 }
 
 function migrationError(): SeqError {

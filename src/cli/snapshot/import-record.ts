@@ -1,4 +1,4 @@
-import { ADVANCE_MAX } from '../../alloc/counters/counters.js';
+import { DEFAULT_ADVANCE_MAX } from '../../alloc/counters/counters.js';
 import { systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { SeqClient } from '../../client/client.js';
@@ -78,7 +78,9 @@ async function lift(
   const { seq: before } = await counter.current();
   const isOneRange = top.counter.key !== undefined && before < to && to - before <= RANGE_COUNT_MAX;
   if (isOneRange) await counter.nextRange(Number(to - before));
-  else for (let seq = before; seq < to; ) seq = await counter.advance(to - seq > ADVANCE_MAX ? seq + ADVANCE_MAX : to);
+  else
+    for (let seq = before; seq < to; )
+      seq = await counter.advance(to - seq > DEFAULT_ADVANCE_MAX ? seq + DEFAULT_ADVANCE_MAX : to);
   // Growth up to the counter's own value was traffic.
   return { section, slot, from: before > ceiling ? before : ceiling, to };
 }

@@ -87,7 +87,7 @@ export const floorField = optionalField(0n, {
 });
 
 export const toField: Field<bigint> = {
-  doc: 'The new value of the counter, at most 2^40 above the current one.',
+  doc: 'The new value of the counter, by default at most 2^40 above the current one.',
   schema: POSITIVE_SEQ_SCHEMA,
   isRequired: true,
   parse: (raw) => parseSeqFrom(1n, raw, 'to'),

@@ -88,6 +88,11 @@ export class Channels {
     return replies.join('') || this.#push('unsubscribe', this.#caller.nil, integer(0));
   }
 
+  /** A connection has no patterns, so this only confirms how many channels it has. */
+  unsubscribePatterns(): Reply {
+    return this.#push('punsubscribe', this.#caller.nil, integer(this.#stops.size));
+  }
+
   /** Removes and returns the oldest messages. */
   takeMessages(): Reply {
     let [messages, count] = ['', 0];

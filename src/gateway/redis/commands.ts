@@ -1,8 +1,9 @@
-import { SeqError, show } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
 import { COUNTER_COMMANDS } from './counter-commands.js';
 import type { Words } from './parser.js';
 import { RECORD_COMMANDS } from './record-commands.js';
 import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.js';
+import { unknown } from './refusals.js';
 import type { Command, Session } from './session.js';
 
 /** Clients choose their handshake by this version. It is the first with RESP3 and CLIENT SETINFO. */
@@ -32,6 +33,8 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
   },
   CLIENT: { usage: 'ID|GETNAME|SETNAME|SETINFO ...', arity: [1, Infinity], run: client },
   INFO: { usage: '[section ...]', arity: [0, Infinity], run: (_words, { host }) => info(host.backend === undefined) },
+  ROLE: { usage: '', arity: [0, 0], run: () => array([bulk('master'), integer(0), array([])]) },
+  UNWATCH: { usage: '', arity: [0, 0], run: () => OK },
   COMMAND: {
     usage: '...',
     arity: [0, Infinity],
@@ -40,7 +43,7 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
   CONFIG: {
     usage: 'GET parameter',
     arity: [1, Infinity],
-    run: (words, session) => (words.keyword(1) === 'GET' ? map(session, {}) : unknown(words)),
+    run: (words, session) => (words.keyword(1) === 'GET' ? map(session, {}) : unknown(subcommandOf(words))),
   },
 };
 
@@ -48,49 +51,6 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
 export const COMMANDS: ReadonlyMap<string, Command> = new Map(
   Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS }),
 );
-
-/** The commands of Redis that callers may expect of a counter, with the reason why it cannot work and the cure. */
-const REFUSALS: ReadonlyMap<string, string> = new Map(
-  Object.entries({
-    'GET MGET':
-      'a sequence has gaps, so its value is neither a count nor a safe cursor; ' +
-      'use SEQ.CURRENT for an upper bound, or SEQ.STABLE to read',
-    'SET MSET SETEX PSETEX GETSET': 'a sequence never goes back; use SEQ.ADVANCE KEY name number to move it forward',
-    'DEL UNLINK GETDEL RENAME FLUSHDB FLUSHALL':
-      'a sequence never starts again, because its numbers would repeat; use INCR on a new key',
-    'DECR DECRBY INCRBYFLOAT':
-      'a sequence only moves forward, by whole numbers; use INCR or INCRBY, and keep counts in Redis',
-    'EXPIRE PEXPIRE EXPIREAT PEXPIREAT PERSIST TTL PTTL GETEX':
-      'a key never expires, and an unused one costs nothing; use INCR alone, and keep rate limiters in Redis',
-    'EXISTS TYPE KEYS SCAN DBSIZE':
-      'keys are not stored, so every key has a counter; use SEQ.ADVANCE to seed one, which is safe to repeat',
-    'HINCRBY HGET HSET': 'there are no hashes; use INCR on a key that joins the name and the field',
-    'EVAL EVALSHA SCRIPT FCALL FUNCTION':
-      'there are no scripts; use INCRBY for a range, SEQ.ADVANCE to seed a key, and SEQ.RESERVE to write',
-    WATCH: 'counters have different owners and share no transaction; use INCR, which is atomic, or SEQ.ADVANCE',
-    'CLUSTER SENTINEL':
-      'any gateway serves every key; use a standalone client, with a sidecar or a balancer as its address',
-    'PSUBSCRIBE SSUBSCRIBE': 'keys are not stored, so no pattern can match them; use SUBSCRIBE stable:key:NAME',
-    'PUBLISH SPUBLISH': 'a channel tells the stable number of its counter; use SEQ.RESERVE and SEQ.SETTLE to move that',
-  }).flatMap(([names, reason]) => names.split(' ').map((name) => [name, reason] as const)),
-);
-
-/** Returns the error for a command that cannot run whatever its arguments mean, or `undefined`. */
-export function rejectionOf(command: Command | undefined, words: Words): Reply | undefined {
-  if (command !== undefined && words.count > command.arity[0] && words.count <= command.arity[1] + 1) return undefined;
-  const name = words.keyword(0);
-  const reason = REFUSALS.get(name);
-  if (reason !== undefined) return errorLine(`ERR ${name} is not supported: ${reason}`);
-  return command === undefined
-    ? unknown(words)
-    : errorLine(`ERR wrong number of arguments for '${name.toLowerCase()}' command: ${name} ${command.usage}`);
-}
-
-/** Clients recognise a missing feature by the first three words. */
-function unknown(words: Words): Reply {
-  const name = words.count > 1 && COMMANDS.has(words.keyword(0)) ? `${words.text(0)} ${words.text(1)}` : words.text(0);
-  return errorLine(`ERR unknown command ${show(name)}: this is seqsvr, which has INCR, INCRBY and SEQ.* commands`);
-}
 
 function ping(words: Words, { version, channels }: Session): Reply {
   if (version === 2 && channels.isSubscribed) return array([bulk('pong'), bulkBytes(words.text(1))]);
@@ -143,17 +103,21 @@ function client(words: Words, session: Session): Reply {
       if (words.keyword(2) === 'LIB-NAME') session.roundsIntegers = ROUNDING_LIBRARIES.test(words.text(3));
       return OK;
     default:
-      return unknown(words);
+      return unknown(subcommandOf(words));
   }
 }
 
 function info(isLoading: boolean): Reply {
-  const server = ['# Server', `redis_version:${REDIS_VERSION}`, 'redis_mode:standalone', 'server_name:seqsvr'];
-  return bulk(
-    [...server, '', '# Persistence', `loading:${Number(isLoading)}`, '', '# Replication', 'role:master', ''].join(
-      '\r\n',
-    ),
-  );
+  const sections = [
+    ['# Server', `redis_version:${REDIS_VERSION}`, 'redis_mode:standalone', 'server_name:seqsvr'],
+    ['# Persistence', `loading:${Number(isLoading)}`],
+    ['# Replication', 'role:master', 'connected_slaves:0'],
+  ];
+  return bulk(sections.map((lines) => `${lines.join('\r\n')}\r\n`).join('\r\n'));
+}
+
+function subcommandOf(words: Words): string {
+  return `${words.text(0)} ${words.text(1)}`;
 }
 
 function nameAt(words: Words, index: number): string {

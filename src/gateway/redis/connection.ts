@@ -11,18 +11,21 @@ import { type BudgetHost, BUDGETS } from '../budget.js';
 import type { Drain } from '../drain.js';
 import { requireBackend, type Unreadiness, unreadinessOf, unreadyError } from '../port.js';
 import type { ChannelHost } from './channels.js';
-import { COMMANDS, rejectionOf } from './commands.js';
+import { COMMANDS } from './commands.js';
 import { exceptionOf } from './counter-commands.js';
 import type { RedisLimits } from './limits.js';
-import { CommandParser } from './parser.js';
+import { CommandParser, type Form } from './parser.js';
 import { Pipeline, type PipelineHost } from './pipeline.js';
-import { errorLine, errorReply, OK, type Reply } from './reply.js';
+import { rejectionOf } from './refusals.js';
+import { errorLine, errorReply, OK, REFUSED, type Reply } from './reply.js';
 import { type Command, Session, type SessionHost } from './session.js';
 
 /** After commands with this many words, a connection lets the others have their turn. */
 const WORDS_PER_TURN_MAX = 1_000;
 /** What a subscribed connection may send in RESP2, where a client cannot tell other replies from messages. */
-const SUBSCRIBER_COMMANDS = new Set(['SUBSCRIBE', 'UNSUBSCRIBE', 'PING', 'QUIT', 'RESET']);
+const SUBSCRIBER_COMMANDS = new Set(['SUBSCRIBE', 'UNSUBSCRIBE', 'PUNSUBSCRIBE', 'PING', 'QUIT', 'RESET']);
+/** What balancers ask, inline, to learn whether a server should get calls. */
+const HEALTH_CHECKS = new Set(['PING', 'INFO', 'ROLE']);
 /** The memory that a queued command or an unsent write takes beyond its bytes. */
 const OVERHEAD_BYTES = 128;
 /** How long a closing connection still reads. Closing it with unread input could destroy its last replies. */
@@ -92,6 +95,9 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   /** Whether the client has sent nothing but PING and AUTH, as the health checks of some balancers do. */
   #isProbe = true;
   #lateCheckCount = 0;
+  #checkCount = 0;
+  /** Whether the last check of the token found it revoked. */
+  #wasRevoked = false;
   #cancelLinger: (() => void) | undefined;
 
   constructor(
@@ -142,6 +148,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   /** Called at regular intervals. Closes the connection if its client has kept it waiting for too long. */
   check(): void {
     this.#session.forgetCaller();
+    // The id spreads the lookups of thousands of connections over the checks.
+    if ((++this.#checkCount + this.#session.id) % this.#host.limits.checksPerTokenCheck === 0) this.#checkToken();
     const { isSubscribed } = this.#session.channels;
     if (isSubscribed && !this.#canTellNews()) this.drain();
     // A slow subscriber only gets fewer messages.
@@ -162,7 +170,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   replyTo(error: unknown): Reply {
     if (error instanceof SeqError) return this.#failed(error.code, errorReply(error));
     this.#host.onBug(error);
-    return this.#failed('INTERNAL', errorLine('ERR INTERNAL: the gateway failed; its log has the cause'));
+    return this.#failed('INTERNAL', errorLine(`${REFUSED} INTERNAL: the gateway failed; its log has the cause`));
   }
 
   onInFlight(count: number): void {
@@ -214,7 +222,9 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.#runCommands(now);
     } catch (error) {
       this.#host.stats.brokenCount += 1;
-      this.#pipeline.addReply(this.replyTo(error));
+      // The closed connection is loud enough, so bad input keeps the first word that Redis gives it.
+      const isMalformed = SeqError.is(error, 'PROTOCOL');
+      this.#pipeline.addReply(isMalformed ? this.#failed(error.code, errorReply(error, 'ERR')) : this.replyTo(error));
       this.#state = 'closing';
     }
     if (hasInput) this.#wasForwarded = this.#pipeline.depth > 0;
@@ -234,6 +244,13 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     if (isBehind || this.#execLeftCount > 0 || this.#state === 'closing') return;
     this.#pipeline.addReply(channels.takeMessages());
     if (channels.hasMessages) this.onReady();
+  }
+
+  /** Commands with a revoked token fail at once. The connection stays for one more check, for a new AUTH. */
+  #checkToken(): void {
+    const { isRevoked } = this.#session;
+    if (isRevoked && this.#wasRevoked) this.drain();
+    this.#wasRevoked = isRevoked;
   }
 
   /** A follower must never be left in silence, so its connection closes otherwise. */
@@ -268,8 +285,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       }
       if (count === 0) this.#noteProgress();
       this.#host.stats.commandCount += 1;
-      if (form === 'command') this.#runCommand(now);
-      else this.#pipeline.addReply(this.#healthReply());
+      this.#runCommand(form, now);
     }
   }
 
@@ -288,17 +304,17 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     if (this.#last === undefined) this.#onRequest();
   }
 
-  #runCommand(now: Instant): void {
+  #runCommand(form: Form, now: Instant): void {
     const words = this.#parser;
     if (this.#last === undefined || !words.is(0, this.#last.text)) {
       const name = words.keyword(0);
       this.#last = { text: name === '' ? '' : words.text(0), name, command: COMMANDS.get(name) };
       this.#isProbe &&= name === 'PING' || name === 'AUTH';
     }
-    const { name, command = exceptionOf(name, words) } = this.#last;
-    if (this.#isProbe && name === 'PING' && this.#unreadiness === 'cut off from its cluster')
-      return this.#pipeline.addReply(this.#healthReply());
+    const { name, command = exceptionOf(name, words, this.#host) } = this.#last;
     if (this.#execLeftCount > 0) this.#execLeftCount -= 1;
+    const unreadiness = this.#whyCheckFails(form, name);
+    if (unreadiness !== undefined) return this.#pipeline.addReply(errorReply(unreadyError(unreadiness)));
     const misplaced = this.#whyMisplaced(name);
     if (misplaced !== undefined) return this.#reject(this.#failed('UNSUPPORTED', errorLine(`ERR ${misplaced}`)));
     const control = command === undefined ? this.#control(name) : undefined;
@@ -374,10 +390,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.#pipeline.addReply(reply);
   }
 
-  /** Balancers send PING inline and client libraries do not, so only balancers are told to leave. */
-  #healthReply(): Reply {
-    const reason = this.#unreadiness;
-    return reason === undefined ? '+PONG\r\n' : errorReply(unreadyError(reason));
+  /** Balancers send their checks inline and client libraries do not, so only balancers are told to leave. */
+  #whyCheckFails(form: Form, name: string): Unreadiness | undefined {
+    if (form === 'inline') return HEALTH_CHECKS.has(name) ? this.#unreadiness : undefined;
+    const reason = this.#isProbe && name === 'PING' ? this.#unreadiness : undefined;
+    return reason === 'cut off from its cluster' ? reason : undefined;
   }
 
   get #unreadiness(): Unreadiness | undefined {

@@ -13,7 +13,7 @@ import { checkKeyAt, invalid, keyAt, parseWhole, targetAt } from './arguments.js
 import type { Words } from './parser.js';
 import type { Call } from './pipeline.js';
 import { array, bulk, integer, type Reply } from './reply.js';
-import type { Command, Session } from './session.js';
+import type { Command, Session, SessionHost } from './session.js';
 
 const COUNT_RANGE = { min: 1n, max: BigInt(RANGE_COUNT_MAX) };
 
@@ -47,19 +47,53 @@ export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
   },
 };
 
+/** What these commands answer if expiry is ignored: it "was set", and a key has none. */
+const EXPIRY_COMMANDS: ReadonlyMap<string, Command> = new Map([
+  ...answering(1, 'EXPIRE PEXPIRE EXPIREAT PEXPIREAT', { usage: 'key time [NX|XX|GT|LT]', arity: [2, 4] }),
+  ...answering(-1, 'TTL PTTL EXPIRETIME PEXPIRETIME', { usage: 'key', arity: [1, 1] }),
+  ...answering(0, 'PERSIST', { usage: 'key', arity: [1, 1] }),
+]);
+/** The options of a SET that seeds a key and gives it an expiry, in either order. */
+const EXPIRING_SEED = /^NX (?:[EP]X(?:AT)? \d+|KEEPTTL)$|^(?:[EP]X(?:AT)? \d+|KEEPTTL) NX$/;
+
 /** The forms of refused commands that can work after all. `undefined` leaves the refusal. */
-export function exceptionOf(name: string, words: Words): Command | undefined {
+export function exceptionOf(name: string, words: Words, { ignoresExpire }: SessionHost): Command | undefined {
   if (name === 'SET' && words.count === 4 && words.keyword(3) === 'NX') return SET_IF_ABSENT;
+  if (ignoresExpire && setsExpiry(name, words)) return EXPIRY_COMMANDS.get(name) ?? SET_IF_ABSENT;
   return name === 'GET' && words.text(1) === '__Booksleeve_TieBreak' ? GET_TIE_BREAKER : undefined;
+}
+
+/** Whether a command is refused only because keys never expire. */
+export function setsExpiry(name: string, words: Words): boolean {
+  if (name !== 'SET') return EXPIRY_COMMANDS.has(name);
+  return (
+    words.count <= 6 &&
+    EXPIRING_SEED.test(
+      [3, 4, 5]
+        .map((at) => words.keyword(at))
+        .join(' ')
+        .trimEnd(),
+    )
+  );
 }
 
 const SET_IF_ABSENT: Command = {
   usage: 'key number NX',
-  arity: [3, 3],
+  arity: [3, 5],
   run: (words, session) => seed(words, session, session.nil),
 };
 /** StackExchange.Redis reads this key when it connects. */
 const GET_TIE_BREAKER: Command = { usage: 'key', arity: [1, 1], run: (_words, session) => session.nil };
+
+/** Commands that do nothing but give one answer to a caller who may take numbers. */
+function answering(answer: number, names: string, syntax: Omit<Command, 'run'>): [string, Command][] {
+  const run: Command['run'] = (words, session) => {
+    checkKeyAt(words, 1);
+    session.authorize('next');
+    return integer(answer);
+  };
+  return names.split(' ').map((name) => [name, { ...syntax, run }]);
+}
 
 /** On the key's owner, this creates no string for the key, no bigint and no promise. */
 function increment(

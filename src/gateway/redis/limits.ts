@@ -22,6 +22,8 @@ export interface RedisLimits extends ListenerLimits, DrainLimits {
   readonly lateCheckEveryMs: number;
   /** A connection is closed if a command stays incomplete, or its replies unread, for more than this many checks. */
   readonly lateChecksMax: number;
+  /** The token of a connection that sends no commands is looked up at every so many checks. */
+  readonly checksPerTokenCheck: number;
   /** The time for commands per turn of the event loop, which also has to serve gRPC and renew leases. */
   readonly msPerTurn: number;
 }
@@ -32,6 +34,8 @@ export const REDIS_LIMITS: RedisLimits = {
   // A sidecar or a balancer is the only address of all callers.
   connectionsPerAddressMax: LISTENER_LIMITS.connectionsMax,
   expiryGraceMs: 10_000,
+  // Several Redis clients report a closed connection to their caller, and never connect again.
+  ageMaxMs: Number.POSITIVE_INFINITY,
   holdMs: 4_500,
   pipelineDepthMax: 1_024,
   inFlightMax: 8_192,
@@ -40,5 +44,6 @@ export const REDIS_LIMITS: RedisLimits = {
   bytesMax: 64 * MIB,
   lateCheckEveryMs: 1_000,
   lateChecksMax: 30,
+  checksPerTokenCheck: 2,
   msPerTurn: 5,
 };

@@ -15,8 +15,13 @@ const LENGTH_DIGITS_MAX = 10;
 const KEYWORD_BYTES_MAX = 32;
 const INCOMPLETE = -1;
 const NO_BYTES = Buffer.alloc(0);
-/** The inline commands: the PING of health checks, and the empty line that ends `redis-cli --pipe`. */
-const INLINE_LINES = ['PING\r\n', 'PING\n', '\r\n', '\n'];
+/** The commands that may come as a line of text, as health checks send them. None of them changes a counter. */
+const INLINE_NAMES = 'PING ECHO AUTH HELLO SELECT CLIENT INFO ROLE COMMAND CONFIG RESET QUIT SEQ.CURRENT'.split(' ');
+export const INLINE_BYTES_MAX = 1_024;
+const INLINE_WORD = /"([^"]*)"|'([^']*)'|[^ \t\r]+/g;
+
+/** How a command was sent: as an array of bulk strings, or as a line of text. */
+export type Form = 'array' | 'inline';
 
 /** A complete command: its name and its arguments. It is valid only until the parser is used again. */
 export interface Words {
@@ -118,7 +123,7 @@ export class CommandParser implements Words {
    * Moves to the next command and returns its form, or `undefined` if more input is needed. Throws PROTOCOL as soon as
    * the input cannot become a command within the limits; the parser is then unusable.
    */
-  next(): 'command' | 'inlinePing' | undefined {
+  next(): Form | undefined {
     if (this.#wantedCount === 0 && this.#nextPart !== undefined) {
       this.insert(Buffer.from(this.#nextPart));
       this.#nextPart = undefined;
@@ -132,9 +137,9 @@ export class CommandParser implements Words {
         if (wantedCount === INCOMPLETE) return undefined;
         this.#wantedCount = wantedCount;
       } else {
-        const line = this.#readInline();
-        if (line === undefined) return undefined;
-        if (line.startsWith('PING')) return 'inlinePing';
+        if (!this.#readInline()) return undefined;
+        // `redis-cli --pipe` ends with an empty line.
+        if (this.count > 0) return 'inline';
       }
     }
     while (this.count < this.#wantedCount) {
@@ -142,7 +147,7 @@ export class CommandParser implements Words {
       if (this.count === 1 && this.#wantedCount > 1 + CHANNELS_PER_PART) this.#limitWords();
     }
     this.#wantedCount = 0;
-    return 'command';
+    return 'array';
   }
 
   /** Called once the name of a long command is known. */
@@ -198,19 +203,32 @@ export class CommandParser implements Words {
     return INCOMPLETE;
   }
 
-  /** Any other line ends the connection. A web page can send an HTTP request here, and its body must never run. */
-  #readInline(): string | undefined {
-    const text = this.bytes
-      .toString('latin1', this.#at, Math.min(this.#end, this.#at + 'PING\r\n'.length))
-      .toUpperCase();
-    const line = INLINE_LINES.find((known) => text.startsWith(known));
-    if (line !== undefined) this.#at += line.length;
-    else if (!INLINE_LINES.some((known) => known.startsWith(text)))
+  /**
+   * Returns false if the line is incomplete. Any line but those of INLINE_NAMES ends the connection: a web page can
+   * send an HTTP request here, and its body must never run.
+   */
+  #readInline(): boolean {
+    const rest = this.bytes.subarray(this.#at, Math.min(this.#end, this.#at + INLINE_BYTES_MAX));
+    const lineEnd = rest.indexOf(LF);
+    const line = rest.toString('latin1', 0, lineEnd < 0 ? rest.length : lineEnd);
+    const words = [...line.matchAll(INLINE_WORD)];
+    const name = words[0]?.[0].toUpperCase() ?? '';
+    const isNameOpen = lineEnd < 0 && words.length === 1 && !/[ \t\r]$/.test(line);
+    const isAllowed = INLINE_NAMES.some((known) => (isNameOpen ? known.startsWith(name) : known === name));
+    if ((name !== '' && !isAllowed) || line.includes(' HTTP/'))
       throw malformed(
-        "this port speaks Redis' protocol, without inline commands other than PING; " +
+        "this port speaks Redis' protocol, without inline commands other than PING and those that change nothing; " +
           "for HTTP, use the node's httpListen address",
       );
-    return line;
+    if (lineEnd < 0 && rest.length < INLINE_BYTES_MAX) return false;
+    if (lineEnd < 0) throw malformed(`an inline command has at most ${INLINE_BYTES_MAX} bytes`);
+    this.#bounds = words.flatMap(({ 0: word, 1: double, 2: single, index }) => {
+      const quoteBytes = Number((double ?? single) !== undefined);
+      return [index + quoteBytes, index + word.length - quoteBytes];
+    });
+    this.count = words.length;
+    this.#at += lineEnd + 1;
+    return true;
   }
 
   /** Continues in another buffer, which begins with the current command. */

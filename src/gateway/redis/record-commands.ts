@@ -28,6 +28,8 @@ export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
     arity: [0, Infinity],
     run: (words, { channels }) => channels.unsubscribe(words),
   },
+  // Pools send it to clean a connection that has subscribed.
+  PUNSUBSCRIBE: { usage: '', arity: [0, 0], run: (_words, { channels }) => channels.unsubscribePatterns() },
 };
 
 function reserve(words: Words, session: Session): Call {

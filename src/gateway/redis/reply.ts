@@ -5,6 +5,9 @@ export type Reply = string;
 
 export const OK: Reply = '+OK\r\n';
 
+/** The first word of a refusal. For ERR, phpredis returns `false`, and its caller goes on without a seed or number. */
+export const REFUSED = 'REFUSED';
+
 /** Clients choose an exception by the first word of an error, and some retry LOADING and TRYAGAIN by themselves. */
 const PREFIXES: { readonly [Code in ErrorCode]?: string } = {
   UNAVAILABLE: 'LOADING',
@@ -34,8 +37,8 @@ export function array(items: readonly Reply[]): Reply {
 }
 
 /** Encodes an error as `-PREFIX CODE: message`, followed by its retry time if it has one. */
-export function errorReply(error: SeqError): Reply {
-  return errorLine(`${PREFIXES[error.code] ?? 'ERR'} ${error.code}: ${errorText(error)}`);
+export function errorReply(error: SeqError, prefix = PREFIXES[error.code] ?? REFUSED): Reply {
+  return errorLine(`${prefix} ${error.code}: ${errorText(error)}`);
 }
 
 export function errorText({ message, retryAfterMs }: SeqError): string {

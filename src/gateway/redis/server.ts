@@ -17,6 +17,8 @@ export interface RedisGatewayOptions extends PortOptions, BudgetHost {
   readonly security?: ServerSecurity | undefined;
   /** Called when a command fails with an unexpected error. */
   readonly onBug: (error: unknown) => void;
+  /** Whether the commands that set an expiry succeed and do nothing. Default: they are refused. */
+  readonly ignoresExpire?: boolean | undefined;
   /** For tests. Default: REDIS_LIMITS. */
   readonly limits?: Partial<RedisLimits>;
 }
@@ -30,7 +32,7 @@ export class RedisGateway implements Gateway {
   #stopChecks: (() => void) | undefined;
 
   private constructor(options: RedisGatewayOptions) {
-    const { clock, security, onBug, onShareFull } = options;
+    const { clock, security, onBug, onShareFull, ignoresExpire = false } = options;
     const limits = { ...REDIS_LIMITS, ...options.limits };
     this.#host = {
       backend: undefined,
@@ -39,6 +41,7 @@ export class RedisGateway implements Gateway {
       limits,
       onBug,
       onShareFull,
+      ignoresExpire,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
       drain: new Drain(clock, limits),
       stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },

@@ -37,6 +37,8 @@ export interface SessionHost {
   /** `undefined` without TLS, where access is unrestricted. */
   readonly authenticator: Authenticator | undefined;
   readonly limits: Pick<RedisLimits, 'holdMs'>;
+  /** Whether the commands that set an expiry succeed and do nothing. */
+  readonly ignoresExpire: boolean;
 }
 
 /** What a connection's commands know about their caller. */
@@ -85,6 +87,11 @@ export class Session {
     return this.host.authenticator !== undefined && certificate === undefined && authorization === undefined;
   }
 
+  /** Whether the token with which the caller has authenticated is no longer known. */
+  get isRevoked(): boolean {
+    return this.#credentials.authorization !== undefined && !this.#isKnown(this.#credentials);
+  }
+
   get nil(): Reply {
     return this.version === 2 ? '$-1\r\n' : '_\r\n';
   }
@@ -96,12 +103,7 @@ export class Session {
   /** Uses `token` from now on, or none. Returns false and changes nothing if it is unknown. */
   authenticate(token: string | undefined): boolean {
     const credentials = { ...this.#credentials, authorization: token === undefined ? undefined : `Bearer ${token}` };
-    try {
-      this.host.authenticator?.identify(credentials);
-    } catch (error) {
-      if (SeqError.is(error, 'UNAUTHENTICATED')) return false;
-      throw error;
-    }
+    if (!this.#isKnown(credentials)) return false;
     this.#credentials = credentials;
     this.forgetCaller();
     return true;
@@ -132,6 +134,16 @@ export class Session {
     this.name = '';
     this.channels.close();
     this.authenticate(undefined);
+  }
+
+  #isKnown(credentials: CallerCredentials): boolean {
+    try {
+      this.host.authenticator?.identify(credentials);
+      return true;
+    } catch (error) {
+      if (SeqError.is(error, 'UNAUTHENTICATED')) return false;
+      throw error;
+    }
   }
 
   #identify(): { readonly principal: Principal | undefined } {

@@ -5,8 +5,8 @@ import { certificateOf, type TlsIdentity } from '../auth/tls.js';
 
 /** Maximum age of a connection. On reconnecting, a client resolves the address and is counted and verified again. */
 export const MAX_CONNECTION_AGE_MS = 86_400_000;
-/** A connection ends up to this much earlier, so that clients that connected together do not reconnect together. */
-const JITTER_MS = MAX_CONNECTION_AGE_MS / 10;
+/** A connection ends up to this part earlier, so that clients that connected together do not reconnect together. */
+const JITTER_PART = 1 / 10;
 const PORT_COUNT = 65_536;
 /** The interval between expiry checks, and therefore the longest that a connection outlives its expiry. */
 export const EXPIRY_CHECK_EVERY_MS = 10_000;
@@ -15,6 +15,8 @@ export interface ConnectionAgeOptions<Connection> {
   readonly clock: Clock;
   /** `undefined` for plaintext connections. */
   readonly identity: TlsIdentity | undefined;
+  /** Infinity for no limit. */
+  readonly ageMaxMs: number;
   /** Closes an expired connection. Called once per connection. */
   readonly end: (connection: Connection) => void;
 }
@@ -27,8 +29,8 @@ interface Expiry {
 }
 
 /**
- * Closes a connection when either certificate expires, when a CA is removed, or after a day. TLS checks certificates
- * only during the handshake, and a connection with streams could otherwise last for months.
+ * Closes a connection when either certificate expires, when a CA is removed, or at its maximum age. TLS checks
+ * certificates only during the handshake, and a connection with streams could otherwise last for months.
  */
 export class ConnectionAgeLimiter<Connection> {
   readonly #options: ConnectionAgeOptions<Connection>;
@@ -59,11 +61,8 @@ export class ConnectionAgeLimiter<Connection> {
       this.#ownValidUntilMs,
       validTo === undefined ? Number.POSITIVE_INFINITY : wallMsOf(validTo),
     );
-    const earlierMs = (JITTER_MS * (socket.remotePort ?? 0)) / PORT_COUNT;
-    this.#expiries.set(connection, {
-      validUntilMs,
-      maxAgeAtMs: this.#options.clock.nowMs() + MAX_CONNECTION_AGE_MS - earlierMs,
-    });
+    const ageMs = this.#options.ageMaxMs * (1 - (JITTER_PART * (socket.remotePort ?? 0)) / PORT_COUNT);
+    this.#expiries.set(connection, { validUntilMs, maxAgeAtMs: this.#options.clock.nowMs() + ageMs });
   }
 
   forget(connection: Connection): void {

@@ -4,10 +4,12 @@ import { cannotListen, splitAddress } from '../../model/address.js';
 import { principalOfAltNames } from '../auth/access.js';
 import { certificateOf, TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
 import { AbuseTracker, ADDRESSES_MAX } from './abuse-tracker.js';
-import { ConnectionAgeLimiter } from './connection-age.js';
+import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_MS } from './connection-age.js';
 
 /** The listen backlog is large because all clients reconnect at once after a restart. */
 const BACKLOG = 4_096;
+/** Probes keep an idle connection in a NAT, which may forget it after four minutes, and find a peer that is gone. */
+const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 60_000 };
 /** How long an unused connection is safe from eviction. Its host may be busy opening a thousand others. */
 export const EVICTION_GRACE_MS = 1_000;
 
@@ -31,6 +33,8 @@ export interface ListenerLimits {
   readonly drainMs: number;
   /** Time for requests in flight to finish when their connection expires. Then it is destroyed. */
   readonly expiryGraceMs: number;
+  /** A connection expires at this age, or up to a tenth earlier. */
+  readonly ageMaxMs: number;
 }
 
 export const LISTENER_LIMITS: ListenerLimits = {
@@ -38,6 +42,7 @@ export const LISTENER_LIMITS: ListenerLimits = {
   connectionsPerAddressMax: 8_192,
   drainMs: 2_000,
   expiryGraceMs: 2_000,
+  ageMaxMs: MAX_CONNECTION_AGE_MS,
 };
 
 export interface ListenerSecurity {
@@ -151,12 +156,13 @@ export class Listener {
     this.#options = options;
     this.#protocol = protocol;
     this.#limits = { ...LISTENER_LIMITS, ...options.limits };
-    this.#server = createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
+    this.#server = createServer(SOCKET_OPTIONS, (socket) => this.#onConnection(socket));
     this.#abuse = new AbuseTracker(clock);
     this.#strain = new AbuseTracker(clock);
     this.#ages = new ConnectionAgeLimiter({
       clock,
       identity: security?.identity,
+      ageMaxMs: this.#limits.ageMaxMs,
       end: (connection) => this.#expire(connection),
     });
   }

@@ -21,6 +21,8 @@ const COMMANDS = [
   'INCRBY a 1000000',
   'SETNX a 7',
   'SET a 7 NX',
+  'SET a 7 EX 60 NX',
+  'EXPIRE a 60 NX',
   'GET a',
   'SEQ.NEXT UID 18446744073709551615 COUNT 5 FLOOR 9223372036854775807 STRICT',
   'SEQ.CURRENT KEY \u{1f600}',
@@ -30,6 +32,7 @@ const COMMANDS = [
   'SUBSCRIBE stable:key:a early:uid:7 __Booksleeve_MasterChanged',
   'UNSUBSCRIBE stable:key:a',
   'UNSUBSCRIBE',
+  'PUNSUBSCRIBE',
   'PING',
   'SEQ.SETTLE id.1000:1.kYQ:2.u7 999',
   'SEQ.CANCEL id.1000:1.kYQ',
@@ -48,6 +51,8 @@ const COMMANDS = [
 ];
 const OTHER_INPUTS = [
   'PING\r\n',
+  'info replication\n',
+  'AUTH "a b" \'c\'\r\n',
   '\r\n',
   '*0\r\n',
   '*4096\r\n',
@@ -88,7 +93,7 @@ export const redisCommands: Target = {
     const plainCount = replies.filter((reply) => !isPush(reply, 'subscribe') && !isPush(reply, 'unsubscribe')).length;
     mustHold(plainCount <= whole.stats.commandCount + whole.stats.brokenCount, 'no command gets two replies');
     mustHold(
-      !/^[A-Z]+ \S+ HTTP/.test(Buffer.from(input).toString('latin1')) || whole.stats.commandCount === 0,
+      !/^[A-Z]+ \S+ HTTP\//.test(Buffer.from(input).toString('latin1')) || whole.stats.commandCount === 0,
       'an HTTP request runs nothing',
     );
     return replies.length === 0 ? 'ok' : replies.map((reply) => (reply instanceof ReplyError ? reply.message : 'ok'));
@@ -123,6 +128,7 @@ async function converse(input: Uint8Array, chunkBytes: number) {
   const host: ConnectionHost = {
     backend,
     authenticator: undefined,
+    ignoresExpire: true,
     clock,
     limits: REDIS_LIMITS,
     queue: new FairQueue(clock, { tasksPerTurn: 16 }),

@@ -88,6 +88,7 @@ describe('config', () => {
       dataDir: undefined,
       httpListen: undefined,
       redisListen: undefined,
+      redisIgnoreExpire: false,
       adminListen: undefined,
       insecure: false,
       tls: undefined,

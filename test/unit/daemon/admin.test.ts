@@ -414,6 +414,7 @@ function allocConfig(store: string): AllocConfig {
     stores: [store],
     dataDir: undefined,
     httpListen: local,
+    redisIgnoreExpire: false,
     redisListen: undefined,
     workers: undefined,
     renewEveryMs: 100,

@@ -7,7 +7,7 @@ import {
   LIFT_BURST_MS,
   UIDS_MAX,
 } from '../../../../src/alloc/api/limits.js';
-import { ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
+import { DEFAULT_ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
@@ -43,7 +43,7 @@ describe('AdvanceLimiter', () => {
   const burn = (allocator: SectionAllocator, at = 0): bigint => {
     for (;;) {
       const { seq } = allocator.current(slot(at));
-      if (refusalOf(() => guard.advance(allocator, slot(at), seq + ADVANCE_MAX)) !== undefined) return seq;
+      if (refusalOf(() => guard.advance(allocator, slot(at), seq + DEFAULT_ADVANCE_MAX)) !== undefined) return seq;
     }
   };
 
@@ -61,9 +61,9 @@ describe('AdvanceLimiter', () => {
     expect(guard.advance(section, slot(0), BURST)).to.equal(BURST);
     await clock.elapse(3_600_000);
     // One more step is let in whole, whatever is left.
-    expect(burn(section) - BURST <= BigInt(DEFAULT_ADVANCE_LIMITS.uidLiftPerSecond) * 3_600n + ADVANCE_MAX).to.equal(
-      true,
-    );
+    expect(
+      burn(section) - BURST <= BigInt(DEFAULT_ADVANCE_LIMITS.uidLiftPerSecond) * 3_600n + DEFAULT_ADVANCE_MAX,
+    ).to.equal(true);
   });
 
   it('holds for a section also when one of its uids is lifted again and again after it was forgotten', () => {
@@ -86,8 +86,8 @@ describe('AdvanceLimiter', () => {
   it('counts for a section only what lifts its highest counter: an import of many uids lifts it once', () => {
     begin({ sectionLiftPerSecond: 1_000_000 });
     const section = sectionOf(0);
-    for (let at = 0; at < 1_000; at++) guard.advance(section, slot(at), ADVANCE_MAX / 64n);
-    expect(section.current(slot(999)).seq).to.equal(ADVANCE_MAX / 64n);
+    for (let at = 0; at < 1_000; at++) guard.advance(section, slot(at), DEFAULT_ADVANCE_MAX / 64n);
+    expect(section.current(slot(999)).seq).to.equal(DEFAULT_ADVANCE_MAX / 64n);
   });
 
   it('counts nothing for what must wait for a raise', () => {
@@ -128,8 +128,8 @@ describe('AdvanceLimiter', () => {
   it('limits only what has a limit', () => {
     begin({ uidLiftPerSecond: 0, sectionLiftPerSecond: 0 });
     const section = sectionOf(0);
-    for (let step = 1n; step <= 1_000n; step++) guard.advance(section, slot(0), step * ADVANCE_MAX);
-    expect(section.trueMax).to.equal(1_000n * ADVANCE_MAX);
+    for (let step = 1n; step <= 1_000n; step++) guard.advance(section, slot(0), step * DEFAULT_ADVANCE_MAX);
+    expect(section.trueMax).to.equal(1_000n * DEFAULT_ADVANCE_MAX);
   });
 
   it('leaves a counter more than a hundred years, whatever is asked for', () => {

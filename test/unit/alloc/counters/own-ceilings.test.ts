@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
 import type { CounterPages } from '../../../../src/alloc/counters/counters.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import { toRanges } from '../../../../src/alloc/handoff/releaser.js';
@@ -127,6 +128,16 @@ describe('own ceilings at the owner', () => {
     const last = keys.take(LARGE);
     expectQuietStaysLow(keys);
     expect(Number(keys.take(LARGE) - last)).to.be.within(1, Number(RAISE_BY));
+  });
+
+  it('reach the longest advance in 64 raises that the store accepts, and lift no neighbour', () => {
+    const keys = new KeySection();
+    const to = ADVANCE_MAX;
+    void keys.allocator.waitForAdvance({ slot: LARGE, to, deadlineMs: 1_000 });
+    for (let count = 0; count < 64; count++) keys.commit();
+    expect(keys.allocator.advance(LARGE, to)).to.equal(to);
+    expectQuietStaysLow(keys);
+    expect(keys.take(LARGE) > to).to.equal(true);
   });
 
   for (const perSecond of [1_000, 30_000, 1_000_000]) {

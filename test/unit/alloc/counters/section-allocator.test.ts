@@ -6,6 +6,7 @@ import {
 } from '../../../../src/alloc/counters/section-allocator.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
+import { RAISE_DELTA_MAX } from '../../../../src/model/window.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const slot = (value: number): Slot => value as Slot;
@@ -259,6 +260,20 @@ describe('SectionAllocator', () => {
     }
     expect(allocator.callsPerSecond).to.be.closeTo(20, 0.2);
     expect(allocator.callCount).to.equal(1_200);
+  });
+
+  it('takes several raises for an advance that is longer than one may be', async () => {
+    const allocator = open();
+    const to = allocator.maxSeq + 2n * RAISE_DELTA_MAX + 1n;
+    const waiting = allocator.waitForAdvance({ slot: slot(0), to, deadlineMs: clock.nowMs() + 1000 });
+    for (let count = 0; count < 3; count++) {
+      expect(allocator.advance(slot(0), to)).to.equal(undefined);
+      const raise = allocator.takeRaise()!;
+      expect(raise - allocator.maxSeq <= RAISE_DELTA_MAX).to.equal(true);
+      allocator.raised(raise);
+    }
+    await waiting;
+    expect(allocator.advance(slot(0), to)).to.equal(to);
   });
 
   it('does not take an advance for a rate: the raises after it are no larger', () => {

@@ -107,6 +107,19 @@ describe('the Redis port with TLS', () => {
     expect(await prefixesOf(redis, ['INCR a'])).to.deep.equal(['-NOAUTH']);
   });
 
+  it('closes an idle connection whose token was revoked, unless it presents another', async () => {
+    const { clock, tokens, dial } = await startSecure();
+    const [idle, renewing] = [dial(), dial()];
+    const tokenCheckMs = REDIS_LIMITS.checksPerTokenCheck * REDIS_LIMITS.lateCheckEveryMs;
+    for (const redis of [idle, renewing]) await redis.say('AUTH token-of-bob');
+    tokens.delete('token-of-bob');
+    clock.advance(tokenCheckMs);
+    await renewing.say('AUTH token-of-a-scraper');
+    clock.advance(tokenCheckMs);
+    await idle.closed;
+    expect(await renewing.say('PING')).to.equal('PONG');
+  });
+
   it('lets only a caller with a role subscribe, and closes its connection once its token is revoked', async () => {
     const { clock, tokens, dial } = await startSecure();
     const redis = dial();

@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import { systemClock } from '../../../../src/base/clock.js';
@@ -7,7 +8,7 @@ import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { SERVERS, type Server } from '../../contract/servers.js';
 import { redisFixture } from './fixture.js';
-import { encode, plain, type Value } from '../../../harness/interfaces/resp.js';
+import { encode, plain, type RespClient, type Value } from '../../../harness/interfaces/resp.js';
 import { untilTrue } from '../../../harness/until.js';
 
 /** A command, and its reply or a pattern for it. */
@@ -28,13 +29,13 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
   ],
   'rejects a count that is not in [1, 1000000], and takes no number': [
     ...['0', '-1', '1.5', '1e3', '1000001', '+1', ''].map(
-      (count): Line => [`INCRBY b ${count}`, /^-ERR INVALID_ARGUMENT: .* in \[1, 1000000\]/],
+      (count): Line => [`INCRBY b ${count}`, /^-REFUSED INVALID_ARGUMENT: .* in \[1, 1000000\]/],
     ),
     ['INCR b', 1n],
   ],
   'names the syntax of a command that is used wrongly': [
-    ['INCR', "-ERR wrong number of arguments for 'incr' command: INCR key"],
-    ['INCR c d', /^-ERR wrong number/],
+    ['INCR', "-REFUSED wrong number of arguments for 'incr' command: INCR key"],
+    ['INCR c d', /^-REFUSED wrong number/],
     ['SEQ.NEXT 42 43', /KEY or UID must come before the name of a counter, got '42'/],
     ['SEQ.NEXT UID ada', /uid must be/],
     ['SEQ.NEXT KEY c COUNT', /got ''/],
@@ -46,14 +47,16 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['INCR c', 1n],
   ],
   'refuses what a sequence cannot do, with the command to use': [
-    ['GET e', /^-ERR GET is not supported: .*gaps.*SEQ\.CURRENT/],
-    ['SET e 5', /^-ERR SET is not supported: .*SEQ\.ADVANCE/],
-    ['SET e 5 NX EX 10', /^-ERR SET is not supported/],
+    ['GET e', /^-REFUSED GET is not supported: .*gaps.*SEQ\.CURRENT/],
+    ['SET e 5', /^-REFUSED SET is not supported: .*SEQ\.ADVANCE/],
+    ...['SET e 5 NX EX 10', 'EXPIRE e 1', 'TTL e'].map(
+      (line): Line => [line, /^-REFUSED \w+ is not supported: .*redisIgnoreExpire.*lock a rate limiter for good/],
+    ),
     ...['DEL e', 'DECR e', 'EXPIRE e 1', 'EVAL x 0', 'WATCH e', 'EXISTS e', 'HINCRBY e f 1'].map(
-      (line): Line => [line, /is not supported: .*; use /],
+      (line): Line => [line, /^-REFUSED \w+ is not supported: .*; use /],
     ),
     ['SELECT 1', /only database 0/],
-    ['LPUSH e 1', /^-ERR unknown command 'LPUSH'/],
+    ['LPUSH e 1', /^-REFUSED unknown command 'LPUSH'/],
     ['__proto__', /^-ERR unknown command/],
     ['INCR e', 1n],
   ],
@@ -61,7 +64,7 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['SETNX f 100', 0n],
     ['SET f 7 NX', null],
     ['SET f 0 nx', null],
-    ['SETNX f owner-1', /^-ERR INVALID_ARGUMENT/],
+    ['SETNX f owner-1', /^-REFUSED INVALID_ARGUMENT/],
     ['INCR f', 101n],
   ],
   'answers the handshakes of clients': [
@@ -69,6 +72,10 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['CLIENT MAINT_NOTIFICATIONS on', /^-ERR unknown command 'CLIENT MAINT_NOTIFICATIONS'/],
     ['CLIENT GETNAME', null],
     ['CONFIG GET save', []],
+    ['SENTINEL MASTERS', /^-ERR SENTINEL is not supported/],
+    ['READONLY', /^-ERR unknown command/],
+    ['ROLE', ['master', 0n, []]],
+    ['PUNSUBSCRIBE', ['punsubscribe', null, 0n]],
     ['HELLO 4', /^-NOPROTO/],
     ['HELLO 3 AUTH default any SETNAME app', HELLO],
     ['CLIENT GETNAME', 'app'],
@@ -91,7 +98,7 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
       [
         1n,
         '10',
-        '-ERR INVALID_ARGUMENT: a sequence only moves forward, ' +
+        '-REFUSED INVALID_ARGUMENT: a sequence only moves forward, ' +
           "so a count must be a whole number in [1, 1000000], got '0'",
         11n,
       ],
@@ -112,6 +119,35 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
   ],
 };
 
+const WITHOUT_EXPIRY: readonly Line[] = [
+  ['INCR day', 1n],
+  ...['EXPIRE day 0', 'pexpire day 1 NX', 'EXPIREAT day 1', 'PEXPIREAT day 1 XX GT'].map((line): Line => [line, 1n]),
+  ['TTL day', -1n],
+  ['PERSIST day', 0n],
+  ['MULTI', 'OK'],
+  ['INCR day', 'QUEUED'],
+  ['EXPIRE day 60', 'QUEUED'],
+  ['EXEC', [2n, 1n]],
+  ...['NX EX 60', 'px 1 nx', 'NX EXAT 1', 'KEEPTTL NX'].map(
+    (options, at): Line => [`SET day ${at + 7} ${options}`, null],
+  ),
+  ...['EX 60', 'XX EX 60', 'NX GET', 'NX EX 60 GET', 'NX EX soon'].map(
+    (options): Line => [`SET day 100 ${options}`, /^-REFUSED SET is not supported/],
+  ),
+  ['SET day owner-1 NX EX 60', /^-REFUSED INVALID_ARGUMENT/],
+  ['EXPIRE day', /^-REFUSED wrong number/],
+  ['DEL day', /^-REFUSED DEL/],
+  ['INCR day', 11n],
+];
+
+async function play(redis: RespClient, lines: readonly Line[]): Promise<void> {
+  const replies = await Promise.all(redis.pipeline(lines.map(([command]) => command)));
+  for (const [at, [command, wanted]] of lines.entries()) {
+    if (wanted instanceof RegExp) expect(replies[at], command).to.match(wanted);
+    else expect(replies[at], command).to.deep.equal(wanted);
+  }
+}
+
 describe('the commands of the Redis port', () => {
   const { start } = redisFixture();
   let server: Server;
@@ -130,16 +166,13 @@ describe('the commands of the Redis port', () => {
 
   const startAtOwner = () => start(backend, { limits: { holdMs: 15_000 } });
 
-  for (const [title, lines] of Object.entries(DIALOGUES)) {
-    it(title, async () => {
-      const { connect } = await startAtOwner();
-      const replies = await Promise.all(connect().pipeline(lines.map(([command]) => command)));
-      for (const [at, [command, wanted]] of lines.entries()) {
-        if (wanted instanceof RegExp) expect(replies[at], command).to.match(wanted);
-        else expect(replies[at], command).to.deep.equal(wanted);
-      }
-    });
-  }
+  for (const [title, lines] of Object.entries(DIALOGUES))
+    it(title, async () => play((await startAtOwner()).connect(), lines));
+
+  it('lets an expiry succeed and do nothing if it is told to', async () => {
+    const { connect } = await start(backend, { limits: { holdMs: 15_000 }, ignoresExpire: true });
+    await play(connect(), WITHOUT_EXPIRY);
+  });
 
   it('counts a key on the counter that the other protocols use, and holds its readers', async () => {
     const redis = (await startAtOwner()).connect();
@@ -191,6 +224,32 @@ describe('the commands of the Redis port', () => {
     await page.closed;
     expect(plain(reply)).to.match(/^-ERR PROTOCOL: .*httpListen/);
     expect(gateway.stats).to.include({ commandCount: 0, brokenCount: 1 });
+  });
+
+  it('answers the inline checks that balancers send, and fails them while it drains', async () => {
+    const { gateway, connect } = await startAtOwner();
+    const check = connect();
+    const ask = async (line: string) => plain(await check.send(`${line}\r\n`));
+    expect([await ask('AUTH default "a secret"'), await ask('ping hello')]).to.deep.equal(['OK', 'hello']);
+    expect(await ask('info replication')).to.include('role:master');
+    gateway.drain();
+    for (const line of ['PING', 'info replication', 'ROLE']) expect(await ask(line)).to.match(/^-LOADING/);
+    expect(await ask('QUIT')).to.equal('OK');
+    await check.closed;
+  });
+
+  it('keeps a connection open for weeks, and has TCP probe it while it is idle', async () => {
+    const clock = new VirtualClock();
+    const { gateway, connect } = await start(fakeBackend({}), { clock, limits: { lateCheckEveryMs: 3_600_000 } });
+    const redis = connect();
+    await redis.say('PING');
+    clock.advance(14 * 86_400_000);
+    expect([await redis.say('PING'), gateway.stats.expiredCount]).to.deep.equal(['PONG', 0]);
+    if (process.platform !== 'linux') return;
+    // The sixth column names the socket's timer, and 02 is that of the probes.
+    const ports = [redis.socket.remotePort, redis.socket.localPort].map((port) => port!.toString(16).padStart(4, '0'));
+    const row = new RegExp(`:${ports[0]} \\w+:${ports[1]} \\w+ \\S+ 02:`, 'i');
+    await untilTrue(() => row.test(readFileSync('/proc/net/tcp', 'latin1')));
   });
 
   it('tells balancers that it is starting or draining, and serves clients while it drains', async () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { COMMAND_BYTES_MAX, CommandParser, WORDS_MAX } from '../../../../src/gateway/redis/parser.js';
+import { COMMAND_BYTES_MAX, CommandParser, INLINE_BYTES_MAX, WORDS_MAX } from '../../../../src/gateway/redis/parser.js';
 import { encode } from '../../../harness/interfaces/resp.js';
 
 /** Returns the commands that the chunks hold, each as its words, and then the message of the error if there is one. */
@@ -11,7 +11,7 @@ function parse(...chunks: readonly (Buffer | string)[]): (readonly string[] | st
     for (const chunk of chunks) {
       parser.push(Buffer.from(chunk));
       for (let form = parser.next(); form !== undefined; form = parser.next())
-        found.push(form === 'command' ? wordsOf(parser) : form);
+        found.push(form === 'array' ? wordsOf(parser) : [form, ...wordsOf(parser)]);
     }
   } catch (error) {
     if (!SeqError.is(error, 'PROTOCOL')) throw error;
@@ -27,11 +27,17 @@ describe('CommandParser', () => {
   it('returns the same commands wherever the input is cut', () => {
     const input = Buffer.concat([
       encode('INCR', 'a\r\nb'),
-      Buffer.from('\r\nping\r\n*0\r\n'),
+      Buffer.from('\r\nping\r\n*0\r\n auth\t"a b" \'\' c\n'),
       encode('ECHO', ''),
       encode('X', 'y'.repeat(12)),
     ]);
-    const wanted = [['INCR', 'a\r\nb'], 'inlinePing', ['ECHO', ''], ['X', 'y'.repeat(12)]];
+    const wanted = [
+      ['INCR', 'a\r\nb'],
+      ['inline', 'ping'],
+      ['inline', 'auth', 'a b', '', 'c'],
+      ['ECHO', ''],
+      ['X', 'y'.repeat(12)],
+    ];
     for (let cut = 0; cut <= input.length; cut++)
       expect(parse(input.subarray(0, cut), input.subarray(cut)), `cut at ${cut}`).to.deep.equal(wanted);
     expect(parse(...[...input].map((byte) => Buffer.of(byte)))).to.deep.equal(wanted);
@@ -41,6 +47,9 @@ describe('CommandParser', () => {
     ['POST / HTTP/1.1\r\n', 'httpListen'],
     ['G', 'httpListen'],
     ['INCR a\r\n', 'without inline commands'],
+    ['PIN ', 'without inline commands'],
+    ['SETNX a 7\r\n', 'without inline commands'],
+    [`ECHO${' '.repeat(INLINE_BYTES_MAX)}`, `at most ${INLINE_BYTES_MAX} bytes`],
     ['PING / HTTP/1.1\r\n', 'without inline commands'],
     ['\x16\x03\x01', 'without inline commands'],
     ['*1 / HTTP/1.1\r\n', 'a length must be'],
@@ -53,7 +62,7 @@ describe('CommandParser', () => {
     [`*${WORDS_MAX + 1}\r\n$4\r\nINCR\r\n`, `at most ${WORDS_MAX} words`],
     [`*1\r\n$${COMMAND_BYTES_MAX}\r\n`, `at most ${COMMAND_BYTES_MAX} bytes`],
   ] as const) {
-    it(`rejects ${JSON.stringify(input)} without waiting for more`, () => {
+    it(`rejects ${JSON.stringify(input.slice(0, 30))} without waiting for more`, () => {
       const [first, error, ...others] = parse(encode('A'), input);
       expect([first, others]).to.deep.equal([['A'], []]);
       expect(error).to.include(rule);

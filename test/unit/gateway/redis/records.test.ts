@@ -150,7 +150,7 @@ describe('writers and readers on the Redis port', () => {
     await client.key('f').write(() => undefined);
     const [ahead, news] = (await (await open()).say('SEQ.STABLE BLOCK 60000 KEY g 9 f 0')) as string[][];
     expect([ahead?.[0], news]).to.deep.equal(['g', ['f', '1']]);
-    expect(ahead?.[1]).to.match(/^-ERR OUT_OF_RANGE: .*9/);
+    expect(ahead?.[1]).to.match(/^-REFUSED OUT_OF_RANGE: .*9/);
   });
 
   it('reports an outage only if no other counter has news', async () => {

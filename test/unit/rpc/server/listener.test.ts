@@ -183,7 +183,8 @@ for (const port of PORTS) {
     });
 
     it('closes a plaintext connection at its maximum age', async () => {
-      await start();
+      // Only the Redis port has none by default.
+      await start(port.name === 'the Redis port' ? { limits: { ageMaxMs: MAX_CONNECTION_AGE_MS } } : {});
       const open = await caller();
       expect(await open.call()).to.equal(true);
       clock.advance(MAX_CONNECTION_AGE_MS + EXPIRY_CHECK_EVERY_MS);

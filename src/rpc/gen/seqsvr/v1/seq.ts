@@ -166,7 +166,7 @@ export interface CurrentResponse {
 export interface AdvanceRequest {
   /** The user ID. */
   uid: bigint;
-  /** The new value of the counter, at most 2^40 above the current one. A higher counter is unchanged. Never 0. */
+  /** The new value, by default at most 2^40 above the current one. A higher counter is unchanged. Never 0. */
   to: bigint;
   /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:

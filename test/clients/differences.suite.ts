@@ -1,0 +1,125 @@
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { blocksOf } from '../harness/blocks.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { untilReady } from '../harness/cluster/fronted-clusters.js';
+import { encode, plain, RespClient, type Value } from '../harness/interfaces/resp.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { GuardedProcess } from '../harness/processes/guarded-process.js';
+import { type RedisServer, startRedis } from '../harness/processes/redis.js';
+import { projectRoot } from '../harness/project-root.js';
+import { until } from '../harness/until.js';
+
+const LIMIT_MS = 120_000;
+const PAGE = readFileSync(join(projectRoot, 'docs/redis.md'), 'utf8');
+
+/** Dialogues in which both servers must give the same replies. A line that ends in a line feed is sent as it is. */
+const ALIKE: readonly (readonly string[])[] = [
+  ['PING', 'ping hello', 'PING a b', 'ECHO hello', 'ECHO', 'SELECT 0', 'SELECT 99', 'ROLE', 'UNWATCH', 'NOTHING'],
+  ['PING\r\n', 'ping hello\n', '\r\n  ECHO "a b"\r\n', "ECHO ''\r\n", '*0\r\nROLE\r\n', 'QUIT\r\n', 'PING'],
+  ['CLIENT GETNAME', 'CLIENT SETNAME app', 'CLIENT GETNAME', 'CLIENT NOTHING', 'HELLO 4', 'RESET', 'CLIENT GETNAME'],
+  ['INCR alike', 'INCRBY alike 10', 'SETNX alike 1', 'SET alike 1 NX', 'INCR alike'],
+  ['EXEC', 'DISCARD', 'MULTI', 'MULTI', 'PING', 'PING\r\n', 'EXEC', 'MULTI', 'NOTHING', 'EXEC', 'MULTI', 'DISCARD'],
+  ['MULTI', 'RESET', 'EXEC', 'MULTI', 'QUIT', 'PING'],
+  ['UNSUBSCRIBE', 'UNSUBSCRIBE stable:key:a', 'PUNSUBSCRIBE', 'PING'],
+  ['*1\r\n:1\r\n', 'PING'],
+];
+
+describe('the Redis port beside a real Redis', function () {
+  this.timeout(LIMIT_MS);
+  let cluster: TestCluster;
+  let redis: RedisServer;
+  const ours = (): string => cluster.addressOf('gateway-1', 'redisListen');
+  const theirs = (): string => `127.0.0.1:${redis.port}`;
+
+  before(async function () {
+    const program = findProgram('redis-server');
+    if (program === undefined) {
+      console.log('    skipped: redis-server is not installed');
+      this.skip();
+    }
+    cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'] });
+    mkdirSync(cluster.path('redis'));
+    redis = await startRedis(program, cluster.path('redis'));
+    await untilReady(ours());
+  });
+  after(async () => {
+    await redis?.stop();
+    await cluster?.dispose();
+  });
+
+  for (const lines of ALIKE) {
+    it(`answers alike: ${JSON.stringify(lines.slice(0, 4).join(', '))}`, async () => {
+      expect(await play(ours(), lines)).to.deep.equal(await play(theirs(), lines));
+    });
+  }
+
+  it("refuses each of Redis' commands on data with a word at which phpredis throws", async () => {
+    const categories = ['keyspace', 'read', 'write', 'scripting'];
+    const names = (
+      await play(
+        theirs(),
+        categories.map((category) => `ACL CAT ${category}`),
+      )
+    ).flat() as string[];
+    // These change or show nothing that a counter could depend on.
+    const commands = [...new Set(names.map((name) => name.split('|')[0]!))].filter(
+      (name) => !['memory', 'lolwut'].includes(name),
+    );
+    const replies = await play(ours(), commands);
+    expect(commands.length).to.be.above(150);
+    expect(commands.filter((_, at) => replies[at] !== '-REFUSED')).to.deep.equal([]);
+  });
+
+  it("passes HAProxy's own checks for Redis, and fails the one of the page once it drains", async function () {
+    const haproxy = findProgram('haproxy');
+    if (haproxy === undefined) this.skip();
+    const check = blocksOf(PAGE).find(({ text }) => text.includes('option tcp-check'))!.text;
+    const backends = { page: check, 'built-in': '  option redis-check' };
+    const lines = Object.entries(backends).flatMap(([name, options]) => [
+      `listen ${name}`,
+      `  bind ${cluster.path(`${name}.sock`)}`,
+      options,
+      `  server gateway ${ours()} check inter 100ms fall 1`,
+    ]);
+    const defaults = ['defaults', '  mode tcp', '  log stdout format raw local0', '  option log-health-checks'];
+    const timeouts = ['connect', 'client', 'server', 'check'].map((name) => `  timeout ${name} 5s`);
+    writeFileSync(cluster.path('checks.cfg'), [...defaults, ...timeouts, ...lines, ''].join('\n'));
+    const args = ['-db', '-n', '100', '-f', cluster.path('checks.cfg')];
+    const balancer = new GuardedProcess({ program: haproxy, args, logFile: cluster.path('checks.log') });
+    const untilLogged = (text: RegExp) =>
+      until(
+        `HAProxy logs ${text}`,
+        20_000,
+        () => text.test(readFileSync(cluster.path('checks.log'), 'utf8')) || undefined,
+      );
+    const application = new RespClient(ours());
+    try {
+      for (const name of Object.keys(backends)) await untilLogged(new RegExp(`${name}/gateway succeeded`));
+      await application.say('INCR drained');
+      const stopped = cluster.stop('gateway-1');
+      // The gateway stays while its application goes on, although it tells the balancer to leave.
+      await until('HAProxy has left', 5_000, async () => {
+        expect(await application.say('INCR drained')).to.be.a('bigint');
+        return /page\/gateway failed/.test(readFileSync(cluster.path('checks.log'), 'utf8')) || undefined;
+      });
+      await stopped;
+    } finally {
+      application.socket.destroy();
+      await balancer.stop();
+    }
+  });
+});
+
+/** Returns the reply to each line. Of an error it keeps only the first word, by which clients decide. */
+async function play(address: string, lines: readonly string[]): Promise<Value[]> {
+  const client = new RespClient(address);
+  const replies: Value[] = [];
+  for (const line of lines) {
+    const reply = plain(await client.send(line.endsWith('\n') ? line : encode(...line.split(' '))));
+    replies.push(typeof reply === 'string' ? reply.replace(/^(-\S+) .*/, '$1') : reply);
+  }
+  client.socket.destroy();
+  return replies;
+}

@@ -1,0 +1,102 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { untilReady } from '../harness/cluster/fronted-clusters.js';
+import { RespClient } from '../harness/interfaces/resp.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import { LANGUAGES } from './languages.js';
+
+const LIMIT_MS = 600_000;
+/** The lines of the page that hold this number seed their counter with it. */
+const SEED = 7_000n;
+
+/** The table "Code that you already have": its name and language, and the code in each further column. */
+const PATTERNS = (
+  readFileSync(join(projectRoot, 'docs/redis.md'), 'utf8').split('## Code that you already have')[1] ?? ''
+)
+  .split('\n## ')[0]!
+  .split('\n')
+  .flatMap((row) => {
+    const [, name, language] = /^\| (.+?) \((\w+)\) \|/.exec(row) ?? [];
+    const [works = [], refused = [], instead = []] = row
+      .split(/ \|(?= |$)/)
+      .slice(1)
+      .map((cell) => [...cell.matchAll(/`(.+?)`/g)].map(([, code = '']) => code));
+    return name === undefined ? [] : [{ name, language, refused, served: [...works, ...instead] }];
+  });
+
+/**
+ * Each language has a program that takes a URL, a key and lines of code. It runs them with the real framework, and
+ * prints `ok` and the value of each, or `error` and a message.
+ */
+describe('the patterns of docs/redis.md', function () {
+  this.timeout(LIMIT_MS);
+  let cluster: TestCluster;
+  const addressOf = (node: string): string => cluster.addressOf(node, 'redisListen');
+
+  before(async () => {
+    cluster = await TestCluster.start({
+      stores: 3,
+      allocs: 1,
+      gateways: 1,
+      extraPorts: ['redisListen'],
+      allocConfig: { redisIgnoreExpire: true, limits: { advanceMax: 2 ** 46 } },
+    });
+    await untilReady(addressOf('gateway-1'));
+  });
+  after(() => cluster?.dispose());
+
+  it('are all found on the page', () => {
+    expect(PATTERNS.map(({ name }) => name)).to.include.members(['Django', 'Rails', 'Laravel', 'Spring', 'Redisson']);
+  });
+
+  for (const { name, language: languageName, refused, served } of PATTERNS) {
+    it(`${name}: one line is refused, and the others give rising numbers above the seed`, async function () {
+      const language = LANGUAGES.find((each) => each.name === languageName)!;
+      try {
+        await language.fetch();
+      } catch (error) {
+        console.log(`    ${name} is skipped: ${messageOf(error)}`);
+        this.skip();
+      }
+      await language.build?.();
+      const seeds = served.filter((line) => line.includes(String(SEED)));
+      const takers = served.filter((line) => !seeds.includes(line));
+      // The second seed must not take the counter back.
+      const lines = [...refused, ...seeds, ...takers, ...seeds, ...takers];
+      const output = await run(language.patterns!(`redis://${addressOf('gateway-1')}`, name, lines));
+      const results = output.split('\n').filter((line) => /^(ok|error)\b/.test(line));
+      expect(results, output).to.have.length(lines.length);
+      expect([refused.length > 0, takers.length > 0]).to.deep.equal([true, true]);
+      let last = seeds.length === 0 ? 0n : SEED;
+      for (const [at, line] of lines.entries()) {
+        expect(results[at], line).to.match(at < refused.length ? /^error .*REFUSED/ : /^ok/);
+        if (!takers.includes(line)) continue;
+        const seq = BigInt(results[at]!.slice('ok '.length));
+        expect(seq > last, `${line} gave ${seq} after ${last}`).to.equal(true);
+        last = seq;
+      }
+    });
+  }
+
+  it('one key a day expires in vain on a node with redisIgnoreExpire, and is refused on another', async () => {
+    const commands = ['MULTI', 'INCR order:20300101', 'EXPIRE order:20300101 172800', 'EXEC'];
+    expect((await ask('alloc-1', commands)).at(-1)).to.have.property('1', 1n);
+    expect((await ask('gateway-1', commands)).slice(2).join()).to.match(/^-REFUSED .*redisIgnoreExpire.*,-EXECABORT/);
+  });
+
+  for (const seed of [1_893_456_000_000n, 20_300_101_000_001n, 2n ** 46n]) {
+    it(`the seed ${seed} takes one command once limits.advanceMax allows it`, async () => {
+      const key = `seeded/${seed}`;
+      expect(await ask('gateway-1', [`SET ${key} ${seed} NX`, `INCR ${key}`])).to.deep.equal([null, seed + 1n]);
+    });
+  }
+
+  async function ask(node: string, commands: readonly string[]) {
+    const redis = new RespClient(addressOf(node));
+    return Promise.all(redis.pipeline(commands)).finally(() => redis.socket.destroy());
+  }
+});
