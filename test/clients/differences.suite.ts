@@ -84,7 +84,7 @@ describe('the Redis port beside a real Redis', function () {
       `  server gateway ${ours()} check inter 100ms fall 1`,
     ]);
     const defaults = ['defaults', '  mode tcp', '  log stdout format raw local0', '  option log-health-checks'];
-    const timeouts = ['connect', 'client', 'server', 'check'].map((name) => `  timeout ${name} 5s`);
+    const timeouts = ['connect', 'client', 'server', 'check'].map((name) => `  timeout ${name} 1s`);
     writeFileSync(cluster.path('checks.cfg'), [...defaults, ...timeouts, ...lines, ''].join('\n'));
     const args = ['-db', '-n', '100', '-f', cluster.path('checks.cfg')];
     const balancer = new GuardedProcess({ program: haproxy, args, logFile: cluster.path('checks.log') });

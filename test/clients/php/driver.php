@@ -15,20 +15,17 @@ $answer = function (mixed $reply): void {
     echo implode(' ', $flat), "\n";
 };
 
-// phpredis calls back until the callback throws, so the requests up to `unsubscribe` are read from there.
-$subscribe = function (Redis $redis, string $channel) use ($words, $answer): void {
+// phpredis never returns from `subscribe`, so the requests that follow are served from its callback.
+$subscribe = function (Redis $redis, string $channel, callable $serve) use ($words, $answer): void {
     $answer([]);
     $words();
-    try {
-        $redis->subscribe([$channel], function (Redis $redis, string $channel, string $text) use ($words, $answer) {
-            $answer([$channel, $text]);
-            if ($words()[0] === 'unsubscribe') {
-                throw new UnderflowException();
-            }
-        });
-    } catch (UnderflowException) {
-        $redis->close();
-    }
+    $redis->subscribe([$channel], function (Redis $redis, string $channel, string $text) use ($words, $answer, $serve) {
+        $answer([$channel, $text]);
+        if ($words()[0] === 'unsubscribe') {
+            $answer($redis->unsubscribe([$channel]));
+            $serve();
+        }
+    });
 };
 
 $batch = function (Redis $redis, array $keys): array {
@@ -38,30 +35,33 @@ $batch = function (Redis $redis, array $keys): array {
     return $redis->exec();
 };
 
-while (true) {
-    $args = $words();
-    $verb = array_shift($args);
-    try {
-        if ($verb === 'connect') {
-            $url = parse_url($args[0]);
-            $redis = new Redis();
-            $redis->connect(($url['scheme'] === 'rediss' ? 'tls://' : '') . $url['host'], $url['port']);
-            if (isset($url['pass'])) {
-                $redis->auth($url['pass']);
+$serve = function () use (&$serve, $words, $answer, $subscribe, $batch): void {
+    while (true) {
+        $args = $words();
+        $verb = array_shift($args);
+        try {
+            if ($verb === 'connect') {
+                $url = parse_url($args[0]);
+                $redis = new Redis();
+                $redis->connect(($url['scheme'] === 'rediss' ? 'tls://' : '') . $url['host'], $url['port']);
+                if (isset($url['pass'])) {
+                    $redis->auth($url['pass']);
+                }
             }
+            // An error that phpredis does not throw becomes an empty reply, which every check rejects.
+            $answer(match ($verb) {
+                'connect' => $redis->echo('connected'),
+                'subscribe' => $subscribe($redis, $args[0], $serve),
+                'incr' => $redis->incr($args[0]),
+                'incrby' => $redis->incrBy($args[0], (int) $args[1]),
+                'get' => $redis->get($args[0]),
+                'pipeline' => $batch($redis->pipeline(), $args),
+                'multi' => $batch($redis->multi(), $args),
+                default => $redis->rawCommand(...$args),
+            });
+        } catch (RedisException $error) {
+            echo 'error ', $error->getMessage(), "\n";
         }
-        // An error that phpredis does not throw becomes an empty reply, which every check rejects.
-        $answer(match ($verb) {
-            'connect' => $redis->echo('connected'),
-            'subscribe' => $subscribe($redis, $args[0]),
-            'incr' => $redis->incr($args[0]),
-            'incrby' => $redis->incrBy($args[0], (int) $args[1]),
-            'get' => $redis->get($args[0]),
-            'pipeline' => $batch($redis->pipeline(), $args),
-            'multi' => $batch($redis->multi(), $args),
-            default => $redis->rawCommand(...$args),
-        });
-    } catch (RedisException $error) {
-        echo 'error ', $error->getMessage(), "\n";
     }
-}
+};
+$serve();
