@@ -1,14 +1,24 @@
 // Transfers leadership away from a StoreSvr that is about to stop, so that nobody waits for an election.
 // Run `node hand-over.mjs --config store.yaml`, or set SEQSVR_CONFIG, in a preStop hook or ExecStop.
+// With SEQSVR_HOLD_STOP=true it first waits, without a limit, while the quorum needs this store.
 // It always exits with 0, because stopping is safe even if the transfer fails.
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { parse } from 'yaml';
 
 /** Keep this short: a failed transfer costs only one election. */
 const LIMIT = '5s';
+const CHECK_EVERY_MS = 2_000;
+/** A cluster that has served nothing for this long, as after an uninstall, has nothing left to protect. */
+const UNSERVED_MAX_MS = 30_000;
+/** Until then, DNS caches may still have the former address of a store that has restarted. */
+const DNS_CACHE_MS = 33_000;
+const CAUGHT_UP_LAG_MAX = 100;
+/** The states in `cluster status` of stores that no quorum counts on. */
+const VOTELESS = ['learner', 'joining', 'removed'];
 const program = process.env['SEQSVR_PROGRAM'] ?? fileURLToPath(new URL('../dist/src/cli/main.js', import.meta.url));
 const [flag, file = process.env['SEQSVR_CONFIG']] = process.argv.slice(2);
 
@@ -18,11 +28,33 @@ try {
   const config = parse(readFileSync(file, 'utf8'));
   const { name } = config;
   const connection = connectionOf(config);
+  if (process.env['SEQSVR_HOLD_STOP'] === 'true') await whileNeeded(name, connection);
   const leader = JSON.parse(await seqctl(connection, 'leader', 'show', '-o', 'json'));
   if (leader.name === name) console.log(await seqctl(connection, 'leader', 'transfer'));
   else console.log(`${leader.name} leads, so ${name} has nothing to hand over`);
 } catch (error) {
   console.error(`no hand-over: ${error.message}`);
+}
+
+async function whileNeeded(name, connection) {
+  for (let servedAtMs = performance.now(); performance.now() - servedAtMs < UNSERVED_MAX_MS; ) {
+    // A cluster that is not healthy is described too, with another exit code.
+    const text = await seqctl(connection, 'cluster', 'status', '-o', 'json').catch((error) => error.stdout);
+    const { nodes = [] } = JSON.parse(text || '{}');
+    const stores = nodes.filter(({ role }) => role === 'store');
+    if (stores.length > 0 && mayStop(name, stores)) return;
+    if (nodes.some(({ state }) => state === 'serving')) servedAtMs = performance.now();
+    await sleep(CHECK_EVERY_MS);
+  }
+}
+
+/** A store may stop if it has no vote, or if every other voter is back. */
+function mayStop(name, stores) {
+  const own = stores.find((store) => store.name === name);
+  if (own === undefined || [...VOTELESS, 'quarantined', 'replaced'].includes(own.state)) return true;
+  const isBack = ({ state, lag, uptimeMs }) =>
+    ['leader', 'follower'].includes(state) && Number(lag) <= CAUGHT_UP_LAG_MAX && uptimeMs >= DNS_CACHE_MS;
+  return stores.every((store) => store === own || VOTELESS.includes(store.state) || isBack(store));
 }
 
 /** With TLS, uses the store's own certificate and dials the advertised address, which that certificate names. */

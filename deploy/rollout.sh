@@ -1,6 +1,6 @@
 #!/bin/sh
-# Replaces the stores and AllocSvrs whose pods are older than their StatefulSet, one at a time, and stops at the first
-# that does not return.
+# Waits until all stores and AllocSvrs are up to date, and stops at the first that does not return. With the strategy
+# OnDelete it replaces their pods itself, one at a time. Otherwise it replaces only outdated pods that are down.
 # Run it after `helm upgrade`, `helm rollback` or `kubectl apply`. It is safe to interrupt and to run again.
 # See docs/kubernetes.md.
 set -eu
@@ -8,7 +8,7 @@ set -eu
 usage() {
   cat >&2 <<USAGE
 usage: $0 [--rollback] [--timeout SECONDS] NAMESPACE [RELEASE]
-  --rollback  replace the AllocSvrs before the stores
+  --rollback  with OnDelete, replace the AllocSvrs before the stores
   --timeout   the limit of each wait; default 600
   RELEASE     the Helm release, if the namespace has several
 USAGE
@@ -35,20 +35,38 @@ main() {
   operator=$(the deployment seqctl)
   kube rollout status "$operator" --timeout "${timeout}s" > /dev/null
   leader=$(seqctl leader show -o json | sed -n 's/.*"name": *"\([^"]*\)".*/\1/p')
-  plan=$(for role in $roles; do plan "$role"; done)
+  former=none
+  until
+    plan=$(for role in $roles; do plan "$role"; done) || exit 1
+    [ "$plan" = "$former" ] || { former=$plan; progress=$(date +%s); }
+    follow
+  do
+    [ $(($(date +%s) - progress)) -le "$timeout" ] || fail "$(planned rolling | xargs) did not roll within $timeout s"
+    sleep 2
+  done
+  echo 'All stores and AllocSvrs are up to date.'
+}
 
+# Carries out the plan. Fails if Kubernetes still has pods to replace.
+follow() {
   # No other node may stop while one is down, so those go first. They may need each other to become ready.
   for pod in $(planned down); do revive "$pod"; done
   for pod in $(planned down) $(planned current-down); do await "$pod" or-joining; done
   for role in $roles; do
     for pod in $(planned "$role") $(planned "$role-leader"); do replace "$pod" "$role"; done
   done
-  echo 'All stores and AllocSvrs are up to date.'
+  [ -z "$(planned rolling)" ]
 }
 
 kube() { kubectl --namespace "$namespace" "$@"; }
 seqctl() { kube exec "$operator" -- seqctl "$@"; }
 planned() { echo "$plan" | sed -n "s/^$1 //p"; }
+
+# Argument: POD. Prints the path to the status of its node, which a mesh may have given a neighbour.
+container() {
+  set -- "${1%-*}"
+  echo ".status.containerStatuses[?(@.name==\"${1##*-}\")]"
+}
 
 fail() {
   echo "The rollout has stopped: $*." >&2
@@ -63,22 +81,30 @@ the() {
   echo "$found"
 }
 
-# Argument: ROLE. Prints a line "GROUP POD" for each pod that is outdated or not ready.
+# Argument: ROLE. Prints a line "GROUP POD" for each pod that is outdated or not ready. The group `rolling` is left to
+# Kubernetes: deleting a store beside it would get past the hook, which reserves nothing.
 plan() {
   owner=$(the statefulset "$1") || exit 1
   generation=$(kube get "$owner" --output 'jsonpath={.metadata.generation}') || exit 1
   kube wait "$owner" --for "jsonpath={.status.observedGeneration}=$generation" \
     --timeout "${timeout}s" > /dev/null || exit 1
   wanted=$(kube get "$owner" --output 'jsonpath={.status.updateRevision}') || exit 1
+  spec=$(kube get "$owner" --output 'jsonpath={.spec.updateStrategy.type} {.spec.replicas}') || exit 1
   fields='{.metadata.name} {.metadata.labels.controller-revision-hash} {.status.conditions[?(@.type=="Ready")].status}'
+  fields="$fields/{.metadata.deletionTimestamp}"
   pods=$(kube get pods --selector "$selector=$1" --output "jsonpath={range .items[*]}$fields{\"\\n\"}{end}") || exit 1
+  if [ "${spec% *}" = RollingUpdate ] && [ "$(echo "$pods" | grep -c .)" -lt "${spec#* }" ]; then
+    echo "rolling $owner"
+  fi
   [ -n "$pods" ] || return 0
-  echo "$pods" | while read -r pod revision ready; do
-    case $revision:$ready:$pod in
-      "$wanted":True:*) ;;
-      "$wanted":*) echo "current-down $pod" ;;
-      *:True:"$leader") echo "$1-leader $pod" ;;
-      *:True:*) echo "$1 $pod" ;;
+  echo "$pods" | while read -r pod revision state; do
+    case ${spec% *}:$revision:$state:$pod in
+      RollingUpdate:*/[0-9]*) echo "rolling $pod" ;;
+      *:"$wanted":True/*) ;;
+      *:"$wanted":*) echo "current-down $pod" ;;
+      RollingUpdate:*:True/*) echo "rolling $pod" ;;
+      *:True/*:"$leader") echo "$1-leader $pod" ;;
+      *:True/*) echo "$1 $pod" ;;
       *) echo "down $pod" ;;
     esac
   done
@@ -87,7 +113,7 @@ plan() {
 # Argument: POD. Deletes a pod that is not ready. Only a running member can be missed.
 revive() {
   echo "Replacing $1"
-  running=$(kube get pod "$1" --ignore-not-found --output 'jsonpath={.status.containerStatuses[0].state.running}')
+  running=$(kube get pod "$1" --ignore-not-found --output "jsonpath={$(container "$1").state.running}")
   if [ -n "$running" ] && ! is_stranger "$1"; then
     seqctl cluster can-stop "$1" --wait --timeout "${timeout}s" || fail "$1 may not stop now"
   fi
@@ -115,7 +141,7 @@ replace() {
 # Gives up early if it keeps crashing.
 await() {
   deadline=$(($(date +%s) + timeout))
-  container='.status.containerStatuses[0]'
+  container=$(container "$1")
   fields="{.status.conditions[?(@.type==\"Ready\")].status}/"
   fields="${fields}{$container.started}:{$container.restartCount}:{$container.state.running}"
   while [ "$(date +%s)" -le "$deadline" ]; do
@@ -123,7 +149,7 @@ await() {
       True/*) return ;;
       */true:*) case ${2:-}:${1%-*} in or-joining:*store) if is_stranger "$1"; then return; fi ;; esac ;;
       *:[1-9]*:)
-        kube logs "$1" --tail 20 >&2 || true
+        kube logs "$1" --all-containers --tail 20 >&2 || true
         fail "$1 keeps crashing"
         ;;
     esac

@@ -29,10 +29,6 @@ const REWRITES = [
   [/^ *annotations:(?: \{.*\}|\n *checksum\/config: .*)\n/gm, ''],
   [/-config-[0-9a-f]{8}\b/g, '-config'],
   [/image: seqsvr:.*/g, 'image: seqsvr'],
-  [
-    /^( *)type: OnDelete\n/gm,
-    '$&$1# Removes the default that the API server gave to an existing StatefulSet.\n$1rollingUpdate: null\n',
-  ],
 ];
 
 const files = new Map([...kustomizeFiles(), ...ruleFiles()]);

@@ -7,6 +7,11 @@ const FILE = 'stores.json';
 /** A cluster has at most 7 members, even during a membership change. A file with far more is invalid. */
 const STORES_MAX = 64;
 
+interface Known extends KnownStores {
+  /** The IP addresses of the AllocSvr that wrote the file. They are only a hint, which older releases ignore. */
+  readonly hostAddresses?: readonly string[] | undefined;
+}
+
 /**
  * Persists the founding that an AllocSvr has served, and its stores, since those in the config file may all have been
  * replaced. Without the file, the AllocSvr trusts its config file alone.
@@ -21,7 +26,7 @@ export class KnownStoresFile {
   }
 
   /** Returns `undefined` if the file is missing or invalid. Rejects on other I/O errors. */
-  async read(): Promise<KnownStores | undefined> {
+  async read(): Promise<Known | undefined> {
     try {
       return parse(JSON.parse(await readFile(join(this.#folder, FILE), 'utf8')));
     } catch (error) {
@@ -31,7 +36,7 @@ export class KnownStoresFile {
   }
 
   /** Replaces the file atomically. Writes run in call order and reject on I/O errors. */
-  write(known: KnownStores): Promise<void> {
+  write(known: Known): Promise<void> {
     const writing = this.#writing.then(() => this.#write(known));
     this.#writing = writing.catch(() => undefined);
     return writing;
@@ -42,12 +47,13 @@ export class KnownStoresFile {
     return rm(join(this.#folder, FILE), { force: true });
   }
 
-  async #write({ clusterId, foundingId, stores }: KnownStores): Promise<void> {
+  async #write({ clusterId, foundingId, stores, hostAddresses }: Known): Promise<void> {
     await mkdir(this.#folder, { recursive: true });
     const path = join(this.#folder, FILE);
     const file = await open(`${path}.new`, 'w');
     try {
-      await file.writeFile(`${JSON.stringify({ format: 1, clusterId, foundingId, stores }, undefined, 2)}\n`);
+      const content = { format: 1, clusterId, foundingId, stores, hostAddresses };
+      await file.writeFile(`${JSON.stringify(content, undefined, 2)}\n`);
       await file.sync();
     } finally {
       await file.close();
@@ -56,13 +62,15 @@ export class KnownStoresFile {
   }
 }
 
-function parse(value: unknown): KnownStores | undefined {
+function parse(value: unknown): Known | undefined {
   if (typeof value !== 'object' || value === null) return undefined;
-  const { clusterId, foundingId, stores } = value as Partial<Record<string, unknown>>;
-  const isList =
-    Array.isArray(stores) && stores.length <= STORES_MAX && stores.every((store) => typeof store === 'string');
-  if (!isId(clusterId) || !isList || (foundingId !== undefined && !isId(foundingId))) return undefined;
-  return { clusterId, ...optional('foundingId', foundingId), stores };
+  const { clusterId, foundingId, stores, hostAddresses } = value as Partial<Record<string, unknown>>;
+  if (!isId(clusterId) || !isList(stores) || (foundingId !== undefined && !isId(foundingId))) return undefined;
+  return { clusterId, ...optional('foundingId', foundingId), stores, ...(isList(hostAddresses) && { hostAddresses }) };
+}
+
+function isList(value: unknown): value is string[] {
+  return Array.isArray(value) && value.length <= STORES_MAX && value.every((item) => typeof item === 'string');
 }
 
 function isId(value: unknown): value is string {

@@ -52,6 +52,8 @@ export interface AllocServerOptions {
   readonly saved?: SavedCounters;
   /** Replaces the file of known stores in `dataDir` with other storage. */
   readonly knownStores?: Pick<KnownStoresFile, 'read' | 'write'>;
+  /** The IP addresses of this process, to be saved with the known stores. */
+  readonly hostAddresses?: readonly string[] | undefined;
   /** Chosen by the supervisor that spawned this process. Defaults to a random one. */
   readonly incarnation?: Incarnation;
   /** Interval between lease renewals, at most a quarter of the lease. */
@@ -226,7 +228,9 @@ async function connectToStores(options: AllocServerOptions): Promise<StoreClient
     founding: known,
     onStores: (found) => {
       // A full disk must not end the process here, because the next start can still use the configured stores.
-      file?.write(found).catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
+      file
+        ?.write({ ...found, ...optional('hostAddresses', options.hostAddresses) })
+        .catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
     },
     clock,
     random,

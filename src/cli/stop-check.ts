@@ -22,7 +22,16 @@ export interface StopVerdict {
 }
 
 export interface Obstacle {
-  readonly kind: 'noLeader' | 'quorum' | 'catchUp' | 'absent' | 'lastAlloc' | 'moving' | 'paused' | 'dataDeleted';
+  readonly kind:
+    | 'noLeader'
+    | 'quorum'
+    | 'catchUp'
+    | 'absent'
+    | 'lastAlloc'
+    | 'moving'
+    | 'paused'
+    | 'dataDeleted'
+    | 'certificate';
   /** The node that needs attention, if it is a single one. */
   readonly node?: string;
   readonly message: string;
@@ -90,6 +99,7 @@ export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdi
     obstacles.push(
       ...nodes.filter(stays).flatMap(({ obstacle }) => obstacle ?? []),
       ...unsettledSections(arbiter, leader),
+      ...badCertificates(answers),
     );
   const isLeader = leader.members.some(({ id, name }) => id === leader.nodeId && names.includes(name));
   return { names, canStop: obstacles.length === 0, isLeader, obstacles };
@@ -200,6 +210,17 @@ function deletedData(names: readonly string[], answers: readonly NodeAnswer[]): 
         node: status.name,
         message: `files of ${status.name} were deleted, so a stop loses its data`,
       },
+    ];
+  });
+}
+
+/** Such a node may work on, but it would not come back from any restart, planned or not. */
+function badCertificates(answers: readonly NodeAnswer[]): Obstacle[] {
+  return answers.flatMap(({ status }): Obstacle[] => {
+    const alarm = status?.alarms.find(({ kind }) => kind === 'CERTIFICATE');
+    if (status === undefined || alarm === undefined) return [];
+    return [
+      { kind: 'certificate', node: status.name, message: `${status.name} could not connect anew: ${alarm.what}` },
     ];
   });
 }

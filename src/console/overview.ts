@@ -38,6 +38,7 @@ const ALARM_RUNBOOKS: Readonly<Record<string, string>> = {
   NOSPACE: 'SeqsvrDiskLow',
   CLOCK_JUMP: 'SeqsvrClockJumps',
   ORDER: 'SeqsvrSecondOwner',
+  CERTIFICATE: 'SeqsvrCertificateExpiry',
 } satisfies Record<AlarmKind, string>;
 
 export interface Decision {

@@ -3,11 +3,11 @@ import { AllocServer } from '../alloc/server.js';
 import { optional } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { AllocConfig } from '../config/config.js';
-import { ActiveAlarms } from '../model/alarms.js';
 import type { Cost } from '../model/operation.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
+import { outlastDnsCaches } from './dns-caches.js';
 import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
@@ -47,7 +47,7 @@ export const ALLOC_LEVELS = {
 
 /** The composition root of an AllocSvr: wires it to the clock, randomness and log of the process. */
 export function serveAlloc(config: AllocConfig, context: ProcessContext): Promise<Running> {
-  const security = nodeSecurity(config.tls, context);
+  const security = nodeSecurity(config, context);
   return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 
@@ -98,19 +98,20 @@ function startWithGateways(
 async function startAlloc(
   config: AllocConfig,
   context: ProcessContext,
-  { transport }: NodeSecurity,
+  { transport, alarms }: NodeSecurity,
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly server: AllocServer }> {
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
-  const alarms = new ActiveAlarms();
   const observers = [
     logEvent,
     allocAlarms(alarms, context.clock),
     ...(telemetry === undefined ? [] : [telemetry.observe]),
   ];
+  const hostAddresses = await outlastDnsCaches(config, context);
   const server = await AllocServer.start({
+    hostAddresses,
     alarms,
     adminStatus: () => telemetry?.adminStatus(),
     id: config.name,

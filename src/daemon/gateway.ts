@@ -34,7 +34,7 @@ const CHECK_IN_LIMIT_MS = 1_000;
 
 /** The composition root of the role `gateway`. Resolves with the first routing table, however long that takes. */
 export function serveGateway(config: GatewayConfig, context: ProcessContext): Promise<Running> {
-  const security = nodeSecurity(config.tls, context);
+  const security = nodeSecurity(config, context);
   return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 

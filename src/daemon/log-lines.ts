@@ -83,6 +83,11 @@ export const LINE_DOCS = {
         'the result of an already completed call (`earlier`). Investigate immediately.',
       fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
     },
+    awaitingDns: {
+      level: 'info',
+      when: 'An AllocSvr has a new IP address, and joins only when DNS caches have dropped the old one.',
+      fields: ['name', 'waitMs'],
+    },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },
     processStopping: { level: 'info', when: 'A signal or the supervisor asked the node to stop.', fields: ['signal'] },
     processStopped: { level: 'info', when: 'The node stopped cleanly.', fields: [] },

@@ -1,6 +1,9 @@
 import type { Clock } from '../base/clock.js';
 import { EventThrottle } from '../base/observer.js';
-import type { TlsConfig, TlsFiles } from '../config/tls.js';
+import type { NodeConfig } from '../config/config.js';
+import type { TlsFiles } from '../config/tls.js';
+import { bareHostOf } from '../model/address.js';
+import { ActiveAlarms } from '../model/alarms.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
 import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.js';
 import type { TlsIdentity } from '../rpc/auth/tls.js';
@@ -25,15 +28,19 @@ export interface NodeSecurity {
    * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts; 'caller:ROLE/NAME' is a recent caller's.
    */
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
+  /** The alarms of the process. CERTIFICATE is kept up to date here. */
+  readonly alarms: ActiveAlarms;
   /** Stops watching the certificate and token files. */
   readonly close: () => void;
 }
 
-/** Loads the files of `tls` and watches them until closed. Throws INVALID_ARGUMENT if one is unreadable or invalid. */
+/** Loads a node's TLS files and watches them until closed. Throws INVALID_ARGUMENT if one is unreadable or invalid. */
 export function nodeSecurity(
-  tls: TlsConfig | undefined,
+  config: NodeConfig,
   { clock, log: nodeLog }: { readonly clock: Clock; readonly log: NodeLog },
 ): NodeSecurity {
+  const { tls } = config;
+  const alarms = new ActiveAlarms();
   const log = nodeLog.component('security');
   const audit = eventLogger<AuditEvent>(nodeLog.component('audit'));
   const blocks = new EventThrottle({ clock });
@@ -45,31 +52,44 @@ export function nodeSecurity(
       transport: plain,
       peerTransport: plain,
       callers: undefined,
+      alarms,
       certificatesLeft: () => ({}),
       close: () => undefined,
     };
   }
   const closers: (() => void)[] = [];
+  /** By the file of each certificate. */
+  const troubles = new Map<string, string>();
   const tokens = tls.tokens === undefined ? undefined : track(watchTokenFile(tls.tokens, { clock, log })).lookup;
   const callers = securityOf('listen', tls, tokens);
   const transport = transportOf(callers);
   const peers = tls.peer === undefined ? undefined : securityOf('peerListen', tls.peer, undefined);
-  const peerTransport = peers === undefined ? transport : transportOf(peers);
+  // Streams between stores last for a day, and would hide a certificate that the others do not trust yet.
+  const peerTransport = peers === undefined ? transport : transportOf({ ...peers, closesOnRenewal: true });
   const certificatesLeft = (): Readonly<Record<string, number>> => ({
     ...secondsLeft('listen', callers.identity, clock),
     ...callers.authenticator.certificatesLeft(clock.wallMs()),
     ...(peers === undefined ? {} : secondsLeft('peerListen', peers.identity, clock)),
   });
-  return { transport, callers, peerTransport, certificatesLeft, close: () => closers.forEach((close) => close()) };
+  const close = (): void => closers.forEach((closer) => closer());
+  return { transport, callers, peerTransport, certificatesLeft, alarms, close };
 
   function track<Watcher extends { readonly close: () => void }>(watcher: Watcher): Watcher {
     closers.push(watcher.close);
     return watcher;
   }
 
-  function securityOf(port: string, files: TlsFiles, lookup: TokenLookup | undefined): ServerSecurity {
+  function noteTrouble(file: string, trouble: string | undefined): void {
+    if (trouble === undefined) troubles.delete(file);
+    else troubles.set(file, `${file}: ${trouble}`);
+    if (troubles.size === 0) alarms.disarm('CERTIFICATE');
+    else alarms.raise('CERTIFICATE', [...troubles.values()].join('; '), clock.wallMs());
+  }
+
+  function securityOf(port: 'listen' | 'peerListen', files: TlsFiles, lookup: TokenLookup | undefined): ServerSecurity {
+    const onChecked = (trouble: string | undefined): void => noteTrouble(files.cert, trouble);
     return {
-      identity: track(watchTlsFiles(files, { clock, log })).identity,
+      identity: track(watchTlsFiles(files, { clock, log, host: dialedHostOf(config, port), onChecked })).identity,
       // With a token file, a caller may present a token instead of a certificate.
       isCertificateRequired: lookup === undefined,
       authenticator: new Authenticator(lookup),
@@ -80,6 +100,13 @@ export function nodeSecurity(
   function transportOf(security: ServerSecurity): Transport {
     return nodeTransport({ dial: { identity: security.identity }, serve: security, audit, onBlocked });
   }
+}
+
+/** No other node dials a gateway. */
+function dialedHostOf(config: NodeConfig, port: 'listen' | 'peerListen'): string | undefined {
+  if (config.role === 'gateway') return undefined;
+  if (config.role === 'alloc') return bareHostOf(config.advertise ?? config.listen);
+  return bareHostOf(port === 'listen' ? config.advertise : config.peerAdvertise);
 }
 
 /** Starts a node, and closes `security` when the node stops or fails to start. */

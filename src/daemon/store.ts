@@ -1,7 +1,6 @@
 import { messageOf } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { StoreConfig } from '../config/config.js';
-import { ActiveAlarms } from '../model/alarms.js';
 import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots } from '../model/keys.js';
 import type { Transport } from '../rpc/transport.js';
 import { QuarantineServer } from '../store/api/quarantine-server.js';
@@ -44,7 +43,7 @@ export const STORE_LEVELS = {
 
 /** The composition root of a StoreSvr: wires it and its arbiter to the clock, randomness and log of the process. */
 export function serveStore(config: StoreConfig, context: ProcessContext): Promise<Running> {
-  const security = nodeSecurity(config.tls, context);
+  const security = nodeSecurity(config, context);
   return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 
@@ -112,7 +111,7 @@ async function startStore(
   const { cluster, geometry, lease, raiseBy, writeTimeoutMs, keySlots = DEFAULT_KEY_SLOT_COUNT } = config;
   const logEvent = eventLogger<StoreEvent>(log.component('store'), STORE_LEVELS);
   const arbiterLog = log.component('arbiter');
-  const alarms = new ActiveAlarms();
+  const { alarms } = security;
   let disk: DiskMonitor | undefined;
   const observe = observeAll(
     logEvent,

@@ -15,10 +15,11 @@ import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { type Incarnation, parseIncarnation } from '../model/ids.js';
 import { EXIT } from './exit.js';
+import { DNS_CACHE_MS } from './dns-caches.js';
 import { INCARNATION_ENV, KILL_AFTER_MS, type ReadyMessage, type StopMessage, SUPERVISED_ENV } from './process.js';
 
 /** How long a node may take from spawn to serving. */
-const READY_LIMIT_MS = 30_000;
+const READY_LIMIT_MS = 30_000 + DNS_CACHE_MS;
 /** While a child keeps crashing, the restart delay doubles from the minimum up to the maximum. */
 const RESTART_MIN_MS = 200;
 const RESTART_MAX_MS = 5_000;

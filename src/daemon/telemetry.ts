@@ -280,6 +280,7 @@ export function storeTelemetry(options: {
     checks: [
       { name: 'leader known', isPassed: () => server?.node.raft.leaderId !== undefined },
       { name: 'cluster founded', isPassed: () => server?.node.state.cluster !== undefined },
+      { name: 'caught up', onlyFor: 'caught-up', isPassed: () => server?.node.isCaughtUp() ?? false },
     ],
     adminStatus: () => ({
       adminAddress,

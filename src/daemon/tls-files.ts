@@ -3,7 +3,15 @@ import { type Clock, every, wallMsOf } from '../base/clock.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { decodeText, readSmallFile } from '../base/text-file.js';
 import type { TlsConfig, TlsFiles } from '../config/tls.js';
-import { readCertificates, type TlsMaterial, usableMaterial } from '../rpc/auth/tls-material.js';
+import { principalOfAltNames, uriOf } from '../rpc/auth/access.js';
+import {
+  chainsToRoot,
+  invalidMaterial,
+  namesHost,
+  readCertificates,
+  type TlsMaterial,
+  usableMaterial,
+} from '../rpc/auth/tls-material.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import type { ComponentLog } from './log-lines.js';
 
@@ -11,6 +19,8 @@ import type { ComponentLog } from './log-lines.js';
 export const RELOAD_EVERY_MS = 10_000;
 /** A certificate that expires within this time causes a warning. */
 export const EXPIRES_SOON_MS = 14 * 86_400_000;
+/** The extended key usages of a server and of a client (RFC 5280, 4.2.1.12). */
+const TLS_USES = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
 
 /** Reads the TLS files of a node or command. Throws INVALID_ARGUMENT naming a file that cannot be read. */
 export function readTls({
@@ -43,35 +53,54 @@ interface WatchedFiles {
   readonly close: () => void;
 }
 
+interface WatchOptions {
+  readonly clock: Clock;
+  readonly log: ComponentLog<'security'>;
+  /** The host at which other nodes dial this one, if any do. */
+  readonly host?: string | undefined;
+  /** Called after each check, with the reason why the node could not connect with its files after a restart. */
+  readonly onChecked?: (trouble: string | undefined) => void;
+}
+
 /**
- * Loads a TLS identity and reloads it when its files change. An invalid or half-written update is logged once and
- * ignored. Each load warns if the certificate expires soon. Throws INVALID_ARGUMENT if the files are invalid at the
- * start.
+ * Loads a TLS identity and reloads it when its files change. An update that is invalid, half-written or worse than the
+ * identity in use is logged once and ignored. Each load warns if the certificate expires soon. Throws INVALID_ARGUMENT
+ * if the files are invalid at the start.
  */
-export function watchTlsFiles(
-  files: TlsFiles,
-  { clock, log }: { readonly clock: Clock; readonly log: ComponentLog<'security'> },
-): WatchedFiles {
-  let seen = readTls(files);
-  const identity = new TlsIdentity(seen, { allowsNoRoots: true });
+export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: WatchOptions): WatchedFiles {
+  let loaded = readTls(files);
+  const identity = new TlsIdentity(loaded, { allowsNoRoots: true });
   for (const reason of identity.problems)
     log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
   warnIfExpiring(identity.material);
+  const flawOf = (material: TlsMaterial): string | undefined =>
+    findFlaw(material, { inUse: identity.material, host, wallMs: clock.wallMs() });
+  let refusal: string | undefined;
+  onChecked?.(flawOf(identity.material));
   const close = every(clock, RELOAD_EVERY_MS, () => {
-    let found: TlsMaterial | undefined;
     try {
-      found = readTls(files);
-      if (found.ca === seen.ca && found.cert === seen.cert && found.key === seen.key) return;
-      identity.replace(found);
-      log.write('info', 'certificateReplaced', { cert: files.cert, ...expiryOf(identity.material) });
-      warnIfExpiring(identity.material);
+      reload();
+      refusal = undefined;
     } catch (error) {
-      log.write('error', 'certificateRefused', { cert: files.cert, reason: messageOf(error) });
+      if (messageOf(error) !== refusal)
+        log.write('error', 'certificateRefused', { cert: files.cert, reason: messageOf(error) });
+      refusal = messageOf(error);
     }
-    // Rejected content is not retried until it changes. A failed read is retried.
-    if (found !== undefined) seen = found;
+    onChecked?.(refusal ?? flawOf(identity.material));
   });
   return { identity, close };
+
+  function reload(): void {
+    const found = readTls(files);
+    if (found.ca === loaded.ca && found.cert === loaded.cert && found.key === loaded.key) return;
+    const { material, problems } = usableMaterial(found);
+    const flaw = problems.length === 0 ? flawOf(material) : undefined;
+    if (flaw !== undefined && flawOf(identity.material) === undefined) throw invalidMaterial(flaw);
+    identity.replace(found);
+    loaded = found;
+    log.write('info', 'certificateReplaced', { cert: files.cert, ...expiryOf(identity.material) });
+    warnIfExpiring(identity.material);
+  }
 
   function warnIfExpiring(material: TlsMaterial): void {
     const { endsAt, endsInMs } = expiryOf(material);
@@ -83,6 +112,30 @@ export function watchTlsFiles(
     const endsAt = cert === undefined ? '' : new X509Certificate(cert).validTo;
     return { endsAt, endsInMs: wallMsOf(endsAt) - clock.wallMs() };
   }
+}
+
+/** Says why a node with the same roots would reject a certificate, or what it lacks that the one in use has. */
+function findFlaw(
+  material: TlsMaterial,
+  { inUse, host, wallMs }: { readonly inUse: TlsMaterial; readonly host: string | undefined; readonly wallMs: number },
+): string | undefined {
+  const read = (pem = ''): X509Certificate[] => readCertificates(pem).certificates.map((each) => each.certificate);
+  const isValid = ({ validFrom, validTo }: X509Certificate): boolean =>
+    wallMsOf(validFrom) <= wallMs && wallMs < wallMsOf(validTo);
+  const [[leaf, ...intermediates], [former]] = [read(material.cert), read(inUse.cert)];
+  if (leaf === undefined || former === undefined) return undefined;
+  if (!isValid(leaf)) return `the certificate is valid only from ${leaf.validFrom} to ${leaf.validTo}`;
+  if (!chainsToRoot(leaf, intermediates.filter(isValid), read(material.ca).filter(isValid)))
+    return 'the certificate does not chain to any valid root in the CA file';
+  if (host === undefined) return undefined;
+  if (namesHost(former, host) && !namesHost(leaf, host)) return `the certificate does not name ${host}`;
+  const [owner, formerOwner] = [leaf, former].map(({ subjectAltName }) => principalOfAltNames(subjectAltName));
+  if (formerOwner !== undefined && (owner === undefined || uriOf(owner) !== uriOf(formerOwner)))
+    return `the certificate lacks the URI ${uriOf(formerOwner)}`;
+  // Node gives `undefined` for a certificate that allows every use.
+  const allows = (uses: readonly string[] | undefined, use: string): boolean => uses?.includes(use) ?? true;
+  const isNarrower = TLS_USES.some((use) => allows(former.keyUsage, use) && !allows(leaf.keyUsage, use));
+  return isNarrower ? 'the certificate must allow both server and client authentication' : undefined;
 }
 
 /** The earliest expiry among the certificates in a PEM text, in ms since 1970. */

@@ -26,7 +26,7 @@ export async function serveWorkers(
 ): Promise<Running> {
   const { clock, random, log } = context;
   const supervisorLog = log.component('supervisor');
-  const security = nodeSecurity(config.tls, context);
+  const security = nodeSecurity(config, context);
   const reporter = new ExitReporter({
     store: new StoreClient({ endpoints: config.stores, clock, random, wire: security.transport }),
     clock,

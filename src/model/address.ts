@@ -64,3 +64,8 @@ function portAdvice(text: string, port: number): string {
   if (/EACCES/.test(text)) return `port ${port} needs privileges; choose one above 1023`;
   return text;
 }
+
+/** The host of a valid `host:port`, without the brackets of an IPv6 address. */
+export function bareHostOf(address: string): string {
+  return splitAddress(address).host.replace(/^\[(.*)\]$/, '$1');
+}

@@ -7,8 +7,9 @@ import { SeqError, show } from '../base/errors.js';
  * - NOSPACE: its disk is nearly full.
  * - CLOCK_JUMP: one of its clocks jumped relative to the others.
  * - ORDER: a client has seen a higher number than the uid's owner has allocated.
+ * - CERTIFICATE: it could not connect anew with its TLS files. This one ends by itself when they are mended.
  */
-export const ALARM_KINDS = ['CORRUPT', 'DELETED', 'NOSPACE', 'CLOCK_JUMP', 'ORDER'] as const;
+export const ALARM_KINDS = ['CORRUPT', 'DELETED', 'NOSPACE', 'CLOCK_JUMP', 'ORDER', 'CERTIFICATE'] as const;
 export type AlarmKind = (typeof ALARM_KINDS)[number];
 
 export interface Alarm {

@@ -1,5 +1,5 @@
 import { type Clock, every, sleep } from '../base/clock.js';
-import { optional, SeqError } from '../base/errors.js';
+import { optional, refusalOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import type { UnderWay } from '../base/under-way.js';
@@ -258,6 +258,11 @@ export class StoreNode {
     } catch (error) {
       throw this.#withRedirect(error);
     }
+  }
+
+  /** Whether a quorum confirms a leader, and this store applies in time all that was committed before the call. */
+  async isCaughtUp(): Promise<boolean> {
+    return !((await this.#driver.readIndex().catch(refusalOf)) instanceof SeqError);
   }
 
   /** Resolves once the change is committed and applied here. Rejects as RaftDriver.changeMembers does. */

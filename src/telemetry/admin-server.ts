@@ -26,7 +26,9 @@ const TEXT = 'text/plain; charset=utf-8';
 /** A condition that must hold for the node to be ready. */
 export interface Check {
   readonly name: string;
-  isPassed(): boolean;
+  /** If set, the check counts only when the query has this parameter. */
+  readonly onlyFor?: string;
+  isPassed(): boolean | Promise<boolean>;
 }
 
 /** Authenticates the sender of a request. Returns `undefined` for an anonymous one, or throws a SeqError. */
@@ -164,7 +166,7 @@ class RequestHandler {
           const denied = this.#checkAccess(path, request);
           if (denied !== undefined) return denied;
         }
-        if (path === '/readyz') return this.#ready(new URLSearchParams(query).has('verbose'));
+        if (path === '/readyz') return this.#ready(new URLSearchParams(query));
         return path === '/livez'
           ? { status: 200, body: 'ok\n' }
           : { status: 200, body: await this.#metrics(), type: this.#options.metrics.contentType };
@@ -209,10 +211,11 @@ class RequestHandler {
     return this.#rendering;
   }
 
-  #ready(isVerbose: boolean): AdminResponse {
-    const results = this.#options.checks.map((check) => ({ name: check.name, isPassed: check.isPassed() }));
+  async #ready(query: URLSearchParams): Promise<AdminResponse> {
+    const checks = this.#options.checks.filter(({ onlyFor }) => onlyFor === undefined || query.has(onlyFor));
+    const results = await Promise.all(checks.map(async (check) => ({ ...check, isPassed: await check.isPassed() })));
     const failed = results.filter(({ isPassed }) => !isPassed).map(({ name }) => name);
-    const lines = isVerbose
+    const lines = query.has('verbose')
       ? results.map(({ name, isPassed }) => `[${isPassed ? '+' : '-'}] ${name} ${isPassed ? 'ok' : 'failed'}\n`)
       : [];
     const summary = failed.length === 0 ? 'ok\n' : `not ready: ${failed.join(', ')}\n`;

@@ -25,6 +25,7 @@ const CHART = 'deploy/helm/seqsvr';
 const CLUSTER_ID = '7c31e09a54bd4f28a6e3d1905b8c2f47';
 const EVERYTHING = 'gateway.replicas=2,redis.enabled=true,monitoring.enabled=true,tls.tokensSecret=tokens';
 const ENTRY = ['ids-seqsvr', 'ids-seqsvr.shop', 'ids-seqsvr.shop.svc.cluster.local'];
+const COMPONENTS = ['store', 'alloc', 'gateway', 'seqctl', 'backup'];
 const DAY_MS = 86_400_000;
 
 for (const { values, counts, pods } of [
@@ -73,6 +74,8 @@ describe('the chart', () => {
     ['store.join={3}', /store.join must list ordinals below store.replicas \(3\), got 3/],
     ['alloc.config.httpListen=x', /alloc.config must not set 'httpListen'/],
     ['tls.mode=none,tls.tokensSecret=tokens', /tokensSecret needs TLS/],
+    ['tls.mode=secret,tls.trustBundles.peers=roots', /trustBundles needs tls.mode 'cert-manager'/],
+    ['gateway.service.externalTrafficPolicy=Local', /needs the type NodePort or LoadBalancer/],
   ] as const) {
     it(`refuses ${values}`, () => {
       const { code, text } = template(values);
@@ -155,6 +158,65 @@ describe('the chart', () => {
     expect(spec.topologySpreadConstraints).to.deep.equal([
       { topologyKey: 'topology.kubernetes.io/zone', whenUnsatisfiable: 'DoNotSchedule' },
     ]);
+  });
+
+  it('can require a machine for each store where machines have no zones', () => {
+    const { spec } = render('store.spread=machines').templates.get('store')!;
+    expect(spec.affinity?.podAntiAffinity).to.have.all.keys('requiredDuringSchedulingIgnoredDuringExecution');
+    expect(spec.topologySpreadConstraints?.[0]?.whenUnsatisfiable).to.equal('ScheduleAnyway');
+  });
+
+  it('renders the same with the values of 0.3.0, to which `--reuse-values` adds no newer default', () => {
+    const newer = ['updateStrategy', 'openShift', 'tls.trustBundles', 'gateway.service.externalTrafficPolicy'];
+    const labels = COMPONENTS.map((name) => `${name}.podLabels`);
+    const absent = [...newer, ...labels, 'seqctl.podAnnotations', 'backup.podAnnotations'].map((key) => `${key}=null`);
+    expect(render([EVERYTHING, ...absent].join()).all).to.deep.equal(installed.all);
+  });
+
+  it('leaves the replacement of pods to the operator with OnDelete, and that of stores in maintenance', () => {
+    const strategiesOf = (values: string) =>
+      Object.fromEntries(render(values).sets.map(({ metadata, spec }) => [metadata.name, spec.updateStrategy]));
+    expect(Object.values(strategiesOf('updateStrategy=OnDelete'))).to.deep.equal(Array(2).fill({ type: 'OnDelete' }));
+    expect(strategiesOf('store.maintenance=true')['ids-seqsvr-store']).to.deep.equal({ type: 'OnDelete' });
+  });
+
+  it('gives every pod its labels and annotations for a mesh, and keeps them out of the selectors', () => {
+    const values = COMPONENTS.flatMap((name) => [`${name}.podLabels.mesh=${name}`, `${name}.podAnnotations.a=b`]);
+    const { templates, sets } = render([EVERYTHING, ...values].join());
+    for (const name of COMPONENTS) {
+      const { metadata } = templates.get(name)!;
+      expect(metadata.labels).to.deep.equal({ ...installed.templates.get(name)!.metadata.labels, mesh: name });
+      expect(metadata['annotations']).to.include({ a: 'b' });
+    }
+    expect(sets.map(({ spec }) => spec.selector)).to.deep.equal(installed.sets.map(({ spec }) => spec.selector));
+  });
+
+  it('names no user or group on OpenShift, and reaches its DNS', () => {
+    const rendered = render(`${EVERYTHING},openShift=true`);
+    expect(JSON.stringify(rendered.all)).not.to.match(/"(runAsUser|runAsGroup|fsGroup)"/);
+    const to = { labels: {}, namespace: { 'kubernetes.io/metadata.name': 'openshift-dns' } };
+    for (const { metadata: from } of rendered.templates.values())
+      expect([rendered, installed].map((one) => isAllowed(one, { from, to, port: 5353 }))).to.deep.equal([true, false]);
+  });
+
+  it('binds the claim of the backups by a Job, whose name changes whenever its immutable spec does', () => {
+    const namesOf = ({ all }: Rendered) => all.filter(({ kind }) => kind === 'Job').map((job) => job.metadata.name);
+    expect(namesOf(installed)).to.have.length(1);
+    expect(namesOf(render('image.tag=next'))).not.to.deep.equal(namesOf(installed));
+    expect(namesOf(render('backup.existingClaim=old'))).to.deep.equal([]);
+  });
+
+  it('takes the roots of every pod from the trust bundles, so that two can be trusted at once', async () => {
+    const rendered = render(`${EVERYTHING},tls.trustBundles.callers=callers,tls.trustBundles.peers=peers`);
+    const [secrets, next] = [new Map(await issueCertificates(rendered)), await issueCertificates(rendered)];
+    for (const [bundle, kind] of Object.entries({ callers: 'store', peers: 'store-peer' })) {
+      const roots = [secrets, next].map((issued) => issued.get(`ids-seqsvr-${kind}-0-tls`)!['ca.crt']);
+      secrets.set(bundle, { 'ca.crt': roots.join('') });
+    }
+    // Pod 0 has been renewed under the next root, and the others have not.
+    for (const [name, files] of next) if (name.endsWith('-0-tls')) secrets.set(name, files);
+    checkCertificates({ ...rendered, monitors: [] }, secrets, ENTRY);
+    expect(JSON.stringify(rendered.of('PodMonitor', z.unknown()))).to.include('"ca":{"configMap":{"name":"callers"');
   });
 
   it('starts no store and no backup during maintenance, and shows seqctl the backups', () => {

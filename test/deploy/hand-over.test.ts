@@ -58,7 +58,42 @@ describe('the hook before a store stops', () => {
     expect(asked).to.equal(`${asks} show -o json\n${asks} transfer\n`);
   });
 
-  it('never keeps a store from being stopped', () => {
+  const BACK = { role: 'store', state: 'follower', lag: '0', uptimeMs: 60_000 };
+  for (const [title, own, others, isHeld] of [
+    ['all others are back', {}, [{ state: 'leader' }, {}], false],
+    ['it is the only store', { state: 'leader' }, [], false],
+    ['another waits to join', {}, [{ state: 'leader' }, {}, { state: 'joining', lag: undefined }], false],
+    ['it has no vote itself', { state: 'quarantined' }, [{ state: 'leader' }, { state: 'unreachable' }], false],
+    ['another is down', {}, [{ state: 'leader' }, { state: 'unreachable' }], true],
+    ['one of five is down', {}, [{ state: 'leader' }, {}, {}, { state: 'unreachable' }], true],
+    ['another is behind', {}, [{ state: 'leader' }, { lag: '101' }], true],
+    ['the leader has not reached another', {}, [{ state: 'leader' }, { lag: undefined }], true],
+    ['DNS may have the old address of another', {}, [{ state: 'leader' }, { uptimeMs: 29_000 }], true],
+  ] as const) {
+    it(`${isHeld ? 'holds the stop' : 'lets a pod stop'} if ${title}`, () => {
+      const nodesOf = (changes: readonly object[]) => ({
+        nodes: changes.map((change, at) => ({ ...BACK, name: `store-${at}`, ...change })),
+      });
+      // The second answer finds the cluster whole. An unhealthy one comes with an exit code.
+      const answers = [nodesOf([own, ...others]), nodesOf([{}, { state: 'leader' }, {}])];
+      const [config, program, asked] = ['store.yaml', 'seqctl.mjs', 'asked'].map((file) => join(folder, file));
+      writeFileSync(config!, 'role: store\nname: store-0\nlisten: 0.0.0.0:7071\n');
+      writeFileSync(
+        program!,
+        `import { appendFileSync, readFileSync } from 'node:fs';
+        const [file, command] = [${JSON.stringify(asked)}, process.argv[7]];
+        appendFileSync(file, command + ' ');
+        const count = readFileSync(file, 'utf8').split(' ').length - 1;
+        console.log(JSON.stringify(command === 'status' ? ${JSON.stringify(answers)}[count - 1] : { name: 'store-1' }));
+        process.exitCode = count === 1 ? 4 : 0;`,
+      );
+      const env = { SEQSVR_PROGRAM: program!, SEQSVR_HOLD_STOP: 'true' };
+      run(process.execPath, ['deploy/hand-over.mjs', '--config', config!], env);
+      expect(readFileSync(asked!, 'utf8')).to.equal(isHeld ? 'status status show ' : 'status show ');
+    });
+  }
+
+  it('ends with 0 if the transfer fails', () => {
     const { code, text } = handOver('store-1', 3);
     expect(code).to.equal(0);
     expect(text).to.include('no hand-over:');

@@ -92,7 +92,11 @@ export function describeDeployment(title: string, expected: Deployment): void {
         const [{ startupProbe, livenessProbe, readinessProbe }] = template.spec.containers;
         const scheme = config.tls === undefined ? 'HTTP' : 'HTTPS';
         expect([startupProbe, livenessProbe, readinessProbe].map((probe) => probe?.httpGet)).to.deep.equal(
-          ['/livez', '/livez', '/readyz'].map((path) => ({ path, port: 'admin', scheme })),
+          ['/livez', '/livez', config.role === 'store' ? '/readyz?caught-up' : '/readyz'].map((path) => ({
+            path,
+            port: 'admin',
+            scheme,
+          })),
         );
       }
     });
@@ -105,8 +109,24 @@ export function describeDeployment(title: string, expected: Deployment): void {
         const mount = container.volumeMounts.find(({ mountPath }) => config.dataDir?.startsWith(`${mountPath}/`));
         expect(set.spec.volumeClaimTemplates.map(({ metadata }) => metadata.name)).to.deep.equal([mount?.name]);
         const hook = container.lifecycle?.preStop.exec.command;
-        expect(hook).to.deep.equal(config.role === 'store' ? ['node', '/opt/seqsvr/deploy/hand-over.mjs'] : undefined);
+        expect(hook).to.deep.equal(
+          config.role === 'store' ? ['node', '/opt/seqsvr/deploy/hand-over.mjs'] : ['sleep', '5'],
+        );
       }
+    });
+
+    it('lets a store hold its stop for hours, but kills one that hangs within a minute', () => {
+      const template = rendered.templates.get('store')!;
+      expect(variableOf(template, 'SEQSVR_HOLD_STOP')).to.equal('true');
+      expect(template.spec.terminationGracePeriodSeconds).to.equal(86_400);
+      const [{ startupProbe, livenessProbe }] = template.spec.containers;
+      for (const probe of [startupProbe, livenessProbe]) expect(probe?.terminationGracePeriodSeconds).to.equal(60);
+    });
+
+    it('tells a mesh not to read a port with TLS as HTTP', () => {
+      const hasTls = nodes[0]!.config.tls !== undefined;
+      for (const port of rendered.services.flatMap(({ spec }) => spec.ports).filter(({ name }) => name === 'http'))
+        expect(port.appProtocol).to.equal(hasTls ? 'tcp' : undefined);
     });
 
     it('gives a node time for the hook and a clean stop', () => {
@@ -133,8 +153,8 @@ export function describeDeployment(title: string, expected: Deployment): void {
       }
     });
 
-    it('never lets a change delete a store or an AllocSvr, and lets a drain evict one node of a kind at a time', () => {
-      for (const { spec } of rendered.sets) expect(spec.updateStrategy).to.include({ type: 'OnDelete' });
+    it('rolls its stores and AllocSvrs by itself, and lets a drain evict one node of a kind at a time', () => {
+      for (const { spec } of rendered.sets) expect(spec.updateStrategy).to.include({ type: 'RollingUpdate' });
       for (const { template } of nodes) {
         const budgets = rendered.budgets.filter((one) =>
           matches(one.spec.selector.matchLabels, template.metadata.labels),

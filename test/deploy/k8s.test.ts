@@ -41,7 +41,7 @@ describe('the kustomize files', () => {
     expect(run(process.execPath, ['scripts/chart-copies.mjs', '--check'])).to.deep.equal({ code: 0, text: '' });
   });
 
-  it('keep the immutable fields of 0.2.0, and remove its rolling update also below a patch', function () {
+  it('keep the immutable fields of 0.2.0, and its rolling update', function () {
     need(this, 'kubectl');
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-overlay-'));
     try {
@@ -68,7 +68,7 @@ describe('the kustomize files', () => {
               spec: { accessModes: ['ReadWriteOnce'], resources: { requests: { storage } } },
             },
           ],
-          updateStrategy: { type: 'OnDelete', rollingUpdate: null },
+          updateStrategy: { type: 'RollingUpdate', rollingUpdate: { partition: 0 } },
         });
       }
     } finally {

@@ -12,6 +12,7 @@ import { run } from '../harness/processes/tools.js';
 const labels = z.record(z.string(), z.string());
 const probe = z.object({
   httpGet: z.object({ path: z.string(), port: z.string(), scheme: z.string().default('HTTP') }),
+  terminationGracePeriodSeconds: z.number().optional(),
 });
 const container = z.object({
   name: z.string(),
@@ -27,13 +28,12 @@ const container = z.object({
   securityContext: z.unknown(),
   volumeMounts: z.array(z.object({ name: z.string(), mountPath: z.string() })),
 });
-const projection = z.object({
-  secret: z.object({
-    name: z.string(),
-    optional: z.boolean(),
-    items: z.array(z.object({ key: z.string(), path: z.string() })),
-  }),
+const source = z.object({
+  name: z.string(),
+  optional: z.boolean().default(false),
+  items: z.array(z.object({ key: z.string(), path: z.string() })),
 });
+const projection = z.object({ secret: source.optional(), configMap: source.optional() });
 const volume = z.object({
   name: z.string(),
   configMap: z.object({ name: z.string() }).optional(),
@@ -78,7 +78,9 @@ const service = z.object({
     clusterIP: z.string().optional(),
     publishNotReadyAddresses: z.boolean().optional(),
     selector: labels,
-    ports: z.array(z.object({ name: z.string(), port: z.number(), targetPort: z.string() })),
+    ports: z.array(
+      z.object({ name: z.string(), port: z.number(), targetPort: z.string(), appProtocol: z.string().optional() }),
+    ),
   }),
 });
 const configMap = z.object({ metadata: z.object({ name: z.string() }), data: labels });
@@ -121,7 +123,7 @@ export type StatefulSet = z.infer<typeof statefulSet>;
 export type PodTemplate = z.infer<typeof template>;
 /** The output of an overlay or the chart, with the parts that the tests look at. */
 export type Rendered = ReturnType<typeof parseManifests>;
-/** The files of each Secret, by its name. */
+/** The files of each Secret and of each ConfigMap with roots, by its name. */
 export type Secrets = ReadonlyMap<string, Readonly<Record<string, string>>>;
 
 /** Needs kubectl. Throws if kustomize fails. */
@@ -268,10 +270,10 @@ export function mountedIn({ spec }: PodTemplate, secrets: Secrets, path: string)
   const mount = spec.containers[0].volumeMounts.find(({ mountPath }) => path.startsWith(`${mountPath}/`));
   const { secret, projected } = spec.volumes.find(({ name }) => name === mount?.name) ?? {};
   const files = { ...secrets.get(secret?.secretName ?? '') };
-  for (const { secret: source } of projected?.sources ?? []) {
-    const data = secrets.get(source.name);
-    if (data === undefined && !source.optional) throw new Error(`the pod waits for the Secret ${source.name}`);
-    if (data !== undefined) for (const item of source.items) files[item.path] = data[item.key]!;
+  for (const { name, optional, items } of projected?.sources.map((one) => (one.secret ?? one.configMap)!) ?? []) {
+    const data = secrets.get(name);
+    if (data === undefined && !optional) throw new Error(`the pod waits for ${name}`);
+    if (data !== undefined) for (const item of items) files[item.path] = data[item.key]!;
   }
   const text = files[path.slice((mount?.mountPath.length ?? 0) + 1)];
   if (text === undefined) throw new Error(`no Secret has ${path}`);

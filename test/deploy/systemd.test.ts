@@ -59,6 +59,12 @@ describe('the systemd units', () => {
     }
   });
 
+  it('stop a gateway before the AllocSvr of its machine, and that before the store', () => {
+    const [, alloc, gateway] = UNITS.map((unit) => settingsOf(unit).get('After')?.split(' '));
+    expect(alloc).to.include('seqsvr-store.service');
+    expect(gateway).to.include.members(['seqsvr-store.service', 'seqsvr-alloc.service']);
+  });
+
   it('name files of the package, below the folder that it is installed to', () => {
     for (const unit of UNITS) {
       for (const [, path = ''] of readFileSync(join(projectRoot, unit), 'utf8').matchAll(/\/opt\/seqsvr\/(\S+)/g)) {

@@ -1,7 +1,9 @@
 import { expect } from 'chai';
-import { until } from '../harness/until.js';
+import { RELOAD_EVERY_MS } from '../../src/daemon/tls-files.js';
+import { pause, until } from '../harness/until.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
+import { ZONE_LABEL } from './cluster/volumes.js';
 import { procedureOf, SEQCTL_FUNCTION, stepsOf } from './manual.js';
 import {
   applicationTls,
@@ -10,14 +12,20 @@ import {
   deletedDuring,
   emptyCluster,
   nodePods,
+  provide,
   rolesOf,
+  runningStores,
+  tagsOf,
   undisturbed,
   untilReady,
   WAIT_LIMIT_MS,
 } from './operator.js';
+import { RELEASE_0_3 } from './settings.js';
 
 const STORES_FIRST = ['store', 'store', 'store', 'alloc', 'alloc', 'alloc'];
 const BALANCER_ADDRESS = '10.20.0.1';
+/** Longer than the hook waits for a cluster that serves nothing. */
+const HOLD_SHOWN_MS = 45_000;
 
 describe('chart:', function () {
   this.timeout(CASE_LIMIT_MS);
@@ -45,6 +53,7 @@ describe('chart:', function () {
 
   it('installs a healthy cluster over three zones, closed to pods without the label', async () => {
     expect(await seqctl('cluster status')).to.include('is healthy');
+    expect(await cluster.run('kubectl get pvc')).not.to.include('Pending');
     const zones = nodePods(cluster).map(({ spec }) => NODES.get(spec.nodeName!));
     expect([new Set(zones.slice(0, 3)).size, new Set(zones.slice(3)).size]).to.deep.equal([3, 3]);
     const dial = (pod: string): string =>
@@ -53,62 +62,81 @@ describe('chart:', function () {
     expect((await cluster.attempt(dial('outside'))).code).to.equal(124);
   });
 
-  for (const role of ['alloc', 'store']) {
-    it(`stops a bad config at the first ${role} pod, and rolls it back`, async function () {
+  for (const [what, change] of [
+    ['config', procedureOf('Change the config', { SETTING: 'store.config.misspelt=1,alloc.config.misspelt=1' })],
+    ['image', procedureOf('Upgrade', { VERSION: 'broken' })],
+  ] as const) {
+    it(`stops a bad ${what} at the first pod of each role, and rolls it back`, async function () {
+      // This image has no program.
+      cluster.images.set('broken', await cluster.run('mkdir -p broken; realpath broken'));
       const deleted = await planned(this, async () => {
-        const { code, text } = await cluster.attempt(
-          procedureOf('Change the config', { SETTING: `${role}.config.misspelt=1` }),
-        );
-        expect(code, text).to.equal(1);
-        expect(text).to.include('misspelt').and.include('keeps crashing');
+        const { code, text } = await cluster.attempt(change.replace(/--timeout \w+/, '--timeout 45s'));
+        expect([code, text.includes('UPGRADE FAILED')], text).to.deep.equal([1, true]);
         await cluster.run(procedureOf('Roll back'));
       });
-      expect(rolesOf(deleted)).to.deep.equal([role]);
-      await untilReady(cluster, 6);
+      expect(deleted).to.have.members(['seqsvr-store-2', 'seqsvr-alloc-2']);
+      await seqctl('cluster can-stop seqsvr-store-0');
     });
   }
 
-  it('upgrades the stores first, and rolls back the AllocSvrs first', async function () {
-    const tags = (): string[] => [
-      ...new Set(nodePods(cluster).map(({ spec }) => spec.containers[0]!.image.split(':').at(-1)!)),
-    ];
-    const before = tags();
-    expect(rolesOf(await planned(this, () => cluster.run(procedureOf('Upgrade', { VERSION: 'next' }))))).to.deep.equal(
-      STORES_FIRST,
-    );
-    expect(tags()).to.deep.equal(['next']);
-    expect(rolesOf(await planned(this, () => cluster.run(procedureOf('Roll back'))))).to.deep.equal(
-      STORES_FIRST.toReversed(),
-    );
-    expect(tags()).to.deep.equal(before);
-  });
-
-  it('takes no other pod while a store is down, and continues once it is back', async function () {
+  it('keeps a deleted store running while another is down, and finishes once that is back', async function () {
     const down = 'seqsvr-store-0';
-    const zone = NODES.get(nodePods(cluster).find(({ metadata }) => metadata.name === down)!.spec.nodeName!);
+    const zone = NODES.get(nodeOf(down));
     const nodes = [...NODES.keys()].filter((name) => NODES.get(name) === zone).join(' ');
     const deleted = await planned(this, async () => {
-      const stalled = await deletedDuring(cluster, async () => {
-        // Its volume can go to no other zone, so the pod stays pending.
-        await cluster.run(`kubectl cordon ${nodes}; kubectl delete pod ${down}`);
-        const change = procedureOf('Change the config', { SETTING: 'store.config.keepLogEntries=20000' });
-        const first = await cluster.attempt(change.replace('rollout.sh', 'rollout.sh --timeout 5'));
-        expect(first.text).to.include(`${down} is not ready`);
-        // That pod is up to date now, and a second run must still wait for it.
-        const second = await cluster.attempt('deploy/rollout.sh --timeout 3 seqsvr');
-        expect(second.text).to.include(`${down} is not ready`);
-        const refusal = await cluster.attempt(`${SEQCTL_FUNCTION}\nseqctl cluster can-stop seqsvr-store-2`);
-        expect(refusal.code, refusal.text).to.equal(5);
-        const eviction = await cluster.attempt(
-          `kubectl drain ${nodeOf('seqsvr-store-1')} --delete-emptydir-data --dry-run=server --timeout 2s`,
-        );
-        expect(eviction.text).to.include('disruption budget');
+      // Its volume can go to no other zone, so the pod stays pending.
+      await cluster.run(`kubectl cordon ${nodes}; kubectl delete pod ${down}`);
+      const refusal = await cluster.attempt(`${SEQCTL_FUNCTION}\nseqctl cluster can-stop seqsvr-store-2`);
+      expect(refusal.code, refusal.text).to.equal(5);
+      const eviction = await cluster.attempt(
+        `kubectl drain ${nodeOf('seqsvr-store-1')} --delete-emptydir-data --dry-run=server --timeout 2s`,
+      );
+      expect(eviction.text).to.include('disruption budget');
+      const upgrade = cluster.attempt(
+        procedureOf('Change the config', { SETTING: 'store.config.keepLogEntries=20000' }),
+      );
+      const held = await deletedDuring(cluster, async () => {
+        expect(await Promise.race([upgrade, pause(HOLD_SHOWN_MS)])).to.equal(undefined);
       });
+      expect([held, runningStores(cluster)]).to.deep.equal([['seqsvr-store-2'], ['seqsvr-store-1', 'seqsvr-store-2']]);
       await cluster.run(`kubectl uncordon ${nodes}`);
-      expect(stalled).to.deep.equal([down]);
-      await cluster.run(procedureOf('While a store is down'));
+      const { code, text } = await upgrade;
+      expect(code, text).to.equal(0);
     });
-    expect(deleted).to.have.members([down, 'seqsvr-store-1', 'seqsvr-store-2']);
+    expect(deleted).to.deep.equal([down, 'seqsvr-store-2', 'seqsvr-store-1']);
+  });
+
+  it('keeps its certificates against those of a wrong root, and lets no node stop meanwhile', async function () {
+    const secret = 'secret/seqsvr-store-peer-tls';
+    const mistake = `
+      data() { kubectl get secret/seqsvr-store-tls --output "jsonpath={.data.seqsvr-store-1\\\\.$1}"; }
+      kubectl patch ${secret} --patch "data: { seqsvr-store-1.crt: '$(data crt)', seqsvr-store-1.key: '$(data key)' }"`;
+    await planned(this, async () => {
+      await cluster.run(mistake);
+      await until('can-stop refuses', WAIT_LIMIT_MS, async () => {
+        const { code, text } = await cluster.attempt(`${SEQCTL_FUNCTION}\nseqctl cluster can-stop seqsvr-store-2`);
+        return (code === 5 && text.includes('seqsvr-store-1 could not connect anew')) || undefined;
+      });
+      // A renewal of every certificate mends it, and makes the stores connect to each other again.
+      await cluster.run('RELEASE=seqsvr NAMESPACE=seqsvr deploy/k8s/overlays/tls/secrets.sh certificates | sh');
+      await seqctl('cluster can-stop seqsvr-store-2 --wait');
+      await pause(RELOAD_EVERY_MS + 5_000);
+      await seqctl('cluster can-stop seqsvr-store-2');
+    });
+  });
+
+  it('with OnDelete, upgrades the stores first, and rolls back the AllocSvrs first', async function () {
+    const before = tagsOf(cluster);
+    const [choose = '', rollOut = ''] = stepsOf('Replace pods in a strict order');
+    expect(await deletedDuring(cluster, () => cluster.run(choose))).to.deep.equal([]);
+    const upgrade = 'helm upgrade seqsvr deploy/helm/seqsvr --reuse-values --set image.tag=next';
+    expect(rolesOf(await planned(this, () => cluster.run(`${upgrade}\n${rollOut}`)))).to.deep.equal(STORES_FIRST);
+    expect(tagsOf(cluster)).to.deep.equal(['next']);
+    const rollBack = 'helm rollback seqsvr; deploy/rollout.sh --rollback seqsvr';
+    expect(rolesOf(await planned(this, () => cluster.run(rollBack)))).to.deep.equal(STORES_FIRST.toReversed());
+    expect(tagsOf(cluster)).to.deep.equal(before);
+    const again = () => cluster.run(choose.replace('OnDelete', 'RollingUpdate'));
+    expect(await deletedDuring(cluster, again)).to.deep.equal([]);
   });
 
   it('drains the node of the leader, and that of an AllocSvr', async function () {
@@ -140,18 +168,18 @@ describe('chart:', function () {
     await seqctl('cluster can-stop seqsvr-alloc-0 --wait');
   });
 
-  it('takes no other pod while a new AllocSvr cannot start, and repairs it', async function () {
+  it('lets rollout.sh report a new AllocSvr that cannot start, and wait for its repair', async function () {
     await cluster.run(
       'RELEASE=seqsvr ALLOCS=4 deploy/k8s/overlays/tls/secrets.sh certificates | sh; ' +
         'helm get values seqsvr --output yaml > good.yaml',
     );
     const grow = 'helm upgrade seqsvr deploy/helm/seqsvr --values good.yaml --set alloc.replicas=4';
-    const rollout = 'kubectl wait pod/seqsvr-alloc-3 --for create --timeout 5m; deploy/rollout.sh seqsvr';
+    const rollout = 'deploy/rollout.sh seqsvr';
     const deleted = await planned(this, async () => {
       const { text } = await cluster.attempt(`${grow} --set alloc.config.misspelt=1; ${rollout}`);
-      expect(text).to.include('seqsvr-alloc-3 keeps crashing');
+      expect(text).to.include('seqsvr-alloc-3 keeps crashing').and.include('misspelt');
       await cluster.run(`${grow}; ${rollout}`);
-      await untilReady(cluster, 7);
+      await seqctl('cluster can-stop seqsvr-alloc-3 --wait --timeout 20s');
       await cluster.run(procedureOf('Remove an AllocSvr'));
     });
     expect(deleted).to.deep.equal([]);
@@ -192,12 +220,19 @@ describe('chart:', function () {
     await cluster.api.send('PATCH', '/api/v1/namespaces/seqsvr/services/seqsvr-gateway/status', { status });
     const dial = `kubectl --namespace apps exec outside -- timeout 2 bash -c ': > /dev/tcp/${BALANCER_ADDRESS}/7091'`;
     await until('the balancer leads to a gateway', WAIT_LIMIT_MS, () => cluster.run(dial));
-    await undisturbed(this, cluster, { ...caller, pod: 'outside', endpoints: [`${BALANCER_ADDRESS}:7091`] }, () =>
-      cluster.run(`
-        OLD=$(kubectl get pods --selector app.kubernetes.io/component=gateway --output name)
-        kubectl rollout restart deployment/seqsvr-gateway
-        kubectl wait $OLD --for delete --timeout 5m`),
-    );
+    const restart = `
+      OLD=$(kubectl get pods --selector app.kubernetes.io/component=gateway --output name)
+      kubectl rollout restart deployment/seqsvr-gateway
+      kubectl wait $OLD --for delete --timeout 5m`;
+    const outside = { ...caller, pod: 'outside', endpoints: [`${BALANCER_ADDRESS}:7091`] } as const;
+    await undisturbed(this, cluster, outside, () => cluster.run(restart));
+    // Connections without a call leave the gateways idle.
+    const connect = `timeout 2 bash -c ": > /dev/tcp/${BALANCER_ADDRESS}/7080"`;
+    const redial = `until [ -e /tmp/done ]; do ${connect}; sleep 0.1; done`;
+    await Promise.all([
+      cluster.run(`kubectl --namespace apps exec outside -- bash -ec '${redial}'`),
+      cluster.run(`${restart}\nkubectl --namespace apps exec outside -- touch /tmp/done`),
+    ]);
   });
 
   it('restores a scheduled backup, above every number of the old cluster', async () => {
@@ -216,4 +251,30 @@ describe('chart:', function () {
   function nodeOf(pod: string): string {
     return nodePods(cluster).find(({ metadata }) => metadata.name === pod)!.spec.nodeName!;
   }
+});
+
+describe('another installation of the chart:', function () {
+  this.timeout(CASE_LIMIT_MS);
+
+  it(`upgrades that of ${RELEASE_0_3.version} by one command`, async function () {
+    const cluster = await emptyCluster();
+    const released = await provide(this, cluster, RELEASE_0_3);
+    const install = procedureOf('Install').replace('deploy/helm', `${released}/helm`).replace('=machines', '=required');
+    await cluster.run(install.replace('--wait', ''));
+    await untilReady(cluster, 6);
+    await cluster.run(`${procedureOf('Connect an application')}\nseqctl cluster can-stop seqsvr-store-0 --wait`);
+    expect(tagsOf(cluster)).to.deep.equal([RELEASE_0_3.version]);
+    const caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], tls: applicationTls(cluster) } as const;
+    await undisturbed(this, cluster, caller, () => cluster.run(procedureOf('Upgrade', { VERSION: 'next' })));
+    expect(tagsOf(cluster)).to.deep.equal(['next']);
+  });
+
+  it('works on machines without zones, and is removed soon although a store is down', async () => {
+    const cluster = await emptyCluster();
+    await cluster.run(`kubectl label nodes ${[...NODES.keys()].join(' ')} ${ZONE_LABEL}-`);
+    await cluster.run(procedureOf('Install'));
+    await cluster.run(`kubectl cordon ${[...NODES.keys()].join(' ')}; kubectl delete pod seqsvr-store-0`);
+    await cluster.run('helm uninstall seqsvr');
+    await until('every pod has ended', 90_000, () => nodePods(cluster).length === 0 || undefined);
+  });
 });

@@ -1,25 +1,18 @@
-import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { releasedOrSkip } from '../harness/releases/released.js';
+import type { Release } from '../harness/releases/released.js';
+import { pause } from '../harness/until.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
-import { stepsOf } from './manual.js';
-import {
-  type Caller,
-  CASE_LIMIT_MS,
-  deletedDuring,
-  emptyCluster,
-  rolesOf,
-  undisturbed,
-  untilReady,
-} from './operator.js';
-import { PREVIOUS } from './settings.js';
+import { procedureOf } from './manual.js';
+import { type Caller, CASE_LIMIT_MS, emptyCluster, provide, undisturbed, untilReady } from './operator.js';
+import { RELEASE_0_2, RELEASE_0_3 } from './settings.js';
 
 /** AllocSvrs of 0.2.0 do not hand over their open writes, so readers wait for the write timeout after a move. */
 const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], readerDelayMaxMs: 30_000 };
 const SEQCTL = 'kubectl exec deployment/seqctl -- seqctl';
-const STORES_FIRST = ['store', 'store', 'store', 'alloc', 'alloc', 'alloc'];
+const STRATEGIES = "kubectl get statefulsets --output 'jsonpath={.items[*].spec.updateStrategy.type}'";
 
 describe('kustomize:', function () {
   this.timeout(CASE_LIMIT_MS);
@@ -30,27 +23,29 @@ describe('kustomize:', function () {
     await cluster.run('kubectl config set-context --current --namespace seqsvr');
   });
 
-  it(`upgrades the manifests and program of ${PREVIOUS.version}, and rolls back`, async function () {
-    const { root } = await releasedOrSkip(this, PREVIOUS);
-    this.timeout(CASE_LIMIT_MS);
-    // The release is built in a private folder, but the pods run as another user.
-    chmodSync(root, 0o755);
-    cluster.images.set(PREVIOUS.version, root);
-    await cluster.run(`cp -r '${root}/deploy/k8s' released`);
-    const images = [{ name: 'seqsvr', newTag: PREVIOUS.version }];
-    await cluster.run(`kubectl apply -k ${overlay('old', { resources: ['../released/base'], images })}`);
-    await untilReady(cluster, 6);
-    const [upgrade = '', rollback = ''] = stepsOf('With kustomize', { OVERLAY: 'deploy/k8s/base' });
-    const ordersOf = async (script: string): Promise<string[]> =>
-      rolesOf(await deletedDuring(cluster, () => undisturbed(this, cluster, CALLER, () => cluster.run(script))));
-
-    expect(await ordersOf(upgrade)).to.deep.equal(STORES_FIRST);
-    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(PREVIOUS.version);
-    expect(await ordersOf(rollback)).to.deep.equal(STORES_FIRST.toReversed());
+  it(`upgrades ${RELEASE_0_2.version} by an apply that prunes, and rolls back`, async function () {
+    const old = await install(this, RELEASE_0_2, 'kubectl apply');
+    const pruning = (folder: string): string =>
+      procedureOf('With kustomize', { OVERLAY: folder }).replace(
+        '"$OVERLAY"',
+        '"$OVERLAY" --prune --all --prune-allowlist core/v1/ConfigMap',
+      );
+    await undisturbed(this, cluster, CALLER, () => cluster.run(pruning('deploy/k8s/base')));
+    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(RELEASE_0_2.version);
+    // AllocSvrs before 0.4.0 do not wait for DNS caches.
+    cluster.dnsCacheMs = 0;
+    await undisturbed(this, cluster, CALLER, () => cluster.run(pruning(old)));
     const { stdout } = await cluster.attempt(`${SEQCTL} cluster version`);
     expect(
-      stdout.split('\n').filter((line) => /^(store|alloc)-/.test(line) && line.includes(PREVIOUS.version)),
+      stdout.split('\n').filter((line) => /^(store|alloc)-/.test(line) && line.includes(RELEASE_0_2.version)),
     ).to.have.length(6);
+  });
+
+  it(`upgrades ${RELEASE_0_3.version} by a server-side apply, and its rollout.sh ends with that`, async function () {
+    await install(this, RELEASE_0_3, 'kubectl apply --server-side');
+    const upgrade = 'kubectl apply --server-side -k deploy/k8s/base; deploy/rollout.sh seqsvr';
+    await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, () => cluster.run(upgrade));
+    expect(await cluster.run(`${SEQCTL} cluster version`)).not.to.include(RELEASE_0_3.version);
   });
 
   it('runs the overlay with TLS, and its backup', async () => {
@@ -64,26 +59,49 @@ describe('kustomize:', function () {
     expect(await cluster.run(`${SEQCTL} cluster status`)).to.include('is healthy');
   });
 
-  for (const name of ['dev', 'prod', 'tls']) {
-    it(`has the overlay ${name} accepted over that of ${PREVIOUS.version}`, async function () {
-      const { root } = await releasedOrSkip(this, PREVIOUS);
+  for (const [name, release, flags] of [
+    ['dev', RELEASE_0_2, ''],
+    ['prod', RELEASE_0_2, '--server-side'],
+    ['tls', RELEASE_0_2, ''],
+    ['prod', RELEASE_0_3, ''],
+  ] as const) {
+    it(`has the overlay ${name} accepted over that of ${release.version} ${flags}`.trim(), async function () {
+      const released = await provide(this, cluster, release);
       // No pod needs to run, and the Prometheus operator's kind is unknown here.
       const apply = (folder: string): string =>
         `kubectl kustomize '${folder}/k8s/overlays/${name}' | awk ` +
-        `'BEGIN { RS = ORS = "---\\n" } !/kind: PodMonitor/' | kubectl apply --filename -`;
+        `'BEGIN { RS = ORS = "---\\n" } !/kind: PodMonitor/' | kubectl apply ${flags} --filename -`;
       await cluster.run(`kubectl cordon ${[...NODES.keys()].join(' ')}`);
-      const script = `${apply(`${root}/deploy`)}; ${apply('deploy')}`;
-      const { code, text } = await cluster.attempt(script);
+      const { code, text } = await cluster.attempt(`${apply(released)}; ${apply('deploy')}`);
       expect(code, text).to.equal(0);
       expect(text).not.to.include('Warning');
-      expect(
-        await cluster.run("kubectl get statefulsets --output 'jsonpath={.items[*].spec.updateStrategy.type}'"),
-      ).to.equal('OnDelete OnDelete');
+      expect(await cluster.run(STRATEGIES)).to.equal('RollingUpdate RollingUpdate');
     });
   }
 
+  for (const flags of ['', '--server-side']) {
+    it(`has the component on-delete accepted later ${flags}`.trim(), async () => {
+      const components = ['../deploy/k8s/components/on-delete'];
+      const strict = overlay('strict', { resources: ['../deploy/k8s/base'], components });
+      await cluster.run(`kubectl cordon ${[...NODES.keys()].join(' ')}`);
+      await cluster.run(`kubectl apply ${flags} -k deploy/k8s/base; kubectl apply ${flags} -k ${strict}`);
+      expect(await cluster.run(STRATEGIES)).to.equal('OnDelete OnDelete');
+    });
+  }
+
+  /** Applies the base of a release, and returns the overlay once it serves. */
+  async function install(context: Mocha.Context, release: Release, apply: string): Promise<string> {
+    const resources = [`../${await provide(context, cluster, release)}/k8s/base`];
+    const old = overlay('old', { resources, images: [{ name: 'seqsvr', newTag: release.version }] });
+    await cluster.run(`${apply} -k ${old}`);
+    await untilReady(cluster, 6);
+    // Answers from before the pods existed have then expired.
+    await pause(cluster.dnsCacheMs);
+    return old;
+  }
+
   function overlay(name: string, kustomization: object): string {
-    mkdirSync(join(cluster.home, name));
+    mkdirSync(join(cluster.home, name), { recursive: true });
     writeFileSync(
       join(cluster.home, name, 'kustomization.yaml'),
       JSON.stringify({ namespace: 'seqsvr', ...kustomization }),

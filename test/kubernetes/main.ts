@@ -8,7 +8,7 @@ import { releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import { exitCodeOf } from './cluster/container.js';
-import { LOGS_VARIABLE, PREVIOUS, SHORT_VARIABLE } from './settings.js';
+import { LOGS_VARIABLE, RELEASE_0_2, RELEASE_0_3, SHORT_VARIABLE } from './settings.js';
 
 const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--keep-logs]
 
@@ -30,7 +30,7 @@ const KUBERNETES_TOOLS = [
 const TOOLS = [...KUBERNETES_TOOLS, 'ip', 'nft', 'unshare', 'nsenter', 'setpriv', 'chroot', 'openssl'];
 /** The suite sees no network but its own, and its processes and mounts end with it. */
 const ISOLATION = ['--net', '--mount', '--pid', '--mount-proc', '--kill-child'];
-const SHORT_CASES = ['installs', 'bad config at the first alloc'];
+const SHORT_CASES = ['installs', 'bad config at the first'];
 
 /** Returns the exit code. */
 async function main(args: readonly string[]): Promise<number> {
@@ -50,7 +50,7 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   // The build needs a registry, which the suite cannot reach.
-  if (!values.short) await releasedProgram(sourceOf(PREVIOUS));
+  if (!values.short) for (const release of [RELEASE_0_2, RELEASE_0_3]) await releasedProgram(sourceOf(release));
 
   const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
   const texts = values.short ? SHORT_CASES : values.only;

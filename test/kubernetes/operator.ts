@@ -1,23 +1,29 @@
-import { readFileSync } from 'node:fs';
+import { chmodSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
+import { expect } from 'chai';
 import type { ClientTls } from '../../src/client/options.js';
 import { figure } from '../harness/figure.js';
 import { assertUndisturbed, type LoadReport, showReport } from '../harness/load/follow-load.js';
+import { type Release, releasedOrSkip } from '../harness/releases/released.js';
 import { until } from '../harness/until.js';
 import { Cluster } from './cluster/cluster.js';
+import { DNS_CACHE_MS } from './cluster/dns.js';
 import { CLIENT_NODE, NODES } from './cluster/kubelet.js';
 import type { Pod } from './cluster/objects.js';
+import { ZONE_LABEL } from './cluster/volumes.js';
 import { LOGS_VARIABLE, SHORT_VARIABLE } from './settings.js';
 
 export const WAIT_LIMIT_MS = 300_000;
 export const CASE_LIMIT_MS = 900_000;
+const SAMPLE_MS = 100;
 /** The gate may run on a busy machine, so it fails only if a reader waits out the write timeout. */
 const READER_DELAY_MAX_MS = process.env[SHORT_VARIABLE] === 'true' ? 10_000 : 1_000;
 
 /** The application's pods. Only `inside` has the label that the policies admit. */
 const CALLERS = { inside: { 'seqsvr/role': 'client' }, outside: {} };
+const TMP = { name: 'tmp', mountPath: '/tmp' };
 
 export interface Caller {
   readonly pod: keyof typeof CALLERS;
@@ -38,11 +44,27 @@ export async function emptyCluster(): Promise<Cluster> {
     fi
     kubectl delete namespace seqsvr --ignore-not-found
     kubectl uncordon ${[...NODES.keys()].join(' ')}
+    ${[...NODES].map(([node, zone]) => `kubectl label --overwrite node ${node} ${ZONE_LABEL}=${zone}`).join('\n')}
     rm -rf certificates orders`);
+  cluster.dnsCacheMs = DNS_CACHE_MS;
   return cluster;
 }
 
-/** Runs a planned step under load, and throws if a call failed, a number jumped or a reader waited. */
+/** Makes a release's program the image with its version as the tag, and returns the folder of its deployment files. */
+export async function provide(context: Mocha.Context, cluster: Cluster, release: Release): Promise<string> {
+  const { root } = await releasedOrSkip(context, release);
+  context.timeout(CASE_LIMIT_MS);
+  // The release is built in a private folder, but the pods run as another user.
+  chmodSync(root, 0o755);
+  cluster.images.set(release.version, root);
+  await cluster.run(`rm -rf '${release.version}'; cp -r '${root}/deploy' '${release.version}'`);
+  return release.version;
+}
+
+/**
+ * Runs a planned step under load. Throws if a call failed, a number jumped, a reader waited, or fewer than two
+ * processes of stores ran at any moment.
+ */
 export async function undisturbed(
   context: Mocha.Context,
   cluster: Cluster,
@@ -63,8 +85,14 @@ export async function undisturbed(
   };
   load.stdin.write(`${JSON.stringify(options)}\n`);
   await nextLine();
-  // kubectl fails to close an input on which it has written nothing for a minute.
-  await step().finally(() => load.stdin.end('stop\n'));
+  let fewestStores = Number.POSITIVE_INFINITY;
+  const timer = setInterval(() => (fewestStores = Math.min(fewestStores, runningStores(cluster).length)), SAMPLE_MS);
+  await step().finally(() => {
+    clearInterval(timer);
+    // kubectl fails to close an input on which it has written nothing for a minute.
+    load.stdin.end('stop\n');
+  });
+  expect(fewestStores, 'the fewest stores that ran').to.be.at.least(2);
   const report: LoadReport = JSON.parse(await nextLine());
   figure(context, showReport(report));
   assertUndisturbed(report, { readerDelayMaxMs });
@@ -85,6 +113,19 @@ export function nodePods({ api }: Cluster): Pod[] {
   return [...api.pods.values()]
     .filter(({ metadata }) => ['store', 'alloc'].includes(metadata.labels?.['app.kubernetes.io/component'] ?? ''))
     .sort((one, other) => one.metadata.name.localeCompare(other.metadata.name));
+}
+
+/** The stores whose processes run. A pod that is being deleted may be one of them. */
+export function runningStores(cluster: Cluster): string[] {
+  return nodePods(cluster).flatMap(({ metadata: { name } }) => {
+    const run = cluster.kubelet.workerOf('seqsvr', name)?.runs.get('store');
+    return run !== undefined && run.exitCode === undefined ? [name] : [];
+  });
+}
+
+/** The image tags of the stores and AllocSvrs, each once. */
+export function tagsOf(cluster: Cluster): string[] {
+  return [...new Set(nodePods(cluster).map(({ spec }) => spec.containers[0]!.image.split(':').at(-1)!))];
 }
 
 /** Runs a step, and returns the names of the stores and AllocSvrs whose pods were deleted meanwhile, in that order. */
@@ -130,7 +171,8 @@ async function startCluster(): Promise<Cluster> {
         automountServiceAccountToken: false,
         // The kustomize manifests advertise short names.
         dnsConfig: { searches: ['seqsvr.svc.cluster.local'] },
-        containers: [{ name: 'app', image: 'seqsvr', command: ['sleep', 'infinity'] }],
+        containers: [{ name: 'app', image: 'seqsvr', command: ['sleep', 'infinity'], volumeMounts: [TMP] }],
+        volumes: [{ name: TMP.name, emptyDir: {} }],
       },
     });
   }

@@ -1,8 +1,10 @@
-import { RELEASES } from '../harness/releases/released.js';
+import { type Release, RELEASES } from '../harness/releases/released.js';
 
 /** main.ts passes the folder for logs, and whether this is the short pass, in these variables. */
 export const LOGS_VARIABLE = 'SEQSVR_KUBERNETES_LOGS';
 export const SHORT_VARIABLE = 'SEQSVR_KUBERNETES_SHORT';
 
-/** The release whose manifests and program are upgraded. */
-export const PREVIOUS = RELEASES.find(({ version }) => version === '0.2.0')!;
+/** The releases whose manifests and programs are upgraded. The second has the first chart. */
+export const [RELEASE_0_2, RELEASE_0_3] = ['0.2.0', '0.3.0'].map(
+  (wanted) => RELEASES.find(({ version }) => version === wanted)!,
+) as [Release, Release];

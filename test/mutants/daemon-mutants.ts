@@ -9,6 +9,27 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     to: 'isSecret(key)',
     test: ['daemon/debug-pages.test.ts', 'without paths'],
   }),
+  mutant('reload-takes-wrong-root', {
+    rule: 'a node refuses a certificate that its own roots reject',
+    file: 'daemon/tls-files.ts',
+    from: 'throw invalidMaterial(flaw);',
+    to: ';',
+    test: ['daemon/tls-files.test.ts', 'against one of another root'],
+  }),
+  mutant('stop-ignores-certificate', {
+    rule: 'no node may stop while one could not connect anew',
+    file: 'cli/stop-check.ts',
+    from: '...badCertificates(answers)',
+    to: '...[]',
+    test: ['cli/stop-check.test.ts', 'could not connect anew'],
+  }),
+  mutant('moved-alloc-joins-at-once', {
+    rule: 'an AllocSvr at a new address outlasts the DNS caches',
+    file: 'daemon/dns-caches.ts',
+    from: 'await sleep(clock, DNS_CACHE_MS);',
+    to: '',
+    test: ['daemon/dns-caches.test.ts', 'at a new address'],
+  }),
   mutant('status-ignores-pause', {
     rule: 'a paused arbiter makes the cluster degraded',
     file: 'telemetry/cluster-health.ts',

@@ -144,8 +144,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('connection-outlives-root', {
     rule: 'a root that is taken away takes its connections along',
     file: 'rpc/server/connection-age.ts',
-    from: 'if ([...former].every((root) => this.#roots.has(root)))',
-    to: 'if (former !== undefined)',
+    from: '[...former].every((root) => this.#roots.has(root))',
+    to: 'true',
     test: ['rpc/auth/tls.test.ts', 'when a root is taken away, and not when one is added'],
   }),
   mutant('handshake-outlives-root', {

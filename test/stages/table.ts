@@ -107,7 +107,7 @@ const RELEASE: readonly Stage[] = [
   { name: 'compat', serial: RELEASES.map(({ version }) => script(`compat --release ${version}`)) },
   { name: 'clients', serial: [script('test:clients', { suffix: '.suite.ts' })] },
   { name: 'procedures', serial: [script('test:procedures', { suffix: '.long.ts', limitMinutes: 60 })] },
-  { name: 'kubernetes', serial: [script('test:kubernetes', { suffix: '.kube.ts', limitMinutes: 60 })] },
+  { name: 'kubernetes', serial: [script('test:kubernetes', { suffix: '.kube.ts', limitMinutes: 90 })] },
   { name: 'security', serial: [files('security/'), script('test:security')] },
   { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
   { name: 'mutants', serial: [script('mutants', { limitMinutes: 120 })] },

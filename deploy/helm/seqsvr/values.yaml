@@ -16,6 +16,12 @@ image:
 # The DNS domain of the Kubernetes cluster. Nodes advertise full names, so that clients in any namespace reach them.
 clusterDomain: cluster.local
 
+# RollingUpdate replaces the stores and AllocSvrs by itself. With OnDelete, deploy/rollout.sh does it in a strict order.
+updateStrategy: RollingUpdate
+
+# Leaves the pods' user and group to OpenShift, and admits queries to its DNS.
+openShift: false
+
 store:
   # 1, 3 or 5. Stores that you add later wait for `seqctl member add`. Run `seqctl member remove` before you lower it.
   replicas: 3
@@ -28,8 +34,9 @@ store:
   maintenance: false
   # More keys for the config files, such as { lease: 5s }: see docs/config.md. Put numbers above 2^53 in quotes.
   config: {}
-  # `required` keeps a store pending unless it gets its own machine, with the stores spread evenly over the zones.
-  # Use it in production. `preferred` also runs on one machine.
+  # preferred  spreads the stores over machines and zones where it can, and also runs on one machine.
+  # machines   keeps a store pending unless it gets its own machine. Use this or the next in production.
+  # required   also demands an even spread over the zones, so every machine needs the label topology.kubernetes.io/zone.
   spread: preferred
   # An upgrade cannot change this. With an empty `className`, volumes get the default storage class.
   storage: { size: 8Gi, className: '' }
@@ -41,6 +48,7 @@ store:
   tolerations: []
   priorityClassName: ''
   podAnnotations: {}
+  podLabels: {}
 
 # The keys mean the same as under `store`.
 alloc:
@@ -57,11 +65,13 @@ alloc:
   tolerations: []
   priorityClassName: ''
   podAnnotations: {}
+  podLabels: {}
 
 # Gateways serve every counter through one address, which clients outside Kubernetes need.
 gateway:
   replicas: 0
-  service: { type: ClusterIP, annotations: {} }
+  # Set `externalTrafficPolicy: Local` if the policies or the quotas must see the addresses of outside clients.
+  service: { type: ClusterIP, annotations: {}, externalTrafficPolicy: '' }
   # More DNS names and IP addresses for the certificate from cert-manager, such as those of a load balancer.
   hosts: []
   # The host:port that Node clients before 0.3.0 dial. Default: the gateways' Service.
@@ -75,6 +85,7 @@ gateway:
   tolerations: []
   priorityClassName: ''
   podAnnotations: {}
+  podLabels: {}
 
 redis:
   # Serves Redis' protocol on port 6379 of the AllocSvrs and gateways.
@@ -85,9 +96,13 @@ tls:
   # secret        mounts your own Secrets. deploy/k8s/overlays/tls/secrets.sh creates them.
   # none          leaves all ports in plaintext, protected only by the network policies.
   mode: cert-manager
-  # For cert-manager: your own issuers, such as { kind: ClusterIssuer, name: internal }. They must fill in `ca.crt`.
+  # For cert-manager: your own issuers, such as { kind: ClusterIssuer, name: internal }. Unless you name a
+  # trust bundle, they must put their root into `ca.crt`.
   # By default the chart creates two roots: `peers` for connections between stores, and `callers` for all others.
   issuers: { callers: {}, peers: {} }
+  # For cert-manager: ConfigMaps whose key `ca.crt` holds the roots to trust, such as those that trust-manager writes.
+  # You need one to replace a root, and for an issuer that knows only its intermediate.
+  trustBundles: { callers: '', peers: '' }
   # For your own Secrets: their names. The defaults are seqsvr-store-tls, seqsvr-store-peer-tls and so on.
   # Each holds `ca.crt`. The first three hold POD.crt and POD.key for each pod, and the others `tls.crt` and `tls.key`.
   secrets: { store: '', store-peer: '', alloc: '', gateway: '', admin: '', monitor: '' }
@@ -102,6 +117,8 @@ seqctl:
   mountBackups: false
   nodeSelector: {}
   tolerations: []
+  podAnnotations: {}
+  podLabels: {}
 
 backup:
   enabled: true
@@ -113,6 +130,8 @@ backup:
   existingClaim: ''
   nodeSelector: {}
   tolerations: []
+  podAnnotations: {}
+  podLabels: {}
 
 networkPolicy:
   enabled: true

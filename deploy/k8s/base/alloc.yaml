@@ -11,11 +11,9 @@ spec:
   replicas: 3
   # No pod may wait for another: bootstrap needs every store, and a store is ready only with a majority.
   podManagementPolicy: Parallel
-  # A rolling update would delete a pod while another is down. deploy/rollout.sh replaces the pods instead.
   updateStrategy:
-    type: OnDelete
-    # Removes the default that the API server gave to an existing StatefulSet.
-    rollingUpdate: null
+    type: RollingUpdate
+    rollingUpdate: { partition: 0 }
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
@@ -68,17 +66,23 @@ spec:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
             failureThreshold: 60
+            terminationGracePeriodSeconds: 60
           # Checks only this process, so that a failure elsewhere never restarts the pod.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 5
             timeoutSeconds: 2
             failureThreshold: 2
+          lifecycle:
+            preStop:
+              # Serves until the Services have dropped the pod.
+              exec: { command: [sleep, '5'] }
           # Set no CPU limit, because leases keep running out while a process is throttled.
           resources:
             limits:

@@ -11,7 +11,7 @@ resources:
   - services.yaml
   - disruption-budgets.yaml
   - network-policies.yaml
-# One file per pod. The names of the ConfigMaps include a hash, so a pod keeps its file until it is replaced.
+# One file per pod. The names of the ConfigMaps include a hash, so a changed file rolls the pods of its role.
 configMapGenerator:
   - name: store-config
     files: [config/store-0.yaml, config/store-1.yaml, config/store-2.yaml]

@@ -11,11 +11,9 @@ spec:
   replicas: 3
   # No pod may wait for another: bootstrap needs every store, and a store is ready only with a majority.
   podManagementPolicy: Parallel
-  # A rolling update would delete a pod while another is down. deploy/rollout.sh replaces the pods instead.
   updateStrategy:
-    type: OnDelete
-    # Removes the default that the API server gave to an existing StatefulSet.
-    rollingUpdate: null
+    type: RollingUpdate
+    rollingUpdate: { partition: 0 }
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: store }
@@ -33,7 +31,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      terminationGracePeriodSeconds: 60
+      # A store keeps voting for up to a day after its deletion, while another store is down.
+      terminationGracePeriodSeconds: 86400
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -59,6 +58,7 @@ spec:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: SEQSVR_CONFIG, value: /etc/seqsvr/$(POD_NAME).yaml }
+            - { name: SEQSVR_HOLD_STOP, value: 'true' }
           ports:
             - { name: client, containerPort: 7071 }
             - { name: peer, containerPort: 7081 }
@@ -68,20 +68,22 @@ spec:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
             failureThreshold: 60
+            terminationGracePeriodSeconds: 60
           # Checks only this process, so that a failure elsewhere never restarts the pod.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            terminationGracePeriodSeconds: 60
           readinessProbe:
-            httpGet: { path: /readyz, port: admin }
+            httpGet: { path: '/readyz?caught-up', port: admin }
             periodSeconds: 5
             timeoutSeconds: 2
             failureThreshold: 2
-          # Transfers leadership before the store receives SIGTERM.
           lifecycle:
             preStop:
+              # Waits while the quorum needs the store, and then transfers its leadership.
               exec: { command: [node, /opt/seqsvr/deploy/hand-over.mjs] }
           # Set no CPU limit, because leases keep running out while a process is throttled.
           resources:

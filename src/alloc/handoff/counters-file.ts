@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises';
+import { type FileHandle, mkdir, open, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hasCode, messageOf } from '../../base/errors.js';
 import { type AllocId, type SectionId, toSectionId } from '../../model/ids.js';
@@ -225,4 +225,14 @@ function sectionsIn(record: Buffer, uidCountOf: (section: SectionId) => number):
     });
     return assembler;
   });
+}
+
+/** Whether the last incarnation in a folder left counters there. Rejects on I/O errors. */
+export async function hasSavedCounters(folder: string): Promise<boolean> {
+  try {
+    return (await stat(join(folder, FILE))).isFile();
+  } catch (error) {
+    if (hasCode(error, 'ENOENT')) return false;
+    throw error;
+  }
 }

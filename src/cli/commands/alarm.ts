@@ -23,7 +23,7 @@ export function alarmCommand(streams: Streams, choose: Choose): Command {
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
-            .example('$0 alarm list', 'Show CORRUPT, DELETED, NOSPACE, CLOCK_JUMP and ORDER alarms with their causes')
+            .example('$0 alarm list', 'Show alarms such as CORRUPT, NOSPACE and CERTIFICATE with their causes')
             .epilogue('A node keeps one alarm of each kind until it restarts. Its log records every occurrence.'),
         (args) => choose(watching(args, streams, async (connection, buffered) => alarmList(connection, buffered))),
       )

@@ -1,17 +1,21 @@
 import type { X509Certificate } from 'node:crypto';
-import { isIP } from 'node:net';
 import type { NodeConfig } from '../../config/config.js';
 import type { Finding, DoctorResult } from '../../daemon/alarms.js';
 import { EXPIRES_SOON_MS } from '../../daemon/tls-files.js';
-import { splitAddress } from '../../model/address.js';
+import { bareHostOf } from '../../model/address.js';
 import { type Principal, principalOfAltNames, uriOf } from '../../rpc/auth/access.js';
-import { isRoot, readCertificates, readPrivateKeys, type TlsMaterial } from '../../rpc/auth/tls-material.js';
+import {
+  chainsToRoot,
+  isRoot,
+  namesHost,
+  readCertificates,
+  readPrivateKeys,
+  type TlsMaterial,
+} from '../../rpc/auth/tls-material.js';
 import { TlsIdentity } from '../../rpc/auth/tls.js';
 import { rejectedUses, tryHandshake } from '../cert/handshake.js';
 import { type CertificateRow, certificateRow } from '../commands/cert.js';
 
-/** The maximum length of a certificate chain. A longer one is a misconfiguration or a cycle. */
-const CHAIN_MAX = 8;
 const WARN_DAYS = EXPIRES_SOON_MS / 86_400_000;
 const RENEW_ADVICE =
   'issue a new certificate (seqctl cert, or your own tools) and replace the file: ' +
@@ -45,7 +49,7 @@ export function tlsSetupsOf(config: NodeConfig): TlsSetup[] {
     key,
     files,
     owner: { role, name },
-    host: address === undefined ? undefined : splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'),
+    host: address === undefined ? undefined : bareHostOf(address),
   });
   if (config.role !== 'store') return [setup('tls', tls, config.advertise ?? config.listen)];
   return [
@@ -207,31 +211,10 @@ function checkNames(leaf: X509Certificate, setup: TlsSetup, report: Report): voi
         `but this node is ${setup.owner.role} ${setup.owner.name}: stores refuse it`,
       `issue a certificate with the URI ${uriOf(setup.owner)}`,
     );
-  if (
-    setup.host !== undefined &&
-    (isIP(setup.host) === 0 ? leaf.checkHost(setup.host) : leaf.checkIP(setup.host)) === undefined
-  )
+  if (setup.host !== undefined && !namesHost(leaf, setup.host))
     report(
       'fail',
       `${nameOf(setup, 'cert')} does not name ${setup.host}, the advertised host of this node, so peers reject it`,
       `issue a certificate for this host (--host ${setup.host})`,
     );
-}
-
-/** True if a chain of valid signatures leads from the certificate to one of the roots. */
-function chainsToRoot(
-  leaf: X509Certificate,
-  intermediates: readonly X509Certificate[],
-  roots: readonly X509Certificate[],
-): boolean {
-  const isIssuedBy = (one: X509Certificate, issuer: X509Certificate): boolean =>
-    one.checkIssued(issuer) && one.verify(issuer.publicKey);
-  let last = leaf;
-  for (let length = 0; length < CHAIN_MAX; length += 1) {
-    if (roots.some((root) => isIssuedBy(last, root))) return true;
-    const next = intermediates.find((issuer) => issuer !== last && isIssuedBy(last, issuer));
-    if (next === undefined) return false;
-    last = next;
-  }
-  return false;
 }

@@ -1,5 +1,9 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
+import { isIP } from 'node:net';
 import { messageOf, SeqError } from '../../base/errors.js';
+
+/** The maximum length of a certificate chain. A longer one is a misconfiguration or a cycle. */
+const CHAIN_MAX = 8;
 
 /** The credentials of one side of a TLS connection, as PEM text. */
 export interface TlsMaterial {
@@ -232,6 +236,29 @@ export function readCertificates(text: string): {
       ? []
       : [`no PEM certificate found${others === '' ? '' : `, only ${others}`}`];
   return { certificates, problems: [...problems, ...unreadable, ...none] };
+}
+
+/** True if a chain of valid signatures leads from the certificate to one of the roots. */
+export function chainsToRoot(
+  leaf: X509Certificate,
+  intermediates: readonly X509Certificate[],
+  roots: readonly X509Certificate[],
+): boolean {
+  const isIssuedBy = (one: X509Certificate, issuer: X509Certificate): boolean =>
+    one.checkIssued(issuer) && one.verify(issuer.publicKey);
+  let last = leaf;
+  for (let length = 0; length < CHAIN_MAX; length += 1) {
+    if (roots.some((root) => isIssuedBy(last, root))) return true;
+    const next = intermediates.find((issuer) => issuer !== last && isIssuedBy(last, issuer));
+    if (next === undefined) return false;
+    last = next;
+  }
+  return false;
+}
+
+/** Whether a certificate is valid for a host name or an IP address. */
+export function namesHost(certificate: X509Certificate, host: string): boolean {
+  return (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;
 }
 
 /** Whether a certificate is self-signed and can end a trust chain. Compares names only, as issuer lookup does. */

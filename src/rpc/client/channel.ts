@@ -18,7 +18,7 @@ import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
-import { splitAddress } from '../../model/address.js';
+import { bareHostOf } from '../../model/address.js';
 import { REQUEST_HEADER } from '../auth/audit.js';
 import { COUNTED_HEADER } from '../auth/authenticator.js';
 import type { TlsIdentity } from '../auth/tls.js';
@@ -327,7 +327,7 @@ export class Connection {
     this.#clock = options.clock;
     this.#connectTimeoutMs = options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
     this.context = context;
-    const host = splitAddress(address).host.replace(/^\[(.*)\]$/, '$1');
+    const host = bareHostOf(address);
     const named =
       context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
     const dialing = controlSockets(credentialsOf(host, context), { isUnref: options.isUnref ?? false });

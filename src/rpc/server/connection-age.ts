@@ -15,6 +15,8 @@ export interface ConnectionAgeOptions<Connection> {
   readonly clock: Clock;
   /** `undefined` for plaintext connections. */
   readonly identity: TlsIdentity | undefined;
+  /** Whether every replacement of the identity closes all connections. */
+  readonly closesOnRenewal: boolean;
   /** Infinity for no limit. */
   readonly ageMaxMs: number;
   /** Closes an expired connection. Called once per connection. */
@@ -89,7 +91,7 @@ export class ConnectionAgeLimiter<Connection> {
     const former = this.#roots;
     this.#ownValidUntilMs = validUntilMsOf(identity);
     this.#roots = rootsOf(identity);
-    if ([...former].every((root) => this.#roots.has(root))) return;
+    if (!this.#options.closesOnRenewal && [...former].every((root) => this.#roots.has(root))) return;
     for (const connection of this.#expiries.keys()) this.#end(connection);
   }
 

@@ -49,6 +49,8 @@ export interface ListenerSecurity {
   readonly identity: TlsIdentity;
   /** If false, a caller without a certificate may connect. An invalid certificate is always rejected. */
   readonly isCertificateRequired: boolean;
+  /** Whether connections close when the identity is replaced, so that their peers must verify the new one. */
+  readonly closesOnRenewal?: boolean;
   /** Called with the reason when a handshake is rejected. */
   readonly onRefused?: ((reason: string) => void) | undefined;
 }
@@ -162,6 +164,7 @@ export class Listener {
     this.#ages = new ConnectionAgeLimiter({
       clock,
       identity: security?.identity,
+      closesOnRenewal: security?.closesOnRenewal ?? false,
       ageMaxMs: this.#limits.ageMaxMs,
       end: (connection) => this.#expire(connection),
     });

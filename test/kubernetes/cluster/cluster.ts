@@ -5,7 +5,7 @@ import { projectRoot } from '../../harness/project-root.js';
 import type { Api } from './api.js';
 import { exitCodeOf } from './container.js';
 import { startControlPlane } from './control-plane.js';
-import { serveDns } from './dns.js';
+import { DNS_CACHE_MS, serveDns } from './dns.js';
 import { CLIENT_NODE, Kubelet, NODES } from './kubelet.js';
 import { PodNetwork } from './network.js';
 import { serveStreams } from './streaming.js';
@@ -30,6 +30,7 @@ export class Cluster {
   readonly home = join(STATE, 'home');
   /** The built checkout for an image tag. Every other tag runs this checkout. */
   readonly images = new Map<string, string>();
+  dnsCacheMs = DNS_CACHE_MS;
   readonly api: Api;
   readonly kubelet: Kubelet;
   readonly #volumes: Volumes;
@@ -63,7 +64,7 @@ export class Cluster {
     const { api, kubeconfig, tls } = await startControlPlane({ state: STATE, logs }, CLIENT_NODE);
     const cluster = new Cluster(api, kubeconfig, logs);
     cpSync(join(projectRoot, 'deploy'), join(cluster.home, 'deploy'), { recursive: true });
-    serveDns(api);
+    serveDns(api, () => cluster.dnsCacheMs);
     serveStreams(tls, (namespace, pod) => cluster.kubelet.workerOf(namespace, pod));
     await cluster.#volumes.provision(NODES);
     await cluster.kubelet.start();

@@ -13,7 +13,7 @@ export interface RunOptions {
   readonly sandbox: Sandbox;
   readonly address: string;
   readonly logFile: string;
-  /** The time that the container gets to stop after a failed probe. */
+  /** The time that the container gets to stop after a failed probe that names none. */
   readonly graceMs: number;
   readonly onChange: () => void;
 }
@@ -63,7 +63,7 @@ export class ContainerRun {
   }
 
   async #probe(): Promise<void> {
-    const { spec, graceMs, onChange } = this.#options;
+    const { spec, onChange } = this.#options;
     const setReady = (isReady: boolean): void => {
       if (isReady === this.isReady) return;
       this.isReady = isReady;
@@ -71,7 +71,7 @@ export class ContainerRun {
     };
     if (spec.startupProbe !== undefined) {
       const { value: hasStarted } = await this.#verdictsOf(spec.startupProbe).next();
-      if (hasStarted !== true) return this.stop(graceMs);
+      if (hasStarted !== true) return this.#stopAfter(spec.startupProbe);
     }
     this.hasStarted = true;
     onChange();
@@ -81,7 +81,11 @@ export class ContainerRun {
   }
 
   async #stopWhenDead(probe: Probe): Promise<void> {
-    for await (const isAlive of this.#verdictsOf(probe)) if (!isAlive) await this.stop(this.#options.graceMs);
+    for await (const isAlive of this.#verdictsOf(probe)) if (!isAlive) await this.#stopAfter(probe);
+  }
+
+  #stopAfter({ terminationGracePeriodSeconds: seconds }: Probe): Promise<void> {
+    return this.stop(seconds === undefined ? this.#options.graceMs : seconds * 1000);
   }
 
   /** Yields true for each success, and false for each failure from the threshold on, until the container ends. */

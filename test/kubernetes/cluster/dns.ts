@@ -7,17 +7,25 @@ const TYPE_A = 1;
 const [FOUND, NOT_FOUND] = [0x8580, 0x8583];
 const CLUSTER_NAME = /^(?:([^.]+)\.)?([^.]+)\.([^.]+)\.svc\.cluster\.local$/;
 
-/**
- * Answers for Services and for the pods of headless Services (RFC 1035), from the objects of the real controllers. It
- * caches nothing.
- */
-export function serveDns(api: Api): void {
+/** How long CoreDNS keeps an answer, also one that a name does not exist. */
+export const DNS_CACHE_MS = 30_000;
+
+/** Answers for Services and for the pods of headless Services (RFC 1035), from the objects of the real controllers. */
+export function serveDns(api: Api, cacheMs: () => number): void {
+  const cache = new Map<string, { readonly addresses: string[]; readonly atMs: number }>();
+  const resolve = (name: string): string[] => {
+    const known = cache.get(name);
+    if (known !== undefined && performance.now() - known.atMs < cacheMs()) return known.addresses;
+    const addresses = addressesOf(api, name);
+    cache.set(name, { addresses, atMs: performance.now() });
+    return addresses;
+  };
   const socket = createSocket('udp4');
   socket.on('message', (query, { port, address }) => {
     const labels = [];
     let at = HEADER_BYTES;
     for (; query[at]! > 0; at += query[at]! + 1) labels.push(query.toString('latin1', at + 1, at + 1 + query[at]!));
-    const addresses = addressesOf(api, labels.join('.').toLowerCase());
+    const addresses = resolve(labels.join('.').toLowerCase());
     const records = query.readUInt16BE(at + 1) === TYPE_A ? addresses.map(recordOf) : [];
     const header = Buffer.alloc(HEADER_BYTES);
     const fields = [query.readUInt16BE(0), addresses.length > 0 ? FOUND : NOT_FOUND, 1, records.length];

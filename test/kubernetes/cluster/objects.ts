@@ -80,6 +80,7 @@ export interface Probe extends Handler {
   readonly periodSeconds: number;
   readonly timeoutSeconds: number;
   readonly failureThreshold: number;
+  readonly terminationGracePeriodSeconds?: number;
 }
 
 export interface FileSource {

@@ -61,6 +61,7 @@ export class Sandbox {
       ['PATH', `/opt/node:${IMAGE.home}/bin:/usr/bin:/bin`],
       ['HOME', '/'],
       ['HOSTNAME', hostname],
+      ['KUBERNETES_SERVICE_HOST', NODE_ADDRESS],
       ['NODE_ENV', 'production'],
     ]);
     const expand = (text: string): string =>

@@ -39,7 +39,11 @@ export class Volumes {
     this.#api.on('change', () => {
       for (const claim of this.#api.claims.values()) {
         const zone = zones.get(claim.metadata.annotations?.['volume.kubernetes.io/selected-node'] ?? '');
-        if (zone !== undefined && !this.#provisioned.has(claim.metadata.uid)) void this.#create(claim, zone);
+        if (zone !== undefined && !this.#provisioned.has(claim.metadata.uid))
+          void this.#create(
+            claim,
+            [...zones.keys()].filter((node) => zones.get(node) === zone),
+          );
       }
     });
   }
@@ -100,7 +104,7 @@ export class Volumes {
     return found.map(({ key, path }) => [path, Buffer.from(data[key]!, encoding)]);
   }
 
-  async #create({ metadata, spec }: Claim, zone: string): Promise<void> {
+  async #create({ metadata, spec }: Claim, nodes: readonly string[]): Promise<void> {
     this.#provisioned.add(metadata.uid);
     await this.#api.send('POST', '/api/v1/persistentvolumes', {
       metadata: { name: `pvc-${metadata.uid}` },
@@ -112,7 +116,9 @@ export class Volumes {
         local: { path: join(this.#folder, metadata.uid) },
         nodeAffinity: {
           required: {
-            nodeSelectorTerms: [{ matchExpressions: [{ key: ZONE_LABEL, operator: 'In', values: [zone] }] }],
+            nodeSelectorTerms: [
+              { matchExpressions: [{ key: 'kubernetes.io/hostname', operator: 'In', values: nodes }] },
+            ],
           },
         },
       },

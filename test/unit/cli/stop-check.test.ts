@@ -173,6 +173,11 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
     { s2: 'quorum, absent s3' },
   ],
   ["a store's files were deleted", { stores: [UP, UP, { alarm: 'DELETED' }] }, { s3: 'dataDeleted s3', s2: 'yes' }],
+  [
+    'a store could not connect anew with its certificate',
+    { stores: [UP, UP, { alarm: 'CERTIFICATE' }] },
+    { s3: 'certificate s3', s2: 'certificate s3', a1: 'certificate s3' },
+  ],
   ['a learner beside two voters', { stores: [UP, UP, LEARNER] }, { s2: 'quorum', s3: 'yes' }],
   ['a learner lags', { stores: [UP, UP, UP, { view: { role: 'learner', lag: 500n } }] }, { s2: 'yes' }],
   ['a learner is down', { stores: [UP, UP, UP, { ...LEARNER, error: REFUSED }] }, { s2: 'absent s4' }],

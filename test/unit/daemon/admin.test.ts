@@ -147,6 +147,7 @@ describe('a node with an admin port', function () {
       expect((await storeContext.get('/readyz?verbose')).text).to.equal(
         '[+] leader known ok\n[+] cluster founded ok\n[+] not stopping ok\nok\n',
       );
+      expect((await storeContext.get('/readyz?verbose&caught-up')).text).to.include('[+] caught up ok\n');
       expect((await allocContext.get('/readyz?verbose')).text).to.equal(
         '[+] lease valid ok\n[+] table known ok\n[+] serving ok\n[+] not stopping ok\nok\n',
       );

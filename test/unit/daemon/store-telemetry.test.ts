@@ -145,7 +145,8 @@ describe('storeTelemetry', () => {
 
   it('is not ready before the node runs, nor while the cluster is not founded', () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
-    const passed = (): boolean[] => telemetry.checks.map((check) => check.isPassed());
+    const passed = () =>
+      telemetry.checks.filter(({ onlyFor }) => onlyFor === undefined).map((check) => check.isPassed());
     expect(passed()).to.deep.equal([false, false]);
     telemetry.watch(serverThat(false));
     expect(passed()).to.deep.equal([true, false]);

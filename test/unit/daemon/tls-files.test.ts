@@ -96,6 +96,33 @@ describe('the certificate files of a node', () => {
     close();
   });
 
+  for (const [what, change, why] of [
+    ['of another root', 'root', 'does not chain to any valid root'],
+    ['that has expired', { validity: { fromMs: 0, toMs: DAY_MS } }, 'is valid only from'],
+    ['for another host', { hosts: ['other.example'] }, 'does not name a.example'],
+    ['of another node', { principal: { role: 'alloc', name: 'b' } }, 'lacks the URI seqsvr://alloc/a'],
+    ['that no server may use', { isServer: false }, 'both server and client'],
+  ] as const) {
+    it(`keep their certificate against one ${what}, and report the trouble until it is mended`, async () => {
+      const { ca } = await made(100);
+      const validity = { fromMs: clock.wallMs() - DAY_MS, toMs: clock.wallMs() + 99 * DAY_MS };
+      const principal = { role: 'alloc', name: 'a' } as const;
+      const terms = { ca, principal, hosts: ['a.example'], isServer: true, validity, random };
+      const own = await makeLeaf(terms);
+      put({ ca, own });
+      const troubles: (string | undefined)[] = [];
+      const onChecked = (trouble: string | undefined) => void troubles.push(trouble);
+      const { identity, close } = watchTlsFiles(files, { clock, log, host: 'a.example', onChecked });
+      put({ ca, own: await makeLeaf({ ...terms, ...(change === 'root' ? { ca: (await made(100)).ca } : change) }) });
+      clock.advance(2 * RELOAD_EVERY_MS);
+      expect([said, identity.material.cert]).to.deep.equal([['error certificateRefused'], own.cert]);
+      put({ ca, own });
+      clock.advance(RELOAD_EVERY_MS);
+      expect(troubles.map((trouble) => trouble?.includes(why))).to.deep.equal([undefined, true, true, undefined]);
+      close();
+    });
+  }
+
   it('let a node start with roots that it always started with, and say which ones are not believed', async () => {
     const next = await made(100);
     writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);

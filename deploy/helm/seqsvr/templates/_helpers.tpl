@@ -68,6 +68,10 @@ upgrade that the API server refuses because of them leaves the files of the runn
 {{ $own | default (printf "%s-%s-tls" (include "seqsvr.name" $) (last .)) }}
 {{- end }}
 
+{{- define "seqsvr.backupLabels" -}}
+{ app.kubernetes.io/name: seqsvr-backup, seqsvr/role: operator, {{ include "seqsvr.releaseLabels" . }} }
+{{- end }}
+
 {{- define "seqsvr.backupClaim" -}}
 {{ .Values.backup.existingClaim | default (printf "%s-backup" (include "seqsvr.name" .)) }}
 {{- end }}
@@ -80,6 +84,14 @@ storageClassName: {{ quote . }}
 {{- end }}
 resources:
   requests: { storage: {{ .size }} }
+{{- end }}
+
+{{/* The `ports` of a Service for clients. A mesh would take the name `http` for plaintext, unless it is told. */}}
+{{- define "seqsvr.servicePorts" -}}
+{{- $protocol := eq .Values.tls.mode "none" | ternary "" ", appProtocol: tcp" }}
+{{- range include "seqsvr.clientPorts" . | fromYamlArray }}
+    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}{{ $protocol }} }
+{{- end }}
 {{- end }}
 
 {{/* The ports on which AllocSvrs and gateways serve clients, as YAML. */}}

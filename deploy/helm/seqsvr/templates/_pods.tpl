@@ -7,9 +7,11 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
+  {{- if not $.Values.openShift }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
 {{- with $.Values.image.pullSecrets }}
@@ -19,6 +21,17 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- with get $values $key }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The metadata of a pod. Takes (list $ COMPONENT LABELS ANNOTATIONS), where LABELS is a flow mapping. */}}
+{{- define "seqsvr.podMetadata" -}}
+{{- $values := get (first .).Values (index . 1) }}
+{{- $labels := index . 2 }}
+{{- with $values.podLabels }}{{ $labels = merge (fromYaml $labels) . | toJson }}{{ end -}}
+labels: {{ $labels }}
+{{- with merge (last .) ($values.podAnnotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
@@ -54,18 +67,30 @@ command: [node, -e, "process.on('SIGTERM', () => process.exit()); setInterval(()
 {{/*
 A volume with certificates. Takes (list $ VOLUME KIND). Mode 288 is 0440, which lets the pod's group read.
 cert-manager writes one Secret for each pod. The volume also lists those of pods that do not exist yet, so that
-scaling leaves the pod template as it is.
+scaling leaves the pod template as it is. A trust bundle replaces the one root that cert-manager adds.
 */}}
 {{- define "seqsvr.tlsVolume" -}}
 {{- $ := first . }}
 {{- $kind := last . }}
 {{- $allocSlots := mul 16 (div (add $.Values.alloc.replicas 15) 16) }}
-{{- $slots := get (dict "store" 5 "store-peer" 5 "alloc" $allocSlots) $kind -}}
+{{- $slots := get (dict "store" 5 "store-peer" 5 "alloc" $allocSlots) $kind }}
+{{- $bundle := get ($.Values.tls.trustBundles | default dict) (eq $kind "store-peer" | ternary "peers" "callers") -}}
 - name: {{ index . 1 }}
-  {{- if and $slots (eq $.Values.tls.mode "cert-manager") }}
+  {{- if and (or $slots $bundle) (eq $.Values.tls.mode "cert-manager") }}
   projected:
     defaultMode: 288
     sources:
+      {{- with $bundle }}
+      - configMap:
+          name: {{ quote . }}
+          items: [{ key: ca.crt, path: ca.crt }]
+      {{- end }}
+      {{- if not $slots }}
+      - secret:
+          name: {{ include "seqsvr.secret" (list $ $kind) }}
+          optional: false
+          items: [{ key: tls.crt, path: tls.crt }, { key: tls.key, path: tls.key }]
+      {{- end }}
       {{- range until (int $slots) }}
       {{- $pod := printf "%s-%s-%d" (include "seqsvr.name" $) (trimSuffix "-peer" $kind) . }}
       - secret:
@@ -74,7 +99,7 @@ scaling leaves the pod template as it is.
           items:
             - { key: tls.crt, path: {{ $pod }}.crt }
             - { key: tls.key, path: {{ $pod }}.key }
-            {{- if eq . 0 }}
+            {{- if and (eq . 0) (not $bundle) }}
             - { key: ca.crt, path: ca.crt }
             {{- end }}
       {{- end }}
@@ -96,16 +121,20 @@ scaling leaves the pod template as it is.
 {{- $isRequired := eq $values.spread "required" }}
 {{- $scheme := $hasTls | ternary ", scheme: HTTPS" "" -}}
 metadata:
-  labels: {{ $labels }}
-  annotations: {{- merge (dict "checksum/config" (last . | sha256sum))
-    ($values.podAnnotations | default dict) | toYaml | nindent 4 }}
+  {{- include "seqsvr.podMetadata" (list $ $component $labels (dict "checksum/config" (last . | sha256sum)))
+    | nindent 2 }}
 spec:
   {{- include "seqsvr.pod" (list $ $component) | nindent 2 }}
+  {{- if $isStore }}
+  # A store keeps voting for up to a day after its deletion, while another store is down.
+  terminationGracePeriodSeconds: 86400
+  {{- else }}
   terminationGracePeriodSeconds: 60
+  {{- end }}
   affinity:
     podAntiAffinity:
       {{- /* A gateway's successor starts before it stops, and may need its machine. */}}
-      {{- if and $isRequired (not $isGateway) }}
+      {{- if and (ne $values.spread "preferred") (not $isGateway) }}
       requiredDuringSchedulingIgnoredDuringExecution:
         - topologyKey: kubernetes.io/hostname
           labelSelector:
@@ -131,6 +160,9 @@ spec:
         - name: POD_NAME
           valueFrom: { fieldRef: { fieldPath: metadata.name } }
         - { name: SEQSVR_CONFIG, value: /etc/seqsvr/{{ $isGateway | ternary "gateway" "$(POD_NAME)" }}.yaml }
+        {{- if $isStore }}
+        - { name: SEQSVR_HOLD_STOP, value: 'true' }
+        {{- end }}
       ports:
         {{- if $isStore }}
         - { name: client, containerPort: 7071 }
@@ -149,23 +181,28 @@ spec:
         httpGet: { path: /livez, port: admin{{ $scheme }} }
         periodSeconds: 2
         failureThreshold: 60
+        terminationGracePeriodSeconds: 60
       # Checks only this process, so that a failure elsewhere never restarts the pod.
       livenessProbe:
         httpGet: { path: /livez, port: admin{{ $scheme }} }
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 3
+        terminationGracePeriodSeconds: 60
       readinessProbe:
-        httpGet: { path: /readyz, port: admin{{ $scheme }} }
+        httpGet: { path: {{ $isStore | ternary "'/readyz?caught-up'" "/readyz" }}, port: admin{{ $scheme }} }
         periodSeconds: 5
         timeoutSeconds: 2
         failureThreshold: 2
-      {{- if $isStore }}
-      # Transfers leadership before the store receives SIGTERM.
       lifecycle:
         preStop:
+          {{- if $isStore }}
+          # Waits while the quorum needs the store, and then transfers its leadership.
           exec: { command: [node, /opt/seqsvr/deploy/hand-over.mjs] }
-      {{- end }}
+          {{- else }}
+          # Serves until the Services have dropped the pod.
+          exec: { command: [sleep, '5'] }
+          {{- end }}
       {{- end }}
       # Set no CPU limit, because leases keep running out while a process is throttled.
       resources: {{- toYaml $values.resources | nindent 8 }}
@@ -219,9 +256,13 @@ spec:
   replicas: {{ $values.replicas }}
   # No pod may wait for another: bootstrap needs every store, and a store is ready only with a majority.
   podManagementPolicy: Parallel
-  # A rolling update would delete a pod while another is down. deploy/rollout.sh replaces the pods instead.
   updateStrategy:
+    {{- if or (eq (toString $.Values.updateStrategy) "OnDelete") $values.maintenance }}
     type: OnDelete
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate: { partition: 0 }
+    {{- end }}
   minReadySeconds: 10
   selector:
     matchLabels: {{ include "seqsvr.labels" . }}

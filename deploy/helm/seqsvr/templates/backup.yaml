@@ -32,8 +32,7 @@ spec:
       template:
         metadata:
           # The network policies admit operators.
-          {{- $release := include "seqsvr.releaseLabels" . }}
-          labels: { app.kubernetes.io/name: seqsvr-backup, seqsvr/role: operator, {{ $release }} }
+          {{- include "seqsvr.podMetadata" (list . "backup" (include "seqsvr.backupLabels" .) dict) | nindent 10 }}
         spec:
           {{- include "seqsvr.pod" (list . "backup") | nindent 10 }}
           restartPolicy: Never

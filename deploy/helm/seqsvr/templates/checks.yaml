@@ -64,3 +64,9 @@
 {{- if and .Values.seqctl.mountBackups (not (or .Values.backup.enabled .Values.backup.existingClaim)) }}
 {{- fail "seqctl.mountBackups needs backup.enabled or backup.existingClaim, got neither" }}
 {{- end }}
+{{- if and (compact (values (.Values.tls.trustBundles | default dict))) (ne .Values.tls.mode "cert-manager") }}
+{{- fail (printf "tls.trustBundles needs tls.mode 'cert-manager', got '%s'" .Values.tls.mode) }}
+{{- end }}
+{{- if and .Values.gateway.service.externalTrafficPolicy (eq .Values.gateway.service.type "ClusterIP") }}
+{{- fail "gateway.service.externalTrafficPolicy needs the type NodePort or LoadBalancer, got ClusterIP" }}
+{{- end }}

@@ -36,9 +36,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.gateway.service.type }}
+  {{- with .Values.gateway.service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
   selector: {{ include "seqsvr.labels" $gateway }}
   ports:
-    {{- range include "seqsvr.clientPorts" . | fromYamlArray }}
-    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }} }
-    {{- end }}
+    {{- include "seqsvr.servicePorts" . }}
 {{- end }}

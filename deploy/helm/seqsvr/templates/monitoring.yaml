@@ -21,7 +21,11 @@ spec:
       tlsConfig:
         # Prometheus dials the pod's IP address, which no certificate lists. Every node's certificate lists localhost.
         serverName: localhost
+        {{- with get ($.Values.tls.trustBundles | default dict) "callers" }}
+        ca: { configMap: { name: {{ quote . }}, key: ca.crt } }
+        {{- else }}
         ca: { secret: { name: {{ $secret }}, key: ca.crt } }
+        {{- end }}
         cert: { secret: { name: {{ $secret }}, key: tls.crt } }
         keySecret: { name: {{ $secret }}, key: tls.key }
       {{- end }}

@@ -15,7 +15,7 @@ spec:
     matchLabels: {{ $labels }}
   template:
     metadata:
-      labels: {{ $labels }}
+      {{- include "seqsvr.podMetadata" (list . "seqctl" $labels dict) | nindent 6 }}
     spec:
       {{- include "seqsvr.pod" (list . "seqctl") | nindent 6 }}
       containers:

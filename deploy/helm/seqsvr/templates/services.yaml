@@ -31,6 +31,4 @@ metadata:
 spec:
   selector: {{ include "seqsvr.labels" (list . "alloc") }}
   ports:
-    {{- range include "seqsvr.clientPorts" . | fromYamlArray }}
-    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }} }
-    {{- end }}
+    {{- include "seqsvr.servicePorts" . }}

@@ -1,4 +1,5 @@
 # Five AllocSvrs, and stores on separate machines in three zones. Set your registry and version in `images`.
+# Every machine needs the label topology.kubernetes.io/zone. Without it, remove the patch with DoNotSchedule.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr

@@ -57,3 +57,7 @@ patches:
       - op: add
         path: /spec/template/spec/volumes/-
         value: { name: tls, secret: { secretName: admin-tls, defaultMode: 288 } }
+  # A mesh would take the port named `http` for plaintext.
+  - target: { kind: Service, name: seqsvr }
+    patch: |
+      - { op: add, path: /spec/ports/1/appProtocol, value: tcp }

@@ -43,7 +43,7 @@ describe('completion', () => {
     ['set add west --home ', ['main']],
     ['cluster status -o ', ['id', 'json', 'table', 'wide', 'yaml']],
     ['alarm disarm ', ['alloc-1', 'store-1']],
-    ['alarm disarm --alarm C', ['CLOCK_JUMP', 'CORRUPT']],
+    ['alarm disarm --alarm C', ['CERTIFICATE', 'CLOCK_JUMP', 'CORRUPT']],
     ['cluster status --context ', ['prod']],
     ['config use-context p', ['prod']],
     ['check perf --load ', ['l', 'm', 's', 'xl']],

@@ -182,6 +182,16 @@ for (const port of PORTS) {
       await open.expectDropped();
     });
 
+    it('closes its connections at a renewal if it is told to, so that their peers verify it', async () => {
+      identity = new TlsIdentity({ ca: ca.cert, ...own });
+      const authenticator = new Authenticator(undefined);
+      await start({ security: { identity, isCertificateRequired: true, authenticator, closesOnRenewal: true } });
+      const open = await tlsCaller();
+      expect(await open.call()).to.equal(true);
+      identity.replace({ ca: ca.cert, ...own });
+      await open.expectDropped();
+    });
+
     it('closes a plaintext connection at its maximum age', async () => {
       // Only the Redis port has none by default.
       await start(port.name === 'the Redis port' ? { limits: { ageMaxMs: MAX_CONNECTION_AGE_MS } } : {});

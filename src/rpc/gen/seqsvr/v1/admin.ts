@@ -116,7 +116,7 @@ export interface GatewayStatus {
 }
 
 export interface Alarm {
-  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP or ORDER. */
+  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER or CERTIFICATE. */
   kind: string;
   /** A human-readable description of the latest occurrence. */
   what: string;
