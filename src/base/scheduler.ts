@@ -22,7 +22,7 @@ export class FairQueue {
   readonly #clock: Pick<Clock, 'nowMs' | 'defer'>;
   readonly #tasksPerTurn: number;
   readonly #msPerTurn: number | undefined;
-  readonly #flows = new Map<string, (() => void)[]>();
+  #tasks = new RoundRobin<() => void>();
   #waitingCount = 0;
   /** Tasks that were started in this turn. */
   #startedCount = 0;
@@ -58,9 +58,7 @@ export class FairQueue {
   /** Runs `task` in a later turn. */
   enqueue(task: () => void, flow = ''): void {
     this.#waitingCount += 1;
-    const tasks = this.#flows.get(flow);
-    if (tasks === undefined) this.#flows.set(flow, [task]);
-    else tasks.push(task);
+    this.#tasks.push(task, flow);
     this.#schedule();
   }
 
@@ -91,7 +89,7 @@ export class FairQueue {
 
   /** Drops all waiting tasks. Promises that wait in the queue never settle. */
   clear(): void {
-    this.#flows.clear();
+    this.#tasks = new RoundRobin();
     this.#waitingCount = 0;
   }
 
@@ -123,14 +121,33 @@ export class FairQueue {
     }
   };
 
-  /** Takes the oldest task of the first flow and moves that flow to the end. */
   #dequeue(): (() => void) | undefined {
+    this.#waitingCount -= 1;
+    return this.#tasks.shift();
+  }
+}
+
+/** A queue whose flows take turns. The items of one flow keep their order. */
+export class RoundRobin<Item> {
+  readonly #flows = new Map<string, Item[]>();
+
+  get isEmpty(): boolean {
+    return this.#flows.size === 0;
+  }
+
+  push(item: Item, flow: string): void {
+    const items = this.#flows.get(flow);
+    if (items === undefined) this.#flows.set(flow, [item]);
+    else items.push(item);
+  }
+
+  /** Takes the oldest item of the first flow and moves that flow to the end. */
+  shift(): Item | undefined {
     const [first] = this.#flows;
     if (first === undefined) return undefined;
-    const [flow, tasks] = first;
+    const [flow, items] = first;
     this.#flows.delete(flow);
-    if (tasks.length > 1) this.#flows.set(flow, tasks);
-    this.#waitingCount -= 1;
-    return tasks.shift();
+    if (items.length > 1) this.#flows.set(flow, items);
+    return items.shift();
   }
 }

@@ -1,6 +1,6 @@
 import type { Instant } from '../base/clock.js';
 import { refusalOf, SeqError } from '../base/errors.js';
-import { FairQueue } from '../base/scheduler.js';
+import { FairQueue, RoundRobin } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import { ClientCore, type OperationTerms } from '../client/core.js';
@@ -107,6 +107,8 @@ export class Backend {
   readonly #advances: Budget;
   readonly #slices: Budget;
   readonly #turns: FairQueue;
+  /** The batches that wait for a turn, by the name of their caller and then by connection. */
+  readonly #waitingForTurns = new Map<string, RoundRobin<() => void>>();
 
   constructor(options: BackendOptions) {
     const limits = { ...BACKEND_LIMITS, ...options.limits };
@@ -265,10 +267,16 @@ export class Backend {
     return { ...call, timeoutMs: Math.max(1, Math.floor(deadlineMs - this.#host.clock.nowMs())) };
   }
 
-  /** The event loop is shared too. */
-  #takeTurn({ name, connection }: Holder): Promise<void> | undefined {
+  /** The event loop is shared too. A caller gets no more turns for having more connections. */
+  #takeTurn({ name, connection = '' }: Holder): Promise<void> | undefined {
     if (this.#turns.tryStart()) return undefined;
-    return new Promise((resolve) => this.#turns.enqueue(resolve, connection ?? name));
+    const waiting = this.#waitingForTurns.get(name) ?? new RoundRobin();
+    this.#waitingForTurns.set(name, waiting);
+    this.#turns.enqueue(() => {
+      waiting.shift()?.();
+      if (waiting.isEmpty) this.#waitingForTurns.delete(name);
+    }, name);
+    return new Promise((resolve) => waiting.push(resolve, connection));
   }
 
   /** Sends an operation that has its room, and releases that at its end. */

@@ -86,6 +86,20 @@ describe("a gateway's backend", () => {
       await Promise.all(calls);
     });
 
+    it('gives an address with a hundred connections no more turns than one with a single one', async () => {
+      const backend = start({ callsMax: 1e6, batchedCallsMax: 1e6 });
+      const send = (name: string, connection: string) =>
+        backend.performAll<'next'>(
+          Array(2 * SLICE_OPERATIONS).fill(next(name)),
+          callOf(name, { holder: { name, connection } }),
+        );
+      const calls = [...Array.from({ length: 100 }, (_, at) => send('many', `many ${at}`)), send('one', 'one 1')];
+      await clock.settle();
+      expect(sent.findIndex(({ counter }) => counter === 'one')).to.be.within(0, 3 * SLICE_OPERATIONS);
+      for (const { answer } of sent) answer();
+      await Promise.all(calls);
+    });
+
     it('keeps the operations of large batches within their share, and refuses those that wait too long', async () => {
       const backend = start();
       const outcomes = backend.performAll<'next'>(Array(10_000).fill(next('a')), callOf('ada'));
