@@ -85,7 +85,9 @@ describe('the patterns of docs/redis.md', function () {
   it('one key a day expires in vain on a node with redisIgnoreExpire, and is refused on another', async () => {
     const commands = ['MULTI', 'INCR order:20300101', 'EXPIRE order:20300101 172800', 'EXEC'];
     expect((await ask('alloc-1', commands)).at(-1)).to.have.property('1', 1n);
-    expect((await ask('gateway-1', commands)).slice(2).join()).to.match(/^-REFUSED .*redisIgnoreExpire.*,-EXECABORT/);
+    const [, , refusal, end] = await ask('gateway-1', commands);
+    expect(refusal).to.match(/^-REFUSED .*redisIgnoreExpire/);
+    expect(end).to.match(/^-EXECABORT/);
   });
 
   for (const seed of [1_893_456_000_000n, 20_300_101_000_001n, 2n ** 46n]) {

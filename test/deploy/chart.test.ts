@@ -176,7 +176,10 @@ describe('the chart', () => {
   it('leaves the replacement of pods to the operator with OnDelete, and that of stores in maintenance', () => {
     const strategiesOf = (values: string) =>
       Object.fromEntries(render(values).sets.map(({ metadata, spec }) => [metadata.name, spec.updateStrategy]));
-    expect(Object.values(strategiesOf('updateStrategy=OnDelete'))).to.deep.equal(Array(2).fill({ type: 'OnDelete' }));
+    expect(Object.values(strategiesOf('updateStrategy=OnDelete'))).to.deep.equal([
+      { type: 'OnDelete' },
+      { type: 'OnDelete' },
+    ]);
     expect(strategiesOf('store.maintenance=true')['ids-seqsvr-store']).to.deep.equal({ type: 'OnDelete' });
   });
 
