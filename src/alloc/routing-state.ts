@@ -1,5 +1,5 @@
 import { assert } from '../base/assert.js';
-import type { CancelSignal } from '../base/cancellation.js';
+import { Canceller, type CancelSignal } from '../base/cancellation.js';
 import { type Clock, sleep } from '../base/clock.js';
 import type { SectionId } from '../model/ids.js';
 import { type RoutingDelta, TableHistory } from '../model/routing-delta.js';
@@ -71,10 +71,10 @@ export class RoutingState {
   /** Resolves with the next table, or after `limitMs`. */
   async waitForUpdate(limitMs: number): Promise<void> {
     // Each waiter has its own signal, because thousands of listeners on a shared one would be slow.
-    const woken = new AbortController();
-    const wake = (): void => woken.abort();
+    const woken = new Canceller();
+    const wake = (): void => woken.abort(undefined);
     this.#waiters.add(wake);
-    await sleep(this.#clock, limitMs, woken.signal);
+    await sleep(this.#clock, limitMs, woken);
     this.#waiters.delete(wake);
   }
 

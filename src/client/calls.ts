@@ -1,5 +1,5 @@
-import { SeqError } from '../base/errors.js';
-import { parseUid } from '../model/ids.js';
+import { refusalOf, SeqError } from '../base/errors.js';
+import { parseUid, toSeq } from '../model/ids.js';
 import { type Current, isFloorRefusal } from '../model/operation.js';
 import { asOneSentence, busyError, closedError } from './errors.js';
 import type { CallMethod, ClientStats } from './metrics.js';
@@ -19,7 +19,7 @@ import { callOwner, CallScope } from './retry.js';
 import type { SetConnection, SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
 import { CallTrace } from './tracing.js';
-import { type FrameOp, repeatOf } from './transport/operations.js';
+import { type FrameOp, NEXT, repeatOf } from './transport/operations.js';
 import { Batch, type Items, type RequestListener, SingleRequest } from './transport/request.js';
 
 /** A call that runs in a CallScope. */
@@ -107,12 +107,30 @@ export class Calls {
   /** Allocates one number for each counter. The counters are all uids or all keys. */
   many(targets: readonly LooseTarget[], options: CallOptions | undefined): Promise<Items> {
     return new Promise((resolve) => {
-      const [first] = targets;
-      if (first === undefined) return resolve([]);
+      if (targets.length === 0) return resolve([]);
       const terms = this.parse('nextMany', options);
-      const connection = this.#sets.find(exact(first));
-      if (connection !== undefined && this.#trySendMany(connection, targets, terms, resolve)) return;
-      resolve(this.#callMany(targets, { terms }, (all, scope) => this.#callSets(all, scope, terms)));
+      const isSent = this.#trySendMany(targets, terms, (items, { hasErrors, connection, startedMs }) => {
+        const rest = (all: readonly Target[], scope: CallScope) => callSet(connection, all, scope, terms, items);
+        if (hasErrors) return resolve(this.#callMany(targets, { terms, startedMs }, rest));
+        this.#stats.answered('nextMany', startedMs);
+        resolve(items);
+      });
+      if (!isSent) resolve(this.#callMany(targets, { terms }, (all, scope) => this.#callSets(all, scope, terms)));
+    });
+  }
+
+  /** Makes a `next` call for each of 1 to 1,000 keys. The calls share their first attempt and one promise. */
+  each(keys: readonly string[], terms: CallTerms): Promise<Items> {
+    return new Promise((resolve) => {
+      const isSent = this.#trySendMany(keys, terms, (items, { hasErrors, startedMs }) => {
+        for (const item of items) if (typeof item === 'bigint') this.#stats.answered('next', startedMs);
+        const finish = async (item: Items[number], at: number): Promise<Items[number]> =>
+          typeof item === 'bigint'
+            ? item
+            : this.#retryOne(keys[at] ?? '', NEXT, { terms, startedMs }, item).then(toSeq, refusalOf);
+        resolve(hasErrors ? Promise.all(items.map(finish)) : items);
+      });
+      if (!isSent) resolve(Promise.all(keys.map((key) => this.send(key, NEXT, terms).then(toSeq, refusalOf))));
     });
   }
 
@@ -155,20 +173,16 @@ export class Calls {
 
   /** Sends the first attempt of a batch. Returns false if the call needs a scope. */
   #trySendMany(
-    connection: SetConnection,
     targets: readonly LooseTarget[],
     terms: CallTerms,
-    resolve: (items: Items | Promise<Items>) => void,
+    onItems: (items: Items, attempt: { hasErrors: boolean; connection: SetConnection; startedMs: number }) => void,
   ): boolean {
+    const connection = this.#sets.find(exact(targets[0] ?? 0));
+    if (connection === undefined) return false;
     const startedMs = this.#config.clock.nowMs();
     const batch = new Batch(connection.cache, targets, (items, hasErrors) => {
       this.#end(connection);
-      if (hasErrors)
-        return resolve(
-          this.#callMany(targets, { terms, startedMs }, (all, scope) => callSet(connection, all, scope, terms, items)),
-        );
-      this.#stats.answered('nextMany', startedMs);
-      resolve(items);
+      onItems(items, { hasErrors, connection, startedMs });
     });
     if (!batch.hasOwners || !this.#tryBegin(connection, terms)) return false;
     connection.attempts.sendToOwners(batch, terms);

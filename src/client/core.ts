@@ -17,6 +17,7 @@ import { OrderChecker } from './order-checker.js';
 import { Reader } from './reader.js';
 import { withTracked } from './stable-tracker.js';
 import { resultOp, stabilityOp } from './transport/operations.js';
+import type { Items } from './transport/request.js';
 import { Subscriptions } from './transport/watch.js';
 import { plainLastsMsOf, Writer } from './writer.js';
 
@@ -90,6 +91,11 @@ export class ClientCore implements CounterHost {
     }
     const op = resultOp(operation, () => plainLastsMsOf(this.#writeTermsOf(counter)));
     return this.calls.send(counter, op, terms);
+  }
+
+  /** Does perform() for a `next` of each of 1 to 1,000 valid keys, with one promise. Rejects only for a bug. */
+  nextOfEach(keys: readonly string[], { timeoutMs, signal, strict }: OperationTerms): Promise<Items> {
+    return this.calls.each(keys, { timeoutMs, signal, strict, floor: undefined });
   }
 
   /** Returns a further writer. Its ids say nothing about those of another, and close() does not wait for it. */

@@ -7,6 +7,7 @@ import { ClientCore, type OperationTerms } from '../client/core.js';
 import { parseClientOptions, type SeqClientOptions } from '../client/options.js';
 import type { Target } from '../client/routing/table.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../client/retry.js';
+import type { Items } from '../client/transport/request.js';
 import type { Reservations } from '../client/writer.js';
 import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
@@ -145,6 +146,15 @@ export class Backend {
   forward<Type extends OperationType>(operation: OperationOf<Type, Target>, call: GatewayCall): Promise<Results[Type]> {
     const budget = this.#budgetOf(operation.counter);
     return this.#withRoom(budget, 1, call, (timed) => this.#send(operation, timed, budget));
+  }
+
+  /** Does forward() for a `next` of each of 1 to 1,000 keys, with one promise. Rejects if the caller gets no room. */
+  forwardNext(keys: readonly string[], call: GatewayCall): Promise<Items> {
+    const budget = this.#budgetOf(keys[0]);
+    return this.#withRoom(budget, keys.length, call, async (timed) => {
+      const items = await this.core.nextOfEach(keys, timed).finally(() => budget.release(call.holder, keys.length));
+      return items.map((item) => (typeof item === 'bigint' ? item : forCaller(item)));
+    });
   }
 
   /**

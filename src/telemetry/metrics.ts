@@ -1,7 +1,8 @@
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom-client';
-import { nextTurn } from '../base/clock.js';
+import { nextTurn, TIMER_MAX_MS } from '../base/clock.js';
 import { eventLoopActiveMs } from '../base/event-loop.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
+import { EventLoopLag, LAG_HELP } from './event-loop-lag.js';
 
 /**
  * prom-client's gauges that end in `_total`, a suffix reserved for counters. Its per-type gauges have the same data.
@@ -58,13 +59,16 @@ export class Metrics {
       registers: [this.#registry],
     }).set({ version, node: process.version }, 1);
     if (!hasProcess) return;
-    collectDefaultMetrics({ register: this.#registry });
+    // prom-client's monitor of the event loop cannot be turned off, only slowed down.
+    collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: TIMER_MAX_MS });
+    for (const name of [...MISNAMED, ...Object.keys(LAG_HELP)]) this.#registry.removeSingleMetric(name);
+    const lag = new EventLoopLag();
+    this.gaugesTogether(LAG_HELP, async () => lag.take());
     this.counterOf(
       'seqsvr_eventloop_active_seconds_total',
       'Time that the event loop was busy. Its rate is the utilization of one core.',
       () => eventLoopActiveMs() / 1000,
     );
-    for (const name of MISNAMED) this.#registry.removeSingleMetric(name);
   }
 
   get contentType(): string {

@@ -293,8 +293,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('sparse-digest-without-format', {
     rule: 'rule 16: the digest covers the format of the pages',
     file: 'alloc/counters/page.ts',
-    from: 'Buffer.from(format.domain)',
-    to: 'Buffer.from(UID_PAGES.domain)',
+    from: 'scratchBuffer.write(format.domain)',
+    to: 'scratchBuffer.write(UID_PAGES.domain)',
     test: ['alloc/counters/sparse.test.ts', 'never share a digest'],
   }),
   mutant('sparse-successor-keeps-pages', {
@@ -383,7 +383,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('digest-without-default', {
     rule: 'rule 16: the digest covers the default of untouched uids',
     file: 'alloc/counters/page.ts',
-    from: 'head.writeBigUInt64BE(counters.defaultSeq, 0);',
+    from: 'at = scratchBuffer.writeBigUInt64BE(counters.defaultSeq, at);',
     to: '',
     test: [
       'alloc/counters/counters.test.ts',
@@ -393,7 +393,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('digest-without-place', {
     rule: 'rule 16: the digest covers the place of each page',
     file: 'alloc/counters/page.ts',
-    from: 'index.writeUInt32BE(page, 0);',
+    from: 'at = scratchBuffer.writeUInt32BE(page, at);',
     to: '',
     test: [
       'alloc/counters/counters.test.ts',

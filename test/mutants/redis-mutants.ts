@@ -24,9 +24,16 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-merged-share-a-number', {
     rule: 'merged increments get different numbers',
     file: 'gateway/redis/pipeline.ts',
-    from: 'result.last - BigInt(leftCount)',
-    to: 'result.last',
+    from: 'result - BigInt(leftCount)',
+    to: 'result',
     test: [PIPELINE, 'keeps one request in flight for each key'],
+  }),
+  mutant('redis-batch-keeps-its-room', {
+    rule: 'a batch of increments gives back the room of all its keys',
+    file: 'gateway/backend.ts',
+    from: 'budget.release(call.holder, keys.length)',
+    to: 'budget.release(call.holder, 1)',
+    test: [PIPELINE, 'forwards the increments of one read as one batch'],
   }),
   mutant('redis-local-overtakes', {
     rule: 'the local owner serves no key that has a forwarded command in flight',

@@ -21,6 +21,8 @@ export const SPARSE_COUNT_MAX = 127;
 const GROWTH_FACTOR = 1.5;
 /** A buffer whose pages fill 1/4 of its full size grows to full size, because outgrown buffers fragment the heap. */
 const FULL_SIZE_DIVISOR = 4;
+/** The first buffer has room for three slots wherever they lie, and is as large as the bound for one slot allows. */
+const PAGES_LENGTH_MIN = 16;
 const NO_WORDS = new Uint32Array(0);
 
 /** How far a counter is above the section's default. A negative distance means "none". */
@@ -137,7 +139,9 @@ export class SlotWords {
     let neededLength = 0;
     for (let page = 0; page < pageCount; page++) neededLength += lengthOf(page);
     const isFullSize = neededLength * FULL_SIZE_DIVISOR >= pageCount * SLOTS_PER_PAGE;
-    this.words = new Uint32Array(isFullSize ? this.#fullLength : pageCount + neededLength * GROWTH_FACTOR);
+    this.words = new Uint32Array(
+      isFullSize ? this.#fullLength : pageCount + Math.max(PAGES_LENGTH_MIN, neededLength * GROWTH_FACTOR),
+    );
     this.#usedLength = pageCount;
     for (let page = 0; page < pageCount; page++) {
       const length = lengthOf(page);

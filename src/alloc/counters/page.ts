@@ -70,8 +70,9 @@ export function formatOf({
   return isSparse ? SPARSE_UID_PAGES : UID_PAGES;
 }
 
-/** Holds the largest page of any format while encodePage() runs. */
+/** Holds the largest page of any format while encodePage() runs, or the input of a digest. */
 const scratch = new Uint8Array(SPARSE_UID_PAGES.slotsPerPage * (1 + VARINT_BYTES_MAX));
+const scratchBuffer = Buffer.from(scratch.buffer);
 
 /** An encoded page with its hash. */
 export interface CounterPage {
@@ -195,17 +196,18 @@ export function digestOf(
   },
   format = UID_PAGES,
 ): string {
-  const head = Buffer.alloc(12);
-  head.writeBigUInt64BE(counters.defaultSeq, 0);
-  head.writeUInt32BE(counters.uidCount, 8);
+  // Reading a hash may encode a page in the scratch buffer.
+  const hashes = [...counters.hashes];
   // One call is several times faster than a Hash object, and a stop computes a digest for every section.
-  const parts: Uint8Array[] = [Buffer.from(format.domain), head];
-  for (const [page, pageHash] of counters.hashes) {
-    const index = Buffer.alloc(4);
-    index.writeUInt32BE(page, 0);
-    parts.push(index, pageHash);
+  let at = scratchBuffer.write(format.domain);
+  at = scratchBuffer.writeBigUInt64BE(counters.defaultSeq, at);
+  at = scratchBuffer.writeUInt32BE(counters.uidCount, at);
+  for (const [page, pageHash] of hashes) {
+    at = scratchBuffer.writeUInt32BE(page, at);
+    scratch.set(pageHash, at);
+    at += pageHash.length;
   }
-  return hash('sha256', Buffer.concat(parts), 'hex');
+  return hash('sha256', scratch.subarray(0, at), 'hex');
 }
 
 /** Reads varints as numbers, or as bigints above 2^53. Throws PROTOCOL for a varint that is not in shortest form. */

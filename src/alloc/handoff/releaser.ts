@@ -170,22 +170,24 @@ export function toRanges(
   isPastGrant?: ReleaserOptions['isPastGrant'],
 ): ReleasedRun[] {
   const ranges: ReleasedRun[] = [];
-  for (const { section, epoch, sharedMax: trueMax, digest, residentUidCount } of [...sealed].sort(
-    (one, other) => one.section - other.section,
-  )) {
-    const bounds = { firstSection: section, sectionCount: 1 };
-    // A missing digest proves nothing, because counters may be withheld.
-    const isQuiet = residentUidCount === 0 && isPastGrant?.(bounds);
+  for (const allocator of sealed.toSorted((one, other) => one.section - other.section)) {
+    const { section: firstSection, epoch, sharedMax: trueMax, digest } = allocator;
     // A digest covers exactly one section.
+    if (digest !== undefined) {
+      ranges.push({ firstSection, sectionCount: 1, epoch, trueMax, digest });
+      continue;
+    }
+    const bounds = { firstSection, sectionCount: 1 };
+    // A missing digest proves nothing, because counters may be withheld.
+    const isQuiet = allocator.residentUidCount === 0 && isPastGrant?.(bounds);
     appendRange(
       ranges,
-      { ...bounds, epoch, trueMax, ...optional('digest', digest), ...optional('isQuiet', isQuiet || undefined) },
+      { ...bounds, epoch, trueMax, ...optional('isQuiet', isQuiet || undefined) },
       (last, next) =>
         last.epoch === next.epoch &&
         last.trueMax === next.trueMax &&
         last.isQuiet === next.isQuiet &&
-        last.digest === undefined &&
-        next.digest === undefined,
+        last.digest === undefined,
     );
   }
   return ranges;

@@ -4,6 +4,7 @@ import { refusalOf, SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { Holder, Shares } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
+import type { Items } from '../../client/transport/request.js';
 import type { Allocation } from '../../model/operation.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
 import { peerOf, type Served } from '../../rpc/server/listener.js';
@@ -167,6 +168,10 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     return requireBackend(this.#host.backend).forward(operation, this.#session.call);
   }
 
+  takeEach(keys: readonly string[]): Promise<Items> {
+    return requireBackend(this.#host.backend).forwardNext(keys, this.#session.call);
+  }
+
   replyTo(error: unknown): Reply {
     if (error instanceof SeqError) return this.#failed(error.code, errorReply(error));
     this.#host.onBug(error);
@@ -227,6 +232,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       this.#pipeline.addReply(isMalformed ? this.#failed(error.code, errorReply(error, 'ERR')) : this.replyTo(error));
       this.#state = 'closing';
     }
+    this.#pipeline.flush();
     if (hasInput) this.#wasForwarded = this.#pipeline.depth > 0;
     if (callCount !== this.#session.callCount) this.#host.drain.noteCall(now.monoMs);
     if (this.#session.channels.hasMessages) this.#addMessages();

@@ -1,10 +1,14 @@
 import { assert } from '../../base/assert.js';
 import type { Target } from '../../client/routing/table.js';
+import type { Items } from '../../client/transport/request.js';
 import type { Allocation } from '../../model/operation.js';
 import type { Reply } from './reply.js';
 
 /** Waiting increments of one counter are merged into a range of at most this size, which no AllocSvr limits. */
 export const MERGED_COUNT_MAX = 1_000;
+
+/** The most keys in one request. A larger one would wait long for room while the gateway is busy. */
+const BATCH_KEYS_MAX = 256;
 
 /** A command that cannot be answered at once. */
 export type Call = Increment | GeneralCall;
@@ -27,6 +31,8 @@ export interface GeneralCall {
 /** What a pipeline needs from its connection. */
 export interface PipelineHost {
   take(target: Target, count: number): Promise<Allocation>;
+  /** Takes one number of each key. */
+  takeEach(keys: readonly string[]): Promise<Items>;
   /** Encodes and counts the error of one command. */
   replyTo(error: unknown): Reply;
   /** Called when operations begin or, with a negative count, end. */
@@ -56,6 +62,9 @@ interface Task {
   dependents: Task[] | undefined;
 }
 
+/** The reply to a general call, the last number of the increments, or a failure. */
+type TaskResult = Reply | bigint | { readonly error: unknown };
+
 /**
  * Keeps the commands of one connection in order. Replies leave in the order of the commands. A counter has ONE request
  * in flight, because the client retries each request separately: through a takeover, a later one could overtake it.
@@ -73,6 +82,8 @@ export class Pipeline {
   #ready: Reply = '';
   /** Whether a call was added since the last takeReady(). */
   #hasNewCall = false;
+  /** The tasks for one number of a key that have started since the last flush(). */
+  #unsent: { readonly keys: string[]; readonly tasks: [Task, ...Task[]] } | undefined;
 
   constructor(host: PipelineHost) {
     this.#host = host;
@@ -98,7 +109,7 @@ export class Pipeline {
     }
   }
 
-  /** Starts a call as soon as all earlier calls on its counters have ended. */
+  /** Starts a call as soon as all earlier calls on its counters have ended. Call flush() in the same turn. */
   addCall(call: Call): void {
     const slot: Slot = {
       call,
@@ -118,6 +129,25 @@ export class Pipeline {
     if ('target' in call) this.#enqueue(task, call.target);
     else for (const target of call.targets) this.#enqueue(task, target);
     if (task.waitCount === 0) this.#start(task);
+  }
+
+  /** Sends the increments that have started together as one request. */
+  flush(): void {
+    if (this.#unsent === undefined) return;
+    const { keys, tasks } = this.#unsent;
+    this.#unsent = undefined;
+    if (tasks.length === 1) return this.#send(tasks[0]);
+    const end = (itemAt: (at: number) => unknown): void => {
+      tasks.forEach((task, at) => {
+        const item = itemAt(at);
+        this.#end(task, typeof item === 'bigint' ? item : { error: item });
+      });
+      this.flush();
+    };
+    this.#host.takeEach(keys).then(
+      (items) => end((at) => items[at]),
+      (error: unknown) => end(() => error),
+    );
   }
 
   /** Removes and returns the replies that can be sent. */
@@ -150,26 +180,38 @@ export class Pipeline {
 
   #start(task: Task): void {
     const { call } = task.slots[0];
+    if (!('target' in call) || typeof call.target !== 'string' || task.count > 1) return this.#send(task);
+    if (this.#unsent === undefined) this.#unsent = { keys: [call.target], tasks: [task] };
+    else {
+      this.#unsent.keys.push(call.target);
+      if (this.#unsent.tasks.push(task) === BATCH_KEYS_MAX) this.flush();
+    }
+  }
+
+  #send(task: Task): void {
+    const { call } = task.slots[0];
     const outcome = 'target' in call ? this.#host.take(call.target, task.count) : call.run();
+    const end = (result: TaskResult): void => {
+      this.#end(task, result);
+      this.flush();
+    };
     outcome.then(
-      (result) => this.#end(task, result),
-      (error: unknown) => this.#end(task, { error }),
+      (result) => end(typeof result === 'string' ? result : result.last),
+      (error: unknown) => end({ error }),
     );
   }
 
-  /** `result` is the reply to a general call, the numbers of the increments, or a failure. */
-  #end(task: Task, result: Reply | Allocation | { readonly error: unknown }): void {
+  #end(task: Task, result: TaskResult): void {
     let leftCount = task.count;
     for (const slot of task.slots) {
       const { call } = slot;
       if (typeof result === 'string') slot.reply = result;
-      else if ('error' in result) slot.reply = this.#host.replyTo(result.error);
+      else if (typeof result === 'object') slot.reply = this.#host.replyTo(result.error);
       else {
         assert('target' in call, 'only increments take numbers');
         // The numbers at the end of the range belong to the increments after this one.
         leftCount -= call.count;
-        const last = leftCount === 0 ? result.last : result.last - BigInt(leftCount);
-        slot.reply = call.encode(last);
+        slot.reply = call.encode(leftCount === 0 ? result : result - BigInt(leftCount));
       }
       this.heldBytes += slot.reply.length;
       this.#host.onInFlight(-weightOf(call));

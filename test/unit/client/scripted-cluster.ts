@@ -43,6 +43,7 @@ export interface Result {
 /** A real client on a virtual clock, whose servers answer what the test tells them to. */
 export class ScriptedCluster {
   readonly clock = new VirtualClock();
+  readonly options: SeqClientOptions;
   readonly client: SeqClient;
   readonly ops: SeenOp[] = [];
   readonly watches: FakeWatch[] = [];
@@ -68,13 +69,14 @@ export class ScriptedCluster {
       unanswered: () => undefined,
       close: () => undefined,
     });
-    this.client = SeqClient.lazy({
+    this.options = {
       endpoints: ['a:1'],
       clock: this.clock,
       random: new SeededRandom(1),
       wire: { channel } as unknown as Transport,
       ...options,
-    });
+    };
+    this.client = SeqClient.lazy(this.options);
   }
 
   /** The Watch stream that was opened last. */

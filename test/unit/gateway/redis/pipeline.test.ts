@@ -44,6 +44,27 @@ describe('the pipeline of a Redis connection', () => {
     expect(await Promise.all(replies)).to.deep.equal([1n, 1n, 2n, 'PONG', 7n, '100', 101n, '102']);
   });
 
+  it('forwards the increments of one read as one batch, and gives each its own outcome', async () => {
+    const { backend, requests } = manualBackend();
+    const batches: (readonly string[])[] = [];
+    const nextOfEach = backend.core.nextOfEach.bind(backend.core);
+    backend.core.nextOfEach = (keys, terms) => {
+      batches.push(keys);
+      return nextOfEach(keys, terms);
+    };
+    const client = (await start(backend)).connect();
+    const replies = client.pipeline(['INCR a', 'INCR b', 'INCR a', 'INCRBY c 2', 'INCR b']);
+    for (const count of [3, 2]) {
+      await untilTrue(() => requests.length === count);
+      for (const { what, finish, fail } of requests.splice(0))
+        if (count === 3 && what === 'next a 1') fail(new SeqError('CLOSED', 'the client is closed'));
+        else finish();
+    }
+    expect(await Promise.all(replies)).to.deep.equal(['-LOADING UNAVAILABLE: this node is closing', 1n, 1n, 2n, 2n]);
+    expect(batches.map((keys) => keys.join())).to.deep.equal(['a,b', 'a,b']);
+    expect(backend.underWay).to.include({ operations: 0 });
+  });
+
   it('merges no more than 1,000 numbers, which every AllocSvr hands out at once', async () => {
     const { client, taken } = await startManual();
     const replies = client.pipeline(['INCR a', 'INCRBY a 999', 'INCR a', 'INCR a']);
