@@ -1,7 +1,6 @@
 import { expect } from 'chai';
 import { closedLoop } from './clients/closed-loop.js';
 import { parseWrk } from './clients/generators.js';
-import { goalsOf, isMet } from './goals.js';
 import { SYSTEMS } from './loads.js';
 import { parseOptions, PARTS } from './options.js';
 import { costsOf, report } from './report.js';
@@ -18,31 +17,17 @@ describe('bench', () => {
     expect(results.median('serverUs', ['load', 'ours'])).to.be.NaN;
   });
 
-  it('compares three AllocSvrs with Redis Cluster, and prints only what was measured', () => {
+  it('compares with each kind of Redis, and prints only what was measured', () => {
     const results = new Results();
-    results.add(['50 × 8', SYSTEMS.three], { callsPerSecond: 100_400, serverUs: 6, callsPerFrame: 4 });
-    results.add(['50 × 8', SYSTEMS.redisCluster], { callsPerSecond: 200_000, serverUs: 4 });
-    results.add(['50 × 8', SYSTEMS.redis], { callsPerSecond: 1, serverUs: 1 });
+    results.add(['50 × 1', SYSTEMS.one], { callsPerSecond: 10_040, serverUs: 60 });
+    results.add(['50 × 1', SYSTEMS.redis], { callsPerSecond: 20_000, serverUs: 20 });
+    results.add(['50 × 1', SYSTEMS.waiting], { callsPerSecond: 5_000, serverUs: 30 });
     expect(report(results).match(/^(##|\| 50).*/gm)).to.deep.equal([
       '## The Node client beside Redis',
-      '| 50 × 8 | 3 | 100,000 | 0.50 × | 6 | 1.5 × | 4 |',
-      '## Goals',
-      "| 50 × 8, three AllocSvrs: server CPU over Redis Cluster's | ≤ 1.5 | 1.5 | yes |",
-    ]);
-  });
-
-  it('allows 3 ms on the wire, or twice the lateness of the timer', () => {
-    const isMetWith = (oursMs: number, timerMs: number): boolean => {
-      const results = new Results();
-      results.add(['wire 2000', 'seqsvr'], { p999Ms: oursMs });
-      results.add(['wire 2000', 'C timer'], { p999Ms: timerMs });
-      return goalsOf(results).some(isMet);
-    };
-    expect([isMetWith(3, 0.1), isMetWith(3.1, 1), isMetWith(8, 4), isMetWith(8.1, 4)]).to.deep.equal([
-      true,
-      false,
-      true,
-      false,
+      '| 50 × 1 | 1 | 10,000 | 0.50 × | - | 2.0 × | 60 | 3.0 × | - | 2.0 × |',
+      '## The cost of a lone call',
+      '## Guards',
+      "| 50 × 1: server CPU over Redis' with `WAIT` | ≤ 1.3 | 2 | no |",
     ]);
   });
 
@@ -98,7 +83,7 @@ describe('bench', () => {
       allocs: [3],
       rounds: 1,
     });
-    expect(() => parseOptions(['--only', 'nxt'])).to.throw(/--only must name some of 1x1, .*, got 'nxt'/);
+    expect(() => parseOptions(['--only', 'nxt'])).to.throw(/--only must name some of rest, .*, got 'nxt'/);
     expect(() => parseOptions(['--allocs', '2'])).to.throw('--allocs must be 1 or 3, got 2');
     expect(() => parseOptions(['--rounds', '0'])).to.throw('--rounds must be a whole number in [1, 20], got 0');
     expect(() => parseOptions(['--seconds', 'x'])).to.throw('--seconds must be in [0.1, 10], got x');

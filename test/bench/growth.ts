@@ -1,5 +1,6 @@
 import { SeqClient } from '../../src/client/client.js';
 import type { TestCluster } from '../harness/cluster/cluster.js';
+import { pause } from '../harness/until.js';
 import { BATCH_SIZE, startMetered, takeBatches, usedBytesOf, warmUp } from './memory.js';
 import { pinSections, UIDS_PER_SECTION, withSections } from './servers/seqsvr.js';
 import { cpuMicrosOfAll } from './servers/server.js';
@@ -10,8 +11,9 @@ export const GROWTH_FACTOR = 10;
 export const SMALL_SIZES = { uids: 1_000_000, sections: 1_000, clients: 100, AllocSvrs: 1 } as const;
 type Dimension = keyof typeof SMALL_SIZES;
 
-const CALLS_PER_UID = 0.25;
-const CALLS_PER_SECTION = 250;
+const REST_MS = 500;
+const CALLS_PER_UID = 0.1;
+const CALLS_PER_SECTION = 100;
 const CALLS_PER_CLIENT = 5;
 const BATCHES_PER_ALLOC = 400;
 const SECTIONS_PER_ALLOC = 10;
@@ -27,7 +29,10 @@ interface Subject {
 /** Creates the state of a size, and returns its work. */
 type Grow = (client: SeqClient, size: number, cluster: TestCluster) => Promise<Subject['work']>;
 
-/** Measures what ten times the size costs, with ten times the work. Each dimension gets fresh servers. */
+/**
+ * Measures what the same number of calls costs at ten times the size. Each dimension gets fresh servers. What they use
+ * at rest is subtracted: it grows with both the size and the duration, and would make linear code look quadratic.
+ */
 export async function measureGrowth(stage: Stage): Promise<void> {
   const dimensions: readonly (readonly [Dimension, (sizes: readonly number[]) => Promise<Subject[]>])[] = [
     ['uids', (sizes) => growState(stage, sizes, growUids)],
@@ -42,16 +47,22 @@ export async function measureGrowth(stage: Stage): Promise<void> {
     for (let round = 0; round < stage.options.rounds; round += 1) {
       for (const [at, { cluster, bytes, work }] of subjects.entries()) {
         const pids = [...cluster.pids.keys()];
-        const beforeUs = cpuMicrosOfAll(pids);
-        await work();
-        stage.record([dimension, at === 0 ? 'small' : 'large'], {
-          cpuMs: (cpuMicrosOfAll(pids) - beforeUs) / 1_000,
-          bytes,
+        const busy = await costOf(pids, async () => {
+          for (let count = at === 0 ? GROWTH_FACTOR : 1; count > 0; count -= 1) await work();
         });
+        const resting = await costOf(pids, () => pause(REST_MS));
+        const cpuMs = busy.cpuMs - (resting.cpuMs * busy.passedMs) / resting.passedMs;
+        stage.record([dimension, at === 0 ? 'small' : 'large'], { cpuMs, bytes });
       }
     }
     await stage.clear();
   }
+}
+
+async function costOf(pids: readonly number[], act: () => Promise<unknown>) {
+  const [beforeUs, startMs] = [cpuMicrosOfAll(pids), performance.now()];
+  await act();
+  return { cpuMs: (cpuMicrosOfAll(pids) - beforeUs) / 1_000, passedMs: performance.now() - startMs };
 }
 
 /** Grows one AllocSvr to each size. Memory counts from a warm process, whose own size would hide any growth. */

@@ -2,7 +2,7 @@ import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
 import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.js';
 import type { Part } from './options.js';
 import type { Cell, Figures } from './results.js';
-import { echoServer, redisClusterServer, redisServer } from './servers/baselines.js';
+import { echoServer, redisServer, replicatedRedisServer } from './servers/baselines.js';
 import { metricOf, type OurProtocol, serverOf, startCluster, untilKeysSpread } from './servers/seqsvr.js';
 import { cpuMicrosOfAll, type Server } from './servers/server.js';
 import type { Stage } from './stage.js';
@@ -29,13 +29,15 @@ export const SYSTEMS = {
   three: 'three AllocSvrs',
   gateway: 'gateway and three',
   redis: 'one Redis',
-  redisCluster: 'Redis Cluster of three',
+  replicated: 'Redis with two replicas',
+  waiting: 'the same with `WAIT 1`',
+  etcd: 'three members of etcd',
   http2: '`node:http2` echo',
   socket: 'socket echo',
   http: '`node:http` echo',
 } as const;
 
-type System = keyof typeof SYSTEMS;
+type System = Exclude<keyof typeof SYSTEMS, 'etcd'>;
 
 /** A load on a server. Rows share their servers, which start when first asked for. */
 interface Row {
@@ -86,9 +88,11 @@ export function plainLoads(stage: Stage): Row[] {
       ? server
       : { ...server, frameCount: () => metricOf(cluster, 'seqsvr_alloc_frames_total') };
   };
+  const replicated = lazy(() => replicatedRedisServer(stage));
   const baselines = {
     redis: lazy(() => redisServer(stage)),
-    redisCluster: lazy(() => redisClusterServer(stage)),
+    replicated,
+    waiting: async (): Promise<Server> => ({ ...(await replicated()), protocol: 'redis-wait' }),
     http2: lazy(() => echoServer(stage, { protocol: 'http2' })),
     socket: lazy(() => echoServer(stage, { protocol: 'socket' })),
     http: lazy(() => echoServer(stage, { protocol: 'http' })),
@@ -117,7 +121,7 @@ export function plainLoads(stage: Stage): Row[] {
     rows.push(
       ...rowsOf(
         name,
-        [...floors, ...on(1, 'one', 'redis'), ...on(3, 'three', 'redisCluster'), ...gateway],
+        [...floors, 'waiting', ...on(1, 'one'), 'redis', ...on(3, 'three'), 'replicated', ...gateway],
         'seqsvr',
         byNode(shape),
       ),
@@ -131,8 +135,11 @@ export function plainLoads(stage: Stage): Row[] {
   }
   for (const pipeline of has('redis') ? PIPELINES : []) {
     rows.push(
-      ...rowsOf(`INCR -P ${pipeline}`, [...on(1, 'one'), 'redis', ...on(3, 'gateway')], 'redis', (server) =>
-        redisBenchmark(stage, server, pipeline),
+      ...rowsOf(
+        `INCR -P ${pipeline}`,
+        [...on(1, 'one'), 'redis', ...on(3, 'gateway'), 'replicated'],
+        'redis',
+        (server) => redisBenchmark(stage, server, pipeline),
       ),
     );
   }

@@ -9,6 +9,7 @@ import { measureLoads, plainLoads, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
 import { report } from './report.js';
+import { measureRest } from './rest.js';
 import { makeScratch } from '../harness/scratch.js';
 import { Stage } from './stage.js';
 import { measureWire } from './wire/latency.js';
@@ -16,10 +17,11 @@ import { measureWire } from './wire/latency.js';
 const EXIT_USAGE = 2;
 const EXIT_INTERRUPTED = 130;
 /** The turns are watched at rest for this many times the length of a round. */
-const TURNS_LENGTH_FACTOR = 6;
+const TURNS_LENGTH_FACTOR = 3;
 
 /** Each step has servers of its own, and runs if one of its parts is selected. */
 const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void>])[] = [
+  [['rest'], measureRest],
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], (stage) => measureLoads(stage, plainLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['wire'], measureWire],

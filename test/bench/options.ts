@@ -1,6 +1,7 @@
 import { parseArgs } from 'node:util';
 
 export const PARTS = [
+  'rest',
   '1x1',
   '50x1',
   '50x8',
@@ -28,8 +29,8 @@ export interface BenchOptions {
   readonly json: string | undefined;
 }
 
-const ROUNDS = 3;
-const SECONDS = 0.75;
+const ROUNDS = 5;
+const SECONDS = 1.5;
 const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
 const SECONDS_MAX = 10;
@@ -37,6 +38,7 @@ const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
+                     rest: a cluster without callers, beside etcd
                      write: write() beside next()
                      redis, http: those ports, at the owner and through a gateway
                      tls: the Node client and both ports with TLS
@@ -48,7 +50,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
   --seconds S        the length of one measurement (default ${SECONDS})
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
-The exit code is 0 if everything was measured, whether or not the goals are met; 1 if something was not; \
+The exit code is 0 if everything was measured, whether or not the guards hold; 1 if something was not; \
 2 for a bad option.`;
 
 /** Returns undefined for --help. Throws for a bad option. */

@@ -1,11 +1,12 @@
-import { type Goal, goalsOf, guardsOf, isMet } from './goals.js';
 import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
+import { guardsOf, holds } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
+import { ROLES } from './rest.js';
 import type { Figure, Results } from './results.js';
 import { WIRE_RATES } from './wire/latency.js';
 
-const { one, three, gateway, redis, redisCluster, http2, socket, http } = SYSTEMS;
+const { one, three, gateway, redis, replicated, waiting, etcd, http2, socket, http } = SYSTEMS;
 const NOT_MEASURED = '-';
 
 interface Table {
@@ -21,6 +22,7 @@ interface Table {
  */
 export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
+    ['At rest', restTable(results)],
     ['The Node client beside Redis', fleetTable(results)],
     ['The cost of a lone call', floorTable(results)],
     ['Messages and operations', costTable(results)],
@@ -30,8 +32,7 @@ export function report(results: Results): string {
     ['Longest turns', turnTable(results)],
     ['Memory', memoryTable(results)],
     ['Growth', growthTable(results)],
-    ['Goals', goalTable('goal', goalsOf(results))],
-    ['Guards', goalTable('guard', guardsOf(results))],
+    ['Guards', guardTable(results)],
   ];
   return tables
     .flatMap(([title, { columns, labelCount, rows }]) => {
@@ -41,31 +42,44 @@ export function report(results: Results): string {
     .join('\n\n');
 }
 
-function fleetTable(results: Results): Table {
-  const row = (load: string, system: string, baseline: string, label: string): string[] => [
-    load,
-    label,
-    showRounded(results.median('callsPerSecond', [load, system])),
-    showTimes(results.ratio('callsPerSecond', [load, system], [load, baseline])),
-    showRounded(results.median('serverUs', [load, system])),
-    showTimes(results.ratio('serverUs', [load, system], [load, baseline])),
-    showRounded(results.median('callsPerFrame', [load, system])),
-  ];
+function restTable(results: Results): Table {
+  const row = (label: string, system: string): string[] => {
+    const of = (figure: Figure): number => results.median(figure, ['rest', system]);
+    return [
+      label,
+      showFixed(of('corePercent'), 1),
+      showFixed(of('wakeupsPerSecond'), 0),
+      showFixed(of('bytes') / 1e6, 0),
+    ];
+  };
   return {
-    columns: [
-      'clients × callers',
-      'AllocSvrs',
-      'calls/s',
-      "over Redis'",
-      'server CPU, µs',
-      "over Redis'",
-      'calls in a frame',
+    columns: ['without callers', 'CPU, % of a core', 'wakeups/s', 'memory, MB'],
+    labelCount: 1,
+    rows: [
+      row('Three stores and three AllocSvrs', three),
+      ...Object.values(ROLES).map((role) => row(`Of that, ${role}`, role)),
+      row('Three members of etcd', etcd),
     ],
+  };
+}
+
+function fleetTable(results: Results): Table {
+  const row = (load: string, system: string, label: string): string[] => {
+    const overEach = (figure: Figure): string[] =>
+      [redis, replicated, waiting].map((baseline) =>
+        showTimes(results.ratio(figure, [load, system], [load, baseline])),
+      );
+    const of = (figure: Figure): string => showRounded(results.median(figure, [load, system]));
+    return [load, label, of('callsPerSecond'), ...overEach('callsPerSecond'), of('serverUs'), ...overEach('serverUs')];
+  };
+  const over = ['over lone', 'replicated', 'with `WAIT`'];
+  return {
+    columns: ['clients × callers', 'AllocSvrs', 'calls/s', ...over, 'server CPU, µs', ...over],
     labelCount: 2,
     rows: [
-      ...SHAPES.map(({ name }) => row(name, one, redis, '1')),
-      ...SHAPES.map(({ name }) => row(name, three, redisCluster, '3')),
-      ...SHAPES.map(({ name }) => row(`${name}, TLS`, one, redis, '1')),
+      ...SHAPES.map(({ name }) => row(name, three, '3')),
+      ...SHAPES.map(({ name }) => row(name, one, '1')),
+      ...SHAPES.map(({ name }) => row(`${name}, TLS`, one, '1')),
     ],
   };
 }
@@ -75,7 +89,7 @@ function floorTable(results: Results): Table {
   return {
     columns: ['server CPU, µs', ...loads],
     labelCount: 1,
-    rows: [socket, http2, redis].map((system) => [
+    rows: [socket, http2, redis, replicated, waiting].map((system) => [
       system,
       ...loads.map((load) => showRounded(results.median('serverUs', [load, system]))),
     ]),
@@ -124,6 +138,8 @@ function portTable(results: Results): Table {
     rows: [
       row('`INCR`, `-P 1`', 'INCR -P 1', redis),
       row('`INCR`, `-P 16`', 'INCR -P 16', redis),
+      row('`INCR`, `-P 1`', 'INCR -P 1', replicated),
+      row('`INCR`, `-P 16`', 'INCR -P 16', replicated),
       row('HTTP', 'HTTP', http),
     ],
   };
@@ -157,7 +173,11 @@ function wireTable(results: Results): Table {
   return {
     columns: ['calls/s', 'ms', 'p50', 'p99', 'p99.9', 'longest'],
     labelCount: 2,
-    rows: WIRE_RATES.flatMap((rate) => [row(rate, 'seqsvr', 'seqsvr'), row(rate, 'lateness of a C timer', 'C timer')]),
+    rows: WIRE_RATES.flatMap((rate) => [
+      row(rate, 'at rest', 'at rest'),
+      row(rate, 'while a busy section moves', 'with a move'),
+      row(rate, 'lateness of a C timer', 'C timer'),
+    ]),
   };
 }
 
@@ -191,7 +211,7 @@ function growthTable(results: Results): Table {
   const growth = (figure: Figure, dimension: string): string =>
     showTimes(results.ratio(figure, [dimension, 'large'], [dimension, 'small']));
   return {
-    columns: ['ten times the', 'up to', 'server CPU', 'memory'],
+    columns: ['ten times the', 'up to', 'server CPU for a call', 'memory'],
     labelCount: 2,
     rows: Object.entries(SMALL_SIZES).map(([name, size]) => [
       name,
@@ -202,16 +222,16 @@ function growthTable(results: Results): Table {
   };
 }
 
-function goalTable(kind: string, goals: readonly Goal[]): Table {
-  const measured = goals.filter(({ result }) => !Number.isNaN(result));
+function guardTable(results: Results): Table {
+  const measured = guardsOf(results).filter(({ result }) => !Number.isNaN(result));
   return {
-    columns: [kind, 'bound', 'result', 'met'],
+    columns: ['guard', 'bound', 'result', 'holds'],
     labelCount: 2,
-    rows: measured.map((goal) => [
-      goal.measure,
-      `${goal.relation} ${showRounded(goal.bound)}`,
-      showRounded(goal.result),
-      isMet(goal) ? 'yes' : 'no',
+    rows: measured.map((guard) => [
+      guard.measure,
+      `${guard.relation} ${showRounded(guard.bound)}`,
+      showRounded(guard.result),
+      holds(guard) ? 'yes' : 'no',
     ]),
   };
 }

@@ -13,6 +13,9 @@ export type Figure =
   | 'p999Ms'
   | 'longestMs'
   | 'cpuMs'
+  /** CPU time as a share of one core. */
+  | 'corePercent'
+  | 'wakeupsPerSecond'
   | 'bytes';
 
 export type Figures = Partial<Readonly<Record<Figure, number>>>;

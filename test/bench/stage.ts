@@ -6,6 +6,8 @@ import { type Cell, type Figures, Results } from './results.js';
 const DEBIAN_PACKAGES = {
   'redis-server': 'redis-server',
   'redis-benchmark': 'redis-tools',
+  'redis-cli': 'redis-tools',
+  etcd: 'etcd-server',
   wrk: 'wrk',
   gcc: 'gcc',
   tcpdump: 'tcpdump',

@@ -19,7 +19,7 @@ describe('a real cluster with all default sections in use', function () {
   });
 
   it('restarts the only AllocSvr without a freeze or a jump', async () => {
-    const { exitCode, startMs, jumpedCount, nodes } = await liveStop({ ...ALL_IN_USE, allocCount: 1 });
+    const { exitCode, startMs, jumpedCount, nodes } = await liveStop({ ...ALL_IN_USE, allocCount: 1, isMetered: true });
     expect([exitCode, jumpedCount]).to.deep.equal([0, 0]);
     expect(startMs).to.be.below(LIMIT_MS);
     for (const { name, longestCpuMs } of nodes) expect(longestCpuMs, `the longest turn of ${name}`).to.be.below(1_000);

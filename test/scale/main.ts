@@ -273,16 +273,13 @@ async function turns(options: Parameters<typeof measureTurns>[0]): Promise<void>
     console.log(`\n${name === 'first' ? 'the first move' : name}`);
     showTurns(phase);
   }
-  goal('longest turn at rest', restMs <= 2, `${ms(restMs)} of CPU (goal: at most 2 ms)`);
-  goal('longest turn while a section moves', moveMs <= 5, `${ms(moveMs)} of CPU (goal: at most 5 ms)`);
-  goal(
-    'longest turn while an AllocSvr is drained and refilled',
-    drainMs <= 5,
-    `${ms(drainMs)} of CPU (goal: at most 5 ms)`,
-  );
+  console.log();
+  line('longest turn at rest', `${ms(restMs)} of CPU`);
+  line('longest turn while a section moves', `${ms(moveMs)} of CPU`);
+  line('longest turn while an AllocSvr is drained and refilled', `${ms(drainMs)} of CPU`);
 }
 
-/** Stops one AllocSvr, or restarts the only one. The goals for time apply up to the default size. */
+/** Stops one AllocSvr, or restarts the only one. */
 async function stop(options: StopOptions): Promise<LiveStop> {
   const { sectionCount, usedCount, uidsPerUsed, allocCount } = options;
   const what = allocCount === 1 ? 'restart of the only AllocSvr' : `stop of one of ${allocCount} AllocSvrs`;
@@ -302,17 +299,6 @@ async function stop(options: StopOptions): Promise<LiveStop> {
     exitCode === 0 && errors.length + jumpedCount === 0,
     `exit code ${exitCode}, ${errors.length} failed calls, ${jumpedCount} uids jumped (goal: 0)`,
   );
-  if (sectionCount > DEFAULT_SECTIONS) return result;
-  goal(
-    startMs === undefined ? 'time to stop' : 'time to serve',
-    (startMs ?? stopMs) <= 3_000,
-    `${seconds(startMs ?? stopMs)} (goal: within 3 s)`,
-  );
-  const turnMs = Math.max(
-    ...nodes.filter(({ name }) => name.startsWith('alloc')).map(({ longestCpuMs }) => longestCpuMs),
-  );
-  if (startMs !== undefined)
-    goal('longest turn of the AllocSvr', turnMs <= 50, `${ms(turnMs)} of CPU (goal: at most 50 ms)`);
   return result;
 }
 
@@ -353,6 +339,7 @@ const flags = yargs(process.argv.slice(2))
       implies: 'turns',
       describe: 'With --turns: the time to warm up, and the time at rest (default: 10)',
     },
+    meter: { type: 'boolean', describe: 'With --stop or --restart: show the CPU time, turns and memory of each node' },
     trace: { type: 'boolean', describe: 'With --turns, --stop or --restart: show what ran in the longest turns' },
     sections: {
       type: 'number',
@@ -381,6 +368,7 @@ else if (flags.stop || flags.restart) {
     usedCount,
     uidsPerUsed,
     allocCount: flags.stop ? 2 : 1,
+    isMetered: isTraced || flags.meter === true || flags.tenfold === true,
     isTraced,
   });
 } else inProcess();

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import http2 from 'node:http2';
 import net from 'node:net';
 import type { Duplex } from 'node:stream';
-import { Cluster, Redis } from 'ioredis';
+import { Redis } from 'ioredis';
 import { unreachable } from '../../../src/base/assert.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { portOf } from '../../harness/ports.js';
@@ -37,7 +37,7 @@ export async function connect(options: ClientOptions): Promise<Connection> {
     case 'exchange':
       return openExchange([address, second]);
     case 'redis':
-    case 'redis-cluster':
+    case 'redis-wait':
       return connectRedis(options);
     case 'http2': {
       const session = http2.connect(`http://${address}`);
@@ -71,14 +71,16 @@ async function connectSeqsvr({ target: { addresses, tls }, method }: ClientOptio
 
 /** ioredis as it is fastest: auto-pipelining helps concurrent callers and delays a lone one. */
 async function connectRedis({ target: { protocol, addresses, tls }, callers }: ClientOptions): Promise<Connection> {
-  const nodes = addresses.map((address) => ({ host: '127.0.0.1', port: portOf(address) }));
-  const options = {
+  const redis = new Redis({
+    host: '127.0.0.1',
+    port: portOf(addresses[0] ?? ''),
     enableAutoPipelining: callers > 1,
     ...(tls && { tls: { ca: readFileSync(tls.caFile) }, password: tls.token }),
-  };
-  const redis = protocol === 'redis' ? new Redis({ ...nodes[0], ...options }) : new Cluster(nodes, options);
+  });
   await once(redis, 'ready');
-  return { call: (index) => redis.incr(`user/${index}`), close: () => redis.disconnect() };
+  const incr = (index: number) => redis.incr(`user/${index}`);
+  const incrAndWait = (index: number) => Promise.all([incr(index), redis.wait(1, 0)]);
+  return { call: protocol === 'redis' ? incr : incrAndWait, close: () => redis.disconnect() };
 }
 
 /** Serves one caller, so each chunk is the answer to the one message in flight. */

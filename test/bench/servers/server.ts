@@ -1,7 +1,7 @@
 import { cpuMicrosOf, familyOf } from '../../harness/processes/process-figures.js';
 
 /** `exchange` is a raw stream of our own protocol. The echoes are `http2` and `socket`. */
-export type Protocol = 'seqsvr' | 'exchange' | 'redis' | 'redis-cluster' | 'http' | 'http2' | 'socket';
+export type Protocol = 'seqsvr' | 'exchange' | 'redis' | 'redis-wait' | 'http' | 'http2' | 'socket';
 
 /** What a client needs in order to connect. */
 export interface Target {

@@ -18,7 +18,7 @@ import { segmentsOf } from './segments.js';
 /** Calls a second. They arrive evenly, each in a frame of its own. */
 export const WIRE_RATES = [2_000, 10_000] as const;
 /** A round on the wire is this many times as long as other rounds, because a percentile needs many calls. */
-const LENGTH_FACTOR = 4;
+const LENGTH_FACTOR = 2;
 const WARM_UP = { ratePerSecond: 10_000, seconds: 3, warmUpSeconds: 0 };
 const LEAD_IN_SECONDS = 0.2;
 
@@ -54,13 +54,14 @@ export async function measureWire(stage: Stage): Promise<void> {
   }));
   for (const { ratePerSecond, windows, lateMs } of recordings) {
     await background.moveTo(background.home);
-    for (let round = 0; round < rounds; round += 1) {
+    // A further round has the move.
+    for (let round = 0; round <= rounds; round += 1) {
       const load = { ratePerSecond, seconds, warmUpSeconds: LEAD_IN_SECONDS };
       await background.disturb(
-        { seconds, hasMove: round === rounds - 1 },
+        { seconds, hasMove: round === rounds },
         async () => void windows.push(await client.ask({ ...order, load })),
       );
-      const { stdout } = await run(timer, [String(Math.ceil((seconds * 1_000) / 2))]);
+      const { stdout } = await run(timer, [String(Math.ceil((seconds * 1_000) / 3))]);
       lateMs.push(...stdout.trim().split('\n').map(Number));
     }
   }
@@ -73,8 +74,8 @@ export async function measureWire(stage: Stage): Promise<void> {
   for (const { ratePerSecond, windows, lateMs } of recordings) {
     const load = `wire ${ratePerSecond}`;
     for (const window of windows) stage.record([load, 'one round'], percentilesOf(latenciesIn([window], pairs)));
-    // The rounds are pooled, because their median would leave out the move.
-    stage.record([load, 'seqsvr'], percentilesOf(latenciesIn(windows, pairs)));
+    stage.record([load, 'at rest'], percentilesOf(latenciesIn(windows.slice(0, -1), pairs)));
+    stage.record([load, 'with a move'], percentilesOf(latenciesIn(windows.slice(-1), pairs)));
     stage.record([load, 'C timer'], percentilesOf(lateMs));
   }
 }

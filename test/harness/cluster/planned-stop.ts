@@ -22,6 +22,8 @@ export interface StopOptions {
   readonly uidsPerUsed: number;
   /** With 1, the only AllocSvr is stopped and started again. */
   readonly allocCount: number;
+  /** Whether to measure the turns and the memory of each node. The meter makes a stop slower. */
+  readonly isMetered?: boolean;
   /** Whether to record what ran in the longest turns. */
   readonly isTraced?: boolean;
 }
@@ -38,20 +40,24 @@ export interface LiveStop {
   readonly errors: readonly string[];
   /** The uids whose next number was not the one after their last. */
   readonly jumpedCount: number;
+  /** Empty unless it was metered. */
   readonly nodes: readonly ({ readonly name: string } & Turns)[];
 }
 
 /** Stops a real AllocSvr cleanly, and checks that every uid in use continues where it was. */
 export async function liveStop(options: StopOptions): Promise<LiveStop> {
-  const { sectionCount, allocCount } = options;
+  const { sectionCount, allocCount, isMetered = false } = options;
   const cluster = await TestCluster.start({
     allocs: allocCount,
     storeConfig: {
       awaitAllocs: allocCount,
       ...(sectionCount === DEFAULT_SECTIONS ? {} : { geometry: { lastUid: sectionCount * uidsPerSection - 1 } }),
     },
-    placeOf: () => meteredPlace(options),
+    ...(isMetered && { placeOf: () => meteredPlace(options) }),
   });
+  const toggleMeter = (name: string): void => void (isMetered && cluster.signal(name, 'SIGUSR2'));
+  const readMeter = async (node: string, name = node) =>
+    isMetered ? [{ name, ...(await turnsIn(cluster.logOf(node))) }] : [];
   const endpoints = cluster.storeEndpoints.split(',');
   const patient = SeqClient.lazy({ endpoints, timeoutMs: LIMIT_MS, retry: { maxAttempts: 1_000 } });
   const ordinary = SeqClient.lazy({ endpoints });
@@ -61,19 +67,18 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
     const before = await takeAll(patient, uids);
     // Put a higher counter into each section, so that a section that lost its counters makes its other uids jump.
     for (let round = 0; round < 2; round++) await takeAll(patient, spares);
-    const names = [...cluster.pids.values()];
-    for (const name of names) cluster.signal(name, 'SIGUSR2');
+    for (const name of cluster.pids.values()) toggleMeter(name);
     const fromMs = performance.now();
     const stopping = cluster.stop(STOPPED).then((exitCode) => ({ exitCode, stopMs: performance.now() - fromMs }));
     const calls = await callUntil(allocCount === 1 ? Promise.resolve() : stopping, ordinary, uids);
     const stop = await stopping;
-    const nodes = [{ name: STOPPED, ...(await turnsIn(cluster.logOf(STOPPED))) }];
-    const startMs = allocCount === 1 ? await restart(cluster, endpoints, spareBeside(uids.at(-1) ?? 0)) : undefined;
+    const nodes = await readMeter(STOPPED);
+    const startMs = allocCount === 1 ? await restart(cluster, spareBeside(uids.at(-1) ?? 0), toggleMeter) : undefined;
     // One uid of each section shows that every section is being served again.
     await takeAll(patient, spares);
     for (const name of cluster.pids.values()) {
-      cluster.signal(name, 'SIGUSR2');
-      nodes.push({ name: name === STOPPED ? `${name}, started again` : name, ...(await turnsIn(cluster.logOf(name))) });
+      toggleMeter(name);
+      nodes.push(...(await readMeter(name, name === STOPPED ? `${name}, started again` : name)));
     }
     const after = await takeAll(patient, uids);
     return {
@@ -139,16 +144,20 @@ async function callUntil(
 /**
  * Returns the time until `uid` gets a number. Turns are measured from the registration, after the modules have loaded.
  */
-async function restart(cluster: TestCluster, endpoints: readonly string[], uid: number): Promise<number> {
+async function restart(cluster: TestCluster, uid: number, toggleMeter: (name: string) => void): Promise<number> {
   const fromMs = performance.now();
   const started = cluster.start(STOPPED);
   const hasLogged = (event: string) =>
     until(`${STOPPED} logs ${event}`, LIMIT_MS, () => cluster.logHas(STOPPED, event) || undefined);
   await hasLogged('registered');
-  cluster.signal(STOPPED, 'SIGUSR2');
+  toggleMeter(STOPPED);
   await started;
   await hasLogged('processReady');
-  const client = SeqClient.lazy({ endpoints: [...endpoints], timeoutMs: LIMIT_MS, retry: { maxAttempts: 1_000 } });
+  const client = SeqClient.lazy({
+    endpoints: cluster.storeEndpoints.split(','),
+    timeoutMs: LIMIT_MS,
+    retry: { maxAttempts: 1_000 },
+  });
   try {
     await client.next(uid);
     return performance.now() - fromMs;

@@ -22,6 +22,20 @@ export function cpuMicrosOf(pids: readonly number[]): number {
   return TELLS_OF_PROCESSES ? pids.reduce((sum, pid) => sum + cpuMicrosOfOne(pid), 0) : Number.NaN;
 }
 
+/** How often the threads of these processes have gone to sleep since they began. */
+export function wakeupsOf(pids: readonly number[]): number {
+  const threads = pids.flatMap((pid) => namesIn(`/proc/${pid}/task`).map((thread) => `${pid}/task/${thread}`));
+  return threads.reduce((sum, thread) => sum + statusOf(thread, 'voluntary_ctxt_switches'), 0);
+}
+
+export function residentBytesOf(pids: readonly number[]): number {
+  return pids.reduce((sum, pid) => sum + 1024 * statusOf(String(pid), 'VmRSS'), 0);
+}
+
+function statusOf(task: string, field: string): number {
+  return Number(new RegExp(`^${field}:\\s*(\\d+)`, 'm').exec(textOf(`/proc/${task}/status`) ?? '')?.[1] ?? 0);
+}
+
 /** schedstat is exact to the last tick of each thread; utime and stime, where there is none, to 10 ms. */
 function cpuMicrosOfOne(pid: number): number {
   let nanos = 0;
