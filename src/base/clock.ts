@@ -65,10 +65,11 @@ export const systemClock: Clock = {
 /** Defers on the real event loop. Use it for work driven by real sockets, which continues under a fake clock. */
 export const nextTurn: Clock['defer'] = (fire) => void startImmediate(fire);
 
-/** Calls `fire` after at most TIMER_MAX_MS, unless the process has ended. The timer does not keep it alive. */
-export function afterInBackground(delayMs: number, fire: () => void): void {
-  setTimeout(fire, delayMs).unref();
-}
+/** For measuring the real event loop. Its timers take at most TIMER_MAX_MS, and do not keep the process alive. */
+export const backgroundClock = {
+  nowMs: (): number => performance.now(),
+  after: (delayMs: number, fire: () => void): void => void setTimeout(fire, delayMs).unref(),
+};
 
 /** Does what queueMicrotask() does, which fake timers replace too. An exception becomes an unhandled rejection. */
 export function inMicrotask(fire: () => void): void {

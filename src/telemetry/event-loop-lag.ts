@@ -1,10 +1,10 @@
 import { createHistogram } from 'node:perf_hooks';
-import { afterInBackground, systemClock } from '../base/clock.js';
+import { backgroundClock } from '../base/clock.js';
 import { eventLoopActiveMs } from '../base/event-loop.js';
 
 /** The interval of samples while the process is busy. Every value includes it, as in Node's own monitor. */
 const BUSY_EVERY_MS = 10;
-/** An idle process would spend a third of its CPU time on waking up for the short interval. */
+/** An idle process would spend a fifth of its CPU time on waking up for the short interval. */
 const IDLE_EVERY_MS = 1_000;
 /** The process is busy if its event loop ran for more than this share of the last long interval. */
 const BUSY_SHARE = 0.1;
@@ -20,7 +20,7 @@ export const LAG_HELP = {
   nodejs_eventloop_lag_p99_seconds: 'The 99th percentile of the recorded event loop delays.',
 } as const;
 
-const PROCESS = { nowMs: () => systemClock.nowMs(), activeMs: eventLoopActiveMs, after: afterInBackground };
+const PROCESS = { ...backgroundClock, activeMs: eventLoopActiveMs };
 
 /** Samples how late a timer fires, for the life of the process: often while it is busy or late, and rarely at rest. */
 export class EventLoopLag {

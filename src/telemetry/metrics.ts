@@ -63,7 +63,7 @@ export class Metrics {
     collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: TIMER_MAX_MS });
     for (const name of [...MISNAMED, ...Object.keys(LAG_HELP)]) this.#registry.removeSingleMetric(name);
     const lag = new EventLoopLag();
-    this.gaugesTogether(LAG_HELP, async () => lag.take());
+    this.gaugesTogether(LAG_HELP, () => Promise.resolve(lag.take()));
     this.counterOf(
       'seqsvr_eventloop_active_seconds_total',
       'Time that the event loop was busy. Its rate is the utilization of one core.',

@@ -27,7 +27,7 @@ describe('bench', () => {
       '| 50 × 1 | 1 | 10,000 | 0.50 × | - | 2.0 × | 60 | 3.0 × | - | 2.0 × |',
       '## The cost of a lone call',
       '## Guards',
-      "| 50 × 1: server CPU over Redis' with `WAIT` | ≤ 1.3 | 2 | no |",
+      "| 50 × 1: server CPU over Redis' with `WAIT` | ≤ 0.9 | 2 | no |",
     ]);
   });
 

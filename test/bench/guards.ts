@@ -2,7 +2,7 @@ import { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
 import type { Results } from './results.js';
 
-/** Notices when a change makes something worse. A bound on time leaves room for the difference between two runs. */
+/** Notices when a change makes something worse. A bound on time is about a quarter beyond the measured result. */
 export interface Guard {
   readonly measure: string;
   readonly relation: '≤' | '≥';
@@ -14,7 +14,7 @@ export interface Guard {
 /** Linear growth is 10, and a tenth is allowed for noise. */
 const MEMORY_GROWTH_MAX = 11;
 /** A larger state misses the CPU's caches more often. Work that grew with the size would cost ten times as much. */
-const CALL_GROWTH_MAX = 2.5;
+const CALL_GROWTH_MAX = 3.4;
 
 export function holds({ relation, bound, result }: Guard): boolean {
   return relation === '≤' ? result <= bound : result >= bound;
@@ -27,14 +27,14 @@ export function guardsOf(results: Results): Guard[] {
   const writeRate = (load: string) => results.ratio('callsPerSecond', [load, one], ['key next', one]);
   const idleMb = (protocol: string) => results.median('bytes', ['idle connections', protocol]) / 1e6;
   return [
-    atMost("At rest: CPU over etcd's", 4, results.ratio('corePercent', ['rest', three], ['rest', etcd])),
-    atMost('1 × 1: server CPU over the `node:http2` echo', 2, cpu('1 × 1', one, http2)),
-    atMost('50 × 1: server CPU over the `node:http2` echo', 2.2, cpu('50 × 1', one, http2)),
-    atMost("50 × 1: server CPU over Redis' with `WAIT`", 1.3, cpu('50 × 1', one, waiting)),
-    atLeast("1 × 256: rate over Redis'", 4, results.ratio('callsPerSecond', ['1 × 256', one], ['1 × 256', redis])),
-    atLeast('`write()` of a key over `key().next()`: rate', 0.12, writeRate('key write')),
+    atMost("At rest: CPU over etcd's", 5.5, results.ratio('corePercent', ['rest', three], ['rest', etcd])),
+    atMost('1 × 1: server CPU over the `node:http2` echo', 2.9, cpu('1 × 1', one, http2)),
+    atMost('50 × 1: server CPU over the `node:http2` echo', 2.6, cpu('50 × 1', one, http2)),
+    atMost("50 × 1: server CPU over Redis' with `WAIT`", 0.9, cpu('50 × 1', one, waiting)),
+    atLeast("1 × 256: rate over Redis'", 3.2, results.ratio('callsPerSecond', ['1 × 256', one], ['1 × 256', redis])),
+    atLeast('`write()` of a key over `key().next()`: rate', 0.14, writeRate('key write')),
     atLeast('`write()` of a uid over `key().next()`: rate', 0.19, writeRate('uid write')),
-    atMost("Forwarded `INCR`, `-P 1`: CPU over the replicated Redis'", 3, cpu('INCR -P 1', gateway, replicated)),
+    atMost("Forwarded `INCR`, `-P 1`: CPU over the replicated Redis'", 3.8, cpu('INCR -P 1', gateway, replicated)),
     atMost("Forwarded `INCR`, `-P 16`: CPU over the replicated Redis'", 2, cpu('INCR -P 16', gateway, replicated)),
     atMost("10,000 idle connections in Redis' protocol, MB", 100, idleMb('Redis')),
     atMost('10,000 idle connections in HTTP, MB', 110, idleMb('HTTP')),

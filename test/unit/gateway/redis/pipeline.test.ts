@@ -56,9 +56,9 @@ describe('the pipeline of a Redis connection', () => {
     const replies = client.pipeline(['INCR a', 'INCR b', 'INCR a', 'INCRBY c 2', 'INCR b']);
     for (const count of [3, 2]) {
       await untilTrue(() => requests.length === count);
-      for (const { what, finish, fail } of requests.splice(0))
-        if (count === 3 && what === 'next a 1') fail(new SeqError('CLOSED', 'the client is closed'));
-        else finish();
+      for (const request of requests.splice(0))
+        if (count === 3 && request.what === 'next a 1') request.fail(new SeqError('CLOSED', 'the client is closed'));
+        else request.finish();
     }
     expect(await Promise.all(replies)).to.deep.equal(['-LOADING UNAVAILABLE: this node is closing', 1n, 1n, 2n, 2n]);
     expect(batches.map((keys) => keys.join())).to.deep.equal(['a,b', 'a,b']);
