@@ -2,7 +2,7 @@
 # Waits until all stores and AllocSvrs are up to date, and stops at the first that does not return. With the strategy
 # OnDelete it replaces their pods itself, one at a time. Otherwise it replaces only outdated pods that are down.
 # Run it after `helm upgrade`, `helm rollback` or `kubectl apply`. It is safe to interrupt and to run again.
-# See docs/kubernetes.md.
+# See docs/operations/kubernetes.md.
 set -eu
 
 usage() {

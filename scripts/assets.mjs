@@ -1,6 +1,6 @@
 // Copies the console's static files beside the compiled program. uPlot is a development dependency, so the package and
 // the image carry only its minified build and its licence.
-import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -11,15 +11,9 @@ const sources = {
   'uplot.js': 'node_modules/uplot/dist/uPlot.iife.min.js',
   'uplot.css': 'node_modules/uplot/dist/uPlot.min.css',
   'uplot-license.txt': 'node_modules/uplot/LICENSE',
+  // The console shows the runbooks itself, because it makes no request to anywhere else.
+  'runbooks.txt': 'docs/runbooks.md',
 };
 
 mkdirSync(join(root, 'dist', page), { recursive: true });
 for (const [name, source] of Object.entries(sources)) copyFileSync(join(root, source), join(root, 'dist', page, name));
-
-// The console shows the runbooks itself, because it makes no request to anywhere else.
-const runbooks = join(root, 'docs', 'runbooks');
-const pages = readdirSync(runbooks).map((name) => readFileSync(join(runbooks, name), 'utf8'));
-writeFileSync(
-  join(root, 'dist', page, 'runbooks.txt'),
-  pages.map((text) => text.slice(text.indexOf('\n## '))).join(''),
-);

@@ -32,7 +32,7 @@ const testsStamp = join(dist, '.tests-built-from');
 /** The folders and files from which the program is built, and the further ones that the compiler reads. */
 const PROGRAM = [
   'src',
-  'docs/runbooks',
+  'docs/runbooks.md',
   'scripts/bundle.mjs',
   'scripts/assets.mjs',
   'tsconfig.json',

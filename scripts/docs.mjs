@@ -14,11 +14,10 @@ import { OPENAPI } from '../dist/src/gateway/http/openapi.js';
 
 /** Each page, with its source file and the function that renders it. */
 const PAGES = [
-  { page: 'docs/errors.md', source: 'src/base/errors.ts', text: errorsPage },
-  { page: 'docs/cli.md', source: 'test/harness/interfaces/json-shapes.ts', text: cliPage },
-  { page: 'docs/commands.md', source: 'src/cli/commands', text: commandsPage },
-  { page: 'docs/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
-  { page: 'docs/config.md', source: 'src/config/schema.ts', text: configPage },
+  { page: 'docs/reference/errors.md', source: 'src/base/errors.ts', text: errorsPage },
+  { page: 'docs/reference/commands.md', source: 'src/cli/commands', text: commandsPage },
+  { page: 'docs/reference/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
+  { page: 'docs/reference/config.md', source: 'src/config/schema.ts', text: configPage },
   {
     page: 'docs/openapi.json',
     source: 'src/gateway/http/endpoints.ts',
@@ -78,7 +77,7 @@ async function commandsPage() {
   return `# Commands
 
 Generated from each command's \`--help\` by \`npm run docs\`. \`seqctl\` and \`seqsvr\` are the same program.
-[The command line for programs](cli.md) describes exit codes, contexts and the JSON output.
+[Output for programs](#output-for-programs) describes exit codes, contexts and the JSON output.
 
 ${Object.keys(COMMANDS)
   .map((noun) => `[${noun}](#${noun})`)
@@ -95,7 +94,8 @@ ${shared.join('\n\n')}
 \`\`\`
 
 ${sections.join('\n\n')}
-`;
+
+${outputSection()}`;
 }
 
 /** Returns the paragraphs of a command's help. */
@@ -107,15 +107,13 @@ async function helpOf(path) {
   return help.trimEnd().split('\n\n');
 }
 
-function cliPage() {
+function outputSection() {
   const kinds = Object.entries(JSON_SHAPES).map(
-    ([kind, shape]) => `## ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``,
+    ([kind, shape]) => `### ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``,
   );
-  return `# The command line for programs
+  return `## Output for programs
 
-Generated from \`test/harness/interfaces/json-shapes.ts\` by \`npm run docs\`. \
-A test runs the commands against a live cluster and checks
-their output against this page. [Commands](commands.md) lists every command and flag.
+A test runs the commands against a live cluster, and checks their output against this section.
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
   \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. \
@@ -240,8 +238,8 @@ function configPage() {
   return `# Configuration files
 
 Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each process has one YAML file:
-\`seqsvr start --config FILE\`. Start from the annotated examples [store.yaml](../deploy/config/store.yaml) and
-[alloc.yaml](../deploy/config/alloc.yaml).
+\`seqsvr start --config FILE\`. Start from the annotated examples [store.yaml](../../deploy/config/store.yaml) and
+[alloc.yaml](../../deploy/config/alloc.yaml).
 
 - Unknown keys are rejected, so a typo cannot go unnoticed. So are values out of range and inconsistent combinations.
 - Durations need a unit: \`500ms\`, \`2s\`, \`5m\`, \`1h\`.
@@ -271,7 +269,7 @@ ${keyTable(CONFIG_SCHEMAS.alloc)}
 ## A gateway: \`role: gateway\`
 
 It also takes \`insecure\`, \`tls\`, the other ports, and the first three keys of \`limits\`, as an AllocSvr does. \
-See [gateways](gateway.md).
+See [gateways](../gateway.md).
 
 ${keyTable(
   CONFIG_SCHEMAS.gateway.pick({

@@ -10,7 +10,7 @@ COPY tsconfig.json LICENSE ./
 COPY src src
 COPY bin bin
 COPY scripts/assets.mjs scripts/bundle.mjs scripts/
-COPY docs/runbooks docs/runbooks
+COPY docs/runbooks.md docs/
 RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs \
     && chmod 755 dist/src/cli/main.js bin/seqsvr bin/seqctl && find dist -name '*.map' -delete
 RUN node -e "import('./scripts/bundle.mjs').then((bundler) => bundler.bundleProgram('dist'))"

@@ -23,7 +23,7 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     seeAlso: ['cluster status', 'seq next'],
   },
   start: {
-    summary: 'Run a StoreSvr or an AllocSvr',
+    summary: 'Run a StoreSvr, an AllocSvr or a gateway',
     load: async () => (await import('./commands/start.js')).startCommand,
     seeAlso: ['dev', 'cluster status'],
   },

@@ -105,8 +105,8 @@ export interface SeqClientStatus {
  * uid. Gaps are allowed, so differences are not counts. A client is safe to share; one per process is enough.
  *
  * Every method rejects with a SeqError: INVALID_ARGUMENT, OUT_OF_RANGE, UNAVAILABLE, TIMEOUT, ABORTED,
- * RESOURCE_EXHAUSTED, PROTOCOL or CLOSED (see docs/errors.md). Retrying is always safe. If `maybeAllocated` is true, a
- * number may have been allocated and lost, which causes a gap but never a duplicate.
+ * RESOURCE_EXHAUSTED, PROTOCOL or CLOSED (see docs/reference/errors.md). Retrying is always safe.
+ * If `maybeAllocated` is true, a number may have been allocated and lost, which causes a gap but never a duplicate.
  */
 export class SeqClient {
   readonly #core: ClientCore;

@@ -4,7 +4,7 @@ import { messageOf, SeqError, show } from '../base/errors.js';
 import { isWildcard, splitAddress } from '../model/address.js';
 import { parseName } from '../model/ids.js';
 
-/** The values that a key accepts, as shown in docs/config.md. The key's `describe()` adds its purpose. */
+/** The values that a key accepts, as shown in docs/reference/config.md. The key's `describe()` adds its purpose. */
 export interface Kind {
   readonly type: string;
   /** Absent if every value of the type is allowed. */

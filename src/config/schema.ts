@@ -322,7 +322,7 @@ export const gatewaySchema = z.strictObject({
   tls: allocTls,
 });
 
-/** The schema of the config file for each role. docs/config.md is generated from it. */
+/** The schema of the config file for each role. docs/reference/config.md is generated from it. */
 export const CONFIG_SCHEMAS = { store: storeSchema, alloc: allocSchema, gateway: gatewaySchema } as const;
 
 /** The parsed values of a file, before the rules that span several keys are checked. */

@@ -21,7 +21,7 @@ export interface ComponentLog<Component extends keyof LineDocs> {
 /** The components whose lines come from node events. */
 type EventComponent = 'store' | 'alloc' | 'audit';
 
-/** The entry of a log line in docs/events.md. The compiler checks every write against it. */
+/** The entry of a log line in docs/reference/events.md. The compiler checks every write against it. */
 interface LineDoc extends EventDoc<string> {
   readonly level: LogLevel;
 }
@@ -32,7 +32,7 @@ type DocOf<
   Event extends keyof LineDocs[Component],
 > = LineDocs[Component][Event] extends infer Doc extends LineDoc ? Doc : never;
 
-/** The entry of a node event in docs/events.md. */
+/** The entry of a node event in docs/reference/events.md. */
 interface EventDoc<Field> {
   readonly when: string;
   /** The fields in addition to time, level, node, component, event and msg, which every line has. */

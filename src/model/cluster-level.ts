@@ -8,7 +8,7 @@ import { SeqError } from '../base/errors.js';
  * - 0: the formats of release 0.1.0, whose nodes do not report a cluster level.
  * - 1: the cluster level itself is part of the state.
  * - 2: key slots and the write timeout are part of the state. This is the level of release 0.2.0.
- * - 3: the formats that release 0.3.0 adds. docs/compatibility.md lists them.
+ * - 3: the formats that release 0.3.0 adds. docs/reference/compatibility.md lists them.
  */
 export const NEWEST_LEVEL = 3;
 

@@ -17,7 +17,7 @@ interface Table {
 }
 
 /**
- * Returns the tables of docs/performance.md and of this folder's README.md, as they stand there. Rows without a figure
+ * Returns the tables of docs/comparison.md and of this folder's README.md, as they stand there. Rows without a figure
  * are left out.
  */
 export function report(results: Results): string {

@@ -16,7 +16,7 @@ import { loadVersion, type Version } from '../harness/releases/version.js';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;
-/** Defaults of 0.1.0 that docs/compatibility.md lists as corrected. */
+/** Defaults of 0.1.0 that docs/reference/compatibility.md lists as corrected. */
 const CORRECTED_DEFAULTS = [`cert create-client: --days is no longer 'default: "90"'`];
 /**
  * Fields that a result about a key or a key section lacks. No command line of the release asks for such a result, and

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -220,9 +220,10 @@ interface LogEvent {
   readonly fields: readonly string[];
 }
 
-/** Every event that docs/events.md lists, by component and name. */
+/** Every event that the manual lists, by component and name. */
 function eventsIn(root: string): ReadonlyMap<string, LogEvent> {
-  const parts = readFileSync(join(root, 'docs', 'events.md'), 'utf8').split(/^## .*: component `(\w+)`$/m);
+  const page = ['docs/reference/events.md', 'docs/events.md'].map((path) => join(root, path)).find(existsSync)!;
+  const parts = readFileSync(page, 'utf8').split(/^## .*: component `(\w+)`$/m);
   const events = parts.flatMap((rows, at): [string, LogEvent][] =>
     [...rows.matchAll(/^\| `(\w+)` \| (\w+) \| .* \| (.*) \|$/gm)].map(([, event = '', level = '', fields = '']) => [
       `${parts[at - 1]}.${event}`,

@@ -45,8 +45,8 @@ interface Level {
 }
 
 /**
- * One story on one cluster, by the steps of docs/upgrade.md. Clients of both versions call on the same uids all the
- * time.
+ * One story on one cluster, by the steps of docs/operations/changes.md.
+ * Clients of both versions call on the same uids all the time.
  */
 describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
   this.timeout(1_800_000);

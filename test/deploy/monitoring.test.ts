@@ -1,11 +1,10 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
 import { flagsIn } from '../../src/cli/command.js';
 import { runProgram } from '../../src/cli/program.js';
-import { projectRoot } from '../harness/project-root.js';
 import {
   alerts,
   expectations,
@@ -58,7 +57,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
     for (const { alert, labels, annotations } of alerts()) {
       const [page, anchor = ''] = annotations.runbook_url.split('#');
       expect(page, alert).to.equal('docs/runbooks.md');
-      expect(sections.get(anchor)?.text.split('\n')[2]?.toLowerCase(), `the severity of ${alert}`).to.include(
+      expect(sections.get(anchor)?.split('\n')[2]?.toLowerCase(), `the severity of ${alert}`).to.include(
         labels.severity,
       );
       named.add(anchor);
@@ -66,19 +65,13 @@ describe('what is delivered for Prometheus and Grafana', function () {
     expect([...named]).to.have.members([...sections.keys()]);
   });
 
-  it('leads from each anchor of the index to a symptom, a cause and numbered commands', () => {
-    const index = readFileSync(join(projectRoot, 'docs/runbooks.md'), 'utf8');
-    const sections = runbooks();
-    for (const [anchor, { page, text }] of sections) {
-      expect(index).to.match(new RegExp(`^### ${anchor}\n\n.*\\(runbooks/${page}#${anchor}\\)`, 'im'));
+  it('has a symptom, a cause and numbered commands in each runbook', () => {
+    for (const text of runbooks().values())
       expect(text).to.match(/\*\*What you see:\*\* .+\n\n\*\*Cause:\*\* .+\n\n1\. [^]*`seq(ctl|svr) /);
-      for (const [link, to = page, target = ''] of text.matchAll(/\]\((\w+\.md)?#(\w+)\)/g))
-        expect(sections.get(target)?.page, link).to.equal(to);
-    }
   });
 
   it('has runbooks whose commands and flags exist', async () => {
-    const commands = [...runbooks().values()].flatMap(({ text }) => [
+    const commands = [...runbooks().values()].flatMap((text) => [
       ...text.matchAll(/`seq(?:ctl|svr) ([a-z]+(?: [a-z][a-z-]*)?)([^`]*)`/g),
     ]);
     expect(commands.length).to.be.above(50);

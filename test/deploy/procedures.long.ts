@@ -40,10 +40,10 @@ describe("the manual's procedures under load", function () {
 
   procedure('stops at the first AllocSvr with a bad config', () => rollOutTypo(roll, ['alloc-1', 'alloc-2']));
 
-  procedure('drains an AllocSvr', () => follow(roll, 'changes.md#Drain an AllocSvr', { NAME: 'alloc-2' }));
+  procedure('drains an AllocSvr', () => follow(roll, 'Drain an AllocSvr', { NAME: 'alloc-2' }));
 
   procedure('adds an AllocSvr', async () => {
-    await follow(roll, 'changes.md#Add an AllocSvr', { NAME: 'alloc-4' });
+    await follow(roll, 'Add an AllocSvr', { NAME: 'alloc-4' });
     await roll.cluster.untilServing();
   });
 
@@ -62,7 +62,7 @@ describe("the manual's procedures under load", function () {
     const file = cluster.configOf('store-4');
     const { peerAdvertise } = parse(readFileSync(file, 'utf8')) as { readonly peerAdvertise: string };
     for (const path of [file, cluster.dataDirOf('store-4')]) rmSync(path, { recursive: true });
-    await follow(roll, 'changes.md#Add a store', {
+    await follow(roll, 'Add a store', {
       NAME: 'store-4',
       OTHER: 'store-1',
       '10.0.0.4:7071': address,
@@ -71,7 +71,7 @@ describe("the manual's procedures under load", function () {
       'store-4.yaml': `${file} --peer-address ${peerAdvertise} --data-dir ${cluster.dataDirOf('store-4')}`,
     });
     const leader = await cluster.leader();
-    await follow(roll, 'changes.md#Remove a store', { NAME: leader, 'store-4': leader });
+    await follow(roll, 'Remove a store', { NAME: leader, 'store-4': leader });
     const { members } = await cluster.storeStatus(await cluster.leader());
     expect(members.map(({ name }) => name)).to.have.members(cluster.storeNames.filter((name) => name !== leader));
   });
@@ -115,7 +115,7 @@ describeEachRelease(
 
 /** Afterwards nobody waits for it. */
 async function removeAlloc(roll: Roll, name: string): Promise<void> {
-  await follow(roll, 'changes.md#Remove an AllocSvr', { NAME: name });
+  await follow(roll, 'Remove an AllocSvr', { NAME: name });
   expect(roll.cluster.isRunning(name)).to.equal(false);
-  await follow(roll, 'changes.md#Check the last node', { NAME: name, OTHER: 'alloc-1' });
+  await follow(roll, 'Check the last node', { NAME: name, OTHER: 'alloc-1' });
 }

@@ -3,7 +3,7 @@ import { messageOf } from '../../src/base/errors.js';
 import { follow, type Roll, rollOut } from '../harness/cluster/rolling.js';
 import { application, assertUndisturbed, FollowLoad, showReport } from '../harness/load/follow-load.js';
 
-export const RESTART = 'changes.md#Restart the nodes';
+export const RESTART = 'Restart the nodes';
 
 /** Runs `act` under load, prints the figures, and fails if the application was disturbed. */
 export async function underLoad(
@@ -35,5 +35,5 @@ export async function rollOutTypo(roll: Roll, [first, second]: readonly [string,
   expect([cluster.endOf(first), cluster.isRunning(second), cluster.pidOf(second)]).to.deep.equal([2, true, pid]);
   setTypo(undefined);
   await follow(roll, RESTART, { NAME: first });
-  await follow(roll, 'changes.md#Check the last node', { NAME: first, OTHER: second });
+  await follow(roll, 'Check the last node', { NAME: first, OTHER: second });
 }

@@ -173,7 +173,7 @@ describe('the runbooks, from alert to cure', function () {
     const anchor = alerts()
       .find(({ alert }) => alert === `Seqsvr${name}`)
       ?.annotations.runbook_url.split('#')[1];
-    expect(runbooks().get(anchor ?? '')?.text).to.include(`\`seqctl ${command}\``);
+    expect(runbooks().get(anchor ?? '')).to.include(`\`seqctl ${command}\``);
     const ran = await seqctl(...command.split(' ').map((word) => values[word] ?? word), ...flags);
     expect(ran.code, ran.stderr).to.equal(0);
     return ran;

@@ -11,7 +11,7 @@ import { Site, UNTIL_LIMIT_MS } from './site.js';
 
 const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
 const RELEASE = `seqsvr-server-${version}`;
-const SETUP = commandsOf('setup.md', '## Create a cluster');
+const SETUP = commandsOf('## Create a cluster');
 const COMMANDS_MAX = 15;
 
 describe('the setup in the manual', () => {
@@ -117,7 +117,7 @@ describe('three empty machines without a registry', function () {
   it('install another release beside running nodes, and go back', () => {
     // The next release differs in two units. The operator has edited one of them.
     const changed = ['alloc', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`).join(' ');
-    const [checksum, unpack, install] = commandsOf('services.md', '## Install a release');
+    const [checksum, unpack, install] = commandsOf('### Install a release');
     first.run(
       `cp 10.0.0.1/release.tgz ${RELEASE}.tgz; echo '${site.run(`cat ${RELEASE}.tgz.sha256`)}' >${RELEASE}.tgz.sha256`,
     );
@@ -134,7 +134,7 @@ describe('three empty machines without a registry', function () {
     expect(current).not.to.equal(previous);
     expect([first.run('realpath /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([previous, 'seqsvr-alloc.service']);
 
-    first.run(commandsOf('services.md', '### Go back to the previous release').join('\n'));
+    first.run(commandsOf('#### Go back to the previous release').join('\n'));
     expect([first.run('realpath /opt/seqsvr /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([
       `${previous}\n${current}`,
       '',
@@ -195,8 +195,8 @@ describe('three empty machines without a registry', function () {
 });
 
 /** The commands of the first block below a heading of the manual, each on one line. */
-function commandsOf(page: string, heading: string): string[] {
-  const [, below = ''] = readFileSync(join(projectRoot, 'docs', page), 'utf8').split(`\n${heading}\n`);
+function commandsOf(heading: string): string[] {
+  const [, below = ''] = readFileSync(join(projectRoot, 'docs/operations/setup.md'), 'utf8').split(`\n${heading}\n`);
   const text = blocksOf(below)[0]!.text.replaceAll('\\\n', '').replaceAll('VERSION', version);
   return text.split('\n').filter((line) => line !== '');
 }

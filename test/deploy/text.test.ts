@@ -1,8 +1,7 @@
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
-import { runbooks } from '../harness/interfaces/monitoring.js';
 import { need, run } from '../harness/processes/tools.js';
 
 describe('files of the deployment', () => {
@@ -12,20 +11,6 @@ describe('files of the deployment', () => {
     expect(text).to.equal('');
     expect(code).to.equal(0);
   });
-
-  for (const page of [
-    'deploy/README.md',
-    'docs/runbooks.md',
-    ...new Set([...runbooks().values()].map((runbook) => `docs/runbooks/${runbook.page}`)),
-  ]) {
-    it(`${page} links to files that exist`, () => {
-      const links = [...readFileSync(join(projectRoot, page), 'utf8').matchAll(/\]\((?!https?:|#)([^)#]+)/g)].map(
-        ([, target = '']) => target,
-      );
-      expect(links).to.have.length.greaterThan(0);
-      for (const target of links) expect(existsSync(join(projectRoot, page, '..', target)), target).to.equal(true);
-    });
-  }
 
   it('are shell scripts that shellcheck has nothing to say about', function () {
     need(this, 'shellcheck');

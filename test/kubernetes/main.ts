@@ -80,7 +80,7 @@ async function main(args: readonly string[]): Promise<number> {
 function whatIsMissing(): string | undefined {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'root on Linux';
   const absent = TOOLS.filter((tool) => !hasTool(tool));
-  if (absent.length > 0) return `${absent.join(', ')} on the PATH (see docs/kubernetes.md)`;
+  if (absent.length > 0) return `${absent.join(', ')} on the PATH (see docs/operations/kubernetes.md)`;
   const nat =
     'add table ip t; add chain ip t c { type nat hook prerouting priority 0; ' +
     '}; add rule ip t c ct state new dnat to 10.0.0.1';

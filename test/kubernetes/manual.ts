@@ -3,15 +3,13 @@ import { join } from 'node:path';
 import { blocksOf } from '../harness/blocks.js';
 import { projectRoot } from '../harness/project-root.js';
 
-const PAGES = ['docs/kubernetes.md', 'docs/kubernetes-recovery.md'];
+const PAGE = readFileSync(join(projectRoot, 'docs/operations/kubernetes.md'), 'utf8');
 
-/** The `sh` blocks of the Kubernetes pages, by the heading above them. */
+/** The `sh` blocks of the page, by the heading above them. */
 const BLOCKS = new Map<string, string[]>();
-for (const page of PAGES) {
-  for (const section of readFileSync(join(projectRoot, page), 'utf8').split(/^#+ /m)) {
-    const scripts = blocksOf(section).flatMap(({ language, text }) => (language === 'sh' ? [text] : []));
-    if (scripts.length > 0) BLOCKS.set(section.slice(0, section.indexOf('\n')), scripts);
-  }
+for (const section of PAGE.split(/^#+ /m)) {
+  const scripts = blocksOf(section).flatMap(({ language, text }) => (language === 'sh' ? [text] : []));
+  if (scripts.length > 0) BLOCKS.set(section.slice(0, section.indexOf('\n')), scripts);
 }
 
 /** The manual's definition of the shell function `seqctl`. */
@@ -22,7 +20,7 @@ export const SEQCTL_FUNCTION = BLOCKS.get('Run seqctl')!.join('\n');
  */
 export function stepsOf(heading: string, values: Readonly<Record<string, string>> = {}): string[] {
   let scripts = BLOCKS.get(heading);
-  if (scripts === undefined) throw new Error(`the Kubernetes pages have no commands below "${heading}"`);
+  if (scripts === undefined) throw new Error(`the Kubernetes page has no commands below "${heading}"`);
   for (const [name, value] of Object.entries(values)) {
     const assignment = new RegExp(`^${name}=\\S+$`, 'm');
     if (!scripts.some((script) => assignment.test(script))) throw new Error(`"${heading}" does not set ${name}`);

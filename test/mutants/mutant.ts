@@ -16,8 +16,8 @@ export interface Detector {
 export interface Mutant {
   readonly name: string;
   /**
-   * What is broken. `rule N` is in docs/{allocation,lease}-rules.md, `hazard N` in docs/raft-*hazards.md; H and F are
-   * numbers of our lists of hazards and failures.
+   * What is broken. `rule N` is in rules.md and `hazard N` in raft-hazards.md of docs/internals;
+   * H and F are numbers of our lists of hazards and failures.
    */
   readonly rule: string;
   /** Below src. */

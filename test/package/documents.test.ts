@@ -25,7 +25,7 @@ const PRELUDE = 'set -e\nnpx() { "$@"; }\n';
 
 const pages = [
   ...readdirSync(projectRoot).filter((name) => name.endsWith('.md') && name !== 'CHANGELOG.md'),
-  ...readdirSync(join(projectRoot, 'docs'))
+  ...readdirSync(join(projectRoot, 'docs'), { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith('.md'))
     .map((name) => `docs/${name}`),
   ...readdirSync(join(projectRoot, 'examples')).map((name) => `examples/${name}/README.md`),

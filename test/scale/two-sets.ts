@@ -290,7 +290,7 @@ function tallyHistory(hot: CallLoad, tallies: BySet<Tally>, fromNs: number): voi
   }
 }
 
-/** Restarts every node of both sets as docs/upgrade.md says. */
+/** Restarts every node of both sets as docs/operations/changes.md says. */
 async function restartAll(sets: BySet<Roll>): Promise<void> {
   for (const set of SETS) {
     await replaceStores(sets[set]);
@@ -313,7 +313,7 @@ async function crash(roll: Roll): Promise<void> {
 }
 
 /**
- * Loses every node and disk of one set, restores it at the same addresses as docs/backup.md says, and links the sets
+ * Loses every node and disk of one set, restores it at the same addresses as the manual says, and links the sets
  * again.
  */
 async function restore(sets: BySet<Roll>, lost: Roll, snapshot: string): Promise<void> {

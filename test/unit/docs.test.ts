@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 
@@ -10,11 +10,19 @@ const PROOF = /`(test\/[\w/.-]+\.ts)`\s+"([^"]+)"/g;
 /** Further names in the file named last. */
 const MORE = /^,\s+"([^"]+)"/;
 
-const FOLDERS = ['.', 'docs', ...foldersIn('docs'), 'deploy', 'clients', ...foldersIn('examples')];
-const PAGES = FOLDERS.flatMap((folder) => pagesIn(folder));
-/** The references that scripts/docs.mjs generates are as long as their tables. */
-const GENERATED = new Set(['cli', 'commands', 'config', 'errors', 'events'].map((name) => join('docs', `${name}.md`)));
+const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(folder));
+const BESIDE_CODE = ['deploy', 'clients', 'test', ...['examples', 'src', 'test'].flatMap((top) => foldersIn(top))];
+const PAGES = [...MANUAL, ...BESIDE_CODE.flatMap((folder) => pagesIn(folder))];
+/** The references that scripts/docs.mjs generates are as wide as their tables. */
+const GENERATED = new Set(['commands', 'config', 'errors', 'events'].map((name) => `docs/reference/${name}.md`));
 const WRITTEN = PAGES.filter((page) => !GENERATED.has(page));
+
+/** The pages that messages, help texts and unit files of a release name. */
+const RELEASED_PATHS = [
+  'OPERATIONS.md',
+  'SECURITY.md',
+  ...['client', 'history-format', 'migration', 'runbooks', 'services'].map((name) => `docs/${name}.md`),
+];
 
 /** The anchors of OPERATIONS.md in release 0.1.0. Deployed alerts, unit files and bookmarks point to them. */
 const RELEASED_ANCHORS = [
@@ -46,9 +54,9 @@ const RELEASED_ANCHORS = [
 describe('documents', () => {
   for (const [page, least] of [
     ['ARCHITECTURE.md', 40],
-    ['GUARANTEES.md', 8],
-    ['docs/decisions.md', 6],
-    ['docs/compatibility.md', 12],
+    ['docs/internals/rules.md', 8],
+    ['docs/internals/decisions.md', 6],
+    ['docs/reference/compatibility.md', 12],
   ] as const) {
     it(`${page} names files and functions that exist`, () => {
       const places = [...readFileSync(page, 'utf8').matchAll(PLACE)];
@@ -61,15 +69,10 @@ describe('documents', () => {
   }
 
   for (const [page, least] of [
-    ['GUARANTEES.md', 8],
-    ['docs/evidence.md', 50],
-    ['docs/raft-hazards.md', 45],
-    ['docs/raft-storage-hazards.md', 30],
-    ['docs/allocation-rules.md', 40],
-    ['docs/lease-rules.md', 30],
-    ['docs/key-and-reader-rules.md', 40],
-    ['docs/reader-progress-rules.md', 30],
-    ['docs/compatibility.md', 20],
+    ['docs/internals/verification.md', 35],
+    ['docs/internals/raft-hazards.md', 75],
+    ['docs/internals/rules.md', 148],
+    ['docs/reference/compatibility.md', 20],
   ] as const) {
     it(`${page} ties each line to tests that exist`, () => {
       const proofs = proofsIn(readFileSync(page, 'utf8'));
@@ -82,9 +85,7 @@ describe('documents', () => {
   }
 
   it('lists every Raft hazard once, each with a test', () => {
-    const text = ['docs/raft-hazards.md', 'docs/raft-storage-hazards.md']
-      .map((page) => readFileSync(page, 'utf8'))
-      .join('\n');
+    const text = readFileSync('docs/internals/raft-hazards.md', 'utf8');
     const rows = [...text.matchAll(/^\*\*(\d+)\. .*(?:\n.+)*/gm)];
     expect(rows.map(([, number]) => Number(number))).to.deep.equal(Array.from({ length: 49 }, (_, at) => at + 1));
     for (const [row] of rows) expect(proofsIn(row), row).to.have.length.greaterThan(0);
@@ -104,10 +105,6 @@ describe('documents', () => {
     expect(count).to.be.greaterThan(90);
   });
 
-  it('keeps README under 10,000 bytes', () => {
-    expect(statSync('README.md').size).to.be.below(10_000);
-  });
-
   it('keeps lines under 200 columns', () => {
     const long = WRITTEN.flatMap((page) => {
       const lines = readFileSync(page, 'utf8').split('\n');
@@ -116,15 +113,19 @@ describe('documents', () => {
     expect(long).to.deep.equal([]);
   });
 
-  it('OPERATIONS.md keeps every anchor of release 0.1.0', () => {
+  it('keeps every path and anchor that a release names', () => {
+    expect(MANUAL).to.include.members(RELEASED_PATHS);
     const anchors = headingsOf('OPERATIONS.md');
     expect(RELEASED_ANCHORS.filter((anchor) => !anchors.includes(anchor))).to.deep.equal([]);
   });
 
-  it('README names every page, CONTRIBUTING every script', () => {
-    const readme = readFileSync('README.md', 'utf8');
-    for (const page of [...pagesIn('.'), ...pagesIn('docs'), 'deploy/README.md'])
-      if (page !== 'README.md') expect(readme, `README has no link to ${page}`).to.include(`](${page})`);
+  it('has every page in the index', () => {
+    const links = [...textOf('docs/README.md').matchAll(/\]\(([^)#]+)/g)].map(([, path]) => join('docs', path!));
+    // docs/services.md only points to its successor.
+    expect(MANUAL.filter((page) => !links.includes(page))).to.have.members(['docs/README.md', 'docs/services.md']);
+  });
+
+  it('names every script in CONTRIBUTING', () => {
     const contributing = readFileSync('CONTRIBUTING.md', 'utf8');
     const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
     // `npm start` is README's, and npm itself calls `prepack` and `prepare`.

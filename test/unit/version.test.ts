@@ -5,7 +5,7 @@ import { expect } from 'chai';
 const NAMED: readonly { readonly file: string; readonly pattern: RegExp }[] = [
   { file: 'package-lock.json', pattern: /"name": "seqsvr",\s+"version": "([^"]+)"/g },
   { file: 'README.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
-  { file: 'docs/install.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
+  { file: 'docs/client.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
   { file: 'deploy/k8s/overlays/prod/kustomization.yaml', pattern: /name: seqsvr,.*newTag: ([\w.-]+)/g },
   { file: 'deploy/helm/seqsvr/Chart.yaml', pattern: /^(?:version|appVersion): (.+)/gm },
 ];

@@ -32,7 +32,8 @@ store:
   join: []
   # Starts the store pods without a store, for a restore or a forced recovery. Also suspends the backups.
   maintenance: false
-  # More keys for the config files, such as { lease: 5s }: see docs/config.md. Put numbers above 2^53 in quotes.
+  # More keys for the config files, such as { lease: 5s }: see docs/reference/config.md.
+  # Put numbers above 2^53 in quotes.
   config: {}
   # preferred  spreads the stores over machines and zones where it can, and also runs on one machine.
   # machines   keeps a store pending unless it gets its own machine. Use this or the next in production.
@@ -57,7 +58,7 @@ alloc:
   config: {}
   spread: preferred
   storage: { size: 1Gi, className: '' }
-  # Memory grows with the number of counters in use: see docs/sizing.md.
+  # Memory grows with the number of counters in use: see docs/operations/setup.md.
   resources:
     requests: { cpu: '1', memory: 512Mi }
     limits: { memory: 2Gi }

@@ -239,7 +239,7 @@ function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failed
 
 /** Opens the section of the runbooks that `anchor` names, if there is one. */
 export function showRunbook(markdown, anchor) {
-  const sections = markdown.split(/^## /m).map((section) => section.split(/\n+/));
+  const sections = markdown.split(/^#+ /m).map((section) => section.split(/\n+/));
   const [title, ...lines] = sections.find(([heading]) => `#${heading.toLowerCase()}` === anchor) ?? [];
   if (title === undefined) return;
   render('#runbook h2', title);

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 const ROW = /^\| .+ \| (\d+) \| (\d+\.\d+\.\d+) \| `([\w/-]+\.ts):(\w+)` \|$/gm;
 
 describe('the table of formats', () => {
-  const rows = [...readFileSync('docs/compatibility.md', 'utf8').matchAll(ROW)].map(
+  const rows = [...readFileSync('docs/reference/compatibility.md', 'utf8').matchAll(ROW)].map(
     ([, version = '', release = '', file = '', name = '']) => ({
       version,
       release,

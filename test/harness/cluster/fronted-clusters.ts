@@ -51,7 +51,7 @@ export class TlsCluster {
     this.cluster = cluster;
   }
 
-  /** Makes the certificates and the token, as docs/tls.md and SECURITY.md describe. */
+  /** Makes the certificates and the token, as SECURITY.md and SECURITY.md describe. */
   static async prepare(options: ClusterOptions = {}): Promise<TlsCluster> {
     const cluster = await TestCluster.prepare({
       extraPorts: ['redisListen'],

@@ -21,29 +21,29 @@ export interface Roll {
 }
 
 /** All StoreSvrs, one after another, the leader last. */
-export async function replaceStores(roll: Roll, procedure = 'upgrade.md#Upgrade a store'): Promise<void> {
+export async function replaceStores(roll: Roll, procedure = 'Upgrade a store'): Promise<void> {
   const { name: leader } = JSON.parse(await seqctl(roll, 'leader', 'show', '-o', 'json')) as { readonly name: string };
   await rollOut(roll, procedure, [...roll.cluster.storeNames.filter((store) => store !== leader), leader]);
 }
 
 /** All AllocSvrs, one after another. */
 export function replaceAllocs(roll: Roll): Promise<void> {
-  return rollOut(roll, 'changes.md#Restart the nodes', roll.cluster.allocNames);
+  return rollOut(roll, 'Restart the nodes', roll.cluster.allocNames);
 }
 
 /** All AllocSvrs, each drained first: a release may not hand off all sections within the time that a stop allows. */
 export function drainAndReplaceAllocs(roll: Roll): Promise<void> {
-  return rollOut(roll, 'upgrade.md#Upgrade an AllocSvr', roll.cluster.allocNames);
+  return rollOut(roll, 'Upgrade an AllocSvr', roll.cluster.allocNames);
 }
 
 /** Follows a procedure for each node, and then checks the last one. */
 export async function rollOut(roll: Roll, procedure: string, names: readonly string[]): Promise<void> {
   for (const name of names) await follow(roll, procedure, { NAME: name });
-  await follow(roll, 'changes.md#Check the last node', { NAME: names.at(-1)!, OTHER: names[0]! });
+  await follow(roll, 'Check the last node', { NAME: names.at(-1)!, OTHER: names[0]! });
 }
 
 /**
- * Runs the commands in the numbered steps of `PAGE#HEADING` with this build's seqctl, and rejects at the first that
+ * Runs the commands in the numbered steps below a heading with this build's seqctl, and rejects at the first that
  * fails. `words` replaces words of the commands, and `systemctl` acts on the process of the node NAME.
  */
 export async function follow(
@@ -64,9 +64,8 @@ export async function follow(
 
 /** The first line of each numbered step below a heading. */
 function stepsOf(procedure: string): string[] {
-  const [page = '', heading] = procedure.split('#');
-  const sections = readFileSync(join(projectRoot, 'docs', page), 'utf8').split(/^#+ /m);
-  const steps = sections.find((section) => section.startsWith(`${heading}\n`))?.match(/^\d+\. .+/gm);
+  const sections = readFileSync(join(projectRoot, 'docs/operations/changes.md'), 'utf8').split(/^#+ /m);
+  const steps = sections.find((section) => section.startsWith(`${procedure}\n`))?.match(/^\d+\. .+/gm);
   if (!steps) throw new Error(`the manual has no steps in ${procedure}`);
   return steps;
 }

@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { z } from 'zod';
@@ -43,15 +43,12 @@ export const recordings = (root?: string): z.infer<typeof recording>[] =>
     .parse(readYaml('deploy/prometheus/recording.yml', root))
     .groups.flatMap(({ rules }) => rules);
 
-/** Every runbook by its anchor. `page` is its file in docs/runbooks. */
-export function runbooks(): ReadonlyMap<string, { readonly page: string; readonly text: string }> {
-  const folder = join(projectRoot, 'docs/runbooks');
-  return new Map(
-    readdirSync(folder).flatMap((page) => {
-      const [, ...sections] = readFileSync(join(folder, page), 'utf8').split(/^## /m);
-      return sections.map((text) => [text.slice(0, text.indexOf('\n')).toLowerCase(), { page, text }] as const);
-    }),
+/** The text of every runbook, by its anchor. */
+export function runbooks(): ReadonlyMap<string, string> {
+  const sections = readFileSync(join(projectRoot, 'docs/runbooks.md'), 'utf8').match(
+    /(?<=^### )[^]+?(?=^#|$(?![^]))/gm,
   );
+  return new Map(sections?.map((text) => [text.slice(0, text.indexOf('\n')).toLowerCase(), text]));
 }
 
 /** What alerts.test.yml expects of each alert: whether some test has it fire, and some has it quiet. */

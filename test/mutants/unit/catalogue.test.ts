@@ -28,9 +28,7 @@ describe('the mutants', () => {
   });
 
   it('take out every rule of allocation', () => {
-    const text = ['allocation-rules', 'lease-rules']
-      .map((page) => readFileSync(`${projectRoot}/docs/${page}.md`, 'utf8'))
-      .join('\n');
+    const text = readFileSync(`${projectRoot}/docs/internals/rules.md`, 'utf8');
     const rows = [...text.matchAll(/^\*\*(\d+a?)\. /gm)].map(([, number]) => number!);
     expect(rows.length).to.be.greaterThan(30);
     const taken = new Set(MUTANTS.flatMap(({ rule }) => rowsIn(rule, 'rules?')));

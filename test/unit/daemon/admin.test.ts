@@ -9,9 +9,10 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { debugLogLevel, debugRecord, debugShow } from '../../../src/cli/commands/debug.js';
-import type { AllocConfig, StoreConfig } from '../../../src/config/config.js';
+import { type AllocConfig, type GatewayConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
 import { allocSample, withAdmin } from '../../../src/daemon/admin.js';
 import { serveAlloc } from '../../../src/daemon/alloc.js';
+import { serveGateway } from '../../../src/daemon/gateway.js';
 import type { ProcessContext, Running } from '../../../src/daemon/process.js';
 import { serveStore } from '../../../src/daemon/store.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
@@ -245,21 +246,27 @@ describe('a node with an admin port', function () {
       expect(peerMethods.length).to.be.greaterThan(0);
     });
 
-    it('is what docs/metrics.md says: every name, with its type and its place, and no other', async () => {
-      const rows = [
-        ...readFileSync('docs/metrics.md', 'utf8').matchAll(/^\| `((?:seqsvr|grpc)_\w+)` \| (\w+) \| (\w+) \|/gm),
-      ];
+    it('exports the metrics that the manual lists for each role, with their types, and no other', async () => {
+      const manual = readFileSync('docs/reference/metrics.md', 'utf8');
+      const rows = [...manual.matchAll(/^\| `((?:seqsvr|grpc)_\w+)` \| (\w+) \| ([\w, ]+) \|/gm)];
       const told = rows.flatMap(([, name, type, where]) =>
-        (where === 'both' ? ['store', 'alloc'] : [where]).map((role) => `${role} ${name} ${type}`),
+        (where === 'all' ? ['store', 'alloc', 'gateway'] : where!.split(', ')).map((role) => `${role} ${name} ${type}`),
       );
       const shownBy = async (role: string, context: TestContext): Promise<string[]> =>
         [...(await context.metrics())]
           .filter(([name]) => /^(seqsvr|grpc)_/.test(name))
           .map(([name, { type }]) => `${role} ${name} ${type}`);
-      expect(told).to.have.members([
+      const gatewayContext = new TestContext();
+      const ports = Object.fromEntries(['listen', 'httpListen', 'adminListen'].map((key) => [key, '127.0.0.1:0']));
+      const file = JSON.stringify({ role: 'gateway', name: 'g1', endpoints: [store.address], ...ports });
+      const gateway = await serveGateway(parseConfig(file, 'gateway.yaml') as GatewayConfig, gatewayContext);
+      const ofGateway = await shownBy('gateway', gatewayContext).finally(() => gateway.stop());
+      const shown = [
         ...(await shownBy('store', storeContext)),
         ...(await shownBy('alloc', allocContext)),
-      ]);
+        ...ofGateway,
+      ];
+      expect(told.toSorted()).to.deep.equal(shown.toSorted());
     });
 
     it('shows its inside to who is on this machine', async () => {

@@ -231,7 +231,7 @@ describe('spans', function () {
     expect(told.length).to.equal(1);
   });
 
-  it('are there with the file that docs/tracing.md names, given to Node before the program', () => {
+  it('are there with the file that docs/operations/monitoring.md names, given to Node before the program', () => {
     const program = `
       import { trace } from '@opentelemetry/api';
       import { SeqClient } from './dist/src/client/client.js';

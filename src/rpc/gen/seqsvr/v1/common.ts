@@ -216,7 +216,7 @@ export interface SetEntry {
  * came from gRPC or a proxy, and the operation may or may not have happened.
  */
 export interface ErrorDetail {
-  /** One of the codes in docs/errors.md, such as NOT_OWNER. */
+  /** One of the codes in docs/reference/errors.md, such as NOT_OWNER. */
   code: string;
   /** True: the operation certainly did not happen. */
   definite: boolean;
