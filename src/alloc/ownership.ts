@@ -15,7 +15,7 @@ import { isNewer, showVersion, type Version } from '../model/version.js';
 import type { WindowRange } from '../model/window.js';
 import type { Assignment, Caller, Registration } from '../store/client/client.js';
 import type { CounterPages } from './counters/counters.js';
-import { OwnedSections, rangeAt, type SectionRange } from './counters/owned-sections.js';
+import { OwnedSections, rangeAt, type OwnedSectionRange } from './counters/owned-sections.js';
 import { SPARSE_PAGES_LEVEL } from './counters/page.js';
 import { Raiser } from './counters/raiser.js';
 import { SectionAllocator } from './counters/section-allocator.js';
@@ -466,8 +466,8 @@ export class Ownership {
   }
 }
 
-function changedRanges(older: RoutingTable, newer: RoutingTable): readonly SectionRange[] {
-  const ranges: SectionRange[] = [];
+function changedRanges(older: RoutingTable, newer: RoutingTable): readonly OwnedSectionRange[] {
+  const ranges: OwnedSectionRange[] = [];
   forEachChange(older, newer, (range) => ranges.push(range));
   return ranges;
 }

@@ -12,7 +12,7 @@ import type { RoutingTable } from '../model/routing.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { CallTarget } from '../rpc/misdirected.js';
-import { Health } from '../rpc/server/health.js';
+import { GrpcHealth } from '../rpc/server/health.js';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
 import { Handlers } from '../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../rpc/transport.js';
@@ -90,7 +90,7 @@ export class AllocServer {
   readonly #node: AllocNode;
   readonly #store: StoreClient;
   readonly #peers: ChannelPool;
-  readonly #health: Health;
+  readonly #health: GrpcHealth;
 
   private constructor(parts: {
     readonly address: string;
@@ -99,7 +99,7 @@ export class AllocServer {
     readonly node: AllocNode;
     readonly store: StoreClient;
     readonly peers: ChannelPool;
-    readonly health: Health;
+    readonly health: GrpcHealth;
   }) {
     this.address = parts.address;
     this.#server = parts.server;
@@ -135,7 +135,7 @@ export class AllocServer {
       alarms: options.alarms ?? new ActiveAlarms(),
       adminStatus: options.adminStatus,
     });
-    const health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], {
+    const health = new GrpcHealth(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], {
       clock,
       isServing: () => node.isServingAt(clock.now()),
     });

@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import { type Incarnation, toSectionId } from '../model/ids.js';
 import { appendRange } from '../model/window.js';
-import type { Candidate, OwnedRange, Move, SectionRange } from './cluster-view.js';
+import type { Candidate, OwnedRange, Move, ViewRange } from './cluster-view.js';
 
 /**
  * The tolerated gap between the heaviest and the lightest target, as a fraction of an even share. Moves pause their
@@ -21,7 +21,7 @@ export const CALLS_PER_WEIGHT = 100;
 const WEIGHT_MAX = 1_000_000;
 
 /** Adjacent sections of equal weight within one owned range. */
-export interface WeightedRange extends SectionRange {
+export interface WeightedRange extends ViewRange {
   readonly owned: OwnedRange;
   /** The weight per section, an integer of at least 1. */
   readonly weight: number;
@@ -31,13 +31,13 @@ export interface WeightedRange extends SectionRange {
 export type Weights = readonly (readonly [section: number, weight: number])[];
 
 /** An AllocSvr that may receive sections, with the weight that it owns or is about to receive. */
-export interface Target {
+export interface WeightedCandidate {
   readonly to: Candidate;
   weight: number;
 }
 
 /** A range and the AllocSvr that receives it. */
-export interface Assignment {
+export interface RangeAssignment {
   readonly range: WeightedRange;
   readonly to: Candidate;
 }
@@ -53,7 +53,7 @@ export interface BalanceInput {
   readonly isForced: boolean;
 }
 
-type Placement = ReadonlyMap<Incarnation, readonly WeightedRange[]>;
+type RangesByOwner = ReadonlyMap<Incarnation, readonly WeightedRange[]>;
 
 /** A big section moves if at least half of it fits the surplus (`nearest`), or only if all of it does (`within`). */
 type Fit = 'nearest' | 'within';
@@ -79,7 +79,7 @@ export function rebalance(input: BalanceInput): readonly Move[] {
   );
 }
 
-function currentPlacement({ ranges, targets }: BalanceInput): Placement {
+function currentPlacement({ ranges, targets }: BalanceInput): RangesByOwner {
   const placement = new Map<Incarnation, WeightedRange[]>(targets.map(({ incarnation }) => [incarnation, []]));
   for (const range of ranges) {
     const { ownerIncarnation } = range.owned;
@@ -94,11 +94,11 @@ function currentPlacement({ ranges, targets }: BalanceInput): Placement {
 /** Returns a better placement, or `undefined` if this round finds none. */
 function rebalanceOnce(
   { targets: candidates, fixed, isForced }: BalanceInput,
-  placement: Placement,
+  placement: RangesByOwner,
   fit: Fit,
-): Placement | undefined {
+): RangesByOwner | undefined {
   const weights = new Map([...placement].map(([at, ranges]) => [at, (fixed.get(at) ?? 0) + weightOf(ranges)]));
-  const targets = candidates.map((to): Target => ({ to, weight: weights.get(to.incarnation) ?? 0 }));
+  const targets = candidates.map((to): WeightedCandidate => ({ to, weight: weights.get(to.incarnation) ?? 0 }));
   const total = [...weights.values()].reduce((sum, weight) => sum + weight, 0);
   const shares = evenShares(targets, total);
   const isMisplaced = [...placement].some(([at, ranges]) => !shares.has(at) && ranges.length > 0);
@@ -124,8 +124,8 @@ function rebalanceOnce(
 }
 
 /** Splits `total` evenly. The remainder stays with the heaviest targets; ties alternate between zones. */
-function evenShares(targets: readonly Target[], total: number): ReadonlyMap<Incarnation, number> {
-  const rankInZone = new Map<Target, number>();
+function evenShares(targets: readonly WeightedCandidate[], total: number): ReadonlyMap<Incarnation, number> {
+  const rankInZone = new Map<WeightedCandidate, number>();
   const zoneSizes = new Map<string, number>();
   const inOrder = [...targets].sort(byId);
   for (const target of inOrder) {
@@ -133,7 +133,7 @@ function evenShares(targets: readonly Target[], total: number): ReadonlyMap<Inca
     zoneSizes.set(target.to.zone, rank + 1);
     rankInZone.set(target, rank);
   }
-  const rank = (target: Target): number => rankInZone.get(target) ?? 0;
+  const rank = (target: WeightedCandidate): number => rankInZone.get(target) ?? 0;
   const heaviest = inOrder.sort(
     (one, other) => other.weight - one.weight || rank(one) - rank(other) || byId(one, other),
   );
@@ -166,7 +166,7 @@ function takeSurplus(
   return { kept, surplus };
 }
 
-function spreadOf(targets: readonly Target[]): { readonly most: number; readonly spread: number } {
+function spreadOf(targets: readonly WeightedCandidate[]): { readonly most: number; readonly spread: number } {
   const weights = targets.map(({ weight }) => weight);
   const most = Math.max(...weights);
   return { most, spread: most - Math.min(...weights) };
@@ -176,7 +176,10 @@ function spreadOf(targets: readonly Target[]): { readonly most: number; readonly
  * Distributes ranges as evenly as possible, keeps them long, and adds their weight to the targets. The lightest target
  * receives most. Ties go to the lightest zone, so a zone's share follows its number of targets.
  */
-export function assign(ranges: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+export function assign(
+  ranges: readonly WeightedRange[],
+  targets: readonly WeightedCandidate[],
+): readonly RangeAssignment[] {
   assert(targets.length > 0, 'there is at least one target');
   const share = (weightOf(ranges) + targets.reduce((sum, { weight }) => sum + weight, 0)) / targets.length;
   const isHot = ({ weight }: WeightedRange): boolean => weight > 1 && weight * HOT_PER_SHARE >= share;
@@ -186,7 +189,10 @@ export function assign(ranges: readonly WeightedRange[], targets: readonly Targe
 }
 
 /** Gives each section, heaviest first, to the target that is lightest at that point. */
-function assignHot(sections: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+function assignHot(
+  sections: readonly WeightedRange[],
+  targets: readonly WeightedCandidate[],
+): readonly RangeAssignment[] {
   const zones = new Zones(targets);
   return sections.map((range) => {
     const target = targets.reduce((best, other) => (zones.compare(other, best) < 0 ? other : best));
@@ -200,9 +206,12 @@ function assignHot(sections: readonly WeightedRange[], targets: readonly Target[
  * Fills each target's share in section order. A section goes where its midpoint falls, so rounding errors do not add
  * up.
  */
-function assignCold(ranges: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+function assignCold(
+  ranges: readonly WeightedRange[],
+  targets: readonly WeightedCandidate[],
+): readonly RangeAssignment[] {
   const shares = targetShares(targets, weightOf(ranges));
-  const placed: Assignment[] = [];
+  const placed: RangeAssignment[] = [];
   let index = 0;
   let assigned = 0;
   let full = shares[0]?.share ?? 0;
@@ -234,9 +243,9 @@ function assignCold(ranges: readonly WeightedRange[], targets: readonly Target[]
  * nothing. Ties are broken by zone, then by id, so the result is deterministic.
  */
 function targetShares(
-  targets: readonly Target[],
+  targets: readonly WeightedCandidate[],
   total: number,
-): readonly { readonly target: Target; readonly share: number }[] {
+): readonly { readonly target: WeightedCandidate; readonly share: number }[] {
   const filled = [...targets].sort((one, other) => one.weight - other.weight || byId(one, other));
   let sum = filled.reduce((all, { weight }) => all + weight, total);
   while ((filled.at(-1)?.weight ?? 0) > Math.floor(sum / filled.length)) sum -= filled.pop()?.weight ?? 0;
@@ -251,7 +260,7 @@ function targetShares(
 class Zones {
   readonly #zones = new Map<string, { weight: number; count: number }>();
 
-  constructor(targets: readonly Target[]) {
+  constructor(targets: readonly WeightedCandidate[]) {
     for (const { to, weight } of targets) {
       const zone = this.#zones.get(to.zone) ?? { weight: 0, count: 0 };
       this.#zones.set(to.zone, { weight: zone.weight + weight, count: zone.count + 1 });
@@ -264,16 +273,16 @@ class Zones {
   }
 
   /** Orders targets by weight, then by the load of their zone. */
-  compare(one: Target, other: Target): number {
+  compare(one: WeightedCandidate, other: WeightedCandidate): number {
     return one.weight - other.weight || this.#load(one.to.zone) - this.#load(other.to.zone) || byId(one, other);
   }
 
   /** Picks `count` equally loaded targets for one extra unit each, always from the currently lightest zone. */
-  leastFirst(targets: readonly Target[], count: number): ReadonlySet<Target> {
-    const waiting = new Map<string, Target[]>(targets.map(({ to }) => [to.zone, []]));
+  leastFirst(targets: readonly WeightedCandidate[], count: number): ReadonlySet<WeightedCandidate> {
+    const waiting = new Map<string, WeightedCandidate[]>(targets.map(({ to }) => [to.zone, []]));
     for (const target of targets) waiting.get(target.to.zone)?.push(target);
     const names = [...waiting.keys()].sort();
-    const picked = new Set<Target>();
+    const picked = new Set<WeightedCandidate>();
     while (picked.size < count) {
       const zone = names
         .filter((name) => waiting.get(name)?.length !== 0)
@@ -292,7 +301,7 @@ class Zones {
   }
 }
 
-function byId(one: Target, other: Target): number {
+function byId(one: WeightedCandidate, other: WeightedCandidate): number {
   return one.to.id < other.to.id ? -1 : 1;
 }
 
@@ -368,7 +377,7 @@ export function mergeAdjacent(moves: readonly Move[]): readonly Move[] {
 }
 
 /** Truncates the ranges to their first `sectionCountMax` sections. */
-export function limitSections<Range extends SectionRange>(
+export function limitSections<Range extends ViewRange>(
   ranges: readonly Range[],
   sectionCountMax: number,
 ): readonly Range[] {
@@ -382,6 +391,6 @@ export function limitSections<Range extends SectionRange>(
   return first;
 }
 
-export function bySection(one: SectionRange, other: SectionRange): number {
+export function bySection(one: ViewRange, other: ViewRange): number {
   return one.firstSection - other.firstSection;
 }

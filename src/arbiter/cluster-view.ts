@@ -11,14 +11,14 @@ export interface Candidate {
 }
 
 /** Neighbouring sections. */
-export interface SectionRange {
+export interface ViewRange {
   readonly firstSection: SectionId;
   /** At least 1. */
   readonly sectionCount: number;
 }
 
 /** Adjacent sections with the same owner and state. */
-export interface OwnedRange extends SectionRange {
+export interface OwnedRange extends ViewRange {
   /** The owner, which may be superseded. `undefined` if the sections are unassigned. */
   readonly ownerIncarnation: Incarnation | undefined;
   readonly ownerId: AllocId | undefined;
@@ -56,7 +56,7 @@ export interface ClusterView {
 }
 
 /** A range and the incarnation that should receive it. */
-export interface Move extends SectionRange {
+export interface Move extends ViewRange {
   readonly to: Candidate;
 }
 
@@ -74,7 +74,7 @@ export const NO_PLAN: Plan = { moves: [], reason: '' };
 export type LoadMap = ReadonlyMap<SectionId, number>;
 
 /** Counts the sections of all ranges. */
-export function sectionsIn(ranges: readonly SectionRange[]): number {
+export function sectionsIn(ranges: readonly ViewRange[]): number {
   return ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
 }
 

@@ -16,7 +16,7 @@ const HALF_LIFE_MS = 20_000;
 /** A section that is no longer reported becomes idle below this many calls per second. */
 const IDLE_BELOW = 1;
 
-interface Entry {
+interface LoadEntry {
   readonly by: Incarnation;
   readonly callsPerSecond: number;
   readonly atMs: number;
@@ -27,7 +27,7 @@ interface Entry {
  * and a new leader learns it from one renewal of each AllocSvr.
  */
 export class LoadTracker {
-  readonly #entries = new Map<SectionId, Entry>();
+  readonly #entries = new Map<SectionId, LoadEntry>();
   /** Sections by the incarnation that reported them last. */
   readonly #sectionsOf = new Map<Incarnation, Set<SectionId>>();
 
@@ -64,7 +64,7 @@ export class LoadTracker {
     }
   }
 
-  #set(section: SectionId, entry: Entry): void {
+  #set(section: SectionId, entry: LoadEntry): void {
     const known = this.#entries.get(section);
     if (known === undefined && this.#entries.size >= LOADED_SECTIONS_MAX) return;
     this.#entries.set(section, known === undefined ? entry : smoothed(known, entry));
@@ -88,7 +88,7 @@ export class LoadTracker {
   }
 }
 
-function smoothed(before: Entry, now: Entry): Entry {
+function smoothed(before: LoadEntry, now: LoadEntry): LoadEntry {
   const kept = 2 ** (-Math.max(0, now.atMs - before.atMs) / HALF_LIFE_MS);
   return { ...now, callsPerSecond: before.callsPerSecond * kept + now.callsPerSecond * (1 - kept) };
 }

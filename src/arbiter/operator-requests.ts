@@ -1,7 +1,7 @@
 import { SeqError } from '../base/errors.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { mergeAdjacent } from './balancer.js';
-import { type Candidate, clipRanges, type OwnedRange, type Move, type SectionRange } from './cluster-view.js';
+import { type Candidate, clipRanges, type OwnedRange, type Move, type ViewRange } from './cluster-view.js';
 import { isOrphan, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
 import { batchOf, planForcedRebalance } from './planner.js';
 import { REASONS } from './reasons.js';
@@ -224,7 +224,7 @@ function requireLiveOwners({ live }: PlannerInput, ownedRanges: readonly OwnedRa
   );
 }
 
-function movesTo(to: Candidate, ranges: readonly SectionRange[]): readonly Move[] {
+function movesTo(to: Candidate, ranges: readonly ViewRange[]): readonly Move[] {
   return ranges.map(({ firstSection, sectionCount }) => ({ firstSection, sectionCount, to }));
 }
 

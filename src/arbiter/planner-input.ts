@@ -1,5 +1,5 @@
 import type { AllocId, Incarnation } from '../model/ids.js';
-import { type WeightedRange, weightedRangesOf, type Target, weightsOf } from './balancer.js';
+import { type WeightedRange, weightedRangesOf, type WeightedCandidate, weightsOf } from './balancer.js';
 import { type Candidate, clipRanges, type ClusterView, type OwnedRange, type LoadMap } from './cluster-view.js';
 
 /** Everything that the planner reads. The same input always produces the same plan. */
@@ -82,7 +82,7 @@ export class PlacementIndex {
     return next !== undefined && this.#mayMoveTo.has(next);
   }
 
-  targets(candidates: readonly Candidate[]): readonly Target[] {
+  targets(candidates: readonly Candidate[]): readonly WeightedCandidate[] {
     return candidates.map((to) => ({ to, weight: this.#weightAt.get(to.incarnation) ?? 0 }));
   }
 }

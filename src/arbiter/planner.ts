@@ -4,14 +4,14 @@ import {
   limitSections,
   bySection,
   assign,
-  type Assignment,
+  type RangeAssignment,
   mergeAdjacent,
   rebalance,
   type WeightedRange,
-  type Target,
+  type WeightedCandidate,
   weightOf,
 } from './balancer.js';
-import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type SectionRange } from './cluster-view.js';
+import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type ViewRange } from './cluster-view.js';
 import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
 import {
   hasMoves,
@@ -63,7 +63,7 @@ export interface TakeoverPlan extends Plan {
 }
 
 /** A plan limited by `movesInFlightMax`. `hasMore` is true if further batches follow. */
-export interface Batch extends Plan {
+export interface MoveBatch extends Plan {
   readonly hasMore: boolean;
 }
 
@@ -155,7 +155,7 @@ function planCancel(input: PlannerInput, { isStuck }: { readonly isStuck: boolea
   if (!hasMoves(input.view)) return NO_PLAN;
   const owners = new Map(eligibleTargets(input).map((owner) => [owner.incarnation, owner]));
   const index = new PlacementIndex(input);
-  const assigned = index.ranges.flatMap((range): readonly Assignment[] => {
+  const assigned = index.ranges.flatMap((range): readonly RangeAssignment[] => {
     const { ownerIncarnation, next } = range.owned;
     const to = ownerIncarnation === undefined || next === undefined ? undefined : owners.get(ownerIncarnation);
     return to === undefined || (index.isMoving(range.owned) && !isStuck) ? [] : [{ range, to }];
@@ -188,7 +188,7 @@ export function planDrain(input: PlannerInput): Plan {
 }
 
 /** Plans the next rebalancing batch. It is empty if the gain is too small or a section has no live owner. */
-export function planRebalance(input: PlannerInput): Batch {
+export function planRebalance(input: PlannerInput): MoveBatch {
   const pools = poolsOf(input);
   const moves = pools.flatMap((index) => rebalanceMoves(input, index, false));
   const { batch, hasMore } = batchOf(moves, input, {
@@ -206,7 +206,7 @@ export function planForcedRebalance(input: PlannerInput): readonly Move[] {
  * Returns the sections that may start moving now. To keep batches few, it returns none while more than half of
  * `movesInFlightMax` is in use.
  */
-export function batchOf<Range extends SectionRange>(
+export function batchOf<Range extends ViewRange>(
   ranges: readonly Range[],
   { view: { policy } }: PlannerInput,
   { movingCount }: Pick<PlacementIndex, 'movingCount'>,
@@ -279,10 +279,10 @@ function isWithheld(
 
 function assignToCounterHolders(
   orphans: readonly Orphan[],
-  targets: readonly Target[],
-): { readonly returned: readonly Assignment[]; readonly others: readonly WeightedRange[] } {
+  targets: readonly WeightedCandidate[],
+): { readonly returned: readonly RangeAssignment[]; readonly others: readonly WeightedRange[] } {
   const targetOf = new Map(targets.map((target) => [target.to.id, target]));
-  const returned: Assignment[] = [];
+  const returned: RangeAssignment[] = [];
   const others: WeightedRange[] = [];
   for (const { range } of orphans) {
     const target = range.owned.counterHolder === undefined ? undefined : targetOf.get(range.owned.counterHolder);
@@ -300,10 +300,13 @@ function assignToCounterHolders(
 function assignToSuccessors(
   input: PlannerInput,
   ranges: readonly WeightedRange[],
-  targets: readonly Target[],
-): readonly Assignment[] {
+  targets: readonly WeightedCandidate[],
+): readonly RangeAssignment[] {
   const targetOf = new Map(targets.map((target) => [target.to.id, target]));
-  const groups = new Map<string, { readonly targets: readonly Target[]; readonly ranges: WeightedRange[] }>();
+  const groups = new Map<
+    string,
+    { readonly targets: readonly WeightedCandidate[]; readonly ranges: WeightedRange[] }
+  >();
   const groupOf = (owner: AllocId | undefined): { readonly ranges: WeightedRange[] } => {
     const successors = successorsOf(input, owner);
     const key = successors.map(({ id }) => id).join();
@@ -327,7 +330,7 @@ function assignToSuccessors(
 function assignmentReason(
   { view }: PlannerInput,
   orphans: readonly Orphan[],
-  assigned: readonly Assignment[],
+  assigned: readonly RangeAssignment[],
 ): { readonly cause: Cause; readonly reason: string } {
   const given = new Set(assigned.map(({ range }) => range.owned));
   const ownersFor = (wanted: OrphanCause): AllocId[] =>
@@ -351,7 +354,7 @@ function assignmentReason(
   return { cause: mainCause, reason: [...standby, ...named].join('; ') };
 }
 
-function planOf(assigned: readonly Assignment[], reason: string): Plan {
+function planOf(assigned: readonly RangeAssignment[], reason: string): Plan {
   if (assigned.length === 0) return NO_PLAN;
   const moves = [...assigned].sort((one, other) => bySection(one.range, other.range));
   return {
@@ -362,11 +365,11 @@ function planOf(assigned: readonly Assignment[], reason: string): Plan {
   };
 }
 
-function ownersOf(assigned: readonly Assignment[]): readonly AllocId[] {
+function ownersOf(assigned: readonly RangeAssignment[]): readonly AllocId[] {
   return assigned.flatMap(({ range }) => range.owned.ownerId ?? []);
 }
 
-function idsOf(assigned: readonly Assignment[]): readonly AllocId[] {
+function idsOf(assigned: readonly RangeAssignment[]): readonly AllocId[] {
   return assigned.map(({ to }) => to.id);
 }
 

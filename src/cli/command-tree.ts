@@ -1,11 +1,11 @@
 import { OPERATIONS } from '../model/operation.js';
-import type { Choose, Command } from './command.js';
+import type { Choose, CliCommand } from './command.js';
 import type { Streams } from './terminal.js';
 
 /** Everything that the program knows about a top-level command without loading its module. */
 export interface Noun {
   readonly summary: string;
-  readonly load: () => Promise<(streams: Streams, choose: Choose) => Command>;
+  readonly load: () => Promise<(streams: Streams, choose: Choose) => CliCommand>;
   readonly subcommands?: readonly string[];
   /** The subcommands that support `-o id`. The others reject it before they do anything. */
   readonly withIds?: readonly string[];

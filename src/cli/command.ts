@@ -1,7 +1,7 @@
 import type { ArgumentsCamelCase, Argv } from 'yargs';
 
 /** The yargs definition of a top-level command. Its name and summary are in command-tree.ts. */
-export interface Command {
+export interface CliCommand {
   build(parser: Argv): Argv;
   /** Receives the arguments that build() declared. */
   handle(args: ArgumentsCamelCase): void;
@@ -20,7 +20,7 @@ export function keepLastValues(args: Record<string, unknown>, lists: ReadonlySet
 export function defineCommand<Flags>(
   build: (parser: Argv) => Argv<Flags>,
   handle?: (args: ArgumentsCamelCase<Flags>) => void,
-): Command {
+): CliCommand {
   return { build, handle: (args) => handle?.(args as ArgumentsCamelCase<Flags>) };
 }
 

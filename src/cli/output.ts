@@ -104,7 +104,7 @@ function textForBigint(_key: string, value: unknown): unknown {
 const GAP = '   ';
 
 /** A table column. An empty cell is shown as '-'. */
-export interface Column<Row> {
+export interface TableColumn<Row> {
   readonly title: string;
   /** Only shown with `-o wide`. */
   readonly isWide?: boolean;
@@ -112,7 +112,11 @@ export interface Column<Row> {
 }
 
 /** Renders a borderless table. Every line ends with a newline and has no trailing spaces. */
-export function renderTable<Row>(all: readonly Column<Row>[], rows: readonly Row[], format: Format = 'table'): string {
+export function renderTable<Row>(
+  all: readonly TableColumn<Row>[],
+  rows: readonly Row[],
+  format: Format = 'table',
+): string {
   const columns = all.filter(({ isWide }) => isWide !== true || format === 'wide');
   const lines = [
     columns.map(({ title }) => title),

@@ -5,7 +5,7 @@ import type { LeaseTerms } from '../model/lease.js';
 import type { Policy } from '../model/policy.js';
 import type { Geometry } from '../rpc/gen/seqsvr/v1/common.js';
 import type { AllocView, ListSectionsResponse, PlannedMove, SectionView } from '../rpc/gen/seqsvr/v1/placement.js';
-import { type Column, rangeText } from './output.js';
+import { type TableColumn, rangeText } from './output.js';
 
 /** One row of `seqctl section list`, which covers adjacent sections with equal values. */
 export interface SectionRow {
@@ -27,7 +27,7 @@ export interface SectionRow {
   readonly isPinned: boolean;
 }
 
-export const SECTION_COLUMNS: readonly Column<SectionRow>[] = [
+export const SECTION_COLUMNS: readonly TableColumn<SectionRow>[] = [
   { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => rangeText(firstSection, lastSection) },
   { title: 'COUNT', isWide: true, cell: ({ firstSection, lastSection }) => String(lastSection - firstSection + 1) },
   { title: 'UIDS', cell: uidsText },
@@ -51,7 +51,7 @@ export interface MoveRow {
   readonly reason: string;
 }
 
-export const MOVE_COLUMNS: readonly Column<MoveRow>[] = [
+export const MOVE_COLUMNS: readonly TableColumn<MoveRow>[] = [
   { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => rangeText(firstSection, lastSection) },
   { title: 'COUNT', cell: ({ sectionCount }) => String(sectionCount) },
   { title: 'FROM', cell: ({ from }) => from },
@@ -166,7 +166,7 @@ export interface AllocRow {
 /** This many digits distinguish the incarnations of one AllocSvr. */
 const INCARNATION_SHOWN = 8;
 
-export const ALLOC_COLUMNS: readonly Column<AllocRow>[] = [
+export const ALLOC_COLUMNS: readonly TableColumn<AllocRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'STATE', cell: ({ state }) => state },
   { title: 'SECTIONS', cell: ({ sections }) => String(sections) },

@@ -7,7 +7,7 @@ import { systemRandom } from '../base/random.js';
 import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
 import { packageFolder, programVersion } from '../daemon/version.js';
 import { COMMANDS, CONFIRMED_BY_ID, hasIds, NOT_HERE, type Noun, NOUNS, pathOf, seeAlso } from './command-tree.js';
-import { type Choose, type Command, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
+import { type Choose, type CliCommand, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
 import { type CallLog, CONNECTION_OPTIONS } from './connection.js';
 import { FORMATS, type Output, processOutput } from './output.js';
 import { processTerminal, type Terminal, type Streams } from './terminal.js';
@@ -246,7 +246,7 @@ function addNoun(
     choose,
   }: { readonly word: string; readonly noun: Noun; readonly streams: Streams; readonly choose: Choose },
 ): void {
-  let command: Command | undefined;
+  let command: CliCommand | undefined;
   const build = async (parser: Argv): Promise<Argv> => {
     const define = await noun.load().catch((cause: unknown) => {
       throw new LoadError(`cannot load the ${word} command: ${messageOf(cause)}`, { cause });

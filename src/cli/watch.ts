@@ -31,10 +31,10 @@ export const WATCH_OPTIONS = {
 
 type WatchFlags = ConnectionFlags & { readonly watch: boolean; readonly every: string };
 /** Runs the command once and returns its exit code. */
-type Poll = (args: ConnectionArgs, streams: Streams) => Promise<number>;
+type WatchStep = (args: ConnectionArgs, streams: Streams) => Promise<number>;
 
 /** Returns an action that polls once, or repeatedly with --watch. The action throws INVALID_ARGUMENT for bad flags. */
-export function watching(flags: WatchFlags, streams: Streams, poll: Poll): () => Promise<number> {
+export function watching(flags: WatchFlags, streams: Streams, poll: WatchStep): () => Promise<number> {
   return () => {
     const args = parseConnection(flags);
     const everyMs = parseDurationMs(flags.every);
@@ -52,7 +52,7 @@ export async function watch(
     poll,
     everyMs,
     clock,
-  }: { readonly streams: Streams; readonly poll: Poll; readonly everyMs: number; readonly clock: Clock },
+  }: { readonly streams: Streams; readonly poll: WatchStep; readonly everyMs: number; readonly clock: Clock },
 ): Promise<number> {
   const endMs = args.isTimeoutGiven ? clock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
   for (;;) {

@@ -20,10 +20,10 @@ import type { SetConnection, SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
 import { CallTrace } from './tracing.js';
 import { type FrameOp, NEXT, repeatOf } from './transport/operations.js';
-import { Batch, type Items, type RequestListener, SingleRequest } from './transport/request.js';
+import { ClientBatch, type Items, type RequestListener, SingleRequest } from './transport/request.js';
 
 /** A call that runs in a CallScope. */
-interface Call {
+interface ClientCall {
   readonly method: CallMethod;
   readonly terms: CallTerms;
   /** Absent for `nextMany`. */
@@ -180,7 +180,7 @@ export class Calls {
     const connection = this.#sets.find(exact(targets[0] ?? 0));
     if (connection === undefined) return false;
     const startedMs = this.#config.clock.nowMs();
-    const batch = new Batch(connection.cache, targets, (items, hasErrors) => {
+    const batch = new ClientBatch(connection.cache, targets, (items, hasErrors) => {
       this.#end(connection);
       onItems(items, { hasErrors, connection, startedMs });
     });
@@ -220,7 +220,7 @@ export class Calls {
   #retryOne<Value>(
     target: Target,
     op: FrameOp<Value>,
-    call: Pick<Call, 'terms' | 'startedMs'>,
+    call: Pick<ClientCall, 'terms' | 'startedMs'>,
     failed?: SeqError,
   ): Promise<Value> {
     const { floor } = call.terms;
@@ -248,7 +248,7 @@ export class Calls {
 
   /** Routes a call for one counter to its set, and within the set to its owner. */
   #callOwner<Value>(
-    call: Call & { readonly target: Target },
+    call: ClientCall & { readonly target: Target },
     send: (connection: SetConnection, address: string, scope: CallScope) => Promise<Value>,
     failed?: SeqError,
   ): Promise<Value> {
@@ -268,7 +268,7 @@ export class Calls {
 
   #callMany(
     loose: readonly LooseTarget[],
-    call: Pick<Call, 'terms' | 'startedMs'>,
+    call: Pick<ClientCall, 'terms' | 'startedMs'>,
     run: (targets: readonly Target[], scope: CallScope) => Promise<Items>,
   ): Promise<Items> {
     const targets = loose.map(exact);
@@ -344,7 +344,7 @@ export class Calls {
   }
 
   /** Runs a call in a scope, with metrics and tracing. */
-  async #call<Value>(call: Call, run: (scope: CallScope) => Promise<Value>): Promise<Value> {
+  async #call<Value>(call: ClientCall, run: (scope: CallScope) => Promise<Value>): Promise<Value> {
     const { clock } = this.#config;
     const { method, target, startedMs = clock.nowMs() } = call;
     try {
@@ -358,7 +358,7 @@ export class Calls {
   }
 
   async #inScope<Value>(
-    { terms, startedMs }: Pick<Call, 'terms' | 'startedMs'>,
+    { terms, startedMs }: Pick<ClientCall, 'terms' | 'startedMs'>,
     run: (scope: CallScope) => Promise<Value>,
   ): Promise<Value> {
     const { clock } = this.#config;

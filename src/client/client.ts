@@ -26,12 +26,7 @@ import {
   type SeqClientOptions,
   type UidCallOptions,
 } from './options.js';
-import {
-  type EarlyRange,
-  type StableRange,
-  type Watch as WatchOf,
-  type WatchOptions as WatchOptionsOf,
-} from './reader.js';
+import { type EarlyRange, type StableRange, type WatchOf, type WatchOptionsOf } from './reader.js';
 import { ensureTable, retry } from './retry.js';
 import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange } from './transport/operations.js';
 import { type Reservations, type StoreRecords } from './writer.js';

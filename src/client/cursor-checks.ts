@@ -1,5 +1,5 @@
 import { SeqError } from '../base/errors.js';
-import type { Stability } from '../model/operation.js';
+import type { StabilityResult } from '../model/operation.js';
 import { showTarget, type Target } from './routing/table.js';
 
 /**
@@ -26,12 +26,12 @@ interface CursorCheck {
  * Reads the counters whose watched cursors seem too high. The reads are STRICT, because the owner may be out of date.
  */
 export class CursorChecks {
-  readonly #askStrictly: (target: Target) => Promise<Stability>;
+  readonly #askStrictly: (target: Target) => Promise<StabilityResult>;
   /** The last check of each queue. */
   readonly #queues: Promise<void>[] = [];
   #addedCount = 0;
 
-  constructor(askStrictly: (target: Target) => Promise<Stability>) {
+  constructor(askStrictly: (target: Target) => Promise<StabilityResult>) {
     this.#askStrictly = askStrictly;
   }
 

@@ -1,5 +1,5 @@
 import { toBigInt, isAbove } from '../base/uint64.js';
-import type { Answer, PlainAnswers } from './transport/frame.js';
+import type { AnswerFields, PlainAnswers } from './transport/frame.js';
 
 /** A sampled uid is evicted after this many consecutive answers for other uids in its bucket. */
 export const EVICT_AFTER_MISSES = 10_000;
@@ -66,7 +66,7 @@ export class OrderChecker {
   }
 
   /** Checks an allocation. A rejected answer is checked too, because its numbers were allocated all the same. */
-  check(answer: Answer, endpoint: string, isAccepted: boolean): void {
+  check(answer: AnswerFields, endpoint: string, isAccepted: boolean): void {
     const sample = this.#sampleOf(answer.idLow, answer.idHigh);
     if (sample === undefined) return;
     const conflict = sample.findConflict(answer);
@@ -107,12 +107,12 @@ class SampledUid {
   #second = new ReturnedAnswer();
 
   /** Returns the earlier answer that this one contradicts, if any. */
-  findConflict(answer: Answer): ReturnedAnswer | undefined {
+  findConflict(answer: AnswerFields): ReturnedAnswer | undefined {
     if (this.#highest.contradicts(answer)) return this.#highest;
     return this.#second.contradicts(answer) ? this.#second : undefined;
   }
 
-  record(answer: Answer, endpoint: string, ordinal: number): void {
+  record(answer: AnswerFields, endpoint: string, ordinal: number): void {
     if (!this.#highest.isBelow(answer)) return;
     const highest = this.#second;
     this.#second = this.#highest;
@@ -136,7 +136,7 @@ class ReturnedAnswer {
     return { seq: toBigInt(this.#low, this.#high), epoch: this.#epoch, endpoint: this.#endpoint };
   }
 
-  set(answer: Answer, endpoint: string, ordinal: number): void {
+  set(answer: AnswerFields, endpoint: string, ordinal: number): void {
     this.#ordinal = ordinal;
     this.#low = answer.low;
     this.#high = answer.high;
@@ -146,23 +146,23 @@ class ReturnedAnswer {
     this.#endpoint = endpoint;
   }
 
-  isBelow({ low, high }: Answer): boolean {
+  isBelow({ low, high }: AnswerFields): boolean {
     return isAbove(low, high, this.#lastLow, this.#lastHigh);
   }
 
   /** Concurrent calls may be answered in any order, but never with the same number. */
-  contradicts(answer: Answer): boolean {
+  contradicts(answer: AnswerFields): boolean {
     if (this.#ordinal === 0 || this.isBelow(answer)) return false;
     const hadReturned = this.#ordinal <= answer.returnedBefore;
     return hadReturned || !isAbove(this.#low, this.#high, answer.lastLow, answer.lastHigh);
   }
 }
 
-function counterOf({ idLow, idHigh, key }: Answer): Pick<MonotonicityViolation, 'uid' | 'key'> {
+function counterOf({ idLow, idHigh, key }: AnswerFields): Pick<MonotonicityViolation, 'uid' | 'key'> {
   return key === undefined ? { uid: toBigInt(idLow, idHigh) } : { uid: BigInt(idLow), key };
 }
 
-function givenBy({ low, high, epoch }: Answer, endpoint: string): Given {
+function givenBy({ low, high, epoch }: AnswerFields, endpoint: string): Given {
   return { seq: toBigInt(low, high), epoch, endpoint };
 }
 

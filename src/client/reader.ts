@@ -3,7 +3,7 @@ import { type CancelSignal, onAbort } from '../base/cancellation.js';
 import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { parseCount } from '../model/ids.js';
-import type { Stability } from '../model/operation.js';
+import type { StabilityResult } from '../model/operation.js';
 import { WATCHES_PER_STREAM_MAX } from '../rpc/limits.js';
 import { type CursorAhead, cursorAheadError, CursorChecks } from './cursor-checks.js';
 import { abortedError, closedError } from './errors.js';
@@ -42,7 +42,7 @@ export interface EarlyRange extends StableRange {
  * Yields the stable ranges of many counters in turn. Nothing queues up behind a slow consumer; its ranges get longer.
  * The iteration ends with close(), with the signal, with `break`, or when the client is closed.
  */
-export interface Watch<Counter, Range = StableRange>
+export interface WatchOf<Counter, Range = StableRange>
   extends AsyncIterableIterator<Range & { readonly counter: Counter }> {
   /** The number of watched counters. */
   readonly size: number;
@@ -62,7 +62,7 @@ export interface Watch<Counter, Range = StableRange>
   close(): void;
 }
 
-export interface WatchOptions<Counter> extends FollowOptions {
+export interface WatchOptionsOf<Counter> extends FollowOptions {
   /**
    * Called in a microtask for a counter that cannot be watched, such as a uid outside the cluster's range. The counter
    * is deleted and the watch goes on. Default: the iteration throws the error and ends.
@@ -84,7 +84,7 @@ interface ReaderOptions {
   /** Aborted when the client is closed. */
   readonly closing: CancelSignal;
   /** Asks the counter's owner once, without waiting for news. */
-  readonly ask: (target: Target, terms: CallTerms) => Promise<Stability>;
+  readonly ask: (target: Target, terms: CallTerms) => Promise<StabilityResult>;
   /** Validates the options of a call. */
   readonly termsOf: (options: CallOptions) => CallTerms;
   readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
@@ -110,11 +110,11 @@ export class Reader {
   async stable(target: Target, query: StableQuery): Promise<bigint> {
     const { after, waitMs, others } = query;
     const { answer, tracker } = await this.ask(target, after, this.#options.termsOf(others));
-    const isKnown = ({ stable, latest }: Stability): boolean =>
+    const isKnown = ({ stable, latest }: StabilityResult): boolean =>
       waitMs === undefined && (stable !== undefined || latest <= after);
     if (tracker.stable <= after && waitMs !== 0 && !isKnown(answer)) {
       await this.#wait(query, [target], (_target, finish, onError) => {
-        const onChange = (news?: Stability): void => {
+        const onChange = (news?: StabilityResult): void => {
           if (tracker.stable > after || (news !== undefined && isKnown(news))) finish();
         };
         return { target, after, tracker, onChange, onError };
@@ -123,7 +123,7 @@ export class Reader {
     return higherOf(after, tracker.stable);
   }
 
-  async stability(target: Target, query: StableQuery): Promise<Stability> {
+  async stability(target: Target, query: StableQuery): Promise<StabilityResult> {
     const [answer] = await this.stabilityMany([{ ...query, target }], query);
     assert(answer !== undefined, 'each query has an answer');
     if (answer instanceof SeqError) throw answer;
@@ -131,8 +131,8 @@ export class Reader {
   }
 
   /** Answers all queries as soon as one has news or fails, or after `waitMs`. Rejects only with ABORTED or CLOSED. */
-  async stabilityMany(queries: readonly CounterQuery[], wait: Wait): Promise<(Stability | SeqError)[]> {
-    const polls = queries.map((query) => new Poll(query));
+  async stabilityMany(queries: readonly CounterQuery[], wait: Wait): Promise<(StabilityResult | SeqError)[]> {
+    const polls = queries.map((query) => new PendingPoll(query));
     const hasNews = (): boolean => polls.some((poll) => poll.hasNews);
     const terms = this.#options.termsOf(wait.others);
     const askAll = () => Promise.all(polls.map((poll) => this.#askFor(poll, terms)));
@@ -140,7 +140,7 @@ export class Reader {
     if ((wait.waitMs ?? 0) > 0 && !hasNews()) {
       await this.#wait(wait, polls, (poll, finish) => {
         const { target, after, token } = poll.query;
-        const onChange = (answer?: Stability | SeqError): void => {
+        const onChange = (answer?: StabilityResult | SeqError): void => {
           if (answer !== undefined) poll.observe(answer);
           if (poll.hasNews) finish();
         };
@@ -180,7 +180,7 @@ export class Reader {
   watch<Counter>(
     counters: Iterable<{ readonly counter: Counter; readonly after: SeqLike }>,
     targetOf: (counter: Counter) => Target,
-    options: WatchOptions<Counter>,
+    options: WatchOptionsOf<Counter>,
   ): CounterWatch<Counter> {
     checkWatchOptions(options);
     const watch = new CounterWatch({ reader: this.#options, cursorChecks: this.#cursorChecks }, targetOf, options);
@@ -193,7 +193,7 @@ export class Reader {
     return watch;
   }
 
-  #trackerOf(target: Target, { stable = 0n, latest }: Stability): StableTracker {
+  #trackerOf(target: Target, { stable = 0n, latest }: StabilityResult): StableTracker {
     const tracker = this.#trackers.get(target) ?? new StableTracker();
     this.#trackers.delete(target);
     if (stable < latest) this.#trackers.set(target, tracker);
@@ -209,7 +209,7 @@ export class Reader {
     target: Target,
     after: bigint,
     terms: CallTerms,
-  ): Promise<{ readonly answer: Stability; readonly tracker: StableTracker }> {
+  ): Promise<{ readonly answer: StabilityResult; readonly tracker: StableTracker }> {
     const { clock, ask } = this.#options;
     let answer = await ask(target, terms);
     // A former owner with a faulty clock may not know the newest numbers, so only a STRICT answer rejects a cursor.
@@ -220,7 +220,7 @@ export class Reader {
     return { answer, tracker };
   }
 
-  async #askFor(poll: Poll, terms: CallTerms): Promise<void> {
+  async #askFor(poll: PendingPoll, terms: CallTerms): Promise<void> {
     try {
       const { answer, tracker } = await this.ask(poll.query.target, poll.query.after, terms);
       poll.tracker = tracker;
@@ -262,11 +262,11 @@ export interface CounterQuery extends Pick<StableQuery, 'after' | 'token'> {
 }
 
 /** What a call of stabilityMany() has learned about one counter. */
-class Poll {
+class PendingPoll {
   readonly query: CounterQuery;
   tracker = new StableTracker();
   /** `undefined` until the owner has answered. */
-  #answer: Stability | SeqError | undefined;
+  #answer: StabilityResult | SeqError | undefined;
   /** The newest token. A watch event may lack one. */
   #token: bigint | undefined;
   #hasHint = false;
@@ -280,14 +280,14 @@ class Poll {
     return result instanceof SeqError || this.#hasHint || (result.stable ?? 0n) > this.query.after;
   }
 
-  get result(): Stability | SeqError {
+  get result(): StabilityResult | SeqError {
     const answer = this.#answer;
     assert(answer !== undefined, 'the owner is asked first');
     if (answer instanceof SeqError) return answer;
     return { ...withTracked(answer, this.tracker, this.query.after), token: this.#token };
   }
 
-  observe(answer: Stability | SeqError): void {
+  observe(answer: StabilityResult | SeqError): void {
     const { after, token } = this.query;
     const last = this.#answer;
     if (last instanceof SeqError) return;
@@ -307,7 +307,10 @@ class Poll {
  * may be settled after 102. An answer has no token if its owner is older than 0.3.0, or withholds it after a takeover
  * so that idle readers do not all read at once. A counter that had open numbers is not idle.
  */
-function isHint(last: Pick<Stability, 'stable' | 'latest' | 'token'> | undefined, answer: Stability): boolean {
+function isHint(
+  last: Pick<StabilityResult, 'stable' | 'latest' | 'token'> | undefined,
+  answer: StabilityResult,
+): boolean {
   if (last === undefined) return true;
   if (answer.token !== undefined) return answer.token !== last.token;
   return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);
@@ -322,7 +325,7 @@ interface Watched<Counter> {
   /** The end of the last range that was yielded. */
   cursor: bigint;
   /** The owner's last answer. */
-  answer?: Stability;
+  answer?: StabilityResult;
   /** True while the cursor is being checked, and once it has been reported as above the counter. */
   isSuspect: boolean;
   stop?: () => void;
@@ -330,11 +333,11 @@ interface Watched<Counter> {
 
 type RangeOf<Counter> = StableRange & { readonly counter: Counter };
 
-class CounterWatch<Counter> implements Watch<Counter> {
+class CounterWatch<Counter> implements WatchOf<Counter> {
   readonly #reader: ReaderOptions;
   readonly #cursorChecks: CursorChecks;
   readonly #targetOf: (counter: Counter) => Target;
-  readonly #options: WatchOptions<Counter>;
+  readonly #options: WatchOptionsOf<Counter>;
   readonly #detach: () => void;
   readonly #watched = new Map<Target, Watched<Counter>>();
   /** The counters with a range to yield, oldest first. */
@@ -350,7 +353,7 @@ class CounterWatch<Counter> implements Watch<Counter> {
   constructor(
     { reader, cursorChecks }: { readonly reader: ReaderOptions; readonly cursorChecks: CursorChecks },
     targetOf: (counter: Counter) => Target,
-    options: WatchOptions<Counter>,
+    options: WatchOptionsOf<Counter>,
   ) {
     this.#reader = reader;
     this.#cursorChecks = cursorChecks;
@@ -456,7 +459,7 @@ class CounterWatch<Counter> implements Watch<Counter> {
     };
   }
 
-  #onChange(watched: Watched<Counter>, answer: Stability | undefined): void {
+  #onChange(watched: Watched<Counter>, answer: StabilityResult | undefined): void {
     let isReady = watched.tracker.stable > watched.cursor;
     if (answer !== undefined) {
       if (answer.latest < watched.cursor) this.#checkCursor(watched);

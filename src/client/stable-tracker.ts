@@ -1,6 +1,6 @@
 import type { Clock, Instant } from '../base/clock.js';
 import { LeaseWait, shortestMs } from '../model/lease.js';
-import type { Stability } from '../model/operation.js';
+import type { StabilityResult } from '../model/operation.js';
 import type { Subscriber, Subscriptions } from './transport/watch.js';
 
 /** How many numbers of a counter may wait to become stable. Above it, one waits together with its closest successor. */
@@ -36,7 +36,7 @@ export class StableTracker {
       stable = 0n,
       latest,
       latestStableInMs: waitMs,
-    }: Pick<Stability, 'latest' | 'latestStableInMs'> & Partial<Stability>,
+    }: Pick<StabilityResult, 'latest' | 'latestStableInMs'> & Partial<StabilityResult>,
     now: Instant,
   ): void {
     this.#stable = higherOf(this.#stable, stable);
@@ -79,7 +79,7 @@ export class StableTracker {
 export interface Tracking extends Omit<Subscriber, 'onStability'> {
   readonly tracker: StableTracker;
   /** Called after each answer, and without one when a wait may have ended. */
-  readonly onChange: (answer?: Stability) => void;
+  readonly onChange: (answer?: StabilityResult) => void;
 }
 
 /** Keeps a tracker up to date with the owner's answers and with time, until the returned function is called. */
@@ -88,7 +88,7 @@ export function track(
   { tracker, onChange, ...subscriber }: Tracking,
 ): () => void {
   let cancelTimer: (() => void) | undefined;
-  const update = (answer?: Stability): void => {
+  const update = (answer?: StabilityResult): void => {
     const now = clock.now();
     if (answer !== undefined) tracker.observe(answer, now);
     const leftMs = tracker.advance(now);
@@ -108,7 +108,7 @@ export function track(
  * Combines an owner's answer with what time has made stable, for a reader whose cursor is `after`. The cursor must not
  * be above `latest`.
  */
-export function withTracked(answer: Stability, tracker: StableTracker, after: bigint): Stability {
+export function withTracked(answer: StabilityResult, tracker: StableTracker, after: bigint): StabilityResult {
   // Other readers share the tracker and may have brought it a newer answer.
   const tracked = tracker.stable < answer.latest ? tracker.stable : answer.latest;
   const stable = answer.stable === undefined && tracked <= after ? undefined : higherOf(after, tracked);

@@ -72,7 +72,7 @@ interface WriterOptions {
 }
 
 /** The number of one counter in one round. */
-interface Claim {
+interface WriteClaim {
   readonly target: Target;
   /** `undefined` until the owner has answered. */
   seq: bigint | undefined;
@@ -84,20 +84,20 @@ interface Claim {
 
 /** The counters of one write. */
 interface Claims<Seqs> {
-  readonly claims: Claim[];
+  readonly claims: WriteClaim[];
   /** Returns their numbers in the form that the caller expects. */
-  readonly seqsOf: (claims: readonly Claim[]) => Seqs;
+  readonly seqsOf: (claims: readonly WriteClaim[]) => Seqs;
 }
 
 /**
  * One attempt to store the records of a write. Its counters share an id. No other writer knows it, so it may be
  * cancelled.
  */
-interface Round {
+interface WriteRound {
   readonly id: string;
   /** Read BEFORE the first send, because a number may be from any of the attempts. */
   readonly askedAt: Instant;
-  readonly claims: readonly Claim[];
+  readonly claims: readonly WriteClaim[];
   isCancelled: boolean;
 }
 
@@ -219,7 +219,7 @@ export class Writer {
         late = [];
         // An iterator would be allocated anew for each await.
         for (let at = 0; at < verdicts.length; at++) {
-          const claim = round.claims[at] as Claim;
+          const claim = round.claims[at] as WriteClaim;
           if (!isInTime(claim, await verdicts[at], tookMs)) late.push(claim);
         }
         if (late.length === 0) return seqsOf(claims);
@@ -235,7 +235,7 @@ export class Writer {
   }
 
   /** Resolves once every claim has a number with time left. It cancels all other numbers that it asks for. */
-  async #beginRound(claims: readonly Claim[], options: UidCallOptions | undefined): Promise<Round> {
+  async #beginRound(claims: readonly WriteClaim[], options: UidCallOptions | undefined): Promise<WriteRound> {
     const { clock, closing } = this.#options;
     for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
       const round = { id: this.#newId(), askedAt: clock.now(), claims, isCancelled: false };
@@ -260,7 +260,7 @@ export class Writer {
    * Resolves once every claim has a number, and rejects with the first error. If half of the time passes first, it
    * cancels the round and goes on waiting, so that one dead owner does not stall the readers of the other counters.
    */
-  #reserveAll(round: Round, options: UidCallOptions | undefined): Promise<void> {
+  #reserveAll(round: WriteRound, options: UidCallOptions | undefined): Promise<void> {
     const { calls, clock } = this.#options;
     const op = reserveOp(round.id, false);
     let waitingCount = round.claims.length;
@@ -303,7 +303,7 @@ export class Writer {
   }
 
   /** Returns the verdict on each claim. The caller's signal is ignored, because the records are committed. */
-  #settleAll({ id, claims }: Round, options: CallOptions | undefined): Promise<SettleOutcome>[] {
+  #settleAll({ id, claims }: WriteRound, options: CallOptions | undefined): Promise<SettleOutcome>[] {
     const others =
       options?.signal === undefined
         ? options
@@ -316,12 +316,12 @@ export class Writer {
   /**
    * Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be stored under them afterwards.
    */
-  #cancel(round: Round): Promise<unknown> {
+  #cancel(round: WriteRound): Promise<unknown> {
     round.isCancelled = true;
     return Promise.all(round.claims.map((claim) => this.#cancelOne(round.id, claim)));
   }
 
-  async #cancelOne(id: string, claim: Claim): Promise<void> {
+  async #cancelOne(id: string, claim: WriteClaim): Promise<void> {
     if (!claim.mayBeHeld) return;
     claim.mayBeHeld = false;
     this.#busyCount += 1;
@@ -364,20 +364,20 @@ export function plainLastsMsOf(terms: WriteTerms): number {
   return Math.min(DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf(terms));
 }
 
-function claimOf(target: Target): Claim {
+function claimOf(target: Target): WriteClaim {
   return { target, seq: undefined, lastsMs: 0, mayBeHeld: true };
 }
 
-function firstSeqOf(claims: readonly Claim[]): bigint {
+function firstSeqOf(claims: readonly WriteClaim[]): bigint {
   return claims[0]?.seq ?? 0n;
 }
 
 /** The owner's verdict decides. The writer's own clock counts only if no owner knows the reservation. */
-function isInTime(claim: Claim, outcome: SettleOutcome | undefined, tookMs: number): boolean {
+function isInTime(claim: WriteClaim, outcome: SettleOutcome | undefined, tookMs: number): boolean {
   return outcome === 'unknown' ? tookMs < claim.lastsMs : outcome === 'inTime';
 }
 
-function leastMsOf(claims: readonly Claim[]): number {
+function leastMsOf(claims: readonly WriteClaim[]): number {
   return claims.reduce((leastMs, { lastsMs }) => Math.min(leastMs, lastsMs), Number.POSITIVE_INFINITY);
 }
 
@@ -386,7 +386,7 @@ function isDefinite(error: unknown): boolean {
 }
 
 /** The error for a failed round after one that committed. Its `cause` alone would say that nothing is stored. */
-function lateRecordError(late: readonly Claim[], cause: unknown): SeqError {
+function lateRecordError(late: readonly WriteClaim[], cause: unknown): SeqError {
   const message =
     `a record of ${showClaims(late)} IS committed, but so late that readers may miss it, ` +
     `and storing it again failed: ${messageOf(cause)}`;
@@ -395,7 +395,7 @@ function lateRecordError(late: readonly Claim[], cause: unknown): SeqError {
     : new SeqError('TIMEOUT', message, { cause });
 }
 
-function showClaims([first, ...others]: readonly Claim[]): string {
+function showClaims([first, ...others]: readonly WriteClaim[]): string {
   return `${first && showTarget(first.target)}${others.length === 0 ? '' : ` and of ${others.length} more counters`}`;
 }
 

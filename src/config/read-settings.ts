@@ -4,7 +4,7 @@ import { SeqError, show } from '../base/errors.js';
 import type { ConfigDocument, ConfigProblem, KeyPath } from './document.js';
 import { type ConfigKey, keysOf } from './keys.js';
 import { NODE_ROLES, type NodeRole } from './ports.js';
-import type { Rule } from './rules.js';
+import type { ConfigRule } from './rules.js';
 
 /**
  * Reads the file's role. If `role` is missing or invalid, guesses it from the other keys so that their problems can be
@@ -39,7 +39,7 @@ export function findRole(
  * is `undefined` if there is any problem.
  */
 export function readSettings<Schema extends z.ZodObject>(
-  { schema, rules }: { readonly schema: Schema; readonly rules: readonly Rule<z.infer<Schema>>[] },
+  { schema, rules }: { readonly schema: Schema; readonly rules: readonly ConfigRule<z.infer<Schema>>[] },
   raw: unknown,
   document: ConfigDocument,
 ): { readonly settings: z.infer<Schema> | undefined; readonly problems: readonly ConfigProblem[] } {

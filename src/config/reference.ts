@@ -21,13 +21,13 @@ export const REDACTED = '(redacted)';
 /** Matches keys whose value is itself a secret. A key that names a file of secrets counts as a path. */
 const SECRET = /secret|password|passphrase|token$|credential/i;
 
-type JsonSchema = Readonly<Record<string, unknown>>;
+type ConfigJsonSchema = Readonly<Record<string, unknown>>;
 
 /**
  * The JSON Schema of each key type, for editors. Duration ranges and rules that span keys are checked only at load
  * time.
  */
-const TYPES: Readonly<Record<string, JsonSchema>> = {
+const TYPES: Readonly<Record<string, ConfigJsonSchema>> = {
   name: { type: 'string', pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$' },
   path: { type: 'string', minLength: 1 },
   'host:port': { type: 'string', pattern: '^.+:[0-9]{1,5}$' },
@@ -58,7 +58,7 @@ export function settingsOf(
 }
 
 /** Builds the JSON Schema (draft 2020-12) for the config file of one role, or of all if `role` is `undefined`. */
-export function configJsonSchema(role: NodeRole | undefined): JsonSchema {
+export function configJsonSchema(role: NodeRole | undefined): ConfigJsonSchema {
   const head = {
     $schema: 'https://json-schema.org/draft/2020-12/schema',
     title: `seqsvr config file${role === undefined ? '' : `, role ${role}`}`,
@@ -129,11 +129,11 @@ function valueAt(raw: unknown, path: KeyPath): unknown {
   );
 }
 
-function schemaOf(role: NodeRole): JsonSchema {
+function schemaOf(role: NodeRole): ConfigJsonSchema {
   return objectOf(keysOf(CONFIG_SCHEMAS[role]));
 }
 
-function objectOf(keys: readonly ConfigKey[]): JsonSchema {
+function objectOf(keys: readonly ConfigKey[]): ConfigJsonSchema {
   const required = keys.filter(({ isRequired }) => isRequired).map(({ name }) => name);
   return {
     type: 'object',
@@ -143,7 +143,7 @@ function objectOf(keys: readonly ConfigKey[]): JsonSchema {
   };
 }
 
-function propertyOf(key: ConfigKey): JsonSchema {
+function propertyOf(key: ConfigKey): ConfigJsonSchema {
   const { description, fallback, range } = key;
   const text = [description, range === '' ? '' : `Allowed: ${range}.`].filter((part) => part !== '').join(' ');
   const hasDefault = fallback !== undefined && fallback !== null && typeof fallback !== 'object';
@@ -154,7 +154,7 @@ function propertyOf(key: ConfigKey): JsonSchema {
   };
 }
 
-function typeOf({ type, below, item, only, range, isBig, fallback }: ConfigKey): JsonSchema {
+function typeOf({ type, below, item, only, range, isBig, fallback }: ConfigKey): ConfigJsonSchema {
   if (type === 'keys') return objectOf(below);
   if (type === 'literal') return { const: only };
   if (type === 'list') return { type: 'array', items: item === undefined ? {} : typeOf(item) };
@@ -167,7 +167,7 @@ function typeOf({ type, below, item, only, range, isBig, fallback }: ConfigKey):
   return fallback === '' ? { anyOf: [known, { const: '' }] } : known;
 }
 
-function boundsOf(range: string): JsonSchema {
+function boundsOf(range: string): ConfigJsonSchema {
   const [, minimum, maximum] = /^(\d+) to (\d+)$/.exec(range) ?? [];
   return minimum === undefined ? {} : { minimum: Number(minimum), maximum: Number(maximum) };
 }

@@ -20,16 +20,16 @@ import { checkWorkers } from './workers.js';
  * A check that spans several keys. It throws INVALID_ARGUMENT with a message that begins with the most relevant key,
  * whose line is then reported. A rule is skipped if it needs one of `invalidKeys`.
  */
-export type Rule<Settings> = (settings: Settings, invalidKeys: ReadonlySet<string>) => void;
+export type ConfigRule<Settings> = (settings: Settings, invalidKeys: ReadonlySet<string>) => void;
 
-type Member = StoreSettings['members'][number];
+type MemberSettings = StoreSettings['members'][number];
 
 const storeRule = ruleFactory<StoreSettings>();
 const allocRule = ruleFactory<AllocSettings>();
 const gatewayRule = ruleFactory<GatewaySettings>();
 const SERVICE_PORTS = portKeysOf('gateway').filter((key) => key !== 'adminListen');
 
-export const STORE_RULES: readonly Rule<StoreSettings>[] = [
+export const STORE_RULES: readonly ConfigRule<StoreSettings>[] = [
   storeRule(['join', 'nodeId'], ({ join, nodeId }) => {
     if (join && nodeId !== undefined)
       throw invalid(`nodeId: a store with join: true picks its own id, so leave the key out, got ${nodeId}`);
@@ -95,7 +95,7 @@ export const STORE_RULES: readonly Rule<StoreSettings>[] = [
   ...exposureRules(portKeysOf('store')),
 ];
 
-export const ALLOC_RULES: readonly Rule<AllocSettings>[] = [
+export const ALLOC_RULES: readonly ConfigRule<AllocSettings>[] = [
   allocRule(['listen', 'advertise'], ({ listen, advertise }) => {
     if (advertise === undefined && isWildcard(listen))
       throw invalid(`advertise: is required when listen is a wildcard, got listen ${listen}`);
@@ -104,7 +104,7 @@ export const ALLOC_RULES: readonly Rule<AllocSettings>[] = [
   allocRule(['workers', 'name', 'advertise', 'dataDir', ...portKeysOf('alloc')], checkWorkers),
 ];
 
-export const GATEWAY_RULES: readonly Rule<GatewaySettings>[] = [
+export const GATEWAY_RULES: readonly ConfigRule<GatewaySettings>[] = [
   gatewayRule(SERVICE_PORTS, (settings) => {
     if (SERVICE_PORTS.every((key) => settings[key] === undefined))
       throw invalid(`a gateway needs one of ${SERVICE_PORTS.join(', ')}, got none`);
@@ -142,14 +142,14 @@ export function advertisedAddresses({
   nodeId,
   advertise,
   peerAdvertise,
-}: StoreSettings): Pick<Member, 'address' | 'peerAddress'> {
+}: StoreSettings): Pick<MemberSettings, 'address' | 'peerAddress'> {
   const own = join ? undefined : ownEntry({ members, nodeId });
   const [address, peerAddress] = [own?.address ?? advertise, own?.peerAddress ?? peerAdvertise];
   assert(address !== undefined && peerAddress !== undefined, 'a valid store config has both advertised addresses');
   return { address, peerAddress };
 }
 
-function ownEntry({ members, nodeId }: Pick<StoreSettings, 'members' | 'nodeId'>): Member | undefined {
+function ownEntry({ members, nodeId }: Pick<StoreSettings, 'members' | 'nodeId'>): MemberSettings | undefined {
   return members.find(({ id }) => id === nodeId);
 }
 
@@ -158,7 +158,7 @@ function ruleFactory<Settings>() {
   return <Key extends keyof Settings & string>(
     keys: readonly Key[],
     check: (settings: Pick<Settings, Key>) => void,
-  ): Rule<Settings> =>
+  ): ConfigRule<Settings> =>
     (settings, invalidKeys) => {
       if (!keys.some((key) => invalidKeys.has(key))) check(settings);
     };

@@ -6,7 +6,13 @@ import { type Geometry, sectionCountOf } from '../model/geometry.js';
 import { type RoutingTable, type SectionRange, splitRanges } from '../model/routing.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterView, type Health, type Inspection, type NodeView, viewOf } from '../telemetry/cluster-health.js';
+import {
+  type ClusterReport,
+  type Health,
+  type Inspection,
+  type NodeView,
+  viewOf,
+} from '../telemetry/cluster-health.js';
 import {
   type GatewayReport,
   gatewayReportsOf,
@@ -41,7 +47,7 @@ const ALARM_RUNBOOKS: Readonly<Record<string, string>> = {
   CERTIFICATE: 'SeqsvrCertificateExpiry',
 } satisfies Record<AlarmKind, string>;
 
-export interface Decision {
+export interface ShownDecision {
   readonly atUnixMs: number;
   readonly kind: string;
   readonly reason: string;
@@ -51,7 +57,7 @@ export interface Decision {
 /** What the nodes reported at one moment. */
 export interface Sample extends Inspection {
   /** At most DECISIONS_MAX, oldest first. */
-  readonly decisions: readonly Decision[];
+  readonly decisions: readonly ShownDecision[];
   /** Set by an AllocSvr, which may see only itself: `answers` then holds just its own status. */
   readonly storeLinks?: readonly NodeLink[];
 }
@@ -75,7 +81,7 @@ export interface NodeRow extends NodeLink, Partial<Omit<NodeView, keyof NodeLink
 }
 
 /** Neighbouring sections with one owner. `alloc` is '' if they have none. */
-export interface OwnedRange {
+export interface ShownRange {
   readonly sectionCount: number;
   readonly alloc: string;
   readonly isServed: boolean;
@@ -83,7 +89,7 @@ export interface OwnedRange {
   readonly isUnknown?: true;
 }
 
-interface Check {
+interface OverviewCheck {
   readonly title: string;
   readonly value: string;
   /** 'none' means unknown or not applicable. */
@@ -94,7 +100,7 @@ interface Check {
 }
 
 /** What the console and `seqctl top` show. */
-export interface Overview extends Pick<ClusterView, 'clusterId' | 'health' | 'problems' | 'warnings' | 'next'> {
+export interface Overview extends Pick<ClusterReport, 'clusterId' | 'health' | 'problems' | 'warnings' | 'next'> {
   readonly scope: 'cluster' | 'alloc';
   readonly atUnixMs: number;
   /** The time until a newer overview is available. */
@@ -102,8 +108,8 @@ export interface Overview extends Pick<ClusterView, 'clusterId' | 'health' | 'pr
   readonly summary: string;
   readonly routingVersion: bigint;
   readonly geometry: Geometry;
-  readonly uidRanges: readonly OwnedRange[];
-  readonly keyRanges: readonly OwnedRange[];
+  readonly uidRanges: readonly ShownRange[];
+  readonly keyRanges: readonly ShownRange[];
   /** The share of the uids that have no owner or whose owner is not serving, in [0, 1]. */
   readonly unservedShare: number;
   /** The share of the uids of which this node cannot tell whether they are served, in [0, 1]. */
@@ -112,9 +118,9 @@ export interface Overview extends Pick<ClusterView, 'clusterId' | 'health' | 'pr
   readonly stores: readonly NodeRow[];
   readonly allocs: readonly NodeRow[];
   readonly gateways: readonly GatewayRow[];
-  readonly checks: readonly Check[];
+  readonly checks: readonly OverviewCheck[];
   /** Newest first. */
-  readonly decisions: readonly Decision[];
+  readonly decisions: readonly ShownDecision[];
 }
 
 /** What a monitor keeps of its last sample. */
@@ -192,7 +198,7 @@ interface Moment {
 }
 
 /** Whether an owner serves its sections. */
-type Service = 'served' | 'unserved' | 'unknown';
+type ServiceState = 'served' | 'unserved' | 'unknown';
 
 type Ranges = Pick<Overview, 'uidRanges' | 'keyRanges'>;
 
@@ -257,7 +263,7 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
   };
 }
 
-function serviceText({ verdict, value }: Check, { health }: ClusterView): string {
+function serviceText({ verdict, value }: OverviewCheck, { health }: ClusterReport): string {
   if (verdict === 'none') return `Service is ${value}`;
   if (verdict !== 'ok') return `Not served: ${value}`;
   return health === 'unavailable' ? 'The AllocSvrs renew their leases, but none responds here' : 'Every uid is served';
@@ -270,7 +276,7 @@ function gatewayWarningOf({ name, host, state }: GatewayRow): string[] {
 }
 
 /** An AllocSvr that renews its lease is running, so starting it would not help. */
-function nextStepOf({ next }: ClusterView, rows: readonly NodeRow[]): Overview['next'] {
+function nextStepOf({ next }: ClusterReport, rows: readonly NodeRow[]): Overview['next'] {
   const unreachable = rows.filter(({ state }) => state === 'unreachable');
   const isOnlyHidden = unreachable.length > 0 && unreachable.every(({ isRenewing }) => isRenewing);
   if (!isOnlyHidden || next?.command.startsWith('seqsvr start') !== true) return next;
@@ -278,7 +284,7 @@ function nextStepOf({ next }: ClusterView, rows: readonly NodeRow[]): Overview['
 }
 
 /** An AllocSvr has not queried the other nodes, so it must not report them as unreachable. */
-function ownViewOf(sample: Sample): ClusterView {
+function ownViewOf(sample: Sample): ClusterReport {
   const view = viewOf(sample);
   const nodes = view.nodes.filter(({ state }) => state !== 'unreachable');
   const isServing = sample.answers.some(({ status }) => status?.role?.$case === 'alloc' && status.role.value.isServing);
@@ -305,7 +311,7 @@ function bestInformedOf(statuses: readonly GetStatusResponse[]): StoreStatus | u
 }
 
 /** An AllocSvr knows whether it serves. If it does not respond, only a leader can tell. */
-function servicesOf({ nodes }: ClusterView, store: StoreStatus | undefined): (alloc: string) => Service {
+function servicesOf({ nodes }: ClusterReport, store: StoreStatus | undefined): (alloc: string) => ServiceState {
   const renewing = new Set(
     store?.allocs.filter(({ heardMsAgo }) => heardMsAgo >= 0 && heardMsAgo < RENEWED_WITHIN_MS).map(({ id }) => id),
   );
@@ -319,7 +325,7 @@ function servicesOf({ nodes }: ClusterView, store: StoreStatus | undefined): (al
 }
 
 /** An AllocSvr's routing table is current only while it holds its lease. */
-function ownServicesOf({ nodes, health }: ClusterView): (alloc: string) => Service {
+function ownServicesOf({ nodes, health }: ClusterReport): (alloc: string) => ServiceState {
   if (health === 'healthy') return () => 'served';
   return (alloc) => (nodes.some(({ name }) => name === alloc) ? 'unserved' : 'unknown');
 }
@@ -328,9 +334,9 @@ function ownServicesOf({ nodes, health }: ClusterView): (alloc: string) => Servi
 function ownedRangesOf(
   { allocs }: RoutingTable,
   ranges: readonly SectionRange[],
-  serviceOf: (alloc: string) => Service,
-): OwnedRange[] {
-  const merged: (OwnedRange & { sectionCount: number })[] = [];
+  serviceOf: (alloc: string) => ServiceState,
+): ShownRange[] {
+  const merged: (ShownRange & { sectionCount: number })[] = [];
   for (const { alloc: index, sectionCount } of ranges) {
     const alloc = index === undefined ? '' : (allocs[index]?.id ?? '');
     const service = alloc === '' ? 'unserved' : serviceOf(alloc);
@@ -347,21 +353,21 @@ function ownedRangesOf(
   return merged;
 }
 
-function isUnknown(range: OwnedRange): boolean {
+function isUnknown(range: ShownRange): boolean {
   return range.isUnknown === true;
 }
 
-function isUnserved(range: OwnedRange): boolean {
+function isUnserved(range: ShownRange): boolean {
   return !range.isServed && !isUnknown(range);
 }
 
-function shareOf(ranges: readonly OwnedRange[], matches: (range: OwnedRange) => boolean): number {
+function shareOf(ranges: readonly ShownRange[], matches: (range: ShownRange) => boolean): number {
   const count = sum(ranges.filter(matches).map(({ sectionCount }) => sectionCount));
   return count === 0 ? 0 : count / sum(ranges.map(({ sectionCount }) => sectionCount));
 }
 
 /** Describes the matching share of the uids, or of the keys if no uid matches. */
-function shareText({ uidRanges, keyRanges }: Ranges, matches: (range: OwnedRange) => boolean): string {
+function shareText({ uidRanges, keyRanges }: Ranges, matches: (range: ShownRange) => boolean): string {
   const share = shareOf(uidRanges, matches);
   return share > 0 ? `${percentText(share)} of the uids` : `${percentText(shareOf(keyRanges, matches))} of the keys`;
 }
@@ -375,11 +381,11 @@ function isOutOfSight({ uidRanges, keyRanges }: Ranges, allocs: readonly NodeRow
 }
 
 interface RowSources extends Pick<Ranges, 'uidRanges'>, Pick<Moment, 'intervals'> {
-  readonly serviceOf: (alloc: string) => Service;
+  readonly serviceOf: (alloc: string) => ServiceState;
 }
 
 function rowsOf(
-  { nodes }: ClusterView,
+  { nodes }: ClusterReport,
   { table, answers }: Sample,
   { uidRanges, intervals, serviceOf }: RowSources,
 ): NodeRow[] {
@@ -402,7 +408,7 @@ function rowsOf(
   });
 }
 
-function serviceCheck(ranges: Ranges, store: StoreStatus | undefined, moment: Moment): Check {
+function serviceCheck(ranges: Ranges, store: StoreStatus | undefined, moment: Moment): OverviewCheck {
   const all = [...ranges.uidRanges, ...ranges.keyRanges];
   const unknown = all.some(isUnknown) ? [`unknown for ${shareText(ranges, isUnknown)}`] : [];
   const check = { title: 'Not served', details: [], runbook: 'SeqsvrSectionsUnassigned' };
@@ -419,7 +425,7 @@ function serviceCheck(ranges: Ranges, store: StoreStatus | undefined, moment: Mo
   return { ...check, value, verdict: 'bad', details: unknown, runbook };
 }
 
-function quorumCheck({ nodes }: ClusterView, store: StoreStatus | undefined): Check {
+function quorumCheck({ nodes }: ClusterReport, store: StoreStatus | undefined): OverviewCheck {
   const check = { title: 'Quorum', details: [], runbook: 'SeqsvrNoLeader' };
   if (store?.raftRole !== 'leader') return { ...check, ...withoutLeader(nodes, store) };
   const voters = store.members.filter(({ role }) => role !== 'learner');
@@ -445,7 +451,10 @@ function quorumCheck({ nodes }: ClusterView, store: StoreStatus | undefined): Ch
 /**
  * The stores that do not respond here may have a leader, unless they are a minority or an AllocSvr has lost its lease.
  */
-function withoutLeader(nodes: readonly NodeView[], store: StoreStatus | undefined): Pick<Check, 'value' | 'verdict'> {
+function withoutLeader(
+  nodes: readonly NodeView[],
+  store: StoreStatus | undefined,
+): Pick<OverviewCheck, 'value' | 'verdict'> {
   const voters = new Set(store?.members.filter(({ role }) => role !== 'learner').map(({ address }) => address));
   const respondingCount = nodes.filter(({ address, state }) => voters.has(address) && state !== 'unreachable').length;
   const isMajority = respondingCount > voters.size / 2;
@@ -454,7 +463,7 @@ function withoutLeader(nodes: readonly NodeView[], store: StoreStatus | undefine
   return { value: 'no leader responds here', verdict: 'warn' };
 }
 
-function redundancyCheck({ redundancy }: ClusterView, allocs: readonly NodeRow[]): Check {
+function redundancyCheck({ redundancy }: ClusterReport, allocs: readonly NodeRow[]): OverviewCheck {
   const check = { title: 'Redundancy', details: [], runbook: 'SeqsvrAllocDown' };
   if (redundancy === undefined || allocs.some(({ isRenewing }) => isRenewing))
     return { ...check, value: 'unknown', verdict: 'none' };
@@ -466,7 +475,7 @@ function redundancyCheck({ redundancy }: ClusterView, allocs: readonly NodeRow[]
   return { ...check, value, verdict: isWhole ? 'ok' : 'warn' };
 }
 
-function arbiterCheck(store: StoreStatus | undefined, { atUnixMs }: Moment): Check {
+function arbiterCheck(store: StoreStatus | undefined, { atUnixMs }: Moment): OverviewCheck {
   const check = { title: 'Arbiter', details: [], runbook: 'SeqsvrArbiterHeld' };
   if (store?.pause !== undefined) {
     const { reason, sinceUnixMs } = store.pause;
@@ -481,7 +490,11 @@ function arbiterCheck(store: StoreStatus | undefined, { atUnixMs }: Moment): Che
     : { ...check, value: 'active', verdict: 'ok' };
 }
 
-function backupCheck(statuses: readonly GetStatusResponse[], { nodes }: ClusterView, { atUnixMs }: Moment): Check {
+function backupCheck(
+  statuses: readonly GetStatusResponse[],
+  { nodes }: ClusterReport,
+  { atUnixMs }: Moment,
+): OverviewCheck {
   const check = { title: 'Last backup', details: [], runbook: 'SeqsvrBackupTooOld' };
   const stores = statuses.filter(({ role, vitals }) => role?.$case === 'store' && vitals !== undefined);
   if (stores.length === 0) return { ...check, value: 'not reported', verdict: 'none' };
@@ -503,7 +516,7 @@ function backupCheck(statuses: readonly GetStatusResponse[], { nodes }: ClusterV
   };
 }
 
-function certificateCheck(statuses: readonly GetStatusResponse[]): Check {
+function certificateCheck(statuses: readonly GetStatusResponse[]): OverviewCheck {
   const leftText = (ms: number): string =>
     ms <= 0 ? 'expired' : `${ms < 2 * DAY_MS ? formatAge(ms) : `${Math.floor(ms / DAY_MS)} days`} left`;
   const all = statuses
@@ -527,7 +540,7 @@ function certificateCheck(statuses: readonly GetStatusResponse[]): Check {
   return { ...check, value: leftText(leftMs), verdict: leftMs < CERTIFICATE_WARN_MS ? 'warn' : 'ok' };
 }
 
-function readerCheck({ stableLagMs, isPartial }: Traffic, table: RoutingTable): Check {
+function readerCheck({ stableLagMs, isPartial }: Traffic, table: RoutingTable): OverviewCheck {
   const check = { title: 'Readers', details: [], runbook: 'SeqsvrStableTrails' };
   if (stableLagMs === undefined) return { ...check, value: 'unknown', verdict: 'none' };
   const value = stableLagMs === 0 ? 'no open reservation' : `trail by ${stableLagMs} ms`;
@@ -535,7 +548,7 @@ function readerCheck({ stableLagMs, isPartial }: Traffic, table: RoutingTable): 
   return { ...check, ...(isPartial ? { value: 'unknown', verdict: 'none' } : { value, verdict: 'ok' }) };
 }
 
-function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus | undefined): Check {
+function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus | undefined): OverviewCheck {
   const versions = [...new Set(statuses.map(({ version }) => version))].sort();
   const check = {
     title: 'Versions',
@@ -548,7 +561,11 @@ function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus
 }
 
 /** Returns one check for each kind of active alarm. */
-function alarmChecks(statuses: readonly GetStatusResponse[], { nodes }: ClusterView, { atUnixMs }: Moment): Check[] {
+function alarmChecks(
+  statuses: readonly GetStatusResponse[],
+  { nodes }: ClusterReport,
+  { atUnixMs }: Moment,
+): OverviewCheck[] {
   const all = statuses.flatMap(({ name, alarms }) => alarms.map((alarm) => ({ name, ...alarm })));
   if (all.length === 0) {
     const isWhole = nodes.every(({ state }) => state !== 'unreachable');

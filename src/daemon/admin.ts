@@ -20,7 +20,7 @@ import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
-import { AdminServer, type Check } from '../telemetry/admin-server.js';
+import { AdminServer, type ReadinessCheck } from '../telemetry/admin-server.js';
 import { fetchStatuses, type QueryOptions } from '../telemetry/cluster-health.js';
 import { type DebugOptions, Profiler, type Slice } from '../telemetry/debug-handler.js';
 import { eventLogger } from '../telemetry/log.js';
@@ -49,7 +49,7 @@ type QueryNodes = <Answer extends { readonly address: string }>(
 /** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {
   readonly metrics: Metrics;
-  readonly checks: readonly Check[];
+  readonly checks: readonly ReadinessCheck[];
   /** The pages under /debug. */
   readonly pages: Pages;
   readonly observe: Observer<Event>;

@@ -8,7 +8,7 @@ import { stableAfterMsOf } from '../model/stable.js';
 import { isSame, type Version } from '../model/version.js';
 import type { PlacementPort, PlannedMove } from '../store/arbiter-port.js';
 import type { StoreNode } from '../store/node.js';
-import type { Result } from '../store/state/result.js';
+import type { ApplyResult } from '../store/state/result.js';
 import type { Alloc, StoreState } from '../store/state/state.js';
 
 /** Maximum ranges in one decision. At about 100 bytes each, the entry stays far below a peer's frame limit. */
@@ -129,6 +129,6 @@ function movesThatFit(state: StoreState, moves: readonly Move[]): readonly Move[
   return fitting;
 }
 
-function refusalOf({ result }: { readonly result: Result }): string | undefined {
+function refusalOf({ result }: { readonly result: ApplyResult }): string | undefined {
   return result.type === 'refused' ? result.why : undefined;
 }

@@ -53,7 +53,7 @@ interface WatchedFiles {
   readonly close: () => void;
 }
 
-interface WatchOptions {
+interface FileWatchOptions {
   readonly clock: Clock;
   readonly log: ComponentLog<'security'>;
   /** The host at which other nodes dial this one, if any do. */
@@ -67,7 +67,7 @@ interface WatchOptions {
  * identity in use is logged once and ignored. Each load warns if the certificate expires soon. Throws INVALID_ARGUMENT
  * if the files are invalid at the start.
  */
-export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: WatchOptions): WatchedFiles {
+export function watchTlsFiles(files: TlsFiles, { clock, log, host, onChecked }: FileWatchOptions): WatchedFiles {
   let loaded = readTls(files);
   const identity = new TlsIdentity(loaded, { allowsNoRoots: true });
   for (const reason of identity.problems)

@@ -83,7 +83,7 @@ export interface GatewayCall extends OperationTerms {
  * Operations, or the errors that reject them. Each is read once, and all but the first only when there is room, so a
  * batch that waits need not be decoded yet. An array is a batch.
  */
-export interface Batch<Type extends OperationType> {
+export interface OperationBatch<Type extends OperationType> {
   readonly length: number;
   at(index: number): OperationOf<Type, Target> | SeqError | undefined;
 }
@@ -162,7 +162,7 @@ export class Backend {
    * rejects only for a bug.
    */
   async performEach<Type extends OperationType>(
-    batch: Batch<Type>,
+    batch: OperationBatch<Type>,
     call: GatewayCall,
     onOutcome: (index: number, outcome: Outcome<Type>) => void,
   ): Promise<void> {
@@ -212,7 +212,10 @@ export class Backend {
   }
 
   /** Does performEach(), and returns the outcomes in order. */
-  async performAll<Type extends OperationType>(batch: Batch<Type>, call: GatewayCall): Promise<Outcome<Type>[]> {
+  async performAll<Type extends OperationType>(
+    batch: OperationBatch<Type>,
+    call: GatewayCall,
+  ): Promise<Outcome<Type>[]> {
     const outcomes: Outcome<Type>[] = [];
     await this.performEach<Type>(batch, call, (index, outcome) => {
       outcomes[index] = outcome;

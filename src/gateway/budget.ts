@@ -32,7 +32,7 @@ interface Patience {
   readonly signal?: CancelSignal | undefined;
 }
 
-interface Waiter {
+interface BudgetWaiter {
   readonly holder: Holder;
   readonly amount: number;
   readonly finish: (error?: SeqError) => void;
@@ -45,7 +45,7 @@ export class Budget {
   readonly #held: Shares;
   readonly #waiting: Shares;
   /** The waiters of each connection or name, oldest first. The queue that was served last is at the end. */
-  readonly #queues = new Map<string, Set<Waiter>>();
+  readonly #queues = new Map<string, Set<BudgetWaiter>>();
   #isWakeDue = false;
 
   /** `waitingMax` limits the amount that callers may be waiting for. It has shares too. */
@@ -79,7 +79,7 @@ export class Budget {
     if (!this.#queues.has(key) && this.#tryTake(holder, amount)) return undefined;
     if (patience.signal?.aborted) return Promise.reject(callerLeftError());
     if (!this.#waiting.allows(holder, amount)) return Promise.reject(this.#refusal(holder));
-    const queue = this.#queues.get(key) ?? new Set<Waiter>();
+    const queue = this.#queues.get(key) ?? new Set<BudgetWaiter>();
     this.#queues.set(key, queue);
     this.#waiting.add(holder, amount);
     return new Promise((resolve, reject) => {

@@ -12,7 +12,7 @@ export interface DrainLimits {
 export const DRAIN_LIMITS: DrainLimits = { quietMs: 1_000, quietWaitMaxMs: 8_000, drainMs: 5_000 };
 
 /** Tells a gateway that is about to stop when its load balancers have stopped sending calls. */
-export class Drain {
+export class GatewayDrain {
   readonly #clock: Clock;
   readonly #limits: DrainLimits;
   /** `undefined` unless the gateway is draining. */

@@ -1,6 +1,6 @@
 import { SeqError } from '../base/errors.js';
 import type { Backend } from './backend.js';
-import type { Drain } from './drain.js';
+import type { GatewayDrain } from './drain.js';
 
 /** The retry delay suggested while the node is starting. */
 const STARTING_RETRY_AFTER_MS = 200;
@@ -22,7 +22,7 @@ export interface Gateway {
 export type Unreadiness = 'starting' | 'draining' | 'cut off from its cluster';
 
 /** `backend` is `undefined` until the node has started. */
-export function unreadinessOf(backend: Backend | undefined, drain: Drain): Unreadiness | undefined {
+export function unreadinessOf(backend: Backend | undefined, drain: GatewayDrain): Unreadiness | undefined {
   if (backend === undefined) return 'starting';
   if (drain.isDraining) return 'draining';
   return backend.isCutOff() ? 'cut off from its cluster' : undefined;

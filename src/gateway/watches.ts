@@ -6,7 +6,7 @@ import type { Target } from '../client/routing/table.js';
 import { StableTracker, track, withTracked } from '../client/stable-tracker.js';
 import type { Subscriptions } from '../client/transport/watch.js';
 import { shortestMs } from '../model/lease.js';
-import type { Outcome, Stability } from '../model/operation.js';
+import type { Outcome, StabilityResult } from '../model/operation.js';
 import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
 
@@ -24,7 +24,7 @@ export interface WatchLimits {
 }
 
 /** One caller's interest in one counter. */
-export interface Listener {
+export interface WatchListener {
   readonly holder: Holder;
   /** The caller's cursor. A known stable number is at least this, unless `latest` is below it. */
   readonly after: bigint;
@@ -34,12 +34,12 @@ export interface Listener {
   readonly onOutage?: (error: SeqError) => void;
 }
 
-interface Watched {
+interface SharedWatch {
   readonly target: Target;
   readonly tracker: StableTracker;
-  readonly listeners: Set<Listener>;
+  readonly listeners: Set<WatchListener>;
   /** The owner's last event and when it arrived. */
-  last: { readonly answer: Stability; readonly at: Instant } | undefined;
+  last: { readonly answer: StabilityResult; readonly at: Instant } | undefined;
   /** Set while no owner is reporting on the counter. It has an error once that has lasted for OUTAGE_MS. */
   outage: { readonly cancel: () => void; error?: SeqError } | undefined;
   /** An error that ended the watch, and that no listener has heard yet. */
@@ -58,9 +58,9 @@ export class Watches {
   readonly #watchesMax: number;
   readonly #watches: Budget;
   readonly #subscriptions: Budget;
-  readonly #watched = new Map<Target, Watched>();
+  readonly #watched = new Map<Target, SharedWatch>();
   /** The watches without a listener, oldest first, with the time at which they end. They count for nobody. */
-  readonly #lingering = new Map<Watched, number>();
+  readonly #lingering = new Map<SharedWatch, number>();
   #cancelSweep: (() => void) | undefined;
 
   constructor(subscriptions: Pick<Subscriptions, 'subscribe'>, limits: WatchLimits, host: BudgetHost) {
@@ -78,7 +78,7 @@ export class Watches {
    * Tells a listener a counter's states until the returned function is called. A known state is told BEFORE this
    * returns. Throws RESOURCE_EXHAUSTED if the caller's share of watches or of subscriptions is full.
    */
-  listen(target: Target, listener: Listener): () => void {
+  listen(target: Target, listener: WatchListener): () => void {
     const { holder } = listener;
     const known = this.#watched.get(target);
     this.#subscriptions.take(holder, 1);
@@ -110,10 +110,10 @@ export class Watches {
     for (const watched of this.#watched.values()) this.#end(watched);
   }
 
-  #open(target: Target): Watched {
+  #open(target: Target): SharedWatch {
     const [oldest] = this.#watched.size < this.#watchesMax ? [] : this.#lingering.keys();
     if (oldest !== undefined) this.#end(oldest);
-    const watched: Watched = {
+    const watched: SharedWatch = {
       target,
       tracker: new StableTracker(),
       listeners: new Set(),
@@ -147,7 +147,7 @@ export class Watches {
     return watched;
   }
 
-  #noteOutage(watched: Watched): void {
+  #noteOutage(watched: SharedWatch): void {
     watched.outage ??= {
       cancel: this.#source.clock.after(OUTAGE_MS, () => {
         const error = new SeqError('UNAVAILABLE', `the owner has not answered for ${OUTAGE_MS} ms`);
@@ -157,12 +157,12 @@ export class Watches {
     };
   }
 
-  #endOutage(watched: Watched): void {
+  #endOutage(watched: SharedWatch): void {
     watched.outage?.cancel();
     watched.outage = undefined;
   }
 
-  #tell({ last, tracker }: Watched, listeners: Iterable<Listener>): void {
+  #tell({ last, tracker }: SharedWatch, listeners: Iterable<WatchListener>): void {
     if (last === undefined) return;
     // The wait counts from the arrival, on the clock that has advanced least.
     const passedMs = Math.max(0, Math.floor(shortestMs(last.at, this.#source.clock.now())));
@@ -172,7 +172,7 @@ export class Watches {
   }
 
   /** A reader whose other counters have news all the time is between two polls, so the error waits for the next. */
-  #fail(watched: Watched, error: SeqError): void {
+  #fail(watched: SharedWatch, error: SeqError): void {
     watched.error = error;
     watched.stop();
     const listeners = [...watched.listeners];
@@ -182,7 +182,7 @@ export class Watches {
     for (const { onState } of listeners) onState(forCaller(error));
   }
 
-  #remove(watched: Watched, listener: Listener): void {
+  #remove(watched: SharedWatch, listener: WatchListener): void {
     if (!watched.listeners.delete(listener)) return;
     this.#subscriptions.release(listener.holder, 1);
     if (watched.listeners.size > 0 || watched.payer === undefined) return;
@@ -202,7 +202,7 @@ export class Watches {
     this.#cancelSweep = this.#lingering.size === 0 ? undefined : clock.after(SWEEP_EVERY_MS, () => this.#sweep());
   }
 
-  #end(watched: Watched): void {
+  #end(watched: SharedWatch): void {
     watched.stop();
     this.#endOutage(watched);
     this.#lingering.delete(watched);

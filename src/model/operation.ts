@@ -51,7 +51,7 @@ export interface Results {
   advance: Current;
   reserve: Reserved;
   settle: Settled;
-  stable: Stability;
+  stable: StabilityResult;
 }
 
 export type Result = Results[OperationType];
@@ -196,17 +196,17 @@ export interface Reserved {
   readonly epoch: Epoch;
 }
 
-export type SettleOutcome = 'inTime' | 'late' | 'unknown';
+export type SettleVerdict = 'inTime' | 'late' | 'unknown';
 
 export interface Settled {
   readonly type: 'settled';
-  readonly outcome: SettleOutcome;
+  readonly outcome: SettleVerdict;
   /** The reserved number, or 0 if the owner knows none. */
   readonly seq: bigint;
   readonly epoch: Epoch;
 }
 
-export interface Stability {
+export interface StabilityResult {
   readonly type: 'stability';
   /** No record at or below it can still appear in time. `undefined` if this owner does not know yet. */
   readonly stable: bigint | undefined;

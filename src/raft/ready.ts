@@ -1,11 +1,11 @@
 import type { RaftLog } from './log.js';
 import type { Message } from './message.js';
 import type { ReadState } from './read-queue.js';
-import type { Entry, EntryId, HardState, Index, NodeId, Role, Snapshot, Term } from './types.js';
+import type { Entry, EntryId, HardState, Index, NodeId, RaftRole, Snapshot, Term } from './types.js';
 
 /** Volatile state, which is not persisted. */
 export interface SoftState {
-  readonly role: Role;
+  readonly role: RaftRole;
   readonly leaderId: NodeId | undefined;
 }
 

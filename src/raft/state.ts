@@ -7,7 +7,7 @@ import { Progress } from './progress.js';
 import type { JointVoters } from './quorum.js';
 import { ReadQueue, type ReadRequest, type ReadState } from './read-queue.js';
 import { Outbox, type Ready, type VisibleState } from './ready.js';
-import type { ConfState, HardState, Index, NodeId, Role, Snapshot, Term } from './types.js';
+import type { ConfState, HardState, Index, NodeId, RaftRole, Snapshot, Term } from './types.js';
 
 export type RaftOptions = RequiredOptions & Partial<RaftModes> & Hooks;
 
@@ -58,7 +58,7 @@ export class RaftState {
   // The driver, the checkers and the tests read these fields. Only the files of this folder write them.
   term: Term;
   votedFor: NodeId | undefined;
-  role: Role = 'follower';
+  role: RaftRole = 'follower';
   leaderId: NodeId | undefined;
   tracked: Tracked;
   votes = new Map<NodeId, boolean>();

@@ -72,7 +72,7 @@ export interface Snapshot extends EntryId {
   readonly data: Uint8Array;
 }
 
-export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader';
+export type RaftRole = 'follower' | 'preCandidate' | 'candidate' | 'leader';
 
 /** The protobuf size of an entry in bytes. The limits on messages and queues count this size. */
 export function sizeOf({ index, term, type, data }: Entry): number {

@@ -61,7 +61,7 @@ interface Requests {
 }
 
 export type UnaryRequest = Requests[OperationType];
-export type BatchRequest = wire.NextManyRequest | wire.NextManyKeysRequest;
+export type NextBatchRequest = wire.NextManyRequest | wire.NextManyKeysRequest;
 export type ManyRequest = wire.ReserveManyRequest | wire.SettleManyRequest | wire.StableManyRequest;
 
 /** `Counter` is how a server refers to a counter. */
@@ -247,7 +247,7 @@ export function encodeResult(result: Result, { routing, routingDelta }: RoutingU
   }
 }
 
-export function namesOf(request: BatchRequest): readonly (bigint | string)[] {
+export function namesOf(request: NextBatchRequest): readonly (bigint | string)[] {
   return 'keys' in request ? request.keys : request.uids;
 }
 
@@ -255,7 +255,7 @@ export function namesOf(request: BatchRequest): readonly (bigint | string)[] {
  * Checks the shape of a batch, and returns a function that decodes its items [from, to). An invalid item yields its
  * error, so that it does not fail the others. Throws INVALID_ARGUMENT.
  */
-export function decodeBatch<Counter>(request: BatchRequest, node: Locator<Counter>) {
+export function decodeBatch<Counter>(request: NextBatchRequest, node: Locator<Counter>) {
   const { floors } = request;
   const names = namesOf(request);
   const { length } = names;

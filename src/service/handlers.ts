@@ -17,7 +17,7 @@ import { callerVersionFromWire } from '../rpc/codec/model.js';
 import { encodeBatch, type WatchServerStream } from '../rpc/codec/seq-service.js';
 import type { CallContext, Handlers, Service } from '../rpc/server/service.js';
 import {
-  type BatchRequest,
+  type NextBatchRequest,
   decodeBatch,
   decodeMany,
   decodeOperation,
@@ -34,7 +34,7 @@ import {
   type UnaryRequest,
 } from './codec.js';
 
-type Request = UnaryRequest | BatchRequest | ManyRequest;
+type Request = UnaryRequest | NextBatchRequest | ManyRequest;
 /** A server answers without a promise if it need not wait. */
 type Soon<Value> = Value | Promise<Value>;
 
@@ -79,7 +79,7 @@ export interface SeqServer<Counter> {
 
 /** Serves SeqService from a server's operations. */
 export function seqService<Counter>(server: SeqServer<Counter>, handlers: Handlers): Service {
-  const batch = unaryHandler(handlers, (request: BatchRequest, context) => nextMany(server, request, context));
+  const batch = unaryHandler(handlers, (request: NextBatchRequest, context) => nextMany(server, request, context));
   const implementation: Service['implementation'] = {
     nextMany: batch,
     nextManyKeys: batch,
@@ -125,7 +125,7 @@ function one<Counter>(
   });
 }
 
-function nextMany<Counter>(server: SeqServer<Counter>, request: BatchRequest, context: CallContext): Soon<Buffer> {
+function nextMany<Counter>(server: SeqServer<Counter>, request: NextBatchRequest, context: CallContext): Soon<Buffer> {
   const itemCount = namesOf(request).length;
   const keyCount = 'keys' in request ? itemCount : 0;
   const call = { request, context, isStrict: isStrict(request), cost: costOf({ type: 'next' }, itemCount), keyCount };

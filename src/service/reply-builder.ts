@@ -1,7 +1,7 @@
 import { unreachable } from '../base/assert.js';
 import { type ErrorCode, ERRORS, SeqError } from '../base/errors.js';
 import { highOf, lowOf } from '../base/uint64.js';
-import type { Outcome, Result, Stability } from '../model/operation.js';
+import type { Outcome, Result, StabilityResult } from '../model/operation.js';
 import type { Version } from '../model/version.js';
 import { encodeOpsReply, MESSAGE_SCRATCH, type OperationError, RESULT_KIND } from '../rpc/codec/exchange.js';
 import { ColumnBuffer } from '../rpc/codec/protobuf.js';
@@ -146,7 +146,7 @@ export class ReplyBuilder {
   }
 
   /** Sets the details of the answer that is added next. */
-  #putDetails(kind: number, durationMs: number, stability?: Stability): void {
+  #putDetails(kind: number, durationMs: number, stability?: StabilityResult): void {
     const { kinds, durationsMs, stables, tokens } = this.#details;
     const at = this.#answerCount;
     this.#hasDetails = true;

@@ -1,5 +1,5 @@
 import type { AllocId, Incarnation, SectionId } from '../model/ids.js';
-import type { SectionLoad } from './client/types.js';
+import type { RenewalLoad } from './client/types.js';
 
 /** Sections that would move. */
 export interface PlannedMove {
@@ -9,7 +9,7 @@ export interface PlannedMove {
   readonly reason: string;
 }
 
-export interface RequestOptions {
+export interface ArbiterRequestOptions {
   /** The text for the audit trail, or '' if the operator gave none. */
   readonly reason: string;
   readonly isDryRun: boolean;
@@ -30,9 +30,9 @@ export interface PlacementPort {
   move(
     range: { readonly firstSection: number; readonly sectionCount: number },
     to: AllocId,
-    options: RequestOptions,
+    options: ArbiterRequestOptions,
   ): Promise<readonly PlannedMove[]>;
-  rebalance(options: RequestOptions): Promise<readonly PlannedMove[]>;
+  rebalance(options: ArbiterRequestOptions): Promise<readonly PlannedMove[]>;
   /** Time until the incarnation's lease has certainly expired, or 0 if it has. */
   waitLeftMs(incarnation: Incarnation): number;
   callsPerSecond(incarnation: Incarnation): number;
@@ -48,7 +48,7 @@ export interface LeaseAuthority {
    * Records a renewal in the turn that sends the reply. The AllocSvr reports its hottest sections (`loads`) and how
    * many numbers would be skipped if it failed now (`unusedCount`).
    */
-  recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void;
+  recordRenewal(incarnation: Incarnation, loads: readonly RenewalLoad[], unusedCount: bigint): void;
   /** Time since the last renewal that this leader granted, or `undefined` if there was none. */
   heardMsAgo(incarnation: Incarnation): number | undefined;
   /** Time until the incarnation's lease has certainly expired. A new leader counts from its election. */

@@ -6,7 +6,7 @@ import type { Observer } from '../base/observer.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import type { StoreEvent } from './events.js';
 import type { Command } from './state/command.js';
-import type { Result } from './state/result.js';
+import type { ApplyResult } from './state/result.js';
 import { syncDirectory } from './storage/data-dir.js';
 import { refusalError } from './state/result.js';
 
@@ -67,7 +67,7 @@ export interface LevelPort {
   allocs(): readonly { readonly id: AllocId; readonly incarnation: Incarnation }[];
   /** Throws NOT_LEADER with a redirect unless this node is the leader. */
   requireLeading(): void;
-  propose(command: Command): Promise<{ readonly result: Result }>;
+  propose(command: Command): Promise<{ readonly result: ApplyResult }>;
 }
 
 /**

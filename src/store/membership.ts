@@ -5,7 +5,7 @@ import { majorityOf } from '../raft/quorum.js';
 import type { NodeId } from '../raft/types.js';
 import type { Command } from './state/command.js';
 import { confChangeOf, type MembershipChange, refuseMembershipChange } from './state/membership-change.js';
-import type { Refusal, Result } from './state/state-machine.js';
+import type { Refusal, ApplyResult } from './state/state-machine.js';
 import type { MemberEntry, StoreState } from './state/state.js';
 import { refusalError } from './state/result.js';
 
@@ -69,8 +69,8 @@ export interface GroupPort {
   /** Throws NOT_LEADER with a redirect unless this node is the leader. */
   requireLeading(): void;
   readonly isLeading: boolean;
-  changeMembers(change: ConfChange): Promise<{ readonly result: Result }>;
-  propose(command: Command): Promise<{ readonly result: Result }>;
+  changeMembers(change: ConfChange): Promise<{ readonly result: ApplyResult }>;
+  propose(command: Command): Promise<{ readonly result: ApplyResult }>;
 }
 
 /**
@@ -243,6 +243,6 @@ function roleOf({ confState }: RaftCore, id: NodeId): MemberRole {
   return confState.votersOutgoing.includes(id) ? 'leaving' : 'learner';
 }
 
-function throwRefusal(result: Result | Refusal): void {
+function throwRefusal(result: ApplyResult | Refusal): void {
   if (result.type === 'refused') throw refusalError(result);
 }

@@ -27,7 +27,7 @@ import type { Command, Member } from './state/command.js';
 import { Divergence } from './state/consistency-check.js';
 import type { MembershipChange } from './state/membership-change.js';
 import { type AppliedEntry, Replica } from './state/replica.js';
-import type { Result } from './state/state-machine.js';
+import type { ApplyResult } from './state/state-machine.js';
 import type { StoreState } from './state/state.js';
 import { type Identity, isJoiningMember } from './storage/data-dir.js';
 import { CorruptionError } from './storage/errors.js';
@@ -101,7 +101,7 @@ export class StoreNode {
   readonly level: LevelKeeper;
   readonly #options: StoreNodeOptions;
   readonly #replica: Replica;
-  readonly #driver: RaftDriver<Result>;
+  readonly #driver: RaftDriver<ApplyResult>;
   readonly #bootstrapper: Bootstrapper;
   readonly #group: GroupAdmin;
   readonly #divergence = new Divergence();
@@ -123,7 +123,7 @@ export class StoreNode {
     this.#replica = new Replica(opened.state, (applied) => this.#onApplied(applied));
     if (this.state.cluster !== undefined) checkMembers(this.state, opened.confState);
     this.transport = this.#makeTransport();
-    this.#driver = new RaftDriver<Result>({
+    this.#driver = new RaftDriver<ApplyResult>({
       raft: { id: identity.nodeId, ...ticksOf(options), ...RAFT_LIMITS, random },
       tickMs: tickMsOf(options),
       hardState: opened.hardState,
@@ -213,7 +213,7 @@ export class StoreNode {
   }
 
   /** The Raft driver's stats and its number of pending proposals. */
-  get work(): Pick<RaftDriver<Result>, 'stats' | 'pendingCount'> {
+  get work(): Pick<RaftDriver<ApplyResult>, 'stats' | 'pendingCount'> {
     return this.#driver;
   }
 
@@ -242,7 +242,7 @@ export class StoreNode {
    * The `cause` of an arbiter's decision is added to this node's event for the entry. It is NOT written to the log:
    * only the proposer counts a decision, and the entry stays byte for byte what release 0.1.0 writes.
    */
-  async propose(command: Command, cause?: string): Promise<Applied<Result>> {
+  async propose(command: Command, cause?: string): Promise<Applied<ApplyResult>> {
     if (isDecision(command)) this.#lastDecision = { arbiterTerm: command.arbiterTerm, basedOn: command.basedOn, cause };
     try {
       return await this.#driver.propose(encodeCommand(command));
@@ -266,7 +266,7 @@ export class StoreNode {
   }
 
   /** Resolves once the change is committed and applied here. Rejects as RaftDriver.changeMembers does. */
-  async changeMembers(change: ConfChange): Promise<Applied<Result>> {
+  async changeMembers(change: ConfChange): Promise<Applied<ApplyResult>> {
     try {
       return await this.#driver.changeMembers(change);
     } catch (error) {
@@ -576,7 +576,7 @@ function emitChange(change: MembershipChange, observe: Observer<StoreEvent>): vo
   if (change.type === 'remove') observe({ type: 'memberRemoved', nodeId: change.id });
 }
 
-function emitCommand(command: Command, result: Result, { version, cause, observe }: EventContext): void {
+function emitCommand(command: Command, result: ApplyResult, { version, cause, observe }: EventContext): void {
   if (command.type === 'init')
     observe({ type: 'initialised', clusterId: command.clusterId, sectionCount: sectionCountOf(command.geometry) });
   if (command.type === 'register')

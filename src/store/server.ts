@@ -5,7 +5,7 @@ import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import { ActiveAlarms } from '../model/alarms.js';
 import type { LeaseTerms } from '../model/lease.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
-import { Health } from '../rpc/server/health.js';
+import { GrpcHealth } from '../rpc/server/health.js';
 import { type RpcServer, type ServerStats, sumServerStats } from '../rpc/server/server.js';
 import { Handlers, type Service } from '../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../rpc/transport.js';
@@ -13,7 +13,7 @@ import { type DiskUse, storeAdminService, storeStatus } from './api/admin-servic
 import { placementService } from './api/placement-service.js';
 import { RouteHistory } from './api/route-history.js';
 import { assignmentOf, storeRouteService, storeService } from './api/store-service.js';
-import { Watchers } from './api/watchers.js';
+import { TableWatchers } from './api/watchers.js';
 import type { LeaseAuthority, PlacementPort } from './arbiter-port.js';
 import type { Bootstrap, ConfiguredMember } from './bootstrap.js';
 import { levelNotesFile } from './cluster-level.js';
@@ -87,16 +87,16 @@ export class StoreServer {
   /** Builds the reply to GetStatus. */
   readonly status: () => GetStatusResponse;
   readonly #servers: readonly RpcServer[];
-  readonly #health: Health;
-  readonly #watchers: Watchers;
+  readonly #health: GrpcHealth;
+  readonly #watchers: TableWatchers;
   readonly #authority: Authority;
 
   private constructor(parts: {
     readonly node: StoreNode;
     readonly status: () => GetStatusResponse;
     readonly servers: readonly RpcServer[];
-    readonly health: Health;
-    readonly watchers: Watchers;
+    readonly health: GrpcHealth;
+    readonly watchers: TableWatchers;
     readonly authority: Authority;
   }) {
     this.node = parts.node;
@@ -138,11 +138,11 @@ export class StoreServer {
     const { clock, observe, onFatal, wire = grpcTransport, peerWire = wire } = options;
     const node = new StoreNode({ ...options, wire: peerWire, identity, opened });
     const { authority, placement } = options.makeArbiter(node);
-    const watchers = new Watchers({
+    const watchers = new TableWatchers({
       assignmentOf: (caller, query) => assignmentOf(node, caller, query),
       version: () => node.state.version,
     });
-    const health = new Health(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
+    const health = new GrpcHealth(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
     node.listen(leadershipListener({ node, authority, watchers, health }));
     const routes = recordRoutes(node, clock);
 
@@ -228,8 +228,8 @@ export class StoreServer {
 function leadershipListener(parts: {
   node: StoreNode;
   authority: Authority;
-  watchers: Watchers;
-  health: Health;
+  watchers: TableWatchers;
+  health: GrpcHealth;
 }): StoreNodeListener {
   const { node, authority, watchers, health } = parts;
   return {

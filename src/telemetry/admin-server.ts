@@ -24,7 +24,7 @@ const REQUESTS_PER_CONNECTION_MAX = 100;
 const TEXT = 'text/plain; charset=utf-8';
 
 /** A condition that must hold for the node to be ready. */
-export interface Check {
+export interface ReadinessCheck {
   readonly name: string;
   /** If set, the check counts only when the query has this parameter. */
   readonly onlyFor?: string;
@@ -42,7 +42,7 @@ export interface ConsolePort {
 export interface AdminServerOptions extends PortOptions {
   /** Rendered for each scrape. Concurrent scrapes share one rendering. */
   readonly metrics: { readonly contentType: string; render(): Promise<string> };
-  readonly checks: readonly Check[];
+  readonly checks: readonly ReadinessCheck[];
   /** The /debug endpoints. They are restricted to admins or, without TLS, to callers on this machine. */
   readonly debug: DebugOptions;
   readonly console?: ConsolePort;

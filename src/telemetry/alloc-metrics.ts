@@ -358,9 +358,9 @@ function countOf({ leftOutCount }: ThrottledEvent): number {
 
 /** The outcomes of a request for numbers. 'moved' is NOT_OWNER, after which the client retries at the owner. */
 const RESULTS = ['ok', 'moved', 'unavailable', 'overloaded', 'timeout', 'invalid', 'other'] as const;
-type Result = (typeof RESULTS)[number];
+type ResultLabel = (typeof RESULTS)[number];
 
-const RESULT_OF: Readonly<Record<ErrorCode, Result>> = {
+const RESULT_OF: Readonly<Record<ErrorCode, ResultLabel>> = {
   NOT_OWNER: 'moved',
   UNAVAILABLE: 'unavailable',
   CLOSED: 'unavailable',
@@ -376,7 +376,7 @@ const RESULT_OF: Readonly<Record<ErrorCode, Result>> = {
   WOULD_LOSE_QUORUM: 'other',
 };
 /** The outcome for each gRPC status code (rpc/status.ts). */
-const RESULT_OF_STATUS: Readonly<Record<number, Result>> = {
+const RESULT_OF_STATUS: Readonly<Record<number, ResultLabel>> = {
   0: 'ok',
   3: 'invalid',
   4: 'timeout',
@@ -424,8 +424,8 @@ export function addRequestMetrics(
 export function requestsOf(
   answers: FrameStats | undefined,
   methods: readonly MethodCounts[],
-): Readonly<Record<Result, number>> {
-  const counts = Object.fromEntries(RESULTS.map((result) => [result, 0])) as Record<Result, number>;
+): Readonly<Record<ResultLabel, number>> {
+  const counts = Object.fromEntries(RESULTS.map((result) => [result, 0])) as Record<ResultLabel, number>;
   if (answers !== undefined) {
     counts.ok += answers.answeredCount;
     for (const [code, result] of Object.entries(RESULT_OF)) {

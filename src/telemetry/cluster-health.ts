@@ -77,7 +77,7 @@ export interface NodeView {
   readonly error: string | undefined;
 }
 
-export interface ClusterView {
+export interface ClusterReport {
   readonly clusterId: string;
   readonly health: ClusterHealth;
   /** One sentence per problem. */
@@ -127,7 +127,7 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
 }
 
 /** Derives the node rows and the overall health from an inspection. */
-export function viewOf({ table, answers }: Inspection): ClusterView {
+export function viewOf({ table, answers }: Inspection): ClusterReport {
   const byAddress = new Map(answers.map((answer) => [answer.address, answer]));
   const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
   const leader = leaderAmong(answers);
@@ -206,7 +206,7 @@ export function isCaughtUp({ lag }: StoreMember, { commitIndex, appliedIndex }: 
   return lag >= 0n && lag <= CAUGHT_UP_LAG_MAX && commitIndex - appliedIndex <= CAUGHT_UP_LAG_MAX;
 }
 
-function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): ClusterView['redundancy'] {
+function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): ClusterReport['redundancy'] {
   const voters = members.filter(({ role }) => role === 'voter');
   const voting = voters.filter(
     ({ address, isActive }) =>
@@ -220,7 +220,7 @@ function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): Clu
 }
 
 /** A cluster that has only one node of a role never had redundancy, and gets no warning. */
-function redundancyWarnings(redundancy: ClusterView['redundancy'], nodes: readonly NodeView[]): string[] {
+function redundancyWarnings(redundancy: ClusterReport['redundancy'], nodes: readonly NodeView[]): string[] {
   const stores = nodes.filter(
     ({ role, state }) => role === 'store' && !['learner', 'joining', 'removed'].includes(state),
   );
@@ -261,7 +261,7 @@ export function sharedAddressProblems(allocs: readonly { readonly id: string; re
     );
 }
 
-function pauseText({ reason, since }: NonNullable<ClusterView['pause']>): string {
+function pauseText({ reason, since }: NonNullable<ClusterReport['pause']>): string {
   const details = [since === undefined ? '' : ` since ${since}`, reason === '' ? '' : ` (${reason})`].join('');
   return `the arbiter is paused${details}: the sections of a failed AllocSvr get no new owner`;
 }

@@ -53,7 +53,7 @@ export function checkHistory(operations: readonly AnyOperation[]): CheckResult {
     const counter = counterOf(pair.operation);
     violations.push({ kind, ...(typeof counter === 'string' ? { key: counter } : { uid: counter }), ...pair, why });
   };
-  const columns = new Columns(operations);
+  const columns = new HistoryColumns(operations);
   const counts = { answered: 0, unknown: 0 };
   for (const group of byCounter(columns, counts, report).values()) {
     const answers = answersOf(columns, group);
@@ -72,8 +72,8 @@ export interface CheckResult {
   readonly unknownCount: number;
 }
 
-type Pair = Pick<Violation, 'earlier' | 'operation'>;
-type Report = (kind: Violation['kind'], pair: Pair, why: string) => void;
+type ViolatingPair = Pick<Violation, 'earlier' | 'operation'>;
+type Report = (kind: Violation['kind'], pair: ViolatingPair, why: string) => void;
 
 /** The operations of one counter. Answered operations are indexes into the columns; incomparable ones are omitted. */
 interface Group {
@@ -86,7 +86,7 @@ interface Group {
 
 /** Groups and counts the operations, fills the columns and validates each answer on its own, all in one pass. */
 function byCounter(
-  columns: Columns,
+  columns: HistoryColumns,
   counts: { answered: number; unknown: number },
   report: Report,
 ): ReadonlyMap<bigint | string, Group> {
@@ -304,7 +304,7 @@ function at<Item>(list: ArrayLike<Item>, index: number): Item {
  * A history in columnar form. With a million operations, memory access dominates, and visiting the objects by counter
  * would cause a cache miss for each.
  */
-class Columns {
+class HistoryColumns {
   readonly operations: readonly AnyOperation[];
   readonly firsts: BigInt64Array;
   readonly ends: BigInt64Array;
@@ -355,7 +355,7 @@ interface Answers {
 
 /** Extracts the answers of one counter. `ranges` and `values` are indexes into the columns. */
 function answersOf(
-  columns: Columns,
+  columns: HistoryColumns,
   { ranges, values }: { readonly ranges: readonly number[]; readonly values: readonly number[] },
 ): Answers {
   const rows = ranges.concat(values);

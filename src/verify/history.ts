@@ -7,15 +7,15 @@ const SHOWN_MAX = 60;
 const CALLS = ['next', 'current', 'advance'] as const;
 
 /** A call for a uid. */
-export type Operation = Call & { readonly uid: bigint; readonly key?: undefined };
+export type RecordedOperation = RecordedCall & { readonly uid: bigint; readonly key?: undefined };
 
 /** A call for a key. Key '42' and uid 42 are different counters. */
-export type KeyOperation = Call & { readonly key: string; readonly uid?: undefined };
+export type KeyOperation = RecordedCall & { readonly key: string; readonly uid?: undefined };
 
-export type AnyOperation = Operation | KeyOperation;
+export type AnyOperation = RecordedOperation | KeyOperation;
 
 /** One call as its caller saw it. A range is one operation, and so is each item of a `nextMany`. */
-interface Call {
+interface RecordedCall {
   readonly id: number;
   readonly client: string;
   readonly call: 'next' | 'current' | 'advance';
@@ -26,11 +26,11 @@ interface Call {
   /** Times on the recorder's single monotonic clock, read BEFORE the call and AFTER it returned. */
   readonly invokedNs: number;
   readonly returnedNs: number;
-  readonly outcome: Outcome;
+  readonly outcome: RecordedOutcome;
 }
 
 /** The outcome of a call. */
-export type Outcome =
+export type RecordedOutcome =
   /** `next`: the numbers [first, last]. */
   | { readonly type: 'numbers'; readonly first: bigint; readonly last: bigint }
   /** `current`: the last number, or an upper bound unless `exact`. `advance`: the counter; `exact` is unused. */
@@ -175,14 +175,14 @@ function parseJson(text: string): unknown {
   }
 }
 
-type Fields = Readonly<Record<string, unknown>>;
+type LineFields = Readonly<Record<string, unknown>>;
 
 function entryOf(value: unknown): AnyOperation | Fault {
   const fields = fieldsOf(value, 'a line');
   return 'fault' in fields ? faultOf(fields) : operationOf(fields);
 }
 
-function faultOf(fields: Fields): Fault {
+function faultOf(fields: LineFields): Fault {
   const fault = text(fields, 'fault');
   const fromNs = time(fields, 'fromNs');
   if (fields['toNs'] === undefined) return { fault, fromNs };
@@ -191,7 +191,7 @@ function faultOf(fields: Fields): Fault {
   return { fault, fromNs, toNs };
 }
 
-function operationOf(fields: Fields): AnyOperation {
+function operationOf(fields: LineFields): AnyOperation {
   const call = CALLS.find((name) => name === fields['call']);
   if (call === undefined) throw invalid(`call must be one of ${CALLS.join(', ')}, got ${show(fields['call'])}`);
   const [invokedNs, returnedNs] = [time(fields, 'invokedNs'), time(fields, 'returnedNs')];
@@ -212,13 +212,13 @@ function operationOf(fields: Fields): AnyOperation {
   return call === 'advance' ? { ...operation, to: parseSeq(number(fields, 'to')) } : operation;
 }
 
-function uidOrKeyOf(fields: Fields): { readonly uid: bigint } | { readonly key: string } {
+function uidOrKeyOf(fields: LineFields): { readonly uid: bigint } | { readonly key: string } {
   if (fields['key'] === undefined) return { uid: parseUid(text(fields, 'uid')) };
   if (fields['uid'] !== undefined) throw invalid('an operation must have a uid or a key, got both');
   return { key: parseKey(fields['key']) };
 }
 
-function outcomeOf(fields: Fields, call: AnyOperation['call']): Outcome {
+function outcomeOf(fields: LineFields, call: AnyOperation['call']): RecordedOutcome {
   const { type } = fields;
   if (type === 'refused' || type === 'unknown') return { type, error: text(fields, 'error') };
   if (type === 'numbers' && call === 'next')
@@ -230,32 +230,32 @@ function outcomeOf(fields: Fields, call: AnyOperation['call']): Outcome {
   );
 }
 
-function fieldsOf(value: unknown, name: string): Fields {
+function fieldsOf(value: unknown, name: string): LineFields {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw invalid(`${name} must be an object, got ${Array.isArray(value) ? 'a list' : show(value)}`);
-  return value as Fields;
+  return value as LineFields;
 }
 
-function text(fields: Fields, name: string): string {
+function text(fields: LineFields, name: string): string {
   const value = fields[name];
   if (typeof value !== 'string') throw invalid(`${name} must be text, got ${show(value)}`);
   return value;
 }
 
-function boolean(fields: Fields, name: string): boolean {
+function boolean(fields: LineFields, name: string): boolean {
   const value = fields[name];
   if (typeof value !== 'boolean') throw invalid(`${name} must be true or false, got ${show(value)}`);
   return value;
 }
 
-function time(fields: Fields, name: string): number {
+function time(fields: LineFields, name: string): number {
   const value = numeric(fields[name]);
   if (typeof value !== 'number' || !Number.isSafeInteger(value))
     throw invalid(`${name} must be a whole number of nanoseconds within 2^53, got ${show(fields[name])}`);
   return value;
 }
 
-function integer(fields: Fields, name: string, min: number): number {
+function integer(fields: LineFields, name: string, min: number): number {
   const value = numeric(fields[name]);
   if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min)
     throw invalid(`${name} must be a whole number from ${min}, got ${show(fields[name])}`);
@@ -268,7 +268,7 @@ function numeric(value: unknown): unknown {
 }
 
 /** Accepts any integer of up to 20 digits. The checker reports numbers outside the valid range as violations. */
-function number(fields: Fields, name: string): bigint {
+function number(fields: LineFields, name: string): bigint {
   const value = fields[name];
   if (typeof value !== 'string' || !/^-?\d{1,20}$/.test(value))
     throw invalid(`${name} must be a whole number as text of at most 20 digits, got ${show(value)}`);

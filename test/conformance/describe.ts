@@ -1,11 +1,11 @@
 import type { Ready } from '../../src/raft/core.js';
 import type { Progress } from '../../src/raft/progress.js';
-import type { Entry, HardState, NodeId, Proposal, Role, Snapshot } from '../../src/raft/types.js';
+import type { Entry, HardState, NodeId, Proposal, RaftRole, Snapshot } from '../../src/raft/types.js';
 import { describeConfState, formatSteps, goList, readConfChange } from './conf-text.js';
 import { goQuote } from './go-quote.js';
 import type { MessageView, Place } from './message-view.js';
 
-const ROLE_NAMES: Readonly<Record<Role, string>> = {
+const ROLE_NAMES: Readonly<Record<RaftRole, string>> = {
   follower: 'StateFollower',
   preCandidate: 'StatePreCandidate',
   candidate: 'StateCandidate',
@@ -77,7 +77,7 @@ export function describeEntry(entry: Entry | Proposal): string {
   return `${term}/${index} ${typeName} ${formatSteps(change.steps)}`.trimEnd();
 }
 
-export function describeRole(role: Role): string {
+export function describeRole(role: RaftRole): string {
   return ROLE_NAMES[role];
 }
 

@@ -4,7 +4,7 @@ import type { Applied } from '../../src/raft/driver/driver.js';
 import { LevelKeeper, levelNotesInMemory, NO_LEVEL_NOTES } from '../../src/store/cluster-level.js';
 import { encodeCommand } from '../../src/store/state/command-codec.js';
 import type { Command } from '../../src/store/state/command.js';
-import type { Result } from '../../src/store/state/state-machine.js';
+import type { ApplyResult } from '../../src/store/state/state-machine.js';
 import type { StoreState } from '../../src/store/state/state.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { A, B } from '../harness/fixtures/placement.js';
@@ -80,13 +80,13 @@ export class StageNode {
     return Promise.resolve();
   }
 
-  propose(command: Command): Promise<Applied<Result>> {
+  propose(command: Command): Promise<Applied<ApplyResult>> {
     const result = this.#run(command);
     this.afterProposal();
     return Promise.resolve({ index: this.proposedCount, term: 1, result });
   }
 
-  #run(command: Command): Result {
+  #run(command: Command): ApplyResult {
     this.proposedCount += 1;
     return this.watch.run({ index: this.proposedCount, term: 1, type: 'normal', data: encodeCommand(command) });
   }

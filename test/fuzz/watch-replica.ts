@@ -2,7 +2,7 @@ import { isNewer, NO_VERSION, type Version } from '../../src/model/version.js';
 import type { ConfChange } from '../../src/raft/conf-change.js';
 import type { Entry } from '../../src/raft/types.js';
 import { Replica } from '../../src/store/state/replica.js';
-import type { Result } from '../../src/store/state/state-machine.js';
+import type { ApplyResult } from '../../src/store/state/state-machine.js';
 import type { Section, StoreState } from '../../src/store/state/state.js';
 import { dump } from '../harness/fixtures/store.js';
 import { mustHold, type Outcome } from './target.js';
@@ -36,7 +36,7 @@ export class ReplicaWatch {
   }
 
   /** Throws what the replica throws, after a check that both do. */
-  run(entry: Committed): Result {
+  run(entry: Committed): ApplyResult {
     const results = [this.#one, this.#other].map((replica) => resultOf(replica, entry));
     const [result, same] = results;
     if (result === undefined || same === undefined || 'thrown' in result || 'thrown' in same) {
@@ -76,7 +76,7 @@ export class ReplicaWatch {
     mustHold(isSame(new Replica(records, () => undefined), this.#one), 'a snapshot is the state that it was made of');
   }
 
-  #save(result: Result): void {
+  #save(result: ApplyResult): void {
     const writes = this.#one.takeWrites();
     this.#other.takeWrites();
     if (result.type === 'refused')
@@ -90,7 +90,7 @@ export class ReplicaWatch {
     }
   }
 
-  #checkState(result: Result, entry: Committed): void {
+  #checkState(result: ApplyResult, entry: Committed): void {
     const { sections, version } = this.state;
     mustHold(!isNewer(this.#version, version), 'routingVersion never goes back');
     const mayFall = result.type === 'released';
@@ -120,7 +120,7 @@ export class ReplicaWatch {
   }
 }
 
-type Tried = { readonly of: Result } | { readonly thrown: unknown };
+type Tried = { readonly of: ApplyResult } | { readonly thrown: unknown };
 
 function resultOf(replica: Replica, entry: Committed): Tried {
   try {

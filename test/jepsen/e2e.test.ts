@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import type { SectionId } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../src/model/lease.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/history.js';
+import type { RecordedOperation } from '../../src/verify/history.js';
 import { projectRoot } from '../harness/project-root.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
@@ -116,7 +116,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await cluster.kill(victim);
     const backMs = await Promise.all(sections.map((section) => timeUntilServed(section, fromNs)));
     const worstMs = Math.round(Math.max(...backMs));
-    const isElsewhere = ({ uid }: Operation): boolean => !sections.includes(sectionOf(uid));
+    const isElsewhere = ({ uid }: RecordedOperation): boolean => !sections.includes(sectionOf(uid));
     const elsewhere = nextsSince(fromNs).filter(isElsewhere);
     console.log(
       '      AllocSvr killed: ' +
@@ -162,7 +162,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await untilAgreed();
   });
 
-  function nextsSince(fromNs: number): Operation[] {
+  function nextsSince(fromNs: number): RecordedOperation[] {
     return since(history.operations, fromNs).filter(({ call }) => call === 'next');
   }
 

@@ -6,7 +6,7 @@ import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/history.js';
+import type { RecordedOperation } from '../../src/verify/history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
@@ -223,14 +223,14 @@ describe('a real cluster under load, and what its operators plan', function () {
     return latencies;
   }
 
-  async function stretch(act: () => Promise<void>): Promise<readonly Operation[]> {
+  async function stretch(act: () => Promise<void>): Promise<readonly RecordedOperation[]> {
     const fromNs = history.nowNs();
     await act();
     return since(history.operations, fromNs);
   }
 
   /** Waits until the section has answered again after what was just done to it; all calls since `fromNs`. */
-  async function settled(section: SectionId, fromNs: number): Promise<readonly Operation[]> {
+  async function settled(section: SectionId, fromNs: number): Promise<readonly RecordedOperation[]> {
     const doneNs = history.nowNs();
     await until(`section ${section} answers`, 20_000, () => {
       const later = history.operations.slice(-2_000).filter((call) => isOf(section)(call) && call.invokedNs > doneNs);
@@ -289,7 +289,7 @@ describe('a real cluster under load, and what its operators plan', function () {
   }
 });
 
-function isOf(section: SectionId): (call: Operation) => boolean {
+function isOf(section: SectionId): (call: RecordedOperation) => boolean {
   return ({ uid }) => Number(uid / BigInt(UIDS_PER_SECTION)) === section;
 }
 
@@ -304,7 +304,7 @@ function pausesOf(pausesMs: readonly number[]): {
 }
 
 /** The longest that one of these calls took: for so long its section did not answer. */
-function longestMs(calls: readonly Operation[]): number {
+function longestMs(calls: readonly RecordedOperation[]): number {
   return latencyMs(calls, 1);
 }
 

@@ -2,7 +2,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf, SeqError } from '../../src/base/errors.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/history.js';
+import type { RecordedOperation } from '../../src/verify/history.js';
 import { timelineHtml } from '../../src/verify/timeline.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { History } from '../harness/history/history.js';
@@ -331,7 +331,7 @@ class Run {
     writeFileSync(join(out, 'report.json'), JSON.stringify(report, undefined, 2));
   }
 
-  #answered(): readonly Operation[] {
+  #answered(): readonly RecordedOperation[] {
     return this.#history.operations.filter(isAnswered);
   }
 
@@ -340,10 +340,10 @@ class Run {
   }
 }
 
-function isAnswered({ outcome }: Pick<Operation, 'outcome'>): boolean {
+function isAnswered({ outcome }: Pick<RecordedOperation, 'outcome'>): boolean {
   return outcome.type === 'numbers' || outcome.type === 'value';
 }
 
-function highest(outcome: Operation['outcome']): bigint {
+function highest(outcome: RecordedOperation['outcome']): bigint {
   return outcome.type === 'numbers' ? outcome.last : outcome.type === 'value' ? outcome.seq : 0n;
 }

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { checkHistory } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/history.js';
+import type { RecordedOperation } from '../../src/verify/history.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 
 const UIDS = 100;
@@ -25,10 +25,10 @@ export function sequenceFigures(count: number): string {
 }
 
 /** In the order in which they end, as a recorder has them: ranges, unknown outcomes and exact reads among them. */
-function playedOperations(count: number): Operation[] {
+function playedOperations(count: number): RecordedOperation[] {
   const random = new SeededRandom(1);
   const last = new Map<bigint, bigint>();
-  return Array.from({ length: count }, (_, id): Operation => {
+  return Array.from({ length: count }, (_, id): RecordedOperation => {
     const uid = BigInt(random.below(UIDS));
     const before = last.get(uid) ?? 0n;
     const draw = random.below(100);

@@ -5,7 +5,7 @@ import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { NO_SETS } from '../../src/model/sets.js';
 import type { Handoff, WindowRange } from '../../src/model/window.js';
 import type { Caller, Command } from '../../src/store/state/command.js';
-import type { Result } from '../../src/store/state/result.js';
+import type { ApplyResult } from '../../src/store/state/result.js';
 import { apply } from '../../src/store/state/state-machine.js';
 import { type Alloc, type Section, StoreState } from '../../src/store/state/state.js';
 import { type Bounds, leaseTermsOf } from './bounds.js';
@@ -62,7 +62,7 @@ export interface WindowValue {
 
 export interface Applied {
   readonly store: number;
-  readonly result: Result;
+  readonly result: ApplyResult;
   /** Clients see something else now. */
   readonly isNewVersion: boolean;
 }

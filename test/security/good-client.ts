@@ -2,7 +2,7 @@ import { Canceller } from '../../src/base/cancellation.js';
 import { systemClock } from '../../src/base/clock.js';
 import { systemRandom } from '../../src/base/random.js';
 import { LoadStats, NextCalls, runLoad } from '../../src/cli/bench/load.js';
-import { OrderChecker } from '../../src/cli/bench/order-checker.js';
+import { BenchOrderChecker } from '../../src/cli/bench/order-checker.js';
 import { SeqClient } from '../../src/client/client.js';
 
 const UID_COUNT = 1_000;
@@ -32,7 +32,7 @@ export class GoodClient {
   }
 
   async take(durationMs: number): Promise<GoodFigures> {
-    const orderChecker = new OrderChecker({ firstUid: FIRST_UID, uidCount: UID_COUNT });
+    const orderChecker = new BenchOrderChecker({ firstUid: FIRST_UID, uidCount: UID_COUNT });
     const shared = {
       firstUid: FIRST_UID,
       uidCount: UID_COUNT,

@@ -1,7 +1,7 @@
 import { SeqError } from '../../src/base/errors.js';
 import type { SeqClient } from '../../src/client/client.js';
 import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { AnyOperation, Operation, Outcome } from '../../src/verify/history.js';
+import type { AnyOperation, RecordedOperation, RecordedOutcome } from '../../src/verify/history.js';
 import type { SimCluster } from './cluster.js';
 import { counterAt, counterField, type CounterId, KEYS } from './counter-id.js';
 import type { SimOptions } from './options.js';
@@ -58,14 +58,14 @@ export class Recorder {
     else if (path.endsWith('SeqService/NextMany')) for (const uid of (request as NextManyRequest).uids) of(uid, 1);
   }
 
-  mayHaveHappened(sentMs: number, counter: CounterId, what: Pick<Operation, 'call' | 'count' | 'to'>): void {
+  mayHaveHappened(sentMs: number, counter: CounterId, what: Pick<RecordedOperation, 'call' | 'count' | 'to'>): void {
     const outcome = { type: 'unknown', error: 'UNHEARD' } as const;
     this.record(counter, { client: 'nobody', ...what, invokedNs: Math.floor(sentMs * 1e6), outcome }, this.stamp());
   }
 
   record(
     counter: CounterId,
-    operation: Omit<Operation, 'id' | 'uid' | 'key' | 'returnedNs'>,
+    operation: Omit<RecordedOperation, 'id' | 'uid' | 'key' | 'returnedNs'>,
     returnedNs: number,
   ): void {
     const whole: AnyOperation = { id: this.operations.length, ...counterField(counter), ...operation, returnedNs };
@@ -204,7 +204,8 @@ export class ClientHost {
     const returnedNs = this.#recorder.stamp();
     for (const [at, id] of ids.entries()) {
       const item = items[at] as bigint | SeqError;
-      const outcome: Outcome = item instanceof SeqError ? failure(item) : { type: 'numbers', first: item, last: item };
+      const outcome: RecordedOutcome =
+        item instanceof SeqError ? failure(item) : { type: 'numbers', first: item, last: item };
       this.#record(id, { call: 'next', count: 1, invokedNs, outcome, strict }, returnedNs);
     }
   }
@@ -214,7 +215,7 @@ export class ClientHost {
     {
       strict,
       ...operation
-    }: Pick<Operation, 'call' | 'count' | 'to' | 'invokedNs' | 'outcome'> & { readonly strict: boolean },
+    }: Pick<RecordedOperation, 'call' | 'count' | 'to' | 'invokedNs' | 'outcome'> & { readonly strict: boolean },
     returnedNs = this.#recorder.stamp(),
   ): void {
     if (operation.outcome.type === 'numbers') {
@@ -228,7 +229,7 @@ export class ClientHost {
   }
 }
 
-async function outcomeOf(call: () => Promise<Outcome>): Promise<Outcome> {
+async function outcomeOf(call: () => Promise<RecordedOutcome>): Promise<RecordedOutcome> {
   try {
     return await call();
   } catch (error) {
@@ -237,6 +238,6 @@ async function outcomeOf(call: () => Promise<Outcome>): Promise<Outcome> {
   }
 }
 
-function failure(error: SeqError): Outcome {
+function failure(error: SeqError): RecordedOutcome {
   return { type: error.definite ? 'refused' : 'unknown', error: error.code };
 }

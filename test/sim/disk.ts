@@ -1,5 +1,5 @@
 import type { DataDir, Identity, Quarantine } from '../../src/store/storage/data-dir.js';
-import type { Database, Disk, DiskFile, Operation } from '../../src/store/storage/database.js';
+import type { Database, Disk, DiskFile, DatabaseOperation } from '../../src/store/storage/database.js';
 import { CorruptionError } from '../../src/store/storage/errors.js';
 import type { SeededRandom } from '../harness/seeded-random.js';
 import type { SimProcess } from './process.js';
@@ -176,7 +176,7 @@ export class SimDisk {
 
   #databaseFor(process: SimProcess): Database {
     const read = (): Map<string, Uint8Array> => this.#content.database ?? new Map<string, Uint8Array>();
-    const apply = (operations: readonly Operation[]): void => {
+    const apply = (operations: readonly DatabaseOperation[]): void => {
       const { database } = this.#content;
       if (database === undefined) return;
       if (this.isLying) this.#remember(operations, database);
@@ -185,7 +185,7 @@ export class SimDisk {
         else database.delete(operation.key);
       }
     };
-    const batch = (operations: readonly Operation[]): Promise<void> =>
+    const batch = (operations: readonly DatabaseOperation[]): Promise<void> =>
       this.#write(
         process,
         () => apply(operations),
@@ -259,7 +259,7 @@ export class SimDisk {
     });
   }
 
-  #remember(operations: readonly Operation[], database: ReadonlyMap<string, Uint8Array>): void {
+  #remember(operations: readonly DatabaseOperation[], database: ReadonlyMap<string, Uint8Array>): void {
     const before = new Map<string, Uint8Array | undefined>();
     for (const { key } of operations) if (!before.has(key)) before.set(key, database.get(key));
     this.#lied.push(before);

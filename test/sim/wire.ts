@@ -1,6 +1,6 @@
 import { Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
 import { SeqError } from '../../src/base/errors.js';
-import type { CallOptions, Channel } from '../../src/rpc/client/channel.js';
+import type { ChannelCallOptions, Channel } from '../../src/rpc/client/channel.js';
 import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type CallTarget, setTarget } from '../../src/rpc/misdirected.js';
 import type { RpcServer, ServeOptions } from '../../src/rpc/server/server.js';
@@ -142,7 +142,7 @@ export class SimChannel implements Channel {
   call<Request, Response>(
     method: MethodDefinition<Request, Response>,
     request: Request,
-    options: CallOptions,
+    options: ChannelCallOptions,
   ): Promise<Response> {
     return new Promise((resolve, reject) => {
       const { signal } = options;

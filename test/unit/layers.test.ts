@@ -111,6 +111,14 @@ describe('the layers', () => {
     expect(offences(handMade, (path) => PURE.some((pure) => pure.test(path)), IMPURE)).to.deep.equal([]);
   });
 
+  it('gives each type a name of its own', () => {
+    const names = sources
+      .filter(({ path }) => !path.includes('/gen/'))
+      .flatMap(({ text }) => text.match(/(?<=^(?:export )?(?:abstract )?(?:interface|type|class) )\w+/gm) ?? []);
+    expect(names).to.have.length.greaterThan(500);
+    expect(names.filter((name, at) => names.indexOf(name) !== at)).to.deep.equal([]);
+  });
+
   it('has no index.ts', () => {
     const wrong = handMade.filter(({ path }) => path.endsWith('index.ts'));
     expect(wrong.map(({ path }) => path)).to.deep.equal([]);

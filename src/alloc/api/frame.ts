@@ -32,7 +32,7 @@ const SLOTS = new Int32Array(OPS_PER_FRAME_MAX);
 /** Where each operation's counter lies in the memory of its section. */
 const WORD_INDEXES = new Int32Array(OPS_PER_FRAME_MAX);
 
-interface ServeOptions {
+interface FrameServeOptions {
   readonly now: Instant;
   readonly confirmed?: Confirmed | undefined;
   readonly from?: number;
@@ -64,7 +64,7 @@ export class FrameServer {
    * Checks the lease at `now`, writes the immediate answers to `reply` and returns the operations that must wait. It
    * starts at index `from` and may stop early (see `stoppedAt`). A STRICT frame passes `confirmed`.
    */
-  serve(frame: OpsFrame, { now, confirmed, from = 0 }: ServeOptions): readonly WaitingOp[] {
+  serve(frame: OpsFrame, { now, confirmed, from = 0 }: FrameServeOptions): readonly WaitingOp[] {
     const refusal = this.#node.guard.refusalAt(now);
     if (refusal !== undefined) return this.refuse(frame, refusal, from);
     this.reply.begin();
@@ -161,7 +161,7 @@ export class FrameServer {
   }
 
   /** Alternates between runs of the fast path and single operations of the slow path. */
-  #serveOperations(frame: OpsFrame, { now, confirmed, from = 0 }: ServeOptions): readonly WaitingOp[] {
+  #serveOperations(frame: OpsFrame, { now, confirmed, from = 0 }: FrameServeOptions): readonly WaitingOp[] {
     const node = this.#node;
     let slowPath: SlowPath | undefined;
     let slowCount = 0;

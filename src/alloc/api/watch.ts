@@ -2,7 +2,7 @@ import { Canceller } from '../../base/cancellation.js';
 import { type Clock, every, type Instant } from '../../base/clock.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
-import { parseAfter, type Stability } from '../../model/operation.js';
+import { parseAfter, type StabilityResult } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
@@ -114,7 +114,7 @@ export class Watchers {
   }
 
   /** Returns a counter's stability, the reason why this node cannot tell, or `undefined` while its section moves. */
-  read(counter: CounterLocation, now: Instant): Stability | SeqError | undefined {
+  read(counter: CounterLocation, now: Instant): StabilityResult | SeqError | undefined {
     try {
       return this.#node.tryServe({ type: 'stable', counter, after: 0n, waitMs: 0 }, now);
     } catch (error) {
@@ -241,7 +241,7 @@ interface WatchStreamOptions {
 }
 
 /** One counter on a Watch stream. All times are on the monotonic clock. */
-interface Watch extends Watcher {
+interface StreamWatch extends Watcher {
   readonly id: number;
   /** Whether the caller shows records above the stable number, and so wants to hear of each settle. */
   readonly isEarly: boolean;
@@ -272,7 +272,7 @@ interface Watch extends Watcher {
 export class WatchStream {
   readonly #stream: WatchServerStream;
   readonly #options: WatchStreamOptions;
-  readonly #watches = new Map<number, Watch>();
+  readonly #watches = new Map<number, StreamWatch>();
   readonly #stopHeartbeats: () => void;
   /** The events of this turn. */
   #events: WatchEvent[] = [];
@@ -349,7 +349,7 @@ export class WatchStream {
     if (refusal !== undefined) throw refusal;
     // The key is left out, because it may take more memory than the rest of the watch.
     const { section, slot } = admit(counter, this.#knownVersion);
-    const watch: Watch = {
+    const watch: StreamWatch = {
       id,
       isEarly: early,
       isIdle: false,
@@ -370,7 +370,7 @@ export class WatchStream {
     this.#check(watch, now);
   }
 
-  #check(watch: Watch, now: Instant): void {
+  #check(watch: StreamWatch, now: Instant): void {
     const { watchers, clock } = this.#options;
     watch.isIdle = false;
     if (watch.cancelTimer !== undefined || !this.#maySendAt(now)) return;
@@ -386,7 +386,11 @@ export class WatchStream {
     });
   }
 
-  #report(watch: Watch, { stable, latest, latestStableInMs, epoch, token = 0n }: Stability, nowMs: number): void {
+  #report(
+    watch: StreamWatch,
+    { stable, latest, latestStableInMs, epoch, token = 0n }: StabilityResult,
+    nowMs: number,
+  ): void {
     const { node, watchers } = this.#options;
     const { section, slot } = watch.counter;
     const hasOnlyJumped =
@@ -461,7 +465,7 @@ export class WatchStream {
 }
 
 /** Decides whether a watch is due an event, and notes when its `latest` rose. */
-function hasNews(watch: Watch, { stable = 0n, latest, token }: Stability, nowMs: number): boolean {
+function hasNews(watch: StreamWatch, { stable = 0n, latest, token }: StabilityResult, nowMs: number): boolean {
   if (watch.latest === undefined) return true;
   if (watch.isEarly && latest > watch.after && (token !== watch.token || nowMs >= watch.tokenDueAtMs)) return true;
   if (latest === watch.latest) return stable > watch.after && nowMs >= watch.quietUntilMs;

@@ -31,7 +31,7 @@ export const DEFAULT_ADVANCE_MAX = 2n ** 40n;
 const UIDS_PER_SPARSE_COUNTER = 16;
 
 /** The last number handed out for one uid. */
-export interface CurrentSeq {
+export interface CurrentValue {
   /** 0 if no number was ever handed out. */
   readonly seq: Seq;
   /** False if no number was handed out since the last takeover. `seq` is then only an upper bound. */
@@ -221,7 +221,7 @@ export class SectionCounters {
     return needed as Seq;
   }
 
-  current(slot: Slot): CurrentSeq {
+  current(slot: Slot): CurrentValue {
     const seq = this.#curSeqAt(slot);
     // Every number handed out is above the default, so a counter at the default is untouched.
     return { seq, exact: seq > this.#defaultSeq || this.#defaultSeq === 0n };

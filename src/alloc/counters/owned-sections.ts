@@ -23,12 +23,12 @@ interface Adoption {
 }
 
 /** Neighbouring sections that were never used in their epoch, so all their numbers are at or below `base`. */
-export interface IdleRange extends SectionRange {
+export interface IdleRange extends OwnedSectionRange {
   readonly epoch: Epoch;
   readonly base: Seq;
 }
 
-export interface SectionRange {
+export interface OwnedSectionRange {
   readonly firstSection: SectionId;
   readonly sectionCount: number;
 }
@@ -299,7 +299,7 @@ export class OwnedSections {
 }
 
 /** Returns the map's keys that lie in `ranges`, which are in section order. It iterates over whichever is smaller. */
-export function keysIn(map: ReadonlyMap<SectionId, unknown>, ranges: readonly SectionRange[]): SectionId[] {
+export function keysIn(map: ReadonlyMap<SectionId, unknown>, ranges: readonly OwnedSectionRange[]): SectionId[] {
   if (map.size < sectionCountIn(ranges))
     return [...map.keys()].filter((section) => rangeAt(ranges, section) !== undefined);
   const keys: SectionId[] = [];
@@ -310,16 +310,19 @@ export function keysIn(map: ReadonlyMap<SectionId, unknown>, ranges: readonly Se
   return keys;
 }
 
-function sectionCountIn(ranges: readonly SectionRange[]): number {
+function sectionCountIn(ranges: readonly OwnedSectionRange[]): number {
   return ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
 }
 
-export function bySection(one: SectionRange, other: SectionRange): number {
+export function bySection(one: OwnedSectionRange, other: OwnedSectionRange): number {
   return one.firstSection - other.firstSection;
 }
 
 /** Returns the parts of a range that `taken`, which is in section order, does not cover. */
-function gapsIn({ firstSection, sectionCount, epoch, base }: WindowRange, taken: readonly SectionRange[]): IdleRange[] {
+function gapsIn(
+  { firstSection, sectionCount, epoch, base }: WindowRange,
+  taken: readonly OwnedSectionRange[],
+): IdleRange[] {
   const gaps: IdleRange[] = [];
   const end = firstSection + sectionCount;
   let from: number = firstSection;
@@ -352,7 +355,7 @@ function overlapsOf(range: IdleRange, windows: readonly WindowRange[]): IdleRang
 }
 
 /** Returns the index of the first range that contains or follows the section. `ranges` is in section order. */
-export function firstAfter(ranges: readonly SectionRange[], section: SectionId): number {
+export function firstAfter(ranges: readonly OwnedSectionRange[], section: SectionId): number {
   let low = 0;
   let high = ranges.length;
   while (low < high) {
@@ -366,7 +369,10 @@ export function firstAfter(ranges: readonly SectionRange[], section: SectionId):
 }
 
 /** Returns the range that contains the section. `ranges` is in section order. */
-export function rangeAt<Range extends SectionRange>(ranges: readonly Range[], section: SectionId): Range | undefined {
+export function rangeAt<Range extends OwnedSectionRange>(
+  ranges: readonly Range[],
+  section: SectionId,
+): Range | undefined {
   const range = ranges[firstAfter(ranges, section)];
   return range !== undefined && range.firstSection <= section ? range : undefined;
 }

@@ -1,7 +1,7 @@
 import { type Seq, SEQ_MAX } from '../../model/ids.js';
 import { RAISE_AHEAD_MAX, RAISE_DELTA_MAX } from '../../model/window.js';
 import { LOADS_MAX } from '../../rpc/limits.js';
-import type { SectionLoad } from '../../store/client/client.js';
+import type { RenewalLoad } from '../../store/client/client.js';
 
 /** The rest of a window must last this long at the peak rate, which is longer than two election rounds. */
 const LOW_WATER_MS = 2_500;
@@ -144,8 +144,8 @@ export class CallRate {
 }
 
 /** Returns the loads of up to LOADS_MAX hottest sections for a renewal. The arbiter treats all others as idle. */
-export function hottest(sections: Iterable<Pick<SectionLoad, 'section' | 'callsPerSecond'>>): SectionLoad[] {
-  const loads: SectionLoad[] = [];
+export function hottest(sections: Iterable<Pick<RenewalLoad, 'section' | 'callsPerSecond'>>): RenewalLoad[] {
+  const loads: RenewalLoad[] = [];
   for (const { section, callsPerSecond } of sections) {
     const rounded = Math.min(Math.round(callsPerSecond), 2 ** 32 - 1);
     if (rounded > 0) loads.push({ section, callsPerSecond: rounded });

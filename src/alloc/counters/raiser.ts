@@ -6,7 +6,7 @@ import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { CEILINGS_PER_SECTION_MAX } from '../../model/ceilings.js';
 import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import type { RaiseItem, RaiseOutcome, SectionLoad, StoreCall } from '../../store/client/client.js';
+import type { RaiseItem, RaiseAnswer, RenewalLoad, StoreCall } from '../../store/client/client.js';
 import type { AllocEvent } from '../events.js';
 import { hottest } from './preallocator.js';
 import type { RaiseScheduler, SectionAllocator } from './section-allocator.js';
@@ -33,7 +33,7 @@ interface RaiserOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly observe: Observer<AllocEvent>;
-  readonly raise: (raises: readonly RaiseItem[], call: StoreCall) => Promise<readonly RaiseOutcome[]>;
+  readonly raise: (raises: readonly RaiseItem[], call: StoreCall) => Promise<readonly RaiseAnswer[]>;
   /** Called when a request fails or one of its raises is refused. */
   readonly onError: (error: SeqError) => void;
   /** Called when the store denies one of our sections, which suggests that our table is stale. */
@@ -54,7 +54,7 @@ export class Raiser implements RaiseScheduler {
   readonly #failures: EventThrottle;
   /** `undefined` while no allocator is active. */
   #stopSampling: (() => void) | undefined;
-  #loads: readonly SectionLoad[] = [];
+  #loads: readonly RenewalLoad[] = [];
   #isScheduled = false;
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
@@ -78,7 +78,7 @@ export class Raiser implements RaiseScheduler {
   }
 
   /** The call rates of the hottest sections at the last sample. */
-  get loads(): readonly SectionLoad[] {
+  get loads(): readonly RenewalLoad[] {
     return this.#loads;
   }
 
@@ -101,7 +101,7 @@ export class Raiser implements RaiseScheduler {
   }
 
   /** A sample that does not fit one turn continues in the next, with the sections and the loads that it has so far. */
-  #sample(allocators = [...this.#active], loads: readonly SectionLoad[] = []): void {
+  #sample(allocators = [...this.#active], loads: readonly RenewalLoad[] = []): void {
     if (this.#abort.signal.aborted) return;
     const sampled = allocators.splice(-SAMPLES_PER_TURN);
     for (const allocator of sampled) if (!allocator.sample()) this.#active.delete(allocator);
@@ -169,7 +169,7 @@ export class Raiser implements RaiseScheduler {
     return this.#tracing.during(this.#tracing.start('alloc.advance', cause, { kind: 'client', attributes }), raise);
   }
 
-  #settle(batch: readonly RaiseRequest[], outcomes: readonly RaiseOutcome[], tookMs: number): void {
+  #settle(batch: readonly RaiseRequest[], outcomes: readonly RaiseAnswer[], tookMs: number): void {
     const refused: SectionAllocator[] = [];
     for (const [index, { allocator }] of batch.entries()) {
       const outcome = outcomes[index];

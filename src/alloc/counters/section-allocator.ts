@@ -7,7 +7,7 @@ import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from 
 import {
   type CounterPages,
   type CountersView,
-  type CurrentSeq,
+  type CurrentValue,
   type SealedCounters,
   sealedFrom,
   SectionCounters,
@@ -21,13 +21,13 @@ export const WAITERS_PER_SECTION_MAX = 2_000;
 /** Retry hint when the queue is full: a few commits. */
 const QUEUE_FULL_RETRY_AFTER_MS = 50;
 
-interface Waiter extends Need {
+interface RaiseWaiter extends Need {
   wake(): void;
   fail(error: SeqError): void;
 }
 
 /** Shared by the many allocators for which no call ever waits. Nothing is added to it. */
-const NO_WAITERS = new Set<Waiter>();
+const NO_WAITERS = new Set<RaiseWaiter>();
 
 export interface AllocatorOptions {
   readonly section: SectionId;
@@ -190,7 +190,7 @@ export class SectionAllocator {
     return { windowWaiters: this.#waiters.size, raises: Number(this.#isInFlight), heldRaises: Number(this.#isHeld) };
   }
 
-  current(slot: Slot): CurrentSeq {
+  current(slot: Slot): CurrentValue {
     return this.#counters.current(slot);
   }
 
@@ -252,7 +252,7 @@ export class SectionAllocator {
           }),
         );
       });
-      const waiter: Waiter = {
+      const waiter: RaiseWaiter = {
         slot,
         needed,
         wake: () => {

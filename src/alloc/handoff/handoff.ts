@@ -8,7 +8,7 @@ import { highestOf } from '../../model/ceilings.js';
 import { type AllocId, type Epoch, type SectionId, toSectionId } from '../../model/ids.js';
 import type { WindowRange } from '../../model/window.js';
 import type { Assignment } from '../../store/client/client.js';
-import type { OwnedSections, SectionRange } from '../counters/owned-sections.js';
+import type { OwnedSections, OwnedSectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
 import type { SectionHolds } from '../readers/stability.js';
@@ -17,7 +17,7 @@ import { WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
-const ALL_SECTIONS: readonly SectionRange[] = [
+const ALL_SECTIONS: readonly OwnedSectionRange[] = [
   { firstSection: toSectionId(0), sectionCount: Number.POSITIVE_INFINITY },
 ];
 

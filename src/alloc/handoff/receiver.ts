@@ -83,12 +83,12 @@ interface HandoffReceiverOptions {
   readonly onReady?: (section: SectionId) => void;
 }
 
-type Handoff = NonNullable<WindowRange['handoff']>;
+type WindowHandoff = NonNullable<WindowRange['handoff']>;
 
 /** An AllocSvr from which counters are being pulled. */
-interface Source {
+interface HandoffSource {
   /** The released sections that wait for its counters, oldest first, with the tick at which each began to wait. */
-  readonly released: Map<SectionId, { readonly handoff: Handoff; readonly sinceTick: number }>;
+  readonly released: Map<SectionId, { readonly handoff: WindowHandoff; readonly sinceTick: number }>;
   /** The tick at which it last delivered the counters of a released section. */
   progressTick: number;
 }
@@ -103,7 +103,7 @@ export class HandoffReceiver {
   /** A range may hold very many unused sections, so it is never expanded. */
   #incoming: readonly IncomingRange[] = [];
   /** By address. An entry exists while its loop runs. */
-  readonly #sources = new Map<string, Source>();
+  readonly #sources = new Map<string, HandoffSource>();
   /** The released sections whose counters did not arrive in time, with the epoch of those counters. */
   readonly #expired = new Map<SectionId, Epoch>();
   #tick = 0;
@@ -127,7 +127,7 @@ export class HandoffReceiver {
    * Returns the counters that match `handoff`, or 'pending' while they are being fetched. Returns `undefined` if they
    * did not arrive in time, in which case the section starts from its base for good. A result is returned only once.
    */
-  take(section: SectionId, handoff: Handoff): SealedSection | undefined | 'pending' {
+  take(section: SectionId, handoff: WindowHandoff): SealedSection | undefined | 'pending' {
     const ready = this.#verifiedCopy(section, handoff);
     const isExpired = this.#expired.get(section) === handoff.epoch;
     if (ready !== undefined || isExpired || handoff.fromAddress === undefined) {
@@ -152,7 +152,7 @@ export class HandoffReceiver {
   }
 
   /** Only the digest authenticates counters. Their origin proves nothing. */
-  #verifiedCopy(section: SectionId, { epoch, digest }: Handoff): SealedSection | undefined {
+  #verifiedCopy(section: SectionId, { epoch, digest }: WindowHandoff): SealedSection | undefined {
     const assembler = this.#assemblers.get(section);
     return assembler?.epoch === epoch && assembler.isComplete && assembler.digest === digest ? assembler : undefined;
   }
@@ -172,17 +172,17 @@ export class HandoffReceiver {
     }
   }
 
-  #sourceAt(address: string): Source {
+  #sourceAt(address: string): HandoffSource {
     const known = this.#sources.get(address);
     if (known !== undefined) return known;
-    const source: Source = { released: new Map(), progressTick: 0 };
+    const source: HandoffSource = { released: new Map(), progressTick: 0 };
     this.#sources.set(address, source);
     void this.#pullAll(address, source);
     return source;
   }
 
   /** Pulls all missing sections of one owner, and sizes each pull by the bytes that the previous one brought. */
-  async #pullAll(address: string, source: Source): Promise<void> {
+  async #pullAll(address: string, source: HandoffSource): Promise<void> {
     const { clock, random } = this.#options;
     // Let the caller list its sections first.
     await Promise.resolve();
@@ -207,7 +207,7 @@ export class HandoffReceiver {
   /**
    * Up to `count` sections of one owner whose counters are missing. Released ones go first, because nobody serves them.
    */
-  #nextPull(address: string, { released }: Source, count: number): readonly Omit<PullSection, 'has'>[] {
+  #nextPull(address: string, { released }: HandoffSource, count: number): readonly Omit<PullSection, 'has'>[] {
     const missing: Omit<PullSection, 'has'>[] = [];
     for (const [section, { handoff }] of released)
       if (missing.push({ section, epoch: handoff.epoch }) === count) return missing;
@@ -232,7 +232,7 @@ export class HandoffReceiver {
    */
   async #pullOnce(
     address: string,
-    source: Source,
+    source: HandoffSource,
     sections: readonly Omit<PullSection, 'has'>[],
   ): Promise<{ readonly isBroken: boolean; readonly sectionCount: number; readonly sizeBytes: number }> {
     const wanted = sections.map(({ section, epoch }) => ({ section, epoch, has: this.#hashesOf(section, epoch) }));
@@ -269,7 +269,7 @@ export class HandoffReceiver {
   }
 
   /** Reports the complete copy of a released section. Drops it and returns false if it has the wrong digest. */
-  #acceptCopy(section: SectionId, source: Source): boolean {
+  #acceptCopy(section: SectionId, source: HandoffSource): boolean {
     const handoff = source.released.get(section)?.handoff;
     if (handoff === undefined) return true;
     if (this.#verifiedCopy(section, handoff) === undefined) {

@@ -5,7 +5,7 @@ import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { appendRange } from '../../model/window.js';
 import type { Assignment, ReleasedRun, ReleaseOutcome, StoreCall } from '../../store/client/client.js';
-import { bySection, type IdleRange, type SectionRange } from '../counters/owned-sections.js';
+import { bySection, type IdleRange, type OwnedSectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
 import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.js';
@@ -27,7 +27,7 @@ interface ReleaserOptions {
   /** Whether the newest table still assigns us part of the range. */
   readonly isGivenUp: (range: IdleRange) => boolean;
   /** Whether every number of earlier owners is stable in these sections. By default that is not known. */
-  readonly isPastGrant?: (range: SectionRange) => boolean;
+  readonly isPastGrant?: (range: OwnedSectionRange) => boolean;
   readonly onError: (error: SeqError) => void;
 }
 

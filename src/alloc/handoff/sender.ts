@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
-import { keysIn, type SectionRange } from '../counters/owned-sections.js';
+import { keysIn, type OwnedSectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import { type SealedSection, sizeBytesOf } from './holds.js';
 import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, SEALING_MAX_MS } from './limits.js';
@@ -137,13 +137,13 @@ export class HandoffSender {
   }
 
   /** Applies the epochs of a newer table, which differs from the previous one only in `changed`. */
-  adopted(epochOf: (section: SectionId) => Epoch, changed: readonly SectionRange[]): void {
+  adopted(epochOf: (section: SectionId) => Epoch, changed: readonly OwnedSectionRange[]): void {
     // After a restart, one table may begin the next epoch of every section, and adopting it has used up this turn.
     if (this.#restoredCount > BATCH_SECTIONS_MAX) this.#turns.enqueue(() => this.#claim(epochOf, changed));
     else this.#claim(epochOf, changed);
   }
 
-  #claim(epochOf: (section: SectionId) => Epoch, changed: readonly SectionRange[]): void {
+  #claim(epochOf: (section: SectionId) => Epoch, changed: readonly OwnedSectionRange[]): void {
     const claimed: Kept[] = [];
     for (const section of keysIn(this.#unclaimed, changed)) {
       const kept = this.#unclaimed.get(section);

@@ -2,7 +2,7 @@ import type { Instant } from '../../base/clock.js';
 import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
 import { longestMs } from '../../model/lease.js';
-import type { Reserved, Settled, SettleOutcome, Stability } from '../../model/operation.js';
+import type { Reserved, Settled, SettleVerdict, StabilityResult } from '../../model/operation.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation } from '../types.js';
 import { PlainLog, SECTION_STRIDE } from './plain-log.js';
@@ -47,7 +47,7 @@ export const STABILITY_LIMITS = {
 export type StabilityLimits = Partial<typeof STABILITY_LIMITS>;
 
 /** The counters of one section in one epoch. */
-type Source = Pick<SectionAllocator, 'section' | 'epoch' | 'isLost' | 'current'>;
+type CounterSource = Pick<SectionAllocator, 'section' | 'epoch' | 'isLost' | 'current'>;
 
 /** Identifies a reservation within a section. */
 interface Claim {
@@ -96,7 +96,7 @@ export interface StabilityStats {
   readonly droppedCount: number;
   /** A cancel is not counted as a settle. */
   readonly cancelledCount: number;
-  readonly settledCounts: Readonly<Record<SettleOutcome, number>>;
+  readonly settledCounts: Readonly<Record<SettleVerdict, number>>;
 }
 
 /**
@@ -121,7 +121,7 @@ export class StabilityTracker {
   /** `undefined` until the first reservation is settled. */
   #settled: SettledLog | undefined;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
-  readonly #expired: Ring<Reservation>;
+  readonly #expired: Ring<ReservationHold>;
   #plainHoldCount = 0;
   #inheritedPlainCount = 0;
   #lastSignal = 0;
@@ -153,7 +153,7 @@ export class StabilityTracker {
    * Reserves the number that `take` hands out, or repeats the answer for a known id without calling it. Returns
    * `undefined` if `take` does.
    */
-  reserve(source: Source, claim: Claim, now: Instant, take: () => bigint | undefined): Reserved | undefined {
+  reserve(source: CounterSource, claim: Claim, now: Instant, take: () => bigint | undefined): Reserved | undefined {
     const { section, epoch } = source;
     const name = nameOf(section, claim);
     const known = this.#reservations.find(name);
@@ -171,13 +171,13 @@ export class StabilityTracker {
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
     if (seq !== undefined)
-      this.#add(track, new Reservation(name, { seq, bucket: this.timeline.current, at: now, lastsMs }));
+      this.#add(track, new ReservationHold(name, { seq, bucket: this.timeline.current, at: now, lastsMs }));
     this.#dropIfUnused(track);
     return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
   }
 
   /** Settles or cancels a reservation. The first verdict is final. Read `now` AFTER the request has arrived. */
-  settle(source: Source, settlement: Settlement, now: Instant): Settled {
+  settle(source: CounterSource, settlement: Settlement, now: Instant): Settled {
     const { section, epoch } = source;
     const { slot, seq = 0n, cancel = false } = settlement;
     const name = nameOf(section, settlement);
@@ -189,7 +189,7 @@ export class StabilityTracker {
     const answeredSeq = known?.seq || (seq > 0n && seq <= source.current(slot).seq ? seq : 0n);
     if (known?.outcome !== undefined && !isOther)
       return { type: 'settled', outcome: known.outcome, seq: answeredSeq, epoch };
-    let outcome: SettleOutcome = 'unknown';
+    let outcome: SettleVerdict = 'unknown';
     if (!isOther && reservation !== undefined) outcome = this.#judge(reservation, { cancel, now });
     // Nothing vouches for the number of an unknown id, so a later reserve of that id must take its own.
     else if (!isOther && cancel) outcome = this.#remember(name, { seq: 0n, outcome: 'late' });
@@ -210,7 +210,7 @@ export class StabilityTracker {
     return this.#sections.get(section)?.tracks.get(slot)?.signal ?? 0;
   }
 
-  stabilityOf(source: Source, slot: Slot, now: Instant): Stability {
+  stabilityOf(source: CounterSource, slot: Slot, now: Instant): StabilityResult {
     const { timeline } = this;
     if (timeline.expire(now)) this.#expireReservations();
     const track = this.#observe(source, slot);
@@ -228,7 +228,7 @@ export class StabilityTracker {
   }
 
   /** Returns a copy of a section's holds for its successor. Call it in the turn of the seal. */
-  holdsOf(source: Source, now: Instant): SectionHolds {
+  holdsOf(source: CounterSource, now: Instant): SectionHolds {
     const { timeline } = this;
     if (timeline.expire(now)) this.#expireReservations();
     const { slotsByBucket, anyPlain } = this.#recentPlainOf(source.section);
@@ -237,7 +237,7 @@ export class StabilityTracker {
     for (const slot of this.#sections.get(source.section)?.tracks.keys() ?? []) {
       const { first } = this.#observe(source, slot);
       for (let hold = first; hold !== undefined; hold = hold.next) {
-        const id = hold instanceof Reservation ? hold.id : undefined;
+        const id = hold instanceof ReservationHold ? hold.id : undefined;
         tracked.push({ slot, stable: hold.stable, waitMs: timeline.leftMsOf(hold.bucket, now), id });
       }
       // A hold without a wait shows that the counter has a reader, and none of the omitted plain numbers.
@@ -252,7 +252,7 @@ export class StabilityTracker {
    * Takes over the holds of the previous epoch. Call it in the turn in which the section opens with the verified
    * counters of that epoch, BEFORE its first answer.
    */
-  install(source: Source, { grantMs, anyPlainMs, tracked, plain }: SectionHolds, now: Instant): void {
+  install(source: CounterSource, { grantMs, anyPlainMs, tracked, plain }: SectionHolds, now: Instant): void {
     const bucketAfter = (waitMs: number): Bucket => this.timeline.bucketAfter(waitMs, now);
     const home = this.#sectionOf(source);
     const inherited: Inherited = {
@@ -273,7 +273,8 @@ export class StabilityTracker {
       const bucket = Math.max(bucketAfter(waitMs), track.last?.bucket ?? LONG_AGO);
       if (id !== undefined && stable !== undefined) {
         const name = nameOf(source.section, { slot, id });
-        if (this.#tryOpen(track, new Reservation(name, { seq: stable + 1n, bucket, at: now, lastsMs: 0 }))) continue;
+        if (this.#tryOpen(track, new ReservationHold(name, { seq: stable + 1n, bucket, at: now, lastsMs: 0 })))
+          continue;
         this.#inheritPlain(inherited, slot, bucket);
       }
       this.#holdPlain(track, stable, bucket);
@@ -327,7 +328,7 @@ export class StabilityTracker {
   /**
    * Hands out the number of a reservation whose cancel arrived first. Nothing holds it, because its writer has no time.
    */
-  #takeCancelled(source: Source, claim: Claim, take: () => bigint | undefined): bigint | undefined {
+  #takeCancelled(source: CounterSource, claim: Claim, take: () => bigint | undefined): bigint | undefined {
     const track = this.#observe(source, claim.slot);
     const seq = take();
     if (seq !== undefined) {
@@ -340,9 +341,9 @@ export class StabilityTracker {
 
   /** Gives a reservation its verdict and lets readers pass it. */
   #judge(
-    reservation: Reservation,
+    reservation: ReservationHold,
     { cancel, now }: { readonly cancel: boolean; readonly now: Instant },
-  ): SettleOutcome {
+  ): SettleVerdict {
     // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
     const outcome = !cancel && reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
     const wasOpen = this.#end(reservation);
@@ -353,7 +354,7 @@ export class StabilityTracker {
     return wasOpen ? this.#remember(reservation, { seq: reservation.seq, outcome }) : outcome;
   }
 
-  #remember(name: ReservationName, verdict: Verdict): SettleOutcome {
+  #remember(name: ReservationName, verdict: Verdict): SettleVerdict {
     this.#settled ??= new SettledLog({
       capacity: this.#limits.endedMax,
       chainCount: CHAIN_COUNT,
@@ -363,7 +364,7 @@ export class StabilityTracker {
     return verdict.outcome;
   }
 
-  #signal(source: Source, slot: Slot, now: Instant): void {
+  #signal(source: CounterSource, slot: Slot, now: Instant): void {
     const isGrantOver = this.timeline.isExpired(this.#grantOf(source.section));
     const track = isGrantOver ? this.#sections.get(source.section)?.tracks.get(slot) : this.#observe(source, slot);
     if (track === undefined) return;
@@ -385,7 +386,7 @@ export class StabilityTracker {
   }
 
   /** Returns a counter's track, with a hold for the plain numbers that were handed out since it was last observed. */
-  #observe(source: Source, slot: Slot): Track {
+  #observe(source: CounterSource, slot: Slot): Track {
     const { seq, exact } = source.current(slot);
     const home = this.#sectionOf(source);
     let track = home.tracks.get(slot);
@@ -402,7 +403,7 @@ export class StabilityTracker {
     return track;
   }
 
-  #sectionOf(source: Source): SectionTracks {
+  #sectionOf(source: CounterSource): SectionTracks {
     let home = this.#sections.get(source.section);
     if (home === undefined) {
       home = { source, tracks: new Map(), inherited: undefined };
@@ -499,13 +500,13 @@ export class StabilityTracker {
 
   #expire(track: Track, hold: Hold): void {
     this.#remove(track, hold);
-    if (!(hold instanceof Reservation)) return;
+    if (!(hold instanceof ReservationHold)) return;
     this.#counts.expiredCount += 1;
     const displaced = this.#expired.push(hold);
     if (displaced !== undefined) this.#reservations.delete(displaced);
   }
 
-  #add(track: Track, reservation: Reservation): void {
+  #add(track: Track, reservation: ReservationHold): void {
     this.#counts.reservedCount += 1;
     if (this.#tryOpen(track, reservation)) track.latest = reservation.seq;
     else this.stamp(track.home.source.section, track.slot);
@@ -530,7 +531,7 @@ export class StabilityTracker {
   }
 
   /** Returns false at a limit. The caller must then hold the number as a plain one. */
-  #tryOpen(track: Track, reservation: Reservation): boolean {
+  #tryOpen(track: Track, reservation: ReservationHold): boolean {
     const { openPerCounterMax, openMax, chainMax } = this.#limits;
     const table = this.#reservations;
     if (
@@ -548,7 +549,7 @@ export class StabilityTracker {
   }
 
   /** Lets readers pass a reservation. Returns false if it had ended already. */
-  #end(reservation: Reservation): boolean {
+  #end(reservation: ReservationHold): boolean {
     const { track } = reservation;
     if (track === undefined) return false;
     this.#remove(track, reservation);
@@ -562,7 +563,7 @@ export class StabilityTracker {
 
   #drop(track: Track): void {
     for (let hold = track.first; hold !== undefined; hold = track.first) {
-      if (hold instanceof Reservation) this.#reservations.delete(hold);
+      if (hold instanceof ReservationHold) this.#reservations.delete(hold);
       this.#remove(track, hold);
     }
     track.home.tracks.delete(track.slot);
@@ -571,7 +572,7 @@ export class StabilityTracker {
 
   #remove(track: Track, hold: Hold): void {
     track.unlink(hold);
-    if (hold instanceof Reservation) {
+    if (hold instanceof ReservationHold) {
       track.openCount -= 1;
       this.#reservations.close(hold);
     } else this.#plainHoldCount -= 1;
@@ -592,7 +593,7 @@ function nameOf(section: SectionId, { slot, id }: Claim): ReservationName {
 
 /** What the tracker knows of one section in one epoch. */
 interface SectionTracks {
-  readonly source: Source;
+  readonly source: CounterSource;
   readonly tracks: Map<Slot, Track>;
   /** Set from a handoff until all that it brought has expired, and the wait of the grant too. */
   inherited: Inherited | undefined;
@@ -621,7 +622,7 @@ class Hold {
 }
 
 /** A hold for one number, which its writer can end early. */
-class Reservation extends Hold implements ReservationName {
+class ReservationHold extends Hold implements ReservationName {
   readonly address: number;
   readonly id: string;
   readonly chain: number;
@@ -633,13 +634,13 @@ class Reservation extends Hold implements ReservationName {
   outcome: 'inTime' | 'late' | undefined;
   /** Set while the reservation is open. ReservationTable owns this field and the following ones. */
   track: Track | undefined;
-  older: Reservation | undefined;
-  newer: Reservation | undefined;
-  nextInChain: Reservation | undefined;
+  older: ReservationHold | undefined;
+  newer: ReservationHold | undefined;
+  nextInChain: ReservationHold | undefined;
 
   constructor(
     name: ReservationName,
-    { seq, bucket, at, lastsMs }: Pick<Reservation, 'seq' | 'bucket' | 'at' | 'lastsMs'>,
+    { seq, bucket, at, lastsMs }: Pick<ReservationHold, 'seq' | 'bucket' | 'at' | 'lastsMs'>,
   ) {
     super(seq - 1n, bucket);
     this.address = name.address;
@@ -667,12 +668,12 @@ class Reservation extends Hold implements ReservationName {
  */
 class ReservationTable {
   openCount = 0;
-  oldest: Reservation | undefined;
-  #newest: Reservation | undefined;
+  oldest: ReservationHold | undefined;
+  #newest: ReservationHold | undefined;
   /** Empty until the first reservation. */
-  readonly #chains: (Reservation | undefined)[] = [];
+  readonly #chains: (ReservationHold | undefined)[] = [];
 
-  find({ address, id, chain }: ReservationName): Reservation | undefined {
+  find({ address, id, chain }: ReservationName): ReservationHold | undefined {
     let found = this.#chains[chain];
     while (found !== undefined && (found.address !== address || found.id !== id)) found = found.nextInChain;
     return found;
@@ -684,7 +685,7 @@ class ReservationTable {
     return length;
   }
 
-  open(reservation: Reservation, track: Track): void {
+  open(reservation: ReservationHold, track: Track): void {
     if (this.#chains.length === 0) this.#chains.length = CHAIN_COUNT;
     reservation.nextInChain = this.#chains[reservation.chain];
     this.#chains[reservation.chain] = reservation;
@@ -697,7 +698,7 @@ class ReservationTable {
   }
 
   /** A closed reservation can be found until it is deleted. */
-  close(reservation: Reservation): void {
+  close(reservation: ReservationHold): void {
     const { older, newer } = reservation;
     if (older === undefined) this.oldest = newer;
     else older.newer = newer;
@@ -709,7 +710,7 @@ class ReservationTable {
     this.openCount -= 1;
   }
 
-  delete(reservation: Reservation): void {
+  delete(reservation: ReservationHold): void {
     const { chain, nextInChain } = reservation;
     if (this.#chains[chain] === reservation) this.#chains[chain] = nextInChain;
     for (let link = this.#chains[chain]; link !== undefined; link = link.nextInChain) {

@@ -4,7 +4,7 @@ import { SeqError } from '../../base/errors.js';
 import { Histogram } from '../../base/histogram.js';
 import type { Random } from '../../base/random.js';
 import type { SeqClient, UidLike } from '../../client/client.js';
-import { LowerBounds, type OrderChecker } from './order-checker.js';
+import { LowerBounds, type BenchOrderChecker } from './order-checker.js';
 
 /** An open loop sleeps only if the next call is due later than this, because a timer can be this late. */
 const SLEEP_MIN_MS = 2;
@@ -17,7 +17,7 @@ export const GRACE_PERIOD_MS = 5_000;
  * The calls that a benchmark makes. Each call in flight has a call index in [0, concurrency), so that its state can
  * live in preallocated arrays.
  */
-export interface Calls<Reply> {
+export interface LoadCalls<Reply> {
   /** Starts a call. A rejection with a SeqError counts as a failure; any other error aborts the benchmark. */
   begin(callIndex: number): Promise<Reply>;
   /** Checks the reply. Throws a SeqError if the call should count as failed. */
@@ -26,7 +26,7 @@ export interface Calls<Reply> {
 
 export interface LoadOptions<Reply = unknown> {
   readonly clock: Clock;
-  readonly calls: Calls<Reply>;
+  readonly calls: LoadCalls<Reply>;
   /** Calls per second. 0 selects a closed loop, in which each caller starts a call when its previous one ends. */
   readonly ratePerSecond: number;
   /** The maximum calls in flight. In an open loop further calls wait, and the wait counts towards their latency. */
@@ -221,14 +221,14 @@ export interface BenchCallsOptions {
   readonly clientOf: (callIndex: number) => BenchClient;
   readonly firstUid: bigint;
   readonly uidCount: number;
-  readonly orderChecker: OrderChecker;
+  readonly orderChecker: BenchOrderChecker;
   readonly random: Random;
   /** The maximum calls in flight. */
   readonly concurrency: number;
 }
 
 /** Calls `next` with a random uid each time. */
-export class NextCalls implements Calls<bigint> {
+export class NextCalls implements LoadCalls<bigint> {
   readonly #options: BenchCallsOptions;
   readonly #uidAt: (index: number) => UidLike;
   readonly #uidIndexes: Uint32Array;
@@ -254,10 +254,10 @@ export class NextCalls implements Calls<bigint> {
   }
 }
 
-type Items = Awaited<ReturnType<BenchClient['nextMany']>>;
+type LoadItems = Awaited<ReturnType<BenchClient['nextMany']>>;
 
 /** Calls `nextMany` with `batchSize` random uids. If any uid fails, the call fails with the first error. */
-export class NextManyCalls implements Calls<Items> {
+export class NextManyCalls implements LoadCalls<LoadItems> {
   readonly #options: BenchCallsOptions;
   readonly #batchSize: number;
   readonly #uidAt: (index: number) => UidLike;
@@ -273,7 +273,7 @@ export class NextManyCalls implements Calls<Items> {
     this.#lowerBounds = new LowerBounds(options.concurrency * batchSize);
   }
 
-  begin(callIndex: number): Promise<Items> {
+  begin(callIndex: number): Promise<LoadItems> {
     const { clientOf, uidCount, orderChecker, random } = this.#options;
     const uids: UidLike[] = [];
     for (let at = callIndex * this.#batchSize; uids.length < this.#batchSize; at++) {
@@ -285,7 +285,7 @@ export class NextManyCalls implements Calls<Items> {
     return clientOf(callIndex).nextMany(uids);
   }
 
-  onReply(callIndex: number, items: Items): void {
+  onReply(callIndex: number, items: LoadItems): void {
     let failure: SeqError | undefined;
     for (let item = 0; item < items.length; item++) {
       const seq = items[item];

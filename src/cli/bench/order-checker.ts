@@ -15,7 +15,7 @@ export interface OrderViolation {
  * Checks, as replies arrive, that the numbers of each uid only grow. A number must exceed the highest one returned
  * before its call began, and must not be a duplicate. The checker uses 8 bytes per uid and allocates nothing per call.
  */
-export class OrderChecker {
+export class BenchOrderChecker {
   readonly #firstUid: bigint;
   /** The highest number received for each uid, as (low, high) pairs of 32 bits. */
   readonly #highest: Uint32Array;

@@ -5,15 +5,15 @@ import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { NodeAnswer } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connection.js';
 import { inspectCluster, requireAccess, withPool } from '../inspect.js';
-import { type Column, print, renderTable } from '../output.js';
+import { type TableColumn, print, renderTable } from '../output.js';
 import { printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
 /** `seqctl alarm ...` */
-export function alarmCommand(streams: Streams, choose: Choose): Command {
+export function alarmCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) =>
     group
       .options(CONNECTION_OPTIONS)
@@ -62,7 +62,7 @@ interface AlarmRow {
   readonly what: string;
 }
 
-const COLUMNS: readonly Column<AlarmRow>[] = [
+const COLUMNS: readonly TableColumn<AlarmRow>[] = [
   { title: 'NODE', cell: ({ node }) => node },
   { title: 'ALARM', cell: ({ alarm }) => alarm },
   { title: 'SINCE', cell: ({ since }) => since },

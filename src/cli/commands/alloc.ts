@@ -3,7 +3,7 @@ import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { type AllocId, parseAllocId } from '../../model/ids.js';
 import { type GetArbiterResponse, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   type ConnectionArgs,
   type ConnectionFlags,
@@ -24,7 +24,7 @@ import { WATCH_OPTIONS, watching } from '../watch.js';
 const NAME = { type: 'string', demandOption: true, describe: "AllocSvr name, as shown by 'alloc list'" } as const;
 
 /** `seqctl alloc ...` */
-export function allocCommand(streams: Streams, choose: Choose): Command {
+export function allocCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options(WAITING_OPTIONS);
     for (const add of [addList, addDrain, addResume, addRemove]) add(group, streams, choose);

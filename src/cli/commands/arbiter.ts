@@ -8,7 +8,7 @@ import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
 import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -19,7 +19,7 @@ import {
   REASON,
   YES,
 } from '../connection.js';
-import { type Column, print, renderTable } from '../output.js';
+import { type TableColumn, print, renderTable } from '../output.js';
 import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../placement-rows.js';
 import { fetchArbiter, reasonFor, setPolicy, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
@@ -30,7 +30,7 @@ const HISTORY_LIMIT = '50';
 const REASON_MAX = 200;
 
 /** `seqctl arbiter ...` */
-export function arbiterCommand(streams: Streams, choose: Choose): Command {
+export function arbiterCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options(CONNECTION_OPTIONS);
     for (const add of [addStatus, addHistory, addPause, addResume]) add(group, streams, choose);
@@ -134,7 +134,7 @@ interface HistoryRow {
   readonly reason: string;
 }
 
-const HISTORY_COLUMNS: readonly Column<HistoryRow>[] = [
+const HISTORY_COLUMNS: readonly TableColumn<HistoryRow>[] = [
   { title: 'NUMBER', isWide: true, cell: ({ number }) => String(number) },
   { title: 'TIME', cell: ({ time }) => time },
   { title: 'TERM', cell: ({ term }) => String(term) },

@@ -9,8 +9,8 @@ import { EXIT } from '../../daemon/exit.js';
 import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from '../bench/load.js';
-import { OrderChecker } from '../bench/order-checker.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { BenchOrderChecker } from '../bench/order-checker.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   type ConnectionArgs,
   type ConnectionFlags,
@@ -71,7 +71,7 @@ const LONGEST_MAX_MS = 50;
 export const LOADS: Readonly<Record<string, number>> = { s: 1_000, m: 20_000, l: 100_000, xl: 500_000 };
 
 /** `seqctl bench` */
-export function benchCommand(streams: Streams, choose: Choose): Command {
+export function benchCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)
@@ -135,7 +135,7 @@ export function benchCommand(streams: Streams, choose: Choose): Command {
 }
 
 /** `seqctl check ...` */
-export function checkCommand(streams: Streams, choose: Choose): Command {
+export function checkCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) => {
     addMachineChecks(group, streams, choose);
     return group
@@ -310,7 +310,7 @@ function keyAt(index: UidLike): string {
 
 /** Runs the warm-up and the measured load against the given clients. */
 export async function runBench({ clients, uids, args, streams, stop, clock }: BenchOptions): Promise<BenchReport> {
-  const orderChecker = new OrderChecker({ firstUid: uids.first, uidCount: uids.count });
+  const orderChecker = new BenchOrderChecker({ firstUid: uids.first, uidCount: uids.count });
   const { rate, callers, many, warmUpMs, durationMs } = args;
   const concurrency =
     rate === 0 ? clients.length * callers : Math.min(CALLS_IN_FLIGHT_MAX, Math.ceil(OPEN_LOOP_UIDS_MAX / many));
@@ -354,7 +354,7 @@ interface BenchOptions {
 
 interface LoadResult {
   readonly stats: LoadStats;
-  readonly orderChecker: OrderChecker;
+  readonly orderChecker: BenchOrderChecker;
   readonly uidCount: number;
   readonly isInterrupted: boolean;
 }
@@ -476,7 +476,7 @@ interface Measurements {
   readonly latencyMs: { readonly p50: number; readonly p999: number; readonly max: number };
 }
 
-export interface Check {
+export interface PerfCheck {
   readonly name: string;
   readonly isPassed: boolean;
   readonly figure: string;
@@ -486,20 +486,20 @@ export interface Check {
 interface PerfVerdict {
   readonly load: string;
   readonly isPassed: boolean;
-  readonly checks: readonly Check[];
+  readonly checks: readonly PerfCheck[];
 }
 
 export function evaluatePerf(
   { reachedPerSecond, callCount, failedCount, violationCount, latencyMs }: Measurements,
   { load, rate }: StandardLoad,
 ): PerfVerdict {
-  const atMost = (name: string, ms: number, maxMs: number): Check => ({
+  const atMost = (name: string, ms: number, maxMs: number): PerfCheck => ({
     name,
     isPassed: callCount > failedCount && ms <= maxMs,
     figure: `${ms} ms`,
     rule: `at most ${maxMs} ms`,
   });
-  const checks: Check[] = [
+  const checks: PerfCheck[] = [
     {
       name: 'throughput',
       isPassed: reachedPerSecond >= rate * REACHED_MIN,

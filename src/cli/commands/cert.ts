@@ -12,9 +12,9 @@ import { parseName } from '../../model/ids.js';
 import { principalOfAltNames, type Role } from '../../rpc/auth/access.js';
 import { chainFrom, type PemCertificate, readCertificates, showName } from '../../rpc/auth/tls-material.js';
 import type { KeyedCertificate, Validity } from '../cert/x509.js';
-import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, parseFormat, parseInteger } from '../connection.js';
-import { type Column, type Format, type Output, print, renderTable } from '../output.js';
+import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 
 const OUT = {
@@ -42,7 +42,7 @@ const DAY_MS = 86_400_000;
 const BACKDATED_MS = 3_600_000;
 
 /** `seqctl cert ...` creates certificates for sites without their own PKI. It works offline. */
-export function certCommand(streams: Streams, choose: Choose): Command {
+export function certCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options({ output: CONNECTION_OPTIONS.output });
     for (const add of [addCreateCa, addCreateNode, addCreateClient, addInspect]) add(group, streams, choose);
@@ -195,7 +195,7 @@ export interface LeafArgs extends CreateArgs {
   readonly isServer: boolean;
 }
 
-const COLUMNS: readonly Column<CertificateRow>[] = [
+const COLUMNS: readonly TableColumn<CertificateRow>[] = [
   { title: 'FILE', cell: ({ file }) => file },
   { title: 'SUBJECT', cell: ({ subject }) => subject },
   { title: 'ROLE', cell: ({ isCa, role }) => (isCa ? 'root' : (role ?? 'none')) },

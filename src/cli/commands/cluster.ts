@@ -11,8 +11,8 @@ import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { type ClusterView, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
+import { type ClusterReport, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import {
   budgetOf,
   CONNECTION_OPTIONS,
@@ -24,7 +24,7 @@ import {
   YES,
 } from '../connection.js';
 import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
-import { type Column, type Format, numberText, type Output, print, renderTable } from '../output.js';
+import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../output.js';
 import { reasonFor, withSession } from '../session.js';
 import { findSetProblems, type SetProblem } from '../sets/plan.js';
 import { fetchSetReport, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
@@ -37,7 +37,7 @@ const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
 type LevelAction = (typeof LEVEL_ACTIONS)[number];
 
 /** `seqctl cluster ...` */
-export function clusterCommand(streams: Streams, choose: Choose): Command {
+export function clusterCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) =>
     group
       .options(CONNECTION_OPTIONS)
@@ -117,7 +117,7 @@ export function clusterCommand(streams: Streams, choose: Choose): Command {
   );
 }
 
-const COLUMNS: readonly Column<NodeView>[] = [
+const COLUMNS: readonly TableColumn<NodeView>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ROLE', cell: ({ role }) => role },
   { title: 'ADDRESS', cell: ({ address }) => address },
@@ -177,7 +177,7 @@ async function clusterStatus(args: ConnectionArgs, output: Output): Promise<numb
   return exitOfHealth(view.health);
 }
 
-interface StatusView extends ClusterView {
+interface StatusView extends ClusterReport {
   /** The differences between this set's copy of the set map and the sets that it names. */
   readonly setProblems: readonly SetProblem[];
 }
@@ -195,7 +195,7 @@ async function checkSets(finder: StoreFinder, leader: string): Promise<SetProble
   }
 }
 
-function withSetProblems(view: ClusterView, setProblems: readonly SetProblem[]): StatusView {
+function withSetProblems(view: ClusterReport, setProblems: readonly SetProblem[]): StatusView {
   const unsafe = setProblems.filter(({ isUnsafe }) => isUnsafe);
   const set = (unsafe[0] ?? setProblems[0])?.set;
   const step = set
@@ -307,7 +307,7 @@ interface NodeVersion {
   readonly version: string;
 }
 
-const VERSION_COLUMNS: readonly Column<NodeVersion>[] = [
+const VERSION_COLUMNS: readonly TableColumn<NodeVersion>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ROLE', cell: ({ role }) => role },
   { title: 'VERSION', cell: ({ version }) => version },
@@ -364,7 +364,7 @@ interface LevelNode {
   readonly knownLevel: number;
 }
 
-const LEVEL_COLUMNS: readonly Column<LevelNode>[] = [
+const LEVEL_COLUMNS: readonly TableColumn<LevelNode>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ROLE', cell: ({ role }) => role },
   { title: 'VERSION', cell: ({ version }) => version },

@@ -2,7 +2,7 @@ import { sleep, systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { ALARM_KINDS } from '../../model/alarms.js';
-import { asLeaf, type Choose, type Command, defineCommand, flagsIn } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand, flagsIn } from '../command.js';
 import { type ConnectionFlags, parseConnection } from '../connection.js';
 import { contextFile, readContexts } from '../contexts.js';
 import { FORMATS } from '../output.js';
@@ -47,7 +47,7 @@ const VALUE_OF: Readonly<Record<string, NameKind | readonly string[]>> = {
 const LIVE_LIMIT_MS = 800;
 
 /** `seqctl completion ...` */
-export function completionCommand({ output }: Streams, choose: Choose): Command {
+export function completionCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand((group) => {
     for (const shell of ['bash', 'zsh'] as const) {
       group.command(

@@ -10,7 +10,7 @@ import { configJsonSchema, type Setting, settingsOf } from '../../config/referen
 import { unusableAddresses } from '../../config/warnings.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   CONNECTION_DEFAULTS,
   CONNECTION_OPTIONS,
@@ -31,7 +31,7 @@ import {
   writeContexts,
 } from '../contexts.js';
 import { transportOf } from '../dial.js';
-import { type Column, type Format, isHumanReadable, type Output, print, renderTable } from '../output.js';
+import { type TableColumn, type Format, isHumanReadable, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 
 const REDACT = {
@@ -45,7 +45,7 @@ const FILE_KEYS = ['ca', 'cert', 'key', 'tokenFile'] as const satisfies readonly
 const TITLES = { ca: 'CA', cert: 'CERT', key: 'KEY', tokenFile: 'TOKEN FILE' } as const;
 
 /** `seqsvr config ...` works offline on node config files and on the user's contexts. */
-export function configCommand(streams: Streams, choose: Choose): Command {
+export function configCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) => {
     for (const add of [
       addGetContexts,
@@ -340,7 +340,7 @@ interface ContextRow extends Context {
   readonly isCurrent: boolean;
 }
 
-const CONTEXT_COLUMNS: readonly Column<ContextRow>[] = [
+const CONTEXT_COLUMNS: readonly TableColumn<ContextRow>[] = [
   { title: 'CURRENT', cell: ({ isCurrent }) => (isCurrent ? '*' : '') },
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ENDPOINTS', cell: ({ endpoints }) => endpoints ?? '' },
@@ -348,7 +348,7 @@ const CONTEXT_COLUMNS: readonly Column<ContextRow>[] = [
   { title: 'OUTPUT', cell: ({ output }) => output ?? '' },
   { title: 'TLS', cell: tlsText },
   ...FILE_KEYS.map(
-    (key): Column<ContextRow> => ({ title: TITLES[key], isWide: true, cell: (line) => line[key] ?? '' }),
+    (key): TableColumn<ContextRow> => ({ title: TITLES[key], isWide: true, cell: (line) => line[key] ?? '' }),
   ),
 ];
 
@@ -359,7 +359,7 @@ interface SettingRow {
   readonly source: Source;
 }
 
-const SETTING_COLUMNS: readonly Column<SettingRow>[] = [
+const SETTING_COLUMNS: readonly TableColumn<SettingRow>[] = [
   { title: 'OPTION', cell: ({ option }) => option },
   { title: 'VALUE', cell: ({ value }) => value },
   { title: 'FROM', cell: ({ source }) => source },

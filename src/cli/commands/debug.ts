@@ -9,7 +9,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { splitAddress } from '../../model/address.js';
 import { LOG_LEVELS } from '../../telemetry/log-level.js';
 import { type AdminRequest, requestDebugPage, textOf } from '../admin-client.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -17,7 +17,7 @@ import {
   parseConnection,
   parseInteger,
 } from '../connection.js';
-import { type Column, type Output, print, renderTable } from '../output.js';
+import { type TableColumn, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 
 /** The time allowed for a heap snapshot in addition to --timeout. */
@@ -37,7 +37,7 @@ const ADMIN_OPTIONS = {
 } as const;
 
 /** `seqctl debug ...` */
-export function debugCommand(streams: Streams, choose: Choose): Command {
+export function debugCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) => {
     for (const add of [addLoglevel, addShow, addProfile, addHeap, addBundle]) add(group, streams, choose);
     return group
@@ -237,7 +237,7 @@ interface LogLevelRow {
   readonly leftMs: number | undefined;
 }
 
-const LEVEL_COLUMNS: readonly Column<LogLevelRow>[] = [
+const LEVEL_COLUMNS: readonly TableColumn<LogLevelRow>[] = [
   { title: 'ADMIN', cell: ({ admin }) => admin },
   { title: 'LEVEL', cell: ({ level }) => level },
   { title: 'USUAL', cell: ({ usual }) => usual },

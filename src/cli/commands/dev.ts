@@ -1,10 +1,10 @@
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { DEFAULT_PORT, fromEnv, parseInteger } from '../connection.js';
 import { DEFAULT_ALLOCS, DEFAULT_STORES } from '../dev/layout.js';
 import type { Streams } from '../terminal.js';
 
 /** `seqsvr dev` */
-export function devCommand({ output }: Streams, choose: Choose): Command {
+export function devCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)

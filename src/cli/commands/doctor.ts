@@ -15,7 +15,7 @@ import type { LeaseTerms } from '../../model/lease.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc, type Transport } from '../../rpc/transport.js';
 import { fetchStatuses, sharedAddressProblems } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, type DialFiles, fromEnv, parseConnection } from '../connection.js';
 import { transportOf } from '../dial.js';
 import * as checks from '../doctor/findings.js';
@@ -47,7 +47,7 @@ const LEASE_LIMIT_MS = 3 * ATTEMPT_LIMIT_MS;
 const ROUND_TRIPS = 3;
 
 /** `seqctl doctor` */
-export function doctorCommand({ output }: Streams, choose: Choose): Command {
+export function doctorCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)

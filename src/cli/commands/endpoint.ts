@@ -6,11 +6,11 @@ import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type Health, type NodeAnswer } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connection.js';
 import { transportOf } from '../dial.js';
 import { ATTEMPT_LIMIT_MS, combinedHealth, exitOfHealth, inspectCluster } from '../inspect.js';
-import { type Column, numberText, print, renderTable } from '../output.js';
+import { type TableColumn, numberText, print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
 import type { SeenStore } from '../store-finder.js';
 import type { Streams } from '../terminal.js';
@@ -31,7 +31,7 @@ const POLLS_MAX = 20;
 const APPLY_LAG_MAX = 1_000n;
 
 /** `seqctl endpoint ...` */
-export function endpointCommand(streams: Streams, choose: Choose): Command {
+export function endpointCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) =>
     group
       .options(CONNECTION_OPTIONS)
@@ -127,7 +127,7 @@ export function endpointHash(args: ConnectionArgs, streams: Streams): Promise<nu
 async function printEndpoints(
   args: EndpointArgs,
   { output }: Streams,
-  how: { readonly kind: string; readonly columns: readonly Column<EndpointRow>[] },
+  how: { readonly kind: string; readonly columns: readonly TableColumn<EndpointRow>[] },
 ): Promise<number> {
   quietGrpc();
   const leftMs = budgetOf(args.timeoutMs, systemClock);
@@ -177,7 +177,7 @@ interface HashRow {
   readonly comparedAt: bigint | undefined;
 }
 
-const HASH_COLUMNS: readonly Column<HashRow>[] = [
+const HASH_COLUMNS: readonly TableColumn<HashRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ENDPOINT', cell: ({ endpoint }) => endpoint },
   { title: 'APPLIED', cell: ({ appliedIndex }) => String(appliedIndex) },
@@ -264,7 +264,7 @@ interface EndpointRow {
   readonly leaseLeftMs?: number | undefined;
 }
 
-const HEALTH_COLUMNS: readonly Column<EndpointRow>[] = [
+const HEALTH_COLUMNS: readonly TableColumn<EndpointRow>[] = [
   { title: 'ENDPOINT', cell: ({ endpoint }) => endpoint },
   { title: 'NAME', cell: ({ name }) => name ?? '' },
   { title: 'HEALTH', cell: ({ health }) => health },
@@ -272,7 +272,7 @@ const HEALTH_COLUMNS: readonly Column<EndpointRow>[] = [
   { title: 'REASON', cell: ({ reason }) => reason },
 ];
 
-const STATUS_COLUMNS: readonly Column<EndpointRow>[] = [
+const STATUS_COLUMNS: readonly TableColumn<EndpointRow>[] = [
   { title: 'ENDPOINT', cell: ({ endpoint }) => endpoint },
   { title: 'NAME', cell: ({ name }) => name ?? '' },
   { title: 'ROLE', cell: ({ role }) => role ?? '' },

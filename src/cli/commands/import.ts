@@ -1,6 +1,6 @@
 import { SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX } from '../../model/ids.js';
-import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import { DRY_RUN, LONG_RUNNING_OPTIONS, parseConnection, YES } from '../connection.js';
 import type { ImportSource } from '../import/import.js';
 import { parseRedis, REDIS_PASSWORD_VARIABLE } from '../import/redis-options.js';
@@ -15,7 +15,7 @@ const REPEATABLE: ReadonlySet<string> = new Set(['file', 'command', 'except']);
 const SOURCE_FLAGS = [`from`, 'redis', 'redis-db', 'prefix', 'match', 'columns'];
 
 /** `seqctl import` */
-export function importCommand(streams: Streams, choose: Choose): Command {
+export function importCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (leaf) =>
       asLeaf(leaf)

@@ -15,7 +15,7 @@ import type { Geometry } from '../../model/geometry.js';
 import { parseName, parseUid } from '../../model/ids.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { KeyedCertificate } from '../cert/x509.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, parseFormat } from '../connection.js';
 import { contextFile, readContexts, writeContexts } from '../contexts.js';
 import type { HostBundle, NewFile } from '../host-bundle.js';
@@ -44,7 +44,7 @@ const ADMIN = 'admin';
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
 
 /** `seqsvr init` */
-export function initCommand({ output }: Streams, choose: Choose): Command {
+export function initCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)

@@ -4,16 +4,16 @@ import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { DEFAULT_KEY_SLOT_COUNT, KEY_BUMP_MAX, KEY_SLOTS_MAX } from '../../model/keys.js';
 import { keySetOf } from '../../model/sets.js';
 import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
-import { type Column, print, renderTable } from '../output.js';
+import { type TableColumn, print, renderTable } from '../output.js';
 import { fetchSections, fetchSetMap, reasonFor, requireStoresKnow, withSession } from '../session.js';
 import type { StoreFinder } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
 /** `seqctl keys ...` */
-export function keysCommand(streams: Streams, choose: Choose): Command {
+export function keysCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) =>
     command
       .options(CONNECTION_OPTIONS)
@@ -72,7 +72,7 @@ interface OwnerRow {
   readonly sections: number;
 }
 
-const OWNER_COLUMNS: readonly Column<OwnerRow>[] = [
+const OWNER_COLUMNS: readonly TableColumn<OwnerRow>[] = [
   { title: 'ALLOC', cell: ({ alloc }) => alloc },
   { title: 'SECTIONS', cell: ({ sections }) => String(sections) },
 ];

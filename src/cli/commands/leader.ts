@@ -2,9 +2,9 @@ import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
 import { AdminServiceService as Admin, type ListMembersResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { type ConnectionArgs, DRY_RUN, parseConnection, WAITING_OPTIONS } from '../connection.js';
-import { type Column, print, renderTable } from '../output.js';
+import { type TableColumn, print, renderTable } from '../output.js';
 import { type StoreSession, withSession } from '../session.js';
 import { leaderOf } from '../store-finder.js';
 import { printDryRun, type Streams } from '../terminal.js';
@@ -13,7 +13,7 @@ import { WATCH_OPTIONS, watching } from '../watch.js';
 const SEARCH_PAUSE_MS = 200;
 
 /** `seqctl leader ...` */
-export function leaderCommand(streams: Streams, choose: Choose): Command {
+export function leaderCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) =>
     command
       .options(WAITING_OPTIONS)
@@ -62,7 +62,7 @@ interface LeaderRow {
   readonly address: string;
 }
 
-const COLUMNS: readonly Column<LeaderRow>[] = [
+const COLUMNS: readonly TableColumn<LeaderRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ID', cell: ({ id }) => String(id) },
   { title: 'TERM', cell: ({ term }) => String(term) },

@@ -14,7 +14,7 @@ import {
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { NodeAnswer } from '../../telemetry/cluster-health.js';
 import { adminAddressOf, requestDebugPage, textOf } from '../admin-client.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   type ConnectionArgs,
   type ConnectionFlags,
@@ -26,7 +26,7 @@ import {
   YES,
 } from '../connection.js';
 import { ATTEMPT_LIMIT_MS } from '../inspect.js';
-import { type Column, print, renderTable } from '../output.js';
+import { type TableColumn, print, renderTable } from '../output.js';
 import { type StoreSession, withSession } from '../session.js';
 import { bestOf, leaderOf } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
@@ -45,7 +45,7 @@ const POLL_EVERY_MS = 250;
 const SEARCH_LIMIT_MS = 2_000;
 
 /** `seqctl member ...` */
-export function memberCommand(streams: Streams, choose: Choose): Command {
+export function memberCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options(WAITING_OPTIONS);
     for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate, addConfig])
@@ -485,7 +485,7 @@ interface MemberRow {
   readonly reason: string | undefined;
 }
 
-const MEMBER_COLUMNS: readonly Column<MemberRow>[] = [
+const MEMBER_COLUMNS: readonly TableColumn<MemberRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ID', cell: ({ id }) => String(id) },
   { title: 'ROLE', cell: ({ role }) => role },

@@ -11,7 +11,7 @@ import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.js';
 import type { Inspection } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -32,7 +32,7 @@ import { confirm, type Streams } from '../terminal.js';
 const PLAIN_SAMPLE_MS = 500;
 
 /** `seqctl policy ...` */
-export function policyCommand(streams: Streams, choose: Choose): Command {
+export function policyCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) =>
     command
       .options(CONNECTION_OPTIONS)
@@ -100,7 +100,7 @@ export function policyCommand(streams: Streams, choose: Choose): Command {
 }
 
 /** `seqctl lease ...` */
-export function leaseCommand(streams: Streams, choose: Choose): Command {
+export function leaseCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) =>
     command
       .options(CONNECTION_OPTIONS)

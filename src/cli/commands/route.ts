@@ -24,7 +24,7 @@ import {
   type RouteChange,
   type RouteStep,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   budgetOf,
   CONNECTION_OPTIONS,
@@ -36,7 +36,7 @@ import {
   parseInteger,
 } from '../connection.js';
 import { fetchTable, withPool } from '../inspect.js';
-import { type Column, type Output, print, rangeText, renderTable } from '../output.js';
+import { type TableColumn, type Output, print, rangeText, renderTable } from '../output.js';
 import {
   allocRow,
   type AllocRow,
@@ -56,7 +56,7 @@ import { WATCH_OPTIONS, watching } from '../watch.js';
 const LEADER_LIMIT_MS = 2_000;
 
 /** `seqctl route ...` */
-export function routeCommand(streams: Streams, choose: Choose): Command {
+export function routeCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options(CONNECTION_OPTIONS);
     for (const add of [addShow, addHistory, addDiff, addExplain]) add(group, streams, choose);
@@ -131,7 +131,7 @@ function addExplain(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
   );
 }
 
-const COLUMNS: readonly Column<KeyRouteRow & Partial<RouteRow>>[] = [
+const COLUMNS: readonly TableColumn<KeyRouteRow & Partial<RouteRow>>[] = [
   { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => `${firstSection}..${lastSection}` },
   { title: 'COUNT', isWide: true, cell: ({ firstSection, lastSection }) => String(lastSection - firstSection + 1) },
   { title: 'UIDS', cell: uidsText },
@@ -178,7 +178,7 @@ export interface LeaderDetails {
 }
 
 /** The result of `seqctl route explain`. */
-export interface Explanation {
+export interface RouteDetails {
   readonly uid: Uid;
   readonly section: number;
   readonly slot: number;
@@ -196,26 +196,26 @@ export interface Explanation {
 }
 
 /** The result of `seqctl route explain --key`. */
-export interface KeyExplanation extends Omit<Explanation, 'uid' | 'firstUid' | 'lastUid'> {
+export interface KeyExplanation extends Omit<RouteDetails, 'uid' | 'firstUid' | 'lastUid'> {
   readonly key: string;
   /** Keys with the same value share a counter. */
   readonly keySlot: number;
 }
 
-interface ExplainedCounter extends Pick<Explanation, 'section' | 'slot'> {
+interface ExplainedCounter extends Pick<RouteDetails, 'section' | 'slot'> {
   readonly current: bigint | undefined;
 }
 
 /** How long `route explain` waits for the owner's current number. */
 const OWNER_LIMIT_MS = 1_000;
 
-type CounterArgs = ReturnType<typeof parseCounterArgs>;
+type ExplainArgs = ReturnType<typeof parseCounterArgs>;
 
 /**
  * `seqctl route explain` prints fewer details without a leader. Throws INVALID_ARGUMENT if the counter belongs to
  * another set.
  */
-async function routeExplain(args: CounterArgs, streams: Streams): Promise<number> {
+async function routeExplain(args: ExplainArgs, streams: Streams): Promise<number> {
   const { counter } = args;
   return withPool(args, async (pool) => {
     const { endpoints, timeoutMs } = args;
@@ -238,7 +238,7 @@ async function routeExplain(args: CounterArgs, streams: Streams): Promise<number
 }
 
 /** Returns `undefined` if the owner does not answer or the caller may not ask it. */
-async function fetchCurrent(args: CounterArgs): Promise<bigint | undefined> {
+async function fetchCurrent(args: ExplainArgs): Promise<bigint | undefined> {
   try {
     await using client = await connect(args);
     return (await counterOf(client, args.counter).current()).seq;
@@ -249,7 +249,7 @@ async function fetchCurrent(args: CounterArgs): Promise<bigint | undefined> {
 }
 
 /** Returns the part of the explanation that needs only the routing table. */
-export function explainFromTable(table: RoutingTable, uid: Uid): Omit<Explanation, 'leader' | 'leaderError'> {
+export function explainFromTable(table: RoutingTable, uid: Uid): Omit<RouteDetails, 'leader' | 'leaderError'> {
   const { section, slot } = locate(table.geometry, uid);
   const route = routeRowsOf(table).find(
     ({ firstSection, lastSection }) => firstSection <= section && section <= lastSection,
@@ -277,7 +277,7 @@ export function explainKey(table: RoutingTable, key: string): Omit<KeyExplanatio
   };
 }
 
-export function explainText(explanation: Explanation | KeyExplanation): string {
+export function explainText(explanation: RouteDetails | KeyExplanation): string {
   const { section, slot, alloc, address, epoch, routingVersion, leader, leaderError } = explanation;
   const lines = [
     'uid' in explanation
@@ -295,7 +295,7 @@ export function explainText(explanation: Explanation | KeyExplanation): string {
 
 function leaderLines(
   { section, hasOwnCeiling, jump, owner, heldBackBy }: LeaderDetails,
-  { alloc }: Pick<Explanation, 'alloc'>,
+  { alloc }: Pick<RouteDetails, 'alloc'>,
 ): string[] {
   const { base, maxSeq, headroom, next } = section;
   const lines = [
@@ -329,7 +329,7 @@ async function fetchLeaderDetails(
   finder: StoreFinder,
   counter: ExplainedCounter,
   { geometry }: RoutingTable,
-): Promise<Pick<Explanation, 'leader' | 'leaderError'>> {
+): Promise<Pick<RouteDetails, 'leader' | 'leaderError'>> {
   try {
     const sections = await fetchSections(finder);
     return {
@@ -372,7 +372,7 @@ export function leaderDetails(
 /** Throws an error that names the counter's set. It returns if no other set has it, and the lookup then fails. */
 async function rejectOtherSet(
   finder: StoreFinder,
-  counter: CounterArgs['counter'],
+  counter: ExplainArgs['counter'],
   { clusterId }: RoutingTable,
 ): Promise<void> {
   const set = await fetchSetMap(finder).then(
@@ -400,7 +400,7 @@ interface StepRow {
   readonly reason: string;
 }
 
-const STEP_COLUMNS: readonly Column<StepRow>[] = [
+const STEP_COLUMNS: readonly TableColumn<StepRow>[] = [
   { title: 'VERSION', cell: ({ version }) => showVersion(version) },
   { title: 'TIME', cell: ({ time }) => time },
   { title: 'SECTIONS', cell: ({ sections }) => (sections === 0 ? '' : String(sections)) },
@@ -417,7 +417,7 @@ interface ChangeRow {
   readonly toEpoch: bigint;
 }
 
-const CHANGE_COLUMNS: readonly Column<ChangeRow>[] = [
+const CHANGE_COLUMNS: readonly TableColumn<ChangeRow>[] = [
   { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => rangeText(firstSection, lastSection) },
   { title: 'COUNT', isWide: true, cell: ({ firstSection, lastSection }) => String(lastSection - firstSection + 1) },
   { title: 'FROM', cell: ({ from }) => from },

@@ -9,7 +9,7 @@ import {
   PlacementServiceService as Placement,
   type PlannedMove,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   type ConnectionArgs,
   type ConnectionFlags,
@@ -49,7 +49,7 @@ const POLL_EVERY_MS = 50;
 const STALLED_AFTER_MS = 3_000;
 
 /** `seqctl section ...` */
-export function sectionCommand(streams: Streams, choose: Choose): Command {
+export function sectionCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options(WAITING_OPTIONS);
     for (const add of [addList, addShow, addMove, addRebalance, addPins]) add(group, streams, choose);

@@ -6,7 +6,7 @@ import type { Counter, CurrentSeq } from '../../client/client.js';
 import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, parseUid, SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
-import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import {
   CONNECTION_OPTIONS,
   type ConnectionFlags,
@@ -42,7 +42,7 @@ const ID = {
 const POLL_LIMIT_MS = 5_000;
 
 /** `seqctl seq ...` */
-export function seqCommand(streams: Streams, choose: Choose): Command {
+export function seqCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) => {
     const group = command.options({ ...CONNECTION_OPTIONS, ...COUNTER_OPTIONS });
     for (const add of [addNext, addCurrent, addAdvance, addReserve, addSettle, addStable, addNextMany, addTail])

@@ -5,9 +5,9 @@ import { parseName } from '../../model/ids.js';
 import { keySetOf, type SetEntry, type SetMap } from '../../model/sets.js';
 import { setMapFromWire, setMapToWire } from '../../rpc/codec/model.js';
 import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
-import { type Column, print, renderTable } from '../output.js';
+import { type TableColumn, print, renderTable } from '../output.js';
 import { fetchArbiter, fetchSections, fetchSetMap, reasonFor, withSession } from '../session.js';
 import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from '../sets/plan.js';
 import { fetchSetReport, forEachSet, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
@@ -24,7 +24,7 @@ const SURVEY_SHARE = 1 / 3;
 const ADD_TIMEOUT_DEFAULT = '30s';
 
 /** `seqctl set ...` */
-export function setCommand(streams: Streams, choose: Choose): Command {
+export function setCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((command) =>
     command
       .options(CONNECTION_OPTIONS)
@@ -97,7 +97,7 @@ export function setCommand(streams: Streams, choose: Choose): Command {
   );
 }
 
-const SET_COLUMNS: readonly Column<SetEntry>[] = [
+const SET_COLUMNS: readonly TableColumn<SetEntry>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'UIDS', cell: ({ firstUid, lastUid }) => `${firstUid}..${lastUid}` },
   { title: 'CLUSTER', cell: ({ clusterId }) => clusterId },
@@ -144,7 +144,7 @@ interface CopyRow {
   readonly error: string;
 }
 
-const COPY_COLUMNS: readonly Column<CopyRow>[] = [
+const COPY_COLUMNS: readonly TableColumn<CopyRow>[] = [
   { title: 'SET', cell: ({ name }) => name },
   { title: 'MAP', cell: ({ state }) => state },
   { title: 'WHY', cell: ({ error }) => error },

@@ -4,7 +4,7 @@ import { systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { EXIT } from '../../daemon/exit.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   CONNECTION_OPTIONS,
   fromEnv,
@@ -22,7 +22,7 @@ const FILE = { type: 'string', demandOption: true, describe: 'Snapshot file' } a
 const SAVE_TIMEOUT_DEFAULT = '60s';
 
 /** `seqctl snapshot ...` */
-export function snapshotCommand(streams: Streams, choose: Choose): Command {
+export function snapshotCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) => {
     for (const add of [addSave, addStatus, addVerify, addRestore, addSchedule, addList]) add(group, streams, choose);
     return group.example('$0 snapshot save seq.snap', 'Back up a running cluster');

@@ -3,12 +3,12 @@ import { SeqError } from '../../base/errors.js';
 import { loadConfig } from '../../config/config.js';
 import { workerConfig } from '../../config/workers.js';
 import { EXIT } from '../../daemon/exit.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { fromEnv, YES } from '../connection.js';
 import { confirm, type Streams } from '../terminal.js';
 
 /** `seqsvr start-over` */
-export function startOverCommand(streams: Streams, choose: Choose): Command {
+export function startOverCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)

@@ -1,11 +1,11 @@
 import { setUpHeap } from '../../daemon/heap.js';
 import { LOG_LEVELS } from '../../telemetry/log-level.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { fromEnv, parseInteger } from '../connection.js';
 import type { Streams } from '../terminal.js';
 
 /** `seqsvr start` */
-export function startCommand(_streams: Streams, choose: Choose): Command {
+export function startCommand(_streams: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)

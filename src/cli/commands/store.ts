@@ -5,14 +5,14 @@ import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, fromEnv, parseConnection, parseFormat } from '../connection.js';
 import { liveNodes } from '../inspect.js';
 import { type Format, print } from '../output.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 
 /** `seqsvr store ...` */
-export function storeCommand(streams: Streams, choose: Choose): Command {
+export function storeCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand((group) =>
     group
       .command(

@@ -1,12 +1,12 @@
 import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import {
-  type Decision,
+  type ShownDecision,
   DECISIONS_MAX,
   Monitor,
   type NodeRow,
   type Overview,
-  type OwnedRange,
+  type ShownRange,
   percentText,
   type Sample,
 } from '../../console/overview.js';
@@ -16,11 +16,11 @@ import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { fetchStatuses, type NodeAnswer } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection } from '../connection.js';
 import { transportOf } from '../dial.js';
 import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, probe, requireAccess } from '../inspect.js';
-import { type Column, isHumanReadable, numberText, print, renderTable } from '../output.js';
+import { type TableColumn, isHumanReadable, numberText, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
@@ -32,7 +32,7 @@ const DETAILS_MAX = 3;
 const MARKS = { ok: 'ok', warn: 'warn', bad: 'fail', none: '' } as const;
 
 /** `seqctl top` */
-export function topCommand(streams: Streams, choose: Choose): Command {
+export function topCommand(streams: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)
@@ -127,7 +127,7 @@ function addressesOf(table: RoutingTable, answers: readonly NodeAnswer[]): Reado
   return new Set(nodes.map(({ address }) => address).filter((address) => address !== ''));
 }
 
-async function fetchDecisions(leader: string, { pool, attemptMs }: SamplerOptions): Promise<Decision[]> {
+async function fetchDecisions(leader: string, { pool, attemptMs }: SamplerOptions): Promise<ShownDecision[]> {
   const { records } = await pool
     .to(leader)
     .call(Placement.getHistory, { limit: DECISIONS_MAX }, { timeoutMs: attemptMs });
@@ -144,7 +144,7 @@ function ignoreOutage(error: unknown): undefined {
   throw error;
 }
 
-const STORE_COLUMNS: readonly Column<NodeRow>[] = [
+const STORE_COLUMNS: readonly TableColumn<NodeRow>[] = [
   { title: 'STORE', cell: ({ name }) => name },
   { title: 'STATE', cell: ({ state }) => state ?? '' },
   { title: 'TERM', cell: ({ term }) => numberText(term) },
@@ -154,7 +154,7 @@ const STORE_COLUMNS: readonly Column<NodeRow>[] = [
   { title: 'CONSOLE', cell: ({ adminAddress }) => adminAddress ?? '' },
 ];
 
-const GATEWAY_COLUMNS: readonly Column<GatewayRow>[] = [
+const GATEWAY_COLUMNS: readonly TableColumn<GatewayRow>[] = [
   { title: 'GATEWAY', cell: ({ name }) => name },
   { title: 'STATE', cell: ({ state }) => state },
   { title: 'PROTOCOLS', cell: ({ protocols }) => protocols.join(',') },
@@ -163,7 +163,7 @@ const GATEWAY_COLUMNS: readonly Column<GatewayRow>[] = [
   { title: 'WAITING', cell: ({ waitingCount }) => figureText(waitingCount) },
 ];
 
-const DECISION_COLUMNS: readonly Column<Decision>[] = [
+const DECISION_COLUMNS: readonly TableColumn<ShownDecision>[] = [
   { title: 'DECIDED', cell: ({ atUnixMs }) => `${isoTime(atUnixMs).slice(0, 19)}Z` },
   { title: 'KIND', cell: ({ kind }) => kind },
   { title: 'SECTIONS', cell: ({ sectionCount }) => String(sectionCount) },
@@ -216,7 +216,7 @@ export function topText(overview: Overview, isWide: boolean): string {
 }
 
 function allocTable(allocs: readonly NodeRow[], letters: ReadonlyMap<string, string>, isWide: boolean): string {
-  const columns: readonly Column<NodeRow>[] = [
+  const columns: readonly TableColumn<NodeRow>[] = [
     { title: 'ALLOCSVR', cell: ({ name }) => `${letters.get(name)} ${name}` },
     {
       title: 'STATE',
@@ -237,7 +237,7 @@ function allocTable(allocs: readonly NodeRow[], letters: ReadonlyMap<string, str
 /**
  * Draws ranges as their owners' letters. A cell with any unserved section is '!', and one of unknown service is '?'.
  */
-function stripOf(ranges: readonly OwnedRange[], letters: ReadonlyMap<string, string>): string {
+function stripOf(ranges: readonly ShownRange[], letters: ReadonlyMap<string, string>): string {
   const total = ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
   const cells: string[] = [];
   let section = 0;

@@ -5,7 +5,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { checkHistory, type CheckResult, showViolations, type Violation } from '../../verify/check-history.js';
 import { HistoryParser, type RecordedHistory } from '../../verify/history.js';
 import { timelineHtml } from '../../verify/timeline.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, parseFormat } from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
 import type { Streams } from '../terminal.js';
@@ -15,7 +15,7 @@ const TABLE_MAX = 10;
 const JSON_MAX = 100;
 
 /** `seqsvr verify` */
-export function verifyCommand({ output }: Streams, choose: Choose): Command {
+export function verifyCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)
@@ -87,9 +87,9 @@ function bodyOf(
   };
 }
 
-type Body = ReturnType<typeof bodyOf> & { readonly timeline: string | undefined };
+type VerificationBody = ReturnType<typeof bodyOf> & { readonly timeline: string | undefined };
 
-function tableOf(body: Body, violations: readonly Violation[]): string {
+function tableOf(body: VerificationBody, violations: readonly Violation[]): string {
   const { verdict, operationCount, uidCount, keyCount, answeredCount, unknownCount, violationCounts, timeline } = body;
   const counters = keyCount === 0 ? `uids ${uidCount}` : `uids ${uidCount}, keys ${keyCount}`;
   const lines = [

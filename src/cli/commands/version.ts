@@ -1,12 +1,12 @@
 import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, parseConnection, parseFormat } from '../connection.js';
 import { print } from '../output.js';
 import type { Streams } from '../terminal.js';
 
 /** `seqsvr version` */
-export function versionCommand({ output }: Streams, choose: Choose): Command {
+export function versionCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)

@@ -311,17 +311,13 @@ async function waitForExit(processes: readonly ProcessIdentity[], clock: Clock):
   while (processes.some(isAlive) && clock.nowMs() < endMs) await sleep(clock, ORPHANS_CHECK_EVERY_MS);
 }
 
-interface NamedAddress {
+interface DevAddress {
   readonly name: string;
   readonly address: string;
 }
 
 /** Waits until these AllocSvrs together serve every section. Throws UNAVAILABLE on timeout, ABORTED on abort. */
-async function waitUntilServing(
-  allocs: readonly NamedAddress[],
-  clock: Clock,
-  signal: AbortSignal,
-): Promise<Inspection> {
+async function waitUntilServing(allocs: readonly DevAddress[], clock: Clock, signal: AbortSignal): Promise<Inspection> {
   const pool = new ChannelPool({ clock });
   const endMs = clock.nowMs() + SERVING_LIMIT_MS;
   try {
@@ -345,7 +341,7 @@ async function waitUntilServing(
 }
 
 /** Returns why these AllocSvrs do not serve every section yet, or `undefined` if they do. */
-export function whyNotServing({ table, answers }: Inspection, allocs: readonly NamedAddress[]): string | undefined {
+export function whyNotServing({ table, answers }: Inspection, allocs: readonly DevAddress[]): string | undefined {
   const names = new Set<string>(allocs.map(({ name }) => name));
   for (const range of table.runs) {
     const owner = range.alloc === undefined ? undefined : table.allocs[range.alloc];

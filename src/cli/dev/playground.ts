@@ -132,7 +132,7 @@ function childOf({ children }: PlaygroundOptions['supervisor'], query: URLSearch
   );
 }
 
-interface LoadOptions extends Pick<PlaygroundOptions, 'clock' | 'onBug'> {
+interface PlaygroundLoadOptions extends Pick<PlaygroundOptions, 'clock' | 'onBug'> {
   readonly next: (uid: bigint) => Promise<bigint>;
   readonly uids: readonly bigint[];
 }
@@ -146,7 +146,7 @@ interface Received {
 
 /** Takes numbers and checks each one: it must be new, and exceed all numbers returned before its call began. */
 export class CheckedLoad {
-  readonly #options: LoadOptions;
+  readonly #options: PlaygroundLoadOptions;
   readonly #received: readonly Received[];
   readonly #counts = { checkedCount: 0, repeatCount: 0, violationCount: 0, failedCount: 0 };
   readonly #inFlight = new Set<{ readonly startedMs: number }>();
@@ -154,7 +154,7 @@ export class CheckedLoad {
   #run: symbol | undefined;
   #watchedAtMs = 0;
 
-  constructor(options: LoadOptions) {
+  constructor(options: PlaygroundLoadOptions) {
     this.#options = options;
     this.#received = options.uids.map((uid) => ({ uid, recent: new Set(), highest: 0n }));
   }

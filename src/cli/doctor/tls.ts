@@ -58,12 +58,12 @@ export function tlsSetupsOf(config: NodeConfig): TlsSetup[] {
   ];
 }
 
-type Report = (verdict: DoctorResult, what: string, todo: string) => void;
+type ReportFinding = (verdict: DoctorResult, what: string, todo: string) => void;
 
 /** Returns a finding with advice for each problem in a TLS setup, or a single 'ok' finding. Does no I/O. */
 export function checkTlsSetup(setup: TlsSetup, texts: TlsTexts, nowMs: number): Finding[] {
   const findings: Finding[] = [];
-  const report: Report = (verdict, what, todo) => void findings.push({ check: 'tls', verdict, what, todo });
+  const report: ReportFinding = (verdict, what, todo) => void findings.push({ check: 'tls', verdict, what, todo });
   const read = (file: 'ca' | 'cert'): X509Certificate[] => {
     const { certificates, problems } = readCertificates(texts[file] ?? '');
     for (const problem of problems)
@@ -153,7 +153,7 @@ interface KeyAndChain {
   readonly key: ReadKeys;
 }
 
-function checkKeyPair({ leaf, chain, key }: KeyAndChain, setup: TlsSetup, report: Report): void {
+function checkKeyPair({ leaf, chain, key }: KeyAndChain, setup: TlsSetup, report: ReportFinding): void {
   if ('problem' in key)
     return report(
       'fail',
@@ -185,7 +185,7 @@ function checkTrust(
     readonly roots: readonly X509Certificate[];
   },
   setup: TlsSetup,
-  report: Report,
+  report: ReportFinding,
 ): void {
   const intermediates = chain.filter((one) => one !== leaf);
   if (chainsToRoot(leaf, intermediates, roots)) return;
@@ -196,7 +196,7 @@ function checkTrust(
   );
 }
 
-function checkNames(leaf: X509Certificate, setup: TlsSetup, report: Report): void {
+function checkNames(leaf: X509Certificate, setup: TlsSetup, report: ReportFinding): void {
   const owner = principalOfAltNames(leaf.subjectAltName);
   if (owner === undefined)
     report(

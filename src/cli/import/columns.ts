@@ -5,7 +5,7 @@ import { isName } from './counters.js';
 export type CounterKind = 'uid' | 'key';
 
 /** The column layout of an imported table. */
-export interface Columns {
+export interface ImportColumns {
   /** The zero-based indexes of the uid (or key) and number columns. */
   readonly uid: number;
   readonly seq: number;
@@ -80,7 +80,7 @@ export function expectedRowsColumn(header: readonly string[]): number {
 }
 
 /** Finds the columns by name. Throws INVALID_ARGUMENT, prefixed with `where`, if the names are ambiguous. */
-export function columnsByName(header: readonly string[], where: string, kind: CounterKind): Columns {
+export function columnsByName(header: readonly string[], where: string, kind: CounterKind): ImportColumns {
   const names = header.map(normalizeName);
   const isPair = names.filter((name) => name !== EXPECTED_ROWS).length === 2;
   const uid = bestOf(kind === 'uid' ? UID_NAMES : isPair ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
@@ -124,12 +124,12 @@ export function requireNoRival(
     header,
     firstRow,
     columns,
-  }: { readonly header: readonly string[]; readonly firstRow: readonly string[]; readonly columns: Columns },
+  }: { readonly header: readonly string[]; readonly firstRow: readonly string[]; readonly columns: ImportColumns },
   where: string,
   kind: CounterKind,
 ): void {
   const names = header.map(normalizeName);
-  const sampleAt = (at: number): Sample => ({ at, name: names[at] ?? '', value: firstRow[at] ?? '' });
+  const sampleAt = (at: number): ColumnSample => ({ at, name: names[at] ?? '', value: firstRow[at] ?? '' });
   for (const at of names.keys()) {
     if (at === columns.uid || at === columns.seq) continue;
     const other = sampleAt(at);
@@ -151,13 +151,13 @@ export function requireNoRival(
 }
 
 /** A column's index, its normalised name, and its value in the first row of data. */
-interface Sample {
+interface ColumnSample {
   readonly at: number;
   readonly name: string;
   readonly value: string;
 }
 
-function rivalsName({ at, name, value }: Sample, chosen: Sample, kind: CounterKind): boolean {
+function rivalsName({ at, name, value }: ColumnSample, chosen: ColumnSample, kind: CounterKind): boolean {
   if (chosen.name === kind || SEQUENCE_NAMES.test(chosen.name) || (kind === 'uid' && !/^\d+$/.test(value)))
     return false;
   // As text, a `customer` may be a name, whereas a `customer_id` identifies.
@@ -169,7 +169,7 @@ function rivalsName({ at, name, value }: Sample, chosen: Sample, kind: CounterKi
   return isWeak && (kind === 'uid' || isName(value) || at < chosen.at);
 }
 
-function rivalsNumber({ name, value }: Sample, chosen: Sample): boolean {
+function rivalsNumber({ name, value }: ColumnSample, chosen: ColumnSample): boolean {
   const mayBeNumber = isKnown(SEQ_NAMES, name) ? !isName(value) : /^\d+$/.test(value);
   if (!mayBeNumber || isKnown(KEY_NAMES, name) || name === EXPECTED_ROWS) return false;
   // A first column that starts at 1 may only number the rows, whatever its name.
@@ -179,7 +179,7 @@ function rivalsNumber({ name, value }: Sample, chosen: Sample): boolean {
 }
 
 /** Assumes the order uid, number for a table without a header. Throws INVALID_ARGUMENT above three columns. */
-export function columnsByPosition(cells: readonly string[], where: string, kind: CounterKind): Columns {
+export function columnsByPosition(cells: readonly string[], where: string, kind: CounterKind): ImportColumns {
   const size = sizeOf(cells);
   if (size.width > 3) throw ambiguousColumns(size.width, where, kind);
   return { uid: 0, seq: 1, names: DEFAULT_NAMES, step: size.width === 3 ? 2 : undefined, ...size };
@@ -215,7 +215,7 @@ function sqlNameOf(name: string | undefined): string | undefined {
   return name !== undefined && /^\w{1,64}$/.test(name) ? name : undefined;
 }
 
-function sizeOf(cells: readonly string[]): Pick<Columns, 'width' | 'fieldCount'> {
+function sizeOf(cells: readonly string[]): Pick<ImportColumns, 'width' | 'fieldCount'> {
   return { width: cells.findLastIndex((cell) => cell !== '') + 1, fieldCount: cells.length };
 }
 

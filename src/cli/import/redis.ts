@@ -64,7 +64,7 @@ export async function* redisPairs(source: RedisSource): AsyncGenerator<Pair> {
 }
 
 /** A connection to one Redis server. */
-class Connection {
+class SourceConnection {
   /** The prefix of this connection's error messages. */
   readonly name: string;
   /** False once Redis has denied GETRANGE. */
@@ -99,9 +99,9 @@ class Connection {
 }
 
 /** Connects without automatic reconnects, which could resume a scan midway. Throws UNAVAILABLE if unreachable. */
-async function open(source: RedisSource, { host, port }: RedisAddress): Promise<Connection> {
+async function open(source: RedisSource, { host, port }: RedisAddress): Promise<SourceConnection> {
   const redis = new Redis({ ...optionsOf(source, host), host, port, lazyConnect: true });
-  const connection = new Connection(redis, { host, port });
+  const connection = new SourceConnection(redis, { host, port });
   let cause: unknown;
   redis.on('error', (error) => {
     cause = error;
@@ -144,7 +144,7 @@ function optionsOf({ username, password, tls }: RedisSource, host: string) {
 }
 
 /** Throws INVALID_ARGUMENT for a Sentinel, which has no keys, and UNAVAILABLE for a stale replica. */
-async function modeOf(connection: Connection): Promise<'standalone' | 'cluster'> {
+async function modeOf(connection: SourceConnection): Promise<'standalone' | 'cluster'> {
   const server = await connection.send(async (redis) => {
     // HELLO needs no permission in current versions, but 6.0 needs its argument. Older versions and proxies have INFO.
     const hello = await redis.call('HELLO', 2).catch((error: unknown) => {
@@ -169,7 +169,7 @@ async function modeOf(connection: Connection): Promise<'standalone' | 'cluster'>
 
 async function* scanCluster(source: RedisSource): AsyncGenerator<Pair> {
   if (source.database !== 0) throw invalid(`a Redis Cluster has only database 0, got ${source.database}`);
-  const masters: Connection[] = [];
+  const masters: SourceConnection[] = [];
   try {
     for (const address of await mastersOf(source)) masters.push(await open(source, address));
     const before = await slotsOf(masters);
@@ -213,7 +213,7 @@ async function mastersOf(source: RedisSource): Promise<RedisAddress[]> {
 }
 
 /** Returns the hash slots that the masters report. Throws UNAVAILABLE if a slot is uncovered or migrating. */
-async function slotsOf(masters: readonly Connection[]): Promise<string> {
+async function slotsOf(masters: readonly SourceConnection[]): Promise<string> {
   const ranges: string[] = [];
   for (const master of masters) {
     const nodes = await master.send((redis) => redis.cluster('NODES') as Promise<string>);
@@ -230,7 +230,7 @@ async function slotsOf(masters: readonly Connection[]): Promise<string> {
   return ranges.join(' ');
 }
 
-async function* scanServer(connection: Connection, source: RedisSource): AsyncGenerator<Pair> {
+async function* scanServer(connection: SourceConnection, source: RedisSource): AsyncGenerator<Pair> {
   const pattern = source.match ?? patternOf(source.prefix);
   const except = source.except.map(
     (glob) => new RegExp(`^${glob.replaceAll(/[$()+.?[\\\]^{|}]/g, '\\$&').replaceAll('*', '.*')}$`, 's'),
@@ -260,7 +260,7 @@ async function* scanServer(connection: Connection, source: RedisSource): AsyncGe
 /** The start of a string, or '' if the key was deleted. */
 type Value = string | typeof NOT_A_STRING;
 
-async function valuesOf(connection: Connection, keys: readonly string[]): Promise<Value[]> {
+async function valuesOf(connection: SourceConnection, keys: readonly string[]): Promise<Value[]> {
   const values: Value[] = [];
   while (values.length < keys.length) {
     const { mayGetRange } = connection;
@@ -307,7 +307,7 @@ function pairOf(key: string, value: Value, { prefix, hasKeys = false }: RedisSou
 
 /** Throws INVALID_ARGUMENT if a key that was not read as a counter may still be one, or hold some. */
 async function requireNoCounter(
-  connection: Connection,
+  connection: SourceConnection,
   { key, value }: { readonly key: string; readonly value: Value },
   { prefix, hasKeys = false }: RedisSource,
 ): Promise<void> {

@@ -3,7 +3,7 @@ import { CsvError, parse } from 'csv-parse';
 import { SeqError, show } from '../../base/errors.js';
 import { LINE_CHARS_MAX } from '../../base/text-file.js';
 import {
-  type Columns,
+  type ImportColumns,
   columnsByName,
   columnsByPosition,
   type CounterKind,
@@ -78,7 +78,7 @@ interface Row {
 export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
   const { chunks, name, columns: declared, keys, onWarning = () => undefined } = input;
   const kind = keys === undefined ? 'uid' : 'key';
-  let columns: Columns | undefined;
+  let columns: ImportColumns | undefined;
   let header: Row | undefined;
   let isFirstRow = true;
   const segments = new SegmentRows();
@@ -356,7 +356,7 @@ function repeatsHeader(cells: readonly string[], header: readonly string[] | und
 }
 
 /** Rejects a row with extra fields, which unquoted thousands separators would produce. */
-function requireWidth(cells: readonly string[], { width, fieldCount }: Columns, where: string): void {
+function requireWidth(cells: readonly string[], { width, fieldCount }: ImportColumns, where: string): void {
   const isShifted = width > 2 && cells.length > fieldCount;
   if (!isShifted && cells.slice(width).every((cell) => cell === '')) return;
   throw invalid(
@@ -365,7 +365,7 @@ function requireWidth(cells: readonly string[], { width, fieldCount }: Columns, 
 }
 
 /** Text such as Leaf's `biz_tag` needs --keys. It is never assumed, because key '42' and uid 42 are two counters. */
-function textKeyError(name: string, { names }: Columns, where: string): SeqError {
+function textKeyError(name: string, { names }: ImportColumns, where: string): SeqError {
   if (TOTAL.test(name)) return invalid(`${where}: ${show(name)} is not a uid: remove the row of totals`);
   const query = `SELECT CASE ${names.uid} WHEN ${quotedOrPlaceholder(name)} THEN 1 END AS uid, ${names.seq} AS seq`;
   return invalid(

@@ -8,7 +8,7 @@ import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import { backupsIn, verifyBackup, newestGood, nextBackupPath, prune } from '../../store/snapshot/retention.js';
 import type { ConnectionArgs } from '../connection.js';
-import { type Column, type Format, type Output, print, renderTable } from '../output.js';
+import { type TableColumn, type Format, type Output, print, renderTable } from '../output.js';
 import { withSession } from '../session.js';
 import type { Streams } from '../terminal.js';
 import { save } from './save.js';
@@ -92,7 +92,7 @@ interface SnapshotRow {
   readonly note: string;
 }
 
-const COLUMNS: readonly Column<SnapshotRow>[] = [
+const COLUMNS: readonly TableColumn<SnapshotRow>[] = [
   { title: 'FILE', cell: ({ file }) => file },
   { title: 'STATE', cell: ({ state }) => state },
   { title: 'AGE', cell: ({ age }) => age },

@@ -13,7 +13,7 @@ import { errorFromDetail } from '../../rpc/status.js';
 import { asRemote, atAddress, isNodeFailure, protocolError } from '../errors.js';
 import type { ClientStats } from '../metrics.js';
 import { type OrderChecker, hashUid } from '../order-checker.js';
-import { type Answer, epochAt, type Floors, type PlainAnswers } from '../transport/frame.js';
+import { type AnswerFields, epochAt, type Floors, type PlainAnswers } from '../transport/frame.js';
 import type { ReplyHandler } from '../transport/stream.js';
 import type { RoutingCache } from './table.js';
 
@@ -40,7 +40,7 @@ export interface AttemptEvents {
 }
 
 /** The routing update that a reply may carry. */
-interface RoutingUpdate {
+interface ReplyRouting {
   readonly routing?: common.RoutingTable | undefined;
   readonly routingDelta?: common.RoutingDelta | undefined;
 }
@@ -125,7 +125,7 @@ export class ReplyValidator {
    * Records a valid answer and returns `undefined`. Returns a retryable error if the answer is from a former owner,
    * which shows in an outdated epoch or in a number that is not above the floor. The rejected numbers become a gap.
    */
-  validate(answer: Answer): SeqError | undefined {
+  validate(answer: AnswerFields): SeqError | undefined {
     const { idLow, idHigh, floorLow, floorHigh, count, low, high, epoch, key, detail } = answer;
     if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0)) return outOfRangeError(answer);
     if (detail?.kind === RESULT_KIND.stable && detail.stable > toBigInt(low, high)) return stableTooHighError(answer);
@@ -151,7 +151,7 @@ export class ReplyValidator {
    * a planned move the two replies race on two connections, and rejecting the loser would skip its number. Accepting it
    * is as safe as if it had won: the call overlaps every call that the successor has answered for this client.
    */
-  #isOvertaken(section: SectionId, { count, detail, epoch, newEpochsBefore }: Answer): boolean {
+  #isOvertaken(section: SectionId, { count, detail, epoch, newEpochsBefore }: AnswerFields): boolean {
     if (count === 0 || detail !== undefined || newEpochsBefore === undefined) return false;
     return this.#watermarks.hasEndedSince(section, { epoch, newEpochCount: newEpochsBefore });
   }
@@ -193,7 +193,7 @@ export class ReplyValidator {
    * Records a reply and applies its routing update. Returns an error if the reply's answers must be discarded, because
    * its table shows another cluster. A table that is merely invalid does not cost the numbers in its reply.
    */
-  checkReply(address: string, reply: RoutingUpdate): SeqError | undefined {
+  checkReply(address: string, reply: ReplyRouting): SeqError | undefined {
     try {
       if (reply.routing !== undefined || reply.routingDelta !== undefined) this.applyRouting(address, reply);
     } catch (thrown) {
@@ -211,7 +211,7 @@ export class ReplyValidator {
   }
 
   /** Applies the routing update of the node at `address`. Throws PROTOCOL if it is invalid. */
-  applyRouting(address: string, { routing, routingDelta }: RoutingUpdate): void {
+  applyRouting(address: string, { routing, routingDelta }: ReplyRouting): void {
     const previous = this.#cache.version;
     const applied =
       routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing, address));
@@ -235,17 +235,17 @@ export class ReplyValidator {
 
 // The errors of validate() are built apart from it, so that it stays small enough for V8 to inline.
 
-function outOfRangeError({ low, high, count }: Answer): SeqError {
+function outOfRangeError({ low, high, count }: AnswerFields): SeqError {
   return protocolError(
     `an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`,
   );
 }
 
-function stableTooHighError({ low, high, detail }: Answer): SeqError {
+function stableTooHighError({ low, high, detail }: AnswerFields): SeqError {
   return protocolError(`the stable number ${detail?.stable} is above the latest, ${toBigInt(low, high)}`);
 }
 
-function formerOwnerError({ idLow, idHigh, key, epoch }: Answer, isAboveFloor: boolean): SeqError {
+function formerOwnerError({ idLow, idHigh, key, epoch }: AnswerFields, isAboveFloor: boolean): SeqError {
   const counter = key === undefined ? `uid ${toBigInt(idLow, idHigh)}` : `key ${show(key)}`;
   const why = isAboveFloor ? '' : ' and not above what was seen';
   return new SeqError(

@@ -2,7 +2,7 @@ import { Canceller } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
-import type { CallOptions } from '../../rpc/client/channel.js';
+import type { ChannelCallOptions } from '../../rpc/client/channel.js';
 import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
 import { closedError } from '../errors.js';
 
@@ -25,7 +25,7 @@ export interface RouteRefreshOptions {
   readonly clock: Clock;
   readonly random: Random;
   /** Fetches the table from one node. */
-  readonly fetchFrom: (address: string, options: CallOptions) => Promise<void>;
+  readonly fetchFrom: (address: string, options: ChannelCallOptions) => Promise<void>;
   readonly seeds: () => readonly string[];
   /** The addresses in the cached table. */
   readonly known: () => readonly string[];

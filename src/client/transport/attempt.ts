@@ -8,7 +8,7 @@ import { type Epoch, toSeq } from '../../model/ids.js';
 import type { Current } from '../../model/operation.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
-import type { CallOptions, Channel } from '../../rpc/client/channel.js';
+import type { ChannelCallOptions, Channel } from '../../rpc/client/channel.js';
 import { EXCHANGE_TURNS, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { seqFromWire, setMapFromWire, versionToWire } from '../../rpc/codec/model.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
@@ -22,7 +22,7 @@ import { type AttemptEvents, ReplyValidator } from '../routing/reply-validator.j
 import type { RoutingCache, Target } from '../routing/table.js';
 import { FlushScheduler } from './flush-scheduler.js';
 import type { FrameOp } from './operations.js';
-import { Batch, BatchRequest, idHighOf, idLowOf, type Items, sectionOf, SingleRequest } from './request.js';
+import { ClientBatch, BatchRequest, idHighOf, idLowOf, type Items, sectionOf, SingleRequest } from './request.js';
 import { OperationStream } from './stream.js';
 
 /** The longest timeout of a unary call that is repeated because this process was too busy to read its reply. */
@@ -44,7 +44,7 @@ interface Attempt {
 }
 
 /** What Attempts needs of a ChannelPool. */
-export interface Channels {
+export interface ChannelSource {
   to(address: string): Pick<Channel, 'call' | 'duplexStream' | 'errorOf' | 'unanswered'>;
 }
 
@@ -54,7 +54,7 @@ export interface Channels {
  * with a definite error and `attempts: 0`, because the call was stopped or the section moved (NOT_OWNER).
  */
 export class Attempts {
-  readonly #pool: Channels;
+  readonly #pool: ChannelSource;
   readonly #cache: RoutingCache;
   readonly #clock: Clock;
   readonly #events: AttemptEvents;
@@ -73,7 +73,7 @@ export class Attempts {
 
   /** `setsVersion` returns the version of the client's set map, or 0 if it has none. */
   constructor(options: {
-    readonly pool: Channels;
+    readonly pool: ChannelSource;
     readonly cache: RoutingCache;
     readonly clock: Clock;
     readonly events: AttemptEvents;
@@ -103,7 +103,7 @@ export class Attempts {
   }
 
   /** Sends each counter of a new batch to its owner. All must have one. */
-  sendToOwners(batch: Batch, terms: CallTerms): void {
+  sendToOwners(batch: ClientBatch, terms: CallTerms): void {
     batch.indexesByAlloc.forEach((indexes, alloc) => {
       const stream = this.#streamToAlloc(alloc, laneOf(typeof batch.targets[0] === 'string', terms.strict));
       assert(stream !== undefined, 'the table names the owners of its sections');
@@ -122,7 +122,7 @@ export class Attempts {
   nextMany(address: string, targets: readonly Target[], scope: AttemptScope, strict = false): Promise<Items> {
     const send = (stream: OperationStream, terms: CallTerms): Promise<Items> =>
       new Promise((resolve) =>
-        new BatchRequest(new Batch(this.#cache, targets, resolve), [...targets.keys()], terms).sendOn(stream),
+        new BatchRequest(new ClientBatch(this.#cache, targets, resolve), [...targets.keys()], terms).sendOn(stream),
       );
     return this.#attempt(address, { target: targets[0] as Target, strict }, scope, send);
   }
@@ -169,7 +169,10 @@ export class Attempts {
    * Resolves once the cache is at least as new as that node's table. With `strict`, it rejects with UNAVAILABLE unless
    * the node has confirmed that it knows of every change.
    */
-  async getRoute(address: string, { strict, ...options }: CallOptions & { readonly strict?: true }): Promise<void> {
+  async getRoute(
+    address: string,
+    { strict, ...options }: ChannelCallOptions & { readonly strict?: true },
+  ): Promise<void> {
     const fetch = (isChecked: boolean) => {
       const request = {
         routingVersion: this.#versions(isChecked).routingVersion,
@@ -278,7 +281,10 @@ export class Attempts {
   }
 
   /** Makes an idempotent call. It is repeated once, with more time, if this process was too busy to read the reply. */
-  async #callPatiently<Value>(options: CallOptions, call: (options: CallOptions) => Promise<Value>): Promise<Value> {
+  async #callPatiently<Value>(
+    options: ChannelCallOptions,
+    call: (options: ChannelCallOptions) => Promise<Value>,
+  ): Promise<Value> {
     const clock = this.#clock;
     const sinceMs = clock.nowMs();
     const isBusy = (): boolean => wasTooBusy({ sinceMs, dueMs: sinceMs + options.timeoutMs, nowMs: clock.nowMs() });

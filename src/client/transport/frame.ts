@@ -45,7 +45,7 @@ export interface AnswerDetail {
 }
 
 /** An exact answer without details may omit these. The object is reused, so it must be read at once. */
-export type AnswerExtras = Pick<Answer, 'isExact' | 'detail'>;
+export type AnswerExtras = Pick<AnswerFields, 'isExact' | 'detail'>;
 
 /**
  * One or more operations for the same AllocSvr, addressed by index. Each is answered or fails exactly once, in any
@@ -75,9 +75,9 @@ export interface Ops {
 }
 
 /** The recipient of an operation's answer. */
-type Waiter = Pick<Ops, 'deadlineMs' | 'intent' | 'key' | 'answered' | 'failed'>;
+type FrameWaiter = Pick<Ops, 'deadlineMs' | 'intent' | 'key' | 'answered' | 'failed'>;
 /** Replaces a waiter that timed out, so that the late answer is still validated and recorded. */
-const EXPIRED_WAITER: Waiter = {
+const EXPIRED_WAITER: FrameWaiter = {
   deadlineMs: Number.POSITIVE_INFINITY,
   answered: () => undefined,
   failed: () => undefined,
@@ -86,7 +86,7 @@ const EXPIRED_WAITER: Waiter = {
 /** Interprets the answers and errors in a reply. */
 export interface AnswerValidator {
   /** Records a valid answer and returns `undefined`, or returns the reason for rejecting it. */
-  validate(answer: Answer): SeqError | undefined;
+  validate(answer: AnswerFields): SeqError | undefined;
   /** Does what validate() would do for each answer, if all are valid. Otherwise returns false and records no number. */
   acceptAll(answers: PlainAnswers): boolean;
   /** Converts the error of one operation into the error for its caller. */
@@ -101,11 +101,11 @@ export interface PlainAnswers {
   readonly floors: Uint32Array;
   readonly seqs: Uint32Array;
   readonly reply: OpsReply;
-  readonly answerAt: (index: number) => Answer;
+  readonly answerAt: (index: number) => AnswerFields;
 }
 
 /** An operation and its answer. One instance is reused to avoid allocations. */
-export interface Answer {
+export interface AnswerFields {
   idLow: number;
   idHigh: number;
   floorLow: number;
@@ -129,7 +129,7 @@ export interface Answer {
   mayBeOld?: boolean;
 }
 
-const ANSWER: Answer = {
+const ANSWER: AnswerFields = {
   idLow: 0,
   idHigh: 0,
   floorLow: 0,
@@ -156,7 +156,7 @@ export interface Floors {
 }
 
 /** The column buffers from which a frame is encoded. */
-interface Columns {
+interface FrameColumns {
   readonly uids: ColumnBuffer;
   readonly counts: ColumnBuffer;
   /** The floors that are not 0. */
@@ -171,7 +171,7 @@ interface Columns {
 }
 
 /** What each operation of a frame asked for. A uid and a floor take two words each, the low one first. */
-type Requests = Readonly<Record<'waiterIndexes' | 'counts' | 'uids' | 'floors', Uint32Array>>;
+type RequestColumns = Readonly<Record<'waiterIndexes' | 'counts' | 'uids' | 'floors', Uint32Array>>;
 
 /** A frame in flight, with the request and the waiter of each operation. Reused once all are settled. */
 export class SentFrame {
@@ -201,7 +201,7 @@ export class SentFrame {
   #pendingCount = 0;
   #textBytes = 0;
   /** An entry is `undefined` once its operation is settled. */
-  #waiters: (Waiter | undefined)[] = [];
+  #waiters: (FrameWaiter | undefined)[] = [];
   #requests = newRequests(INITIAL_CAPACITY);
   /** The numbers of the reply that is being settled, in two words each. */
   #seqs = new Uint32Array(2 * INITIAL_CAPACITY);
@@ -221,7 +221,7 @@ export class SentFrame {
       this.#requests = newRequests(Math.min(2 * opCountMax, OPS_PER_FRAME_MAX));
     // V8 would have to record each young waiter that is stored in an old array.
     // oxlint-disable-next-line unicorn/no-new-array -- Array.from() would cost more than the operations.
-    this.#waiters = new Array<Waiter | undefined>(opCountMax);
+    this.#waiters = new Array<FrameWaiter | undefined>(opCountMax);
     this.id = id;
     this.sentAtMs = sentAtMs;
     this.deadlineMs = deadlineMs;
@@ -242,7 +242,7 @@ export class SentFrame {
   }
 
   /** Appends the operations [from, to) of `ops`, and writes their texts. Returns the end of those that fitted. */
-  add(ops: Ops, from: number, to: number, columns: Columns): number {
+  add(ops: Ops, from: number, to: number, columns: FrameColumns): number {
     const end =
       this.hasKeys || this.hasIntents || ops.intent !== undefined ? this.#addTexts(ops, from, to, columns) : to;
     if (end === from) return end;
@@ -271,7 +271,7 @@ export class SentFrame {
   }
 
   /** Raises the floors to the watermarks and writes the numeric columns. Call it after the last add(). */
-  finish(watermarks: Floors, columns: Columns): void {
+  finish(watermarks: Floors, columns: FrameColumns): void {
     const { opCount } = this;
     const { counts, uids, floors } = this.#requests;
     for (let at = 0; at < 2 * opCount; at += 2) {
@@ -291,7 +291,7 @@ export class SentFrame {
   }
 
   /** Writes the keys and intents of the operations [from, to). Returns the end of those that fitted. */
-  #addTexts(ops: Ops, from: number, to: number, columns: Columns): number {
+  #addTexts(ops: Ops, from: number, to: number, columns: FrameColumns): number {
     const { keys, reservationIds } = columns;
     const { intent } = ops;
     if (intent !== undefined && !this.hasIntents) {
@@ -311,7 +311,11 @@ export class SentFrame {
     return end;
   }
 
-  #putIntent(index: number, intent: Intent | undefined, { kinds, reservationIds, settleSeqs, cancels }: Columns): void {
+  #putIntent(
+    index: number,
+    intent: Intent | undefined,
+    { kinds, reservationIds, settleSeqs, cancels }: FrameColumns,
+  ): void {
     const seq = intent?.seq;
     const cancel = intent?.cancel === true;
     kinds.put(index, intent?.kind ?? OP_KIND.plain);
@@ -432,7 +436,7 @@ export class SentFrame {
   }
 
   /** Pairs the answer at the position `at` of a reply with the unsettled operation `index`. */
-  #read(reply: OpsReply, at: number, index: number): Answer {
+  #read(reply: OpsReply, at: number, index: number): AnswerFields {
     const { waiterIndexes, counts, uids, floors } = this.#requests;
     const count = counts[index] ?? 0;
     const low = this.#seqs[2 * at] ?? 0;
@@ -458,12 +462,12 @@ export function epochAt({ epoch, epochs }: OpsReply, at: number): number {
   return epochs === undefined ? epoch : epochs.high(at) * TWO_32 + epochs.low(at);
 }
 
-function newRequests(capacity: number): Requests {
+function newRequests(capacity: number): RequestColumns {
   const words = (perOperation: number): Uint32Array => new Uint32Array(perOperation * capacity);
   return { waiterIndexes: words(1), counts: words(1), uids: words(2), floors: words(2) };
 }
 
-function readDetail(answer: Answer, { details }: OpsReply, at: number, { intent }: Waiter): void {
+function readDetail(answer: AnswerFields, { details }: OpsReply, at: number, { intent }: FrameWaiter): void {
   answer.detail = undefined;
   answer.mayBeOld = false;
   if (details === undefined || details.kinds.low(at) === RESULT_KIND.plain) return;

@@ -1,6 +1,6 @@
 import { unreachable } from '../../base/assert.js';
 import type { Epoch, Seq } from '../../model/ids.js';
-import type { Allocation, Current, OperationOf, Result, Stability } from '../../model/operation.js';
+import type { Allocation, Current, OperationOf, Result, StabilityResult } from '../../model/operation.js';
 import { stableAfterMsOf, type WriteTerms } from '../../model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallMethod } from '../metrics.js';
@@ -100,8 +100,8 @@ function readOutcome(
 }
 
 /** `terms` returns the write terms of the counter's set at the time of the answer. */
-export function stabilityOp(terms: () => WriteTerms): FrameOp<Stability> {
-  const read: FrameOp<Stability>['read'] = (latest, epoch, more) => {
+export function stabilityOp(terms: () => WriteTerms): FrameOp<StabilityResult> {
+  const read: FrameOp<StabilityResult>['read'] = (latest, epoch, more) => {
     const detail = more?.detail;
     const isTold = detail?.kind === RESULT_KIND.stable || detail?.kind === RESULT_KIND.stableUnknown;
     return {

@@ -104,7 +104,7 @@ export class SingleRequest<Value> implements Ops {
 }
 
 /** The counters of a `nextMany`, which are all uids or all keys, and their results so far. */
-export class Batch {
+export class ClientBatch {
   readonly targets: readonly LooseTarget[];
   /** Two words for each counter; see Ops.idLow. */
   readonly ids: number[];
@@ -153,12 +153,12 @@ export class BatchRequest implements Ops {
   deadlineMs = Number.POSITIVE_INFINITY;
   isSent = false;
   isDone = false;
-  readonly #batch: Batch;
+  readonly #batch: ClientBatch;
   readonly #indexes: readonly number[];
   #pendingCount: number;
   #abort: SharedAbort | undefined;
 
-  constructor(batch: Batch, indexes: readonly number[], terms: CallTerms) {
+  constructor(batch: ClientBatch, indexes: readonly number[], terms: CallTerms) {
     this.size = indexes.length;
     this.terms = terms;
     this.#batch = batch;

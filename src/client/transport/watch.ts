@@ -3,7 +3,7 @@ import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { type Epoch, SEQ_MAX } from '../../model/ids.js';
-import type { Stability } from '../../model/operation.js';
+import type { StabilityResult } from '../../model/operation.js';
 import type { Channel, DuplexStream, StreamError } from '../../rpc/client/channel.js';
 import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { versionToWire } from '../../rpc/codec/model.js';
@@ -48,7 +48,7 @@ export interface Subscriber {
   readonly after: bigint;
   /** If true, the owner also reports each change of its token. */
   readonly early?: boolean;
-  readonly onStability: (stability: Stability) => void;
+  readonly onStability: (stability: StabilityResult) => void;
   /** Reports an error that no retry can cure. The subscription has ended. */
   readonly onError: (error: SeqError) => void;
   /** Reports why the subscription has no owner. It is retried, and the next answer shows that it has one again. */
@@ -404,7 +404,7 @@ class OwnerFeed {
 }
 
 /** Throws the event's error, or PROTOCOL if its numbers are impossible. */
-function stabilityOf({ stable, latest, latestStableInMs, token, epoch, error }: WatchEvent): Stability {
+function stabilityOf({ stable, latest, latestStableInMs, token, epoch, error }: WatchEvent): StabilityResult {
   if (error !== undefined) throw asRemote(errorFromDetail(error));
   if (latest > SEQ_MAX || (stable ?? 0n) > latest)
     throw protocolError(`a watch needs stable <= latest <= 2^63-1, got ${stable} and ${latest}`);

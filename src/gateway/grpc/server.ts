@@ -22,7 +22,7 @@ import type { OpsServerStream } from '../../rpc/codec/exchange.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
 import { type GetRouteRequest, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
-import { Health } from '../../rpc/server/health.js';
+import { GrpcHealth } from '../../rpc/server/health.js';
 import type { RpcServer, ServerStats } from '../../rpc/server/server.js';
 import { Handlers, type Service } from '../../rpc/server/service.js';
 import type { Transport } from '../../rpc/transport.js';
@@ -33,7 +33,7 @@ import { ReplyBuilder } from '../../service/reply-builder.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { GatewayPoll } from '../polls.js';
 import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
-import { Drain, DRAIN_LIMITS } from '../drain.js';
+import { GatewayDrain, DRAIN_LIMITS } from '../drain.js';
 import { ExchangeRelay } from './exchange.js';
 import { GatewayRoutes } from './routes.js';
 import { WatchRelay } from './watch.js';
@@ -72,8 +72,8 @@ export interface GrpcGatewayOptions {
 export class GrpcGateway implements Gateway {
   readonly #options: GrpcGatewayOptions;
   readonly #handlers: Handlers;
-  readonly #health: Health;
-  readonly #drain: Drain;
+  readonly #health: GrpcHealth;
+  readonly #drain: GatewayDrain;
   readonly #slices: FairQueue;
   readonly #reply = new ReplyBuilder();
   readonly #streams = new Set<ExchangeRelay | WatchRelay>();
@@ -87,7 +87,7 @@ export class GrpcGateway implements Gateway {
   private constructor(options: GrpcGatewayOptions) {
     const { clock, onBug } = options;
     this.#options = options;
-    this.#drain = new Drain(clock);
+    this.#drain = new GatewayDrain(clock);
     this.#slices = new FairQueue(clock, { tasksPerTurn: 1 });
     this.#handlers = new Handlers({
       clock,
@@ -99,7 +99,7 @@ export class GrpcGateway implements Gateway {
       }),
     });
     const isServing = (): boolean => unreadinessOf(this.#backend, this.#drain) === undefined;
-    this.#health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing });
+    this.#health = new GrpcHealth(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing });
   }
 
   /** Starts listening, and rejects calls with UNAVAILABLE until serve() is called. Throws like Listener.listen(). */

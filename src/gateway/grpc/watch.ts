@@ -2,7 +2,7 @@ import { type Clock, every } from '../../base/clock.js';
 import { refusalOf, SeqError } from '../../base/errors.js';
 import type { Holder } from '../../base/shares.js';
 import type { Target } from '../../client/routing/table.js';
-import { type Outcome, parseAfter, type Stability } from '../../model/operation.js';
+import { type Outcome, parseAfter, type StabilityResult } from '../../model/operation.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
 import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
@@ -79,7 +79,7 @@ export class WatchRelay {
 
   #add({ watchId, counter, after, early }: WatchedCounter): void {
     const { admit, watches, holder } = this.#options;
-    let told: Stability | undefined;
+    let told: StabilityResult | undefined;
     const onState = (state: Outcome<'stable'>): void => {
       if (state instanceof SeqError) return this.#fail(watchId, state);
       const { stable, latest, latestStableInMs, epoch } = state;

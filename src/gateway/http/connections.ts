@@ -17,7 +17,7 @@ import { type HttpResponse, jsonText, PreparedJson } from './response.js';
 const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 
 /** What a request holds of a budget. */
-interface Claim {
+interface BudgetClaim {
   readonly budget: Budget;
   readonly holder: Holder;
   readonly amount: number;
@@ -152,7 +152,7 @@ export class Connections {
     this.#leaveInFlight(httpRequest);
   }
 
-  #take(httpRequest: HttpRequest, claim: Claim): void {
+  #take(httpRequest: HttpRequest, claim: BudgetClaim): void {
     // The client may have disconnected while the request was queued.
     if (!this.#inFlight.has(httpRequest)) throw callerLeftError();
     claim.budget.take(claim.holder, claim.amount);
@@ -172,7 +172,7 @@ export class HttpRequest {
   readonly startedMs: number;
   readonly socket: Socket;
   /** Connections owns this list. */
-  readonly claims: Claim[] = [];
+  readonly claims: BudgetClaim[] = [];
   /** Aborted when the client disconnects. */
   readonly signal = new Canceller();
   readonly #response: ServerResponse;

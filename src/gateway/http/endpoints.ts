@@ -314,7 +314,7 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
 }
 
 /** What differs between an operation's endpoint for uids and its endpoint for keys. */
-interface Form extends Pick<Endpoint, 'method' | 'path' | 'name' | 'pathFields' | 'queryFields'> {
+interface EndpointForm extends Pick<Endpoint, 'method' | 'path' | 'name' | 'pathFields' | 'queryFields'> {
   readonly bodyFields?: Fields;
   readonly counterSchema: JsonSchema;
   readonly exampleRequest: Omit<Example, 'answer'>;
@@ -322,7 +322,7 @@ interface Form extends Pick<Endpoint, 'method' | 'path' | 'name' | 'pathFields' 
 }
 
 /** A uid is part of the path. `current` is a GET of that path, so its arguments are in the query. */
-function uidForm(type: OperationType): Form {
+function uidForm(type: OperationType): EndpointForm {
   const { example } = OPERATION_SPECS[type];
   const common = {
     name: type,
@@ -350,7 +350,7 @@ function uidForm(type: OperationType): Form {
 }
 
 /** A key may be any text, so it is part of the body. */
-function keyForm(type: OperationType): Form {
+function keyForm(type: OperationType): EndpointForm {
   const { example } = OPERATION_SPECS[type];
   return {
     method: 'POST',

@@ -26,13 +26,13 @@ export interface Head {
   readonly timeoutMs: number;
 }
 
-type Request = Pick<IncomingMessage, 'method' | 'url' | 'headers'>;
+type RequestHead = Pick<IncomingMessage, 'method' | 'url' | 'headers'>;
 
 /**
  * Finds the endpoint for a request. Call it BEFORE parsing the query or the body. `isLocal` means that the gateway
  * listens on loopback. Throws PERMISSION_DENIED for a request from a web page, and an HttpError if nothing matches.
  */
-export function matchEndpoint(request: Request, isLocal: boolean): MatchedEndpoint {
+export function matchEndpoint(request: RequestHead, isLocal: boolean): MatchedEndpoint {
   const { host, path } = targetOf(request);
   checkCaller(request.headers, { host, isLocal });
   return findEndpoint(methodOf(request), path);
@@ -40,7 +40,7 @@ export function matchEndpoint(request: Request, isLocal: boolean): MatchedEndpoi
 
 /** Throws an HttpError if there are too many headers or they violate HTTP. Call it BEFORE using any header. */
 export function checkHead(
-  request: Request & Pick<IncomingMessage, 'rawHeaders' | 'httpVersion'>,
+  request: RequestHead & Pick<IncomingMessage, 'rawHeaders' | 'httpVersion'>,
   { headerCountMax }: GatewayLimits,
 ): void {
   const count = request.rawHeaders.length / 2;
@@ -54,7 +54,7 @@ export function checkHead(
 }
 
 /** Parses the query and the timeout. Throws a SeqError if the endpoint does not accept the request. */
-export function readHead(request: Request, endpoint: Endpoint, limits: GatewayLimits): Head {
+export function readHead(request: RequestHead, endpoint: Endpoint, limits: GatewayLimits): Head {
   const { method = '', headers } = request;
   if (endpoint.bodyFields === undefined && hasBody({ headers }))
     throw new SeqError('INVALID_ARGUMENT', `${method} ${endpoint.path} takes no body`);

@@ -17,7 +17,7 @@ import type { Backend } from '../backend.js';
 import { type BudgetHost, BUDGETS } from '../budget.js';
 import { type Gateway, requireBackend, unreadinessOf, unreadyError } from '../port.js';
 import { Connections, HttpRequest } from './connections.js';
-import { Drain } from '../drain.js';
+import { GatewayDrain } from '../drain.js';
 import type { Endpoint } from './endpoints.js';
 import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
 import { READY_PATH } from './openapi.js';
@@ -32,7 +32,7 @@ export interface GatewayEvent {
 }
 
 /** Connection counters since the gateway started. */
-interface ConnectionStats {
+interface HttpConnectionStats {
   openCount: number;
   /** Rejected or evicted at a connection limit, or closed for pipelining too far. */
   refusedCount: number;
@@ -65,7 +65,7 @@ export class HttpGateway implements Gateway {
   readonly #limits: GatewayLimits;
   readonly #listener: Listener;
   readonly #connections: Connections;
-  readonly #drain: Drain;
+  readonly #drain: GatewayDrain;
   readonly #isLocal: boolean;
   readonly #queue: FairQueue;
   readonly #faults = { lateCount: 0, unreadCount: 0, brokenCount: 0 };
@@ -80,7 +80,7 @@ export class HttpGateway implements Gateway {
     this.#options = options;
     this.#clock = options.clock;
     this.#limits = limits;
-    this.#drain = new Drain(options.clock, limits);
+    this.#drain = new GatewayDrain(options.clock, limits);
     this.#isLocal = isLoopback(options.address);
     this.#queue = new FairQueue(options.clock, { tasksPerTurn: limits.startsPerTurnMax });
     const server = createHttpServer(limits)
@@ -109,7 +109,7 @@ export class HttpGateway implements Gateway {
     return this.#listener.address;
   }
 
-  get stats(): Readonly<ConnectionStats> {
+  get stats(): Readonly<HttpConnectionStats> {
     const { openCount, refusedCount, faultyCount } = this.#listener.stats;
     return { openCount, refusedCount: refusedCount + faultyCount, ...this.#faults };
   }

@@ -25,7 +25,7 @@ export interface ChannelHost {
 }
 
 /** What they need from its session. */
-interface Caller {
+interface ChannelCaller {
   readonly host: { readonly backend: Backend | undefined };
   readonly call: GatewayCall;
   readonly version: 2 | 3;
@@ -42,13 +42,13 @@ export class Channels {
   isSubscribed = false;
   /** Whether a channel was confirmed before the node had started. It stays silent, so the client must connect anew. */
   isStranded = false;
-  readonly #caller: Caller;
+  readonly #caller: ChannelCaller;
   readonly #host: ChannelHost;
   /** The function that ends each channel. */
   readonly #stops = new Map<string, () => void>();
   readonly #unsent = new Map<string, string>();
 
-  constructor(caller: Caller, host: ChannelHost) {
+  constructor(caller: ChannelCaller, host: ChannelHost) {
     this.#caller = caller;
     this.#host = host;
   }

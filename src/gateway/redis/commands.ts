@@ -4,7 +4,7 @@ import type { Words } from './parser.js';
 import { RECORD_COMMANDS } from './record-commands.js';
 import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.js';
 import { unknown } from './refusals.js';
-import type { Command, Session } from './session.js';
+import type { RedisCommand, Session } from './session.js';
 
 /** Clients choose their handshake by this version. It is the first with RESP3 and CLIENT SETINFO. */
 const REDIS_VERSION = '7.2.0';
@@ -14,7 +14,7 @@ const ROUNDING_LIBRARIES = /^(ioredis|iovalkey|node-redis)/;
 const WRONG_TOKEN = errorLine('WRONGPASS UNAUTHENTICATED: the password must be a token that is known here');
 
 /** What clients send when they connect or check their connection. None of it needs credentials. */
-const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
+const HANDSHAKE_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   PING: { usage: '[message]', arity: [0, 1], run: ping },
   ECHO: { usage: 'message', arity: [1, 1], run: (words) => bulkBytes(words.text(1)) },
   HELLO: { usage: '[2|3 [AUTH user token] [SETNAME name]]', arity: [0, 6], run: hello },
@@ -48,7 +48,7 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
 };
 
 /** All commands, by their name in upper case. The connection itself handles MULTI, EXEC, DISCARD, RESET and QUIT. */
-export const COMMANDS: ReadonlyMap<string, Command> = new Map(
+export const COMMANDS: ReadonlyMap<string, RedisCommand> = new Map(
   Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS }),
 );
 

@@ -9,7 +9,7 @@ import type { Allocation } from '../../model/operation.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
 import { peerOf, type Served } from '../../rpc/server/listener.js';
 import { type BudgetHost, BUDGETS } from '../budget.js';
-import type { Drain } from '../drain.js';
+import type { GatewayDrain } from '../drain.js';
 import { requireBackend, type Unreadiness, unreadinessOf, unreadyError } from '../port.js';
 import type { ChannelHost } from './channels.js';
 import { COMMANDS } from './commands.js';
@@ -19,7 +19,7 @@ import { CommandParser, type Form } from './parser.js';
 import { Pipeline, type PipelineHost } from './pipeline.js';
 import { rejectionOf } from './refusals.js';
 import { errorLine, errorReply, OK, REFUSED, type Reply } from './reply.js';
-import { type Command, Session, type SessionHost } from './session.js';
+import { type RedisCommand, Session, type SessionHost } from './session.js';
 
 /** After commands with this many words, a connection lets the others have their turn. */
 const WORDS_PER_TURN_MAX = 1_000;
@@ -49,7 +49,7 @@ export interface CommandStats {
 export interface ConnectionHost extends SessionHost, BudgetHost {
   readonly limits: RedisLimits;
   readonly queue: FairQueue;
-  readonly drain: Drain;
+  readonly drain: GatewayDrain;
   readonly stats: CommandStats;
   /** What counts towards `inFlightMax` and `bytesMax`. */
   readonly usage: { readonly operations: Shares; readonly bytes: Shares };
@@ -57,7 +57,7 @@ export interface ConnectionHost extends SessionHost, BudgetHost {
 }
 
 /** The commands between MULTI and EXEC. */
-interface Batch {
+interface MultiBatch {
   /** The commands as they were sent. Dropped when one is rejected, because EXEC will then run none. */
   source: string | undefined;
   count: number;
@@ -76,8 +76,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   readonly #session: Session;
   readonly #onRequest: () => void;
   /** Pipelines repeat one command, so its name is decoded only once. */
-  #last: { readonly text: string; readonly name: string; readonly command: Command | undefined } | undefined;
-  #batch: Batch | undefined;
+  #last: { readonly text: string; readonly name: string; readonly command: RedisCommand | undefined } | undefined;
+  #batch: MultiBatch | undefined;
   /** The commands of an EXEC that have not run yet. No message may come between their replies. */
   #execLeftCount = 0;
   /** `draining` runs the commands that have arrived, and `closing` only sends the replies that are due. */
@@ -376,7 +376,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     }
   }
 
-  #enqueue(batch: Batch): void {
+  #enqueue(batch: MultiBatch): void {
     if (batch.source !== undefined) {
       const { source } = this.#parser;
       if (!this.#hasRoomFor(batch.sizeBytes + source.length))

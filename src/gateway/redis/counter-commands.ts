@@ -11,14 +11,14 @@ import {
 } from '../../model/operation.js';
 import { checkKeyAt, invalid, keyAt, parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
-import type { Call } from './pipeline.js';
+import type { RedisCall } from './pipeline.js';
 import { array, bulk, integer, type Reply } from './reply.js';
-import type { Command, Session, SessionHost } from './session.js';
+import type { RedisCommand, Session, SessionHost } from './session.js';
 
 const COUNT_RANGE = { min: 1n, max: BigInt(RANGE_COUNT_MAX) };
 
 /** The commands on one counter. SEQ.* replies hold numbers as strings, which no client rounds. */
-export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
+export const COUNTER_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   INCR: { usage: 'key', arity: [1, 1], run: (words, session, now) => increment(words, session, { count: 1, now }) },
   INCRBY: {
     usage: 'key count',
@@ -48,7 +48,7 @@ export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
 };
 
 /** What these commands answer if expiry is ignored: it "was set", and a key has none. */
-const EXPIRY_COMMANDS: ReadonlyMap<string, Command> = new Map([
+const EXPIRY_COMMANDS: ReadonlyMap<string, RedisCommand> = new Map([
   ...answering(1, 'EXPIRE PEXPIRE EXPIREAT PEXPIREAT', { usage: 'key time [NX|XX|GT|LT]', arity: [2, 4] }),
   ...answering(-1, 'TTL PTTL EXPIRETIME PEXPIRETIME', { usage: 'key', arity: [1, 1] }),
   ...answering(0, 'PERSIST', { usage: 'key', arity: [1, 1] }),
@@ -57,7 +57,7 @@ const EXPIRY_COMMANDS: ReadonlyMap<string, Command> = new Map([
 const EXPIRING_SEED = /^NX (?:[EP]X(?:AT)? \d+|KEEPTTL)$|^(?:[EP]X(?:AT)? \d+|KEEPTTL) NX$/;
 
 /** The forms of refused commands that can work after all. `undefined` leaves the refusal. */
-export function exceptionOf(name: string, words: Words, { ignoresExpire }: SessionHost): Command | undefined {
+export function exceptionOf(name: string, words: Words, { ignoresExpire }: SessionHost): RedisCommand | undefined {
   if (name === 'SET' && words.count === 4 && words.keyword(3) === 'NX') return SET_IF_ABSENT;
   if (ignoresExpire && setsExpiry(name, words)) return EXPIRY_COMMANDS.get(name) ?? SET_IF_ABSENT;
   return name === 'GET' && words.text(1) === '__Booksleeve_TieBreak' ? GET_TIE_BREAKER : undefined;
@@ -77,17 +77,17 @@ export function setsExpiry(name: string, words: Words): boolean {
   );
 }
 
-const SET_IF_ABSENT: Command = {
+const SET_IF_ABSENT: RedisCommand = {
   usage: 'key number NX',
   arity: [3, 5],
   run: (words, session) => seed(words, session, session.nil),
 };
 /** StackExchange.Redis reads this key when it connects. */
-const GET_TIE_BREAKER: Command = { usage: 'key', arity: [1, 1], run: (_words, session) => session.nil };
+const GET_TIE_BREAKER: RedisCommand = { usage: 'key', arity: [1, 1], run: (_words, session) => session.nil };
 
 /** Commands that do nothing but give one answer to a caller who may take numbers. */
-function answering(answer: number, names: string, syntax: Omit<Command, 'run'>): [string, Command][] {
-  const run: Command['run'] = (words, session) => {
+function answering(answer: number, names: string, syntax: Omit<RedisCommand, 'run'>): [string, RedisCommand][] {
+  const run: RedisCommand['run'] = (words, session) => {
     checkKeyAt(words, 1);
     session.authorize('next');
     return integer(answer);
@@ -100,7 +100,7 @@ function increment(
   words: Words,
   session: Session,
   { count, now }: { readonly count: number; readonly now: Instant },
-): Reply | Call {
+): Reply | RedisCall {
   checkKeyAt(words, 1);
   const { local } = session.admit('next', costOf({ type: 'next', count }));
   const { pipeline, encodeInteger } = session;
@@ -112,7 +112,7 @@ function increment(
   return last === undefined ? { target: key ?? keyAt(words, 1), count, encode: encodeInteger } : encodeInteger(last);
 }
 
-function next(words: Words, session: Session, now: Instant): Reply | Call {
+function next(words: Words, session: Session, now: Instant): Reply | RedisCall {
   const { count, floor, strict } = optionsOf(words, ['COUNT', 'FLOOR', 'STRICT']);
   const target = targetAt(words, 1);
   const operation = { type: 'next', counter: target, count, floor } as const;
@@ -126,7 +126,7 @@ function next(words: Words, session: Session, now: Instant): Reply | Call {
  * Callers seed a counter with "set if absent". Ignoring the seed would repeat their old numbers, and the answer "set"
  * would grant a lock to every caller. So the counter advances, and the answer is "not set".
  */
-function seed(words: Words, session: Session, notSet: Reply): Reply | Call {
+function seed(words: Words, session: Session, notSet: Reply): Reply | RedisCall {
   const counter = keyAt(words, 1);
   const to = parseWhole(words.text(2), 'a key holds no other value than its sequence, so a seed');
   if (to > 0n) return callOf({ type: 'advance', counter, to }, session, { encode: () => notSet });
@@ -138,7 +138,7 @@ function callOf<Type extends OperationType>(
   operation: OperationOf<Type, Target>,
   session: Session,
   { encode, strict = false }: { readonly encode: (result: Results[Type]) => Reply; readonly strict?: boolean },
-): Call {
+): RedisCall {
   const backend = session.admit(operation.type, costOf(checked(operation)));
   const call = strict ? { ...session.call, strict } : session.call;
   return { targets: [operation.counter], run: async () => encode(await backend.perform(operation, call)) };

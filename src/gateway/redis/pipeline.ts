@@ -11,7 +11,7 @@ export const MERGED_COUNT_MAX = 1_000;
 const BATCH_KEYS_MAX = 256;
 
 /** A command that cannot be answered at once. */
-export type Call = Increment | GeneralCall;
+export type RedisCall = Increment | GeneralCall;
 
 /** Takes `count` numbers of a counter. */
 export interface Increment {
@@ -42,19 +42,19 @@ export interface PipelineHost {
 }
 
 /** The place of a call among the replies. */
-interface Slot {
-  readonly call: Call;
+interface PipelineSlot {
+  readonly call: RedisCall;
   /** Whether the call is an increment that was read together with the call before it. */
   readonly isJoined: boolean;
   reply: Reply | undefined;
   /** The immediate replies between this call and the next. */
   following: Reply;
-  next: Slot | undefined;
+  next: PipelineSlot | undefined;
 }
 
 /** One request to the cluster: a general call, or a run of increments. */
 interface Task {
-  readonly slots: [Slot, ...Slot[]];
+  readonly slots: [PipelineSlot, ...PipelineSlot[]];
   /** The numbers that the increments take together. */
   count: number;
   /** How many earlier tasks must still end before this one starts. */
@@ -77,8 +77,8 @@ export class Pipeline {
   readonly #host: PipelineHost;
   /** The newest unfinished task of each counter. Created on demand, because most connections are idle. */
   #lastTasks: Map<Target, Task> | undefined;
-  #first: Slot | undefined;
-  #last: Slot | undefined;
+  #first: PipelineSlot | undefined;
+  #last: PipelineSlot | undefined;
   #ready: Reply = '';
   /** Whether a call was added since the last takeReady(). */
   #hasNewCall = false;
@@ -110,8 +110,8 @@ export class Pipeline {
   }
 
   /** Starts a call as soon as all earlier calls on its counters have ended. Call flush() in the same turn. */
-  addCall(call: Call): void {
-    const slot: Slot = {
+  addCall(call: RedisCall): void {
+    const slot: PipelineSlot = {
       call,
       isJoined: this.#hasNewCall && 'target' in call,
       reply: undefined,
@@ -159,7 +159,7 @@ export class Pipeline {
   }
 
   /** Only a task that has not started may grow: its range must be taken AFTER each of its commands arrived. */
-  #tryMerge(slot: Slot, { target, count }: Increment): boolean {
+  #tryMerge(slot: PipelineSlot, { target, count }: Increment): boolean {
     const task = this.#lastTasks?.get(target);
     if (task === undefined || task.waitCount === 0 || task.count === 0 || task.count + count > MERGED_COUNT_MAX)
       return false;
@@ -243,12 +243,12 @@ export class Pipeline {
   }
 }
 
-function isBlocking(call: Call): boolean {
+function isBlocking(call: RedisCall): boolean {
   return 'targets' in call && call.isBlocking === true;
 }
 
 /** A blocking read is idle for most of its time, and must not take the room of other connections' pipelines. */
-function weightOf(call: Call): number {
+function weightOf(call: RedisCall): number {
   if ('target' in call) return 1;
   return isBlocking(call) ? 0 : call.targets.length;
 }

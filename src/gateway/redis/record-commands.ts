@@ -7,13 +7,13 @@ import type { Backend, GatewayCall } from '../backend.js';
 import { GatewayPoll } from '../polls.js';
 import { invalid, parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
-import type { Call } from './pipeline.js';
+import type { RedisCall } from './pipeline.js';
 import { array, bulk, errorReply, OK, type Reply } from './reply.js';
-import type { Command, Session } from './session.js';
+import type { RedisCommand, Session } from './session.js';
 import { formatTicket, parseId, parseTicket, type Ticket } from './ticket.js';
 
 /** The commands of writers and readers. Those of SEQ.* keep no state, so each may go to any gateway. */
-export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
+export const RECORD_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   'SEQ.RESERVE': { usage: '[ID id] KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
   'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
   'SEQ.CANCEL': { usage: 'ticket', arity: [1, 1], run: cancel },
@@ -32,7 +32,7 @@ export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
   PUNSUBSCRIBE: { usage: '', arity: [0, 0], run: (_words, { channels }) => channels.unsubscribePatterns() },
 };
 
-function reserve(words: Words, session: Session): Call {
+function reserve(words: Words, session: Session): RedisCall {
   const ownId = words.keyword(1) === 'ID' ? parseId(words.text(2)) : undefined;
   const kindAt = ownId === undefined ? 1 : 3;
   const targets = rowsOf(words, { kindAt, columns: ['name'] }).map((at) => targetAt(words, kindAt, at));
@@ -74,7 +74,7 @@ export async function reserveWithId(
   return { id, lastsMs, seqs };
 }
 
-function settle(words: Words, session: Session): Call {
+function settle(words: Words, session: Session): RedisCall {
   const ticket = parseTicket(words.text(1));
   const elapsedMs = Number(parseWhole(words.text(2), 'the elapsed time in ms'));
   const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
@@ -99,7 +99,7 @@ export async function settleTicket(
   return [...ticket.seqs.keys()].filter((_target, at) => isLate(at));
 }
 
-function cancel(words: Words, session: Session): Call {
+function cancel(words: Words, session: Session): RedisCall {
   const ticket = parseTicket(words.text(1));
   const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
   const run = () => endAll(backend, ticket, { cancel: true, call: session.call }).then(() => OK);
@@ -117,7 +117,7 @@ async function endAll(
   return answers.map((answer) => (answer instanceof SeqError ? 'unknown' : answer.outcome));
 }
 
-function stable(words: Words, session: Session): Call {
+function stable(words: Words, session: Session): RedisCall {
   let kindAt = 1;
   let waitMs = 0;
   let isEarly = false;

@@ -2,7 +2,7 @@ import { show } from '../../base/errors.js';
 import { setsExpiry } from './counter-commands.js';
 import type { Words } from './parser.js';
 import { errorLine, REFUSED, type Reply } from './reply.js';
-import type { Command } from './session.js';
+import type { RedisCommand } from './session.js';
 
 /** The commands of Redis that callers may expect of a counter, with the reason why it cannot work and the cure. */
 const REFUSALS: ReadonlyMap<string, string> = new Map(
@@ -46,7 +46,7 @@ const DATA_COMMANDS = [
 const PROBES = new Set(['CLUSTER', 'SENTINEL']);
 
 /** Returns the error for a command that cannot run whatever its arguments mean, or `undefined`. */
-export function rejectionOf(command: Command | undefined, words: Words): Reply | undefined {
+export function rejectionOf(command: RedisCommand | undefined, words: Words): Reply | undefined {
   if (command !== undefined && words.count > command.arity[0] && words.count <= command.arity[1] + 1) return undefined;
   const name = words.keyword(0);
   const reason = REFUSALS.get(name);

@@ -8,7 +8,7 @@ import type { ServerSecurity } from '../../rpc/server/server.js';
 import type { Backend } from '../backend.js';
 import type { BudgetHost } from '../budget.js';
 import type { Gateway } from '../port.js';
-import { Drain } from '../drain.js';
+import { GatewayDrain } from '../drain.js';
 import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.js';
 import { REDIS_LIMITS, type RedisLimits } from './limits.js';
 
@@ -43,7 +43,7 @@ export class RedisGateway implements Gateway {
       onShareFull,
       ignoresExpire,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
-      drain: new Drain(clock, limits),
+      drain: new GatewayDrain(clock, limits),
       stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
       usage: { operations: new Shares(limits.inFlightMax), bytes: new Shares(limits.bytesMax) },
     };

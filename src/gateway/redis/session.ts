@@ -10,7 +10,7 @@ import { requireBackend } from '../port.js';
 import { type ChannelHost, Channels } from './channels.js';
 import type { RedisLimits } from './limits.js';
 import type { Words } from './parser.js';
-import type { Call, Pipeline } from './pipeline.js';
+import type { RedisCall, Pipeline } from './pipeline.js';
 import { bulk, integer, type Reply } from './reply.js';
 
 /** The clients for JavaScript start to round integer replies slightly below 2^53. */
@@ -21,13 +21,13 @@ const METHODS = new Map(
   Object.entries(OPERATIONS).map(([type, { methods }]) => [type, `/seqsvr.v1.SeqService/${methods.key}`]),
 );
 
-export interface Command {
+export interface RedisCommand {
   /** The syntax after the name, for the error about a wrong number of arguments. */
   readonly usage: string;
   /** The least and the most arguments. */
   readonly arity: readonly [number, number];
   /** Reads `words` before it returns. `now` was read after the command arrived. Throws a SeqError to reject it. */
-  readonly run: (words: Words, session: Session, now: Instant) => Reply | Call;
+  readonly run: (words: Words, session: Session, now: Instant) => Reply | RedisCall;
 }
 
 /** What all sessions of a port share. */

@@ -14,7 +14,7 @@ import type { RaftEvent, RaftStorage, StateMachine, RaftTransport } from './port
 import { DriverStats } from './stats.js';
 import { Ticker } from './ticker.js';
 import { ProposalSpans } from './tracing.js';
-import { Writer } from './writer.js';
+import { LogWriter } from './writer.js';
 
 export { type Applied, COMMAND_BYTES_MAX } from './pending.js';
 
@@ -56,7 +56,7 @@ export class RaftDriver<Result> {
   readonly core: RaftCore;
   readonly stats: DriverStats;
   readonly #options: DriverOptions<Result>;
-  readonly #writer: Writer;
+  readonly #writer: LogWriter;
   readonly #ticker: Ticker;
   readonly #proposals: PendingProposals<Result>;
   readonly #reads: PendingReads;
@@ -83,7 +83,7 @@ export class RaftDriver<Result> {
       { hardState, log: storage, appliedIndex, confState },
     );
     this.#applied = { index: appliedIndex, term: this.core.log.termAt(appliedIndex) ?? 0 };
-    this.#writer = new Writer({
+    this.#writer = new LogWriter({
       storage,
       machine,
       clock,

@@ -22,7 +22,7 @@ export interface Applied<Result> {
   readonly result: Result;
 }
 
-interface Proposal<Result> {
+interface PendingProposal<Result> {
   readonly type: EntryType;
   readonly data: Uint8Array;
   readonly resolve: (applied: Applied<Result>) => void;
@@ -30,7 +30,7 @@ interface Proposal<Result> {
   readonly startMs: number;
 }
 
-interface Waiter<Result> extends Proposal<Result> {
+interface ProposalWaiter<Result> extends PendingProposal<Result> {
   readonly term: Term;
 }
 
@@ -49,8 +49,8 @@ interface ReadBatch {
 
 /** Local proposals whose outcome is open. They are queued until the next turn, then tracked by log index. */
 export class PendingProposals<Result> {
-  #queue: Proposal<Result>[] = [];
-  readonly #waiters = new Map<Index, Waiter<Result>>();
+  #queue: PendingProposal<Result>[] = [];
+  readonly #waiters = new Map<Index, ProposalWaiter<Result>>();
   readonly #clock: Clock;
   readonly #stats: DriverStats;
 

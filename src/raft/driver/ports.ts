@@ -1,7 +1,7 @@
 import type { ConfChange } from '../conf-change.js';
 import type { LogReader } from '../log.js';
 import type { Message } from '../message.js';
-import type { ConfState, Entry, HardState, Index, NodeId, Role, Term } from '../types.js';
+import type { ConfState, Entry, HardState, Index, NodeId, RaftRole, Term } from '../types.js';
 
 /** A write to one key of the persisted state. An `undefined` value deletes the key. */
 export interface StateWrite {
@@ -70,7 +70,12 @@ export interface StateMachine<Result> {
 }
 
 export type RaftEvent =
-  | { readonly type: 'roleChanged'; readonly role: Role; readonly term: Term; readonly leaderId: NodeId | undefined }
+  | {
+      readonly type: 'roleChanged';
+      readonly role: RaftRole;
+      readonly term: Term;
+      readonly leaderId: NodeId | undefined;
+    }
   /** The leader has applied an entry of its own term, so it may serve reads and plan. */
   | { readonly type: 'leaderReady'; readonly term: Term }
   | { readonly type: 'confChanged'; readonly index: Index; readonly confState: ConfState }

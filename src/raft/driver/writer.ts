@@ -9,7 +9,7 @@ import type { ProposalSpans } from './tracing.js';
 /** When this many applied entries are unsaved, the state is written without waiting for an append. */
 const UNSAVED_APPLIES_MAX = 1_000;
 
-interface WriterOptions {
+interface LogWriterOptions {
   readonly storage: RaftStorage;
   readonly machine: Pick<StateMachine<unknown>, 'takeWrites' | 'parseSnapshot'>;
   readonly clock: Clock;
@@ -23,7 +23,7 @@ interface WriterOptions {
 }
 
 /** How far the in-memory state machine has applied the log. */
-interface Applied {
+interface AppliedState {
   readonly index: Index;
   readonly confState: ConfState;
 }
@@ -32,12 +32,12 @@ interface Applied {
  * Serializes all disk writes. Work that arrives during one write is merged into the next (group commit). The applied
  * state is piggybacked on other writes. It needs no sync of its own, because the log can be replayed.
  */
-export class Writer {
-  readonly #options: WriterOptions;
+export class LogWriter {
+  readonly #options: LogWriterOptions;
   #queue: AppendWork[] = [];
   /** A hard state that only advances the commit index. It is newer than any queued one and joins the next write. */
   #lazyHardState: HardState | undefined;
-  #applied: Applied | undefined;
+  #applied: AppliedState | undefined;
   #savedAppliedIndex: Index;
   /** The applied state must be saved without waiting for an append. */
   #isUrgent = false;
@@ -49,7 +49,7 @@ export class Writer {
   #isHalted = false;
   #onIdle: () => void = () => undefined;
 
-  constructor(options: WriterOptions) {
+  constructor(options: LogWriterOptions) {
     this.#options = options;
     this.#savedAppliedIndex = options.appliedIndex;
   }
@@ -67,7 +67,7 @@ export class Writer {
    * Records the applied index. `isUrgent` forces a write, which a membership change needs. A restarted node counts
    * votes by the configuration on its disk, and the removed members may be gone by then.
    */
-  applied(applied: Applied, { isUrgent = false } = {}): void {
+  applied(applied: AppliedState, { isUrgent = false } = {}): void {
     this.#applied = applied;
     this.#isUrgent ||= isUrgent;
   }

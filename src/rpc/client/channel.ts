@@ -62,7 +62,7 @@ export type StreamError = ServiceError;
 
 export type DuplexStream<Request, Response> = ClientDuplexStream<Request, Response>;
 
-export interface CallOptions {
+export interface ChannelCallOptions {
   /** The timeout of this attempt; at least 1. */
   readonly timeoutMs: number;
   readonly signal?: CancelSignal | undefined;
@@ -85,7 +85,7 @@ export interface Channel {
   call<Request, Response>(
     method: MethodDefinition<Request, Response>,
     request: Request,
-    options: CallOptions,
+    options: ChannelCallOptions,
   ): Promise<Response>;
   /** Opens a server stream. It has no deadline, so the reader must detect stalls. */
   serverStream<Request, Response>(
@@ -128,9 +128,9 @@ export class GrpcChannel implements Channel {
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
   readonly #requestId: string | undefined;
-  #connection: Connection;
+  #connection: ChannelConnection;
   /** Replaced connections, which stay open until their calls end. */
-  readonly #retired = new Set<Connection>();
+  readonly #retired = new Set<ChannelConnection>();
   readonly #silence = new SilenceDetector();
   #streamCount = 0;
   #isClosed = false;
@@ -152,7 +152,7 @@ export class GrpcChannel implements Channel {
   call<Request, Response>(
     method: MethodDefinition<Request, Response>,
     request: Request,
-    options: CallOptions,
+    options: ChannelCallOptions,
   ): Promise<Response> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) return reject(new SeqError('CLOSED', `the channel to ${this.address} is closed`));
@@ -260,14 +260,14 @@ export class GrpcChannel implements Channel {
   }
 
   /** Reconnects if the certificate was replaced. Calls in flight finish on the old connection. */
-  #current(): Connection {
+  #current(): ChannelConnection {
     if (!this.#isClosed && this.#connection.context !== this.#security?.identity.context) this.#reconnect();
     return this.#connection;
   }
 
-  #dial(): Connection {
+  #dial(): ChannelConnection {
     const connectTimeoutMs = this.#silence.timeoutMs(CONNECT_TIMEOUT_MS);
-    return new Connection({
+    return new ChannelConnection({
       address: this.address,
       clock: this.#clock,
       context: this.#security?.identity.context,
@@ -305,7 +305,7 @@ export class GrpcChannel implements Channel {
 }
 
 /** Wraps one grpc-js client. Tracks its open calls and how long it has been connecting. */
-export class Connection {
+export class ChannelConnection {
   readonly client: Client;
   /** The TLS context that the connection was created with. */
   readonly context: SecureContext | undefined;

@@ -4,7 +4,7 @@ import { SeqError } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { Transport } from '../transport.js';
-import type { CallOptions, Channel, StreamError } from './channel.js';
+import type { ChannelCallOptions, Channel, StreamError } from './channel.js';
 
 /** A completed call or an opened stream. */
 export interface LoggedCall {
@@ -37,7 +37,7 @@ class LoggingChannel implements Channel {
   async call<Request, Response>(
     method: MethodDefinition<Request, Response>,
     request: Request,
-    options: CallOptions,
+    options: ChannelCallOptions,
   ): Promise<Response> {
     const startedMs = this.#clock.nowMs();
     let outcome = 'OK';

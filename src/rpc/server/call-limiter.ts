@@ -62,7 +62,7 @@ const ACCEPT_HEADER = 'grpc-accept-encoding';
 const ACCEPTED = new Metadata();
 ACCEPTED.set(ACCEPT_HEADER, 'identity');
 
-export type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
+export type InterceptingListener = Parameters<ServerInterceptingCallInterface['start']>[0];
 export type Status = Parameters<ServerInterceptingCallInterface['sendStatus']>[0];
 
 /**
@@ -398,7 +398,7 @@ class LimitedCall extends ServerInterceptingCall {
     return this.isStream && this.#reader?.heldBytes === 0;
   }
 
-  override start(listener: Listener): void {
+  override start(listener: InterceptingListener): void {
     this.#stats.started();
     const isWithinLimits = this.#limiter.onOpened(this);
     let isAdmitted = isWithinLimits;
@@ -450,7 +450,7 @@ class LimitedCall extends ServerInterceptingCall {
   }
 
   /** A stream's messages may bypass the limiter only if it neither authorizes nor audits their content. */
-  #admit(listener: Listener, metadata: Metadata): void {
+  #admit(listener: InterceptingListener, metadata: Metadata): void {
     if (this.isStream && this.#reader !== undefined && !this.#isSelfOnly && this.#audit === undefined) {
       const onFirstMessage = (): void => this.#limiter.onRequest(this);
       offerRawCall(metadata, {

@@ -9,7 +9,7 @@ import {
 import { detailsOf } from '../status.js';
 import type { Handlers, Service } from './service.js';
 
-type Watcher = ServerWritableStream<HealthCheckRequest, HealthCheckResponse>;
+type HealthWatcher = ServerWritableStream<HealthCheckRequest, HealthCheckResponse>;
 
 /** Maximum Watch streams per server. Further watchers get one response and are then closed. */
 const WATCHERS_MAX = 1_000;
@@ -23,9 +23,9 @@ export interface HealthSource {
 }
 
 /** Implements grpc.health.v1 for load balancers and probes. */
-export class Health {
+export class GrpcHealth {
   readonly #statuses = new Map<string, Serving>();
-  readonly #watchers = new Map<Watcher, string>();
+  readonly #watchers = new Map<HealthWatcher, string>();
   readonly #source: HealthSource | undefined;
   #stopPolling: () => void = () => undefined;
   #isClosed = false;
@@ -75,7 +75,7 @@ export class Health {
     if (this.#source !== undefined) this.set(this.#source.isServing());
   }
 
-  #watch(service: string, stream: Watcher): void {
+  #watch(service: string, stream: HealthWatcher): void {
     this.#poll();
     stream.write({ status: this.#statuses.get(service) ?? Serving.SERVICE_UNKNOWN });
     if (this.#isClosed || this.#watchers.size >= WATCHERS_MAX) return void stream.end();

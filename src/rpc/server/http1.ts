@@ -2,7 +2,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { Listener, type PortOptions, type Served } from './listener.js';
 
-type Handle = (request: IncomingMessage, response: ServerResponse) => void;
+type Http1Handler = (request: IncomingMessage, response: ServerResponse) => void;
 
 interface Http1Options extends PortOptions {
   /**
@@ -17,7 +17,7 @@ export class Http1Listener extends Listener {
   readonly #server: Server;
 
   /** `server` parses the requests and never listens itself. `handle` receives them, whatever their Expect header. */
-  constructor(options: Http1Options, server: Server, handle: Handle) {
+  constructor(options: Http1Options, server: Server, handle: Http1Handler) {
     const connections = new WeakMap<Socket, Http1Connection>();
     const accept = (socket: Socket, onRequest: () => void): Served => {
       const connection = new Http1Connection(socket, onRequest);

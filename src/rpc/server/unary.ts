@@ -12,7 +12,7 @@ import type { Clock } from '../../base/clock.js';
 import { messageOf, optional } from '../../base/errors.js';
 import { certificateOf } from '../auth/tls.js';
 import { type MessageReader, PREFIX_BYTES, writeMessage } from '../message-reader.js';
-import { type CallLimiter, discardRest, type Listener, type Status } from './call-limiter.js';
+import { type CallLimiter, discardRest, type InterceptingListener, type Status } from './call-limiter.js';
 import type { PeerAddress } from './listener.js';
 import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.js';
 
@@ -29,16 +29,16 @@ const OK_TRAILERS = { 'grpc-status': '0', 'grpc-message': 'OK' };
 const TIMEOUT = /^(\d{1,8})([HMSmun])$/;
 const UNIT_MS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 0.001, n: 0.000_001 };
 
-type Reader = Pick<MessageReader, 'write' | 'keep' | 'close'>;
-const NO_READER: Reader = { write: () => [], keep: () => undefined, close: () => undefined };
+type BodyReader = Pick<MessageReader, 'write' | 'keep' | 'close'>;
+const NO_READER: BodyReader = { write: () => [], keep: () => undefined, close: () => undefined };
 
 type MethodDefinition = ServiceDefinition[string];
 
-type Handle = (call: HandlerCall<unknown>, answer: sendUnaryData<unknown>) => void;
+type UnaryHandle = (call: HandlerCall<unknown>, answer: sendUnaryData<unknown>) => void;
 
 interface Method {
   readonly definition: MethodDefinition;
-  readonly handle: Handle;
+  readonly handle: UnaryHandle;
 }
 
 interface UnaryFastPathOptions {
@@ -60,7 +60,7 @@ export class UnaryFastPath {
       for (const [name, method] of Object.entries(definition)) {
         const handle = implementation[name];
         if (!method.requestStream && !method.responseStream && handle !== undefined)
-          this.#methods.set(method.path, { definition: method, handle: handle as Handle });
+          this.#methods.set(method.path, { definition: method, handle: handle as UnaryHandle });
       }
     }
   }
@@ -186,7 +186,7 @@ class UnaryCall implements ServerInterceptingCallInterface {
   /** Mirrors the private field of a grpc-js call. */
   readonly incomingEncoding = 'identity';
   /** Mirrors the private field of a grpc-js call. The call limiter installs the reader. */
-  decoder: Reader = NO_READER;
+  decoder: BodyReader = NO_READER;
   /** The call sends its own rejections through the limiter, so that they are counted. */
   limiter: Pick<ServerInterceptingCallInterface, 'sendStatus'> = this;
   readonly #options: UnaryCallOptions;
@@ -196,14 +196,14 @@ class UnaryCall implements ServerInterceptingCallInterface {
   /** True once the status was sent or the caller is gone. */
   #isEnded = false;
   /** `undefined` once the listener was notified of the end of the call. */
-  #listener: Listener | undefined;
+  #listener: InterceptingListener | undefined;
 
   constructor(options: UnaryCallOptions) {
     this.#options = options;
   }
 
   /** Never calls `listener` if the stream was already reset. */
-  start(listener: Listener): void {
+  start(listener: InterceptingListener): void {
     const { stream, headers } = this.#options;
     if (stream.destroyed || stream.closed) return;
     stream.on('data', (chunk: Buffer) => this.#onData(chunk));
@@ -231,7 +231,7 @@ class UnaryCall implements ServerInterceptingCallInterface {
   }
 
   /** Handles the end of the request stream. A reset without an error code emits the same event. */
-  #onRequest(listener: Listener): void {
+  #onRequest(listener: InterceptingListener): void {
     if (this.#isEnded || this.#options.stream.closed) return;
     this.decoder.close();
     const message = this.#message;

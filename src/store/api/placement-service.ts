@@ -24,7 +24,7 @@ import type { StoreNode } from '../node.js';
 import { mayHaveLostEntries } from '../snapshot/restart-state.js';
 import type { AuditInfo, Command } from '../state/command.js';
 import { IMPORTS_LEVEL, SPANS_MAX } from '../state/imports.js';
-import { refusalError, type Result } from '../state/result.js';
+import { refusalError, type ApplyResult } from '../state/result.js';
 import { refuseKeySlots } from '../state/state-machine.js';
 import type { Cluster, Section } from '../state/state.js';
 import { expiredCountOf, ownedCounts } from './admin-service.js';
@@ -397,7 +397,7 @@ class PlacementHandlers {
     return { reason, atMs: this.#parts.clock.wallMs() };
   }
 
-  async #propose(command: Command): Promise<Result> {
+  async #propose(command: Command): Promise<ApplyResult> {
     const { node } = this.#parts;
     node.requireLeading();
     const { result } = await node.propose(command);

@@ -9,7 +9,7 @@ import {
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { StoreServiceService } from '../../rpc/gen/seqsvr/v1/store.js';
-import { Health } from '../../rpc/server/health.js';
+import { GrpcHealth } from '../../rpc/server/health.js';
 import { type RpcServer, type ServerStats, sumServerStats } from '../../rpc/server/server.js';
 import { Handlers, type Service } from '../../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../../rpc/transport.js';
@@ -45,7 +45,7 @@ export class QuarantineServer {
   /** Resolves once Rejoin has moved the data aside. The caller then stops this server and starts a joining node. */
   readonly rejoined: Promise<void>;
   readonly #options: QuarantineServerOptions;
-  readonly #health = new Health(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
+  readonly #health = new GrpcHealth(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
   readonly #startedMs: number;
   #server: RpcServer | undefined;
   #movedTo: Promise<string> | undefined;

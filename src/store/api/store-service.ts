@@ -60,14 +60,14 @@ import {
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
-import type { SectionLoad } from '../client/types.js';
+import type { RenewalLoad } from '../client/types.js';
 import type { StoreNode } from '../node.js';
 import { raiseFromWire } from '../state/command-codec.js';
 import type { Caller } from '../state/command.js';
 import { refusalError, refuseSuperseded } from '../state/result.js';
-import type { RaiseOutcome, Result } from '../state/state-machine.js';
+import type { RaiseOutcome, ApplyResult } from '../state/state-machine.js';
 import type { Cluster, StoreState } from '../state/state.js';
-import type { Watchers } from './watchers.js';
+import type { TableWatchers } from './watchers.js';
 
 /** The retry hint before the cluster is bootstrapped, about one election. */
 const STARTING_RETRY_AFTER_MS = 200;
@@ -80,7 +80,7 @@ export const WINDOWS_PER_PAGE = 2_048;
 export function storeService(parts: {
   readonly node: StoreNode;
   readonly authority: LeaseAuthority;
-  readonly watchers: Watchers;
+  readonly watchers: TableWatchers;
   readonly handlers: Handlers;
   readonly clock: Clock;
 }): Service {
@@ -348,7 +348,7 @@ async function reportDeath(node: StoreNode, clock: Clock, request: ReportDeathRe
 }
 
 /** Parses the section loads that a renewal reports. */
-function loadsOf({ loads }: RenewRequest): SectionLoad[] {
+function loadsOf({ loads }: RenewRequest): RenewalLoad[] {
   atMost(LOADS_MAX, loads.length, 'loads');
   return loads.map(({ section, callsPerSecond }) => ({ section: toSectionId(section), callsPerSecond }));
 }
@@ -400,7 +400,7 @@ function clusterOf(node: StoreNode): Cluster {
 }
 
 /** Throws a refusal of the state machine. The error is definite, because the entry changed nothing. */
-function throwRefusal(result: Result): void {
+function throwRefusal(result: ApplyResult): void {
   if (result.type === 'refused') throw refusalError(result);
 }
 

@@ -10,14 +10,14 @@ const WATCHERS_MAX = 10_000;
 const WAITING_TABLES_MAX = 16;
 
 /** The part of a server stream that Watchers uses. */
-export interface WatchStream {
+export interface TableStream {
   readonly writableLength: number;
   write(response: WatchResponse): boolean;
   end(): void;
   on(event: 'cancelled' | 'close' | 'error', listener: () => void): unknown;
 }
 
-interface Watcher {
+interface TableWatcher {
   readonly caller: Caller;
   seen: Version;
   /** `undefined` if the watcher wants all its windows with every table. */
@@ -27,10 +27,10 @@ interface Watcher {
 type AssignmentOf = (caller: Caller, query: WindowQuery | undefined) => Assignment | undefined;
 
 /** Pushes each new routing table to the watching AllocSvrs immediately. A push never extends a lease. */
-export class Watchers {
+export class TableWatchers {
   readonly #assignmentOf: AssignmentOf;
   readonly #version: () => Version;
-  readonly #watchers = new Map<WatchStream, Watcher>();
+  readonly #watchers = new Map<TableStream, TableWatcher>();
 
   constructor(parts: { readonly assignmentOf: AssignmentOf; readonly version: () => Version }) {
     this.#assignmentOf = parts.assignmentOf;
@@ -38,7 +38,7 @@ export class Watchers {
   }
 
   /** Throws RESOURCE_EXHAUSTED if there are too many watchers. */
-  add(stream: WatchStream, caller: Caller, seen: Version, query?: WindowQuery): void {
+  add(stream: TableStream, caller: Caller, seen: Version, query?: WindowQuery): void {
     if (this.#watchers.size >= WATCHERS_MAX)
       throw new SeqError('RESOURCE_EXHAUSTED', `${WATCHERS_MAX} AllocSvrs are already watching`);
     const forget = (): void => void this.#watchers.delete(stream);
@@ -65,7 +65,7 @@ export class Watchers {
     this.#watchers.clear();
   }
 
-  #push(stream: WatchStream, watcher: Watcher): void {
+  #push(stream: TableStream, watcher: TableWatcher): void {
     const version = this.#version();
     if (!isNewer(version, watcher.seen)) return;
     if (stream.writableLength >= WAITING_TABLES_MAX) {

@@ -37,14 +37,14 @@ import {
   type Draining,
   outcomesFromWire,
   type OwnedSection,
-  type RaiseOutcome,
+  type RaiseAnswer,
   raisesToWire,
   type Registration,
   registrationFromWire,
   type ReleaseOutcome,
   releasesToWire,
   type Renewal,
-  type SectionLoad,
+  type RenewalLoad,
 } from './types.js';
 
 export type { StoreCall } from './retry.js';
@@ -52,11 +52,11 @@ export type {
   Assignment,
   Draining,
   OwnedSection,
-  RaiseOutcome,
+  RaiseAnswer,
   Registration,
   ReleaseOutcome,
   Renewal,
-  SectionLoad,
+  RenewalLoad,
 } from './types.js';
 export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/command.js';
 
@@ -100,7 +100,7 @@ export class StoreClient {
   readonly #pool: ChannelPool;
   readonly #leader: LeaderFinder;
   readonly #search: LeaderSearch;
-  readonly #watches: Watches;
+  readonly #watches: OpenWatches;
   #cache: { readonly incarnation: string; readonly assignments: AssignmentCache } | undefined;
   /** Store names by address, from the newest routing table. */
   readonly #names = new Map<string, string>();
@@ -148,7 +148,7 @@ export class StoreClient {
     this.#pool = new ChannelPool({ clock, wire: options.wire, targetAt: meantAt });
     // Start at random, so that the clients of a set do not all try the same StoreSvr first.
     this.#leader = new LeaderFinder({ endpoints: this.#endpoints, start: random.below(endpoints.length) });
-    this.#watches = new Watches({
+    this.#watches = new OpenWatches({
       onEnd: (address, error) => this.#recordFailure(address, error, Number.NEGATIVE_INFINITY),
     });
     this.#search = {
@@ -187,7 +187,7 @@ export class StoreClient {
   async renewOnce(
     args: Caller & {
       readonly routingVersion: Version | undefined;
-      readonly loads?: readonly SectionLoad[];
+      readonly loads?: readonly RenewalLoad[];
       readonly unusedCount?: bigint;
     },
     call: RenewCall,
@@ -241,11 +241,11 @@ export class StoreClient {
   async raise(
     args: Caller & { readonly raises: readonly RaiseItem[] },
     call: StoreCall,
-  ): Promise<readonly RaiseOutcome[]> {
+  ): Promise<readonly RaiseAnswer[]> {
     const { allocId, incarnation, raises } = args;
     assert(raises.length <= RAISES_PER_REQUEST_MAX, 'a raise request is within its limit');
     const request = { allocId, incarnation, raises: raisesToWire(raises) };
-    const send: Send<RaiseOutcome[]> = async (channel, options) =>
+    const send: Send<RaiseAnswer[]> = async (channel, options) =>
       outcomesFromWire(await channel.call(StoreServiceService.raise, request, options), raises.length);
     return this.#retry('raise', send, call);
   }
@@ -439,14 +439,14 @@ function wireVersion(version: Version | undefined) {
   return version === undefined ? undefined : versionToWire(version);
 }
 
-interface Watch {
+interface OpenWatch {
   readonly address: string;
   end(error: SeqError): void;
 }
 
 /** The open Watch streams. */
-class Watches {
-  readonly #open = new Set<Watch>();
+class OpenWatches {
+  readonly #open = new Set<OpenWatch>();
   /** Called with the store's address and the error when a stream ends. */
   readonly #onEnd: (address: string, error: SeqError) => void;
 
@@ -458,7 +458,7 @@ class Watches {
   open(channel: Channel, request: WatchRequest, cache: AssignmentCache, handlers: WatchHandlers): () => void {
     const stream = channel.serverStream(StoreServiceService.watch, request);
     const { address } = channel;
-    const watch: Watch = {
+    const watch: OpenWatch = {
       address,
       end: (error) => {
         if (!this.#open.delete(watch)) return;

@@ -3,7 +3,7 @@ import { type Clock, sleep } from '../../base/clock.js';
 import { messageOf, optional, SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { isDialable } from '../../model/address.js';
-import type { CallOptions, Channel } from '../../rpc/client/channel.js';
+import type { ChannelCallOptions, Channel } from '../../rpc/client/channel.js';
 
 const BACKOFF_BASE_MS = 50;
 const BACKOFF_MAX_MS = 500;
@@ -15,7 +15,7 @@ const RETRY_MIN_MS = 20;
 const DISCOVERY_PAUSE_MS = 200;
 
 /** Makes one attempt on a channel. */
-export type Send<Response> = (channel: Channel, options: CallOptions) => Promise<Response>;
+export type Send<Response> = (channel: Channel, options: ChannelCallOptions) => Promise<Response>;
 
 /** The limits of one call, including retries and pauses. */
 export interface StoreCall {

@@ -47,7 +47,7 @@ export interface Renewal {
   readonly assignment: Assignment | undefined;
 }
 
-export type RaiseOutcome =
+export type RaiseAnswer =
   /** `maxSeq` is the committed value, at least the requested one. */
   { readonly type: 'raised'; readonly maxSeq: Seq } | { readonly type: 'refused'; readonly error: SeqError };
 
@@ -65,7 +65,7 @@ export interface OwnedSection {
 }
 
 /** How busy a section is. */
-export interface SectionLoad {
+export interface RenewalLoad {
   readonly section: SectionId;
   readonly callsPerSecond: number;
 }
@@ -108,7 +108,7 @@ export function raisesToWire(raises: readonly RaiseItem[]): wire.Raise[] {
 }
 
 /** Throws PROTOCOL unless there is one outcome for each of the `askedCount` raises. */
-export function outcomesFromWire(response: wire.RaiseResponse, askedCount: number): RaiseOutcome[] {
+export function outcomesFromWire(response: wire.RaiseResponse, askedCount: number): RaiseAnswer[] {
   const { outcomes } = response;
   if (outcomes.length !== askedCount)
     throw new SeqError('PROTOCOL', `${askedCount} raises asked, ${outcomes.length} answered`);

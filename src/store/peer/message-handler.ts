@@ -25,7 +25,7 @@ import { HOLD_REASON_MAX, type LevelNotes } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
 import type { MemberTable } from './handshake.js';
 import { FRAME_BYTES_MAX, type HandshakeReply } from './outbound.js';
-import type { Progress, SnapshotReceiver } from './snapshot-receiver.js';
+import type { ReceiveProgress, SnapshotReceiver } from './snapshot-receiver.js';
 import type { PeerStats } from './stats.js';
 
 export type HelloFrame = { readonly $case: 'hello'; readonly value: Hello };
@@ -51,7 +51,7 @@ const RECEIVED_FRAME_BYTES_MAX = FRAME_BYTES_MAX + 64 * 1024;
 const HASH_TEXT_MAX = 128;
 
 /** A replica's state hash at one log index. */
-export interface Checkpoint {
+export interface PeerCheckpoint {
   readonly appliedIndex: number;
   /** Hex digits. */
   readonly stateHash: string;
@@ -61,7 +61,7 @@ export interface MessageHandlerOptions {
   /** This node's id. */
   readonly nodeId: NodeId;
   readonly receive: (message: Message) => void;
-  readonly onCheckpoint: (from: NodeId, checkpoint: Checkpoint) => void;
+  readonly onCheckpoint: (from: NodeId, checkpoint: PeerCheckpoint) => void;
   readonly onLevelNotes: (from: NodeId, notes: LevelNotes) => void;
   readonly onMemberQuery: (from: NodeId) => void;
   /** Throws a SeqError for an invalid table. */
@@ -157,7 +157,7 @@ export class MessageHandler {
     }
   }
 
-  #handleSnapshot(from: NodeId, body: SnapshotBody): Progress {
+  #handleSnapshot(from: NodeId, body: SnapshotBody): ReceiveProgress {
     const { receiver } = this.#options;
     return body.$case === 'offer' ? receiver.open(from, offerFromWire(body.value)) : receiver.take(from, body.value);
   }
@@ -169,7 +169,7 @@ function checkSize(bytes: Buffer): Buffer {
   return bytes;
 }
 
-function sealProgress({ receivedBytes, isComplete }: Progress): Buffer {
+function sealProgress({ receivedBytes, isComplete }: ReceiveProgress): Buffer {
   return snapshotResponse.encode({
     answer: { $case: 'progress', value: { receivedBytes: BigInt(receivedBytes), isComplete } },
   });
@@ -197,7 +197,7 @@ function levelNotesFromWire({ number, isHeld, reason, sinceUnixMs, quietMs }: Le
   };
 }
 
-function checkpointFromWire({ appliedIndex, stateHash }: WireCheckpoint): Checkpoint {
+function checkpointFromWire({ appliedIndex, stateHash }: WireCheckpoint): PeerCheckpoint {
   const index = numberFromWire(appliedIndex, 'applied index');
   if (index === 0) throw new SeqError('PROTOCOL', 'a checkpoint must have an index above 0');
   if (stateHash.length > HASH_TEXT_MAX || !/^[0-9a-f]+$/.test(stateHash))

@@ -229,7 +229,7 @@ function estimateBytes(message: FramedMessage): number {
 }
 
 /** A reply frame of either PeerService method. */
-export interface Answer<Body> {
+export interface PeerAnswer<Body> {
   readonly answer?: HandshakeReply | Body | undefined;
 }
 
@@ -243,7 +243,7 @@ export interface PeerCallOptions<Body> {
   readonly method: keyof typeof peerMethods;
   /** The encoded hello, with its checksum. */
   readonly hello: Buffer;
-  readonly answers: Pick<FrameCodec<Answer<Body>>, 'verifyAndDecode'>;
+  readonly answers: Pick<FrameCodec<PeerAnswer<Body>>, 'verifyAndDecode'>;
   /** Validates the peer's hello. Throws a SeqError to end the call. */
   readonly onHello: (hello: Hello) => void;
   /** Handles a notice that this node was removed. Throws a SeqError if the notice is invalid. */

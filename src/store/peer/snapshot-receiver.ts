@@ -16,7 +16,7 @@ export const SNAPSHOT_BYTES_MAX = 512 * 1024 * 1024;
 /** A partial snapshot is discarded after this long without a chunk. Senders stop retrying sooner. */
 const IDLE_MAX_MS = 60_000;
 
-export interface Progress {
+export interface ReceiveProgress {
   readonly receivedBytes: number;
   /** The snapshot was passed to Raft. */
   readonly isComplete: boolean;
@@ -58,7 +58,7 @@ export class SnapshotReceiver {
   }
 
   /** Starts or resumes a transfer and returns its progress. Throws RESOURCE_EXHAUSTED if the snapshot does not fit. */
-  open(from: NodeId, offer: Offer): Progress {
+  open(from: NodeId, offer: Offer): ReceiveProgress {
     if (this.#completed.get(from) === offer.transferId) return { receivedBytes: offer.totalBytes, isComplete: true };
     const found = this.#partials.get(from);
     if (found !== undefined && isSameSnapshot(found.offer, offer)) {
@@ -80,7 +80,7 @@ export class SnapshotReceiver {
   }
 
   /** Throws PROTOCOL unless the chunk is exactly the next one. */
-  take(from: NodeId, { offsetBytes, data }: SnapshotChunk): Progress {
+  take(from: NodeId, { offsetBytes, data }: SnapshotChunk): ReceiveProgress {
     const partial = this.#partials.get(from);
     if (partial === undefined) throw new SeqError('UNAVAILABLE', 'the partial snapshot was discarded');
     const offset = numberFromWire(offsetBytes, 'offset');
@@ -112,7 +112,7 @@ export class SnapshotReceiver {
   }
 
   /** Passes a complete snapshot to Raft, or restarts the idle timer of a partial one. */
-  #checkProgress(from: NodeId, partial: PartialSnapshot): Progress {
+  #checkProgress(from: NodeId, partial: PartialSnapshot): ReceiveProgress {
     const { offer, bytes, receivedBytes } = partial;
     partial.cancelIdle();
     if (receivedBytes < bytes.length) {

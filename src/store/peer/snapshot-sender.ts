@@ -32,7 +32,7 @@ const TRANSFER_MAX_MS = 600_000;
 /** Errors that a retry cannot fix. */
 const FINAL_CODES: ReadonlySet<ErrorCode> = new Set(['PERMISSION_DENIED', 'RESOURCE_EXHAUSTED', 'INVALID_ARGUMENT']);
 
-type Progress = Extract<NonNullable<SnapshotResponse['answer']>, { $case: 'progress' }>;
+type ProgressReply = Extract<NonNullable<SnapshotResponse['answer']>, { $case: 'progress' }>;
 
 export interface SnapshotSenderOptions {
   readonly peerId: NodeId;
@@ -74,7 +74,7 @@ interface Transfer {
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
   #transfer: Transfer | undefined;
-  #call: PeerCall<Progress> | undefined;
+  #call: PeerCall<ProgressReply> | undefined;
   #cancelHash: () => void = () => undefined;
   #cancelRetry: () => void = () => undefined;
   #cancelStall: () => void = () => undefined;
@@ -144,7 +144,7 @@ export class SnapshotSender {
     transfer.attemptCount += 1;
     transfer.stalledCount += 1;
     transfer.hasOffset = false;
-    this.#call = new PeerCall<Progress>({
+    this.#call = new PeerCall<ProgressReply>({
       address: address(),
       method: 'installSnapshot',
       hello: snapshotRequest.encode({ frame: { $case: 'hello', value: hello() } }),

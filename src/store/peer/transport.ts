@@ -13,7 +13,7 @@ import type { LevelNotes } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
 import { Handshake, type HandshakeOptions, type MemberTable, type PeerIdentity, type PeerMember } from './handshake.js';
 import { InboundStreams } from './inbound.js';
-import { type Checkpoint, levelNotesToWire, MessageHandler } from './message-handler.js';
+import { type PeerCheckpoint, levelNotesToWire, MessageHandler } from './message-handler.js';
 import { OutboundStream } from './outbound.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
@@ -25,7 +25,7 @@ export interface PeerTransportOptions extends HandshakeOptions {
   /** Called when a member's hello is accepted. `uuidOf` knows the member from then on. */
   readonly onHello: () => void;
   /** Receives a peer's state hash. */
-  readonly onCheckpoint: (from: NodeId, checkpoint: Checkpoint) => void;
+  readonly onCheckpoint: (from: NodeId, checkpoint: PeerCheckpoint) => void;
   /** Receives a peer's notes on the cluster level. */
   readonly onLevelNotes: (from: NodeId, notes: LevelNotes) => void;
   /** Called when appends may have been lost, and not again until one is sent. Never called from within `send`. */
@@ -40,14 +40,14 @@ export interface PeerTransportOptions extends HandshakeOptions {
   readonly observe: Observer<StoreEvent>;
 }
 
-interface Streams {
+interface PeerStreams {
   readonly control: OutboundStream;
   readonly append: OutboundStream;
 }
 
 interface Peer {
   target: PeerMember;
-  streams: Streams;
+  streams: PeerStreams;
   readonly snapshots: SnapshotSender;
 }
 
@@ -117,7 +117,7 @@ export class PeerTransport implements RaftTransport {
   }
 
   /** Sends a checkpoint to all connected peers, best effort. */
-  sendCheckpoint({ appliedIndex, stateHash }: Checkpoint): void {
+  sendCheckpoint({ appliedIndex, stateHash }: PeerCheckpoint): void {
     const value = { appliedIndex: BigInt(appliedIndex), stateHash };
     for (const { streams } of this.#peers.values()) streams.control.sendFrame({ $case: 'checkpoint', value });
   }
@@ -243,7 +243,7 @@ export class PeerTransport implements RaftTransport {
     return { target, streams: this.#streamsTo(target), snapshots };
   }
 
-  #streamsTo({ id, peerAddress }: PeerMember): Streams {
+  #streamsTo({ id, peerAddress }: PeerMember): PeerStreams {
     const stats = this.#stats;
     const control = new OutboundStream({
       ...this.#streamOptions(id, Lane.LANE_CONTROL),
@@ -311,7 +311,7 @@ function disconnect({ streams, snapshots }: Peer): void {
   snapshots.close();
 }
 
-function closeStreams({ control, append }: Streams): void {
+function closeStreams({ control, append }: PeerStreams): void {
   control.close();
   append.close();
 }

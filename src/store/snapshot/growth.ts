@@ -12,7 +12,7 @@ export interface Growth {
   readonly observedMs: number;
 }
 
-interface Sample {
+interface GrowthSample {
   readonly sections: readonly Ceilings[];
   /** How much of each ceiling comes from imports. It grows when an import is recorded after the sample. */
   readonly imported: Map<number, { readonly amount: bigint }>;
@@ -26,15 +26,15 @@ interface Sample {
  */
 export class GrowthMeter {
   /** The start and the end of the last interval. */
-  #start: Sample | undefined;
-  #end: Sample | undefined;
+  #start: GrowthSample | undefined;
+  #end: GrowthSample | undefined;
   #imports = NO_IMPORTS;
   #startedMs = 0;
   /** The peak of all intervals but the last. */
   #peakPerSecond = 0;
 
   /** Takes a sample if one is due, and is cheap otherwise. Sections are immutable, so a shallow copy is enough. */
-  sample(sections: Sample['sections'], nowMs: number, imports = NO_IMPORTS): void {
+  sample(sections: GrowthSample['sections'], nowMs: number, imports = NO_IMPORTS): void {
     if (imports !== this.#imports)
       for (const sample of [this.#start, this.#end]) if (sample !== undefined) noteImports(sample, imports);
     this.#imports = imports;
@@ -60,7 +60,7 @@ export class GrowthMeter {
 }
 
 /** Counts only the imported numbers at or below the sampled ceiling. */
-function noteImports({ sections, imported }: Sample, imports: Imports): void {
+function noteImports({ sections, imported }: GrowthSample, imports: Imports): void {
   for (const { section: at, slot, from, to } of spansOf(imports)) {
     const [section, id] = [sections[at], ceilingIdOf(at, slot)];
     const ceiling = section === undefined ? 0n : ceilingOf(section, slot);
@@ -69,7 +69,7 @@ function noteImports({ sections, imported }: Sample, imports: Imports): void {
   }
 }
 
-function largestGrowth(start: Sample, end: Sample): number {
+function largestGrowth(start: GrowthSample, end: GrowthSample): number {
   let most = 0n;
   for (const [at, section] of end.sections.entries()) {
     const before = start.sections[at];

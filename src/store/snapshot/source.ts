@@ -48,7 +48,7 @@ export interface SnapshotStream {
   on(event: 'drain' | 'cancelled' | 'close' | 'error', listener: () => void): unknown;
 }
 
-interface Reader {
+interface SnapshotReader {
   readonly stream: SnapshotStream;
   readonly refuse: (error: unknown) => void;
   readonly knownLevel: number | undefined;
@@ -66,7 +66,7 @@ export class SnapshotSource {
   readonly #node: CopiedNode;
   readonly #clock: Clock;
   readonly #observe: Observer<StoreEvent>;
-  #reader: Reader | undefined;
+  #reader: SnapshotReader | undefined;
 
   constructor({
     node,
@@ -85,7 +85,7 @@ export class SnapshotSource {
   send(stream: SnapshotStream, refuse: (error: unknown) => void, knownLevel: number | undefined): void {
     if (this.#reader !== undefined)
       throw new SeqError('RESOURCE_EXHAUSTED', 'another snapshot is being read', { retryAfterMs: BUSY_RETRY_AFTER_MS });
-    const reader: Reader = {
+    const reader: SnapshotReader = {
       stream,
       refuse,
       knownLevel,
@@ -104,7 +104,7 @@ export class SnapshotSource {
   }
 
   /** Called after leadership is confirmed, so the snapshot contains everything committed before the request. */
-  #begin(reader: Reader): void {
+  #begin(reader: SnapshotReader): void {
     if (reader.isClosed) return;
     const { state } = this.#node;
     const { cluster, level, lineage } = state;
@@ -132,7 +132,7 @@ export class SnapshotSource {
     });
   }
 
-  #pump(reader: Reader, data: Uint8Array, fromBytes: number): void {
+  #pump(reader: SnapshotReader, data: Uint8Array, fromBytes: number): void {
     let atBytes = fromBytes;
     while (!reader.isClosed && atBytes < data.length) {
       const chunk = data.subarray(atBytes, atBytes + CHUNK_BYTES_MAX);
@@ -147,7 +147,7 @@ export class SnapshotSource {
     reader.onSent();
   }
 
-  #waitUntilWritable(reader: Reader, proceed: () => void): void {
+  #waitUntilWritable(reader: SnapshotReader, proceed: () => void): void {
     const stalled = new SeqError('UNAVAILABLE', `the snapshot reader accepted no data for ${STALL_MAX_MS} ms`, {
       definite: true,
     });
@@ -160,13 +160,13 @@ export class SnapshotSource {
     };
   }
 
-  #abort(reader: Reader, error: unknown): void {
+  #abort(reader: SnapshotReader, error: unknown): void {
     if (reader.isClosed) return;
     this.#close(reader);
     reader.refuse(error);
   }
 
-  #close(reader: Reader): void {
+  #close(reader: SnapshotReader): void {
     reader.isClosed = true;
     reader.cancel();
     if (this.#reader === reader) this.#reader = undefined;

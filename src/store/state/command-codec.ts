@@ -44,9 +44,9 @@ export function decodeCommand(bytes: Uint8Array): Command {
   return fromWire(command);
 }
 
-type Wire = NonNullable<CommandMessage['command']>;
+type WireCommand = NonNullable<CommandMessage['command']>;
 
-function toWire(command: Command): Wire {
+function toWire(command: Command): WireCommand {
   switch (command.type) {
     case 'init': {
       const { clusterId, generation, geometry, lease, raiseBy, members, level } = command;
@@ -136,7 +136,7 @@ function toWire(command: Command): Wire {
   }
 }
 
-function fromWire(wire: Wire): Command {
+function fromWire(wire: WireCommand): Command {
   switch (wire.$case) {
     case 'init': {
       const { clusterId, generation, geometry, lease, raiseBy, members, level } = wire.value;
@@ -253,7 +253,7 @@ function decisionToWire(command: DecisionCommand) {
   };
 }
 
-function decisionFromWire(wire: Extract<Wire, { $case: 'assign' }>['value']): Omit<DecisionCommand, 'type'> {
+function decisionFromWire(wire: Extract<WireCommand, { $case: 'assign' }>['value']): Omit<DecisionCommand, 'type'> {
   if (wire.basedOn === undefined)
     throw new SeqError('PROTOCOL', 'a decision in the log does not say what it is based on');
   return {

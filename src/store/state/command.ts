@@ -59,7 +59,7 @@ export interface AuditInfo {
 }
 
 /** An arbiter's decision. It is refused unless its term and version are still current when it is applied. */
-interface Decision extends AuditInfo {
+interface DecisionFields extends AuditInfo {
   /** The term of the leader that decided; it must be the term of the entry. */
   readonly arbiterTerm: number;
   readonly basedOn: Version;
@@ -86,9 +86,9 @@ export type Command =
     }
   | ({ readonly type: 'member' } & Member)
   | ({ readonly type: 'register'; readonly address: string; readonly zone: string } & Caller)
-  | ({ readonly type: 'assign' } & Decision)
+  | ({ readonly type: 'assign' } & DecisionFields)
   | ({ readonly type: 'raise'; readonly raises: readonly RaiseItem[] } & Caller)
-  | ({ readonly type: 'planMove' } & Decision)
+  | ({ readonly type: 'planMove' } & DecisionFields)
   | ({ readonly type: 'release'; readonly generation: number; readonly releases: readonly ReleasedRange[] } & Caller)
   | ({ readonly type: 'drain' } & Caller & AuditInfo)
   /** Lets the current incarnation of a draining AllocSvr receive sections again. */

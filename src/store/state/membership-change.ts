@@ -4,7 +4,7 @@ import type { ConfChange, ConfChangeStep } from '../../raft/conf-change.js';
 import { MembershipChange as ChangeMessage } from '../../rpc/gen/seqsvr/v1/log.js';
 import { decodedFromLog, memberFromWire } from './command-codec.js';
 import type { Member } from './command.js';
-import { bumpVersion, type Refusal, refuse, type Result } from './result.js';
+import { bumpVersion, type Refusal, refuse, type ApplyResult } from './result.js';
 import type { StoreState } from './state.js';
 
 /** The effect of a Raft membership change on the member table. */
@@ -47,7 +47,7 @@ export function membershipChangeFrom({ context, steps }: ConfChange): Membership
 }
 
 /** Applies a committed change deterministically. A refusal leaves the member table and Raft's members unchanged. */
-export function applyMembershipChange(state: StoreState, change: MembershipChange): Result {
+export function applyMembershipChange(state: StoreState, change: MembershipChange): ApplyResult {
   const refusal = refuseMembershipChange(state, change);
   if (refusal !== undefined) return refusal;
   switch (change.type) {
@@ -143,9 +143,9 @@ function stepsOf(change: Exclude<MembershipChange, { type: 'leave' }>): readonly
   }
 }
 
-type Wire = NonNullable<ChangeMessage['change']>;
+type WireChange = NonNullable<ChangeMessage['change']>;
 
-function toWire(change: Exclude<MembershipChange, { type: 'leave' }>): Wire {
+function toWire(change: Exclude<MembershipChange, { type: 'leave' }>): WireChange {
   switch (change.type) {
     case 'add': {
       const { member, wantsVote, replacesId } = change;
@@ -162,7 +162,7 @@ function toWire(change: Exclude<MembershipChange, { type: 'leave' }>): Wire {
   }
 }
 
-function fromWire(wire: Wire): MembershipChange {
+function fromWire(wire: WireChange): MembershipChange {
   switch (wire.$case) {
     case 'add': {
       const { member, wantsVote, replacesId } = wire.value;

@@ -10,7 +10,7 @@ import type { Command } from './command.js';
 import { Checkpoints } from './consistency-check.js';
 import { applyMembershipChange, type MembershipChange, membershipChangeFrom } from './membership-change.js';
 import { recordOf, stateFrom } from './records.js';
-import { apply, type Result } from './state-machine.js';
+import { apply, type ApplyResult } from './state-machine.js';
 import type { StoreState } from './state.js';
 
 /** The key of the running hash, which is stored with the state's records. */
@@ -18,8 +18,8 @@ const HASH_KEY = 'hash';
 
 /** Notifies observers of an applied entry. Observers must not influence the state machine. */
 export type AppliedEntry =
-  | { readonly type: 'command'; readonly command: Command; readonly result: Result }
-  | { readonly type: 'membership'; readonly change: MembershipChange; readonly result: Result }
+  | { readonly type: 'command'; readonly command: Command; readonly result: ApplyResult }
+  | { readonly type: 'membership'; readonly change: MembershipChange; readonly result: ApplyResult }
   /** A snapshot replaced the whole state. */
   | { readonly type: 'restored' };
 
@@ -29,7 +29,7 @@ export type AppliedEntry =
  * The running hash covers every applied entry and every record that it changed. Replicas with the same hash at the same
  * index therefore have the same state.
  */
-export class Replica implements StateMachine<Result> {
+export class Replica implements StateMachine<ApplyResult> {
   readonly checkpoints = new Checkpoints();
   #state: StoreState;
   #hash: string;
@@ -55,7 +55,7 @@ export class Replica implements StateMachine<Result> {
   }
 
   /** Throws for an entry that this version cannot read. The node must then halt (allocation rule 28). */
-  apply(entry: Entry): Result {
+  apply(entry: Entry): ApplyResult {
     const command = decodeCommand(entry.data);
     const result = apply(this.#state, command, entry.term);
     this.#recordChanges(entry);
@@ -64,7 +64,10 @@ export class Replica implements StateMachine<Result> {
   }
 
   /** Changes the member table at the same log index as Raft's configuration. */
-  applyConfChange(entry: Entry, confChange: ConfChange): { readonly result: Result; readonly isAccepted: boolean } {
+  applyConfChange(
+    entry: Entry,
+    confChange: ConfChange,
+  ): { readonly result: ApplyResult; readonly isAccepted: boolean } {
     const change = membershipChangeFrom(confChange);
     const result = applyMembershipChange(this.#state, change);
     this.#recordChanges(entry);

@@ -26,7 +26,7 @@ export interface Refusal {
 }
 
 /** The outcome of an applied command. */
-export type Result =
+export type ApplyResult =
   | { readonly type: 'done' }
   | { readonly type: 'raises'; readonly outcomes: readonly RaiseOutcome[]; readonly folds?: readonly Fold[] }
   | { readonly type: 'decided'; readonly version: Version; readonly sectionCount: number }

@@ -27,13 +27,13 @@ import {
   type Refusal,
   refuse,
   refuseSuperseded,
-  type Result,
+  type ApplyResult,
 } from './result.js';
 import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
 import { clusterOf, type StoreState } from './state.js';
 import { applyLowerWriteTimeout, applyRaiseWriteTimeout, finishLowering } from './write-timeout.js';
 
-export type { RaiseOutcome, Refusal, Result } from './result.js';
+export type { RaiseOutcome, Refusal, ApplyResult } from './result.js';
 
 /** The number of former incarnations, and of dead ones, remembered per AllocSvr. */
 const INCARNATIONS_MAX = 8;
@@ -47,7 +47,7 @@ type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
  * A refusal is returned rather than thrown, because the entry stays in the log and all replicas must agree that it
  * changed nothing. `entryTerm` is the term of the command's log entry.
  */
-export function apply(state: StoreState, command: Command, entryTerm: number): Result {
+export function apply(state: StoreState, command: Command, entryTerm: number): ApplyResult {
   if (command.type === 'init') return applyInit(state, command);
   if (state.cluster === undefined) return refuse('UNAVAILABLE', 'the cluster is not initialised');
   switch (command.type) {
@@ -100,7 +100,7 @@ export function apply(state: StoreState, command: Command, entryTerm: number): R
 }
 
 /** Succeeds only once, because a cluster's id and geometry never change. */
-function applyInit(state: StoreState, command: CommandOf<'init'>): Result {
+function applyInit(state: StoreState, command: CommandOf<'init'>): ApplyResult {
   if (state.cluster !== undefined)
     return refuse('INVALID_ARGUMENT', `already initialised as cluster ${state.cluster.clusterId}`);
   const { clusterId, geometry, lease, raiseBy, generation, members, level } = command;
@@ -127,7 +127,10 @@ function applyInit(state: StoreState, command: CommandOf<'init'>): Result {
 }
 
 /** Updates a member's name and addresses. Members are added and removed in membership-change.ts. */
-function applyMember(state: StoreState, { id, name, nodeUuid, peerAddress, address }: CommandOf<'member'>): Result {
+function applyMember(
+  state: StoreState,
+  { id, name, nodeUuid, peerAddress, address }: CommandOf<'member'>,
+): ApplyResult {
   const known = state.member(id);
   if (known === undefined) return refuse('INVALID_ARGUMENT', `there is no member ${id}`);
   if (known.nodeUuid !== nodeUuid) {
@@ -143,7 +146,7 @@ function applyMember(state: StoreState, { id, name, nodeUuid, peerAddress, addre
  * A new incarnation supersedes the previous one, whose renewals and raises are refused from now on (allocation rule 9).
  * The previous incarnation may still release the sections that it sealed.
  */
-function applyRegister(state: StoreState, { allocId, incarnation, address, zone }: CommandOf<'register'>): Result {
+function applyRegister(state: StoreState, { allocId, incarnation, address, zone }: CommandOf<'register'>): ApplyResult {
   const known = state.alloc(allocId);
   if (known === undefined && state.allocs.length >= ALLOCS_MAX)
     return refuse('RESOURCE_EXHAUSTED', `a set has at most ${ALLOCS_MAX} AllocSvrs`);
@@ -175,7 +178,7 @@ function applyRegister(state: StoreState, { allocId, incarnation, address, zone 
 }
 
 /** Grants sections to new owners, with their first window in the same entry (allocation rule 3). */
-function applyAssign(state: StoreState, command: CommandOf<'assign'>, entryTerm: number): Result {
+function applyAssign(state: StoreState, command: CommandOf<'assign'>, entryTerm: number): ApplyResult {
   const refusal = refuseDecision(state, command, entryTerm);
   if (refusal !== undefined) return refusal;
   let sectionCount = 0;
@@ -187,7 +190,7 @@ function applyAssign(state: StoreState, command: CommandOf<'assign'>, entryTerm:
 }
 
 /** Names the successor of sections, whose owner keeps them until it releases them. Naming the owner cancels a move. */
-function applyPlanMove(state: StoreState, command: CommandOf<'planMove'>, entryTerm: number): Result {
+function applyPlanMove(state: StoreState, command: CommandOf<'planMove'>, entryTerm: number): ApplyResult {
   const refusal = refuseDecision(state, command, entryTerm);
   if (refusal !== undefined) return refusal;
   let sectionCount = 0;
@@ -204,7 +207,7 @@ function applyPlanMove(state: StoreState, command: CommandOf<'planMove'>, entryT
 }
 
 /** A pin guides only the planner and does not restrict ownership. A move in progress still completes. */
-function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: number): Result {
+function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: number): ApplyResult {
   const { firstSection, isPinned } = command;
   if (!state.hasSections(command))
     return refuse('INVALID_ARGUMENT', `no sections ${firstSection}+${command.sectionCount}`);
@@ -225,7 +228,7 @@ function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: numbe
 /**
  * Raises the ceilings of the sections that the caller owns in the given epoch, and refuses other items individually.
  */
-function applyRaise(state: StoreState, { allocId, incarnation, raises }: CommandOf<'raise'>): Result {
+function applyRaise(state: StoreState, { allocId, incarnation, raises }: CommandOf<'raise'>): ApplyResult {
   const folds: Fold[] = [];
   const outcomes = raises.map((item): RaiseOutcome => {
     const section = state.sections[item.section];
@@ -248,7 +251,10 @@ function applyRaise(state: StoreState, { allocId, incarnation, raises }: Command
 }
 
 /** Releases sections at their true maximum. A planned successor receives them in the same entry (allocation rule 6). */
-function applyRelease(state: StoreState, { allocId, incarnation, generation, releases }: CommandOf<'release'>): Result {
+function applyRelease(
+  state: StoreState,
+  { allocId, incarnation, generation, releases }: CommandOf<'release'>,
+): ApplyResult {
   if (generation !== state.version.generation) {
     return refuseSuperseded(`generation ${generation} is over, this is ${state.version.generation}`);
   }
@@ -268,7 +274,7 @@ function applyRelease(state: StoreState, { allocId, incarnation, generation, rel
 }
 
 /** A draining incarnation keeps its sections until it releases them. The command is idempotent. */
-function applyDrain(state: StoreState, command: CommandOf<'drain'>, entryTerm: number): Result {
+function applyDrain(state: StoreState, command: CommandOf<'drain'>, entryTerm: number): ApplyResult {
   const { allocId, incarnation } = command;
   const alloc = state.alloc(allocId);
   if (alloc === undefined || !state.isCurrent({ allocId, incarnation }))
@@ -280,7 +286,7 @@ function applyDrain(state: StoreState, command: CommandOf<'drain'>, entryTerm: n
   return { type: 'done' };
 }
 
-function applyResume(state: StoreState, command: CommandOf<'resume'>, entryTerm: number): Result {
+function applyResume(state: StoreState, command: CommandOf<'resume'>, entryTerm: number): ApplyResult {
   const alloc = state.alloc(command.allocId);
   if (alloc === undefined) return refuse('INVALID_ARGUMENT', `there is no AllocSvr ${command.allocId}`);
   if (alloc.state === 'gone')
@@ -296,7 +302,7 @@ function applyResume(state: StoreState, command: CommandOf<'resume'>, entryTerm:
  * Records that the parent process saw this incarnation exit, so the arbiter need not wait for its lease. An unknown
  * incarnation is recorded too, because its registration may still be in flight.
  */
-function applyReportDeath(state: StoreState, command: CommandOf<'reportDeath'>, entryTerm: number): Result {
+function applyReportDeath(state: StoreState, command: CommandOf<'reportDeath'>, entryTerm: number): ApplyResult {
   const { allocId, incarnation } = command;
   const alloc = state.alloc(allocId);
   if (alloc === undefined) return refuse('INVALID_ARGUMENT', `there is no AllocSvr ${allocId}`);
@@ -309,7 +315,7 @@ function applyReportDeath(state: StoreState, command: CommandOf<'reportDeath'>, 
 }
 
 /** Marks an AllocSvr as gone, so its sections move once its lease expires. Deletes a gone AllocSvr without sections. */
-function applyRemoveAlloc(state: StoreState, command: CommandOf<'removeAlloc'>, entryTerm: number): Result {
+function applyRemoveAlloc(state: StoreState, command: CommandOf<'removeAlloc'>, entryTerm: number): ApplyResult {
   const { allocId } = command;
   const alloc = state.alloc(allocId);
   if (alloc === undefined) return refuse('INVALID_ARGUMENT', `there is no AllocSvr ${allocId}`);
@@ -324,14 +330,14 @@ function applyRemoveAlloc(state: StoreState, command: CommandOf<'removeAlloc'>, 
   return { type: 'done' };
 }
 
-function applySetPolicy(state: StoreState, command: CommandOf<'setPolicy'>, entryTerm: number): Result {
+function applySetPolicy(state: StoreState, command: CommandOf<'setPolicy'>, entryTerm: number): ApplyResult {
   state.setCluster({ ...clusterOf(state), policy: command.policy });
   recordAudit(state, { ...command, kind: 'setPolicy', term: entryTerm });
   return { type: 'done' };
 }
 
 /** A longer lease extends the wait immediately. A shorter lease keeps the wait, because old leases are still valid. */
-function applySetLease(state: StoreState, command: CommandOf<'setLease'>, entryTerm: number): Result {
+function applySetLease(state: StoreState, command: CommandOf<'setLease'>, entryTerm: number): ApplyResult {
   const cluster = clusterOf(state);
   const { lease } = command;
   state.setCluster({
@@ -356,7 +362,7 @@ function applySettleWait(
   state: StoreState,
   { type, arbiterTerm, leaseNumber }: CommandOf<'settleWait' | 'settleWriteTimeout'>,
   entryTerm: number,
-): Result {
+): ApplyResult {
   const cluster = clusterOf(state);
   if (arbiterTerm !== entryTerm)
     return refuse('UNAVAILABLE', `waited in term ${arbiterTerm}, but the entry is of term ${entryTerm}`);
@@ -368,7 +374,7 @@ function applySettleWait(
 }
 
 /** The cluster level never decreases, because the log and the state may already use its formats. */
-function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, entryTerm: number): Result {
+function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, entryTerm: number): ApplyResult {
   const { level } = command;
   if (level <= state.level) return refuse('INVALID_ARGUMENT', `the cluster is at level ${state.level} already`);
   state.setLevel(level);
@@ -379,7 +385,7 @@ function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, en
 }
 
 /** Succeeds only once, because other slots or another secret would give every key a new counter. */
-function applyEnableKeys(state: StoreState, command: CommandOf<'enableKeys'>, entryTerm: number): Result {
+function applyEnableKeys(state: StoreState, command: CommandOf<'enableKeys'>, entryTerm: number): ApplyResult {
   const cluster = clusterOf(state);
   const { keySlots, bump } = command;
   const refusal = refuseKeySlots(state);
@@ -415,7 +421,7 @@ export function refuseKeySlots(state: StoreState): Refusal | undefined {
 }
 
 /** The key sections remain, because a set never loses sections. The command is idempotent. */
-function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: number): Result {
+function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: number): ApplyResult {
   const cluster = clusterOf(state);
   if (keySetOf(cluster.sets)?.clusterId === cluster.clusterId)
     return refuse('INVALID_ARGUMENT', 'the home set keeps the keys of all sets');
@@ -427,7 +433,7 @@ function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: numbe
   return { type: 'done' };
 }
 
-function applyRecordImport(state: StoreState, { spans }: CommandOf<'recordImport'>): Result {
+function applyRecordImport(state: StoreState, { spans }: CommandOf<'recordImport'>): ApplyResult {
   if (state.level < IMPORTS_LEVEL)
     return refuse(
       'INVALID_ARGUMENT',
@@ -441,7 +447,7 @@ function applyRecordImport(state: StoreState, { spans }: CommandOf<'recordImport
  * Adds sets, changes their seeds or links their successors. Uid ranges never move, and only the home set decides
  * (allocation rule 1).
  */
-function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTerm: number): Result {
+function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTerm: number): ApplyResult {
   const cluster = clusterOf(state);
   const { basedOn, isCopy } = command;
   const { sets: before, clusterId, geometry } = cluster;

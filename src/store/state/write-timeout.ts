@@ -1,7 +1,7 @@
 import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { grantMsOf, writeTimeoutMsOf } from '../../model/stable.js';
 import type { AuditInfo } from './command.js';
-import { bumpVersion, recordAudit, refuse, type Result } from './result.js';
+import { bumpVersion, recordAudit, refuse, type ApplyResult } from './result.js';
 import { clusterOf, type StoreState } from './state.js';
 
 type Change = AuditInfo & { readonly writeTimeoutMs: number };
@@ -10,7 +10,7 @@ type Change = AuditInfo & { readonly writeTimeoutMs: number };
  * Gives writers more time at once. A raise to less than the timeout that is being lowered leaves the readers' wait as
  * it is.
  */
-export function applyRaiseWriteTimeout(state: StoreState, command: Change, entryTerm: number): Result {
+export function applyRaiseWriteTimeout(state: StoreState, command: Change, entryTerm: number): ApplyResult {
   const { grantMs, ...cluster } = clusterOf(state);
   const { writeTimeoutMs } = command;
   const committedMs = grantMs ?? writeTimeoutMsOf(cluster);
@@ -33,7 +33,7 @@ export function applyRaiseWriteTimeout(state: StoreState, command: Change, entry
 }
 
 /** Gives new writers less time. Readers keep their wait, because earlier writers still rely on the longer timeout. */
-export function applyLowerWriteTimeout(state: StoreState, command: Change, entryTerm: number): Result {
+export function applyLowerWriteTimeout(state: StoreState, command: Change, entryTerm: number): ApplyResult {
   const cluster = clusterOf(state);
   const { writeTimeoutMs: grantMs } = command;
   const committedMs = grantMsOf(cluster);
@@ -56,7 +56,7 @@ export function applyLowerWriteTimeout(state: StoreState, command: Change, entry
 }
 
 /** Ends a lowering, so that readers wait only for the new timeout. The caller has checked that the leader waited. */
-export function finishLowering(state: StoreState): Result {
+export function finishLowering(state: StoreState): ApplyResult {
   const { grantMs, ...cluster } = clusterOf(state);
   if (grantMs === undefined) return refuse('UNAVAILABLE', 'the write timeout is not being lowered');
   state.setCluster({ ...cluster, writeTimeoutMs: grantMs });

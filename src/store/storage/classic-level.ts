@@ -5,7 +5,7 @@ import { InvariantError } from '../../base/assert.js';
 import { nextTurn } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { DataDir } from './data-dir.js';
-import { type Database, type Disk, type Operation, RECORDS_PER_TURN_MAX } from './database.js';
+import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 
 /** The glibc and musl messages for EIO, ENOSPC, EDQUOT, EROFS, EACCES, EPERM, EMFILE, ENFILE, ENOMEM and ESTALE. */
@@ -75,7 +75,7 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
 /** A chained batch is atomic too. Small writes avoid it, because only the garbage collector frees its native memory. */
 async function writeInTurns(
   database: ClassicLevel<string, Uint8Array>,
-  operations: readonly Operation[],
+  operations: readonly DatabaseOperation[],
 ): Promise<void> {
   const batch = database.batch();
   for (const operation of operations) {

@@ -19,7 +19,7 @@ export interface Disk {
   openFile(path: string, flags: 'w+' | 'r+'): Promise<DiskFile>;
 }
 
-export type Operation =
+export type DatabaseOperation =
   | { readonly type: 'put'; readonly key: string; readonly value: Uint8Array }
   | { readonly type: 'del'; readonly key: string };
 
@@ -29,7 +29,7 @@ export interface Database {
   getSync(key: string): Uint8Array | undefined;
   put(key: string, value: Uint8Array, options: { readonly sync: true }): Promise<void>;
   /** Applies the operations atomically. */
-  batch(operations: Operation[], options: { readonly sync: true }): Promise<void>;
+  batch(operations: DatabaseOperation[], options: { readonly sync: true }): Promise<void>;
   /** Iterates in key order. */
   iterator(range: { readonly gte: string; readonly lt: string }): AsyncIterable<[string, Uint8Array]>;
   /** Lets other events run while a large batch is prepared. */

@@ -18,7 +18,7 @@ import { levelFrom } from '../state/records.js';
 import { LEVEL_KEY } from '../state/state.js';
 import { toCorruption, realDisk } from './classic-level.js';
 import type { DataDir, Identity } from './data-dir.js';
-import { type Database, type Disk, type Operation, RECORDS_PER_TURN_MAX } from './database.js';
+import { type Database, type Disk, type DatabaseOperation, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 import {
   decodeApplied,
@@ -201,7 +201,7 @@ export class DiskStorage implements RaftStorage {
     const { commitIndex } = hardState ?? this.#hardState;
     const compaction =
       compactTo === undefined ? undefined : this.#log.prepareCompaction(Math.min(compactTo, commitIndex));
-    const operations: Operation[] = [];
+    const operations: DatabaseOperation[] = [];
     if (compaction !== undefined)
       operations.push(...compaction.removed.map(toDeletion), put('start', encodeStart(compaction.start)));
     if (change !== undefined)
@@ -258,7 +258,7 @@ export class DiskStorage implements RaftStorage {
     const gone = [...this.#digest.keys()]
       .filter((key) => !state.has(key))
       .map((key) => toOperation({ key, value: undefined }));
-    const operations: Operation[] = [
+    const operations: DatabaseOperation[] = [
       ...this.#log.chunks.map(toDeletion),
       put('start', encodeStart(start)),
       put('hard', encodeHardState(hardState)),
@@ -280,7 +280,7 @@ export class DiskStorage implements RaftStorage {
   }
 
   /** Returns the identity writes for a new cluster level. They lock out older releases in the same atomic batch. */
-  #setClusterLevel(record: Uint8Array | undefined): readonly Operation[] {
+  #setClusterLevel(record: Uint8Array | undefined): readonly DatabaseOperation[] {
     if (record === undefined) return [];
     this.#level = levelFrom(record);
     return identityWrites(this.#identity, this.#level);
@@ -447,19 +447,19 @@ function startAfter({ index, term }: EntryId, digest: Uint8Array): LogStart {
   return { firstIndex: index + 1, termBefore: term, hashBefore };
 }
 
-function put(key: string, value: Uint8Array): Operation {
+function put(key: string, value: Uint8Array): DatabaseOperation {
   return { type: 'put', key, value };
 }
 
-function identityWrites(identity: Identity, level: number): readonly Operation[] {
+function identityWrites(identity: Identity, level: number): readonly DatabaseOperation[] {
   if (level === 0) return [put('identity', encodeIdentity(identity))];
   return [put('identity', encodeGuard(identity)), put('owner', encodeOwner(identity, level))];
 }
 
-function toOperation({ key, value }: StateWrite): Operation {
+function toOperation({ key, value }: StateWrite): DatabaseOperation {
   return value === undefined ? { type: 'del', key: `${STATE}${key}` } : put(`${STATE}${key}`, value);
 }
 
-function toDeletion({ firstIndex }: ChunkRef): Operation {
+function toDeletion({ firstIndex }: ChunkRef): DatabaseOperation {
   return { type: 'del', key: logKey(firstIndex) };
 }

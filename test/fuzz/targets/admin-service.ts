@@ -11,7 +11,7 @@ import type { Progress } from '../../../src/raft/progress.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
 import { type AdministeredNode, storeAdminService, storeStatus } from '../../../src/store/api/admin-service.js';
 import { GroupAdmin, type GroupPort } from '../../../src/store/membership.js';
-import type { Result } from '../../../src/store/state/state-machine.js';
+import type { ApplyResult } from '../../../src/store/state/state-machine.js';
 import { type Method, randomCall } from '../calls.js';
 import { packFrames } from '../frames.js';
 import type { StageNode } from '../stage-node.js';
@@ -129,7 +129,7 @@ class Group implements GroupPort {
     return this.#node.propose(command);
   }
 
-  changeMembers(change: ConfChange): Promise<{ readonly result: Result }> {
+  changeMembers(change: ConfChange): Promise<{ readonly result: ApplyResult }> {
     const next = applyChange(this.#tracked, change, LIMITS);
     if ('refused' in next)
       return Promise.resolve({ result: { type: 'refused', code: 'INVALID_ARGUMENT', why: next.refused } });

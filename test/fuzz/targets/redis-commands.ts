@@ -7,7 +7,7 @@ import { SeqError } from '../../../src/base/errors.js';
 import { FairQueue } from '../../../src/base/scheduler.js';
 import { Shares } from '../../../src/base/shares.js';
 import type { Backend } from '../../../src/gateway/backend.js';
-import { Drain } from '../../../src/gateway/drain.js';
+import { GatewayDrain } from '../../../src/gateway/drain.js';
 import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.js';
 import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.js';
 import type { Operation } from '../../../src/model/operation.js';
@@ -132,7 +132,7 @@ async function converse(input: Uint8Array, chunkBytes: number) {
     clock,
     limits: REDIS_LIMITS,
     queue: new FairQueue(clock, { tasksPerTurn: 16 }),
-    drain: new Drain(clock),
+    drain: new GatewayDrain(clock),
     stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
     usage: { operations: new Shares(REDIS_LIMITS.inFlightMax), bytes: new Shares(REDIS_LIMITS.bytesMax) },
     onBug: (error) => bugs.push(error),

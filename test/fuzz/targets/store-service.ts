@@ -1,5 +1,5 @@
 import { assignmentOf, storeRouteService, storeService } from '../../../src/store/api/store-service.js';
-import { Watchers } from '../../../src/store/api/watchers.js';
+import { TableWatchers } from '../../../src/store/api/watchers.js';
 import type { StoreNode } from '../../../src/store/node.js';
 import { type Method, randomCall } from '../calls.js';
 import { packFrames } from '../frames.js';
@@ -22,7 +22,7 @@ export const storeServiceTarget: Target = {
   feed: (input) =>
     feedCalls(input, METHODS, ({ node, clock, handlers }) => {
       const storeNode = node as unknown as StoreNode;
-      const watchers = new Watchers({
+      const watchers = new TableWatchers({
         assignmentOf: (caller) => assignmentOf(storeNode, caller),
         version: () => node.state.version,
       });

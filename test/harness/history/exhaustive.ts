@@ -1,10 +1,10 @@
-import type { Operation } from '../../../src/verify/history.js';
+import type { RecordedOperation } from '../../../src/verify/history.js';
 
 /**
  * The definition, tried out: is there any order of these operations of one uid that real time allows and that the
  * sequence service of check-history.ts can give? Exponential; for histories of a handful.
  */
-export function isExplainable(operations: readonly Operation[]): boolean {
+export function isExplainable(operations: readonly RecordedOperation[]): boolean {
   const taking = operations.filter(
     ({ call, outcome }) => outcome.type !== 'refused' && (call !== 'current' || outcome.type === 'value'),
   );
@@ -14,7 +14,7 @@ export function isExplainable(operations: readonly Operation[]): boolean {
 }
 
 interface State {
-  readonly left: readonly Operation[];
+  readonly left: readonly RecordedOperation[];
   /** How many of `left` have an answer: the others may never have happened. */
   readonly answered: number;
   /** Where an unknown range can end and be noticed. */
@@ -34,7 +34,7 @@ function search(state: State): boolean {
   });
 }
 
-function statesAfter(state: State, operation: Operation): State[] {
+function statesAfter(state: State, operation: RecordedOperation): State[] {
   const left = state.left.filter((other) => other !== operation);
   const { outcome } = operation;
   if (outcome.type === 'numbers') {
@@ -55,7 +55,11 @@ function statesAfter(state: State, operation: Operation): State[] {
     .map((end) => ({ ...state, left, current: end, handedOut: end }));
 }
 
-function statesAfterAdvance(state: State, { to = 0n, outcome }: Operation, left: readonly Operation[]): State[] {
+function statesAfterAdvance(
+  state: State,
+  { to = 0n, outcome }: RecordedOperation,
+  left: readonly RecordedOperation[],
+): State[] {
   const isLifted = to > state.current;
   if (outcome.type !== 'value') return isLifted ? [{ ...state, left, current: to, handedOut: to }] : [];
   if (outcome.seq < to || outcome.seq < state.current) return [];

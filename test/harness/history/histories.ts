@@ -1,11 +1,11 @@
-import type { KeyOperation, Operation, Outcome } from '../../../src/verify/history.js';
+import type { KeyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.js';
 import type { SeededRandom } from '../seeded-random.js';
 
 /** `at`: invoked and returned. */
 export type At = readonly [number, number];
 
 /** Anything goes: small times and numbers, so that they collide. */
-export function randomHistory(random: SeededRandom): Operation[] {
+export function randomHistory(random: SeededRandom): RecordedOperation[] {
   return Array.from({ length: 1 + random.below(6) }, () => {
     const from = random.below(12);
     const at: At = [from, from + 1 + random.below(6)];
@@ -25,7 +25,7 @@ export function randomHistory(random: SeededRandom): Operation[] {
  * A true service, played at random points within each call; in half of the histories one answer is then changed a
  * little.
  */
-export function playedHistory(random: SeededRandom): Operation[] {
+export function playedHistory(random: SeededRandom): RecordedOperation[] {
   let last = 0n;
   let handedOut = 0n;
   const history = Array.from({ length: 2 + random.below(5) }, (_, point) => {
@@ -55,47 +55,52 @@ export function playedHistory(random: SeededRandom): Operation[] {
   return history;
 }
 
-function moved(outcome: Outcome, by: bigint): Outcome {
+function moved(outcome: RecordedOutcome, by: bigint): RecordedOutcome {
   if (outcome.type === 'numbers' && outcome.first + by >= 1n)
     return { ...outcome, first: outcome.first + by, last: outcome.last + by };
   if (outcome.type === 'value' && outcome.seq + by >= 0n) return { ...outcome, seq: outcome.seq + by };
   return outcome;
 }
 
-export function next(at: At, first: bigint, count = 1): Operation {
+export function next(at: At, first: bigint, count = 1): RecordedOperation {
   return operation(at, 'next', count, { type: 'numbers', first, last: first + BigInt(count) - 1n });
 }
 
-export function unknown(at: At, count = 1): Operation {
+export function unknown(at: At, count = 1): RecordedOperation {
   return operation(at, 'next', count, { type: 'unknown', error: 'TIMEOUT' });
 }
 
 /** Lifted to `to`, or stood at `seq` above it. */
-export function advance(at: At, to: bigint, seq: bigint): Operation {
+export function advance(at: At, to: bigint, seq: bigint): RecordedOperation {
   return { ...operation(at, 'advance', 0, { type: 'value', seq, exact: false }), to };
 }
 
-export function unknownAdvance(at: At, to: bigint): Operation {
+export function unknownAdvance(at: At, to: bigint): RecordedOperation {
   return { ...operation(at, 'advance', 0, { type: 'unknown', error: 'TIMEOUT' }), to };
 }
 
-export function refused(at: At): Operation {
+export function refused(at: At): RecordedOperation {
   return operation(at, 'next', 1, { type: 'refused', error: 'NOT_OWNER' });
 }
 
-export function current(at: At, seq: bigint): Operation {
+export function current(at: At, seq: bigint): RecordedOperation {
   return operation(at, 'current', 0, { type: 'value', seq, exact: false });
 }
 
-export function exact(at: At, seq: bigint): Operation {
+export function exact(at: At, seq: bigint): RecordedOperation {
   return operation(at, 'current', 0, { type: 'value', seq, exact: true });
 }
 
 /** The same call and outcome, for a key. */
-export function forKey(key: string, { uid: _uid, ...call }: Operation): KeyOperation {
+export function forKey(key: string, { uid: _uid, ...call }: RecordedOperation): KeyOperation {
   return { ...call, key };
 }
 
-function operation([invokedNs, returnedNs]: At, call: Operation['call'], count: number, outcome: Outcome): Operation {
+function operation(
+  [invokedNs, returnedNs]: At,
+  call: RecordedOperation['call'],
+  count: number,
+  outcome: RecordedOutcome,
+): RecordedOperation {
   return { id: 0, client: 'c', call, uid: 1n, count, invokedNs, returnedNs, outcome };
 }

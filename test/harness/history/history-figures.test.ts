@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import type { Operation } from '../../../src/verify/history.js';
+import type { RecordedOperation } from '../../../src/verify/history.js';
 import { skipsOf, type TimedOutCall } from './history-figures.js';
 
 describe('skipsOf', () => {
   /** Uid 1 receives these numbers, each in a call from 10 * index to 10 * index + 5. */
   const operations = [1n, 2n, 4n, 6n, 7n].map(
-    (seq, id): Operation => ({
+    (seq, id): RecordedOperation => ({
       id,
       client: 'one',
       call: 'next',

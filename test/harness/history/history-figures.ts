@@ -1,4 +1,4 @@
-import type { Operation } from '../../../src/verify/history.js';
+import type { RecordedOperation } from '../../../src/verify/history.js';
 
 /** A call with attempts that timed out. Times are on the clock of the history. */
 export interface TimedOutCall {
@@ -29,7 +29,7 @@ export interface Skips {
  * Finds the skips in a history of all calls on its uids. A skip is a gap if calls on the same uid, in flight between
  * the skip's two ends, can have lost that many numbers. No lost number excuses two skips.
  */
-export function skipsOf(operations: readonly Operation[], timedOut: readonly TimedOutCall[]): Skips {
+export function skipsOf(operations: readonly RecordedOperation[], timedOut: readonly TimedOutCall[]): Skips {
   const unmatched = timedOut.map((call) => ({ ...call }));
   const [gaps, jumps]: [Skip[], Skip[]] = [[], []];
   for (const [uid, ranges] of rangesByUid(operations)) {
@@ -46,31 +46,31 @@ export function skipsOf(operations: readonly Operation[], timedOut: readonly Tim
 }
 
 /** The calls that were in flight at some moment since `fromNs`. */
-export function since(operations: readonly Operation[], fromNs: number): Operation[] {
+export function since(operations: readonly RecordedOperation[], fromNs: number): RecordedOperation[] {
   return operations.filter(({ returnedNs }) => returnedNs >= fromNs);
 }
 
-export function failedOf(operations: readonly Operation[]): Operation[] {
+export function failedOf(operations: readonly RecordedOperation[]): RecordedOperation[] {
   return operations.filter(({ outcome }) => 'error' in outcome);
 }
 
 /** The last number that each uid received in these calls. */
-export function lastSeqsOf(operations: readonly Operation[]): Map<bigint, bigint> {
+export function lastSeqsOf(operations: readonly RecordedOperation[]): Map<bigint, bigint> {
   const lastSeqs = new Map<bigint, bigint>();
   for (const { uid, outcome } of operations) if (outcome.type === 'numbers') lastSeqs.set(uid, outcome.last);
   return lastSeqs;
 }
 
 /** The duration that this share of the calls did not exceed. `share` is in (0, 1], and 1 gives the longest call. */
-export function latencyMs(operations: readonly Operation[], share: number): number {
+export function latencyMs(operations: readonly RecordedOperation[], share: number): number {
   const sorted = Float64Array.from(operations, ({ invokedNs, returnedNs }) => (returnedNs - invokedNs) / 1e6).sort();
   return sorted[Math.ceil(sorted.length * share) - 1] ?? 0;
 }
 
-type Range = Pick<Operation, 'invokedNs' | 'returnedNs'> & { readonly first: bigint; readonly last: bigint };
+type Range = Pick<RecordedOperation, 'invokedNs' | 'returnedNs'> & { readonly first: bigint; readonly last: bigint };
 
 /** The numbers that each uid received, in ascending order. */
-function rangesByUid(operations: readonly Operation[]): Map<bigint, Range[]> {
+function rangesByUid(operations: readonly RecordedOperation[]): Map<bigint, Range[]> {
   const byUid = new Map<bigint, Range[]>();
   for (const { uid, outcome, invokedNs, returnedNs } of operations) {
     if (outcome.type !== 'numbers') continue;

@@ -4,9 +4,9 @@ import {
   type AnyOperation,
   type Fault,
   type KeyOperation,
-  type Operation,
+  type RecordedOperation,
   operationToLine,
-  type Outcome,
+  type RecordedOutcome,
   parseHistory,
   type RecordedHistory,
 } from '../../../src/verify/history.js';
@@ -23,11 +23,12 @@ export interface Pending {
   failed(error: unknown): void;
 }
 
-type Call = Pick<Operation, 'client' | 'call' | 'count' | 'to'> & ({ readonly uid: bigint } | { readonly key: string });
+type Call = Pick<RecordedOperation, 'client' | 'call' | 'count' | 'to'> &
+  ({ readonly uid: bigint } | { readonly key: string });
 
 /** Records what clients do. All of them must live in this process, for two clocks cannot be compared. */
 export class History {
-  readonly #operations: Operation[] = [];
+  readonly #operations: RecordedOperation[] = [];
   readonly #keyOperations: KeyOperation[] = [];
   readonly #originNs = process.hrtime.bigint();
   #begun = 0;
@@ -35,7 +36,7 @@ export class History {
   begin(call: Call): Pending {
     const id = this.#begun++;
     const invokedNs = this.nowNs();
-    const end = (outcome: Outcome): void => {
+    const end = (outcome: RecordedOutcome): void => {
       const ending = { invokedNs, returnedNs: this.nowNs(), outcome };
       if ('key' in call) this.#keyOperations.push({ id, ...call, ...ending });
       else this.#operations.push({ id, ...call, ...ending });
@@ -52,7 +53,7 @@ export class History {
   }
 
   /** The calls for uids, in the order in which they ended. */
-  get operations(): readonly Operation[] {
+  get operations(): readonly RecordedOperation[] {
     return this.#operations;
   }
 
@@ -76,7 +77,7 @@ export function loadHistory(path: string): RecordedHistory['operations'] {
   return parseHistory(readFileSync(path, 'utf8'), path).operations;
 }
 
-function outcomeOfError(error: unknown): Outcome {
+function outcomeOfError(error: unknown): RecordedOutcome {
   const text = SeqError.is(error) ? `${error.code}: ${error.message}` : messageOf(error);
   return { type: SeqError.is(error) && error.definite ? 'refused' : 'unknown', error: text };
 }

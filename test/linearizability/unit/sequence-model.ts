@@ -1,11 +1,13 @@
-import type { Operation } from '../../../src/verify/history.js';
+import type { RecordedOperation } from '../../../src/verify/history.js';
 import type { Call, Model } from '../../harness/history/model.js';
 
 /**
  * The sequence service of check-history.ts as a model: an unknown `next` ends anywhere, so a state is the set of all
  * that the counter may be, as text: `c,h c,h`, sorted. Only ends at a number that somebody was told make a difference.
  */
-export function sequenceModel(operations: readonly Operation[]): Model<string, Operation, Operation['outcome']> {
+export function sequenceModel(
+  operations: readonly RecordedOperation[],
+): Model<string, RecordedOperation, RecordedOperation['outcome']> {
   const ends = operations.flatMap(({ outcome }) => (outcome.type === 'value' ? [outcome.seq] : []));
   return {
     initial: '0,0',
@@ -20,7 +22,9 @@ export function sequenceModel(operations: readonly Operation[]): Model<string, O
   };
 }
 
-export function callsOf(operations: readonly Operation[]): Call<Operation, Operation['outcome']>[] {
+export function callsOf(
+  operations: readonly RecordedOperation[],
+): Call<RecordedOperation, RecordedOperation['outcome']>[] {
   return operations
     .filter(({ outcome, call }) => outcome.type !== 'refused' && (call !== 'current' || outcome.type === 'value'))
     .map((operation) => {
@@ -39,7 +43,11 @@ interface Counter {
   readonly h: bigint;
 }
 
-function afterOne({ c, h }: Counter, { call, count, to = 0n, outcome }: Operation, ends: readonly bigint[]): Counter[] {
+function afterOne(
+  { c, h }: Counter,
+  { call, count, to = 0n, outcome }: RecordedOperation,
+  ends: readonly bigint[],
+): Counter[] {
   const size = BigInt(count);
   if (outcome.type === 'numbers')
     return outcome.first > c && outcome.last - outcome.first + 1n === size

@@ -1,6 +1,6 @@
 import { SeqError } from '../../../src/base/errors.js';
 import type { SeqClient } from '../../../src/client/client.js';
-import type { Outcome } from '../../../src/verify/history.js';
+import type { RecordedOutcome } from '../../../src/verify/history.js';
 import type { Recorder } from '../client-host.js';
 import { counterAt, type CounterId } from '../counter-id.js';
 import type { SimProcess } from '../process.js';
@@ -57,7 +57,7 @@ export class Caller {
     const { recorder, site } = this.#options;
     const strict = this.#process.random.chance(site.options.strictShare);
     const invokedNs = recorder.stamp();
-    const record = (outcome: Outcome): void =>
+    const record = (outcome: RecordedOutcome): void =>
       recorder.record(counter, { client: this.name, call: 'next', count, invokedNs, outcome }, recorder.stamp());
     try {
       const { first, last } = await this.#take(counter, { count, strict });

@@ -1,13 +1,17 @@
 import { expect } from 'chai';
-import type { AnyOperation, Operation, Outcome } from '../../../src/verify/history.js';
+import type { AnyOperation, RecordedOperation, RecordedOutcome } from '../../../src/verify/history.js';
 import { OnlineCheck } from '../online-check.js';
 
 /** A `next` of uid 1 from `invokedNs` to `returnedNs`. */
-function next(outcome: Outcome, [invokedNs, returnedNs]: readonly [number, number], client = 'c1'): Operation {
+function next(
+  outcome: RecordedOutcome,
+  [invokedNs, returnedNs]: readonly [number, number],
+  client = 'c1',
+): RecordedOperation {
   return { id: 0, client, call: 'next', uid: 1n, count: 1, invokedNs, returnedNs, outcome };
 }
 
-function numbers(first: bigint, last = first): Outcome {
+function numbers(first: bigint, last = first): RecordedOutcome {
   return { type: 'numbers', first, last };
 }
 

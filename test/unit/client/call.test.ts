@@ -4,7 +4,7 @@ import { ClientStats } from '../../../src/client/metrics.js';
 import { ATTEMPT_MAX_MS, callOwner, CallScope, type CallDependencies } from '../../../src/client/retry.js';
 import { RoutingCache } from '../../../src/client/routing/table.js';
 import { parseUid } from '../../../src/model/ids.js';
-import type { CallOptions } from '../../../src/rpc/client/channel.js';
+import type { ChannelCallOptions } from '../../../src/rpc/client/channel.js';
 import { expectIdle } from '../../harness/idle.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
@@ -194,7 +194,7 @@ class Fixture {
   }
 
   call<Value>(
-    send: (address: string, options: CallOptions) => Promise<Value>,
+    send: (address: string, options: ChannelCallOptions) => Promise<Value>,
     timeoutMs = 5_000,
     signal?: AbortSignal,
   ): Promise<Value> {
@@ -208,7 +208,7 @@ class Fixture {
   }
 
   /** A server that never answers: the attempt ends by its own deadline or by the signal. */
-  hang({ timeoutMs, signal }: CallOptions): Promise<never> {
+  hang({ timeoutMs, signal }: ChannelCallOptions): Promise<never> {
     return new Promise((_, reject) => {
       const cancel = this.clock.after(timeoutMs, () => reject(new SeqError('TIMEOUT', 'no answer', { attempts: 1 })));
       signal?.addEventListener('abort', () => {

@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events';
 import type { SeqError } from '../../../src/base/errors.js';
-import type { Channels } from '../../../src/client/transport/attempt.js';
+import type { ChannelSource } from '../../../src/client/transport/attempt.js';
 import { exchangeMethod } from '../../../src/rpc/codec/exchange.js';
 import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 
@@ -59,7 +59,7 @@ export function fakeChannels(
   onOpen: (stream: FakeStream) => void,
   call: (method: unknown, request: object) => Promise<object> = unexpected,
   onUnanswered: (sentMs: number) => void = () => undefined,
-): Channels {
+): ChannelSource {
   const channel = {
     call,
     errorOf: (error: unknown) => error,
@@ -70,7 +70,7 @@ export function fakeChannels(
       return stream;
     },
   };
-  return { to: () => channel } as unknown as Channels;
+  return { to: () => channel } as unknown as ChannelSource;
 }
 
 function unexpected(): Promise<never> {

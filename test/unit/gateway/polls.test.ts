@@ -6,14 +6,14 @@ import type { Backend, BackendLimits } from '../../../src/gateway/backend.js';
 import { GatewayPoll } from '../../../src/gateway/polls.js';
 import { LINGER_MS } from '../../../src/gateway/watches.js';
 import { toEpoch } from '../../../src/model/ids.js';
-import type { Outcome, Stability } from '../../../src/model/operation.js';
+import type { Outcome, StabilityResult } from '../../../src/model/operation.js';
 import { fakeBackend } from '../../harness/fixtures/backend.js';
 import { expectIdle } from '../../harness/idle.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { errorOf } from '../rpc/fixture.js';
 
 const WAIT_MS = 1_000;
-const stateOf = (latest: bigint, more: Partial<Stability> = {}): Stability => ({
+const stateOf = (latest: bigint, more: Partial<StabilityResult> = {}): StabilityResult => ({
   type: 'stability',
   stable: latest,
   latest,
@@ -61,7 +61,7 @@ describe("long polls on a gateway's watches", () => {
     return new GatewayPoll(backend, polls, { ...call, waitMs: WAIT_MS, ending: new Canceller() });
   }
 
-  const tell = (counter: string, state: Stability): void => watches.get(counter)!.onStability(state);
+  const tell = (counter: string, state: StabilityResult): void => watches.get(counter)!.onStability(state);
   const cursorsOf = (count: number, prefix = 'k') =>
     Object.fromEntries(Array.from({ length: count }, (_, at) => [`${prefix}${at}`, 0n]));
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import type { RaftCore } from '../../../src/raft/core.js';
-import type { Role } from '../../../src/raft/types.js';
+import type { RaftRole } from '../../../src/raft/types.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { Cluster } from '../../harness/fixtures/raft-cluster.js';
 import { candidate, type Heard, leading, TestNode } from '../../harness/fixtures/raft-node.js';
@@ -21,7 +21,7 @@ function stateOf({ role, term, votedFor, leaderId }: RaftCore): object {
 
 describe('election', () => {
   describe('terms (Raft 5.1)', () => {
-    const rows: readonly { role: Role; node: () => TestNode }[] = [
+    const rows: readonly { role: RaftRole; node: () => TestNode }[] = [
       { role: 'follower', node: () => new TestNode({ hardState: { term: 1 } }) },
       { role: 'candidate', node: () => candidate() },
       { role: 'leader', node: () => leading() },
@@ -127,7 +127,7 @@ describe('election', () => {
       expect([node.core.role, node.core.term]).to.deep.equal(['candidate', 2]);
     });
 
-    const rounds: readonly { size: number; votes: string; role: Role }[] = [
+    const rounds: readonly { size: number; votes: string; role: RaftRole }[] = [
       { size: 1, votes: '', role: 'leader' },
       { size: 2, votes: 'y', role: 'leader' },
       { size: 2, votes: '-', role: 'candidate' },

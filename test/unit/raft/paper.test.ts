@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import type { Role } from '../../../src/raft/types.js';
+import type { RaftRole } from '../../../src/raft/types.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { Cluster } from '../../harness/fixtures/raft-cluster.js';
 import { entriesOf, textOf } from '../../harness/fixtures/raft-storage.js';
@@ -20,7 +20,7 @@ function votersOf(size: number): readonly number[] {
   return Array.from({ length: size }, (_, offset) => offset + 1);
 }
 
-function nodeAs(role: Role): TestNode {
+function nodeAs(role: RaftRole): TestNode {
   if (role === 'leader') return leading(PLAIN);
   return role === 'candidate' ? candidate(PLAIN) : new TestNode({ ...PLAIN, hardState: { term: 1 } });
 }
@@ -73,7 +73,7 @@ describe('what the Raft paper says, statement by statement', () => {
     });
   }
 
-  const rounds: readonly [size: number, votes: string, role: Role][] = [
+  const rounds: readonly [size: number, votes: string, role: RaftRole][] = [
     [1, '', 'leader'],
     [3, 'yy', 'leader'],
     [3, 'y-', 'leader'],

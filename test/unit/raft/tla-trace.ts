@@ -2,7 +2,7 @@ import { unreachable } from '../../../src/base/assert.js';
 import type { ConfChangeStep } from '../../../src/raft/conf-change.js';
 import type { Message } from '../../../src/raft/message.js';
 import type { RaftState, TraceEvent } from '../../../src/raft/state.js';
-import type { Index, Role, Term } from '../../../src/raft/types.js';
+import type { Index, RaftRole, Term } from '../../../src/raft/types.js';
 
 /** One line of a trace that etcd's TLA+ trace checker reads, as JSON. Node ids are strings. */
 export interface TlaLine {
@@ -63,7 +63,7 @@ export function tlaLineOf(event: TraceEvent, core: RaftState): TlaLine | undefin
   }
 }
 
-const ROLES: Readonly<Record<Role, string>> = {
+const ROLES: Readonly<Record<RaftRole, string>> = {
   follower: 'StateFollower',
   preCandidate: 'StatePreCandidate',
   candidate: 'StateCandidate',

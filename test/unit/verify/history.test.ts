@@ -1,13 +1,13 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { type Operation, operationToLine, parseHistory } from '../../../src/verify/history.js';
+import { type RecordedOperation, operationToLine, parseHistory } from '../../../src/verify/history.js';
 import { advance, current, exact, next, refused, unknown, unknownAdvance } from '../../harness/history/histories.js';
 
 const GOOD = operationToLine(next([1, 2], 5n, 3));
 
 describe('parseHistory', () => {
   it('gives back every kind of operation as it was written', () => {
-    const operations: Operation[] = [
+    const operations: RecordedOperation[] = [
       next([0, 1], 2n ** 63n - 2n, 2),
       unknown([2, 3], 4),
       refused([4, 4]),

@@ -1,11 +1,11 @@
 import { expect } from 'chai';
 import { checkHistory } from '../../../src/verify/check-history.js';
-import type { Fault, Operation } from '../../../src/verify/history.js';
+import type { Fault, RecordedOperation } from '../../../src/verify/history.js';
 import { OPERATIONS_MAX, timelineHtml, windowOf } from '../../../src/verify/timeline.js';
 import { next, refused, unknown } from '../../harness/history/histories.js';
 
 /** A number comes twice: the pair is the first and the last; between them others, far more than are drawn. */
-function longHistory(between: number): Operation[] {
+function longHistory(between: number): RecordedOperation[] {
   const others = Array.from({ length: between }, (_, at) => next([10 + at * 2, 11 + at * 2], BigInt(at + 10)));
   return [next([0, 1], 9n), ...others, next([10 + between * 2, 11 + between * 2], 9n)].map((operation, id) => ({
     ...operation,
@@ -14,7 +14,7 @@ function longHistory(between: number): Operation[] {
   }));
 }
 
-function windowFor(operations: readonly Operation[], faults: readonly Fault[] = []) {
+function windowFor(operations: readonly RecordedOperation[], faults: readonly Fault[] = []) {
   const [violation] = checkHistory(operations).violations;
   return windowOf(violation!, operations, faults);
 }
@@ -68,7 +68,7 @@ describe('windowOf', () => {
 });
 
 describe('timelineHtml', () => {
-  const page = (operations: readonly Operation[], faults: readonly Fault[] = []) =>
+  const page = (operations: readonly RecordedOperation[], faults: readonly Fault[] = []) =>
     timelineHtml({ title: 'T', violations: checkHistory(operations).violations, operations, faults });
 
   it('loads nothing, and lets nothing be loaded', () => {

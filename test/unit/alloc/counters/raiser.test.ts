@@ -4,13 +4,13 @@ import { SectionAllocator } from '../../../../src/alloc/counters/section-allocat
 import type { AllocEvent } from '../../../../src/alloc/events.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import type { RaiseItem, RaiseOutcome } from '../../../../src/store/client/client.js';
+import type { RaiseItem, RaiseAnswer } from '../../../../src/store/client/client.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 interface Request {
   readonly raises: readonly RaiseItem[];
-  answer(outcomes?: RaiseOutcome[]): void;
+  answer(outcomes?: RaiseAnswer[]): void;
   fail(error: SeqError): void;
 }
 
@@ -34,7 +34,7 @@ describe('Raiser', () => {
       raiser,
     });
   };
-  const raised = (raises: readonly RaiseItem[]): RaiseOutcome[] =>
+  const raised = (raises: readonly RaiseItem[]): RaiseAnswer[] =>
     raises.map(({ to }) => ({ type: 'raised', maxSeq: to }));
 
   beforeEach(() => {

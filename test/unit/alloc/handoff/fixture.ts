@@ -13,7 +13,7 @@ import { type AllocId, type Incarnation, type SectionId, type Slot, toSectionId 
 import type { Current } from '../../../../src/model/operation.js';
 import type { Assignment, Caller, ReleasedRun, WatchHandlers } from '../../../../src/store/client/client.js';
 import type { Command } from '../../../../src/store/state/command.js';
-import type { Result } from '../../../../src/store/state/result.js';
+import type { ApplyResult } from '../../../../src/store/state/result.js';
 import { refusalError } from '../../../../src/store/state/result.js';
 import { apply } from '../../../../src/store/state/state-machine.js';
 import { type Section, StoreState } from '../../../../src/store/state/state.js';
@@ -108,7 +108,7 @@ export class HandoffFixture {
     });
   }
 
-  apply(command: Command): Result {
+  apply(command: Command): ApplyResult {
     const before = this.state.version.value;
     const result = apply(this.state, command, TERM);
     if (this.isPushing && this.state.version.value !== before) this.push();
@@ -190,7 +190,7 @@ export class HandoffFixture {
     alloc.node.stop();
   }
 
-  assign(alloc: Caller, ...sections: number[]): Result {
+  assign(alloc: Caller, ...sections: number[]): ApplyResult {
     return this.apply({
       type: 'assign',
       arbiterTerm: TERM,
@@ -200,7 +200,7 @@ export class HandoffFixture {
     });
   }
 
-  planMove(alloc: Caller, ...sections: number[]): Result {
+  planMove(alloc: Caller, ...sections: number[]): ApplyResult {
     return this.apply({
       type: 'planMove',
       arbiterTerm: TERM,
@@ -269,7 +269,7 @@ export class HandoffFixture {
       if (this.lost.has(kind)) throw LOST;
       return reply;
     };
-    const done = (result: Result): Result => {
+    const done = (result: ApplyResult): ApplyResult => {
       if (result.type === 'refused') throw refusalError(result);
       return result;
     };

@@ -3,7 +3,7 @@ import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterView, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
+import { type ClusterReport, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
 const ALLOCS = [1, 2].map((id) => ({ id: parseAllocId(`alloc-${id}`), address: `a:${id}`, zone: '' }));
@@ -84,7 +84,7 @@ function silent(address: string): NodeAnswer {
 
 describe('cluster view', () => {
   const all = [store(1), store(2), store(3), alloc(1), alloc(2)];
-  const view = (...answers: NodeAnswer[]): ClusterView => viewOf({ table: TABLE, answers });
+  const view = (...answers: NodeAnswer[]): ClusterReport => viewOf({ table: TABLE, answers });
   const without = (address: string): NodeAnswer[] =>
     all.map((one) => (one.address === address ? silent(address) : one));
 

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import {
   explainFromTable,
   explainText,
-  type Explanation,
+  type RouteDetails,
   type LeaderDetails,
   leaderDetails,
 } from '../../../../src/cli/commands/route.js';
@@ -48,7 +48,7 @@ const OWNER = {
 
 function explain(uid: string, details: Omit<LeaderDetails, 'hasOwnCeiling'> | undefined, leaderError = ''): string {
   const leader = details && { hasOwnCeiling: false, ...details };
-  const explanation: Explanation = { ...explainFromTable(TABLE, parseUid(uid)), leader, leaderError };
+  const explanation: RouteDetails = { ...explainFromTable(TABLE, parseUid(uid)), leader, leaderError };
   return explainText(explanation);
 }
 

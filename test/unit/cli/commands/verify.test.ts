@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { type Operation, operationToLine } from '../../../../src/verify/history.js';
+import { type RecordedOperation, operationToLine } from '../../../../src/verify/history.js';
 import { next, unknown } from '../../../harness/history/histories.js';
 
 describe('seqctl verify', () => {
@@ -31,7 +31,7 @@ describe('seqctl verify', () => {
     return { code: await runProgram(['verify', ...args], { name: 'seqctl', output }), out, talk };
   }
 
-  const lines = (operations: readonly Operation[]) =>
+  const lines = (operations: readonly RecordedOperation[]) =>
     operations.map((operation) => `${operationToLine(operation)}\n`).join('');
   const good = lines([next([0, 1], 1n), unknown([2, 3]), { ...next([4, 5], 1n), uid: 2n }]);
   const bad = lines([next([0, 1], 5n), next([2, 3], 5n)]);

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { RouteRefresh } from '../../../../src/client/routing/route-refresh.js';
-import type { CallOptions } from '../../../../src/rpc/client/channel.js';
+import type { ChannelCallOptions } from '../../../../src/rpc/client/channel.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
@@ -148,7 +148,7 @@ class Fixture {
     });
   }
 
-  async #ask(address: string, { timeoutMs, signal }: CallOptions): Promise<void> {
+  async #ask(address: string, { timeoutMs, signal }: ChannelCallOptions): Promise<void> {
     this.asked.push(address);
     if (this.#how.dead?.includes(address)) throw new SeqError('UNAVAILABLE', 'refused');
     if (this.#how.foreign?.includes(address)) throw new SeqError('PROTOCOL', 'unimplemented');

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { AppendWork } from '../../../../src/raft/core.js';
 import type { RaftEvent, StateWrite } from '../../../../src/raft/driver/ports.js';
-import { Writer } from '../../../../src/raft/driver/writer.js';
+import { LogWriter } from '../../../../src/raft/driver/writer.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { bytesOf, entriesOf, MemoryStorage, textOf } from '../../../harness/fixtures/raft-storage.js';
 import { membersOf, snapshotAt } from '../../../harness/fixtures/raft-node.js';
@@ -16,11 +16,11 @@ class Desk {
   readonly events: RaftEvent[] = [];
   readonly errors: unknown[] = [];
   stateWrites: StateWrite[] = [];
-  readonly writer: Writer;
+  readonly writer: LogWriter;
 
   constructor(terms: readonly number[] = [], appliedIndex = 0) {
     this.storage = MemoryStorage.holding({ terms, appliedIndex });
-    this.writer = new Writer({
+    this.writer = new LogWriter({
       storage: this.storage,
       machine: { takeWrites: () => this.stateWrites.splice(0), parseSnapshot: (data) => new Map([['all', data]]) },
       clock: this.clock,

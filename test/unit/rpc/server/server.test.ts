@@ -8,7 +8,7 @@ import {
   HealthService,
 } from '../../../../src/rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Health, type HealthSource } from '../../../../src/rpc/server/health.js';
+import { GrpcHealth, type HealthSource } from '../../../../src/rpc/server/health.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { quietGrpc } from '../../../../src/rpc/transport.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
@@ -235,7 +235,7 @@ describe('Health', () => {
 });
 
 async function startHealth(source?: HealthSource) {
-  const health = new Health(['seqsvr.v1.SeqService'], source);
+  const health = new GrpcHealth(['seqsvr.v1.SeqService'], source);
   const handlers = new Handlers({ clock: systemClock, onBug: () => undefined });
   const server = await GrpcServer.start({
     address: '127.0.0.1:0',

@@ -12,11 +12,11 @@ import { StoreServiceService as Store, type WatchResponse } from '../../../../sr
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { assignmentOf, storeRouteService, storeService } from '../../../../src/store/api/store-service.js';
-import { Watchers } from '../../../../src/store/api/watchers.js';
+import { TableWatchers } from '../../../../src/store/api/watchers.js';
 import type { LeaseAuthority } from '../../../../src/store/arbiter-port.js';
 import type { StoreNode } from '../../../../src/store/node.js';
 import type { Command } from '../../../../src/store/state/command.js';
-import type { Result } from '../../../../src/store/state/state-machine.js';
+import type { ApplyResult } from '../../../../src/store/state/state-machine.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { CLUSTER_ID, GENERATION, GEOMETRY, INIT, run, TestReplica } from '../../../harness/fixtures/store.js';
@@ -51,7 +51,7 @@ class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'propose'
     if (!this.isLeading) throw NOT_LEADER;
   }
 
-  async propose(command: Command): Promise<Applied<Result>> {
+  async propose(command: Command): Promise<Applied<ApplyResult>> {
     this.proposed.push(command);
     return { index: this.proposed.length, term: 1, result: this.store.run(command) };
   }
@@ -86,7 +86,7 @@ class StubAuthority implements LeaseAuthority {
 describe('StoreService', () => {
   let node: StubNode;
   let authority: StubAuthority;
-  let watchers: Watchers;
+  let watchers: TableWatchers;
   let server: GrpcServer;
   let channel: GrpcChannel;
 
@@ -96,7 +96,7 @@ describe('StoreService', () => {
     node.store.register(A);
     authority = new StubAuthority();
     const storeNode = node as unknown as StoreNode;
-    watchers = new Watchers({
+    watchers = new TableWatchers({
       assignmentOf: (caller) => assignmentOf(storeNode, caller),
       version: () => node.state.version,
     });

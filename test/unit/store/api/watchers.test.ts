@@ -3,11 +3,11 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { NO_VERSION, type Version } from '../../../../src/model/version.js';
 import type { Assignment, WatchResponse } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
-import { Watchers, type WatchStream } from '../../../../src/store/api/watchers.js';
+import { TableWatchers, type TableStream } from '../../../../src/store/api/watchers.js';
 import { run } from '../../../harness/fixtures/store.js';
 
 /** The stream of one AllocSvr, which reads when the test says so. */
-class FakeStream extends EventEmitter implements WatchStream {
+class FakeStream extends EventEmitter implements TableStream {
   readonly written: WatchResponse[] = [];
   writableLength = 0;
   isEnded = false;
@@ -25,11 +25,11 @@ class FakeStream extends EventEmitter implements WatchStream {
 
 describe('watchers', () => {
   let version: Version;
-  let watchers: Watchers;
+  let watchers: TableWatchers;
 
   beforeEach(() => {
     version = { generation: 5, value: 1 };
-    watchers = new Watchers({ assignmentOf: ({ allocId }) => tableFor(allocId, version), version: () => version });
+    watchers = new TableWatchers({ assignmentOf: ({ allocId }) => tableFor(allocId, version), version: () => version });
   });
 
   function watch(id: string, seen: Version = NO_VERSION): FakeStream {

@@ -3,7 +3,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { MessageOf } from '../../../../src/raft/message.js';
 import type { Offer } from '../../../../src/rpc/codec/peer.js';
-import { type Progress, SnapshotReceiver } from '../../../../src/store/peer/snapshot-receiver.js';
+import { type ReceiveProgress, SnapshotReceiver } from '../../../../src/store/peer/snapshot-receiver.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { bytesOf, snapshotOf } from '../../../harness/fixtures/peer.js';
 
@@ -35,7 +35,7 @@ describe('SnapshotReceiver', () => {
     });
   });
 
-  const take = (from: number, at: number, to: number): Progress =>
+  const take = (from: number, at: number, to: number): ReceiveProgress =>
     receiver.take(from, { offsetBytes: BigInt(at), data: DATA.subarray(at, to) });
 
   it('hands over what is whole, with the term of the newest offer', () => {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import fc from 'fast-check';
 import type { Caller, Command } from '../../../../src/store/state/command.js';
-import type { Result } from '../../../../src/store/state/state-machine.js';
+import type { ApplyResult } from '../../../../src/store/state/state-machine.js';
 import type { Section, StoreState } from '../../../../src/store/state/state.js';
 import { dump, INIT, raiseOf, run, show, TestReplica } from '../../../harness/fixtures/store.js';
 import { randomCommand } from '../../../harness/fixtures/random-command.js';
@@ -109,7 +109,7 @@ function begun(): TestReplica {
 function checkStep(
   before: ReturnType<typeof dump>,
   { sections, version }: StoreState,
-  { command, result }: { command: Command; result: Result },
+  { command, result }: { command: Command; result: ApplyResult },
 ): void {
   expect(version.generation).to.equal(INIT.generation);
   expect(version.value).to.be.at.least(before.cluster!.version.value);
