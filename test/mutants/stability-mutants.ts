@@ -11,8 +11,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('old-plain-number-hides-inherited-one', {
     rule: 'a move carries the wait of the newest plain number, whichever owner handed it out',
     file: TRACKER,
-    from: 'add(slot, Math.max(bucket, inherited?.plain.get(slot) ?? LONG_AGO))',
-    to: 'add(slot, bucket)',
+    from: 'inherited.plain.set(slot, Math.max(known ?? LONG_AGO, bucket))',
+    to: 'inherited.plain.set(slot, known ?? bucket)',
     test: [MOVE_TEST, 'remembers an older one of the counter'],
   }),
   mutant('settle-frees-another-number', {
@@ -75,8 +75,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('plain-log-hides-overflow', {
     rule: 'after an overflow one wait covers the section',
     file: LOG,
-    from: 'if (this.#isOverwritten(first)) return this.#bucketAt(entry);',
-    to: 'if (this.#isOverwritten(first)) return LONG_AGO;',
+    from: 'if (this.#isOverwritten(this.#firstNeeded()))',
+    to: 'if (false)',
     test: [LOG_TEST, 'never reports a bucket that is too early'],
   }),
   mutant('plain-log-never-grows', {
@@ -126,8 +126,8 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
   mutant('second-move-drops-plain-numbers', {
     rule: 'inherited plain numbers move on',
     file: TRACKER,
-    from: 'of inherited?.plain ?? []',
-    to: 'of []',
+    from: 'inherited?.plain.forEach(',
+    to: '[].forEach(',
     test: [TRACKER_TEST, 'in random histories'],
   }),
   mutant('second-move-drops-overflow', {

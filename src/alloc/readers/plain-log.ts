@@ -1,3 +1,4 @@
+import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
 import { type Bucket, LONG_AGO, type Timeline } from './timeline.js';
 
@@ -33,6 +34,8 @@ export class PlainLog {
   #newestBucket = LONG_AGO;
   /** Entries below this number fit without a larger ring. */
   #fitsBelow = 0;
+  /** A bit for each slot that recentOf() has listed. All are 0 between its calls. */
+  readonly #listed = new Uint8Array(UIDS_PER_SECTION_MAX / 8);
 
   /** The ring stops doubling at `capacityMax` entries. A lookup inspects at most `chainMax` of them. */
   constructor(timeline: Timeline, { capacityMax, chainMax }: Readonly<Record<'capacityMax' | 'chainMax', number>>) {
@@ -81,21 +84,31 @@ export class PlainLog {
   }
 
   /**
-   * Visits the entries of a section that have not expired, newest first, and returns LONG_AGO. If the ring has
-   * overflowed, it visits nothing and returns the bucket of the section's newest entry.
+   * Lists each counter of a section once, under the bucket of its newest entry, unless that has expired. If the ring
+   * has overflowed, it lists nothing, and `omitted` is the bucket of the section's newest entry.
    */
-  visit(section: SectionId, visit: (slot: Slot, bucket: Bucket) => void): Bucket {
-    const first = this.#firstNeeded();
+  recentOf(section: SectionId): { readonly slotsByBucket: Map<Bucket, Slot[]>; readonly omitted: Bucket } {
+    const slotsByBucket = new Map<Bucket, Slot[]>();
     let entry = this.#sectionHeads[section] ?? 0;
-    if (this.#isOverwritten(first)) return this.#bucketAt(entry);
-    let start = this.#starts.length - 1;
-    while (entry >= first) {
-      while ((this.#starts[start]?.entry ?? 0) > entry) start -= 1;
-      const at = this.#indexOf(entry);
-      visit((this.#words[at] ?? 0) as Slot, this.#starts[start]?.bucket ?? LONG_AGO);
-      entry -= this.#words[at + 2] ?? 0;
+    if (this.#isOverwritten(this.#firstNeeded())) return { slotsByBucket, omitted: this.#bucketAt(entry) };
+    // Moves are rare, so this runs before it is optimized: the inner loop makes no call and builds no set.
+    const [words, listed, indexMask] = [this.#words, this.#listed, this.#capacity - 1];
+    for (let start = this.#starts.length - 1; start >= 0 && entry > 0; start--) {
+      const { bucket, entry: first } = this.#starts[start] ?? { bucket: LONG_AGO, entry: 1 };
+      if (entry < first) continue;
+      const slots: Slot[] = [];
+      while (entry >= first) {
+        const at = (entry & indexMask) * WORDS_PER_ENTRY;
+        const slot = (words[at] ?? 0) as Slot;
+        const bits = listed[slot >>> 3] ?? 0;
+        listed[slot >>> 3] = bits | (1 << (slot & 7));
+        if (listed[slot >>> 3] !== bits) slots.push(slot);
+        entry -= words[at + 2] ?? 0;
+      }
+      if (slots.length > 0) slotsByBucket.set(bucket, slots);
     }
-    return LONG_AGO;
+    for (const slots of slotsByBucket.values()) for (const slot of slots) listed[slot >>> 3] = 0;
+    return { slotsByBucket, omitted: LONG_AGO };
   }
 
   /** Makes room for the newest entry, and notes if it is the first of its bucket. */

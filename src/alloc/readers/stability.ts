@@ -436,26 +436,21 @@ export class StabilityTracker {
     this.#plainHoldCount += 1;
   }
 
-  /** Groups a section's counters by the bucket of their last plain number. `anyPlain` covers those that are omitted. */
+  /**
+   * Groups a section's counters by the bucket of their last plain number. `anyPlain` covers those that are omitted.
+   * A counter with an inherited number and one in the log is listed for both, and the successor keeps the longer wait.
+   */
   #recentPlainOf(section: SectionId): {
     readonly slotsByBucket: ReadonlyMap<Bucket, Slot[]>;
     readonly anyPlain: Bucket;
   } {
     const inherited = this.#sections.get(section)?.inherited;
-    const slotsByBucket = new Map<Bucket, Slot[]>();
-    const seen = new Set<Slot>();
-    const add = (slot: Slot, bucket: Bucket): void => {
-      if (seen.has(slot) || this.timeline.isExpired(bucket)) return;
-      seen.add(slot);
+    const { slotsByBucket, omitted } = this.#plain.recentOf(section);
+    inherited?.plain.forEach((bucket, slot) => {
       const slots = slotsByBucket.get(bucket);
-      if (slots === undefined) slotsByBucket.set(bucket, [slot]);
-      else slots.push(slot);
-    };
-    // The log may have entries of an earlier epoch, which are older than the inherited ones.
-    const omitted = this.#plain.visit(section, (slot, bucket) =>
-      add(slot, Math.max(bucket, inherited?.plain.get(slot) ?? LONG_AGO)),
-    );
-    for (const [slot, bucket] of inherited?.plain ?? []) add(slot, bucket);
+      if (slots !== undefined) slots.push(slot);
+      else if (!this.timeline.isExpired(bucket)) slotsByBucket.set(bucket, [slot]);
+    });
     return { slotsByBucket, anyPlain: Math.max(omitted, inherited?.anyPlain ?? LONG_AGO) };
   }
 

@@ -36,7 +36,9 @@ function play(limits: { capacityMax: number; chainMax: number }, compare: (found
     timeline.tick(clock.now());
     for (const section of SECTIONS) {
       const visited = new Map<Slot, Bucket>();
-      const omitted = log.visit(section, (slot, bucket) => visited.set(slot, visited.get(slot) ?? bucket));
+      const { slotsByBucket, omitted } = log.recentOf(section);
+      for (const [bucket, slots] of slotsByBucket) for (const slot of slots) visited.set(slot, bucket);
+      expect([...slotsByBucket.values()].flat()).to.have.lengthOf(visited.size);
       for (const slot of SLOTS) {
         const last = lasts.get(`${section}/${slot}`) ?? LONG_AGO;
         for (const found of [log.bucketOf(section, slot), visited.get(slot) ?? omitted])
