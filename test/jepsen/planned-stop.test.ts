@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
 
-/** The goal is 3 s on a quiet machine, which `npm run scale -- --stop` checks. These tests fail only far from it. */
+/** `npm run scale -- --stop` measures a stop on a quiet machine. These tests fail only far from its figure. */
 const LIMIT_MS = 12_000;
 const ALL_IN_USE = { sectionCount: DEFAULT_SECTIONS, usedCount: DEFAULT_SECTIONS, uidsPerUsed: 1 };
 

@@ -59,17 +59,14 @@ const PARTS: Readonly<Record<string, Part>> = {
   }),
   trail: onCluster(async (cluster, { measureMs }) => {
     const rows = [
-      { name: `under load (${CALLER_COUNT} callers)`, callerCount: CALLER_COUNT, pauseMs: 0, goalMs: 100 },
-      { name: 'at one write a second for each counter', callerCount: COUNTER_COUNT, pauseMs: 1_000, goalMs: 5 },
+      { name: `under load (${CALLER_COUNT} callers)`, callerCount: CALLER_COUNT, pauseMs: 0 },
+      { name: 'at one write a second for each counter', callerCount: COUNTER_COUNT, pauseMs: 1_000 },
     ];
     let missedCount = 0;
     for (const row of rows) {
       const trail = await measureTrail(cluster, { ...row, during: () => pause(measureMs) });
       const figures = `stable trails by ${ms(trail.trailsMs, 0.99)}, current() takes ${ms(trail.currentsMs, 0.99)}`;
-      console.log(
-        `${row.name}, p99 of ${trail.trailsMs.length}: ${figures} (goal: ` +
-          `at most ${row.goalMs} ms more); ${trail.missedCount} missed`,
-      );
+      console.log(`${row.name}, p99 of ${trail.trailsMs.length}: ${figures}; ${trail.missedCount} missed`);
       missedCount += trail.missedCount;
     }
     return missedCount === 0;
@@ -113,8 +110,7 @@ async function measureCost({ measureMs }: Settings): Promise<boolean> {
     const writeRate = await rateOf((at) => client.uid(at % RATE_UID_COUNT).write(() => undefined), measureMs);
     const nextRate = await rateOf((at) => client.next(at % RATE_UID_COUNT), measureMs);
     console.log(
-      `${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ` +
-        `${(writeRate / nextRate).toFixed(2)} x (goal: 0.3 x)`,
+      `${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ` + `${(writeRate / nextRate).toFixed(2)} x`,
     );
     return true;
   } finally {

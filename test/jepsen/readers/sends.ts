@@ -26,20 +26,12 @@ interface Workload {
   readonly groupSize: number;
   /** Each has a connection of its own, and one send at a time. */
   readonly writerCount: number;
-  /** The least rate of seqsvr, as a multiple of the row's. */
-  readonly goal: number;
 }
 
 const WORKLOADS: readonly Workload[] = [
-  { name: '10,000 quiet inboxes, 64 writers', inboxCount: 10_000, groupSize: 1, writerCount: 64, goal: 0.9 },
-  { name: 'One conversation, 64 writers', inboxCount: 1, groupSize: 1, writerCount: 64, goal: 3 },
-  {
-    name: 'Groups of 200 among 2,000 inboxes, 16 writers',
-    inboxCount: 2_000,
-    groupSize: 200,
-    writerCount: 16,
-    goal: 2,
-  },
+  { name: '10,000 quiet inboxes, 64 writers', inboxCount: 10_000, groupSize: 1, writerCount: 64 },
+  { name: 'One conversation, 64 writers', inboxCount: 1, groupSize: 1, writerCount: 64 },
+  { name: 'Groups of 200 among 2,000 inboxes, 16 writers', inboxCount: 2_000, groupSize: 200, writerCount: 16 },
 ];
 
 // Both sides use this table, prepared statements, one round trip to PostgreSQL for a send, and one query for a batch of
@@ -116,10 +108,9 @@ export async function compareSends(settings: {
     });
   try {
     console.log(
-      '| sends a second (p99 until delivered) | seqsvr | row, ' +
-        'NOTIFY in the transaction | row, NOTIFY afterwards | goal | |',
+      '| sends a second (p99 until delivered) | seqsvr | row, NOTIFY in the transaction | row, NOTIFY afterwards |',
     );
-    console.log('|---|---|---|---|---|---|');
+    console.log('|---|---|---|---|');
     for (const workload of WORKLOADS) {
       const inside = await measureOn(workload, (run) => openRow(run, 'inside'));
       const afterwards = await measureOn(workload, (run) => openRow(run, 'afterwards'));
@@ -127,11 +118,7 @@ export async function compareSends(settings: {
       const show = ({ rate, p99Ms }: Result): string =>
         `${Math.round(rate).toLocaleString('en')} (${p99Ms.toFixed(0)} ms)`;
       const beside = (row: Result): string => `${show(row)}: ${(ours.rate / row.rate).toFixed(2)} x`;
-      const verdict = ours.rate >= workload.goal * inside.rate ? 'met' : 'NOT MET';
-      console.log(
-        `| ${workload.name} | ${show(ours)} | ${beside(inside)} | ` +
-          `${beside(afterwards)} | ${workload.goal} x the first | ${verdict} |`,
-      );
+      console.log(`| ${workload.name} | ${show(ours)} | ${beside(inside)} | ${beside(afterwards)} |`);
     }
     return true;
   } finally {
