@@ -82,6 +82,7 @@ describe('bench', () => {
       parts: ['50x8', 'wire'],
       allocs: [3],
       rounds: 1,
+      loadRounds: 1,
     });
     expect(() => parseOptions(['--only', 'nxt'])).to.throw(/--only must name some of rest, .*, got 'nxt'/);
     expect(() => parseOptions(['--allocs', '2'])).to.throw('--allocs must be 1 or 3, got 2');

@@ -56,7 +56,7 @@ interface Started {
  * Warms up every row, then measures all of them once a round. A row is next to its baseline, and the order alternates.
  */
 export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<void> {
-  const { rounds, seconds } = stage.options;
+  const { loadRounds, seconds } = stage.options;
   // All servers start BEFORE the clients, so that the stage stops the clients first.
   for (const row of rows) await row.server();
   const started: Started[] = [];
@@ -66,7 +66,7 @@ export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<
   }
   console.log(`warming up ${started.length} loads`);
   await warmUp(started);
-  for (let round = 0; round < rounds; round += 1) {
+  for (let round = 0; round < loadRounds; round += 1) {
     for (const { cell, server, generator } of round % 2 === 0 ? started : started.toReversed())
       stage.record(cell, await measure(server, generator, seconds));
   }

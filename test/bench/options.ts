@@ -23,6 +23,8 @@ export interface BenchOptions {
   /** The sizes of cluster that the loads run on. */
   readonly allocs: readonly number[];
   readonly rounds: number;
+  /** The rounds of the loads whose rates and CPU times are compared with a baseline. */
+  readonly loadRounds: number;
   /** The length of one load in one round. */
   readonly seconds: number;
   /** The file for all samples. */
@@ -30,6 +32,8 @@ export interface BenchOptions {
 }
 
 const ROUNDS = 5;
+/** A single round of a load varies by a quarter. With this many, its ratios repeat within about 20 %. */
+const LOAD_ROUNDS = 15;
 const SECONDS = 1.5;
 const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
@@ -46,7 +50,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      turns: the longest turn of an AllocSvr's event loop
                      connections, memory, growth: idle connections, a counter, ten times the size
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
-  --rounds N         how often each load is measured (default ${ROUNDS})
+  --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for the loads, and else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
@@ -70,7 +74,8 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
   const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
   const parts = values.only?.split(',').map(parsePart) ?? (values.quick ? SHAPES : PARTS);
-  return { parts, allocs, rounds, seconds, json: values.json };
+  const loadRounds = values.rounds === undefined && !values.quick ? LOAD_ROUNDS : rounds;
+  return { parts, allocs, rounds, loadRounds, seconds, json: values.json };
 }
 
 function parsePart(name: string): Part {
