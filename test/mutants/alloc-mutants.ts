@@ -955,7 +955,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('owner-hold-not-prolonged', {
     rule: 'plain numbers beyond the limit of holds stay open',
     file: 'alloc/readers/stability.ts',
-    from: 'lastPlain.bucket = bucket;',
+    from: 'lastPlain.prolong(bucket);',
     to: '',
     test: ['alloc/readers/stability.test.ts', 'in random histories'],
   }),

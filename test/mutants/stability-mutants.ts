@@ -15,6 +15,13 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     to: 'inherited.plain.set(slot, known ?? bucket)',
     test: [MOVE_TEST, 'remembers an older one of the counter'],
   }),
+  mutant('merged-hold-is-shortened', {
+    rule: 'a hold that stands in for others lasts as long as the latest',
+    file: TRACKER,
+    from: 'this.bucket = Math.max(this.bucket, bucket);',
+    to: 'this.bucket = bucket;',
+    test: [TRACKER_TEST, 'shortens no later hold'],
+  }),
   mutant('settle-frees-another-number', {
     rule: 'a settle frees only its own number',
     file: TRACKER,

@@ -427,7 +427,7 @@ export class StabilityTracker {
     // The first hold is never prolonged, or a steady flow of numbers would freeze the stable number.
     const mustMerge = lastPlain !== first && this.#plainHoldCount >= this.#limits.plainHoldsMax;
     if (lastPlain !== undefined && (lastPlain.bucket === bucket || mustMerge)) {
-      lastPlain.bucket = bucket;
+      lastPlain.prolong(bucket);
       return;
     }
     track.lastPlain = new Hold(stable, bucket);
@@ -513,7 +513,7 @@ export class StabilityTracker {
     if (oldest?.track === undefined) return;
     const { track, previous, bucket } = oldest;
     const mustMerge = previous !== track.first && this.#plainHoldCount >= this.#limits.plainHoldsMax;
-    if (previous !== undefined && (previous.bucket === bucket || mustMerge)) previous.bucket = bucket;
+    if (previous !== undefined && (previous.bucket === bucket || mustMerge)) previous.prolong(bucket);
     else {
       track.insertBefore(oldest, new Hold(oldest.stable, bucket));
       this.#plainHoldCount += 1;
@@ -613,6 +613,11 @@ class Hold {
   constructor(stable: bigint | undefined, bucket: Bucket) {
     this.stable = stable;
     this.bucket = bucket;
+  }
+
+  /** Never shortens the hold, which may already stand in for a later number. */
+  prolong(bucket: Bucket): void {
+    this.bucket = Math.max(this.bucket, bucket);
   }
 }
 

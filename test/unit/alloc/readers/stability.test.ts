@@ -134,6 +134,20 @@ describe('StabilityTracker', () => {
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
   });
 
+  it('shortens no later hold when a reservation loses its room and is merged', () => {
+    const owner = new Owner({ openMax: 1, plainHoldsMax: 2 });
+    const takePlain = () => [owner.next(0), owner.stable(0), owner.pass(50)];
+    owner.stable(0);
+    takePlain();
+    takePlain();
+    owner.reserve(0, 'a');
+    for (let step = 0; step < 10; step++) owner.pass(50);
+    // No room is left for a hold of number 4, so that of number 2 lasts for it too.
+    takePlain();
+    owner.reserve(1, 'b');
+    expect(owner.msUntilStable(0)).to.be.at.least(STABLE_AFTER_MS - 50);
+  });
+
   it('holds a reservation that has lost its room for a reader that comes later', () => {
     const owner = new Owner({ openMax: 1 });
     for (const slot of [0, 1]) owner.reserve(slot, 'a');
