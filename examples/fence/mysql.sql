@@ -1,4 +1,4 @@
--- The fence for MariaDB and MySQL. Each named block is one step, and :name is a parameter. See README.md.
+-- The mark for MariaDB and MySQL. Each named block is one step, and :name is a parameter. See README.md.
 
 -- name: schema
 -- Keys are compared byte by byte. A text collation would give 'Ada' and 'ada' one mark.
@@ -25,7 +25,7 @@ BEGIN;
 SELECT 1 FROM marks WHERE counter = :counter AND mark < :seq LOCK IN SHARE MODE;
 
 -- name: insert
--- A record that is already there has passed the fence, so a retry leaves it as it is.
+-- A record that is already there was above the mark, so a retry leaves it as it is.
 -- ON DUPLICATE KEY also fires if ANOTHER record has this number.
 -- The NULL makes that fail with "Column 'seq' cannot be null".
 INSERT INTO records (counter, id, seq, body) VALUES (:counter, :id, :seq, :body)

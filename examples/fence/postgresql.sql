@@ -1,5 +1,5 @@
--- The fence for PostgreSQL. Each named block is one step, and :name is a parameter. See README.md.
--- The row lock on the mark makes the fence safe.
+-- The mark for PostgreSQL. Each named block is one step, and :name is a parameter. See README.md.
+-- The row lock makes the mark safe.
 -- The advisory lock makes it fair: later writers queue behind a waiting reader.
 
 -- name: schema
@@ -27,7 +27,7 @@ SELECT 1 FROM marks, pg_advisory_xact_lock_shared(hashtextextended(:counter, 0))
   WHERE counter = :counter AND mark < :seq FOR SHARE;
 
 -- name: insert
--- A record that is already there has passed the fence, so a retry leaves it as it is.
+-- A record that is already there was above the mark, so a retry leaves it as it is.
 INSERT INTO records (counter, id, seq, body) VALUES (:counter, :id, :seq, :body) ON CONFLICT (counter, id) DO NOTHING;
 COMMIT;
 

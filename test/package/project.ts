@@ -18,7 +18,8 @@ export interface Outcome {
 const endings: (() => Promise<void> | void)[] = [];
 
 after(async function () {
-  this.timeout(COMMAND_LIMIT_MS);
+  // Each may remove a whole installation.
+  this.timeout((1 + endings.length) * COMMAND_LIMIT_MS);
   for (const end of endings.reverse()) await end();
 });
 

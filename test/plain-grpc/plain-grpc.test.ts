@@ -26,7 +26,7 @@ const SUITES = [
   'client/routing/set',
   'client/testing',
   'daemon/tls-cluster',
-  'gateway/access',
+  'gateway/http/access',
 ].map((name) => join('dist', 'test', 'unit', `${name}.test.js`));
 /** Tests of what only the internals of grpc-js give, and of words that are its own. */
 const LEFT_OUT = [
