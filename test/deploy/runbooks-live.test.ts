@@ -163,7 +163,7 @@ describe('the runbooks, from alert to cure', function () {
     return cluster.run(...args, '--endpoints', cluster.storeEndpoints);
   }
 
-  /** Runs a command that must stand in the alert's runbook, and must succeed. */
+  /** Runs a command that must stand in the alert's runbook or in a procedure that it links to, and must succeed. */
   async function follow(
     name: string,
     command: string,
@@ -173,7 +173,8 @@ describe('the runbooks, from alert to cure', function () {
     const anchor = alerts()
       .find(({ alert }) => alert === `Seqsvr${name}`)
       ?.annotations.runbook_url.split('#')[1];
-    expect(runbooks().get(anchor ?? '')).to.include(`\`seqctl ${command}\``);
+    const words = command.split(' ').map((word) => (/[A-Z]/.test(word) ? '\\S+' : word));
+    expect(withProcedures(runbooks().get(anchor ?? '')!)).to.match(new RegExp(`\`seqctl ${words.join(' ')}\``));
     const ran = await seqctl(...command.split(' ').map((word) => values[word] ?? word), ...flags);
     expect(ran.code, ran.stderr).to.equal(0);
     return ran;
@@ -239,4 +240,14 @@ async function startPrometheus(
     `--web.listen-address=${address}`,
   ];
   return { child: spawn('prometheus', flags, { stdio: 'ignore' }), address };
+}
+
+/** Appends the sections of the operators' pages to which a runbook links. */
+function withProcedures(runbook: string): string {
+  const procedures = [...runbook.matchAll(/\]\((operations\/\w+\.md)#([\w-]+)\)/g)].map(([, page, anchor]) =>
+    readFileSync(join(projectRoot, 'docs', page!), 'utf8')
+      .split(/^#+ /m)
+      .find((section) => section.toLowerCase().replaceAll(' ', '-').startsWith(`${anchor}\n`)),
+  );
+  return [runbook, ...procedures].join('\n');
 }
