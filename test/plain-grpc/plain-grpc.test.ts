@@ -39,6 +39,8 @@ const LEFT_OUT = [
   'tells its handler how long its caller waits',
   'that waits is given up at its deadline',
   'ends the stream of who sends more than gRPC takes with a typed error',
+  // Nothing counts PING frames.
+  "for its neighbour's faults",
   // It is over at once.
   'goes on with a stream whose deadline is',
   // It is.

@@ -23,6 +23,10 @@ describe('StabilityTracker', () => {
     expect(promptCount, 'answers that were ahead of time alone').to.be.above(1_000);
   });
 
+  it('passes no such record either while reservations and holds keep losing their room', () => {
+    for (let seed = 1; seed <= 150; seed++) new History(seed, { isTight: true }).run();
+  });
+
   it('treats reservations beyond the limit of a counter as plain numbers, and rejects no write', () => {
     const owner = new Owner({ openPerCounterMax: 2 });
     owner.stable(0);
@@ -486,12 +490,16 @@ class History {
   #nowMs = 0;
   #promptCount = 0;
 
-  constructor(seed: number) {
+  constructor(seed: number, { isTight = false } = {}) {
     const random = new SeededRandom(seed);
+    const choicesOf = (limit: string) => {
+      if (!isTight) return [1, 3, 1_000, 1_000];
+      return ['openMax', 'plainHoldsMax'].includes(limit) ? [1, 2, 3] : [1, 3, 1_000, 1_000, 1_000];
+    };
     this.#seed = seed;
     this.#random = random;
     this.#owner = new Owner(
-      Object.fromEntries(Object.keys(STABILITY_LIMITS).map((name) => [name, random.pick([1, 3, 1_000, 1_000])])),
+      Object.fromEntries(Object.keys(STABILITY_LIMITS).map((name) => [name, random.pick(choicesOf(name))])),
     );
     this.#rate = random.pick([1 - DRIFT, 1, 1 + DRIFT]);
     this.#plainShare = random.pick([0, 0.1, 0.6]);
