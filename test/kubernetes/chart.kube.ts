@@ -75,7 +75,7 @@ describe('chart:', function () {
         await cluster.run(procedureOf('Roll back'));
       });
       expect(deleted).to.have.members(['seqsvr-store-2', 'seqsvr-alloc-2']);
-      await seqctl('cluster can-stop seqsvr-store-0');
+      await seqctl('cluster can-stop seqsvr-store-0 --wait');
     });
   }
 
