@@ -110,7 +110,7 @@ async function measureCost({ measureMs }: Settings): Promise<boolean> {
     const writeRate = await rateOf((at) => client.uid(at % RATE_UID_COUNT).write(() => undefined), measureMs);
     const nextRate = await rateOf((at) => client.next(at % RATE_UID_COUNT), measureMs);
     console.log(
-      `${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ` + `${(writeRate / nextRate).toFixed(2)} x`,
+      `${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ${(writeRate / nextRate).toFixed(2)} x`,
     );
     return true;
   } finally {

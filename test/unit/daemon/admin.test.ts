@@ -260,7 +260,8 @@ describe('a node with an admin port', function () {
       const ports = Object.fromEntries(['listen', 'httpListen', 'adminListen'].map((key) => [key, '127.0.0.1:0']));
       const file = JSON.stringify({ role: 'gateway', name: 'g1', endpoints: [store.address], ...ports });
       const gateway = await serveGateway(parseConfig(file, 'gateway.yaml') as GatewayConfig, gatewayContext);
-      const ofGateway = await shownBy('gateway', gatewayContext).finally(() => gateway.stop());
+      const ofGateway = await shownBy('gateway', gatewayContext);
+      await gateway.stop();
       const shown = [
         ...(await shownBy('store', storeContext)),
         ...(await shownBy('alloc', allocContext)),
