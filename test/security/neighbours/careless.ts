@@ -12,7 +12,7 @@ import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
 import { encode, RespClient, type Word } from '../../harness/interfaces/resp.js';
 import { type Addresses, keysOfCallers, post, type Protocol, PROTOCOLS } from '../../harness/load/gateway-callers.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
-import { pause } from '../../harness/until.js';
+import { pause, until } from '../../harness/until.js';
 
 /**
  * A caller whose calls are valid but wrong, in a process of its own: `careless.js SEED PREFIX ADDRESSES`. It calls
@@ -23,6 +23,7 @@ import { pause } from '../../harness/until.js';
 const OPEN_CALLS_MAX = 100;
 const CALL_EVERY_MS = 25;
 const OWN_KEY_COUNT = 200_000;
+const ALL_KINDS_LIMIT_MS = 80_000;
 const TYPES = ['next', 'current', 'advance', 'reserve', 'settle', 'stable'] as const;
 
 const [seed = '', prefix = '', addressesText = ''] = process.argv.slice(2);
@@ -169,8 +170,15 @@ async function keepCalling(protocol: Protocol, random: SeededRandom): Promise<ne
   }
 }
 
+/** On a busy machine this process gets little CPU, so it goes on until it has made every kind of mistake. */
+async function report(): Promise<void> {
+  const kindCount = TYPES.length * PROTOCOLS.length;
+  await until('every kind was tried', ALL_KINDS_LIMIT_MS, () => Object.keys(counts).length === kindCount || undefined);
+  process.send?.(counts, () => process.exit(0));
+}
+
 setPriority(19);
-process.on('message', () => process.send?.(counts, () => process.exit(0)));
+process.on('message', () => void report());
 process.on('disconnect', () => process.exit(0));
 process.send?.('ready');
 await Promise.all(PROTOCOLS.map((protocol, at) => keepCalling(protocol, new SeededRandom(3 * Number(seed) + at))));

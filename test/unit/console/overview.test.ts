@@ -72,7 +72,7 @@ describe('the overview', () => {
   it('names only runbooks that the console carries', () => {
     const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8');
     const named = new Set(read('src/console/overview.ts').match(/Seqsvr\w+/g));
-    expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^## )\w+/gm)).to.include.members([
+    expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^### )\w+/gm)).to.include.members([
       ...named,
       'SeqsvrNoLeader',
     ]);
