@@ -12,6 +12,16 @@ export interface Attack {
   readonly name: string;
   readonly what: string;
   readonly run: (target: Target) => Promise<void>;
+  /** The same with less load, if the whole attack saturates an AllocSvr on a machine with two cores. */
+  readonly light?: Pick<Attack, 'what' | 'run'>;
+}
+
+export interface Pace {
+  readonly connectionCount: number;
+  /** On each connection. */
+  readonly streamCount: number;
+  /** The pause after each write. */
+  readonly restMs: number;
 }
 
 /** So many at once, each begun anew after it ended. */

@@ -4,7 +4,7 @@ import { PROTOCOLS } from '../harness/load/gateway-callers.js';
 import type { Attack } from './attack.js';
 import { ATTACKS } from './attacks/all.js';
 import { type Front, playNeighbours } from './neighbours/neighbours.js';
-import { BOUNDS, NEWCOMER_MAX_MS, siege, type SiegeReport, type Victim } from './siege.js';
+import { BOUNDS, NEWCOMER_MAX_MS, siege, type SiegeReport, type Terms, type Victim } from './siege.js';
 
 const SECONDS = 10;
 const QUICK_SECONDS = 3;
@@ -13,7 +13,7 @@ const NEIGHBOUR_FACTOR = 3;
 const NEIGHBOURS = 'careless-neighbour';
 const VICTIMS: Readonly<Record<string, Victim>> = { alloc: 'alloc-1', gateway: 'gateway-1' };
 const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a p99 of ${BOUNDS[victim].p99Ms} ms`;
-const USAGE = `usage: npm run test:security [-- --only NAME[,NAME...] --node ROLE --seconds S --seed N --quick --list]
+const USAGE = `usage: npm run test:security [-- --only NAME[,NAME...] --node ROLE --seconds S --seed N --quick --full --list]
 
 Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
 The exit code is 1 unless the good client gets no error and no wrong number, a new client has a number within
@@ -25,6 +25,7 @@ times say little. '${NEIGHBOURS}' makes valid but wrong calls in every protocol,
   --seconds S  how long the good client is measured in each; ${SECONDS} unless given
   --seed N     the seed of the careless neighbour; random unless given
   --quick      ${QUICK_SECONDS} s each
+  --full       runs every attack whole. Otherwise an AllocSvr gets the light form of those that saturate two cores
   --list       names the attacks`;
 
 async function main(args: readonly string[]): Promise<number> {
@@ -36,6 +37,7 @@ async function main(args: readonly string[]): Promise<number> {
       seed: { type: 'string', default: String(Math.floor(Math.random() * 1e6)) },
       seconds: { type: 'string' },
       quick: { type: 'boolean', default: false },
+      full: { type: 'boolean', default: false },
       list: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
     },
@@ -48,7 +50,8 @@ async function main(args: readonly string[]): Promise<number> {
   const victims = Object.entries(VICTIMS).filter(([role]) => role === (values.node ?? role));
   if (victims.length === 0) throw new Error(`--node must be alloc or gateway, got ${values.node}`);
   if (values.list) {
-    for (const { name, what } of attacks) console.log(`${name.padEnd(24)} ${what}`);
+    for (const { name, what, light } of attacks)
+      console.log(`${name.padEnd(24)} ${what}${light === undefined ? '' : `; light: ${light.what}`}`);
     return 0;
   }
   const seconds = values.seconds === undefined ? (values.quick ? QUICK_SECONDS : SECONDS) : Number(values.seconds);
@@ -58,8 +61,11 @@ async function main(args: readonly string[]): Promise<number> {
   const hasNeighbours = values.only?.split(',').includes(NEIGHBOURS) ?? true;
   for (const [role, victim] of victims) {
     console.log(`\n${role}\n${HEAD}`);
-    for (const attack of attacks)
-      if (!(await stands(attack, victim, seconds * 1_000))) failed.push(`${attack.name} on ${role}`);
+    for (const attack of attacks) {
+      const isLight = role === 'alloc' && attack.light !== undefined && !values.full;
+      if (!(await stands(attack, { victim, durationMs: seconds * 1_000, isLight })))
+        failed.push(`${attack.name} on ${role}`);
+    }
     if (hasNeighbours && !(await standsNeighbour(victim, Number(values.seed), seconds * 1_000)))
       failed.push(`${NEIGHBOURS} on ${role}`);
   }
@@ -76,9 +82,9 @@ async function main(args: readonly string[]): Promise<number> {
  * Whether everything stayed within its bounds. A siege that could not be held at all has failed, and the next one is
  * another cluster.
  */
-async function stands(attack: Attack, victim: Victim, durationMs: number): Promise<boolean> {
+async function stands(attack: Attack, terms: Terms): Promise<boolean> {
   try {
-    const report = await siege(attack, { victim, durationMs });
+    const report = await siege(attack, terms);
     console.log(lineOf(report));
     for (const problem of report.problems) console.log(`    ${problem}`);
     return report.problems.length === 0;
@@ -115,7 +121,7 @@ function chosen(only: string | undefined): readonly Attack[] {
   });
 }
 
-const COLUMNS = [24, 9, 8, 8, 8, 7, 10, 8, 8, 8] as const;
+const COLUMNS = [27, 9, 8, 8, 8, 7, 10, 8, 8, 8] as const;
 const columns = (cells: readonly string[]): string =>
   cells.map((cell, at) => (at === 0 ? cell.padEnd(COLUMNS[0]) : cell.padStart(COLUMNS[at] ?? 0))).join('');
 const TITLES = ['attack', 'RSS MiB', 'p50 ms', 'p99 ms', 'max ms', 'calls', 'newcomer', 'server', 'abuser', 'others'];

@@ -24,9 +24,11 @@ const WARM_UP_MS = 1_500;
 const BUILD_UP_MS = 500;
 const ABUSER_LIMIT_MS = 10_000;
 
-interface Terms {
+export interface Terms {
   readonly victim: Victim;
   readonly durationMs: number;
+  /** Runs the attack's light form. */
+  readonly isLight?: boolean;
 }
 
 /** What a siege came to. */
@@ -55,13 +57,14 @@ export interface ProcessorShares {
 }
 
 /** One attack on a node of a fresh cluster, with a good client beside it. */
-export async function siege(attack: Attack, { victim, durationMs }: Terms): Promise<SiegeReport> {
+export async function siege(attack: Attack, terms: Terms): Promise<SiegeReport> {
+  const { victim } = terms;
   const cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: victim === 'gateway-1' ? 1 : 0 });
   try {
     const client = await GoodClient.connect([cluster.addressOf(victim)]);
     try {
       await client.take(WARM_UP_MS);
-      return await besiege(attack, { cluster, client, victim, durationMs });
+      return await besiege(attack, { ...terms, cluster, client });
     } finally {
       await client.close();
     }
@@ -72,9 +75,15 @@ export async function siege(attack: Attack, { victim, durationMs }: Terms): Prom
 
 async function besiege(
   attack: Attack,
-  { cluster, client, victim, durationMs }: Terms & { readonly cluster: TestCluster; readonly client: GoodClient },
+  {
+    cluster,
+    client,
+    victim,
+    durationMs,
+    isLight = false,
+  }: Terms & { readonly cluster: TestCluster; readonly client: GoodClient },
 ): Promise<SiegeReport> {
-  const abuser = await Abuser.start(attack, cluster.addressOf(victim));
+  const abuser = await Abuser.start(attack, cluster.addressOf(victim), isLight ? 'light' : 'full');
   try {
     await pause(BUILD_UP_MS);
     const newcomer = pause(durationMs / 2)
@@ -100,7 +109,15 @@ async function besiege(
       ...(newcomerMs <= NEWCOMER_MAX_MS ? [] : [`a new client had no number within ${NEWCOMER_MAX_MS} ms: ${first}`]),
       ...(Object.keys(tally).length > 0 ? [] : ['the abuser did nothing']),
     ];
-    return { attack: attack.name, rssMib, good, newcomerMs, processors, tally, problems };
+    return {
+      attack: isLight ? `${attack.name}, light` : attack.name,
+      rssMib,
+      good,
+      newcomerMs,
+      processors,
+      tally,
+      problems,
+    };
   } finally {
     abuser.kill();
   }
@@ -177,9 +194,9 @@ class Abuser {
   }
 
   /** Resolves once it has begun. */
-  static async start(attack: Attack, address: string): Promise<Abuser> {
+  static async start(attack: Attack, address: string, size: 'light' | 'full'): Promise<Abuser> {
     const { host, port } = splitAddress(address);
-    const child = fork(fileURLToPath(new URL('abuser.js', import.meta.url)), [attack.name, host, String(port)]);
+    const child = fork(fileURLToPath(new URL('abuser.js', import.meta.url)), [attack.name, host, String(port), size]);
     const abuser = new Abuser(child);
     try {
       await abuser.#hears();

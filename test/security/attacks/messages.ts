@@ -2,7 +2,9 @@ import { randomBytes } from 'node:crypto';
 import { gzipSync } from 'node:zlib';
 import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
 import { NextManyRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type Attack, keep } from '../attack.js';
+import type { Target } from '../../harness/network/raw-http2.js';
+import { pause } from '../../harness/until.js';
+import { type Attack, keep, type Pace } from '../attack.js';
 import { message, onSession, openCall, over, send } from './calls.js';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
@@ -57,20 +59,11 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
   {
     name: 'unfinished-messages',
     what: 'streams that began well, each with a second message of 4 MiB of which the end never comes',
-    run: (target) =>
-      keep(CONNECTIONS, () =>
-        onSession(target, async (session) => {
-          const streams = Array.from({ length: STREAMS_OF_ONE }, async () => {
-            const call = openCall(session, EXCHANGE, { target });
-            await send(call, FIRST_FRAME);
-            await send(call, message(Buffer.alloc(PART), { length: UNFINISHED_BYTES + 512 }));
-            for (let sent = PART; sent < UNFINISHED_BYTES && !call.destroyed; sent += PART)
-              await send(call, Buffer.alloc(PART));
-            await over(call);
-          });
-          await Promise.race([Promise.all(streams), over(session)]);
-        }),
-      ),
+    run: (target) => leaveUnfinished(target, { connectionCount: CONNECTIONS, streamCount: STREAMS_OF_ONE, restMs: 0 }),
+    light: {
+      what: '12 streams at 7 MiB a second, which is more in all than the server buffers',
+      run: (target) => leaveUnfinished(target, { connectionCount: 1, streamCount: 12, restMs: 25 }),
+    },
   },
   {
     name: 'compression-bombs',
@@ -117,26 +110,47 @@ export const MESSAGE_ATTACKS: readonly Attack[] = [
   {
     name: 'large-batches',
     what: 'NextMany with as many uids as are let in, and with ten times as many',
-    run: (target) => {
-      const batchOf = (count: number): Buffer =>
-        message(
-          NextManyRequest.encode({
-            uids: Array.from({ length: count }, (_, at) => BigInt(at)),
-            floors: [],
-            ...NO_VERSIONS,
-          }).finish(),
-        );
-      const batches = [batchOf(UIDS_PER_REQUEST_MAX), batchOf(UIDS_PER_REQUEST_MAX * 10)];
-      return keep(CONNECTIONS, () =>
-        onSession(target, async (session) => {
-          for (const batch of batches) {
-            const call = openCall(session, NEXT_MANY, { target });
-            await send(call, batch);
-            call.end();
-            await over(call);
-          }
-        }),
-      );
+    run: (target) => sendBatches(target, { connectionCount: CONNECTIONS, restMs: 0 }),
+    light: {
+      what: 'one call every 250 ms',
+      run: (target) => sendBatches(target, { connectionCount: 1, restMs: 250 }),
     },
   },
 ];
+
+function leaveUnfinished(target: Target, { connectionCount, streamCount, restMs }: Pace): Promise<void> {
+  return keep(connectionCount, () =>
+    onSession(target, async (session) => {
+      const streams = Array.from({ length: streamCount }, async () => {
+        const call = openCall(session, EXCHANGE, { target });
+        await send(call, FIRST_FRAME);
+        await send(call, message(Buffer.alloc(PART), { length: UNFINISHED_BYTES + 512 }));
+        for (let sent = PART; sent < UNFINISHED_BYTES && !call.destroyed; sent += PART) {
+          await send(call, Buffer.alloc(PART));
+          if (restMs > 0) await pause(restMs);
+        }
+        await over(call);
+      });
+      await Promise.race([Promise.all(streams), over(session)]);
+    }),
+  );
+}
+
+function sendBatches(target: Target, { connectionCount, restMs }: Omit<Pace, 'streamCount'>): Promise<void> {
+  const batchOf = (count: number): Buffer => {
+    const uids = Array.from({ length: count }, (_, at) => BigInt(at));
+    return message(NextManyRequest.encode({ uids, floors: [], ...NO_VERSIONS }).finish());
+  };
+  const batches = [batchOf(UIDS_PER_REQUEST_MAX), batchOf(UIDS_PER_REQUEST_MAX * 10)];
+  return keep(connectionCount, () =>
+    onSession(target, async (session) => {
+      for (const batch of batches) {
+        const call = openCall(session, NEXT_MANY, { target });
+        await send(call, batch);
+        call.end();
+        await over(call);
+        if (restMs > 0) await pause(restMs);
+      }
+    }),
+  );
+}

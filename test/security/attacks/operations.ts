@@ -2,7 +2,8 @@ import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import { OPS_PER_FRAME_MAX } from '../../../src/rpc/limits.js';
 import { GetRouteRequest, NextRequest, OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { Target } from '../../harness/network/raw-http2.js';
-import { type Attack, keep } from '../attack.js';
+import { pause } from '../../harness/until.js';
+import { type Attack, keep, type Pace } from '../attack.js';
 import { message, onSession, openCall, over, send } from './calls.js';
 
 const NEXT = '/seqsvr.v1.SeqService/Next';
@@ -11,6 +12,9 @@ const GET_ROUTE = '/seqsvr.v1.RouteService/GetRoute';
 const CONNECTIONS = 4;
 const STREAMS_OF_ONE = 16;
 const CALLS_OF_ONE = 200;
+const FULL: Pace = { connectionCount: CONNECTIONS, streamCount: STREAMS_OF_ONE, restMs: 0 };
+const LIGHT: Pace = { connectionCount: 1, streamCount: 2, restMs: 250 };
+const LIGHT_IN_WORDS = 'two streams with four frames a second';
 const COUNT_MAX = 0xff_ff_ff_ff;
 const FLOOR_MAX = 2n ** 63n - 1n;
 /** No uid that the good client takes numbers for. */
@@ -38,9 +42,8 @@ export const OPERATION_ATTACKS: readonly Attack[] = [
   {
     name: 'frame-ids',
     what: 'frames whose ids come again before they are answered',
-    // STRICT, so that the first one is under way when the second one comes.
-    run: (target) =>
-      stream(target, (id) => Buffer.concat([framed({ id, strict: true }), framed({ id, strict: true })])),
+    run: (target) => stream(target, repeatedFrame),
+    light: { what: LIGHT_IN_WORDS, run: (target) => stream(target, repeatedFrame, { pace: LIGHT }) },
   },
   {
     name: 'huge-floors',
@@ -53,15 +56,8 @@ export const OPERATION_ATTACKS: readonly Attack[] = [
   {
     name: 'waiters',
     what: 'frames of operations that all wait: for raises, for tables that nobody has made, for a confirmation',
-    run: async (target) => {
-      const counts = full(() => 1_000_000);
-      const timeoutMs = 10_000;
-      await Promise.all([
-        stream(target, (id) => framed({ id, counts, timeoutMs })),
-        stream(target, (id) => framed({ id, timeoutMs, heardVersion: FAR_VERSION })),
-        stream(target, (id) => framed({ id, timeoutMs, strict: true })),
-      ]);
-    },
+    run: (target) => sendWaiters(target, FULL),
+    light: { what: `${LIGHT_IN_WORDS}, of each kind`, run: (target) => sendWaiters(target, LIGHT) },
   },
   {
     name: 'slow-reader',
@@ -92,6 +88,21 @@ export const OPERATION_ATTACKS: readonly Attack[] = [
   },
 ];
 
+/** The frames are STRICT, so that the first one is under way when the second one comes. */
+function repeatedFrame(id: number): Buffer {
+  return Buffer.concat([framed({ id, strict: true }), framed({ id, strict: true })]);
+}
+
+async function sendWaiters(target: Target, pace: Pace): Promise<void> {
+  const counts = full(() => 1_000_000);
+  const timeoutMs = 10_000;
+  await Promise.all([
+    stream(target, (id) => framed({ id, counts, timeoutMs }), { pace }),
+    stream(target, (id) => framed({ id, timeoutMs, heardVersion: FAR_VERSION }), { pace }),
+    stream(target, (id) => framed({ id, timeoutMs, strict: true }), { pace }),
+  ]);
+}
+
 /** One value for every operation of a full frame. */
 function full<Value>(valueAt: (place: number) => Value): Value[] {
   return Array.from({ length: OPS_PER_FRAME_MAX }, (_, place) => valueAt(place));
@@ -121,8 +132,8 @@ function framed(fields: Partial<OpsFrame> & { readonly id: number }): Buffer {
   );
 }
 
-/** Exchange streams on which frame after frame is sent, as fast as they are taken. */
-function stream(target: Target, frameOf: (id: number) => Buffer, { reads = true } = {}): Promise<void> {
+/** Exchange streams on which frame after frame is sent, by default as fast as they are taken. */
+function stream(target: Target, frameOf: (id: number) => Buffer, { reads = true, pace = FULL } = {}): Promise<void> {
   // Encoding a frame takes an abuser longer than a server takes to answer it.
   const frames = Array.from({ length: STREAMS_OF_ONE }, (_, id) => frameOf(id + 1));
   const one = async (session: ClientHttp2Session): Promise<void> => {
@@ -130,11 +141,12 @@ function stream(target: Target, frameOf: (id: number) => Buffer, { reads = true 
     for (let sent = 0; !exchange.destroyed && !exchange.closed; sent += 1) {
       await send(exchange, frames[sent % frames.length] ?? Buffer.alloc(0));
       target.note('sent');
+      if (pace.restMs > 0) await pause(pace.restMs);
     }
   };
-  return keep(CONNECTIONS, () =>
+  return keep(pace.connectionCount, () =>
     onSession(target, async (session) => {
-      await Promise.all(Array.from({ length: STREAMS_OF_ONE }, () => one(session)));
+      await Promise.all(Array.from({ length: pace.streamCount }, () => one(session)));
     }),
   );
 }

@@ -22,6 +22,9 @@ const BURST = 100;
 /** How long streams are held before they are let go. */
 const HOLD_MS = 500;
 const HOLD_LONG_MS = 10_000;
+/** As many calls as a server takes on one connection, and nearly as many as it takes in all. */
+const CROWD = { connectionCount: 99, streamCount: 100 };
+const FEW = { connectionCount: 3, streamCount: 10 };
 const CANCEL = Buffer.from([0, 0, 0, 8]);
 
 /** What HTTP/2 lets in of one stream before somebody reads it, a little less than 64 KiB. */
@@ -44,16 +47,28 @@ export const STREAM_ATTACKS: readonly Attack[] = [
       keep(Math.ceil(HALF_OPEN_STREAMS / STREAMS_OF_ONE), () =>
         openStreams(target, callHeaders(EXCHANGE), halfMessage(200)),
       ),
+    light: {
+      what: '512 streams, which is twice what may wait for a first message',
+      run: (target) => keep(2, () => openStreams(target, callHeaders(EXCHANGE), halfMessage(200))),
+    },
   },
   {
     name: 'hang-ups',
     what: '10,000 streams that began well, and end all at once with their connections, again and again',
-    run: (target) => keep(1, () => fillAndHangUp(target, [opsFrame(1, 1)], HOLD_MS)),
+    run: (target) => keep(1, () => fillAndHangUp(target, { ...CROWD, data: [opsFrame(1, 1)], holdMs: HOLD_MS })),
+    light: {
+      what: '30 streams every 2 s',
+      run: (target) => keep(1, () => fillAndHangUp(target, { ...FEW, data: [opsFrame(1, 1)], holdMs: 2_000 })),
+    },
   },
   {
     name: 'unread-frames',
     what: '10,000 streams, each with as many frames as come in without being read',
-    run: (target) => keep(1, () => fillAndHangUp(target, UNREAD, HOLD_LONG_MS)),
+    run: (target) => keep(1, () => fillAndHangUp(target, { ...CROWD, data: UNREAD, holdMs: HOLD_LONG_MS })),
+    light: {
+      what: '30 streams',
+      run: (target) => keep(1, () => fillAndHangUp(target, { ...FEW, data: UNREAD, holdMs: HOLD_LONG_MS })),
+    },
   },
   {
     name: 'rapid-reset',
@@ -106,16 +121,20 @@ async function openStreams(target: Target, headers: Buffer, data: Buffer): Promi
   await connection.over;
 }
 
-/** Calls that a server takes of one connection, and connections with nearly as many as it takes at all. */
-const STREAMS_TAKEN_OF_ONE = 100;
-const CONNECTIONS_TAKEN = 99;
+interface Fill {
+  readonly connectionCount: number;
+  /** On each connection. */
+  readonly streamCount: number;
+  readonly data: readonly Buffer[];
+  readonly holdMs: number;
+}
 
-/** As many streams as are taken, that say `data` and go on for `holdMs`. They end all at once. */
-async function fillAndHangUp(target: Target, data: readonly Buffer[], holdMs: number): Promise<void> {
+/** Opens streams that send `data`, and ends them all at once after `holdMs`. */
+async function fillAndHangUp(target: Target, { connectionCount, streamCount, data, holdMs }: Fill): Promise<void> {
   const headers = callHeaders(EXCHANGE);
   const open = async (): Promise<RawConnection | undefined> => {
     const connection = await RawConnection.greet(target);
-    for (let stream = 1; stream < 2 * STREAMS_TAKEN_OF_ONE; stream += 2) {
+    for (let stream = 1; stream < 2 * streamCount; stream += 2) {
       const head = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload: headers });
       const rest = data.map((payload) => frame({ type: TYPES.data, stream, payload }));
       if ((await connection?.send(Buffer.concat([head, ...rest]))) !== true) break;
@@ -123,7 +142,7 @@ async function fillAndHangUp(target: Target, data: readonly Buffer[], holdMs: nu
     }
     return connection;
   };
-  const connections = await Promise.all(Array.from({ length: CONNECTIONS_TAKEN }, open));
+  const connections = await Promise.all(Array.from({ length: connectionCount }, open));
   await pause(holdMs);
   for (const connection of connections) connection?.close();
 }
