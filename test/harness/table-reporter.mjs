@@ -1,4 +1,5 @@
 // The project's reporter, with a table of the cases before its last line: case, result, seconds, figures.
+import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import Mocha from 'mocha';
 import Reporter from './reporter.mjs';
 
@@ -7,6 +8,7 @@ const RESULTS = { [EVENT_TEST_PASS]: 'passed', [EVENT_TEST_FAIL]: 'FAILED', [EVE
 
 export default class CompatReporter extends Reporter {
   #rows = [];
+  #earlierCount = 0;
 
   constructor(runner, options) {
     super(runner, options);
@@ -17,6 +19,13 @@ export default class CompatReporter extends Reporter {
         this.#rows.push([test.fullTitle(), result, seconds, (test.figures ?? []).join('; ')]);
       });
     }
+    // A suite that can continue after an interruption names a file for the titles of its passed cases.
+    const progress = process.env['SEQSVR_TEST_PROGRESS'];
+    if (!progress) return;
+    const earlier = existsSync(progress) ? readFileSync(progress, 'utf8').split('\n').slice(0, -1) : [];
+    this.#earlierCount = earlier.length;
+    this.#rows = earlier.map((title) => [title, 'passed', '', 'in an earlier run']);
+    runner.on(EVENT_TEST_PASS, (test) => appendFileSync(progress, `${test.fullTitle()}\n`));
   }
 
   closingLines() {
@@ -25,6 +34,7 @@ export default class CompatReporter extends Reporter {
     const lines = rows.map(([name, result, seconds, figures]) =>
       `${name.padEnd(widths[0])}  ${result.padEnd(widths[1])}  ${seconds.padStart(widths[2])}  ${figures}`.trimEnd(),
     );
+    this.stats.passes += this.#earlierCount;
     return [...lines, ...super.closingLines()];
   }
 }

@@ -1,5 +1,5 @@
 import { spawn, spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -10,11 +10,12 @@ import { projectRoot } from '../harness/project-root.js';
 import { exitCodeOf } from './cluster/container.js';
 import { LOGS_VARIABLE, RELEASE_0_2, RELEASE_0_3, SHORT_VARIABLE } from './settings.js';
 
-const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--keep-logs]
+const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--progress FILE] [--keep-logs]
 
 Runs the procedures of the Kubernetes pages under load, on a real control plane whose pods are local processes.
   --only       the cases whose names contain this text; may be repeated. Default: all
   --short      only the installation, and a bad config with its rollback
+  --progress   records the passed cases in FILE, and leaves out those that it has
   --keep-logs  keep the logs after a success too
   --help       this`;
 
@@ -37,7 +38,13 @@ async function main(args: readonly string[]): Promise<number> {
   const flag = { type: 'boolean', default: false } as const;
   const { values } = parseArgs({
     args: [...args],
-    options: { only: { type: 'string', multiple: true }, short: flag, 'keep-logs': flag, help: flag },
+    options: {
+      only: { type: 'string', multiple: true },
+      progress: { type: 'string' },
+      short: flag,
+      'keep-logs': flag,
+      help: flag,
+    },
   });
   if (values.help) {
     console.log(USAGE);
@@ -54,9 +61,11 @@ async function main(args: readonly string[]): Promise<number> {
 
   const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
   const texts = values.short ? SHORT_CASES : values.only;
-  const selection =
-    texts === undefined ? [] : ['--grep', texts.map((text) => text.replaceAll(/[^\w ]/g, String.raw`\$&`)).join('|')];
-  const flags = ['--reporter', './test/harness/table-reporter.mjs', '--exit', '--fail-zero', ...selection];
+  const { progress = '' } = values;
+  const earlier = existsSync(progress) ? readFileSync(progress, 'utf8').split('\n').slice(0, -1) : [];
+  const selection = `^(?!(?:${anyOf(earlier)})$).*(?:${anyOf(texts ?? [])})`;
+  const flags = ['--reporter', './test/harness/table-reporter.mjs', '--exit', '--grep', selection];
+  if (earlier.length === 0) flags.push('--fail-zero');
   const mocha = [
     process.execPath,
     '--enable-source-maps',
@@ -64,7 +73,12 @@ async function main(args: readonly string[]): Promise<number> {
     'dist/test/kubernetes/*.kube.js',
     ...flags,
   ];
-  const env = { ...process.env, [LOGS_VARIABLE]: logs, [SHORT_VARIABLE]: `${values.short}` };
+  const env = {
+    ...process.env,
+    [LOGS_VARIABLE]: logs,
+    [SHORT_VARIABLE]: `${values.short}`,
+    SEQSVR_TEST_PROGRESS: progress,
+  };
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...ISOLATION, ...mocha], {
     cwd: projectRoot,
     stdio: 'inherit',
@@ -75,6 +89,11 @@ async function main(args: readonly string[]): Promise<number> {
   if (code === 0 && !values['keep-logs']) rmSync(logs, { recursive: true });
   else console.error(`The logs are in ${logs}`);
   return code;
+}
+
+/** Returns a regular expression that matches any of the texts. */
+function anyOf(texts: readonly string[]): string {
+  return texts.map((text) => text.replaceAll(/[^\w ]/g, String.raw`\$&`)).join('|');
 }
 
 function whatIsMissing(): string | undefined {

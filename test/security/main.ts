@@ -13,7 +13,7 @@ const NEIGHBOUR_FACTOR = 3;
 const NEIGHBOURS = 'careless-neighbour';
 const VICTIMS: Readonly<Record<string, Victim>> = { alloc: 'alloc-1', gateway: 'gateway-1' };
 const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a p99 of ${BOUNDS[victim].p99Ms} ms`;
-const USAGE = `usage: npm run test:security [-- --only NAME[,NAME...] --node ROLE --seconds S --seed N --quick --full --list]
+const USAGE = `usage: npm run test:security [-- --only NAMES --node ROLE --seconds S --seed N --quick --full --list]
 
 Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
 The exit code is 1 unless the good client gets no error and no wrong number, a new client has a number within

@@ -107,12 +107,21 @@ const RELEASE: readonly Stage[] = [
   { name: 'compat', serial: RELEASES.map(({ version }) => script(`compat --release ${version}`)) },
   { name: 'clients', serial: [script('test:clients', { suffix: '.suite.ts' })] },
   { name: 'procedures', serial: [script('test:procedures', { suffix: '.long.ts', limitMinutes: 60 })] },
-  { name: 'kubernetes', serial: [script('test:kubernetes', { suffix: '.kube.ts', limitMinutes: 90 })] },
-  { name: 'security', serial: [files('security/'), script('test:security')] },
+  {
+    name: 'kubernetes',
+    serial: [script('test:kubernetes', { suffix: '.kube.ts', isResumable: true, limitMinutes: 90 })],
+  },
+  {
+    name: 'security',
+    serial: [files('security/'), ...['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`))],
+  },
   { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
   { name: 'mutants', serial: [script('mutants', { limitMinutes: 120 })] },
   { name: 'jepsen', serial: [script('jepsen --campaign 20', { limitMinutes: 60 })] },
-  { name: 'readers', serial: [script('readers', { limitMinutes: 60 })] },
+  {
+    name: 'readers',
+    serial: ['table', 'load,control', 'trail,sends,chat,cost'].map((parts) => script(`readers --only ${parts}`)),
+  },
   // At its full size, ten nodes and the load saturate two cores, and drains then run out of time.
   {
     name: 'scale',

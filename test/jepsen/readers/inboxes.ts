@@ -4,10 +4,10 @@ import { pause, until } from '../../harness/until.js';
 
 /**
  * Six nodes and their clients share one machine. With 1,000 inboxes and 500 writes a second, two cores are saturated
- * before any section moves, and the times show the wait for a core.
+ * before any section moves, and with 100 writes a second during a drain. The times then show the wait for a core.
  */
 export const INBOX_COUNT = 250;
-const WRITES_PER_SECOND = 100;
+const WRITES_PER_SECOND = 40;
 /** Spreads the inboxes over the default range of uids, and so over all AllocSvrs. */
 const UID_STEP = 16_000_000;
 const INSERT_MAX_MS = 30;

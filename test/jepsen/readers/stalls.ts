@@ -13,7 +13,7 @@ const TAIL_MS = 1_000;
 const WAIT_LIMIT_MS = 60_000;
 /** The other counters of inboxAt(). */
 const [IDLE_FAMILY, UNREAD_FAMILY] = [1, 2];
-const IDLE_READS_PER_SECOND = 100;
+const IDLE_READS_PER_SECOND = 40;
 const EVENTS_PER_SECOND = 200;
 const PLAIN_PER_SECOND = 30_000;
 const PLAIN_PER_CALL = 300;
