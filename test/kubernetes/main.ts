@@ -1,9 +1,10 @@
 import { spawn, spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
+import { passedCasesOf } from '../harness/passed-cases.js';
 import { releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
@@ -61,8 +62,7 @@ async function main(args: readonly string[]): Promise<number> {
 
   const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
   const texts = values.short ? SHORT_CASES : values.only;
-  const { progress = '' } = values;
-  const earlier = existsSync(progress) ? readFileSync(progress, 'utf8').split('\n').slice(0, -1) : [];
+  const earlier = passedCasesOf(values.progress);
   const selection = `^(?!(?:${anyOf(earlier)})$).*(?:${anyOf(texts ?? [])})`;
   const flags = ['--reporter', './test/harness/table-reporter.mjs', '--exit', '--grep', selection];
   if (earlier.length === 0) flags.push('--fail-zero');
@@ -77,7 +77,7 @@ async function main(args: readonly string[]): Promise<number> {
     ...process.env,
     [LOGS_VARIABLE]: logs,
     [SHORT_VARIABLE]: `${values.short}`,
-    SEQSVR_TEST_PROGRESS: progress,
+    SEQSVR_TEST_PROGRESS: values.progress,
   };
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...ISOLATION, ...mocha], {
     cwd: projectRoot,

@@ -12,7 +12,7 @@ export interface Attack {
   readonly name: string;
   readonly what: string;
   readonly run: (target: Target) => Promise<void>;
-  /** The same with less load, if the whole attack saturates an AllocSvr on a machine with two cores. */
+  /** The same with less load, if the whole attack delays an AllocSvr's callers on two shared cores. */
   readonly light?: Pick<Attack, 'what' | 'run'>;
 }
 

@@ -1,6 +1,7 @@
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { PROTOCOLS } from '../harness/load/gateway-callers.js';
+import { addPassedCase, passedCasesOf } from '../harness/passed-cases.js';
 import type { Attack } from './attack.js';
 import { ATTACKS } from './attacks/all.js';
 import { type Front, playNeighbours } from './neighbours/neighbours.js';
@@ -13,7 +14,7 @@ const NEIGHBOUR_FACTOR = 3;
 const NEIGHBOURS = 'careless-neighbour';
 const VICTIMS: Readonly<Record<string, Victim>> = { alloc: 'alloc-1', gateway: 'gateway-1' };
 const boundsOf = (victim: Victim): string => `${BOUNDS[victim].rssMib} MiB and a p99 of ${BOUNDS[victim].p99Ms} ms`;
-const USAGE = `usage: npm run test:security [-- --only NAMES --node ROLE --seconds S --seed N --quick --full --list]
+const USAGE = `usage: npm run test:security -- [options]
 
 Runs each attack on an AllocSvr and on a gateway, each time in a fresh cluster, while a good client takes numbers.
 The exit code is 1 unless the good client gets no error and no wrong number, a new client has a number within
@@ -26,6 +27,7 @@ times say little. '${NEIGHBOURS}' makes valid but wrong calls in every protocol,
   --seed N     the seed of the careless neighbour; random unless given
   --quick      ${QUICK_SECONDS} s each
   --full       runs every attack whole. Otherwise an AllocSvr gets the light form of those that saturate two cores
+  --progress F records the attacks that were withstood in file F, and leaves out those that it has
   --list       names the attacks`;
 
 async function main(args: readonly string[]): Promise<number> {
@@ -38,6 +40,7 @@ async function main(args: readonly string[]): Promise<number> {
       seconds: { type: 'string' },
       quick: { type: 'boolean', default: false },
       full: { type: 'boolean', default: false },
+      progress: { type: 'string' },
       list: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
     },
@@ -59,15 +62,22 @@ async function main(args: readonly string[]): Promise<number> {
   const failed: string[] = [];
   const startMs = performance.now();
   const hasNeighbours = values.only?.split(',').includes(NEIGHBOURS) ?? true;
+  const earlier = passedCasesOf(values.progress);
+  const attempt = async (name: string, run: () => Promise<boolean>): Promise<void> => {
+    if (earlier.includes(name)) console.log(`${name} passed in an earlier run`);
+    else if (await run()) addPassedCase(values.progress, name);
+    else failed.push(name);
+  };
   for (const [role, victim] of victims) {
     console.log(`\n${role}\n${HEAD}`);
     for (const attack of attacks) {
       const isLight = role === 'alloc' && attack.light !== undefined && !values.full;
-      if (!(await stands(attack, { victim, durationMs: seconds * 1_000, isLight })))
-        failed.push(`${attack.name} on ${role}`);
+      await attempt(`${attack.name} on ${role}`, () =>
+        stands(attack, { victim, durationMs: seconds * 1_000, isLight }),
+      );
     }
-    if (hasNeighbours && !(await standsNeighbour(victim, Number(values.seed), seconds * 1_000)))
-      failed.push(`${NEIGHBOURS} on ${role}`);
+    if (hasNeighbours)
+      await attempt(`${NEIGHBOURS} on ${role}`, () => standsNeighbour(victim, Number(values.seed), seconds * 1_000));
   }
   const count = victims.length * (attacks.length + Number(hasNeighbours));
   const tookS = Math.round((performance.now() - startMs) / 1_000);

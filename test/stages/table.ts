@@ -113,7 +113,10 @@ const RELEASE: readonly Stage[] = [
   },
   {
     name: 'security',
-    serial: [files('security/'), ...['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`))],
+    serial: [
+      files('security/'),
+      ...['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`, { isResumable: true })),
+    ],
   },
   { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
   { name: 'mutants', serial: [script('mutants', { limitMinutes: 120 })] },

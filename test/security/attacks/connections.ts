@@ -20,6 +20,7 @@ export const CONNECTION_ATTACKS: readonly Attack[] = [
     name: 'half-preface',
     what: '2,000 connections that say half of how HTTP/2 begins, a byte at a time',
     run: (target) => keep(SILENT_CONNECTIONS, () => drip(target)),
+    light: { what: '200 connections', run: (target) => keep(200, () => drip(target)) },
   },
   {
     name: 'garbage',
