@@ -56,7 +56,6 @@ describe('contexts', () => {
   });
 
   it('are none for a user that the system does not know, and for one that was left the home of another', function () {
-    this.timeout(20_000);
     // Only root can become one.
     if (process.getuid?.() !== 0) this.skip();
     write('contexts: {}\n');

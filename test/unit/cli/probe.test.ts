@@ -5,8 +5,7 @@ import { SeqError } from '../../../src/base/errors.js';
 import { probe, REFUSED_LIMIT_MS } from '../../../src/cli/inspect.js';
 import { freePort } from '../../harness/ports.js';
 
-describe('probe', function () {
-  this.timeout(20_000);
+describe('probe', () => {
   let server: Server | undefined;
   afterEach(() => new Promise<void>((done) => (server === undefined ? done() : server.close(() => done()))));
 

@@ -26,8 +26,7 @@ function help(...path: readonly string[]): ReturnType<typeof run> {
   return page;
 }
 
-describe('program', function () {
-  this.timeout(20_000);
+describe('program', () => {
   const nodes = Object.entries(COMMANDS).flatMap(([group, commands]) => [
     [group],
     ...commands.map((command) => [group, command]),

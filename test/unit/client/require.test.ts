@@ -11,6 +11,6 @@ describe('the client in a CommonJS program', () => {
     it(`comes by require('${door}')`, () => {
       const out = execFileSync(process.execPath, ['-p', `typeof require('${door}').${name}`], { encoding: 'utf8' });
       expect(out).to.equal('function\n');
-    }).timeout(20_000);
+    });
   }
 });

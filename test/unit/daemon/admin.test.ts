@@ -56,9 +56,7 @@ class TestContext implements ProcessContext {
   }
 }
 
-describe('a node with an admin port', function () {
-  this.timeout(20_000);
-
+describe('a node with an admin port', () => {
   describe('of its own', () => {
     const admin = (context: TestContext, start: () => Promise<Running>, address = '127.0.0.1:0'): Promise<Running> =>
       withAdmin({

@@ -30,8 +30,7 @@ process.send({ type: 'ready', address: 'x' });
 console.error(process.env.SEQSVR_SUPERVISED, process.argv.slice(2, 4).join(' '));
 `;
 
-describe('supervisor', function () {
-  this.timeout(20_000);
+describe('supervisor', () => {
   let folder = '';
   let program = '';
   let supervisor: Supervisor | undefined;

@@ -17,8 +17,7 @@ import { TestFolder } from './storage/disk.js';
 const A = run('a1');
 const CALL = { timeoutMs: 2_000 };
 
-describe('StoreServer', function () {
-  this.timeout(20_000);
+describe('StoreServer', () => {
   let folder: TestFolder;
   const running: StoreServer[] = [];
   const fatal: unknown[] = [];

@@ -17,8 +17,7 @@ interface Reply {
   readonly json: Readonly<Record<string, unknown>>;
 }
 
-describe('/debug of an admin port without TLS', function () {
-  this.timeout(20_000);
+describe('/debug of an admin port without TLS', () => {
   let server: AdminServer;
   let audited: AuditEvent[];
   let parts: DebugOptions;

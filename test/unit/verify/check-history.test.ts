@@ -213,8 +213,7 @@ describe('checkHistory', () => {
     expect(Math.min(seen.true, seen.false)).to.be.above(30_000);
   });
 
-  it('checks 200,000 operations in seconds', function () {
-    this.timeout(20_000);
+  it('checks 200,000 operations in seconds', () => {
     const history = Array.from({ length: 200_000 }, (_, at) => ({
       ...next([at, at + 30], BigInt(at + 1)),
       uid: BigInt(at % 3),

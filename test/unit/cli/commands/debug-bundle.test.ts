@@ -19,8 +19,7 @@ const PROBES: Probes = {
   timeDaemon: () => undefined,
 };
 
-describe('debug bundle', function () {
-  this.timeout(20_000);
+describe('debug bundle', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-bundle-'));
   after(() => rmSync(folder, { recursive: true }));
   const file = (name: string, text: string): string => {

@@ -78,8 +78,7 @@ describe('seq tail', () => {
 });
 
 describe('--key', () => {
-  it('stays text, whatever it looks like', async function () {
-    this.timeout(20_000);
+  it('stays text, whatever it looks like', async () => {
     await using server = await MemorySeqServer.start();
     for (const flags of [
       ...['007', '7', '1e3', 'true', 'help', 'tail', '"a"', ' a'].map((key) => ['--key', key]),

@@ -7,8 +7,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.js';
 
-describe('data of a dev cluster', function () {
-  this.timeout(20_000);
+describe('data of a dev cluster', () => {
   let root = '';
   beforeEach(() => (root = mkdtempSync(join(tmpdir(), 'seqsvr-dev-data-'))));
   afterEach(() => rmSync(root, { recursive: true }));

@@ -7,8 +7,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { isAlive, identityOf, PidFile } from '../../../../src/cli/dev/pid-file.js';
 
-describe('pid file', function () {
-  this.timeout(20_000);
+describe('pid file', () => {
   let folder = '';
   let path = '';
   const children: ChildProcess[] = [];

@@ -77,8 +77,7 @@ describe('the description of the HTTP gateway', () => {
     }
   });
 
-  it('says of bodies what is taken: whatever its schema refuses is refused', async function () {
-    this.timeout(20_000);
+  it('says of bodies what is taken: whatever its schema refuses is refused', async () => {
     const values = [
       0,
       1,

@@ -171,8 +171,7 @@ describe('RaftDriver, compaction', () => {
       if (compactTo !== undefined && applied !== undefined) expect(compactTo).to.be.below(applied.index + 1);
   });
 
-  it('of a leader keeps what a slow member needs, within bounds', async function () {
-    this.timeout(20_000);
+  it('of a leader keeps what a slow member needs, within bounds', async () => {
     const fixture = new DriverFixture(3, { driver: { keptEntries: 5 } });
     const leader = await fixture.begin();
     const slow = fixture.followerOf(leader);

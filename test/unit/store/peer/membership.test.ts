@@ -13,8 +13,7 @@ import {
 } from '../../../harness/fixtures/peer.js';
 import { untilTrue } from '../../../harness/until.js';
 
-describe('peers that come and go', function () {
-  this.timeout(20_000);
+describe('peers that come and go', () => {
   const fixture = new PeerFixture();
   afterEach(() => fixture.close());
 

@@ -19,8 +19,7 @@ import {
 import { untilTrue } from '../../../harness/until.js';
 import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 
-describe('peer transport', function () {
-  this.timeout(20_000);
+describe('peer transport', () => {
   const fixture = new PeerFixture();
   afterEach(() => fixture.close());
 

@@ -21,9 +21,7 @@ import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, StorageFixture, spyOnDisk } from './fixture.js';
 
-describe('the start of a log on disk', function () {
-  this.timeout(20_000);
-
+describe('the start of a log on disk', () => {
   let fixture: StorageFixture;
   let folder: TestFolder;
   let path: string;

@@ -18,9 +18,7 @@ import { storageSuite } from './storage-suite.js';
 
 storageSuite('LevelDB', (directory) => openAt(directory));
 
-describe('DiskStorage', function () {
-  this.timeout(20_000);
-
+describe('DiskStorage', () => {
   let fixture: StorageFixture;
   let folder: TestFolder;
   let path: string;
