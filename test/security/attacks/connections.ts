@@ -15,6 +15,10 @@ export const CONNECTION_ATTACKS: readonly Attack[] = [
     name: 'silent',
     what: '2,000 connections that say nothing',
     run: (target) => keep(SILENT_CONNECTIONS, async () => (await RawConnection.dial(target))?.over),
+    light: {
+      what: '200 connections',
+      run: (target) => keep(200, async () => (await RawConnection.dial(target))?.over),
+    },
   },
   {
     name: 'half-preface',

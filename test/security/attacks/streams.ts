@@ -96,7 +96,7 @@ export const STREAM_ATTACKS: readonly Attack[] = [
     name: 'large-headers',
     what: 'calls with 60 KiB of metadata, as many as are let in',
     run: (target) => keep(FLOODING_CONNECTIONS, () => openLargeCalls(target)),
-    light: { what: 'one connection', run: (target) => keep(1, () => openLargeCalls(target)) },
+    light: { what: '40 calls a second', run: (target) => keep(1, () => openLargeCalls(target, { restMs: 25 })) },
   },
 ];
 
@@ -186,12 +186,15 @@ function resets(firstStream: number): Buffer {
 }
 
 /** 60 KiB in one block: a HEADERS frame and what is left in CONTINUATION frames. */
-async function openLargeCalls(target: Target): Promise<void> {
+async function openLargeCalls(target: Target, { restMs = 0 } = {}): Promise<void> {
   const block = callHeaders(
     NEXT,
     Array.from({ length: 60 }, (_, at) => [`x-more-${at}`, 'm'.repeat(1_000)] as const),
   );
   const connection = await RawConnection.greet(target);
   if (connection === undefined) return;
-  for (let stream = 1; await connection.send(headerFrames(block, stream)); stream += 2) target.note('streams');
+  for (let stream = 1; await connection.send(headerFrames(block, stream)); stream += 2) {
+    target.note('streams');
+    if (restMs > 0) await pause(restMs);
+  }
 }
