@@ -64,7 +64,10 @@ describe('Channel', function () {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(
+      proxy.address,
+      steppedClock(() => skewMs),
+    );
     await errorOf(get(channel, { timeoutMs: 50 }));
     expect(proxy.acceptedCount).to.equal(1);
     skewMs = 2_000;
@@ -78,7 +81,10 @@ describe('Channel', function () {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(
+      proxy.address,
+      steppedClock(() => skewMs),
+    );
     const stream = channel.serverStream(HealthService.watch, { service: '' }).on('error', () => undefined);
     await errorOf(get(channel, { timeoutMs: 50 }));
     skewMs = 2_000;
@@ -109,7 +115,10 @@ describe('Channel', function () {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(
+      proxy.address,
+      steppedClock(() => skewMs),
+    );
     await get(channel);
     skewMs = 60_000;
     proxy.isWalled = true;
@@ -132,7 +141,10 @@ describe('Channel', function () {
     const next = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(
+      proxy.address,
+      steppedClock(() => skewMs),
+    );
     const onWire = get(channel);
     await untilTrue(() => answers.length > 0);
     // The server takes no new calls and finishes this one, so the channel connects again beside it.
@@ -159,7 +171,10 @@ describe('Channel', function () {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(
+      proxy.address,
+      steppedClock(() => skewMs),
+    );
     await get(channel);
     proxy.stopReading();
     expect(await errorOf(get(channel, { timeoutMs: 50 }))).to.include({ code: 'TIMEOUT' });
@@ -247,6 +262,12 @@ function get(channel: Channel, options: { timeoutMs?: number; signal?: AbortSign
     { routingVersion: undefined, setsVersion: 0n },
     { timeoutMs: 10_000, ...options },
   );
+}
+
+/** Only `skewMs` moves its monotonic time noticeably. With real time, a late timer would prolong the timeouts. */
+function steppedClock(skewMs: () => number): Clock {
+  let readingCount = 0;
+  return { ...systemClock, nowMs: () => skewMs() + ++readingCount / 1_000 };
 }
 
 async function timed(call: Promise<SeqError>) {
