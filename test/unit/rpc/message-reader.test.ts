@@ -43,8 +43,9 @@ describe('MessageReader', () => {
   });
 
   it('do not retain a much larger buffer that they came in', () => {
-    const bytes = Buffer.concat([message(3), message(10_000)]);
-    const [first] = reader('one').write(bytes);
+    // The size of the pool, which a copy would retain too, depends on the version of Node.
+    const bytes = Buffer.alloc(2 * Buffer.poolSize);
+    const [first] = reader('one').write(bytes.subarray(0, message(3).copy(bytes)));
     bytes.fill(0xff);
     expect(first?.equals(message(3))).to.equal(true);
   });
