@@ -1,4 +1,4 @@
-import { cpSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { StoreStatus } from '../../src/rpc/gen/seqsvr/v1/admin.js';
@@ -15,8 +15,6 @@ const KILLS_DURING_INSTALL = 5;
 /** How LevelDB's log is laid out: blocks, and in them records with a header each. */
 const LEVEL_BLOCK_BYTES = 32_768;
 const LEVEL_HEADER_BYTES = 7;
-/** More than the last batches take, which the marker may lag behind. */
-const DAMAGED_BYTES_MIN = 8_192;
 
 /**
  * Real StoreSvr processes under load while their group changes, one story from start to end. Every acknowledged raise
@@ -153,15 +151,16 @@ describe('a real group of StoreSvr whose members change under load', function ()
   it('quarantines a corrupt store until member replace re-adds it', async () => {
     const [victim = ''] = await followers();
     const before = (await member(victim)).nodeUuid;
-    const folder = join(cluster.dataDirOf(victim), 'db');
-    await until(
-      'there is enough to damage',
-      SETTLE_LIMIT_MS,
-      () => statSync(newestLogOf(folder)).size > 2 * DAMAGED_BYTES_MIN || undefined,
-    );
+    // A start opens a new log. It must hold several writes, since the marker may lag behind by one of any size.
+    await cluster.kill(victim);
+    await cluster.start(victim);
+    for (let write = 0; write < 3; write += 1) {
+      await load.untilMore(50);
+      await untilAgreed();
+    }
     await cluster.kill(victim);
     await load.untilMore(100);
-    damageEndOfLog(folder);
+    damageNewestLog(join(cluster.dataDirOf(victim), 'db'));
     await cluster.start(victim);
     const status = await cluster.storeStatus(victim);
     expect(status.quarantine?.reason).to.be.a('string').that.is.not.empty;
@@ -281,14 +280,13 @@ describe('a real group of StoreSvr whose members change under load', function ()
 });
 
 /**
- * Flips a bit in each of the last blocks of LevelDB's newest log. LevelDB drops a block whose checksum is wrong, so the
+ * Flips a bit in each block of LevelDB's newest log. LevelDB drops a block whose checksum is wrong, so the
  * end of the Raft log is gone. If one later block survived, its writes could replace all that was lost.
  */
-function damageEndOfLog(folder: string): void {
+function damageNewestLog(folder: string): void {
   const path = newestLogOf(folder);
   const bytes = readFileSync(path);
-  const block = Math.max(0, Math.floor((bytes.length - DAMAGED_BYTES_MIN) / LEVEL_BLOCK_BYTES)) * LEVEL_BLOCK_BYTES;
-  const first = block + LEVEL_HEADER_BYTES + 1;
+  const first = LEVEL_HEADER_BYTES + 1;
   expect(bytes.length, path).to.be.above(first);
   for (let at = first; at < bytes.length; at += LEVEL_BLOCK_BYTES) bytes[at] = (bytes[at] ?? 0) ^ 4;
   writeFileSync(path, bytes);
