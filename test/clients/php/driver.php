@@ -4,6 +4,9 @@
 
 declare(strict_types=1);
 
+// Standard input is a socket, on which PHP would wait for only a minute.
+stream_set_timeout(STDIN, 86400);
+
 $words = fn () => ($line = fgets(STDIN)) === false ? exit() : explode(' ', trim($line));
 
 $answer = function (mixed $reply): void {
