@@ -92,7 +92,10 @@ export class Machines {
         await once(child, 'exit');
       }),
     );
-    for (const name of this.#names) execFileSync('ip', ['netns', 'del', this.#spaceOf(name)]);
+    for (const [at, name] of this.#names.entries()) {
+      execFileSync('ip', ['link', 'del', `${this.#id}-${at}`]);
+      execFileSync('ip', ['netns', 'del', this.#spaceOf(name)]);
+    }
     execFileSync('ip', ['link', 'del', this.#id]);
     rmSync(this.folder, { recursive: true, maxRetries: 5 });
   }

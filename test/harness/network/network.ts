@@ -50,7 +50,7 @@ export class Network {
   add(place: string): void {
     const number = this.#places.size + 2;
     this.#places.set(place, number);
-    const [namespace, port] = [this.#namespaceOf(place), `${this.#tag}v${number}`];
+    const [namespace, port] = [this.#namespaceOf(place), this.#portOf(place)];
     run(['ip', 'netns', 'add', namespace]);
     run(['ip', 'link', 'add', port, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', namespace]);
     run(['ip', 'link', 'set', port, 'master', this.#tag, 'up']);
@@ -106,7 +106,11 @@ export class Network {
   }
 
   dispose(): void {
-    for (const place of this.#places.keys()) quietly(['ip', 'netns', 'del', this.#namespaceOf(place)]);
+    for (const place of this.#places.keys()) {
+      // A namespace, and with it its port, lives on while a closed connection still waits for its peer.
+      quietly(['ip', 'link', 'del', this.#portOf(place)]);
+      quietly(['ip', 'netns', 'del', this.#namespaceOf(place)]);
+    }
     quietly(['ip', 'link', 'del', this.#tag]);
   }
 
@@ -122,6 +126,10 @@ export class Network {
 
   #namespaceOf(place: string): string {
     return `${this.#tag}n${this.#numberOf(place)}`;
+  }
+
+  #portOf(place: string): string {
+    return `${this.#tag}v${this.#numberOf(place)}`;
   }
 
   #numberOf(place: string): number {
