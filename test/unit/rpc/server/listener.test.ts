@@ -211,6 +211,7 @@ for (const port of PORTS) {
       const late = await slowCall(await tlsCaller({ by: newCa, trusts: newCa }));
       identity.replace({ ca: ca.cert, ...own });
       clock.advance(GRACE_MS);
+      late.finish();
       expect(await late.answered).to.equal(false);
     });
 
