@@ -16,8 +16,7 @@ const TASKS = {
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
-  'test:procedures': () =>
-    runHere(join(root, 'node_modules', 'mocha', 'bin', 'mocha.js'), [built('deploy/procedures.long'), ...args]),
+  'test:procedures': () => runMocha('deploy/procedures.long'),
   'test:kubernetes': () => runHere(built('kubernetes/main')),
   'docs:api': apiDocs,
   bench: () => runHere(built('bench/main')),
@@ -69,6 +68,12 @@ async function runChild(program, nodeFlags = []) {
   // Ctrl-C reaches both processes, but a SIGTERM only this one.
   process.on('SIGTERM', () => child.kill('SIGTERM'));
   process.exitCode = await exitCodeOf(child);
+}
+
+/** Runs one file of tests, and ends with the line that tells a stage how many were skipped. */
+function runMocha(name) {
+  const mocha = join(root, 'node_modules', 'mocha', 'bin', 'mocha.js');
+  return runHere(mocha, ['--reporter', join(root, 'test', 'harness', 'reporter.mjs'), built(name), ...args]);
 }
 
 /** Runs one of the plans in test/stages/table.ts. */
