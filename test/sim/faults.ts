@@ -84,7 +84,6 @@ export class FaultInjector {
       }
     }
     for (const { process } of clients) process.resume();
-    // A suspend cannot end early, because the monotonic clock would go back.
     for (const app of this.#cluster.apps) if (app.process?.isPaused === true) app.kill();
   }
 
@@ -178,10 +177,9 @@ export class FaultInjector {
     return true;
   }
 
-  /** The machine sleeps: its monotonic clock stands still. */
-  #suspend({ process, machine }: Pick<AllocHost, 'process' | 'machine'>, forMs: number): boolean {
-    if (!this.#pause(process, forMs)) return false;
-    machine.suspended(forMs);
+  #suspend({ process }: Pick<AllocHost, 'process'>, forMs: number): boolean {
+    if (process === undefined || !this.#pause(process, forMs)) return false;
+    process.suspend(forMs);
     return true;
   }
 

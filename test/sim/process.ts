@@ -43,7 +43,7 @@ export class MachineClock {
     this.#wallMs += byMs;
   }
 
-  /** The monotonic clock stood still for so long. */
+  /** The monotonic clock stood still for so long. A negative time takes back the rest of a suspend. */
   suspended(forMs: number): void {
     this.#suspendedMs += forMs * this.rate;
   }
@@ -69,6 +69,7 @@ export class SimProcess {
   readonly clock: Clock;
   #isAlive = true;
   #isPaused = false;
+  #suspendedUntilMs = 0;
   /** Until then each thing that happens in it takes `#turnMs`. */
   #busyUntilMs = 0;
   #turnMs = 0;
@@ -158,9 +159,19 @@ export class SimProcess {
     this.#isPaused = true;
   }
 
+  /** Its machine sleeps for `forMs` of the world, unless it is resumed sooner. The monotonic clock stands still. */
+  suspend(forMs: number): void {
+    this.pause();
+    this.#suspendedUntilMs = this.world.nowMs + forMs;
+    this.machine.suspended(forMs);
+  }
+
   resume(): void {
     if (!this.#isPaused) return;
     this.#isPaused = false;
+    // After a kill, the clock belongs to the next process, and must not jump.
+    if (this.#isAlive) this.machine.suspended(Math.min(0, this.world.nowMs - this.#suspendedUntilMs));
+    this.#suspendedUntilMs = 0;
     const waiting = this.#waiting;
     this.#waiting = [];
     for (const isInput of [true, false])

@@ -16,6 +16,23 @@ describe('the time of a simulated world', () => {
     expect(error).to.be.instanceOf(TimeStandsStill);
   });
 
+  for (const sleptMs of [0, 400, 1_000]) {
+    it(`keeps the monotonic clock where it was, if a suspend of a second ends after ${sleptMs} ms`, async () => {
+      const world = new World(1);
+      const process = processOn(world, new MachineClock(world, { rate: 1.05, wallOffMs: 0 }));
+      const before = process.clock.now();
+      process.suspend(1_000);
+      let after = before;
+      world.after(sleptMs, 'resume', () => {
+        process.resume();
+        after = process.clock.now();
+      });
+      await world.run(2_000, () => after !== before);
+      expect(after.monoMs).to.be.closeTo(before.monoMs, 1e-6);
+      expect(after.uptimeMs - before.uptimeMs).to.be.closeTo(sleptMs * 1.05, 1e-6);
+    });
+  }
+
   it('reaches every deadline of a process, whatever the rate and the pauses of its clock', async () => {
     for (let seed = 1; seed <= 500; seed++) {
       const world = new World(seed);
