@@ -57,7 +57,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     file: 'gateway/http/connections.ts',
     from: 'this.#end(httpRequest, requests);',
     to: '',
-    test: ['gateway/http/server.test.ts', 'releases pipelined requests'],
+    test: ['gateway/http/connections.test.ts', 'end their requests with the socket'],
   }),
   mutant('http-started-unbounded', {
     rule: 'the number of requests being processed is bounded',
