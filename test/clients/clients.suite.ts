@@ -14,7 +14,8 @@ import { Example } from './example.js';
 import { Caller, checkOrder, senderOf, type Worker, workThrough } from './faults.js';
 import { callWithGeneratedStub, whyNoGrpcTools } from './grpc-stub.js';
 import { holdFirstReservation } from './hold-reservation.js';
-import { type Language, LANGUAGES, trustIn } from './languages.js';
+import { LANGUAGES, trustIn } from './languages.js';
+import type { Language } from './languages/language.js';
 import type { Command, Env } from '../harness/processes/run.js';
 import type { Program } from './program.js';
 

@@ -1,0 +1,33 @@
+import { join } from 'node:path';
+import { run } from '../../harness/processes/run.js';
+import { EXAMPLES, FETCH_LIMIT_MS, HERE, type Language, LIBRARIES, WORK } from './language.js';
+
+const QUICK_GO = {
+  GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`,
+  CGO_ENABLED: '0',
+  GOGC: '400',
+};
+
+export function go(): Language {
+  const programs = { driver: join(HERE, 'go'), library: join(HERE, 'go/library'), example: join(EXAMPLES, 'go') };
+  const modules = { ...programs, chat: join(EXAMPLES, 'chat'), ours: join(LIBRARIES, 'go') };
+  const binary = (name: string): string => join(WORK, 'go', name);
+  return {
+    name: 'Go',
+    fetch: async () => {
+      for (const cwd of Object.values(modules)) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
+    },
+    build: async () => {
+      for (const [name, cwd] of Object.entries(programs))
+        await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
+    },
+    lint: async () => {
+      const difference = await run(['gofmt', '-d', ...Object.values(modules)]);
+      if (difference !== '') throw new Error(`gofmt would change:\n${difference}`);
+      for (const cwd of Object.values(modules)) await run(['go', 'vet', '.'], { cwd, env: QUICK_GO });
+    },
+    drivers: { 'go-redis': [binary('driver')] },
+    library: [binary('library')],
+    example: [binary('example')],
+  };
+}

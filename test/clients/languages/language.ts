@@ -1,0 +1,45 @@
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Command } from '../../harness/processes/run.js';
+import { projectRoot } from '../../harness/project-root.js';
+
+export const FETCH_LIMIT_MS = 180_000;
+export const HERE = join(projectRoot, 'test', 'clients');
+export const EXAMPLES = join(projectRoot, 'examples');
+export const LIBRARIES = join(projectRoot, 'clients');
+/** Installed libraries and compiled programs, kept between runs. */
+export const WORK = join(projectRoot, 'dist', 'client-libraries');
+
+/** How the programs of one language are fetched, built and run. */
+export interface Language {
+  readonly name: string;
+  /** Throws if the toolchain or the registry is absent. */
+  readonly fetch: () => Promise<void>;
+  readonly build?: () => Promise<void>;
+  /** Runs the usual formatter and linter. Node has none here, because `npm run check` covers it. */
+  readonly lint?: () => Promise<void>;
+  /** The command of each library's driver. */
+  readonly drivers: Readonly<Record<string, Command>>;
+  /** The command of the driver of our own library. */
+  readonly library?: Command;
+  /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
+  readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;
+  readonly example?: Command;
+  /** Returns the command that the example's README gives, if the one above is a shortcut. */
+  readonly documentedExample?: () => Promise<Command>;
+}
+
+/** Installs into an empty folder, unless the folder already holds what these files pin. */
+export async function installOnce(
+  folder: string,
+  pinFiles: readonly string[],
+  install: () => Promise<void>,
+): Promise<void> {
+  const stamp = join(folder, '.installed');
+  const pins = pinFiles.map((file) => readFileSync(file, 'utf8')).join('');
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === pins) return;
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder, { recursive: true });
+  await install();
+  writeFileSync(stamp, pins);
+}
