@@ -8,6 +8,8 @@ const NAMED: readonly { readonly file: string; readonly pattern: RegExp }[] = [
   { file: 'docs/client.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
   { file: 'deploy/k8s/overlays/prod/kustomization.yaml', pattern: /name: seqsvr,.*newTag: ([\w.-]+)/g },
   { file: 'deploy/helm/seqsvr/Chart.yaml', pattern: /^(?:version|appVersion): (.+)/gm },
+  { file: 'clients/python/pyproject.toml', pattern: /^version = "(.+)"/gm },
+  { file: 'clients/java/pom.xml', pattern: /<artifactId>seqsvr<\/artifactId>\s*<version>(.+)<\/version>/g },
 ];
 
 describe('the version of package.json', () => {

@@ -108,7 +108,7 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
         .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
         .example(
           '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 ' +
-            '--out nodes --tls --release seqsvr-server-0.4.0.tgz',
+            '--out nodes --tls --release seqsvr-server-0.5.0.tgz',
           'Write bundles for three machines, each with a store and an AllocSvr',
         )
         .example(
