@@ -1,4 +1,4 @@
-import { SeqError } from '../base/errors.js';
+import { invalid, SeqError } from '../base/errors.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { mergeAdjacent } from './balancer.js';
 import { type Candidate, clipRanges, type OwnedRange, type Move, type ViewRange } from './cluster-view.js';
@@ -230,10 +230,6 @@ function movesTo(to: Candidate, ranges: readonly ViewRange[]): readonly Move[] {
 
 function show({ firstSection, sectionCount }: RequestedRange): string {
   return `${firstSection}..${firstSection + sectionCount - 1}`;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 function unavailable(message: string): SeqError {

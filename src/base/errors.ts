@@ -188,6 +188,11 @@ export class SeqError extends Error {
   }
 }
 
+/** Returns an INVALID_ARGUMENT error. The message should state the rule and the value that breaks it. */
+export function invalid(message: string): SeqError {
+  return new SeqError('INVALID_ARGUMENT', message);
+}
+
 /** Returns `{ [key]: value }`, or `{}` if `value` is undefined, as exactOptionalPropertyTypes requires. */
 export function optional<Key extends string, Value>(key: Key, value: Value | undefined): { [K in Key]?: Value } {
   return value === undefined ? {} : ({ [key]: value } as { [K in Key]?: Value });

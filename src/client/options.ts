@@ -1,6 +1,6 @@
 import type { CancelSignal } from '../base/cancellation.js';
 import { type Clock, systemClock } from '../base/clock.js';
-import { SeqError, show } from '../base/errors.js';
+import { invalid, show } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
 import type { Span } from '../base/tracing.js';
 import { ENDPOINTS_MAX, splitAddress } from '../model/address.js';
@@ -483,8 +483,4 @@ function checkObject(value: unknown, what: string, keys: ReadonlySet<string>): v
   for (const key of Object.keys(value)) {
     if (!keys.has(key)) throw invalid(`${what} has an unknown key '${key}'; known are ${[...keys].join(', ')}`);
   }
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -1,6 +1,6 @@
 import * as z from 'zod';
 import { formatDuration, parseDurationMs } from '../base/duration.js';
-import { messageOf, SeqError, show } from '../base/errors.js';
+import { invalid, messageOf, SeqError, show } from '../base/errors.js';
 import { isWildcard, splitAddress } from '../model/address.js';
 import { parseName } from '../model/ids.js';
 
@@ -113,10 +113,6 @@ export function parsePpm(raw: unknown): number {
 export function text(raw: unknown): string {
   if (typeof raw !== 'string' || raw === '') throw invalid(`must be text, got ${show(raw)}`);
   return raw;
-}
-
-export function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 function durationKind({ fromMs, toMs }: DurationRange): { readonly type: string; readonly range: string } {

@@ -1,9 +1,8 @@
 import { assert } from '../base/assert.js';
-import { SeqError } from '../base/errors.js';
+import { invalid, SeqError } from '../base/errors.js';
 import { isWildcard } from '../model/address.js';
 import { checkGeometry } from '../model/geometry.js';
 import { checkElection, checkLeaseTerms, DEFAULT_LEASE_TERMS, defaultLeaseMsOf } from '../model/lease.js';
-import { invalid } from './fields.js';
 import { portKeysOf } from './ports.js';
 import {
   type AllocSettings,

@@ -2,7 +2,7 @@ import * as z from 'zod';
 import { DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX } from '../alloc/api/limits.js';
 import { ADVANCE_MAX } from '../alloc/counters/counters.js';
 import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.js';
-import { show } from '../base/errors.js';
+import { invalid, show } from '../base/errors.js';
 import { ENDPOINTS_MAX } from '../model/address.js';
 import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { parseName, UID_MAX } from '../model/ids.js';
@@ -134,7 +134,7 @@ const insecure = fields
 const clusterField = fields.field(CLUSTER_KIND, (raw) => {
   // UUID tools may print upper case and dashes.
   const id = typeof raw === 'string' ? raw.replaceAll('-', '').toLowerCase() : '';
-  if (!/^[0-9a-f]{32}$/.test(id)) throw fields.invalid(`must be 32 hex digits in quotes, got ${show(raw)}`);
+  if (!/^[0-9a-f]{32}$/.test(id)) throw invalid(`must be 32 hex digits in quotes, got ${show(raw)}`);
   return id;
 });
 

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 import * as z from 'zod';
+import { invalid } from '../base/errors.js';
 import { isLoopback } from '../model/address.js';
 import * as fields from './fields.js';
 
@@ -94,7 +95,7 @@ interface Port {
  */
 export function checkExposure({ key, address, isProtected }: Port, isInsecure: boolean): void {
   if (isInsecure || address === undefined || isProtected || isLoopback(address)) return;
-  throw fields.invalid(
+  throw invalid(
     `${key}: others can reach ${address} without authentication: ` +
       'set tls, use a loopback address, or set insecure: true',
   );

@@ -1,5 +1,5 @@
 import { assert } from '../base/assert.js';
-import { SeqError, show } from '../base/errors.js';
+import { invalid, type SeqError, show } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import { type Geometry, sectionCountOf, uidCountOf, UIDS_PER_SECTION_MAX } from './geometry.js';
 import type { SectionId, Slot } from './ids.js';
@@ -275,8 +275,4 @@ function wordAt(bytes: Uint8Array, at: number, to: number): number {
   let word = 0;
   for (let next = to - 1; next >= at; next -= 1) word = (word << 8) | (bytes[next] ?? 0);
   return word;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -1,4 +1,4 @@
-import { SeqError } from '../base/errors.js';
+import { invalid, SeqError } from '../base/errors.js';
 import { type Epoch, parseCount, parseFloor, type Seq, SEQ_MAX } from './ids.js';
 
 /** The most numbers that one `next` hands out. */
@@ -165,10 +165,6 @@ export function isFloorRefusal(error: unknown): error is SeqError {
 function checkId({ length }: string): void {
   if (length < 1 || length > RESERVATION_ID_BYTES_MAX)
     throw invalid(`a reservation id must have 1 to ${RESERVATION_ID_BYTES_MAX} bytes, got ${length}`);
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 /** The numbers [first, last], handed out in `epoch` of their section. */

@@ -1,4 +1,4 @@
-import { SeqError, show } from '../base/errors.js';
+import { invalid, show } from '../base/errors.js';
 import { type AllocId, parseAllocId } from './ids.js';
 
 /**
@@ -63,8 +63,4 @@ function checkInteger(what: string, value: number, min: number, max: number): nu
   if (!Number.isInteger(value) || value < min || value > max)
     throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(value)}`);
   return value;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -1,4 +1,4 @@
-import { SeqError, show } from '../base/errors.js';
+import { invalid, show } from '../base/errors.js';
 import { isDialable } from './address.js';
 import type { Founding } from './identity.js';
 import { parseName, type Uid, UID_MAX } from './ids.js';
@@ -137,8 +137,4 @@ function checkEntry({
     if (!/^[0-9a-f]{32}$/.test(id))
       throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(id)}`);
   }
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

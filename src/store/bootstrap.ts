@@ -1,5 +1,5 @@
 import type { Clock } from '../base/clock.js';
-import { optional, SeqError } from '../base/errors.js';
+import { invalid, optional, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import { KEYS_LEVEL } from '../model/cluster-level.js';
 import { type Geometry, isSameGeometry, showGeometry } from '../model/geometry.js';
@@ -179,8 +179,4 @@ function showIds(members: readonly { readonly id: number }[]): string {
 
 function showLease({ leaseMs, driftPpm, marginMs }: LeaseTerms): string {
   return `${leaseMs}ms, drift ${driftPpm}ppm, margin ${marginMs}ms`;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

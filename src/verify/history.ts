@@ -1,4 +1,4 @@
-import { messageOf, SeqError, show } from '../base/errors.js';
+import { invalid, messageOf, SeqError, show } from '../base/errors.js';
 import { parseSeq, parseUid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
 
@@ -273,8 +273,4 @@ function number(fields: LineFields, name: string): bigint {
   if (typeof value !== 'string' || !/^-?\d{1,20}$/.test(value))
     throw invalid(`${name} must be a whole number as text of at most 20 digits, got ${show(value)}`);
   return BigInt(value);
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

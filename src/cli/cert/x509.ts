@@ -4,7 +4,7 @@ import { KeyObject, webcrypto, X509Certificate as NodeCertificate } from 'node:c
 import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
 import { dateOf } from '../../base/clock.js';
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, show } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { type Principal, uriOf } from '../../rpc/auth/access.js';
 import { chainFrom, isRoot, readCertificates, readPrivateKeys, showName } from '../../rpc/auth/tls-material.js';
@@ -211,8 +211,4 @@ function faultOf(host: string): string {
   if (/[:/[]/.test(host)) return 'give the host alone, without a port, a scheme or brackets';
   if (/\P{ASCII}/u.test(host)) return 'write an international name in its ASCII form, which begins with xn--';
   return "a name has 1 to 253 letters, digits, '-' and '.', and begins and ends with a letter or a digit";
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { parse, stringify } from 'yaml';
 import { type Clock, systemClock } from '../../base/clock.js';
-import { optional, SeqError, show } from '../../base/errors.js';
+import { invalid, optional, SeqError, show } from '../../base/errors.js';
 import { type Random, systemRandom } from '../../base/random.js';
 import { examineConfig, configError, parseConfig, type StoreConfig } from '../../config/config.js';
 import { unusableAddresses } from '../../config/warnings.js';
@@ -483,10 +483,6 @@ function rejectDuplicates(what: string, values: readonly string[]): void {
   const duplicate = values.find((value, at) => values.indexOf(value) !== at);
   if (duplicate !== undefined)
     throw invalid(`every node needs ${what === 'name' ? 'a name' : 'addresses'} of its own, got ${duplicate} twice`);
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 /** Returns the paths of a node's TLS files under `folder`. */

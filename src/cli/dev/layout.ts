@@ -1,5 +1,5 @@
 import { stringify } from 'yaml';
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
 import type { NodeSpec } from '../../daemon/supervisor.js';
 import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
 import { DEFAULT_PORT } from '../connection.js';
@@ -193,8 +193,4 @@ export function httpListenerOf(alloc: string): string {
 
 function peerListenerOf(node: NodeSpec): string {
   return `${node.name}-peer`;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

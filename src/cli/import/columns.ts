@@ -1,4 +1,4 @@
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, type SeqError, show } from '../../base/errors.js';
 import { isName } from './counters.js';
 
 /** What identifies the counters of a source. */
@@ -250,8 +250,4 @@ function normalizeName(name: string): string {
 function ambiguousColumns(width: number, where: string, kind: CounterKind): SeqError {
   const rule = `select only ${kind} and number, add a header row (CSV HEADER), or name each column with --columns`;
   return invalid(`${where}: ${width} columns and no names, so which is the ${kind}, and which the number? ${rule}`);
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -1,4 +1,4 @@
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX, UID_MAX } from '../../model/ids.js';
 import { type CounterName, parseDecodedKey } from '../connection.js';
 
@@ -189,8 +189,4 @@ function causeOf(text: string): string | undefined {
   if (NULL.test(text)) return 'the query returned NULL, for example for a name that it maps to no uid';
   if (/^[-+]{3,}$/.test(text)) return 'this is a table border; use psql --csv or mysql -B for machine-readable output';
   return undefined;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

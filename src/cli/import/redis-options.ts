@@ -1,5 +1,5 @@
 import { unescape } from 'node:querystring';
-import { optional, SeqError } from '../../base/errors.js';
+import { invalid, optional } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { splitAddress } from '../../model/address.js';
 import { parseInteger } from '../connection.js';
@@ -84,10 +84,6 @@ function readTlsFile(file: string | undefined): string | undefined {
   if (text?.includes('-----BEGIN ') === false)
     throw invalid(`the TLS file '${file}' has no certificate or key in PEM format`);
   return text;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 /** Returns the pattern of SCAN for the keys that begin with a literal prefix. */

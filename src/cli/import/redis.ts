@@ -1,6 +1,6 @@
 import { isIP } from 'node:net';
 import { Cluster, Redis, ReplyError } from 'ioredis';
-import { messageOf, SeqError, show } from '../../base/errors.js';
+import { invalid, messageOf, SeqError, show } from '../../base/errors.js';
 import { ExternalSystemError } from '../../daemon/exit.js';
 import { type Pair, parseKeyPair, parsePair, parseSourceKey, quotedOrPlaceholder } from './counters.js';
 import { patternOf, type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
@@ -352,8 +352,4 @@ function migrationError(): SeqError {
 
 function unavailable(message: string, cause?: unknown): SeqError {
   return new ExternalSystemError('UNAVAILABLE', message, { definite: true, cause });
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

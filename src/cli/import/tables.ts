@@ -1,6 +1,6 @@
 import { pipeline } from 'node:stream';
 import { CsvError, parse } from 'csv-parse';
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
 import { LINE_CHARS_MAX } from '../../base/text-file.js';
 import {
   type ImportColumns,
@@ -372,8 +372,4 @@ function textKeyError(name: string, { names }: ImportColumns, where: string): Se
     `${where}: a uid must be a whole number in [0, 2^64), got ${show(name)}: ` +
       `add --keys to import text as keys, or let the query give each name its uid, such as ${query}`,
   );
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

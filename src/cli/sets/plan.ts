@@ -1,4 +1,4 @@
-import { SeqError } from '../../base/errors.js';
+import { invalid } from '../../base/errors.js';
 import { foundingMismatch } from '../../model/identity.js';
 import {
   checkSetChange,
@@ -260,8 +260,4 @@ function problemOf(own: SetReport, { entry, report, error }: SetAnswer, isMember
   return level >= LINK_LEVEL && !entry.isConfirmed
     ? 'is not confirmed, so clients do not check its cluster id'
     : undefined;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -141,11 +141,6 @@ export class RoutingCache {
     return section < 0 ? undefined : this.#index?.ownerOf(section as SectionId);
   }
 
-  /** Returns the owner's index in `table.allocs`, or -1 if the uid has no known owner in this set. */
-  allocAt(low: number, high: number): number {
-    return this.allocOf(this.sectionAt(low, high));
-  }
-
   /** Returns the owner's index in `table.allocs`, or -1 if the section is -1 or has no owner. */
   allocOf(section: number): number {
     return section < 0 ? -1 : (this.#index?.rangeOf(section as SectionId).alloc ?? -1);

@@ -1,4 +1,4 @@
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
 import { SECTIONS_MAX } from '../../model/geometry.js';
 import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../../model/ids.js';
 import { KEY_BYTES_MAX, parseKey } from '../../model/keys.js';
@@ -319,8 +319,4 @@ function decimal(raw: unknown, what: string): string {
   if (typeof raw !== 'string' || !DECIMAL.test(raw))
     throw invalid(`${what} must be a decimal number as text, such as "42" (no leading zero), got ${show(raw)}`);
   return raw;
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

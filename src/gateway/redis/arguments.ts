@@ -1,4 +1,4 @@
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { parseUid, SEQ_MAX } from '../../model/ids.js';
 import { checkKeyBytes } from '../../model/keys.js';
@@ -48,8 +48,4 @@ export function parseWhole(
   if (value < min || value > max)
     throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(text)}`);
   return value;
-}
-
-export function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -1,11 +1,11 @@
-import { refusalOf, SeqError, show } from '../../base/errors.js';
+import { invalid, refusalOf, SeqError, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { higherOf } from '../../client/stable-tracker.js';
 import { parseUid } from '../../model/ids.js';
 import { costOf, type Outcome } from '../../model/operation.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { requireBackend } from '../port.js';
-import { invalid, keyOf } from './arguments.js';
+import { keyOf } from './arguments.js';
 import type { Words } from './parser.js';
 import { bulk, bulkBytes, errorText, integer, type Reply } from './reply.js';
 

@@ -1,5 +1,5 @@
 import type { Instant } from '../../base/clock.js';
-import { show } from '../../base/errors.js';
+import { invalid, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import {
   checked,
@@ -9,7 +9,7 @@ import {
   RANGE_COUNT_MAX,
   type Results,
 } from '../../model/operation.js';
-import { checkKeyAt, invalid, keyAt, parseWhole, targetAt } from './arguments.js';
+import { checkKeyAt, keyAt, parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { RedisCall } from './pipeline.js';
 import { array, bulk, integer, type Reply } from './reply.js';

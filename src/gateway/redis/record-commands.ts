@@ -1,11 +1,11 @@
-import { SeqError, show } from '../../base/errors.js';
+import { invalid, SeqError, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { UID_MAX } from '../../model/ids.js';
 import { BATCH_ITEMS_MAX, costOf, type Outcome, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
 import type { Poll } from '../../service/long-poll.js';
 import type { Backend, GatewayCall } from '../backend.js';
 import { GatewayPoll } from '../polls.js';
-import { invalid, parseWhole, targetAt } from './arguments.js';
+import { parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { RedisCall } from './pipeline.js';
 import { array, bulk, errorReply, OK, type Reply } from './reply.js';

@@ -1,8 +1,8 @@
-import { show } from '../../base/errors.js';
+import { invalid, show } from '../../base/errors.js';
 import type { Target } from '../../client/routing/table.js';
 import { parseSeq, parseUid } from '../../model/ids.js';
 import { BATCH_ITEMS_MAX } from '../../model/operation.js';
-import { invalid, keyOf } from './arguments.js';
+import { keyOf } from './arguments.js';
 
 const ID = /^[\w-]{1,128}$/;
 const HEAD = /^([\w-]{1,128})\.(\d{1,10})$/;

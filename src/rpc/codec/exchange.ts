@@ -1,6 +1,6 @@
 import type { ClientDuplexStream, MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
 import { InvariantError } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
+import { invalid, SeqError } from '../../base/errors.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import type * as common from '../gen/seqsvr/v1/common.js';
 import { ErrorDetail } from '../gen/seqsvr/v1/common.js';
@@ -663,8 +663,4 @@ function orError<Message>(decode: () => Message): Message | SeqError {
     if (error instanceof SeqError) return error;
     throw error;
   }
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

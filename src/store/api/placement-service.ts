@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/clock.js';
-import { optional, SeqError, show } from '../../base/errors.js';
+import { invalid, optional, SeqError, show } from '../../base/errors.js';
 import { highestOf } from '../../model/ceilings.js';
 import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { sectionCountOf } from '../../model/geometry.js';
@@ -460,8 +460,4 @@ function viewOf(
     nextAllocId: next?.allocId ?? '',
     isPinned,
   };
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

@@ -1,4 +1,4 @@
-import { SeqError } from '../../base/errors.js';
+import { invalid, SeqError } from '../../base/errors.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { forEachChange } from '../../model/routing-delta.js';
 import { type RoutingTable, unownedCountOf } from '../../model/routing.js';
@@ -213,8 +213,4 @@ function describeStep({ came, gone, changes }: RouteStep): string {
     ...(changes.length === 0 || came.length + gone.length > 0 ? [] : ['handed over by their owner']),
   ];
   return parts.length === 0 ? 'an address or the membership changed' : parts.join('; ');
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
