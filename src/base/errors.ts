@@ -100,7 +100,18 @@ export interface SeqErrorOptions {
    * Internal.
    */
   readonly superseded?: boolean;
+  /** True with UNAVAILABLE if the caller's floor is above the counter. Internal. */
+  readonly floorRefused?: boolean;
+  /** How this process's own connection failed. It is never sent to another process. Internal. */
+  readonly connectionFault?: ConnectionFault;
 }
+
+/**
+ * - `refused`: nothing listens on the port.
+ * - `notTls`: the peer did not respond to a TLS handshake with TLS.
+ * - `closed`: the peer reset the connection, or did not complete the HTTP/2 handshake.
+ */
+export type ConnectionFault = 'refused' | 'notTls' | 'closed';
 
 /** Whether the dialled address now belongs to another cluster, or to another node of the same cluster. */
 export type Misdirection = 'cluster' | 'node';
@@ -129,6 +140,10 @@ export class SeqError extends Error {
   readonly misdirected: Misdirection | undefined;
   /** True with NOT_OWNER if the calling AllocSvr's incarnation is over. Internal: a client never receives it. */
   declare readonly superseded?: true;
+  /** True with UNAVAILABLE if the caller's floor is above the counter. Internal. */
+  declare readonly floorRefused?: true;
+  /** How this process's own connection failed, if that is known. Internal. */
+  declare readonly connectionFault?: ConnectionFault;
   /** The version of the responding node's routing table, if the node reported it. */
   readonly seenVersion: SeenVersion | undefined;
   /** The last server that was called, if any. */
@@ -147,6 +162,8 @@ export class SeqError extends Error {
     this.redirect = options.redirect;
     this.misdirected = options.misdirected;
     if (options.superseded === true) this.superseded = true;
+    if (options.floorRefused === true) this.floorRefused = true;
+    if (options.connectionFault !== undefined) this.connectionFault = options.connectionFault;
     this.seenVersion = options.seenVersion;
     this.endpoint = options.endpoint;
     this.attempts = options.attempts ?? 0;
@@ -182,6 +199,8 @@ export class SeqError extends Error {
       ...optional('seenVersion', options.seenVersion ?? this.seenVersion),
       ...optional('misdirected', options.misdirected ?? this.misdirected),
       ...optional('superseded', options.superseded ?? this.superseded),
+      ...optional('floorRefused', options.floorRefused ?? this.floorRefused),
+      ...optional('connectionFault', options.connectionFault ?? this.connectionFault),
       ...optional('endpoint', options.endpoint ?? this.endpoint),
     };
     return new SeqError(this.code, options.message ?? this.message, merged);

@@ -50,6 +50,8 @@ export function atAddress(error: SeqError, address: string): SeqError {
     ...optional('retryAfterMs', retryAfterMs),
     ...optional('seenVersion', seenVersion),
     ...optional('misdirected', misdirected),
+    ...optional('floorRefused', error.floorRefused),
+    ...optional('connectionFault', error.connectionFault),
     ...optional('redirect', redirect !== undefined && isDialable(redirect.address) ? redirect : undefined),
   });
 }

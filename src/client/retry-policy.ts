@@ -21,8 +21,13 @@ export type RetryDecision =
 
 /** Ends a call with a refusal that no retry within the call can cure, although its code is retryable. */
 export class FinalRefusal extends SeqError {
-  constructor({ code, message, definite, attempts, endpoint }: SeqError) {
-    super(code, message, { definite, attempts, ...optional('endpoint', endpoint) });
+  constructor({ code, message, definite, attempts, endpoint, floorRefused }: SeqError) {
+    super(code, message, {
+      definite,
+      attempts,
+      floorRefused: floorRefused === true,
+      ...optional('endpoint', endpoint),
+    });
   }
 }
 
