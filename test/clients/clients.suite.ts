@@ -17,6 +17,8 @@ import { holdFirstReservation } from './hold-reservation.js';
 import { LANGUAGES, trustIn } from './languages.js';
 import type { Language } from './languages/language.js';
 import type { Command, Env } from '../harness/processes/run.js';
+import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
 import type { Program } from './program.js';
 
 const SETUP_LIMIT_MS = 900_000;
@@ -60,7 +62,7 @@ describe('real clients', function () {
   /** A case that needs the programs of a language. Their build errors are reported once, by the case on the build. */
   function itIn(language: Language, title: string, body: () => Promise<void> | void): void {
     it(title, async function () {
-      if (!isBuilt({ language })) this.skip();
+      if (!isBuilt({ language })) skip(this, `${language.name} was not built`);
       await body();
     });
   }
@@ -102,7 +104,7 @@ describe('real clients', function () {
 
   for (const language of LANGUAGES.filter(({ build }) => build !== undefined)) {
     it(`the ${language.name} sources build`, function () {
-      if (absent.has(language)) this.skip();
+      if (absent.has(language)) skip(this, `the libraries of ${language.name} could not be fetched`);
       const error = buildErrors.get(language);
       if (error !== undefined) throw error;
     });
@@ -186,7 +188,7 @@ describe('real clients', function () {
         // The example's own follower may or may not have seen the record under its first number.
         let seq = await example.receive('late');
         if (seq === lateSeq) seq = await example.receive('late');
-        expect(seq > lateSeq).to.equal(true);
+        expect(seq > lateSeq, violation(`${seq} came after ${lateSeq}`)).to.equal(true);
         await example.finish();
       });
     });
@@ -194,10 +196,7 @@ describe('real clients', function () {
 
   it("a stub made with Debian's python3-grpc-tools needs no routing at a gateway", async function () {
     const why = await whyNoGrpcTools();
-    if (why !== undefined) {
-      console.log(`    skipped: ${why}`);
-      this.skip();
-    }
+    if (why !== undefined) skip(this, why);
     const keys = await Promise.all(cluster.allocNames.map(async (alloc) => (await keysOf(cluster, alloc))(newKey())));
     await Promise.all(keys.map((key) => client.key(key).advance(SEED)));
     const numbers = await callWithGeneratedStub({
@@ -205,7 +204,10 @@ describe('real clients', function () {
       address: cluster.addressOf('gateway-1'),
       keys,
     });
-    expect(numbers.map((seq) => seq > SEED)).to.deep.equal([true, true]);
+    expect(
+      numbers.map((seq) => seq > SEED),
+      violation(`${numbers.join(', ')} came after ${SEED}`),
+    ).to.deep.equal([true, true]);
   });
 
   it('one connection follows 50,000 counters, and hears of a write to each that it tries (long)', async () => {
@@ -237,11 +239,7 @@ describe('real clients', function () {
     const workers = new Map<string, Worker>();
 
     before(async function () {
-      const haproxy = findProgram('haproxy');
-      if (haproxy === undefined) {
-        console.log('      skipped: haproxy is not installed');
-        this.skip();
-      }
+      const haproxy = findProgram('haproxy') ?? skip(this, 'haproxy is not installed');
       const balancer = await startBalancer(haproxy, cluster);
       stops.push(() => balancer.stop());
       const [doomedKey, sparedKey] = await Promise.all([keysOf(cluster, 'alloc-1'), keysOf(cluster, 'alloc-2')]);
@@ -279,7 +277,7 @@ describe('real clients', function () {
 
         it('no number repeats or goes back, across all libraries', () => {
           const { violations, answeredCount } = checkHistory(history.all);
-          expect(violations, showViolations(violations)).to.have.length(0);
+          expect(violations, violation(showViolations(violations))).to.have.length(0);
           expect(answeredCount).to.be.at.least(callers.size);
         });
       });
@@ -290,7 +288,10 @@ describe('real clients', function () {
     const key = `ключ/${newKey()}`;
     await client.key(key).advance(SEED);
     const [one, range, after] = [await driver.incr(key), await driver.incr(key, 100), await client.key(key).next()];
-    expect(one > SEED && range >= one + 100n && after > range, `${one}, ${range}, ${after}`).to.equal(true);
+    expect(
+      one > SEED && range >= one + 100n && after > range,
+      violation(`out of order: ${one}, ${range}, ${after}`),
+    ).to.equal(true);
   }
 
   async function checkBatches(driver: Driver, count: number): Promise<void> {

@@ -10,6 +10,7 @@ import { GuardedProcess } from '../harness/processes/guarded-process.js';
 import { type RedisServer, startRedis } from '../harness/processes/redis.js';
 import { projectRoot } from '../harness/project-root.js';
 import { until } from '../harness/until.js';
+import { skip } from '../harness/skip.js';
 
 const LIMIT_MS = 120_000;
 const PAGE = readFileSync(join(projectRoot, 'docs/redis.md'), 'utf8');
@@ -34,11 +35,7 @@ describe('the Redis port beside a real Redis', function () {
   const theirs = (): string => `127.0.0.1:${redis.port}`;
 
   before(async function () {
-    const program = findProgram('redis-server');
-    if (program === undefined) {
-      console.log('    skipped: redis-server is not installed');
-      this.skip();
-    }
+    const program = findProgram('redis-server') ?? skip(this, 'redis-server is not installed');
     cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'] });
     mkdirSync(cluster.path('redis'));
     redis = await startRedis(program, cluster.path('redis'));
@@ -74,7 +71,7 @@ describe('the Redis port beside a real Redis', function () {
 
   it("passes HAProxy's own checks for Redis, and fails the one of the page once it drains", async function () {
     const haproxy = findProgram('haproxy');
-    if (haproxy === undefined) this.skip();
+    if (haproxy === undefined) skip(this, 'haproxy is not installed');
     const check = blocksOf(PAGE).find(({ text }) => text.includes('option tcp-check'))!.text;
     const backends = { page: check, 'built-in': '  option redis-check' };
     const lines = Object.entries(backends).flatMap(([name, options]) => [

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import type { Command, Env } from '../harness/processes/run.js';
+import { violation } from '../harness/violation.js';
 import { Program } from './program.js';
 
 /**
@@ -28,8 +29,9 @@ export class Example extends Program {
       const line = await this.read();
       const [, digits = '0', received = ''] = /^received (\d+) (.*)$/.exec(line) ?? [];
       const seq = BigInt(digits);
-      expect(seq > previous.seq, `'${line}' after ${previous.seq}`).to.equal(true);
-      expect(received).to.be.oneOf([text, previous.text]);
+      expect(line).to.match(/^received \d+ /);
+      expect(seq > previous.seq, violation(`'${line}' after ${previous.seq}`)).to.equal(true);
+      expect(received, violation('the follower missed a record')).to.be.oneOf([text, previous.text]);
       this.#last = { seq, text: received };
       if (received === text) return seq;
     }

@@ -1,12 +1,37 @@
 import { messageOf } from '../../src/base/errors.js';
+import type { TestCluster } from '../harness/cluster/cluster.js';
+import { untilReady } from '../harness/cluster/fronted-clusters.js';
 import type { History } from '../harness/history/history.js';
 import { pause } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 import { type Driver, LibraryError } from './driver.js';
 import type { Example } from './example.js';
 
 const PACE_MS = 20;
 const PIPELINE_ROUNDS = 3;
 const RECOVERY_LIMIT_MS = 60_000;
+/** HAProxy checks a gateway every second. */
+const NOTICED_MS = 2_000;
+
+export const NODE_FAULTS = ['restart', 'kill -9', 'freeze'] as const;
+
+/** Ends a fault, and resolves once the node can be used again. */
+export type Heal = () => Promise<void>;
+
+/** Takes a gateway or an AllocSvr out of service. */
+export async function strikeNode(
+  cluster: TestCluster,
+  { fault, node }: { readonly fault: (typeof NODE_FAULTS)[number]; readonly node: string },
+): Promise<Heal> {
+  if (fault === 'freeze') cluster.signal(node, 'SIGSTOP');
+  else await (fault === 'restart' ? cluster.stop(node) : cluster.kill(node));
+  return async () => {
+    if (fault === 'freeze') cluster.signal(node, 'SIGCONT');
+    else await cluster.start(node);
+    await untilReady(cluster.addressOf(node, 'redisListen'));
+    await pause(NOTICED_MS);
+  };
+}
 
 /** Something that works in steps until a fault is over. */
 export interface Worker {
@@ -107,7 +132,7 @@ export function checkOrder(keys: readonly string[], numbers: readonly bigint[]):
   const last = new Map<string | undefined, bigint>();
   for (const [at, seq] of numbers.entries()) {
     const previous = last.get(keys[at]) ?? 0n;
-    if (seq <= previous) throw new Error(`reply ${at} gave ${keys[at]} the number ${seq} after ${previous}`);
+    if (seq <= previous) throw new Error(violation(`reply ${at} gave ${keys[at]} the number ${seq} after ${previous}`));
     last.set(keys[at], seq);
   }
 }

@@ -3,11 +3,14 @@ import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../src/model/stable.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
-import { keysOf, startBalancerOfAllPorts, TlsCluster, untilReady } from '../harness/cluster/fronted-clusters.js';
+import { keysOf, startBalancerOfAllPorts, TlsCluster } from '../harness/cluster/fronted-clusters.js';
 import { freePorts, portOf } from '../harness/ports.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import type { Command, Env } from '../harness/processes/run.js';
 import { pause, until } from '../harness/until.js';
+import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
+import { NODE_FAULTS, strikeNode } from './faults.js';
 import { holdFirstReservation } from './hold-reservation.js';
 import { LANGUAGES, trustIn } from './languages.js';
 import { Library, PROMPT_MS } from './library.js';
@@ -17,8 +20,6 @@ const SETUP_LIMIT_MS = 900_000;
 const PATIENT_MS = 45_000;
 /** How long a test listens for something that must not happen. */
 const QUIET_MS = 500;
-/** HAProxy checks a gateway every second. */
-const NOTICED_MS = 2_000;
 /** A dead AllocSvr's counters are served again after no less than its lease. */
 const LEASE_MS = 2_000;
 
@@ -31,6 +32,7 @@ interface Subject {
 describe('the libraries for Go, Python and Java, behind HAProxy and two gateways', function () {
   this.timeout(180_000).slow(60_000);
   const subjects: Subject[] = [];
+  const absences: string[] = [];
   const stops: (() => Promise<void>)[] = [];
   let cluster: TestCluster;
   let client: SeqClient;
@@ -72,19 +74,15 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
 
   before(async function () {
     this.timeout(SETUP_LIMIT_MS);
-    const haproxy = findProgram('haproxy');
-    if (haproxy === undefined) {
-      console.log('    skipped: haproxy is not installed');
-      this.skip();
-    }
+    const haproxy = findProgram('haproxy') ?? skip(this, 'haproxy is not installed');
     const commands = new Map<string, Command>();
     for (const { name, fetch, build, library } of LANGUAGES) {
       if (library === undefined) continue;
       const why = await fetch().then(() => undefined, messageOf);
-      if (why !== undefined) console.log(`    ${name} is skipped, because its libraries could not be fetched: ${why}`);
+      if (why !== undefined) absences.push(`the libraries of ${name} could not be fetched: ${why}`);
       else commands.set(name, await Promise.resolve(build?.()).then(() => library));
     }
-    if (commands.size === 0) this.skip();
+    if (commands.size === 0) skip(this, 'no language could be fetched');
     const extraPorts = ['httpListen', 'redisListen', 'adminListen'] as const;
     const storeConfig = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 } };
     cluster = await TestCluster.start({ stores: 1, allocs: 2, gateways: 2, extraPorts, storeConfig });
@@ -104,6 +102,11 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     for (const stop of stops.toReversed()) await stop();
   });
 
+  it('runs with all three libraries', function () {
+    if (absences.length > 0) skip(this, absences.join('; '));
+    expect(subjects).to.have.length(3);
+  });
+
   itEach('takes numbers of keys and uids, and fails at once for an invalid one', async (library) => {
     const [key, uid] = [newKey(), (nameCount += 1)];
     await Promise.all([client.key(key).advance(5_000n), client.uid(uid).advance(7_000n)]);
@@ -119,7 +122,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     const write = library.begin('write', one, other, one);
     await write.expect('store 1 2 1');
     await pause(QUIET_MS);
-    expect(reader.events).to.deep.equal([]);
+    expect(reader.events, violation('a reader passed an open write')).to.deep.equal([]);
     write.reply('ok');
     await write.expect('ok 1 2 1');
     await reader.expect('read 0 1 1', 'ok');
@@ -238,15 +241,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     expect(readers.flatMap(({ events }) => events)).to.deep.equal([]);
   });
 
-  const FAULTS: Readonly<Record<string, (name: string) => Promise<() => Promise<unknown>>>> = {
-    restart: (name) => cluster.stop(name).then(() => () => cluster.start(name)),
-    'kill -9': (name) => cluster.kill(name).then(() => () => cluster.start(name)),
-    freeze: async (name) => {
-      cluster.signal(name, 'SIGSTOP');
-      return async () => cluster.signal(name, 'SIGCONT');
-    },
-  };
-  for (const [fault, strike] of Object.entries(FAULTS)) {
+  for (const fault of NODE_FAULTS) {
     it(`settles an open write and goes on following through a ${fault} of each gateway`, async () => {
       const places = new Map(
         subjects.map(({ library }) => {
@@ -254,10 +249,10 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
           return [library, { key, reader: library.begin('follow', key, 0), cursor: 0n }];
         }),
       );
-      for (const name of cluster.gatewayNames) {
+      for (const node of cluster.gatewayNames) {
         const writes = new Map([...places].map(([library, { key }]) => [library, library.begin('write', key)]));
         await withEach(async (library) => expect(await writes.get(library)!.take(PATIENT_MS)).to.match(/^store/));
-        const heal = await strike(name);
+        const heal = await strikeNode(cluster, { fault, node });
         try {
           await withEach(async (library) => {
             const [place, write] = [places.get(library)!, writes.get(library)!];
@@ -271,8 +266,6 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
         } finally {
           await heal();
         }
-        await untilReady(cluster.addressOf(name, 'redisListen'));
-        await pause(NOTICED_MS);
       }
     });
   }

@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import type { Command, Env } from '../harness/processes/run.js';
 import { until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 import { Program } from './program.js';
 
 /** Far above a step on a busy machine, and far below the 12 s for which an open reservation holds its readers. */
@@ -74,7 +75,8 @@ export class LibraryCall {
   async readUpTo(cursor: bigint, seq: bigint, limitMs = PROMPT_MS): Promise<bigint> {
     while (cursor < seq) {
       const [event, after = '', upTo = ''] = (await this.take(limitMs)).split(' ');
-      expect([event, after]).to.deep.equal(['read', String(cursor)]);
+      expect(event, `${after} ${upTo}`).to.equal('read');
+      expect(after, violation('a range does not begin at the cursor')).to.equal(String(cursor));
       cursor = BigInt(upTo);
       this.reply('ok');
     }

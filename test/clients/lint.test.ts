@@ -1,4 +1,5 @@
 import { messageOf } from '../../src/base/errors.js';
+import { skip } from '../harness/skip.js';
 import { LANGUAGES } from './languages.js';
 
 const LIMIT_MS = 900_000;
@@ -12,8 +13,7 @@ describe('the sources in other languages', function () {
       try {
         await fetch();
       } catch (error) {
-        console.log(`    ${name} is skipped, because its libraries could not be fetched: ${messageOf(error)}`);
-        this.skip();
+        skip(this, `the libraries of ${name} could not be fetched: ${messageOf(error)}`);
       }
       await build?.();
       await lint();

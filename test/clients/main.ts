@@ -1,3 +1,4 @@
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import Mocha from 'mocha';
@@ -27,8 +28,8 @@ async function main(args: readonly string[]): Promise<number> {
   const mocha = new Mocha({ reporter, failZero: true });
   if (values.short) mocha.fgrep(LONG).invert();
   if (values.only !== undefined) mocha.fgrep(values.only);
-  for (const name of ['clients', 'libraries', 'patterns', 'differences'])
-    mocha.addFile(join(projectRoot, 'dist/test/clients', `${name}.suite.js`));
+  const folder = join(projectRoot, 'dist/test/clients');
+  for (const name of readdirSync(folder).sort()) if (name.endsWith('.suite.js')) mocha.addFile(join(folder, name));
   await mocha.loadFilesAsync();
   return new Promise((resolve) => void mocha.run((failures) => resolve(failures === 0 ? 0 : 1)));
 }

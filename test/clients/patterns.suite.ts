@@ -7,6 +7,8 @@ import { untilReady } from '../harness/cluster/fronted-clusters.js';
 import { RespClient } from '../harness/interfaces/resp.js';
 import { run } from '../harness/processes/run.js';
 import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+import { violation } from '../harness/violation.js';
 import { LANGUAGES } from './languages.js';
 
 const LIMIT_MS = 600_000;
@@ -59,8 +61,7 @@ describe('the patterns of docs/redis.md', function () {
       try {
         await language.fetch();
       } catch (error) {
-        console.log(`    ${name} is skipped: ${messageOf(error)}`);
-        this.skip();
+        skip(this, `the libraries of ${name} could not be fetched: ${messageOf(error)}`);
       }
       await language.build?.();
       const seeds = served.filter((line) => line.includes(String(SEED)));
@@ -76,7 +77,7 @@ describe('the patterns of docs/redis.md', function () {
         expect(results[at], line).to.match(at < refused.length ? /^error .*REFUSED/ : /^ok/);
         if (!takers.includes(line)) continue;
         const seq = BigInt(results[at]!.slice('ok '.length));
-        expect(seq > last, `${line} gave ${seq} after ${last}`).to.equal(true);
+        expect(seq > last, violation(`${line} gave ${seq} after ${last}`)).to.equal(true);
         last = seq;
       }
     });

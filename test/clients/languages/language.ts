@@ -1,6 +1,6 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Command } from '../../harness/processes/run.js';
+import type { Command, Env } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 
 export const FETCH_LIMIT_MS = 180_000;
@@ -27,6 +27,18 @@ export interface Language {
   readonly example?: Command;
   /** Returns the command that the example's README gives, if the one above is a shortcut. */
   readonly documentedExample?: () => Promise<Command>;
+  readonly applications?: readonly Application[];
+}
+
+/** A web application that applications.suite.ts drives. The README of the suites has its endpoints. */
+export interface Application {
+  readonly name: string;
+  /** How it pushes ranges: over a websocket, or as server-sent events. */
+  readonly stream: 'websocket' | 'events';
+  /** Runs after the language's own `fetch` and `build`, and before any server starts. */
+  readonly build?: () => Promise<void>;
+  /** Prepares the database if necessary, and returns the server's command. That gets `env`, and ends on SIGTERM. */
+  readonly launch: (env: Env) => Promise<Command>;
 }
 
 /** Installs into an empty folder, unless the folder already holds what these files pin. */

@@ -1,0 +1,49 @@
+import type { EventEmitter } from 'node:events';
+import { cpSync } from 'node:fs';
+import { get } from 'node:http';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { run } from '../../harness/processes/run.js';
+import { type Application, FETCH_LIMIT_MS, HERE, installOnce, WORK } from '../languages/language.js';
+
+const FOLDER = join(WORK, 'websocket');
+
+interface Listener {
+  readonly onText: (text: string) => void;
+  readonly onEnd: (cause: unknown) => void;
+}
+
+/** Opens a stream and returns a function that closes it. It never reconnects, which would hide a deaf follower. */
+export function openStream(stream: { kind: Application['stream']; url: string }, listener: Listener): () => void {
+  return (stream.kind === 'websocket' ? openWebsocket : openEvents)(stream.url, listener);
+}
+
+export function fetchWebsocketClient(): Promise<void> {
+  const pins = join(HERE, 'applications', 'package.json');
+  return installOnce(FOLDER, [pins], async () => {
+    cpSync(pins, join(FOLDER, 'package.json'));
+    await run(['npm', 'install', '--prefix', FOLDER, '--no-package-lock', '--no-audit', '--ignore-scripts'], {
+      limitMs: FETCH_LIMIT_MS,
+    });
+  });
+}
+
+function openWebsocket(url: string, { onText, onEnd }: Listener): () => void {
+  const Websocket: new (url: string) => EventEmitter & { terminate(): void } = createRequire(`${FOLDER}/`)('ws');
+  const socket = new Websocket(url);
+  socket.on('message', (bytes) => onText(String(bytes)));
+  socket.on('error', onEnd).on('close', (code) => onEnd(`close code ${code}`));
+  return () => socket.terminate();
+}
+
+function openEvents(url: string, { onText, onEnd }: Listener): () => void {
+  const request = get(url, { agent: false, headers: { accept: 'text/event-stream' } }, (response) => {
+    createInterface({ input: response })
+      .on('line', (line) => line.startsWith('data:') && onText(line.slice('data:'.length)))
+      .on('error', onEnd)
+      .on('close', () => onEnd(`status ${response.statusCode}`));
+  });
+  request.on('error', onEnd);
+  return () => request.destroy();
+}
