@@ -12,11 +12,14 @@ import { array, bulk, errorReply, OK, type Reply } from './reply.js';
 import type { RedisCommand, Session } from './session.js';
 import { formatTicket, parseId, parseTicket, type Ticket } from './ticket.js';
 
+/** A cancel by id follows a failed reserve, so its writer must not wait for the same dead owner a second time. */
+const CANCEL_BY_ID_TIMEOUT_MS = 1_000;
+
 /** The commands of writers and readers. Those of SEQ.* keep no state, so each may go to any gateway. */
 export const RECORD_COMMANDS: Readonly<Record<string, RedisCommand>> = {
   'SEQ.RESERVE': { usage: '[ID id] KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
   'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
-  'SEQ.CANCEL': { usage: 'ticket', arity: [1, 1], run: cancel },
+  'SEQ.CANCEL': { usage: 'ticket | ID id KEY|UID name [name ...]', arity: [1, Infinity], run: cancel },
   'SEQ.STABLE': {
     usage: '[BLOCK ms] [EARLY] KEY|UID name cursor [name cursor ...]',
     arity: [3, Infinity],
@@ -34,8 +37,7 @@ export const RECORD_COMMANDS: Readonly<Record<string, RedisCommand>> = {
 
 function reserve(words: Words, session: Session): RedisCall {
   const ownId = words.keyword(1) === 'ID' ? parseId(words.text(2)) : undefined;
-  const kindAt = ownId === undefined ? 1 : 3;
-  const targets = rowsOf(words, { kindAt, columns: ['name'] }).map((at) => targetAt(words, kindAt, at));
+  const targets = targetsOf(words, ownId === undefined ? 1 : 3);
   const backend = session.admit('reserve', costOf({ type: 'reserve' }, new Set(targets).size));
   const { call } = session;
   const replyOf = (ticket: Ticket): Reply =>
@@ -100,16 +102,28 @@ export async function settleTicket(
 }
 
 function cancel(words: Words, session: Session): RedisCall {
+  if (words.count > 2) return cancelById(words, session);
   const ticket = parseTicket(words.text(1));
   const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
   const run = () => endAll(backend, ticket, { cancel: true, call: session.call }).then(() => OK);
   return { targets: [...ticket.seqs.keys()], run };
 }
 
+/** Frees what a failed reserve has left behind. Its writer has no ticket, and promises to store nothing. */
+function cancelById(words: Words, session: Session): RedisCall {
+  if (words.keyword(1) !== 'ID')
+    throw invalid(`SEQ.CANCEL must be followed by one ticket or by ID, got ${show(words.text(1))} and more`);
+  const id = parseId(words.text(2));
+  const seqs = new Map(targetsOf(words, 3).map((target) => [target, undefined]));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, seqs.size));
+  const call = { ...session.call, timeoutMs: CANCEL_BY_ID_TIMEOUT_MS };
+  return { targets: [...seqs.keys()], run: () => endAll(backend, { id, seqs }, { cancel: true, call }).then(() => OK) };
+}
+
 /** A failure counts as `unknown`: the reservation expires by itself, and the writer's transaction is already over. */
 async function endAll(
   backend: Backend,
-  { id, seqs }: Ticket,
+  { id, seqs }: { readonly id: string; readonly seqs: ReadonlyMap<Target, bigint | undefined> },
   { cancel, call }: { readonly cancel: boolean; readonly call: GatewayCall },
 ) {
   const operations = [...seqs].map(([counter, seq]) => ({ type: 'settle', counter, id, seq, cancel }) as const);
@@ -171,6 +185,10 @@ function newsOf(polls: readonly Poll<Target>[], answers: readonly (Outcome<'stab
   }
   if (outage !== undefined && rows.length === 0) throw outage;
   return array(rows);
+}
+
+function targetsOf(words: Words, kindAt: number): Target[] {
+  return rowsOf(words, { kindAt, columns: ['name'] }).map((at) => targetAt(words, kindAt, at));
 }
 
 /** Returns the index of each counter's name. After the word KEY or UID, each counter has one word for each column. */

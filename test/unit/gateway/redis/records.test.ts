@@ -65,6 +65,28 @@ describe('writers and readers on the Redis port', () => {
     expect(asked).to.deep.equal(['reserve', 'reserve']);
   });
 
+  it('frees the valid members of a failed reserve when the writer cancels by its id', async () => {
+    const redis = await open();
+    const group = `ID failed UID 71 ${2n ** 40n} 72`;
+    expect(await redis.say(`SEQ.RESERVE ${group}`)).to.match(/^-REFUSED/);
+    expect(await redis.say('SEQ.CANCEL ID another UID 71 72')).to.equal('OK');
+    expect(await redis.say('SEQ.STABLE UID 71 0 72 0')).to.deep.equal([]);
+    expect(await redis.say(`SEQ.CANCEL ${group}`)).to.equal('OK');
+    expect(String(await redis.say('SEQ.STABLE UID 71 0 72 0'))).to.equal('71,1,72,1');
+  });
+
+  it('gives no time to a reserve that the cancel of its id has overtaken', async () => {
+    const redis = await open();
+    await redis.say('SEQ.CANCEL ID overtaken KEY overtaken');
+    expect((await reserve(redis, 'ID overtaken KEY overtaken'))[0]).to.match(/^overtaken\.0:/);
+  });
+
+  it('rejects a cancel that has neither one ticket nor an id with names', async () => {
+    const redis = await open();
+    for (const words of ['KEY a', 'ID x', 'ID x KEY', 'ID a.b KEY a', 'x.1:1.u1 more'])
+      expect(await redis.say(`SEQ.CANCEL ${words}`)).to.match(/^-REFUSED INVALID_ARGUMENT/);
+  });
+
   it('settles a ticket without time as late, although the owner remembers its id as in time', async () => {
     const redis = await open();
     const [first] = await reserve(redis, 'ID used KEY reused');
