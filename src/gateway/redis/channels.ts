@@ -14,6 +14,8 @@ const CHANNEL = /^(stable|early):(key|uid):/;
 const SILENT_CHANNEL = '__Booksleeve_MasterChanged';
 /** After this many messages, a connection lets the others have their turn. */
 const MESSAGES_PER_TURN_MAX = 2_048;
+/** The memory that an unsent error takes beyond the name of its channel. */
+const ERROR_BYTES = 256;
 
 /** What the channels of a connection need from it. */
 export interface ChannelHost {
@@ -34,19 +36,23 @@ interface ChannelCaller {
 }
 
 /**
- * The subscriptions of one connection. A message is the state of a counter, so only the newest of each channel waits
- * to be sent. Names have one character for each byte.
+ * The subscriptions of one connection. A message is the state of a counter, so only the newest state and the newest
+ * error of each channel wait to be sent. Names have one character for each byte.
  */
 export class Channels {
   /** From the first SUBSCRIBE until an UNSUBSCRIBE reports that no channel is left. */
   isSubscribed = false;
   /** Whether a channel was confirmed before the node had started. It stays silent, so the client must connect anew. */
   isStranded = false;
+  /** The memory of the channels that have ended with an error which is not sent yet. */
+  failedBytes = 0;
   readonly #caller: ChannelCaller;
   readonly #host: ChannelHost;
   /** The function that ends each channel. */
   readonly #stops = new Map<string, () => void>();
-  readonly #unsent = new Map<string, string>();
+  /** These count as subscribed until their error is sent, because a client without channels reads no messages. */
+  readonly #failed = new Set<string>();
+  readonly #unsent = new Map<string, readonly string[]>();
 
   constructor(caller: ChannelCaller, host: ChannelHost) {
     this.#caller = caller;
@@ -55,6 +61,10 @@ export class Channels {
 
   get hasMessages(): boolean {
     return this.#unsent.size > 0;
+  }
+
+  get #count(): number {
+    return this.#stops.size + this.#failed.size;
   }
 
   /**
@@ -70,7 +80,7 @@ export class Channels {
     if (wanted.length > 0) this.#caller.authorize('stable');
     const confirm = (name: string): Reply => {
       this.#end(name);
-      const confirmation = this.#push('subscribe', bulkBytes(name), integer(this.#stops.size + 1));
+      const confirmation = this.#push('subscribe', bulkBytes(name), integer(this.#count + 1));
       if (name !== SILENT_CHANNEL) this.#begin(name);
       return confirmation;
     };
@@ -79,34 +89,34 @@ export class Channels {
 
   /** Without a name, it ends all channels. */
   unsubscribe(words: Words): Reply {
-    const names = words.count > 1 ? namesOf(words) : [...this.#stops.keys()];
+    const names = words.count > 1 ? namesOf(words) : [...this.#stops.keys(), ...this.#failed];
     const replies = names.map((name) => {
       this.#end(name);
-      return this.#push('unsubscribe', bulkBytes(name), integer(this.#stops.size));
+      return this.#push('unsubscribe', bulkBytes(name), integer(this.#count));
     });
-    if (this.#stops.size === 0) this.close();
+    if (this.#count === 0) this.close();
     return replies.join('') || this.#push('unsubscribe', this.#caller.nil, integer(0));
   }
 
   /** A connection has no patterns, so this only confirms how many channels it has. */
   unsubscribePatterns(): Reply {
-    return this.#push('punsubscribe', this.#caller.nil, integer(this.#stops.size));
+    return this.#push('punsubscribe', this.#caller.nil, integer(this.#count));
   }
 
   /** Removes and returns the oldest messages. */
   takeMessages(): Reply {
     let [messages, count] = ['', 0];
-    for (const [name, text] of this.#unsent) {
+    for (const [name, texts] of this.#unsent) {
       if (++count > MESSAGES_PER_TURN_MAX) break;
-      this.#unsent.delete(name);
-      messages += this.#push('message', bulkBytes(name), bulk(text));
+      this.#dropUnsent(name);
+      for (const text of texts) messages += this.#push('message', bulkBytes(name), bulk(text));
     }
     return messages;
   }
 
   close(): void {
     for (const name of this.#stops.keys()) this.#end(name);
-    this.#unsent.clear();
+    for (const name of this.#failed) this.#dropUnsent(name);
     this.isSubscribed = false;
   }
 
@@ -131,9 +141,11 @@ export class Channels {
     /** Whether the subscriber has yet to hear the state: at first, and after an outage. */
     let isDue = true;
     let hasFailed = false;
+    let outage: SeqError | undefined;
     const onState = (state: Outcome<'stable'>): void => {
       hasFailed = state instanceof SeqError;
       if (state instanceof SeqError) return this.#fail(name, state);
+      if (outage !== undefined && watches.isLive(target)) [outage, isDue] = [undefined, true];
       const { stable, latest, token = lastToken } = state;
       const hasRisen = stable !== undefined && stable > upTo;
       upTo = higherOf(upTo, stable ?? 0n);
@@ -144,9 +156,11 @@ export class Channels {
       if (!(form === 'early' ? isNews || hasEarlyRecord : isNews && stable !== undefined)) return;
       isDue = false;
       this.#tell(name, form === 'early' ? `${upTo} ${higherOf(upTo, latest)}` : `${upTo}`);
+      // Time alone has raised the number. As the last message, it would say that the owner is back.
+      if (outage !== undefined) this.#tellError(name, outage);
     };
     const onOutage = (error: SeqError): void => {
-      isDue = true;
+      outage = error;
       this.#tellError(name, error);
     };
     const stop = watches.listen(target, { holder: this.#caller.call.holder, after: 0n, onState, onOutage });
@@ -156,13 +170,24 @@ export class Channels {
   }
 
   #fail(name: string, error: SeqError): void {
-    this.#end(name);
+    this.#stop(name);
+    this.#failed.add(name);
+    this.failedBytes += name.length + ERROR_BYTES;
     this.#tellError(name, error);
   }
 
   #end(name: string): void {
-    this.#stops.get(name)?.();
+    this.#stop(name);
+    this.#dropUnsent(name);
+  }
+
+  #dropUnsent(name: string): void {
     this.#unsent.delete(name);
+    if (this.#failed.delete(name)) this.failedBytes -= name.length + ERROR_BYTES;
+  }
+
+  #stop(name: string): void {
+    this.#stops.get(name)?.();
     if (this.#stops.delete(name)) this.#host.onChannels(-1);
   }
 
@@ -172,13 +197,18 @@ export class Channels {
   }
 
   #tell(name: string, text: string): void {
-    this.#unsent.set(name, text);
+    const kept = this.#unsent.get(name)?.find((other) => isError(other) !== isError(text));
+    this.#unsent.set(name, kept === undefined ? [text] : [kept, text]);
     this.#host.onReady();
   }
 
   #push(kind: string, name: Reply, value: Reply): Reply {
     return `${this.#caller.version === 2 ? '*' : '>'}3\r\n$${kind.length}\r\n${kind}\r\n${name}${value}`;
   }
+}
+
+function isError(text: string): boolean {
+  return text.startsWith('error ');
 }
 
 function namesOf(words: Words): string[] {

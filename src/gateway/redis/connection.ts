@@ -80,6 +80,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #batch: MultiBatch | undefined;
   /** The commands of an EXEC that have not run yet. No message may come between their replies. */
   #execLeftCount = 0;
+  /** Whether a long SUBSCRIBE or UNSUBSCRIBE is partly confirmed. node-redis drops messages until its end. */
+  #isMidReply = false;
   /** `draining` runs the commands that have arrived, and `closing` only sends the replies that are due. */
   #state: 'open' | 'draining' | 'closing' = 'open';
   #isScheduled = false;
@@ -248,6 +250,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     const { channels } = this.#session;
     const isBehind = this.#unsentBytes > 0 || this.#pipeline.heldBytes > this.#host.limits.freeBytesPerConnection;
     if (isBehind || this.#execLeftCount > 0 || this.#state === 'closing') return;
+    if (this.#isMidReply) return;
     this.#pipeline.addReply(channels.takeMessages());
     if (channels.hasMessages) this.onReady();
   }
@@ -291,6 +294,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
       }
       if (count === 0) this.#noteProgress();
       this.#host.stats.commandCount += 1;
+      this.#isMidReply = this.#parser.isPartial;
       this.#runCommand(form, now);
     }
   }
@@ -427,7 +431,10 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   }
 
   get #heldBytes(): number {
-    return this.#parser.unreadBytes + (this.#batch?.sizeBytes ?? 0) + this.#pipeline.heldBytes + this.#unsentBytes;
+    // A command may name any number of channels, and those that fail count towards no other limit.
+    const errorBytes = this.#isMidReply ? this.#session.channels.failedBytes : 0;
+    const commandBytes = this.#parser.unreadBytes + (this.#batch?.sizeBytes ?? 0) + errorBytes;
+    return commandBytes + this.#pipeline.heldBytes + this.#unsentBytes;
   }
 
   /** Whether this connection may hold `sizeBytes` in all. */

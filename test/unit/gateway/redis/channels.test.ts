@@ -13,6 +13,8 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { redisFixture } from './fixture.js';
 
 const OFTEN = { limits: { lateCheckEveryMs: 5, lateChecksMax: 2 } };
+/** The virtual clock is too slow for thousands of timers, and real ones would report an outage on a slow machine. */
+const WITHOUT_TIMERS = { ...systemClock, after: () => () => undefined };
 
 const lineOf = (value: Value): string => ([plain(value)].flat() as string[]).join(' ');
 
@@ -128,9 +130,69 @@ describe('subscriptions on the Redis port', () => {
     await clock.elapse(2);
     const outage = /^message stable:key:a error UNAVAILABLE /;
     expect((await heard(redis)).join()).to.match(outage);
-    expect((await heard(connect(), 'SUBSCRIBE stable:key:a'))[1]).to.match(outage);
+    const [, state, error] = await heard(connect(), 'SUBSCRIBE stable:key:a');
+    expect(state).to.equal('message stable:key:a 3');
+    expect(error).to.match(outage);
     tell('a', 3n);
     expect(await heard(redis)).to.deep.equal(['message stable:key:a 3']);
+  });
+
+  it('repeats the outage after a state that only time has raised, and the state when the owner is back', async () => {
+    const { redis } = await open();
+    await heard(redis, 'SUBSCRIBE stable:key:a');
+    tell('a', 3n, 5n);
+    watches.get('a')!.onRetry!(new SeqError('UNAVAILABLE', 'killed'));
+    await clock.elapse(OUTAGE_MS + 1);
+    await heard(redis);
+    await clock.elapse(60_000);
+    expect((await heard(redis)).join()).to.match(/^message stable:key:a 5,message stable:key:a error UNAVAILABLE /);
+    tell('a', 5n);
+    expect(await heard(redis)).to.deep.equal(['message stable:key:a 5']);
+  });
+
+  it('sends the error of a channel although the last other channel is unsubscribed first', async () => {
+    const { redis } = await open();
+    const lines = await heard(redis, 'SUBSCRIBE stable:key:a stable:uid:x', 'UNSUBSCRIBE stable:key:a');
+    expect(lines[2]).to.equal('unsubscribe stable:key:a 1');
+    expect(lines[3]).to.match(/^message stable:uid:x error INVALID_ARGUMENT /);
+  });
+
+  for (const verb of ['subscribe', 'unsubscribe']) {
+    it(`holds states and errors back until a long ${verb} is confirmed, and loses neither`, async () => {
+      const { redis } = await open();
+      await heard(redis, 'SUBSCRIBE stable:key:a');
+      const command = encode(verb, ...Array<string>(2_500).fill('stable:key:b'));
+      redis.socket.write(command.subarray(0, -5));
+      await untilTrue(() => redis.unasked.length >= 2_000);
+      await clock.elapse(OUTAGE_MS + 1);
+      tell('a', 2n);
+      tell('a', 3n);
+      await nextTurn();
+      redis.socket.write(command.subarray(-5));
+      const lines = await heard(redis);
+      expect(lines.findIndex((line) => !line.startsWith(verb))).to.equal(2_500);
+      expect(lines[2_500]).to.match(/^message stable:key:a error UNAVAILABLE /);
+      expect(lines[2_501]).to.equal('message stable:key:a 3');
+    });
+  }
+
+  it('sends the known states of 5,000 channels after the last confirmation of their SUBSCRIBE', async () => {
+    const { redis, connect, backend } = await open({ clock: WITHOUT_TIMERS });
+    const names = Array.from({ length: 5_000 }, (_, at) => `stable:uid:${at}`);
+    await heard(connect(), `SUBSCRIBE ${names.join(' ')}`);
+    for (const counter of watches.keys()) tell(counter, 1n);
+    redis.socket.write(encode('SUBSCRIBE', ...names));
+    await untilTrue(() => redis.unasked.length === 10_000);
+    await backend.close();
+    expect(redis.unasked.findIndex((it) => lineOf(it).startsWith('message'))).to.equal(5_000);
+  });
+
+  it('closes a connection whose unfinished SUBSCRIBE holds back more errors than fit its buffer', async () => {
+    const { redis } = await open({}, { limits: { bytesPerConnectionMax: 100_000 } });
+    const names = Array.from({ length: 2_001 }, (_, at) => `stable:uid:x${at}`);
+    redis.socket.write(encode('SUBSCRIBE', ...names).subarray(0, -5));
+    await redis.closed;
+    expect(lineOf(redis.unasked.at(-1)!)).to.match(/^-TRYAGAIN RESOURCE_EXHAUSTED/);
   });
 
   it('tells a channel that finds no quota or no share so, and the others their state', async () => {
@@ -147,8 +209,7 @@ describe('subscriptions on the Redis port', () => {
   });
 
   it('follows 50,000 counters that one command names', async () => {
-    // The virtual clock is too slow for so many timers.
-    const { redis, gateway, backend } = await open({ clock: systemClock });
+    const { redis, gateway, backend } = await open({ clock: WITHOUT_TIMERS });
     const names = Array.from({ length: 50_000 }, (_, at) => `stable:key:inbox/${at}`);
     const confirmations = await heard(redis, `SUBSCRIBE ${names.join(' ')}`);
     expect([confirmations.length, confirmations.at(-1)]).to.deep.equal([50_000, `subscribe ${names.at(-1)} 50000`]);
