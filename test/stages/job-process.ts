@@ -6,6 +6,7 @@ import { hasTool } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import type { Ledger } from './ledger.js';
 import { countsOf, type Result } from './result.js';
+import type { JobOptions } from './runner.js';
 import type { Job } from './stage.js';
 import { builtFilesByJob } from './test-files.js';
 
@@ -14,13 +15,12 @@ const LIMIT_MINUTES = 30;
 const STOP_LIMIT_MS = 30_000;
 const FILES = builtFilesByJob();
 
-/** Runs a job as a child process, whose output goes to the job's log in the ledger. */
+/** Runs a job as a child process, whose output goes to the log file. */
 export async function runJobProcess(
   job: Job,
-  options: { readonly ledger: Ledger; readonly signal: AbortSignal; readonly isLowPriority: boolean },
+  options: JobOptions & { readonly ledger: Ledger; readonly signal: AbortSignal },
 ): Promise<Result> {
-  const { ledger, signal, isLowPriority } = options;
-  const logFile = ledger.fileOf(job, 'log');
+  const { ledger, signal, isLowPriority, logFile } = options;
   const { needs, limitMinutes = LIMIT_MINUTES } = job.type === 'script' ? job : {};
   if (needs !== undefined && !hasTool(needs)) {
     writeFileSync(logFile, `skipped: ${needs} is not installed\n`);

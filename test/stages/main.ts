@@ -1,14 +1,15 @@
-import { execFileSync, spawnSync } from 'node:child_process';
+import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
-import { delimiter, join } from 'node:path';
+import { delimiter, join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { closingLineOf } from '../harness/counts.js';
 import { projectRoot } from '../harness/project-root.js';
+import { fingerprintOf } from './inputs.js';
 import { filesOf, mochaCommandOf, runJobProcess } from './job-process.js';
 import { Ledger } from './ledger.js';
-import { failureOf, resultsOf, slowestFilesOf, tableOf, verdictOfStage } from './report.js';
+import { failureOf, notesOf, resultsOf, slowestFilesOf, type StageRecord, tableOf, verdictOfStage } from './report.js';
 import { sumOf } from './result.js';
 import { runStage } from './runner.js';
 import { jobsOf, type Stage } from './stage.js';
@@ -17,13 +18,13 @@ import { PLANS } from './table.js';
 const USAGE = `npm run release -- [STAGE...] [--again | --status]
 
 Runs what the gate leaves out, or the named stages, and ends with a table of all stages.
-It remembers for each commit which jobs have passed, and runs only the others.
+A job that has passed runs again only after a change to a file that its stage depends on.
   STAGE     ${PLANS.release.map(({ name }) => name).join(', ')}
-  --again   forget what this commit has passed
+  --again   run the chosen stages even if they have passed; earlier failures stay on record
   --status  run nothing, and print the table
 
 The exit code is 0 if the chosen stages have passed, 1 if one failed, 2 for bad usage,
-3 if one was skipped for lack of a tool or has not run, and 130 after an interruption.`;
+3 if one has skipped tests or has not run, and 130 after an interruption.`;
 
 const CACHE = join(projectRoot, 'node_modules', '.cache');
 /** One more than there are cores, because many tests wait for sockets and child processes. */
@@ -35,8 +36,9 @@ class UsageError extends Error {}
 
 const interruption = new AbortController();
 for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => interruption.abort());
-// `.ci/install` puts Helm, kubectl and a control plane there.
-process.env['PATH'] = [join(CACHE, 'kubernetes-1.34', 'bin'), process.env['PATH']].join(delimiter);
+// `.ci/install` puts Helm, kubectl, a control plane and actionlint there.
+const toolFolders = ['kubernetes-1.34', 'actionlint'].map((name) => join(CACHE, name, 'bin'));
+process.env['PATH'] = [...toolFolders, process.env['PATH']].join(delimiter);
 
 try {
   const [plan = '', ...args] = process.argv.slice(2);
@@ -52,12 +54,13 @@ try {
 
 /** Runs stages without a memory. Skipped tests are shown, but do not fail the run. */
 async function runOnce(stages: readonly Stage[]): Promise<number> {
-  const ledger = new Ledger(mkdtempSync(join(tmpdir(), 'seqsvr-logs-')));
-  await run(stages, ledger);
-  report(stages, ledger);
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-logs-'));
+  const records = stages.map((stage) => ({ stage, ledger: new Ledger(join(folder, stage.name)) }));
+  for (const record of records) await run(record);
+  report(records);
   if (interruption.signal.aborted) return INTERRUPTED;
-  if (stages.some((stage) => verdictOfStage(stage, ledger) === 'FAILED')) return 1;
-  rmSync(ledger.folder, { recursive: true });
+  if (records.map(verdictOfStage).includes('FAILED')) return 1;
+  rmSync(folder, { recursive: true });
   return 0;
 }
 
@@ -74,54 +77,65 @@ async function release(args: readonly string[]): Promise<number> {
     console.log(USAGE);
     return 0;
   }
-  const chosen = positionals.length === 0 ? PLANS.release : positionals.map(stageCalled);
-  const commit = cleanCommit();
-  const folder = join(CACHE, 'release', commit ?? 'uncommitted');
-  if (!values.status && (values.again || commit === undefined)) rmSync(folder, { recursive: true, force: true });
-  const ledger = new Ledger(folder);
-  console.log(commit === undefined ? 'This tree is no clean commit, so nothing is remembered.' : `Commit ${commit}`);
+  const stages = positionals.length === 0 ? PLANS.release : positionals.map(stageCalled);
+  const folder = releaseFolder();
+  const recordOf = (stage: Stage) => {
+    const { code, all } = fingerprintOf(stage, projectRoot);
+    const isUnchanged = (): boolean => fingerprintOf(stage, projectRoot).all === all;
+    return { stage, ledger: new Ledger(join(folder, stage.name, code), all), isUnchanged };
+  };
   console.log(`The logs are in ${folder}`);
 
-  if (!values.status) await run(chosen, ledger, commit);
-  report(PLANS.release, ledger);
+  // All fingerprints are taken BEFORE the first job, so that they describe the sources of the build.
+  const chosen = values.status ? [] : stages.map(recordOf);
+  if (values.again) for (const { ledger } of chosen) ledger.forgetResults();
+  for (const record of chosen) await run(record, record.isUnchanged);
+
+  const records = PLANS.release.map(recordOf);
+  report(records);
   if (interruption.signal.aborted) return INTERRUPTED;
-  const verdicts = chosen.map((stage) => verdictOfStage(stage, ledger));
+  const verdicts = records.filter(({ stage }) => stages.includes(stage)).map(verdictOfStage);
   if (verdicts.includes('FAILED')) return 1;
   return verdicts.every((verdict) => verdict === 'passed') ? 0 : 3;
 }
 
-/** If a commit is given, the run stops as soon as the tree differs from it: a result would prove other code. */
-async function run(stages: readonly Stage[], ledger: Ledger, commit?: string): Promise<void> {
+/** The whole run stops as soon as the stage's files change, because a result would prove other code. */
+async function run(record: StageRecord, isUnchanged = (): boolean => true): Promise<void> {
+  const { stage, ledger } = record;
   const { signal } = interruption;
-  for (const stage of stages) {
-    if (signal.aborted || verdictOfStage(stage, ledger) === 'passed') continue;
-    console.log(`${stage.name}:`);
-    const startMs = performance.now();
-    await runStage(stage, {
-      ledger,
-      laneCount: LANE_COUNT,
-      signal,
-      print: console.log,
-      runJob: async (job, priority) => {
-        const result = await runJobProcess(job, { ledger, signal, ...priority });
-        if (commit !== undefined && cleanCommit() !== commit) {
-          console.error(`The tree changed during ${job.name}, so its result does not count.`);
-          rmSync(ledger.fileOf(job, 'progress'), { force: true });
-          interruption.abort();
-        }
-        if (result.failed > 0 && !signal.aborted) console.log(failureOf(job, ledger));
-        return result;
-      },
-    });
-    ledger.addSeconds(stage, (performance.now() - startMs) / 1_000);
-  }
+  if (signal.aborted || verdictOfStage(record) === 'passed') return;
+  const stop = (): void => {
+    console.error(`Stopped, because a file that ${stage.name} depends on changed during the run.`);
+    interruption.abort();
+  };
+  if (!isUnchanged()) return stop();
+  console.log(`${stage.name}:`);
+  const startMs = performance.now();
+  await runStage(stage, {
+    ledger,
+    laneCount: LANE_COUNT,
+    signal,
+    print: console.log,
+    runJob: async (job, options) => {
+      const result = await runJobProcess(job, { ledger, signal, ...options });
+      if (!isUnchanged()) {
+        rmSync(ledger.fileOf(job, 'progress'), { force: true });
+        stop();
+      }
+      if (result.failed > 0 && !signal.aborted) console.log(failureOf(job, options.logFile));
+      return result;
+    },
+  });
+  ledger.addSeconds((performance.now() - startMs) / 1_000);
 }
 
-function report(stages: readonly Stage[], ledger: Ledger): void {
-  const slowest = slowestFilesOf(stages.flatMap(jobsOf), ledger);
+function report(records: readonly StageRecord[]): void {
+  const slowest = slowestFilesOf(records);
   if (slowest.length > 0) console.log(['', 'The slowest files:', ...slowest].join('\n'));
-  console.log(`\n${tableOf(stages, ledger)}\n`);
-  console.log(closingLineOf(sumOf(stages.flatMap((stage) => resultsOf(stage, ledger)))));
+  console.log(`\n${tableOf(records)}\n`);
+  const notes = records.flatMap(notesOf);
+  if (notes.length > 0) console.log(`${notes.join('\n')}\n`);
+  console.log(closingLineOf(sumOf(records.flatMap(resultsOf))));
 }
 
 function parse(args: readonly string[]) {
@@ -139,9 +153,12 @@ function stageCalled(name: string): Stage {
   return stage;
 }
 
-/** Returns `undefined` if the tree has uncommitted changes, or is no clone. */
-function cleanCommit(): string | undefined {
-  const { status, stdout } = spawnSync('git', ['status', '--porcelain'], { cwd: projectRoot, encoding: 'utf8' });
-  if (status !== 0 || stdout !== '') return undefined;
-  return execFileSync('git', ['rev-parse', 'HEAD'], { cwd: projectRoot, encoding: 'utf8' }).trim();
+/** The results are in Git's own folder, which all worktrees share and which `npm ci` and `git clean` leave alone. */
+function releaseFolder(): string {
+  const { status, stdout } = spawnSync('git', ['rev-parse', '--git-common-dir'], {
+    cwd: projectRoot,
+    encoding: 'utf8',
+  });
+  if (status !== 0) throw new UsageError(`a release must run in a Git clone, and ${projectRoot} is not one`);
+  return resolve(projectRoot, stdout.trim(), 'release-results');
 }

@@ -3,6 +3,8 @@ import type { Counts } from '../harness/counts.js';
 /** The line with which every suite ends. A suite that cannot run at all may print `skipped: REASON` instead. */
 const CLOSING_LINE = /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?/gm;
 const SKIPPED_LINE = /^skipped: /m;
+/** A skipped test prints the same line, indented. */
+const SKIP_REASON = /(?<=^ *skipped: ).+/gm;
 
 /** How a job ended. */
 export interface Result extends Counts {
@@ -24,10 +26,19 @@ export function countsOf(output: string, { isSuccess }: { readonly isSuccess: bo
   };
 }
 
-/** One skipped test is enough to deny a pass, because what it checks is not shown. */
-export function verdictOf({ passed, failed, skipped }: Counts): Verdict {
+export function skipReasonsOf(output: string): string[] {
+  return output.match(SKIP_REASON) ?? [];
+}
+
+/** The word for people. Tests that passed are reported as passed, even if others were skipped. */
+export function outcomeOf({ passed, failed }: Counts): Verdict {
   if (failed > 0) return 'FAILED';
-  return skipped > 0 || passed === 0 ? 'skipped' : 'passed';
+  return passed === 0 ? 'skipped' : 'passed';
+}
+
+/** The verdict for a release. One skipped test denies a pass, because what it checks is not shown. */
+export function verdictOf(counts: Counts): Verdict {
+  return counts.failed === 0 && counts.skipped > 0 ? 'skipped' : outcomeOf(counts);
 }
 
 export function sumOf(all: readonly Counts[]): Counts {

@@ -1,7 +1,12 @@
 import { closingLineOf } from '../harness/counts.js';
 import type { Ledger } from './ledger.js';
-import { type Result, verdictOf } from './result.js';
+import { outcomeOf, type Result, verdictOf } from './result.js';
 import type { Job, Stage } from './stage.js';
+
+export interface JobOptions {
+  readonly logFile: string;
+  readonly isLowPriority: boolean;
+}
 
 export interface RunnerOptions {
   readonly ledger: Ledger;
@@ -9,7 +14,7 @@ export interface RunnerOptions {
   readonly laneCount: number;
   /** No job begins after the abort, and the result of a job that it cut short is not recorded. */
   readonly signal: AbortSignal;
-  readonly runJob: (job: Job, options: { readonly isLowPriority: boolean }) => Promise<Result>;
+  readonly runJob: (job: Job, options: JobOptions) => Promise<Result>;
   readonly print: (line: string) => void;
 }
 
@@ -29,10 +34,12 @@ async function work(
   for (let job = queue.shift(); job !== undefined && !signal.aborted; job = queue.shift()) {
     const earlier = ledger.resultOf(job);
     if (earlier !== undefined && verdictOf(earlier) === 'passed') continue;
-    const result = await runJob(job, priority);
+    const logFile = ledger.begin(job);
+    const result = await runJob(job, { ...priority, logFile });
     if (signal.aborted) return;
-    ledger.record(job, result);
+    ledger.record(job, { logFile, result });
     const seconds = result.seconds.toFixed(0).padStart(4);
-    print(`  ${verdictOf(result).padEnd(7)} ${seconds} s  ${job.name} (${closingLineOf(result)})`);
+    const outcome = outcomeOf(ledger.resultOf(job) ?? result);
+    print(`  ${outcome.padEnd(7)} ${seconds} s  ${job.name} (${closingLineOf(result)})`);
   }
 }

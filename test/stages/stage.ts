@@ -5,6 +5,11 @@ export interface Stage {
   readonly serial?: readonly Job[];
   /** These jobs share the cores, and the slowest should come first. Beside serial jobs they get only spare CPU. */
   readonly parallel?: readonly Job[];
+  /**
+   * What a release stage depends on besides the product, its build and the harness: files, and folders with a final
+   * slash. A folder does not include its README.md. Without this list, the stage depends on every file.
+   */
+  readonly reads?: readonly string[];
 }
 
 export type Job = FileJob | ScriptJob;

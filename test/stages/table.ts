@@ -1,6 +1,10 @@
 import { RELEASES } from '../harness/releases/released.js';
 import { files, script, type Stage } from './stage.js';
 
+/** The harness takes HAProxy's config and the steps of a rolling restart from these pages. */
+const CLUSTER_PAGES = ['docs/gateway.md', 'docs/operations/changes.md'];
+const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'docs/migration.md', ...CLUSTER_PAGES];
+
 const UNIT: Stage = {
   name: 'unit',
   parallel: [
@@ -21,6 +25,7 @@ const E2E: Stage = { name: 'e2e', serial: [files('jepsen/e2e')] };
 
 const SLOW_UNITS: Stage = {
   name: 'slow-units',
+  reads: ['test/unit/'],
   parallel: [
     files('unit/store/storage/corruption-sweep'),
     files('unit/store/storage/crash-sweep'),
@@ -60,6 +65,7 @@ const GUARANTEES: Stage = {
 
 const LIVE: Stage = {
   name: 'live',
+  reads: JEPSEN_FILES,
   serial: [
     'backup',
     'crowd',
@@ -100,41 +106,76 @@ const GATE = [CHECK, UNIT, E2E, GUARANTEES];
 /** Everything that the gate leaves out. */
 const RELEASE: readonly Stage[] = [
   SLOW_UNITS,
-  { name: 'fuzz', parallel: [files('fuzz/')] },
+  { name: 'fuzz', reads: ['test/fuzz/', 'deploy/config/'], parallel: [files('fuzz/')] },
   LIVE,
   USAGE,
   DEPLOY,
-  { name: 'compat', serial: RELEASES.map(({ version }) => script(`compat --release ${version}`)) },
-  { name: 'clients', serial: [script('test:clients', { suffix: '.suite.ts' })] },
-  { name: 'procedures', serial: [script('test:procedures', { suffix: '.long.ts', limitMinutes: 60 })] },
+  {
+    name: 'compat',
+    reads: [
+      'test/compat/',
+      'clients/',
+      'deploy/',
+      'tools/',
+      'docs/redis.md',
+      'docs/runbooks.md',
+      'docs/openapi.json',
+      'docs/reference/',
+      ...CLUSTER_PAGES,
+    ],
+    serial: RELEASES.map(({ version }) => script(`compat --release ${version}`)),
+  },
+  {
+    name: 'clients',
+    reads: ['test/clients/', 'clients/', 'examples/', 'docs/redis.md', 'docs/grpc.md', ...CLUSTER_PAGES],
+    serial: [script('test:clients', { suffix: '.suite.ts' })],
+  },
+  {
+    name: 'procedures',
+    reads: ['test/deploy/', 'deploy/', 'docs/'],
+    serial: [script('test:procedures', { suffix: '.long.ts', limitMinutes: 60 })],
+  },
   {
     name: 'kubernetes',
+    reads: ['test/kubernetes/', 'deploy/', 'docs/operations/kubernetes.md', ...CLUSTER_PAGES],
     serial: [script('test:kubernetes', { suffix: '.kube.ts', isResumable: true, limitMinutes: 90 })],
   },
   {
     name: 'security',
+    reads: ['test/security/', ...CLUSTER_PAGES],
     serial: [
       files('security/'),
       ...['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`, { isResumable: true })),
     ],
   },
   { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
-  { name: 'mutants', serial: [script('mutants', { limitMinutes: 120 })] },
-  { name: 'jepsen', serial: [script('jepsen --campaign 20', { limitMinutes: 60 })] },
+  {
+    name: 'mutants',
+    reads: ['test/', 'deploy/', 'examples/', 'docs/runbooks.md', 'docs/openapi.json'],
+    serial: [script('mutants', { limitMinutes: 120 })],
+  },
+  { name: 'jepsen', reads: JEPSEN_FILES, serial: [script('jepsen --campaign 20', { limitMinutes: 60 })] },
   {
     name: 'readers',
+    reads: JEPSEN_FILES,
     serial: ['table', 'load,control', 'trail,sends,chat,cost'].map((parts) => script(`readers --only ${parts}`)),
   },
   // At its full size, ten nodes and the load saturate two cores, and drains then run out of time.
   {
     name: 'scale',
+    reads: ['test/scale/', ...CLUSTER_PAGES],
     serial: [script('scale:sets --uids 2500000 --keys 250000 --bits 30 --rate 7500', { limitMinutes: 60 })],
   },
   {
     name: 'mistakes',
+    reads: ['test/sim/'],
     serial: [script('sim --mistakes --seeds 500 --nightly', { isResumable: true, limitMinutes: 120 })],
   },
-  { name: 'seeds', serial: [script('sim --seeds 2000 --nightly', { isResumable: true, limitMinutes: 360 })] },
+  {
+    name: 'seeds',
+    reads: ['test/sim/'],
+    serial: [script('sim --seeds 2000 --nightly', { isResumable: true, limitMinutes: 360 })],
+  },
 ];
 
 /** Every stage once. Each test file belongs to one of their jobs. */

@@ -1,11 +1,12 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import type { Counts } from '../../harness/counts.js';
+import { violation } from '../../harness/violation.js';
 import { runJobProcess } from '../job-process.js';
 import { Ledger } from '../ledger.js';
-import { verdictOfStage } from '../report.js';
+import { notesOf, summaryOf, tableOf, verdictOfStage } from '../report.js';
 import { countsOf, verdictOf } from '../result.js';
 import { runStage } from '../runner.js';
 import { files, script, type Stage } from '../stage.js';
@@ -37,48 +38,91 @@ describe('a stage', () => {
   beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'seqsvr-ledger-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
 
+  const record = () => ({ stage: STAGE, ledger: new Ledger(folder) });
+
   /** Runs the stage as a new process would, and returns the jobs that began and the verdict. */
-  async function attempt(results: Record<string, Counts | 'interrupt'> = {}) {
-    const [ledger, interruption, begun] = [new Ledger(folder), new AbortController(), [] as string[]];
+  async function attempt(
+    results: Record<string, Counts | 'interrupt'> = {},
+    { output = '', revision = 'current' } = {},
+  ) {
+    const [ledger, interruption, begun] = [new Ledger(folder, revision), new AbortController(), [] as string[]];
     await runStage(STAGE, {
       ledger,
       laneCount: 2,
       signal: interruption.signal,
       print: () => undefined,
-      runJob: async ({ name }) => {
+      runJob: async ({ name }, { logFile }) => {
         begun.push(name);
+        if (name in results) writeFileSync(logFile, output);
         const result = results[name] ?? PASSED;
         if (result === 'interrupt') interruption.abort();
         return { ...(result === 'interrupt' ? PASSED : result), seconds: 1 };
       },
     });
-    return [begun.join(''), verdictOfStage(STAGE, ledger)];
+    return [begun.join(''), summaryOf({ stage: STAGE, ledger })];
   }
 
   it('is not run again once it has passed', async () => {
-    expect(verdictOfStage(STAGE, new Ledger(folder))).to.equal('not run');
+    expect(verdictOfStage(record())).to.equal('not run');
     expect(await attempt()).to.deep.equal(['abc', 'passed']);
     expect(await attempt()).to.deep.equal(['', 'passed']);
   });
 
   it('goes on after a failed job, and repeats only that one', async () => {
     expect(await attempt({ a: { ...PASSED, failed: 1 } })).to.deep.equal(['abc', 'FAILED']);
-    expect(await attempt()).to.deep.equal(['a', 'passed']);
+    expect(await attempt()).to.deep.equal(['a', 'passed on attempt 2']);
   });
 
-  it('is skipped if one test was, and repeats that job', async () => {
-    expect(await attempt({ b: { ...PASSED, skipped: 1 } })).to.deep.equal(['abc', 'skipped']);
+  it('keeps and names the log of a failed attempt after a rerun has passed, also with --again', async () => {
+    await attempt({ a: { ...PASSED, failed: 1 } }, { output: 'too slow' });
+    await attempt();
+    record().ledger.forgetResults();
+    expect(await attempt()).to.deep.equal(['abc', 'passed on attempt 2']);
+    expect(tableOf([record()])).to.include('| stage | passed on attempt 2 | 3 ');
+    expect(notesOf(record())).to.deep.equal(['stage:', `  a failed: ${join(folder, 'a.1.log')}`]);
+    expect(readFileSync(join(folder, 'a.1.log'), 'utf8')).to.equal('too slow');
+  });
+
+  it('runs again at another revision of its inputs, but not after a return to the first', async () => {
+    await attempt();
+    expect(await attempt({}, { revision: 'other' })).to.deep.equal(['abc', 'passed']);
+    expect(await attempt()).to.deep.equal(['', 'passed']);
+  });
+
+  for (const [ending, result] of [
+    ['failed', { ...PASSED, failed: 1 }],
+    ['was interrupted', 'interrupt'],
+    ['exited with 0', PASSED],
+  ] as const) {
+    it(`stays failed through reruns, --again and a changed page if a job reported a violation and ${ending}`, async () => {
+      const summary = 'FAILED: violated a guarantee';
+      expect(await attempt({ a: result }, { output: violation('7 was repeated') })).to.include(summary);
+      expect(await attempt()).to.include(summary);
+      record().ledger.forgetResults();
+      expect(await attempt()).to.include(summary);
+      expect(await attempt({}, { revision: 'other' })).to.include(summary);
+      expect(verdictOfStage(record())).to.equal('FAILED');
+      expect(notesOf(record())[1]).to.match(/a violated a guarantee.*a\.1\.log$/);
+    });
+  }
+
+  it('reports skipped tests and their reasons beside the pass, and repeats that job for a release', async () => {
+    const output = '      skipped: helm is not installed\n'.repeat(16);
+    expect(await attempt({ b: { ...PASSED, skipped: 16 } }, { output })).to.deep.equal(['abc', 'passed, 16 skipped']);
+    expect(notesOf(record())).to.deep.equal(['stage:', '  skipped: helm is not installed']);
+    expect(verdictOfStage(record())).to.equal('skipped');
     expect(await attempt()).to.deep.equal(['b', 'passed']);
+    expect(notesOf(record())).to.deep.equal([]);
   });
 
   it('continues with the job that was interrupted, even if that exited with 0', async () => {
     expect(await attempt({ b: 'interrupt' })).to.deep.equal(['ab', 'unfinished']);
-    expect(await attempt()).to.deep.equal(['bc', 'passed']);
+    expect(await attempt()).to.deep.equal(['bc', 'passed on attempt 2']);
   });
 
   it('is unfinished after an interruption of its first job', () => {
-    new Ledger(folder).addSeconds(STAGE, 5);
-    expect(verdictOfStage(STAGE, new Ledger(folder))).to.equal('unfinished');
+    new Ledger(folder).addSeconds(5);
+    expect(verdictOfStage(record())).to.equal('unfinished');
   });
 
   it('runs one serial job at a time, beside a limited number of parallel ones at low priority', async () => {
@@ -105,7 +149,12 @@ describe('a stage', () => {
   });
 
   it('skips a job whose program is not installed', async () => {
-    const options = { ledger: new Ledger(folder), signal: new AbortController().signal, isLowPriority: false };
+    const options = {
+      ledger: new Ledger(folder),
+      signal: new AbortController().signal,
+      isLowPriority: false,
+      logFile: join(folder, 'log'),
+    };
     const result = await runJobProcess(script('check:image', { needs: 'no-such-program' }), options);
     expect(verdictOf(result)).to.equal('skipped');
   });

@@ -1,0 +1,43 @@
+import { execFileSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Stage } from './stage.js';
+
+/**
+ * The files that only some stages read. Every stage depends on all other files, so a new kind of file invalidates
+ * results until it is listed here.
+ */
+const OPTIONAL = /^(?:test\/(?!harness\/)|(?:clients|deploy|docs|examples|tools|\.ci|\.github)\/)|\.md$/;
+const PAGE = /^docs\/|\.md$/;
+const HASH_LENGTH = 12;
+
+/** Identifies the contents of the files that a stage depends on. */
+export interface Fingerprint {
+  /** Covers all but the pages. A failure stays on record while this is unchanged. */
+  readonly code: string;
+  /** Also covers the pages and the stage's definition. A pass stays valid while this is unchanged. */
+  readonly all: string;
+}
+
+/** Reads the working tree of a Git clone, so uncommitted and untracked files count too. */
+export function fingerprintOf(stage: Stage, root: string): Fingerprint {
+  const [code, all] = [createHash('sha256'), createHash('sha256').update(JSON.stringify(stage))];
+  for (const file of projectFiles(root).filter((each) => dependsOn(stage, each))) {
+    if (!statSync(join(root, file), { throwIfNoEntry: false })?.isFile()) continue;
+    const bytes = readFileSync(join(root, file));
+    for (const hash of PAGE.test(file) ? [all] : [all, code]) hash.update(`${file}\0${bytes.length}\0`).update(bytes);
+  }
+  return { code: code.digest('hex').slice(0, HASH_LENGTH), all: all.digest('hex').slice(0, HASH_LENGTH) };
+}
+
+/** Whether a change of the file, named by its path from the project's folder, invalidates the stage's result. */
+export function dependsOn({ reads }: Stage, file: string): boolean {
+  if (reads === undefined || !OPTIONAL.test(file)) return true;
+  return reads.some((path) => file === path || (file.startsWith(path) && !file.endsWith('/README.md')));
+}
+
+function projectFiles(root: string): string[] {
+  const args = ['ls-files', '-z', '--cached', '--others', '--exclude-standard'];
+  return execFileSync('git', args, { cwd: root, encoding: 'utf8' }).split('\0').slice(0, -1).sort();
+}
