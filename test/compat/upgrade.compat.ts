@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import * as thisClient from '../../src/client/client.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
@@ -22,6 +22,7 @@ import {
 import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from '../harness/cluster/rolling.js';
 import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, EVERY_CLIENT, keysAsUids } from '../harness/load/call-load.js';
+import { markViolations } from '../harness/violation.js';
 import { LARGE_SEQ } from './own-ceilings.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
@@ -164,7 +165,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     await load.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${violations.length} violations in ${answeredCount.toLocaleString('en')} answers`);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
     expect(alarmingLines(cluster.path('logs'))).to.deep.equal([]);
   });
 

@@ -6,6 +6,7 @@ import { expect } from 'chai';
 import { blocksOf } from '../harness/blocks.js';
 import { projectRoot } from '../harness/project-root.js';
 import { eventually } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
 import { Site, UNTIL_LIMIT_MS } from './site.js';
 
@@ -179,7 +180,7 @@ describe('three empty machines without a registry', function () {
     const before = await next();
     third.run('systemctl stop seqsvr-gateway; systemctl kill --signal KILL seqsvr-store seqsvr-alloc');
     for (const unit of ['seqsvr-store', 'seqsvr-alloc']) await untilRestarted(third, unit);
-    expect((await next()) > before).to.equal(true);
+    expect((await next()) > before, violation('order')).to.equal(true);
   });
 
   it('stop cleanly before their disk goes, and start when it is mounted', async () => {

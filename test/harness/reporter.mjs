@@ -5,11 +5,18 @@ import Mocha from 'mocha';
 
 /** How long something may keep the process alive after the last test, in ms, before that is called a leak. */
 const LINGER_LIMIT_MS = 15_000;
+/** How many characters of an error are printed as soon as its test fails. */
+const EARLY_ERROR_LENGTH = 2_000;
 
 export default class Reporter extends Mocha.reporters.Spec {
   constructor(runner, options) {
     super(runner, options);
     const times = timeFiles(runner);
+    // Mocha prints errors only at the end, so an interrupted run would lose them.
+    runner.on(Mocha.Runner.constants.EVENT_TEST_FAIL, (_test, error) => {
+      const actual = typeof error.actual === 'string' ? error.actual.replaceAll(/\s+/g, ' ') : '';
+      Mocha.reporters.Base.consoleLog('      %s', `${error.message} ${actual}`.slice(0, EARLY_ERROR_LENGTH));
+    });
     runner.once(Mocha.Runner.constants.EVENT_RUN_END, () => {
       const lines = this.closingLines();
       // The reporters' own copy: a test that timed out may still hold console.log.

@@ -1,3 +1,5 @@
+import { showViolations, type Violation } from '../../src/verify/history.js';
+
 /** The release runner looks for this marker in the output of every job. */
 export const VIOLATION_MARKER = 'GUARANTEE VIOLATED';
 
@@ -7,4 +9,15 @@ export const VIOLATION_MARKER = 'GUARANTEE VIOLATED';
  */
 export function violation(text: string): string {
   return `${VIOLATION_MARKER}: ${text}`;
+}
+
+/** Returns the history checker's findings with the marker, or an empty text if there are none. */
+export function markViolations(violations: readonly Violation[]): string {
+  return violations.length === 0 ? '' : violation(showViolations(violations));
+}
+
+/** Prints a violation if readers missed records, and returns whether they missed none. */
+export function checkNoneMissed(missedCount: number): boolean {
+  if (missedCount > 0) console.log(violation(`readers missed ${missedCount} records`));
+  return missedCount === 0;
 }

@@ -8,12 +8,13 @@ import type { SectionId } from '../../src/model/ids.js';
 import { waitMsOf } from '../../src/model/lease.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { SeqServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { Network, type Way } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
+import { markViolations } from '../harness/violation.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
@@ -85,7 +86,7 @@ describe('sections whose owner is in trouble', function () {
     if (this.currentTest?.state !== 'failed') return;
     hasFailed = true;
     console.error(cluster.lastWords());
-    console.error(showViolations(checkHistory(history.operations).violations));
+    console.error(markViolations(checkHistory(history.operations).violations));
     history.save(cluster.path('history.jsonl'));
   });
 
@@ -223,7 +224,7 @@ describe('sections whose owner is in trouble', function () {
         `${answeredCount} answered, ${unknownCount} with an unknown outcome; ` +
         `uniqueness violated ${count('uniqueness')} times, order ${count('order')} times`,
     );
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
   function requestFor(section: SectionId) {

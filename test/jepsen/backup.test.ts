@@ -1,11 +1,12 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { pause } from '../harness/until.js';
+import { markViolations } from '../harness/violation.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
@@ -230,7 +231,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     expect(decisions).to.contain(`from a snapshot of cluster ${second.clusterId}`);
 
     const { violations, isValid, answeredCount } = checkHistory(history.operations);
-    expect(isValid, showViolations(violations, 5)).to.equal(true);
+    expect(isValid, markViolations(violations)).to.equal(true);
     console.log(`      ${answeredCount} calls answered before, between and after; auto bump ${String(bump)}`);
   });
 

@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import { expect } from 'chai';
 import type { SectionId } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../src/model/lease.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import type { RecordedOperation } from '../../src/verify/history.js';
 import { projectRoot } from '../harness/project-root.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
@@ -12,6 +12,7 @@ import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
 import { failedOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
+import { markViolations, violation } from '../harness/violation.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
@@ -55,7 +56,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     if (this.currentTest?.state !== 'failed') return;
     hasFailed = true;
     console.error(cluster.lastWords());
-    console.error(showViolations(checkHistory(history.operations).violations));
+    console.error(markViolations(checkHistory(history.operations).violations));
     history.save(cluster.path('history.jsonl'));
   });
 
@@ -83,7 +84,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     const current = await seqctl('seq', 'current', '42', '-o', 'json');
     expect([first['uid'], second['uid']]).to.deep.equal(['42', '42']);
     expect(first['seq']).to.match(/^[1-9]\d*$/);
-    expect(BigInt(second['seq'] as string) > BigInt(first['seq'] as string)).to.equal(true);
+    expect(BigInt(second['seq'] as string) > BigInt(first['seq'] as string), violation('order')).to.equal(true);
     expect(current).to.include({ seq: second['seq'], exact: true });
   });
 
@@ -158,7 +159,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
       `      ${history.operations.length} operations: ` +
         `${answeredCount} answered, ${unknownCount} with an unknown outcome`,
     );
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
     await untilAgreed();
   });
 

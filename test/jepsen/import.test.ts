@@ -19,6 +19,7 @@ import { startMariaDb } from '../harness/processes/mariadb.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { startRedisCluster } from '../harness/processes/redis-cluster.js';
 import { pause } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 
 /** A million take minutes: asked for by name. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
@@ -362,7 +363,8 @@ describe('seqctl import into a real cluster', function () {
   }
 
   async function expectAbove(seq: bigint, prefix: string, names: readonly string[]): Promise<void> {
-    for (const name of names) expect((await client.key(prefix + name).next()) > seq, prefix + name).to.equal(true);
+    for (const name of names)
+      expect((await client.key(prefix + name).next()) > seq, violation(prefix + name)).to.equal(true);
   }
 
   /** One root, and a certificate under it for both ends. */
@@ -415,7 +417,7 @@ describe('seqctl import into a real cluster', function () {
     for (let sample = 0; sample < SAMPLES; sample += 1) {
       const uid = BigInt(random.below(KEYS));
       const given = BigInt((await other.get(`seq:${uid}`)) ?? 0);
-      expect((await client.next(uid)) > given, `uid ${uid}`).to.equal(true);
+      expect((await client.next(uid)) > given, violation(`uid ${uid}`)).to.equal(true);
     }
   }
 

@@ -5,13 +5,14 @@ import type { SectionId } from '../../src/model/ids.js';
 import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import type { RecordedOperation } from '../../src/verify/history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { pause, until } from '../harness/until.js';
+import { markViolations } from '../harness/violation.js';
 
 const SECTIONS = 15;
 const UIDS_PER_SECTION = 1_000;
@@ -202,7 +203,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     await steady.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     console.log(`      ${answeredCount} operations checked`);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
   /**

@@ -1,9 +1,10 @@
 import { expect } from 'chai';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
+import { markViolations } from '../harness/violation.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
@@ -256,7 +257,7 @@ describe('seqctl against real clusters under load', function () {
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
     const { violations, answeredCount } = checkHistory(history.operations);
     console.log(`      ${answeredCount} operations checked`);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
   function seqctl(...args: readonly string[]): Promise<Ran> {

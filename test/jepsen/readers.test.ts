@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { MemorySeqServer } from '../../src/client/testing.js';
 import type { TestCluster } from '../harness/cluster/cluster.js';
 import { until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 import { runLoad, showLoad } from './readers/load.js';
 import { connect, countMissed, Reader, startCluster, Table } from './readers/service.js';
 
@@ -55,7 +56,7 @@ describe('8 writer processes and 50 readers on a real cluster', function () {
   it('miss none of 100,000 with write and follow, through slow writers, crashes, drains and pauses', async () => {
     const result = await runLoad(cluster, { ...SETTINGS, recordCount: 100_000, isPlain: false, hasFaults: true });
     console.log(`      ${showLoad(result)}`);
-    expect(result.missedCount).to.equal(0);
+    expect(result.missedCount, violation('missed records')).to.equal(0);
     expect(result.lateCount, 'some writers were late').to.be.above(0);
   });
 });

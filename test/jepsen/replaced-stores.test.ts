@@ -5,6 +5,7 @@ import { History } from '../harness/history/history.js';
 import { failedOf, lastSeqsOf } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 
 const LIMIT_MS = 15_000;
 const UID = 7n;
@@ -100,7 +101,7 @@ describe("a real AllocSvr whose store's address goes to another cluster", functi
       await own.start('store-1');
     };
     await Promise.all([own.start('alloc-1'), giveAddressBack()]);
-    expect(Number(await nextAt(own))).to.be.above(Number(last));
+    expect(Number(await nextAt(own)), violation('order')).to.be.above(Number(last));
   });
 });
 

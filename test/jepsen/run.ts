@@ -11,6 +11,7 @@ import { RedisLoad } from './redis-load.js';
 import { SetMapLoad } from './set-map-load.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED, gatewayWorkerOf } from '../harness/load/call-load.js';
+import { violation } from '../harness/violation.js';
 import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
 /** Load must flow before the first fault: so many answered operations. */
@@ -144,7 +145,7 @@ class Run {
       setMapDone: this.#setMap?.setCount ?? 0,
       strikes: this.#strikes,
       endings: this.#world.endings,
-      problems: [...violations, ...this.#invalid],
+      problems: [...violations.map(violation), ...this.#invalid],
       out,
     };
     if (out !== undefined) this.#save(out, report);

@@ -1,13 +1,14 @@
 import { cpSync, existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { type Ran, TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { freePorts } from '../harness/ports.js';
 import { failedOf, lastSeqsOf, since } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { until } from '../harness/until.js';
+import { markViolations, violation } from '../harness/violation.js';
 
 const SET_SIZE = 600;
 const [MAIN, WEST] = [0, 1];
@@ -156,7 +157,7 @@ describe('the life cycle of two sets', function () {
   it('has handed out every number once and in order', async () => {
     await steady.close();
     const { violations } = checkHistory(history.operations);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
   /** `allocAddress` lets a restored set take over a seed of its predecessor. */
@@ -201,7 +202,7 @@ describe('the life cycle of two sets', function () {
   async function expectOneKeyCounter(): Promise<void> {
     for (const cluster of [home, west, home, west]) {
       const seq = await post(cluster, 'keys:next', { key: KEY, strict: true });
-      expect(seq > (keySeqs.at(-1) ?? 0n), `${seq} after ${keySeqs.join(', ')}`).to.equal(true);
+      expect(seq > (keySeqs.at(-1) ?? 0n), violation(`${seq} after ${keySeqs.join(', ')}`)).to.equal(true);
       keySeqs.push(seq);
     }
   }

@@ -1,10 +1,11 @@
 import { expect } from 'chai';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { failedOf, lastSeqsOf, latencyMs, since } from '../harness/history/history-figures.js';
 import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
 import { pause, until } from '../harness/until.js';
+import { markViolations } from '../harness/violation.js';
 
 const SECTIONS = 6;
 const UIDS_PER_SECTION = 100;
@@ -102,6 +103,6 @@ describe('two sets, of which one is lost', function () {
     await steady.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     console.log(`      ${answeredCount} operations checked`);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 });

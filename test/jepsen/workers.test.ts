@@ -1,11 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { isAlive } from '../harness/processes/is-alive.js';
+import { markViolations } from '../harness/violation.js';
 
 const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
@@ -93,7 +94,7 @@ describe('AllocSvrs under a supervisor', function () {
     const last = await Promise.all(uids.map((uid) => workload.next(uid, 15_000)));
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
     const { violations } = checkHistory(history.operations);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
   /** As the log of the supervisor and its workers has it last. */

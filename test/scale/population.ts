@@ -2,6 +2,7 @@ import { messageOf } from '../../src/base/errors.js';
 import type { SeqClient, SeqError } from '../../src/client/client.js';
 import type { WatchedClient } from '../harness/load/watched-client.js';
 import { pause } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 
 /** Counters in one `nextMany`. */
 const BATCH = 1_000;
@@ -25,7 +26,10 @@ export class Tally {
 
   count(kind: 'failed' | 'jumps' | 'repeats' | 'disorders', example: () => string): void {
     this[kind] += 1;
-    if (!this.examples.has(kind)) this.examples.set(kind, example());
+    if (this.examples.has(kind)) return;
+    this.examples.set(kind, example());
+    // Printed immediately, because the step may fail for another reason before its tally is read.
+    if (kind === 'repeats' || kind === 'disorders') console.log(violation(example()));
   }
 }
 

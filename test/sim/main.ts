@@ -3,6 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { projectRoot } from '../harness/project-root.js';
+import { violation } from '../harness/violation.js';
 import type { Fault } from './fault-kinds.js';
 import { drawMistakeOptions, drawOptions, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';
@@ -116,7 +117,7 @@ async function many(): Promise<number> {
       if (failure === undefined) return false;
       failed.push({ seed, failure });
       for (const { kind, why } of failure.violations.slice(0, 1))
-        console.log(`seed ${seed}: ${kind}: ${why.split('\n')[0]}`);
+        console.log(violation(`seed ${seed}: ${kind}: ${why.split('\n')[0]}`));
       return values['fail-fast'];
     },
   });

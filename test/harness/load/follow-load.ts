@@ -1,10 +1,11 @@
 import { expect } from 'chai';
 import { messageOf } from '../../../src/base/errors.js';
 import * as thisClient from '../../../src/client/client.js';
-import { checkHistory, showViolations } from '../../../src/verify/check-history.js';
+import { checkHistory } from '../../../src/verify/check-history.js';
 import { failedOf, type Skip } from '../history/history-figures.js';
 import { History } from '../history/history.js';
 import { pause, until } from '../until.js';
+import { markViolations, violation } from '../violation.js';
 import { CallLoad, EVERY_CLIENT, keysAsUids } from './call-load.js';
 import type { ClientModule } from './watched-client.js';
 
@@ -162,7 +163,7 @@ export class FollowLoad {
       recordCount: this.#recordCount,
       rollbackCount: this.#rollbackCount,
       failures: [
-        ...(violations.length > 0 ? [showViolations(violations)] : []),
+        ...(violations.length > 0 ? [markViolations(violations)] : []),
         ...this.#failures,
         ...failedOf(operations).map(({ call, uid, outcome }) => `${call} of ${uid}: ${JSON.stringify(outcome)}`),
       ],
@@ -252,7 +253,7 @@ export class FollowLoad {
   }
 
   #store({ name, ids, followers }: Inbox, id: number, seq: bigint): void {
-    if ((ids.get(seq) ?? id) !== id) this.#failures.push(`two records of ${name} have the number ${seq}`);
+    if ((ids.get(seq) ?? id) !== id) this.#failures.push(violation(`two records of ${name} have the number ${seq}`));
     ids.set(seq, id);
     for (const { readIds, unread } of followers)
       if (!readIds.has(id)) unread.set(id, { seq, storedMs: unread.get(id)?.storedMs ?? performance.now() });

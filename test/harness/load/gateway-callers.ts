@@ -4,6 +4,7 @@ import { messageOf } from '../../../src/base/errors.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { ReplyError, RespClient, type Value, type Word } from '../interfaces/resp.js';
 import { pause, until } from '../until.js';
+import { violation } from '../violation.js';
 
 export const PROTOCOLS = ['grpc', 'http', 'redis'] as const;
 export type Protocol = (typeof PROTOCOLS)[number];
@@ -98,8 +99,8 @@ function takeNumbers(key: string, run: Run): Promise<void> {
       const fromMs = performance.now();
       const seq = await caller.next(key);
       report.latenciesMs[protocol].push(performance.now() - fromMs);
-      if (last !== undefined && seq !== last + 1n)
-        (seq > last ? report.skips : report.disorders).push(`${key}: ${seq} after ${last}`);
+      if (last !== undefined && seq <= last) report.disorders.push(violation(`${key}: ${seq} after ${last}`));
+      if (last !== undefined && seq > last + 1n) report.skips.push(`${key}: ${seq} after ${last}`);
       last = seq;
     },
   );
@@ -111,7 +112,7 @@ async function writeAndFollow(key: string, run: Run): Promise<void> {
   let cursor = 0n;
   let isOver = false;
   const store = (seq: bigint): void => {
-    if (seq <= cursor) report.misses.push(`${key}: ${seq} was stored behind the cursor ${cursor}`);
+    if (seq <= cursor) report.misses.push(violation(`${key}: ${seq} was stored behind the cursor ${cursor}`));
     else unread.add(seq);
     report.recordCounts[protocol] += 1;
   };

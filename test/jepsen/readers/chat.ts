@@ -10,6 +10,7 @@ import { cpuMicrosOf } from '../../harness/processes/process-figures.js';
 import { run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { pause } from '../../harness/until.js';
+import { checkNoneMissed } from '../../harness/violation.js';
 import { ChatUsers, JOINS_PER_SECOND, ONLINE_COUNT } from './chat-users.js';
 import { quantileOf } from './trail.js';
 
@@ -58,7 +59,7 @@ export async function compareChats(settings: Settings): Promise<boolean> {
         const isGood = await play(users, backends);
         const missedCount = await users.countMissed();
         console.log(`  missed ${missedCount} of ${users.owedCount} deliveries; ${users.errors.length} streams failed`);
-        return isGood && missedCount === 0 && users.errors.length === 0;
+        return checkNoneMissed(missedCount) && isGood && users.errors.length === 0;
       } finally {
         users.close();
         await backends.stop();

@@ -1,6 +1,7 @@
 import { SeqError } from '../../../src/base/errors.js';
 import { type Counter, SeqClient } from '../../../src/client/client.js';
 import { pause, until } from '../../harness/until.js';
+import { checkNoneMissed } from '../../harness/violation.js';
 
 /**
  * Six nodes and their clients share one machine. With 1,000 inboxes and 500 writes a second, two cores are saturated
@@ -108,9 +109,10 @@ export class Inboxes {
     const isPassed = ({ inbox, seq }: Delivery): boolean =>
       this.#readers.every(({ cursors }) => cursors[inbox]! >= seq);
     await until('every reader catches up', CATCH_UP_LIMIT_MS, () => written.every(isPassed) || undefined);
-    this.missedCount += written.filter(
+    const missedCount = written.filter(
       ({ readAtMs, shownAtMs }) => readAtMs === undefined || shownAtMs === undefined,
     ).length;
+    if (!checkNoneMissed(missedCount)) this.missedCount += missedCount;
     return written;
   }
 

@@ -3,6 +3,7 @@ import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/st
 import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../harness/cluster/metered-cluster.js';
 import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
+import { checkNoneMissed } from '../../harness/violation.js';
 import { compareChats } from './chat.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
 import { compareSends } from './sends.js';
@@ -45,7 +46,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   load: onCluster(async (cluster, settings) => {
     const result = await runLoad(cluster, { ...settings, isPlain: false, hasFaults: true });
     console.log(`write and follow: ${showLoad(result)} (${[...new Set(result.faults)].join(', ')})`);
-    return result.missedCount === 0;
+    return checkNoneMissed(result.missedCount);
   }),
   control: onCluster(async (cluster, settings) => {
     const result = await runLoad(cluster, {
@@ -69,7 +70,7 @@ const PARTS: Readonly<Record<string, Part>> = {
       console.log(`${row.name}, p99 of ${trail.trailsMs.length}: ${figures}; ${trail.missedCount} missed`);
       missedCount += trail.missedCount;
     }
-    return missedCount === 0;
+    return checkNoneMissed(missedCount);
   }),
   sends: compareSends,
   chat: compareChats,

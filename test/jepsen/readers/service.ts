@@ -2,6 +2,7 @@ import { type Counter, SeqClient } from '../../../src/client/client.js';
 import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
+import { violation } from '../../harness/violation.js';
 
 export const COUNTER_COUNT = 10;
 const UIDS_PER_SECTION = 100;
@@ -52,7 +53,7 @@ export class Table {
 
   insert(seq: number): void {
     const at = this.#countUpTo(seq);
-    if (this.#seqs[at - 1] === seq) throw new Error(`number ${seq} was handed out twice`);
+    if (this.#seqs[at - 1] === seq) throw new Error(violation(`number ${seq} was handed out twice`));
     this.#seqs.splice(at, 0, seq);
   }
 
@@ -103,7 +104,7 @@ export class Reader {
   async follow(counter: Counter, signal: AbortSignal): Promise<void> {
     for await (const { after, upTo } of counter.follow(0n, { signal })) {
       if (Number(after) !== this.#cursor || upTo <= after)
-        throw new Error(`got the range (${after}, ${upTo}] at cursor ${this.#cursor}`);
+        throw new Error(violation(`got the range (${after}, ${upTo}] at cursor ${this.#cursor}`));
       this.#readUpTo(Number(upTo));
     }
   }

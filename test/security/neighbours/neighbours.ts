@@ -55,7 +55,7 @@ export async function playNeighbours(options: {
     const problems = [
       ...ended.map((name) => `${name} ended: ${cluster.lastLines(name, 5)}`),
       // The careless caller takes numbers of the same counters, so a skip is no harm.
-      ...[alone, beside].flatMap(({ errors, disorders, misses }) => [...errors, ...disorders, ...misses]),
+      ...[alone, beside].flatMap(({ errors, disorders, misses }) => [...disorders, ...misses, ...errors]),
     ];
     return { alone, beside, mistakeCounts, problems };
   } finally {
