@@ -21,6 +21,7 @@ import { freePorts } from '../harness/ports.js';
 import { projectRoot } from '../harness/project-root.js';
 import { sampleOf } from '../harness/fixtures/console.js';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
+import { skip } from '../harness/skip.js';
 import { launchChromium } from './browser.js';
 
 const MARKUP = '<img src=x><b>bold</b>';
@@ -66,8 +67,7 @@ describe('the console in a browser', function () {
   before(async function () {
     browser = await launchChromium();
     if (browser !== undefined) return;
-    console.log('The browser tests are skipped, because there is no chromium on PATH.');
-    this.skip();
+    skip(this, 'chromium is not installed');
   });
   afterEach(() => page.close());
   after(() => browser?.close());

@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { clusterIn, portOf } from './configs.js';
 import { Machines, missingForMachines } from './machines.js';
 import { eventually } from '../harness/until.js';
+import { skip } from '../harness/skip.js';
 
 const FOLDER = 'deploy/compose/config';
 
@@ -13,10 +14,7 @@ describe('the configuration files of the compose file, on six machines that are 
 
   before(async function () {
     const missing = missingForMachines();
-    if (missing !== undefined) {
-      console.log(`      without ${missing} there are no namespaces, so this is not checked`);
-      this.skip();
-    }
+    if (missing !== undefined) skip(this, `network namespaces need ${missing}`);
     machines = new Machines(nodes.map(([name]) => name));
     for (const [name] of nodes) machines.start(name, `${FOLDER}/${name}.yaml`);
     for (const [name, { adminListen }] of nodes)

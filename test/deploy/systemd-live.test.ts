@@ -7,6 +7,7 @@ import { blocksOf } from '../harness/blocks.js';
 import { projectRoot } from '../harness/project-root.js';
 import { eventually } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { skip } from '../harness/skip.js';
 import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
 import { Site, UNTIL_LIMIT_MS } from './site.js';
 
@@ -36,10 +37,7 @@ describe('three empty machines without a registry', function () {
 
   before(async function () {
     const missing = missingForSystemd();
-    if (missing !== undefined) {
-      console.log(`      without ${missing} no systemd can be booted, so this is not checked`);
-      this.skip();
-    }
+    if (missing !== undefined) skip(this, `booting systemd needs ${missing}`);
     site = new Site();
     [first, second, third] = site.machines;
     await Promise.all([

@@ -15,6 +15,7 @@ import { Network, type Way } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { markViolations } from '../harness/violation.js';
+import { skip } from '../harness/skip.js';
 
 const SECTIONS = 30;
 const UIDS_PER_SECTION = 100;
@@ -50,10 +51,7 @@ describe('sections whose owner is in trouble', function () {
 
   before(async function () {
     const why = Network.whyNot();
-    if (why !== undefined) {
-      console.log(`      ${why}`);
-      this.skip();
-    }
+    if (why !== undefined) skip(this, why);
     clocks = mkdtempSync(join(tmpdir(), 'seqsvr-clocks-'));
     network = Network.create(['stores', ...ALLOCS]);
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
@@ -172,10 +170,7 @@ describe('sections whose owner is in trouble', function () {
     ['an hour back', -3_600],
   ] as const) {
     it(`serves on when the wall clock of an owner jumps ${what}`, async function () {
-      if (!existsSync(FAKETIME)) {
-        console.log('      skipped: the clock of a process cannot be faked here (package faketime)');
-        this.skip();
-      }
+      if (!existsSync(FAKETIME)) skip(this, 'faketime is not installed');
       const [section] = await cluster.sectionsOf(VICTIM, 'alloc-2');
       const fromNs = history.nowNs();
       writeFileSync(clockFile(VICTIM), offset(seconds));

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { SeededRandom } from '../harness/seeded-random.js';
+import { skip } from '../harness/skip.js';
 import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 
 /** The chance that keeps nothing of what was not synced. */
@@ -20,8 +21,7 @@ describe('a faulty disk', function () {
   before(function () {
     const why = whyNoShim();
     if (why === undefined) return;
-    console.log(`      skipped: ${why}`);
-    this.skip();
+    skip(this, why);
   });
 
   beforeEach(() => {

@@ -11,6 +11,7 @@ import { startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
 import { startMariaDb } from '../harness/processes/mariadb.js';
 import { until } from '../harness/until.js';
+import { skip } from '../harness/skip.js';
 
 const BLOCK_LIMIT_MS = 10_000;
 const END_OF_ANSWER = 'end of answer';
@@ -122,7 +123,8 @@ for (const database of DATABASES) {
     let counterCount = 0;
 
     before(async function () {
-      const [server = this.skip(), client = this.skip()] = database.programs.map(findProgram);
+      const [server, client] = database.programs.map(findProgram);
+      if (server === undefined || client === undefined) skip(this, `the test needs ${database.programs.join(' and ')}`);
       const folder = mkdtempSync(join(tmpdir(), 'seqsvr-fence-'));
       cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
       const started = await database.start({ server, client }, folder);

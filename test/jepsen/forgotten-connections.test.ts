@@ -4,6 +4,7 @@ import { SeqClient } from '../../src/client/client.js';
 import { splitAddress } from '../../src/model/address.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { Proxy, type ProxyRoute } from '../harness/network/proxy.js';
+import { skip } from '../harness/skip.js';
 
 const GOAL_MS = 1_500;
 const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];
@@ -69,7 +70,7 @@ describe('a real cluster behind firewalls that forget connections', function () 
 
   it('serves a client within 1.5 s when a name gets a new address and the old one is silent', async function () {
     // Other systems have only one loopback address by default.
-    if (process.platform !== 'linux') this.skip();
+    if (process.platform !== 'linux') skip(this, 'the test needs Linux');
     const moved = firewall();
     try {
       await moved.open({ ...allocRoute, host: NEW_HOST });

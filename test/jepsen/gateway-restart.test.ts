@@ -4,6 +4,7 @@ import { startBalancerOfAllPorts, untilReady } from '../harness/cluster/fronted-
 import { callDuring } from '../harness/load/gateway-callers.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { pause } from '../harness/until.js';
+import { skip } from '../harness/skip.js';
 
 /** HAProxy checks a gateway every second. */
 const NOTICED_MS = 2_000;
@@ -13,10 +14,7 @@ describe('two gateways behind HAProxy', function () {
 
   it('fail no call and skip no number in a rolling restart', async function () {
     const haproxy = findProgram('haproxy');
-    if (haproxy === undefined) {
-      console.log('    skipped: haproxy is not installed');
-      this.skip();
-    }
+    if (haproxy === undefined) skip(this, 'haproxy is not installed');
     const extraPorts = ['httpListen', 'redisListen', 'adminListen'] as const;
     const cluster = await TestCluster.start({ stores: 1, allocs: 2, gateways: 2, extraPorts });
     const balancer = await startBalancerOfAllPorts(haproxy, cluster);

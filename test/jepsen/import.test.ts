@@ -20,6 +20,7 @@ import { PROGRAM } from '../harness/cluster/node-process.js';
 import { startRedisCluster } from '../harness/processes/redis-cluster.js';
 import { pause } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
+import { skip } from '../harness/skip.js';
 
 /** A million take minutes: asked for by name. */
 const KEYS = Number(process.env['SEQSVR_IMPORT_KEYS'] ?? 100_000);
@@ -405,10 +406,7 @@ describe('seqctl import into a real cluster', function () {
     ...names: Names
   ): { readonly [At in keyof Names]: string } {
     const paths = names.map((name) => findProgram(name) ?? '');
-    if (paths.includes('')) {
-      console.log(`      skipped: ${what} is not installed`);
-      context.skip();
-    }
+    if (paths.includes('')) skip(context, `${what} is not installed`);
     return paths as { readonly [At in keyof Names]: string };
   }
 

@@ -6,6 +6,7 @@ import { findProgram } from '../harness/processes/find-program.js';
 import { startPostgresServer } from '../harness/processes/postgres.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type Ran, runProgram, TestCluster } from '../harness/cluster/cluster.js';
+import { skip } from '../harness/skip.js';
 
 const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
 
@@ -30,7 +31,7 @@ describe('examples/inbox-sync on a real cluster', function () {
   });
 
   it('delivers every message from PostgreSQL through kill -9 of a server', async function () {
-    const postgres = findProgram('postgres') ?? this.skip();
+    const postgres = findProgram('postgres') ?? skip(this, 'postgres is not installed');
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
     const { port, user, stop } = await startPostgresServer(postgres, folder);
     try {

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { skip } from '../harness/skip.js';
 import { machineLimits, NEMESES } from './nemesis/all.js';
 import { runOnce } from './run.js';
 
@@ -23,10 +24,7 @@ describe('live runs', function () {
     it(`returned unique, ordered numbers while ${name}`, async function () {
       const nemeses = NEMESES.filter((nemesis) => names.includes(nemesis.name));
       const missing = nemeses.flatMap(({ needs }) => needs.flatMap((need) => whyNot(need) ?? []));
-      if (missing.length > 0) {
-        console.log(`      skipped: ${missing.join('; ')}`);
-        this.skip();
-      }
+      if (missing.length > 0) skip(this, missing.join('; '));
       const inNamespaces = !isOnLoopback && whyNot('namespaces') === undefined;
       const report = await runOnce({
         seed,

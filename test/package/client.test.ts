@@ -5,6 +5,7 @@ import { SeqClient } from '../../src/client/client.js';
 import { MemorySeqServer } from '../../src/client/testing.js';
 import { projectRoot } from '../harness/project-root.js';
 import { blocksOf } from '../harness/blocks.js';
+import { skip } from '../harness/skip.js';
 import { installInto, run, strangerFolder, strangerProject } from './project.js';
 
 const TEST_TOOLS = ['vitest@3.2.7', '@sinonjs/fake-timers@15'];
@@ -47,10 +48,7 @@ describe('the package of the client alone', function () {
     expect(code, talk).to.equal(0);
     folder = strangerProject('client', { type: 'module' });
     const file = join(packed, readdirSync(packed)[0]!);
-    if (!(await installInto(folder, [file], { scripts: false }))) {
-      console.log('      no registry answers: the package cannot be installed');
-      this.skip();
-    }
+    if (!(await installInto(folder, [file], { scripts: false }))) skip(this, 'the npm registry is not reachable');
     installed = Object.keys(JSON.parse(readFileSync(join(folder, 'package-lock.json'), 'utf8')).packages).slice(1);
     expect(await installInto(folder, TEST_TOOLS, { scripts: false })).to.equal(true);
     server = await MemorySeqServer.start();

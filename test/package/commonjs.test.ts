@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
 import { blocksOf } from '../harness/blocks.js';
+import { skip } from '../harness/skip.js';
 import { packedPackage } from './installation.js';
 import { installInto, run, strangerProject } from './project.js';
 
@@ -49,8 +50,7 @@ describe('the package in a CommonJS project', function () {
       scripts: false,
     });
     if (isInstalled) return;
-    console.log('      no registry answers: other compilers and Jest cannot be had');
-    this.skip();
+    skip(this, 'the npm registry is not reachable');
   });
 
   for (const { version, compiler } of [

@@ -6,6 +6,7 @@ import { DEFAULT_PORT } from '../../src/cli/connection.js';
 import { DEFAULT_HTTP_PORT, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type Block, blocksOf } from '../harness/blocks.js';
+import { skip } from '../harness/skip.js';
 import { installation, type Installation } from './installation.js';
 import type { Outcome } from './project.js';
 
@@ -56,8 +57,10 @@ describe('the blocks of the documents', function () {
     it(`run: ${block.page}:${block.line}`, async function () {
       // Every other command of a block comes with the package, or with a shell.
       const tools = block.text.match(/(?<=^ *)(curl|redis-cli)(?= )/gm) ?? [];
-      if (tools.some((tool) => spawnSync(tool, ['--version']).error !== undefined)) this.skip();
-      if (block.language === 'python' && spawnSync('python3', ['--version']).status !== 0) this.skip();
+      if (tools.some((tool) => spawnSync(tool, ['--version']).error !== undefined))
+        skip(this, `the block needs ${tools.join(' and ')}`);
+      if (block.language === 'python' && spawnSync('python3', ['--version']).status !== 0)
+        skip(this, 'python3 is not installed');
       const { code, out, talk } = await runBlock(block);
       expect(code, `${block.text}\n--- it said:\n${out}${talk}`).to.equal(0);
     });

@@ -3,6 +3,7 @@ import { join, relative, sep } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
 import { packedPackage } from './installation.js';
 import { installInto, type Outcome, run, startCluster, strangerFolder, strangerProject } from './project.js';
 
@@ -19,10 +20,7 @@ describe('a fresh clone', function () {
   let clone: string;
 
   before(async function () {
-    if (!existsSync(join(projectRoot, '.git'))) {
-      console.log('      not a git repository: nothing to clone');
-      this.skip();
-    }
+    if (!existsSync(join(projectRoot, '.git'))) skip(this, 'this is not a Git clone');
     clone = strangerFolder('clone');
     const { code, talk } = await run('git', ['clone', '--quiet', projectRoot, clone], { folder: clone });
     expect(code, talk).to.equal(0);
@@ -53,10 +51,8 @@ describe('a fresh clone', function () {
 
   it('can be installed by its git address, with what npm pack has, and serves', async function () {
     const project = strangerProject('git', { type: 'module' });
-    if (!(await installInto(project, [`git+${pathToFileURL(clone).href}`], { scripts: true }))) {
-      console.log('      no registry answers: what the build needs cannot be had');
-      this.skip();
-    }
+    if (!(await installInto(project, [`git+${pathToFileURL(clone).href}`], { scripts: true })))
+      skip(this, 'the npm registry is not reachable');
     const installed = join(project, 'node_modules', 'seqsvr');
     const files = readdirSync(installed, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
     const paths = files.map((entry) => relative(installed, join(entry.parentPath, entry.name)).replaceAll(sep, '/'));

@@ -6,6 +6,7 @@ import { expect } from 'chai';
 import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type DevCluster, startDevCluster } from '../harness/cluster/dev-cluster.js';
+import { skip } from '../harness/skip.js';
 import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
 
 /** Where a gRPC server or client of ours is real. */
@@ -53,7 +54,7 @@ describe('with a grpc-js that has different internals', function () {
   let cluster: DevCluster | undefined;
 
   before(function () {
-    if (!existsSync(join(projectRoot, 'dist', 'src', 'cli', 'main.js'))) this.skip();
+    if (!existsSync(join(projectRoot, 'dist', 'src', 'cli', 'main.js'))) skip(this, 'the program is not built');
     fixture = new UnknownGrpcFixture();
   });
   after(async () => {

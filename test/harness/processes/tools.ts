@@ -3,6 +3,7 @@ import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import type { Context } from 'mocha';
 import { projectRoot } from '../project-root.js';
+import { skip } from '../skip.js';
 
 const COMMAND_LIMIT_MS = 60_000;
 
@@ -15,8 +16,7 @@ export interface Said {
 /** Skips the test, with a word on the console, where the tool is not in PATH: `.ci/install` installs all of them. */
 export function need(context: Context, tool: string): void {
   if (hasTool(tool)) return;
-  console.log(`      ${tool} is not installed here, so this is not checked`);
-  context.skip();
+  skip(context, `${tool} is not installed`);
 }
 
 export function hasTool(tool: string): boolean {

@@ -3,11 +3,12 @@ import { expect } from 'chai';
 import { type Instant, parseUptimeMs, CachedUptime, uptimeMs, WholeSecondUptime } from '../../../src/base/clock.js';
 import { clockJumps } from '../../../src/model/clock-jump.js';
 import { longestMs, shortestMs } from '../../../src/model/lease.js';
+import { skip } from '../../harness/skip.js';
 
 describe('uptime', () => {
   it('tells what the system tells', function () {
     // Elsewhere only differences mean anything.
-    if (process.platform !== 'linux') this.skip();
+    if (process.platform !== 'linux') skip(this, 'the test needs Linux');
     const before = systemTells();
     const now = uptimeMs(performance.now());
     expect(now).to.be.at.least(before);

@@ -15,6 +15,7 @@ import {
   Settings,
   writeContexts,
 } from '../../../src/cli/contexts.js';
+import { skip } from '../../harness/skip.js';
 
 describe('contexts', () => {
   let home: string;
@@ -57,7 +58,7 @@ describe('contexts', () => {
 
   it('are none for a user that the system does not know, and for one that was left the home of another', function () {
     // Only root can become one.
-    if (process.getuid?.() !== 0) this.skip();
+    if (process.getuid?.() !== 0) skip(this, 'switching to another user needs root');
     write('contexts: {}\n');
     chmodSync(home, 0o700);
     const module = new URL('../../../src/cli/contexts.js', import.meta.url).href;

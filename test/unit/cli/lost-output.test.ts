@@ -3,6 +3,7 @@ import { closeSync, existsSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../../harness/project-root.js';
+import { skip } from '../../harness/skip.js';
 
 /** A device that takes nothing, as a full disk does. Linux has it. */
 const FULL = '/dev/full';
@@ -10,7 +11,7 @@ const FULL = '/dev/full';
 describe('a command whose output cannot be written', function () {
   this.timeout(30_000);
   before(function () {
-    if (!existsSync(FULL)) this.skip();
+    if (!existsSync(FULL)) skip(this, `this system has no ${FULL}`);
   });
 
   function run(args: readonly string[], stream: 'stdout' | 'stderr') {

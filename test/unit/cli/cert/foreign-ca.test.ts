@@ -9,6 +9,7 @@ import { readPemFile } from '../../../../src/daemon/tls-files.js';
 import { usableMaterial } from '../../../../src/rpc/auth/tls-material.js';
 import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
 import { errorOf } from '../../rpc/fixture.js';
+import { skip } from '../../../harness/skip.js';
 
 interface Made {
   readonly subject?: string;
@@ -22,7 +23,7 @@ describe('certificates of another PKI', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-foreign-'));
   after(() => rmSync(folder, { recursive: true }));
   before(function () {
-    if (spawnSync('openssl', ['version']).error !== undefined) this.skip();
+    if (spawnSync('openssl', ['version']).error !== undefined) skip(this, 'openssl is not installed');
   });
   const at = (name: string): string => join(folder, name);
   const read = (name: string): string => readPemFile(at(name));

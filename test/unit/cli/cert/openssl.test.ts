@@ -10,6 +10,7 @@ import { tryHandshake } from '../../../../src/cli/cert/handshake.js';
 import { readPemFile } from '../../../../src/daemon/tls-files.js';
 import { DAY_MS, nowMs } from '../../../harness/fixtures/certificates.js';
 import { errorOf } from '../../rpc/fixture.js';
+import { skip } from '../../../harness/skip.js';
 
 const validity = { fromMs: nowMs - DAY_MS, toMs: nowMs + DAY_MS };
 
@@ -18,8 +19,7 @@ describe('certificate interoperability with OpenSSL', () => {
   after(() => rmSync(folder, { recursive: true }));
   before(function () {
     if (spawnSync('openssl', ['version']).error === undefined) return;
-    console.log('      without openssl this is not checked');
-    this.skip();
+    skip(this, 'openssl is not installed');
   });
   const openssl = (...args: readonly string[]): string =>
     execFileSync('openssl', args, { cwd: folder, encoding: 'utf8', stdio: 'pipe' });

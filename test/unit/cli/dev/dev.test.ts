@@ -8,6 +8,7 @@ import { isAlive, identityOf, type ProcessIdentity } from '../../../../src/cli/d
 import { type DevCluster, startDevCluster } from '../../../harness/cluster/dev-cluster.js';
 import { freePort } from '../../../harness/ports.js';
 import { untilTrue } from '../../../harness/until.js';
+import { skip } from '../../../harness/skip.js';
 
 /** The compiled program: what users run, and what the supervisor gives to its children. */
 const MAIN = resolve('dist/src/cli/main.js');
@@ -19,7 +20,7 @@ describe('seqsvr dev', function () {
   const started: DevCluster[] = [];
 
   before(async function () {
-    if (!existsSync(MAIN)) this.skip();
+    if (!existsSync(MAIN)) skip(this, 'the program is not built');
     data = mkdtempSync(join(tmpdir(), 'seqsvr-dev-'));
     port = await freePort();
   });

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { isAlive, identityOf, PidFile } from '../../../../src/cli/dev/pid-file.js';
+import { skip } from '../../../harness/skip.js';
 
 describe('pid file', () => {
   let folder = '';
@@ -62,7 +63,7 @@ describe('pid file', () => {
 
   it('takes over when the pid was given to another process since', function () {
     const pid = living();
-    if (identityOf(pid).startedAt === '') this.skip();
+    if (identityOf(pid).startedAt === '') skip(this, 'this system does not report when a process started');
     writeFileSync(path, JSON.stringify({ pid, startedAt: 'before that', children: [] }));
     expect(PidFile.acquire(path).orphans).to.deep.equal([]);
   });

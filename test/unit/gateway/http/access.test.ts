@@ -24,6 +24,7 @@ import { backendTo } from '../../../harness/fixtures/backend.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { ca, leaf, strangers, today, yesterday } from '../../../harness/fixtures/certificates.js';
 import { untilTrue } from '../../../harness/until.js';
+import { skip } from '../../../harness/skip.js';
 import type { Reply } from './client.js';
 
 const TOKENS: Readonly<Record<string, Principal>> = {
@@ -303,7 +304,7 @@ describe('the HTTP gateway with TLS', () => {
 
   it('answers curl with --cert and --key, and curl with a token', async function () {
     const curl = async (args: readonly string[]): Promise<string> => (await promisify(execFile)('curl', args)).stdout;
-    if ((await curl(['--version']).catch(() => undefined)) === undefined) this.skip();
+    if ((await curl(['--version']).catch(() => undefined)) === undefined) skip(this, 'curl is not installed');
     const folder = await mkdtemp(join(tmpdir(), 'seqsvr-curl-'));
     const file = (name: string): string => join(folder, name);
     await Promise.all([

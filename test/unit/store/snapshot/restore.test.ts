@@ -9,6 +9,7 @@ import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { GENERATION } from '../../../harness/fixtures/store.js';
 import { errorOf, fail, TestFolder } from '../storage/disk.js';
+import { skip } from '../../../harness/skip.js';
 import { usedCluster } from './fixture.js';
 
 const CLUSTER = 'd'.repeat(32);
@@ -64,7 +65,7 @@ describe('restoreStores', () => {
 
   it('says that a volume of its own is none to be made anew', async function () {
     // A mount that every Linux has; what is in it is not looked at.
-    if (process.platform !== 'linux') this.skip();
+    if (process.platform !== 'linux') skip(this, 'the test needs Linux');
     expect(await errorOf(restoreStores(options({ folder: '/proc' })))).to.match(
       /is a volume of its own: choose a new folder in it/,
     );
