@@ -5,7 +5,7 @@ import { addPassedCase, passedCasesOf } from '../harness/passed-cases.js';
 import type { Attack } from './attack.js';
 import { ATTACKS } from './attacks/all.js';
 import { type Front, playNeighbours } from './neighbours/neighbours.js';
-import { BOUNDS, NEWCOMER_MAX_MS, siege, type SiegeReport, type Terms, type Victim } from './siege.js';
+import { BOUNDS, formsOf, NEWCOMER_MAX_MS, siege, type SiegeReport, type Terms, type Victim } from './siege.js';
 
 const SECONDS = 10;
 const QUICK_SECONDS = 3;
@@ -26,7 +26,8 @@ times say little. '${NEIGHBOURS}' makes valid but wrong calls in every protocol,
   --seconds S  how long the good client is measured in each; ${SECONDS} unless given
   --seed N     the seed of the careless neighbour; random unless given
   --quick      ${QUICK_SECONDS} s each
-  --full       runs every attack whole. Otherwise an AllocSvr gets the light form of those that saturate two cores
+  --full       checks an AllocSvr's p99 at full size too. Every attack always runs at full size, but for those
+               that saturate two cores the p99 is otherwise checked in a second, light run
   --progress F records the attacks that were withstood in file F, and leaves out those that it has
   --list       names the attacks`;
 
@@ -63,7 +64,9 @@ async function main(args: readonly string[]): Promise<number> {
   const startMs = performance.now();
   const hasNeighbours = values.only?.split(',').includes(NEIGHBOURS) ?? true;
   const earlier = passedCasesOf(values.progress);
+  let count = 0;
   const attempt = async (name: string, run: () => Promise<boolean>): Promise<void> => {
+    count += 1;
     if (earlier.includes(name)) console.log(`${name} passed in an earlier run`);
     else if (await run()) addPassedCase(values.progress, name);
     else failed.push(name);
@@ -71,15 +74,14 @@ async function main(args: readonly string[]): Promise<number> {
   for (const [role, victim] of victims) {
     console.log(`\n${role}\n${HEAD}`);
     for (const attack of attacks) {
-      const isLight = role === 'alloc' && attack.light !== undefined && !values.full;
-      await attempt(`${attack.name} on ${role}`, () =>
-        stands(attack, { victim, durationMs: seconds * 1_000, isLight }),
-      );
+      for (const form of values.full ? [{ isLight: false, checksLatency: true }] : formsOf(attack, victim))
+        await attempt(`${attack.name}${form.isLight ? ', light' : ''} on ${role}`, () =>
+          stands(attack, { victim, durationMs: seconds * 1_000, ...form }),
+        );
     }
     if (hasNeighbours)
       await attempt(`${NEIGHBOURS} on ${role}`, () => standsNeighbour(victim, Number(values.seed), seconds * 1_000));
   }
-  const count = victims.length * (attacks.length + Number(hasNeighbours));
   const tookS = Math.round((performance.now() - startMs) / 1_000);
   console.log(
     `${count - failed.length} passed, ` +

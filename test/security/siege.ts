@@ -6,6 +6,7 @@ import { splitAddress } from '../../src/model/address.js';
 import { cpuMicrosOf } from '../harness/processes/process-figures.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { pause, until } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
 import type { Attack } from './attack.js';
 import { firstNumberMs, GoodClient, type GoodFigures } from './good-client.js';
 
@@ -28,7 +29,18 @@ export interface Terms {
   readonly victim: Victim;
   readonly durationMs: number;
   /** Runs the attack's light form. */
-  readonly isLight?: boolean;
+  readonly isLight: boolean;
+  /** Whether the good client's p99 must be within its bound. All other bounds always apply. */
+  readonly checksLatency: boolean;
+}
+
+/** Returns the runs of an attack. One is always at full size, and a light form takes over only the latency check. */
+export function formsOf({ light }: Attack, victim: Victim): Pick<Terms, 'isLight' | 'checksLatency'>[] {
+  if (light === undefined || victim !== 'alloc-1') return [{ isLight: false, checksLatency: true }];
+  return [
+    { isLight: false, checksLatency: false },
+    { isLight: true, checksLatency: true },
+  ];
 }
 
 /** What a siege came to. */
@@ -80,7 +92,8 @@ async function besiege(
     client,
     victim,
     durationMs,
-    isLight = false,
+    isLight,
+    checksLatency,
   }: Terms & { readonly cluster: TestCluster; readonly client: GoodClient },
 ): Promise<SiegeReport> {
   const abuser = await Abuser.start(attack, cluster.addressOf(victim), isLight ? 'light' : 'full');
@@ -103,11 +116,13 @@ async function besiege(
     const dead = names.filter((name) => !cluster.isRunning(name));
     const rssMib = dead.length > 0 ? Number.NaN : peakMib(cluster.pidOf(victim));
     const newcomerMs = typeof first === 'number' ? first : Number.POSITIVE_INFINITY;
+    // Every attack with a light form opens streams, and shows nothing unless one was opened.
+    const hasAttacked = attack.light === undefined ? Object.keys(tally).length > 0 : (tally['opened'] ?? 0) > 0;
     const problems = [
       ...dead.map((name) => `${name} ended with ${cluster.endOf(name)}: ${cluster.lastLines(name, 5)}`),
-      ...problemsOf({ victim, rssMib, good }),
+      ...problemsOf({ victim, checksLatency, rssMib, good }),
       ...(newcomerMs <= NEWCOMER_MAX_MS ? [] : [`a new client had no number within ${NEWCOMER_MAX_MS} ms: ${first}`]),
-      ...(Object.keys(tally).length > 0 ? [] : ['the abuser did nothing']),
+      ...(hasAttacked ? [] : ['the abuser did nothing']),
     ];
     return {
       attack: isLight ? `${attack.name}, light` : attack.name,
@@ -123,12 +138,15 @@ async function besiege(
   }
 }
 
-function problemsOf({
+/** Returns a sentence for each bound on the node's memory and the good client's calls that did not hold. */
+export function problemsOf({
   victim,
+  checksLatency,
   rssMib,
   good: { figures, wrongCount },
 }: {
   readonly victim: Victim;
+  readonly checksLatency: boolean;
   readonly rssMib: number;
   readonly good: GoodFigures;
 }): string[] {
@@ -136,7 +154,7 @@ function problemsOf({
   const p99Ms = figures.latency.percentileMs(0.99);
   return [
     ...(rssMib > bounds.rssMib ? [`${victim} took ${rssMib.toFixed(0)} MiB of at most ${bounds.rssMib}`] : []),
-    ...(figures.latency.count === 0 || p99Ms > bounds.p99Ms
+    ...(figures.latency.count === 0 || (checksLatency && p99Ms > bounds.p99Ms)
       ? [`the good client's p99 was ${p99Ms.toFixed(1)} ms of at most ${bounds.p99Ms}`]
       : []),
     ...(figures.failedCount + figures.unmadeCount > 0
@@ -145,7 +163,7 @@ function problemsOf({
             `(${JSON.stringify(Object.fromEntries(figures.failures))}), ${figures.unmadeCount} were never made`,
         ]
       : []),
-    ...(wrongCount > 0 ? [`${wrongCount} numbers of the good client were wrong`] : []),
+    ...(wrongCount > 0 ? [violation(`${wrongCount} numbers of the good client were wrong`)] : []),
   ];
 }
 

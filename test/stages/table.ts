@@ -16,7 +16,7 @@ const UNIT: Stage = {
       "the suites' own units",
       'harness/',
       'stages/',
-      ...['compat', 'conformance', 'linearizability', 'mutants', 'sim'].map((suite) => `${suite}/unit/`),
+      ...['compat', 'conformance', 'linearizability', 'mutants', 'security', 'sim'].map((suite) => `${suite}/unit/`),
     ),
   ],
 };
@@ -143,10 +143,7 @@ const RELEASE: readonly Stage[] = [
   {
     name: 'security',
     reads: ['test/security/', ...CLUSTER_PAGES],
-    serial: [
-      files('security/'),
-      ...['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`, { isResumable: true })),
-    ],
+    serial: ['alloc', 'gateway'].map((role) => script(`test:security --node ${role}`, { isResumable: true })),
   },
   { name: 'matrix', serial: [20, 22, 24].map((major) => script(`test:matrix ${major}`)) },
   {
