@@ -28,11 +28,8 @@ import { LARGE_SEQ } from './own-ceilings.js';
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);
 const UIDS_PER_SECTION = 100_000;
-/**
- * The uids that are called all the time, at most one in a section. With the keys they get about 1,300 calls a second.
- * Twice as many saturate two cores, and attempts then time out.
- */
-const BUSY_UIDS_MAX = 100;
+/** The uids that are called all the time, at most one in a section. */
+const BUSY_UIDS_MAX = 300;
 const BUSY_KEYS = 50;
 const QUIET_MS = 1_000;
 /** Of what must not be there, in the message of a failed test. */

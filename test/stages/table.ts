@@ -155,13 +155,14 @@ const RELEASE: readonly Stage[] = [
   {
     name: 'readers',
     reads: JEPSEN_FILES,
-    serial: ['table', 'load,control', 'trail,sends,chat,cost'].map((parts) => script(`readers --only ${parts}`)),
+    serial: ['table --load light', 'table --load full', 'load,control', 'trail,sends,chat,cost'].map((parts) =>
+      script(`readers --only ${parts}`),
+    ),
   },
-  // At its full size, ten nodes and the load saturate two cores, and drains then run out of time.
   {
     name: 'scale',
     reads: ['test/scale/', ...CLUSTER_PAGES],
-    serial: [script('scale:sets --uids 2500000 --keys 250000 --bits 30 --rate 7500', { limitMinutes: 60 })],
+    serial: [script('scale:sets', { limitMinutes: 60 })],
   },
   {
     name: 'mistakes',

@@ -3,14 +3,32 @@ import { type Counter, SeqClient } from '../../../src/client/client.js';
 import { pause, until } from '../../harness/until.js';
 import { checkNoneMissed } from '../../harness/violation.js';
 
-/**
- * Six nodes and their clients share one machine. With 1,000 inboxes and 500 writes a second, two cores are saturated
- * before any section moves, and with 100 writes a second during a drain. The times then show the wait for a core.
- */
-export const INBOX_COUNT = 250;
-const WRITES_PER_SECOND = 40;
-/** Spreads the inboxes over the default range of uids, and so over all AllocSvrs. */
+export interface InboxLoad {
+  readonly inboxCount: number;
+  readonly writesPerSecond: number;
+  readonly idleReadsPerSecond: number;
+  /** Whether a wait beyond its goal fails the run. Missed records, errors and exits always do. */
+  readonly checksLatency: boolean;
+}
+
+/** Six nodes and their clients saturate two cores with this load, so its times show the wait for a core. */
+export const FULL_LOAD: InboxLoad = {
+  inboxCount: 1_000,
+  writesPerSecond: 500,
+  idleReadsPerSecond: 100,
+  checksLatency: false,
+};
+export const LIGHT_LOAD: InboxLoad = {
+  inboxCount: 250,
+  writesPerSecond: 40,
+  idleReadsPerSecond: 40,
+  checksLatency: true,
+};
+
+/** Spreads the inboxes of either load over the default range of uids, and so over all AllocSvrs. */
 const UID_STEP = 16_000_000;
+/** Beyond this uid the inboxes start over, one section further. */
+const UID_SPAN = LIGHT_LOAD.inboxCount * UID_STEP - 100_000;
 const INSERT_MAX_MS = 30;
 const CATCH_UP_LIMIT_MS = 90_000;
 
@@ -27,12 +45,12 @@ export interface Delivery {
 
 /** Even inboxes are uids, and odd ones are keys. Each `family` is as many more counters in the same sections. */
 export function inboxAt(client: SeqClient, index: number, family = 0): Counter {
-  return index % 2 === 0 ? client.uid(index * UID_STEP + family) : client.key(`inbox/${family}/${index}`);
+  return index % 2 === 0 ? client.uid(uidBeside(index, family)) : client.key(`inbox/${family}/${index}`);
 }
 
 /** Returns a uid in the section of an inbox. `slot` is below 100,000. */
 export function uidBeside(index: number, slot: number): number {
-  return index * UID_STEP + slot;
+  return ((index * UID_STEP) % UID_SPAN) + slot;
 }
 
 /** Calls `act` so many times a second until `during` ends, however long the calls take. Then waits for them. */
@@ -58,6 +76,7 @@ export async function atRate(
  * default options.
  */
 export class Inboxes {
+  readonly load: InboxLoad;
   readonly writing: SeqClient;
   /** Records whose write returned, and which a reader passed without getting them. */
   missedCount = 0;
@@ -66,9 +85,10 @@ export class Inboxes {
   /** The records whose write has returned since the last catchUp(). */
   readonly #written: Delivery[] = [];
 
-  constructor(endpoints: readonly string[]) {
+  constructor(endpoints: readonly string[], load: InboxLoad) {
+    this.load = load;
     this.writing = SeqClient.lazy({ endpoints });
-    this.#readers = [new Follower(endpoints, 'readAtMs'), new Follower(endpoints, 'shownAtMs')];
+    this.#readers = [new Follower(endpoints, load, 'readAtMs'), new Follower(endpoints, load, 'shownAtMs')];
   }
 
   /** Makes a record visible to the readers. */
@@ -99,7 +119,8 @@ export class Inboxes {
 
   /** Sends to random inboxes until `during` ends, and returns those records. */
   async sendDuring(during: () => Promise<unknown>): Promise<Delivery[]> {
-    await atRate(WRITES_PER_SECOND, during, () => this.send(Math.floor(Math.random() * INBOX_COUNT)));
+    const { writesPerSecond, inboxCount } = this.load;
+    await atRate(writesPerSecond, during, () => this.send(Math.floor(Math.random() * inboxCount)));
     return this.catchUp();
   }
 
@@ -122,12 +143,14 @@ export class Inboxes {
 }
 
 class Follower {
-  readonly cursors = Array.from({ length: INBOX_COUNT }, () => 0n);
-  readonly unread = Array.from({ length: INBOX_COUNT }, () => new Set<Delivery>());
+  readonly cursors: bigint[];
+  readonly unread: Set<Delivery>[];
   readonly #client: SeqClient;
   readonly #following: Promise<void>;
 
-  constructor(endpoints: readonly string[], field: 'readAtMs' | 'shownAtMs') {
+  constructor(endpoints: readonly string[], { inboxCount }: InboxLoad, field: 'readAtMs' | 'shownAtMs') {
+    this.cursors = Array.from({ length: inboxCount }, () => 0n);
+    this.unread = this.cursors.map(() => new Set());
     this.#client = SeqClient.lazy({ endpoints });
     this.#following = this.#follow(field);
   }

@@ -5,6 +5,7 @@ import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
 import { checkNoneMissed } from '../../harness/violation.js';
 import { compareChats } from './chat.js';
+import { FULL_LOAD, LIGHT_LOAD } from './inboxes.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
 import { compareSends } from './sends.js';
 import { connect, COUNTER_COUNT, startCluster } from './service.js';
@@ -23,6 +24,9 @@ drains and pauses; the same with plain next
       sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
       chat                    examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
+  --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
+                          ${LIGHT_LOAD.writesPerSecond} writes a second, and all other checks also to the full one, \
+${FULL_LOAD.writesPerSecond}
   --records N             the least number of records in the load (default 1000000)
   --write-timeout-ms N    the cluster's write timeout (default ${DEFAULT_WRITE_TIMEOUT_MS})
   --seconds N             the length of each timed measurement (default 5)
@@ -135,12 +139,13 @@ async function main(): Promise<void> {
       only: { type: 'string', default: ['table', ...Object.keys(PARTS)].join() },
       'write-timeout-ms': { type: 'string', default: String(DEFAULT_WRITE_TIMEOUT_MS) },
       seconds: { type: 'string', default: '5' },
+      load: { type: 'string' },
       seed: { type: 'string', default: '1' },
       help: { type: 'boolean', default: false },
     },
   });
   if (values.help) return console.log(USAGE);
-  const whole = (flag: Exclude<keyof typeof values, 'help'>): number =>
+  const whole = (flag: Exclude<keyof typeof values, 'help' | 'load'>): number =>
     /^[1-9]\d*$/.test(values[flag])
       ? Number(values[flag])
       : refuse(`--${flag} must be a positive whole number, got '${values[flag]}'`);
@@ -155,8 +160,19 @@ async function main(): Promise<void> {
   const parts = names
     .filter((name) => !rows.includes(name))
     .map((name) => PARTS[name] ?? refuse(`--only has no part called '${name}'`));
+  const loads = Object.entries({ light: LIGHT_LOAD, full: FULL_LOAD }).filter(
+    ([name]) => name === (values.load ?? name),
+  );
+  if (loads.length === 0) refuse(`--load must be light or full, got '${values.load}'`);
+  const stableAfterMs = stableAfterMsOf(settings);
   if (rows.length > 0)
-    parts.unshift(() => measureStalls(rows, { ...settings, stableAfterMs: stableAfterMsOf(settings) }));
+    parts.unshift(
+      ...loads.map(
+        ([, load]) =>
+          () =>
+            measureStalls(rows, { ...settings, stableAfterMs, load }),
+      ),
+    );
   for (const part of parts) if (!(await part(settings))) process.exitCode = 1;
 }
 

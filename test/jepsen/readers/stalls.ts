@@ -2,7 +2,7 @@ import { RolledBack, SeqClient, SeqError } from '../../../src/client/client.js';
 import { TestCluster } from '../../harness/cluster/cluster.js';
 import { Proxy } from '../../harness/network/proxy.js';
 import { pause, until } from '../../harness/until.js';
-import { atRate, type Delivery, INBOX_COUNT, inboxAt, Inboxes, uidBeside } from './inboxes.js';
+import { atRate, type Delivery, inboxAt, Inboxes, type InboxLoad, uidBeside } from './inboxes.js';
 import { writeTimeoutConfig } from './service.js';
 import { quantileOf } from './trail.js';
 
@@ -13,7 +13,6 @@ const TAIL_MS = 1_000;
 const WAIT_LIMIT_MS = 60_000;
 /** The other counters of inboxAt(). */
 const [IDLE_FAMILY, UNREAD_FAMILY] = [1, 2];
-const IDLE_READS_PER_SECOND = 40;
 const EVENTS_PER_SECOND = 200;
 const PLAIN_PER_SECOND = 30_000;
 const PLAIN_PER_CALL = 300;
@@ -33,7 +32,7 @@ export interface Scene {
 /** Each part prints its rows of the table. */
 export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   async quiet({ inboxes }) {
-    printTimes('Nothing happens', readTimes(await inboxes.sendDuring(() => pause(3 * TAIL_MS))));
+    printTimes(inboxes, 'Nothing happens', readTimes(await inboxes.sendDuring(() => pause(3 * TAIL_MS))));
   },
 
   async moves(scene) {
@@ -63,7 +62,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       if ((await writing.catch((error: unknown) => error)) !== cause)
         throw new Error('write did not reject with the cause of the rollback');
     });
-    printTimes('The message after a rollback', timesMs);
+    printTimes(inboxes, 'The message after a rollback', timesMs);
   },
 
   async abort({ cluster, inboxes }) {
@@ -77,11 +76,11 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       if (inbox % 4 < 2) setImmediate(() => request.abort());
       await inboxAt(inboxes.writing, inbox).write(store, { signal: request.signal }).catch(allow('ABORTED'));
     });
-    printTimes("The message after a request's signal fired", aborted);
+    printTimes(inboxes, "The message after a request's signal fired", aborted);
 
     const client = await SeqClient.connect({ endpoints: cluster.endpoints });
     const storing = new Set<number>();
-    const writes = everyInbox((inbox) => {
+    const writes = everyInbox(inboxes, (inbox) => {
       const store = async (seq: bigint, signal: AbortSignal): Promise<void> => {
         storing.add(inbox);
         await new Promise((resolve) => signal.addEventListener('abort', resolve));
@@ -90,9 +89,10 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       };
       return inboxAt(client, inbox).write(store).catch(allow('CLOSED'));
     });
-    await until('every write is storing', WAIT_LIMIT_MS, () => storing.size === INBOX_COUNT || undefined);
+    await until('every write is storing', WAIT_LIMIT_MS, () => storing.size === inboxes.load.inboxCount || undefined);
     await Promise.all([client.close(), writes]);
     printTimes(
+      inboxes,
       'The message after a client was closed during a write',
       await measureNextMessage(inboxes, () => Promise.resolve()),
     );
@@ -103,7 +103,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     await using reading = await SeqClient.connect({ endpoints: cluster.endpoints });
     // The plain numbers go to random neighbours of the inboxes, so hardly any counter gets two.
     const neighbour = (): number =>
-      uidBeside(Math.floor(Math.random() * INBOX_COUNT), 10 + Math.floor(Math.random() * 99_000));
+      uidBeside(Math.floor(Math.random() * inboxes.load.inboxCount), 10 + Math.floor(Math.random() * 99_000));
     const timesMs: number[] = [];
     const readFirst = async (inbox: number): Promise<void> => {
       const seq = await inboxAt(inboxes.writing, inbox, UNREAD_FAMILY).write(() => undefined);
@@ -116,7 +116,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     await atRate(
       PLAIN_PER_SECOND / PLAIN_PER_CALL,
       // The readers begin once the owners have as many plain numbers to remember as they will ever have.
-      () => pause(stableAfterMs).then(() => eachInTurn(readFirst)),
+      () => pause(stableAfterMs).then(() => eachInTurn(inboxes, readFirst)),
       async () => {
         const results = await plain.nextMany(Array.from({ length: PLAIN_PER_CALL }, neighbour));
         plainCount += results.filter((result) => typeof result === 'bigint').length;
@@ -125,13 +125,14 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     const rate = Math.round((1000 * plainCount) / (performance.now() - startMs));
     const waitCount = timesMs.filter((ms) => ms > GOAL_MS).length;
     const row = `A first reader beside ${rate.toLocaleString('en')} plain numbers a second`;
-    printRow(row, `${waitCount} of ${timesMs.length} wait`, 'under 1 in 100', waitCount < timesMs.length / 100);
+    const isMet = inboxes.load.checksLatency ? waitCount < timesMs.length / 100 : undefined;
+    printRow(row, `${waitCount} of ${timesMs.length} wait`, 'under 1 in 100', isMet);
   },
 
   async dead({ inboxes, stableAfterMs }) {
     // To its owner, a dead writer is a reservation that is never settled.
-    await everyInbox((inbox) => inboxAt(inboxes.writing, inbox).reserve());
-    printShown('Behind a dead writer', await inboxes.sendDuring(() => pause(stableAfterMs / 2)), 0);
+    await everyInbox(inboxes, (inbox) => inboxAt(inboxes.writing, inbox).reserve());
+    printShown(inboxes, 'Behind a dead writer', await inboxes.sendDuring(() => pause(stableAfterMs / 2)), 0);
   },
 
   async crash(scene) {
@@ -139,7 +140,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     const victim = inboxes.writing.owner(0)!.id;
     const heir = cluster.allocNames.find((name) => name !== victim)!;
     const isVictims = Array.from(
-      { length: INBOX_COUNT },
+      { length: inboxes.load.inboxCount },
       (_, inbox) => inbox % 2 === 0 && inboxes.writing.owner(uidBeside(inbox, 0))?.id === victim,
     );
     let takeoverAtMs = 0;
@@ -157,6 +158,7 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       await pause(stableAfterMs / 4);
     });
     printShown(
+      inboxes,
       'After kill -9 of the owner, from the takeover',
       deliveries.filter(({ inbox }) => isVictims[inbox]),
       takeoverAtMs,
@@ -167,8 +169,8 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
   async group({ inboxes }) {
     let storeCount = 0;
     for (let message = 0; message < GROUP_MESSAGE_COUNT; message++) {
-      // 7 is coprime to INBOX_COUNT, so the members are distinct.
-      const members = Array.from({ length: GROUP_SIZE }, (_, at) => (message + 7 * at) % INBOX_COUNT);
+      // 7 is coprime to the number of inboxes, so the members are distinct.
+      const members = Array.from({ length: GROUP_SIZE }, (_, at) => (message + 7 * at) % inboxes.load.inboxCount);
       let deliveries: Delivery[] = [];
       const counters = members.map((inbox) => inboxAt(inboxes.writing, inbox));
       await inboxes.writing.writeMany(counters, (seqs) => {
@@ -187,29 +189,33 @@ export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
       '1 and 2',
       transactions === 1 && Math.round(trips) === 2,
     );
-    printTimes(`${row}, until each is read`, timesMs);
+    printTimes(inboxes, `${row}, until each is read`, timesMs);
   },
 };
 
 /** Prints the rows of the named parts, and returns whether the readers got every record. */
 export async function measureStalls(
   names: readonly string[],
-  settings: { writeTimeoutMs: number; stableAfterMs: number },
+  settings: { writeTimeoutMs: number; stableAfterMs: number; load: InboxLoad },
 ): Promise<boolean> {
   const cluster = await TestCluster.start({ storeConfig: writeTimeoutConfig(settings.writeTimeoutMs) });
   let isGood = false;
   try {
-    await using inboxes = new Inboxes(cluster.endpoints);
-    await everyInbox((inbox) =>
+    await using inboxes = new Inboxes(cluster.endpoints, settings.load);
+    await everyInbox(inboxes, (inbox) =>
       Promise.all([inboxes.send(inbox), inboxAt(inboxes.writing, inbox, IDLE_FAMILY).write(() => undefined)]),
     );
     await inboxes.catchUp();
     const scene = { cluster, inboxes, stableAfterMs: settings.stableAfterMs };
     console.log(
-      `3 AllocSvrs, ${INBOX_COUNT} followed counters, a write timeout of ${settings.writeTimeoutMs / 1000} s\n`,
+      `3 AllocSvrs, ${inboxes.load.inboxCount} followed counters, a write timeout of ${settings.writeTimeoutMs / 1000} s\n`,
     );
     console.log('| from commit to the reader | 99th percentile | goal | |\n|---|---|---|---|');
-    for (const name of names) await STALLS[name]!(scene);
+    for (const name of names) {
+      await STALLS[name]!(scene);
+      const ended = [...cluster.storeNames, ...cluster.allocNames].find((node) => !cluster.isRunning(node));
+      if (ended !== undefined) throw new Error(`${ended} ended during '${name}': ${cluster.lastLines(ended, 5)}`);
+    }
     console.log(`\n${inboxes.missedCount} of these records missed, ${inboxes.failedCount} writes failed\n`);
     isGood = inboxes.missedCount === 0;
     return isGood;
@@ -224,18 +230,21 @@ async function measureMove({ cluster, inboxes }: Scene, name: string, move: () =
   const idleMs: number[] = [];
   const readIdle = async (count: number): Promise<void> => {
     const startMs = performance.now();
-    const inbox = inboxAt(device, (count * 7) % INBOX_COUNT, IDLE_FAMILY);
+    const inbox = inboxAt(device, (count * 7) % inboxes.load.inboxCount, IDLE_FAMILY);
     // A call that fails is repeated, and its time counts.
     await until('an idle inbox is read', WAIT_LIMIT_MS, () => inbox.stable({ after: 0n, waitMs: WAIT_LIMIT_MS }));
     idleMs.push(performance.now() - startMs);
   };
+  const failedBefore = inboxes.failedCount;
   const moving = move().then(() => pause(TAIL_MS));
   const [deliveries] = await Promise.all([
     inboxes.sendDuring(() => moving),
-    atRate(IDLE_READS_PER_SECOND, () => moving, readIdle),
+    atRate(inboxes.load.idleReadsPerSecond, () => moving, readIdle),
   ]);
-  printTimes(name, readTimes(deliveries));
-  printTimes(`${name}: the history of an idle inbox`, idleMs);
+  printTimes(inboxes, name, readTimes(deliveries));
+  printTimes(inboxes, `${name}: the history of an idle inbox`, idleMs);
+  const failedCount = inboxes.failedCount - failedBefore;
+  if (failedCount > 0) printRow(`${name}: failed writes`, `${failedCount}`, '0', false);
 }
 
 /** Times a message to a group behind a slow network, as a multiple of the time of one request. */
@@ -248,7 +257,7 @@ async function measureRoundTrips(): Promise<number> {
   const cluster = await TestCluster.start({ stores: 1, allocs: 2, placeOf, front: (_, route) => proxy.open(route) });
   try {
     await using client = await SeqClient.connect({ endpoints: cluster.endpoints });
-    const group = Array.from({ length: GROUP_SIZE }, (_, at) => inboxAt(client, (7 * at) % INBOX_COUNT));
+    const group = Array.from({ length: GROUP_SIZE }, (_, at) => inboxAt(client, at));
     const send = (): Promise<unknown> => client.writeMany(group, () => undefined);
     await send();
     proxy.apply({ delayMs: { min: NETWORK_DELAY_MS, max: NETWORK_DELAY_MS } });
@@ -271,16 +280,16 @@ async function shortestOfThree(call: () => Promise<unknown>): Promise<number> {
 
 /** Lets `event` happen once to each inbox, and times the message that follows it. */
 async function measureNextMessage(inboxes: Inboxes, event: (inbox: number) => Promise<unknown>): Promise<number[]> {
-  await eachInTurn((inbox) => event(inbox).then(() => inboxes.send(inbox)));
+  await eachInTurn(inboxes, (inbox) => event(inbox).then(() => inboxes.send(inbox)));
   return readTimes(await inboxes.catchUp());
 }
 
-function everyInbox(act: (inbox: number) => Promise<unknown>): Promise<unknown> {
-  return Promise.all(Array.from({ length: INBOX_COUNT }, (_, inbox) => act(inbox)));
+function everyInbox(inboxes: Inboxes, act: (inbox: number) => Promise<unknown>): Promise<unknown> {
+  return Promise.all(Array.from({ length: inboxes.load.inboxCount }, (_, inbox) => act(inbox)));
 }
 
-function eachInTurn(act: (inbox: number) => Promise<unknown>): Promise<unknown> {
-  return everyInbox((inbox) => pause((1000 * inbox) / EVENTS_PER_SECOND).then(() => act(inbox)));
+function eachInTurn(inboxes: Inboxes, act: (inbox: number) => Promise<unknown>): Promise<unknown> {
+  return everyInbox(inboxes, (inbox) => pause((1000 * inbox) / EVENTS_PER_SECOND).then(() => act(inbox)));
 }
 
 function allow(code: SeqError['code']): (error: unknown) => void {
@@ -298,27 +307,29 @@ function readTimes(deliveries: readonly Delivery[]): number[] {
   return deliveries.map(({ committedAtMs, readAtMs = Number.POSITIVE_INFINITY }) => readAtMs - committedAtMs);
 }
 
-function printShown(name: string, deliveries: readonly Delivery[], fromMs: number): void {
+function printShown(inboxes: Inboxes, name: string, deliveries: readonly Delivery[], fromMs: number): void {
   const timeOf = ({ committedAtMs, shownAtMs = Number.POSITIVE_INFINITY }: Delivery): number =>
     shownAtMs - Math.max(committedAtMs, fromMs);
-  printTimes(`${name}: shown`, deliveries.map(timeOf));
+  printTimes(inboxes, `${name}: shown`, deliveries.map(timeOf));
   console.log(
     `| ${name}: the saved cursor | ${(quantileOf(readTimes(deliveries), 0.99) / 1000).toFixed(1)} ` +
       's after the commit | it may trail | |',
   );
 }
 
-function printTimes(name: string, timesMs: readonly number[]): void {
+function printTimes(inboxes: Inboxes, name: string, timesMs: readonly number[]): void {
   const [p99, longest] = [quantileOf(timesMs, 0.99), quantileOf(timesMs, 1)];
   printRow(
     name,
     `${p99.toFixed(0)} ms (longest of ${timesMs.length}: ${longest.toFixed(0)} ms)`,
     `${GOAL_MS} ms`,
-    p99 <= GOAL_MS,
+    inboxes.load.checksLatency ? p99 <= GOAL_MS : undefined,
   );
 }
 
-function printRow(name: string, result: string, goal: string, isMet: boolean): void {
+/** `isMet` is `undefined` if the goal does not apply to this load. */
+function printRow(name: string, result: string, goal: string, isMet: boolean | undefined): void {
+  if (isMet === undefined) return console.log(`| ${name} | ${result} | none at this load | |`);
   console.log(`| ${name} | ${result} | ${goal} | ${isMet ? 'met' : 'NOT MET'} |`);
   if (!isMet) process.exitCode = 1;
 }
