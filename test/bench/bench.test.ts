@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import { closedLoop } from './clients/closed-loop.js';
 import { parseWrk } from './clients/generators.js';
+import { checkGuards, GUARDS, isGuarded } from './guards.js';
 import { SYSTEMS } from './loads.js';
 import { parseOptions, PARTS } from './options.js';
 import { costsOf, report } from './report.js';
@@ -29,6 +30,25 @@ describe('bench', () => {
       '## Guards',
       "| 50 × 1: server CPU over Redis' with `WAIT` | ≤ 0.9 | 2 | no |",
     ]);
+  });
+
+  for (const { measure, relation, bound, figure, cell, per } of GUARDS)
+    it(`breaks the guard "${measure}" 1 % beyond its bound, but not 1 % within`, () => {
+      const holdsAt = (factor: number) => {
+        const results = new Results();
+        results.add(cell, { [figure]: factor * bound * (typeof per === 'number' ? per : 7) });
+        if (typeof per !== 'number') results.add(per, { [figure]: 7 });
+        return checkGuards(results).map(({ holds }) => holds);
+      };
+      expect([0.99, 1.01].flatMap(holdsAt)).to.deep.equal(relation === '≤' ? [true, false] : [false, true]);
+    });
+
+  it('with --guards, measures only guarded loads and counts a guard without a measurement as broken', () => {
+    expect(parseOptions(['--guards'])).to.include({ isGuardRun: true });
+    expect(() => parseOptions(['--guards', '--only', 'http'])).to.throw('must not be combined');
+    expect([isGuarded(['HTTP', SYSTEMS.http]), isGuarded(['1 × 1', SYSTEMS.socket])]).to.deep.equal([true, false]);
+    const guards = checkGuards(new Results(), { requiresAll: true });
+    expect(guards.filter(({ holds }) => !holds)).to.have.length(GUARDS.length);
   });
 
   it('separates the cost of a message from that of an operation', () => {

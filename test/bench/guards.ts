@@ -1,64 +1,97 @@
-import { SMALL_SIZES } from './growth.js';
+import { isDeepStrictEqual } from 'node:util';
+import type { SMALL_SIZES } from './growth.js';
 import { SYSTEMS } from './loads.js';
-import type { Results } from './results.js';
+import type { Cell, Figure, Results } from './results.js';
+
+/** A figure of one cell, divided by the same figure of a baseline or by a unit. */
+interface Quantity {
+  readonly figure: Figure;
+  readonly cell: Cell;
+  readonly per: Cell | number;
+}
 
 /** Notices when a change makes something worse. A bound on time is about a quarter beyond the measured result. */
-export interface Guard {
+export interface Guard extends Quantity {
   readonly measure: string;
   readonly relation: '≤' | '≥';
   readonly bound: number;
+}
+
+export interface GuardResult extends Guard {
   /** NaN if it was not measured. */
   readonly result: number;
+  readonly holds: boolean;
 }
 
-/** Linear growth is 10, and a tenth is allowed for noise. */
-const MEMORY_GROWTH_MAX = 11;
-/** A larger state misses the CPU's caches more often. Work that grew with the size would cost ten times as much. */
-const CALL_GROWTH_MAX = 3.4;
+/**
+ * The factors by which a call's CPU time and the memory may grow at ten times the size. Constant work is 1, and linear
+ * memory is 10. More sections and more AllocSvrs miss the CPU's caches more often.
+ */
+const GROWTH_BOUNDS: Record<keyof typeof SMALL_SIZES, { readonly call: number; readonly memory: number }> = {
+  uids: { call: 1.25, memory: 10.5 },
+  sections: { call: 2.4, memory: 11 },
+  clients: { call: 1.1, memory: 10 },
+  AllocSvrs: { call: 3.1, memory: 10.5 },
+};
 
-export function holds({ relation, bound, result }: Guard): boolean {
-  return relation === '≤' ? result <= bound : result >= bound;
+const { one, three, gateway, redis, replicated, waiting, etcd, http2, http } = SYSTEMS;
+
+export const GUARDS: readonly Guard[] = [
+  atMost("At rest: CPU over etcd's", 5.5, ratio('corePercent', 'rest', [three, etcd])),
+  atMost('1 × 1: server CPU over the `node:http2` echo', 2.9, cpu('1 × 1', [one, http2])),
+  atMost('50 × 1: server CPU over the `node:http2` echo', 2.6, cpu('50 × 1', [one, http2])),
+  atMost("50 × 1: server CPU over Redis' with `WAIT`", 0.9, cpu('50 × 1', [one, waiting])),
+  atLeast("1 × 256: rate over Redis'", 3.2, ratio('callsPerSecond', '1 × 256', [one, redis])),
+  atLeast('`write()` of a key over `key().next()`: rate', 0.14, writeRate('key write')),
+  atLeast('`write()` of a uid over `key().next()`: rate', 0.19, writeRate('uid write')),
+  atMost("Forwarded `INCR`, `-P 1`: CPU over the replicated Redis'", 3.8, cpu('INCR -P 1', [gateway, replicated])),
+  atMost("Forwarded `INCR`, `-P 16`: CPU over the replicated Redis'", 2, cpu('INCR -P 16', [gateway, replicated])),
+  atMost('HTTP at the owner: CPU over the `node:http` echo', 3.4, cpu('HTTP', [one, http])),
+  atMost('Forwarded HTTP: CPU over the `node:http` echo', 6.3, cpu('HTTP', [gateway, http])),
+  atMost("10,000 idle connections in Redis' protocol, MB", 100, bytes(['idle connections', 'Redis'], 1e6)),
+  atMost('10,000 idle connections in HTTP, MB', 110, bytes(['idle connections', 'HTTP'], 1e6)),
+  atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, bytes(['counter', 'uid'])),
+  atMost('Bytes for each of 1,000,000 keys', 20, bytes(['counter', 'key'])),
+  ...Object.entries(GROWTH_BOUNDS).flatMap(([dimension, { call, memory }]) => [
+    atMost(`Ten times the ${dimension}: server CPU for a call`, call, ratio('cpuMs', dimension, ['large', 'small'])),
+    atMost(`Ten times the ${dimension}: memory`, memory, ratio('bytes', dimension, ['large', 'small'])),
+  ]),
+];
+
+/** Checks the guards that were measured. With `requiresAll`, the others are returned too, as broken. */
+export function checkGuards(results: Results, { requiresAll = false } = {}): GuardResult[] {
+  return GUARDS.map((guard) => {
+    const { figure, cell, per, relation, bound } = guard;
+    const result = typeof per === 'number' ? results.median(figure, cell) / per : results.ratio(figure, cell, per);
+    return { ...guard, result, holds: relation === '≤' ? result <= bound : result >= bound };
+  }).filter(({ result }) => requiresAll || !Number.isNaN(result));
 }
 
-export function guardsOf(results: Results): Guard[] {
-  const { one, three, gateway, redis, replicated, waiting, etcd, http2 } = SYSTEMS;
-  const cpu = (load: string, system: string, baseline: string) =>
-    results.ratio('serverUs', [load, system], [load, baseline]);
-  const writeRate = (load: string) => results.ratio('callsPerSecond', [load, one], ['key next', one]);
-  const idleMb = (protocol: string) => results.median('bytes', ['idle connections', protocol]) / 1e6;
-  return [
-    atMost("At rest: CPU over etcd's", 5.5, results.ratio('corePercent', ['rest', three], ['rest', etcd])),
-    atMost('1 × 1: server CPU over the `node:http2` echo', 2.9, cpu('1 × 1', one, http2)),
-    atMost('50 × 1: server CPU over the `node:http2` echo', 2.6, cpu('50 × 1', one, http2)),
-    atMost("50 × 1: server CPU over Redis' with `WAIT`", 0.9, cpu('50 × 1', one, waiting)),
-    atLeast("1 × 256: rate over Redis'", 3.2, results.ratio('callsPerSecond', ['1 × 256', one], ['1 × 256', redis])),
-    atLeast('`write()` of a key over `key().next()`: rate', 0.14, writeRate('key write')),
-    atLeast('`write()` of a uid over `key().next()`: rate', 0.19, writeRate('uid write')),
-    atMost("Forwarded `INCR`, `-P 1`: CPU over the replicated Redis'", 3.8, cpu('INCR -P 1', gateway, replicated)),
-    atMost("Forwarded `INCR`, `-P 16`: CPU over the replicated Redis'", 2, cpu('INCR -P 16', gateway, replicated)),
-    atMost("10,000 idle connections in Redis' protocol, MB", 100, idleMb('Redis')),
-    atMost('10,000 idle connections in HTTP, MB', 110, idleMb('HTTP')),
-    atMost('Bytes for each of 10,000,000 neighbouring uids', 4.2, results.median('bytes', ['counter', 'uid'])),
-    atMost('Bytes for each of 1,000,000 keys', 20, results.median('bytes', ['counter', 'key'])),
-    ...Object.keys(SMALL_SIZES).flatMap((dimension) => [
-      atMost(
-        `Ten times the ${dimension}: server CPU for a call`,
-        CALL_GROWTH_MAX,
-        results.ratio('cpuMs', [dimension, 'large'], [dimension, 'small']),
-      ),
-      atMost(
-        `Ten times the ${dimension}: memory`,
-        MEMORY_GROWTH_MAX,
-        results.ratio('bytes', [dimension, 'large'], [dimension, 'small']),
-      ),
-    ]),
-  ];
+/** Whether a guard needs this cell, as its subject or its baseline. */
+export function isGuarded(wanted: Cell): boolean {
+  return GUARDS.some(({ cell, per }) => [cell, per].some((each) => isDeepStrictEqual(each, wanted)));
 }
 
-function atMost(measure: string, bound: number, result: number): Guard {
-  return { measure, relation: '≤', bound, result };
+function atMost(measure: string, bound: number, quantity: Quantity): Guard {
+  return { measure, relation: '≤', bound, ...quantity };
 }
 
-function atLeast(measure: string, bound: number, result: number): Guard {
-  return { measure, relation: '≥', bound, result };
+function atLeast(measure: string, bound: number, quantity: Quantity): Guard {
+  return { measure, relation: '≥', bound, ...quantity };
+}
+
+function ratio(figure: Figure, load: string, [system, baseline]: readonly [string, string]): Quantity {
+  return { figure, cell: [load, system], per: [load, baseline] };
+}
+
+function cpu(load: string, systems: readonly [system: string, baseline: string]): Quantity {
+  return ratio('serverUs', load, systems);
+}
+
+function writeRate(load: string): Quantity {
+  return { figure: 'callsPerSecond', cell: [load, one], per: ['key next', one] };
+}
+
+function bytes(cell: Cell, unit = 1): Quantity {
+  return { figure: 'bytes', cell, per: unit };
 }

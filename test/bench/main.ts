@@ -3,8 +3,10 @@ import { writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
+import { closingLineOf } from '../harness/counts.js';
 import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureGrowth } from './growth.js';
+import { checkGuards, isGuarded } from './guards.js';
 import { measureLoads, plainLoads, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
@@ -22,7 +24,7 @@ const TURNS_LENGTH_FACTOR = 3;
 /** Each step has servers of its own, and runs if one of its parts is selected. */
 const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void>])[] = [
   [['rest'], measureRest],
-  [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], (stage) => measureLoads(stage, plainLoads(stage))],
+  [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['wire'], measureWire],
   [['turns'], recordTurns],
@@ -66,7 +68,20 @@ async function main(): Promise<number> {
   }
   await stage.clear();
   scratch.dispose();
-  return code;
+  return code === EXIT_INTERRUPTED ? code : Math.max(code, reportGuards(stage));
+}
+
+/** Names the broken guards, and returns the exit code. */
+function reportGuards({ results, options }: Stage): number {
+  const guards = checkGuards(results, { requiresAll: options.isGuardRun });
+  const broken = guards.filter(({ holds }) => !holds);
+  console.log('');
+  for (const { measure, relation, bound, result } of broken) {
+    const got = Number.isNaN(result) ? 'no measurement' : result.toPrecision(4);
+    console.log(`BROKEN GUARD: ${measure} must be ${relation} ${bound}, got ${got}`);
+  }
+  console.log(closingLineOf({ passed: guards.length - broken.length, failed: broken.length, skipped: 0 }));
+  return broken.length === 0 ? 0 : 1;
 }
 
 /** Returns the exit code. A step that fails does not prevent the others. */
@@ -85,6 +100,11 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
     console.log(`${name}: ${Math.round((performance.now() - startMs) / 1_000)} s`);
   }
   return code;
+}
+
+function measurePlainLoads(stage: Stage): Promise<void> {
+  const rows = plainLoads(stage).filter(({ cell }) => !stage.options.isGuardRun || isGuarded(cell));
+  return measureLoads(stage, rows);
 }
 
 async function recordTurns(stage: Stage): Promise<void> {

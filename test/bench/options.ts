@@ -20,6 +20,8 @@ export type Part = (typeof PARTS)[number];
 
 export interface BenchOptions {
   readonly parts: readonly Part[];
+  /** Measures only what the guards need, and fails unless every guard was measured. */
+  readonly isGuardRun: boolean;
   /** The sizes of cluster that the loads run on. */
   readonly allocs: readonly number[];
   readonly rounds: number;
@@ -39,6 +41,7 @@ const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
 const SECONDS_MAX = 10;
 const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
+const UNGUARDED: readonly Part[] = ['50x8', 'tls', 'wire', 'turns'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
@@ -49,20 +52,29 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
                      turns: the longest turn of an AllocSvr's event loop
                      connections, memory, growth: idle connections, a counter, ten times the size
+  --guards           all guards, and only the measurements that they need
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for the loads, and else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
-The exit code is 0 if everything was measured, whether or not the guards hold; 1 if something was not; \
-2 for a bad option.`;
+The exit code is 0 if everything was measured and its guards hold, 1 if not, and 2 for a bad option.`;
 
 /** Returns undefined for --help. Throws for a bad option. */
 export function parseOptions(args: readonly string[]): BenchOptions | undefined {
   const [text, flag] = [{ type: 'string' }, { type: 'boolean', default: false }] as const;
   const { values } = parseArgs({
     args: [...args],
-    options: { only: text, allocs: text, rounds: text, seconds: text, json: text, quick: flag, help: flag },
+    options: {
+      only: text,
+      allocs: text,
+      rounds: text,
+      seconds: text,
+      json: text,
+      guards: flag,
+      quick: flag,
+      help: flag,
+    },
   });
   if (values.help) return undefined;
   const rounds = Number(values.rounds ?? (values.quick ? 1 : ROUNDS));
@@ -73,9 +85,13 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
   const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
-  const parts = values.only?.split(',').map(parsePart) ?? (values.quick ? SHAPES : PARTS);
+  if (values.guards && (values.only ?? values.allocs) !== undefined)
+    throw new Error('--guards must not be combined with --only or --allocs');
+  const parts = values.guards
+    ? PARTS.filter((part) => !UNGUARDED.includes(part))
+    : (values.only?.split(',').map(parsePart) ?? (values.quick ? SHAPES : PARTS));
   const loadRounds = values.rounds === undefined && !values.quick ? LOAD_ROUNDS : rounds;
-  return { parts, allocs, rounds, loadRounds, seconds, json: values.json };
+  return { parts, isGuardRun: values.guards, allocs, rounds, loadRounds, seconds, json: values.json };
 }
 
 function parsePart(name: string): Part {

@@ -1,5 +1,5 @@
 import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
-import { guardsOf, holds } from './guards.js';
+import { checkGuards } from './guards.js';
 import { SHAPES, SYSTEMS } from './loads.js';
 import { markdownTable, showFixed, showRounded } from '../harness/markdown.js';
 import { ROLES } from './rest.js';
@@ -223,15 +223,14 @@ function growthTable(results: Results): Table {
 }
 
 function guardTable(results: Results): Table {
-  const measured = guardsOf(results).filter(({ result }) => !Number.isNaN(result));
   return {
     columns: ['guard', 'bound', 'result', 'holds'],
     labelCount: 2,
-    rows: measured.map((guard) => [
+    rows: checkGuards(results).map((guard) => [
       guard.measure,
       `${guard.relation} ${showRounded(guard.bound)}`,
       showRounded(guard.result),
-      holds(guard) ? 'yes' : 'no',
+      guard.holds ? 'yes' : 'no',
     ]),
   };
 }

@@ -164,6 +164,7 @@ const RELEASE: readonly Stage[] = [
     reads: ['test/scale/', ...CLUSTER_PAGES],
     serial: [script('scale:sets', { limitMinutes: 60 })],
   },
+  { name: 'guards', reads: ['test/bench/', ...CLUSTER_PAGES], serial: [script('bench --guards', { needs: 'wrk' })] },
   {
     name: 'mistakes',
     reads: ['test/sim/'],
