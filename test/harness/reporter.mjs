@@ -1,6 +1,7 @@
 // The spec reporter, ended by one plain line that a script can read: `N passed, N failed`, and `, N skipped` if any.
 import { writeFileSync } from 'node:fs';
 import { relative } from 'node:path';
+import { inspect } from 'node:util';
 import Mocha from 'mocha';
 
 /** How long something may keep the process alive after the last test, in ms, before that is called a leak. */
@@ -14,7 +15,7 @@ export default class Reporter extends Mocha.reporters.Spec {
     const times = timeFiles(runner);
     // Mocha prints errors only at the end, so an interrupted run would lose them.
     runner.on(Mocha.Runner.constants.EVENT_TEST_FAIL, (_test, error) => {
-      const actual = typeof error.actual === 'string' ? error.actual.replaceAll(/\s+/g, ' ') : '';
+      const actual = inspect(error.actual ?? '', { breakLength: Number.POSITIVE_INFINITY });
       Mocha.reporters.Base.consoleLog('      %s', `${error.message} ${actual}`.slice(0, EARLY_ERROR_LENGTH));
     });
     runner.once(Mocha.Runner.constants.EVENT_RUN_END, () => {

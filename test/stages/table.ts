@@ -3,7 +3,7 @@ import { files, script, type Stage } from './stage.js';
 
 /** The harness takes HAProxy's config and the steps of a rolling restart from these pages. */
 const CLUSTER_PAGES = ['docs/gateway.md', 'docs/operations/changes.md'];
-const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'docs/migration.md', ...CLUSTER_PAGES];
+const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/', 'docs/migration.md', ...CLUSTER_PAGES];
 
 const UNIT: Stage = {
   name: 'unit',

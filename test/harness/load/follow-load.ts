@@ -310,8 +310,12 @@ function inboxOf(name: string, counterOf: Inbox['counterOf']): Inbox {
 }
 
 function missedOf(inbox: Inbox): string[] {
-  return inbox.followers.flatMap(({ name, unread }) =>
-    [...unread.values()].map(({ seq }) => `${name} missed ${seq} of ${inbox.name}`),
+  return inbox.followers.flatMap(({ name, unread, cursor }) =>
+    [...unread.values()].map(({ seq }) => {
+      const text = `${name} missed ${seq} of ${inbox.name}`;
+      // A follower that failed before it reached the record has not passed it.
+      return seq <= cursor ? violation(text) : text;
+    }),
   );
 }
 

@@ -6,6 +6,7 @@ import { checkHistory } from '../../../src/verify/check-history.js';
 import { failedOf, lastSeqsOf, type Skips } from '../history/history-figures.js';
 import { History } from '../history/history.js';
 import { until } from '../until.js';
+import { violation } from '../violation.js';
 import { CallLoad, ONE_CALLER_EACH } from './call-load.js';
 import { assertUndisturbed, FollowLoad, type LoadReport, type Usage } from './follow-load.js';
 import type { ClientModule } from './watched-client.js';
@@ -128,7 +129,7 @@ describe('the loads', function () {
 
     it('reports a repeated number of a record', async () => {
       const { failures } = await reportOf(FOLLOWED, () => (plant.write = () => 1n), { usesNewCalls: false });
-      expect(failures).to.include(`two records of uid ${FOLLOWED} have the number 1`);
+      expect(failures).to.include(violation(`two records of uid ${FOLLOWED} have the number 1`));
     });
 
     it('reports a jump', async () => {
@@ -140,7 +141,7 @@ describe('the loads', function () {
     it('reports a record that was stored behind the cursor', async () => {
       const report = await reportOf(FOLLOWED, () => (plant.write = (seq) => -seq), { usesNewCalls: false });
       expect(report.failures).to.deep.equal([]);
-      expect(report.missed.join()).to.match(/planted missed -\d+ of uid 8/);
+      expect(report.missed.join()).to.match(/GUARANTEE VIOLATED: planted missed -\d+ of uid 8/);
       expect(() => assertUndisturbed(report)).to.throw('to deeply equal');
     });
   });

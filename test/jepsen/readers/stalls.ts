@@ -208,7 +208,8 @@ export async function measureStalls(
     await inboxes.catchUp();
     const scene = { cluster, inboxes, stableAfterMs: settings.stableAfterMs };
     console.log(
-      `3 AllocSvrs, ${inboxes.load.inboxCount} followed counters, a write timeout of ${settings.writeTimeoutMs / 1000} s\n`,
+      `3 AllocSvrs, ${inboxes.load.inboxCount} followed counters, ${inboxes.load.writesPerSecond} writes a second, ` +
+        `a write timeout of ${settings.writeTimeoutMs / 1000} s\n`,
     );
     console.log('| from commit to the reader | 99th percentile | goal | |\n|---|---|---|---|');
     for (const name of names) {

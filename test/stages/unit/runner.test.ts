@@ -94,7 +94,7 @@ describe('a stage', () => {
     ['was interrupted', 'interrupt'],
     ['exited with 0', PASSED],
   ] as const) {
-    it(`stays failed through reruns, --again and a changed page if a job reported a violation and ${ending}`, async () => {
+    it(`stays failed through every kind of rerun if a job reported a violation and ${ending}`, async () => {
       const summary = 'FAILED: violated a guarantee';
       expect(await attempt({ a: result }, { output: violation('7 was repeated') })).to.include(summary);
       expect(await attempt()).to.include(summary);
