@@ -167,7 +167,7 @@ async function runHaproxy(
   writeFileSync(config, [defaults, ...sections, ''].join('\n'));
   const balancer = new GuardedProcess({
     program: haproxy,
-    args: ['-db', '-n', '100', '-f', config],
+    args: ['-db', '-n', '1000', '-f', config],
     logFile: cluster.path('haproxy.log'),
   });
   await untilReady(redisAddress).catch((cause: unknown) => Promise.reject(new Error(balancer.lastWords(), { cause })));
