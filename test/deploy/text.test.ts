@@ -20,6 +20,15 @@ describe('files of the deployment', () => {
   });
 });
 
+describe('the GitHub Actions workflows', () => {
+  it('pass actionlint', function () {
+    need(this, 'actionlint');
+    const files = readdirSync(join(projectRoot, '.github/workflows')).map((name) => `.github/workflows/${name}`);
+    expect(files).to.include('.github/workflows/ci.yml');
+    expect(run('actionlint', files)).to.deep.equal({ code: 0, text: '' });
+  });
+});
+
 /** The gate with what it calls, and every file of deploy/ that begins as a shell script does. */
 function scripts(): string[] {
   const inDeploy = readdirSync(join(projectRoot, 'deploy'), { recursive: true, encoding: 'utf8' }).map((name) =>
