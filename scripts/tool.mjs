@@ -1,4 +1,4 @@
-// Runs the native tools of tools/package.json (lint, format, code generation), installing them on first use.
+// Runs the tools of tools/package.json (lint, format, coverage, code generation), installing them on first use.
 // They live apart because their other-platform packages break `npm ci` of the root.
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -14,6 +14,7 @@ const SOURCES = ['src', 'test', 'examples', 'scripts', 'bin'];
 const TASKS = {
   lint: () => run('oxlint', ['--type-aware', '--deny-warnings', ...SOURCES]),
   format: () => run('biome', ['format', '--write', '.']),
+  coverage: () => run('c8', [process.execPath, 'scripts/boot.mjs', 'test', ...process.argv.slice(3)]),
   proto: () => {
     run('buf', ['lint']);
     run('buf', ['generate']);
