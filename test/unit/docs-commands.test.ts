@@ -4,7 +4,9 @@ import { COMMANDS } from '../../src/cli/command-tree.js';
 
 const PAGES = [
   ...readdirSync('.'),
-  ...readdirSync('docs', { recursive: true, encoding: 'utf8' }).map((name) => `docs/${name}`),
+  ...['docs', 'examples'].flatMap((folder) =>
+    readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name}`),
+  ),
 ].filter((name) => name.endsWith('.md') && name !== 'CHANGELOG.md');
 /**
  * A command at the beginning of a line of code, or of a part of it: after variables, npx or bin/, sudo, with flags
@@ -32,6 +34,7 @@ describe('commands in the documents', () => {
     const named = texts.flatMap(({ page, text }) =>
       [...text.matchAll(/node dist\/([\w/.-]+)\.js/g)].map(([, name]) => ({ page, name: name! })),
     );
+    expect(named.length).to.be.greaterThan(0);
     for (const { page, name } of named) expect(existsSync(`${name}.ts`), `${page}: dist/${name}.js`).to.equal(true);
   });
 

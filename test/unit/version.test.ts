@@ -1,26 +1,42 @@
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
 
-/** Where a file says the version of the package, in its own way. */
-const NAMED: readonly { readonly file: string; readonly pattern: RegExp }[] = [
+/** The manifests that must state the version, each with its syntax. */
+const MANIFESTS: readonly { readonly file: string; readonly pattern: RegExp }[] = [
   { file: 'package-lock.json', pattern: /"name": "seqsvr",\s+"version": "([^"]+)"/g },
-  { file: 'README.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
-  { file: 'docs/client.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
   { file: 'deploy/k8s/overlays/prod/kustomization.yaml', pattern: /name: seqsvr,.*newTag: ([\w.-]+)/g },
   { file: 'deploy/helm/seqsvr/Chart.yaml', pattern: /^(?:version|appVersion): (.+)/gm },
   { file: 'clients/python/pyproject.toml', pattern: /^version = "(.+)"/gm },
-  { file: 'clients/java/pom.xml', pattern: /<artifactId>seqsvr<\/artifactId>\s*<version>(.+)<\/version>/g },
 ];
+/** How a page or a Maven file names an archive or an artifact of this project. */
+const MENTION =
+  /(?<=seqsvr(?:-server|-client)?-)\d[\w.-]*(?=\.tgz)|(?<=seqsvr:seqsvr:|>seqsvr<\/artifactId>\s*<version>)\d[\w.-]*/g;
 
 describe('the version of package.json', () => {
   const { version } = JSON.parse(readFileSync('package.json', 'utf8')) as { readonly version: string };
 
-  for (const { file, pattern } of NAMED) {
+  for (const { file, pattern } of MANIFESTS) {
     it(`is the one that ${file} names`, () => {
       const named = [...readFileSync(file, 'utf8').matchAll(pattern)].map(([, found]) => found);
       expect(new Set(named)).to.deep.equal(new Set([version]));
     });
   }
+
+  it('is the one in every pom.xml, and in every archive and artifact that a page names', () => {
+    const files = ['clients', 'docs', 'examples'].flatMap((folder) =>
+      readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name}`),
+    );
+    const mentions = ['README.md', ...files.filter((file) => /(?:\.md|\bpom\.xml)$/.test(file))].flatMap((file) =>
+      (readFileSync(file, 'utf8').match(MENTION) ?? []).map((found) => ({ file, found })),
+    );
+    expect(mentions.filter(({ found }) => found !== version)).to.deep.equal([]);
+    expect(mentions.map(({ file }) => file)).to.include.members([
+      'README.md',
+      'docs/client.md',
+      'clients/java/pom.xml',
+      'examples/java/pom.xml',
+    ]);
+  });
 
   it('has a section in CHANGELOG.md', () => {
     expect(readFileSync('CHANGELOG.md', 'utf8')).to.match(new RegExp(`^## ${version.replaceAll('.', '\\.')}$`, 'm'));
