@@ -1,8 +1,9 @@
 import { type IncomingMessage, request as requestPlain, type RequestOptions } from 'node:http';
 import { request as requestSecure } from 'node:https';
 import type { Clock } from '../base/clock.js';
-import { type ErrorCode, ERRORS, messageOf, SeqError } from '../base/errors.js';
+import { type ErrorCode, ERRORS, messageOf, optional, SeqError } from '../base/errors.js';
 import { isLoopback, isWildcard, splitAddress } from '../model/address.js';
+import { classifyConnectionError } from '../rpc/connection-fault.js';
 import type { NodeAnswer } from '../telemetry/cluster-health.js';
 import type { DialFiles } from './connection.js';
 import { httpOptionsOf } from './dial.js';
@@ -80,6 +81,7 @@ async function openAdminPort<Result>(
     throw new SeqError('UNAVAILABLE', `asking the admin port ${admin} for ${path} failed: ${messageOf(cause)}`, {
       cause,
       definite,
+      ...optional('connectionFault', classifyConnectionError(messageOf(cause))),
     });
   } finally {
     cancel();

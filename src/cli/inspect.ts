@@ -136,6 +136,7 @@ export async function probe(
   while (!(await isAnyListening(endpoints, clock))) {
     if (clock.nowMs() >= endMs) {
       throw new SeqError('UNAVAILABLE', `nobody listens at ${endpoints.join(', ')} (connection refused)`, {
+        connectionFault: 'refused',
         definite: true,
       });
     }

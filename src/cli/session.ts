@@ -181,11 +181,6 @@ export async function setPolicy(finder: StoreFinder, policy: Policy, reason: str
   return policyFromWire(answer.policy);
 }
 
-/** Formats the reason that the history records for an operator's action. */
-export function reasonFor(what: string, reason: string): string {
-  return reason === '' ? `operator: ${what}` : `operator: ${what}: ${reason}`;
-}
-
 /** Fetches the set map from the leader. Version 0 means that there is no map. */
 export async function fetchSetMap(finder: StoreFinder): Promise<SetMap> {
   const { sets } = await finder.callLeader((channel, options) => channel.call(Placement.getSets, {}, options));

@@ -111,10 +111,13 @@ function checkWithoutLeader(names: readonly string[], facts: Inspection): StopVe
   const stores = facts.answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
   // If a store knows a leader, the refused connections may be a fault between this program and the cluster.
   const isLeaderless = stores.length > 0 && stores.every(({ leaderId }) => leaderId === 0);
+  const refused = facts.answers
+    .filter(({ connectionFault }) => connectionFault === 'refused')
+    .map(({ address }) => address);
   const isDown = (name: string): boolean =>
     nodes.some(
       (node) =>
-        node.name === name && (node.state === 'quarantined' || (isLeaderless && node.error?.includes('ECONNREFUSED'))),
+        node.name === name && (node.state === 'quarantined' || (isLeaderless && refused.includes(node.address))),
     );
   if (names.every(isDown)) return { names, canStop: true, isLeader: false, obstacles: [] };
   const absent = nodes

@@ -1,9 +1,10 @@
 import { type Clock, sleep } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
-import { SeqError } from '../base/errors.js';
+import { optional, SeqError } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
 import { isDialable } from '../model/address.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
+import { mainFaultOf } from '../rpc/connection-fault.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
@@ -81,7 +82,10 @@ export class StoreFinder {
         (answer) => answer.code === 'PERMISSION_DENIED' || answer.code === 'UNAUTHENTICATED',
       )?.code;
       if (code !== undefined) throw new SeqError(code, why, { definite: true });
-      throw new SeqError('UNAVAILABLE', `no endpoint answers: ${why}`, { definite: true });
+      throw new SeqError('UNAVAILABLE', `no endpoint answers: ${why}`, {
+        definite: true,
+        ...optional('connectionFault', mainFaultOf(first)),
+      });
     }
     // The first reply determines the cluster that all other nodes must belong to.
     this.#pool.setCluster(first.map(({ status }) => status?.clusterId).find((id) => id !== undefined && id !== ''));
@@ -106,6 +110,16 @@ export class StoreFinder {
     const [answer] = await this.#probe([address]);
     if (answer?.status === undefined) why(answer?.error ?? 'it was not asked');
     return answer?.status;
+  }
+
+  /** Returns one store's status. If there is no reply, throws UNAVAILABLE with the message that `describe` makes. */
+  async requireStatusAt(address: string, describe: (reason: string) => string): Promise<GetStatusResponse> {
+    const [answer] = await this.#probe([address]);
+    if (answer?.status !== undefined) return answer.status;
+    throw new SeqError('UNAVAILABLE', describe(answer?.error ?? 'it was not asked'), {
+      definite: true,
+      ...optional('connectionFault', answer?.connectionFault),
+    });
   }
 
   /** Makes one attempt at one node. */

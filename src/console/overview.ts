@@ -11,6 +11,7 @@ import {
   type Health,
   type Inspection,
   type NodeView,
+  START_COMMAND,
   viewOf,
 } from '../telemetry/cluster-health.js';
 import {
@@ -279,7 +280,7 @@ function gatewayWarningOf({ name, host, state }: GatewayRow): string[] {
 function nextStepOf({ next }: ClusterReport, rows: readonly NodeRow[]): Overview['next'] {
   const unreachable = rows.filter(({ state }) => state === 'unreachable');
   const isOnlyHidden = unreachable.length > 0 && unreachable.every(({ isRenewing }) => isRenewing);
-  if (!isOnlyHidden || next?.command.startsWith('seqsvr start') !== true) return next;
+  if (!isOnlyHidden || next?.command !== START_COMMAND) return next;
   return { command: 'seqctl cluster status', why: "on a client's machine, to see whether clients reach the AllocSvrs" };
 }
 

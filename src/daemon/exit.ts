@@ -1,4 +1,5 @@
-import { type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js';
+import { type ConnectionFault, type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js';
+import { mainFaultOf } from '../rpc/connection-fault.js';
 import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.js';
 
 /** The process exit codes. They are a public interface: scripts depend on them. */
@@ -177,14 +178,10 @@ function isListenFailure(error: unknown): boolean {
 /** Recognises that only one side uses TLS, in which case a longer timeout would not help. */
 function tlsAdvice(error: unknown): string | undefined {
   if (!SeqError.is(error, 'UNAVAILABLE') && !SeqError.is(error, 'TIMEOUT')) return undefined;
-  // grpc-js reports connection failures only as text.
-  const messages = chainOf(error)
-    .map(({ message }) => message)
-    .join('\n');
+  const fault = connectionFaultOf(error);
   const override = `give --ca '' to override a context or SEQSVR_CA`;
-  if (/wrong version number|before secure TLS/.test(messages))
-    return `does that port speak TLS at all? if not, leave --ca out, or ${override}`;
-  if (/ECONNRESET|Protocol error|Failed to connect/.test(messages))
+  if (fault === 'notTls') return `does that port speak TLS at all? if not, leave --ca out, or ${override}`;
+  if (fault === 'closed')
     return (
       'the server closed the connection: does the port speak TLS? then give --ca, ' +
       '--cert and --key; otherwise the node may be starting or stopping'
@@ -194,12 +191,11 @@ function tlsAdvice(error: unknown): string | undefined {
 
 /** Whether the last endpoint refused the connection, in which case a longer timeout would not help. */
 function isConnectionRefused(error: SeqError): boolean {
-  const chain = chainOf(error);
-  if (chain.some((cause) => hasCode(cause, 'ECONNREFUSED'))) return true;
-  // grpc-js discards the socket's error and keeps only its text.
-  return chain.some(
-    (cause) => SeqError.is(cause, 'UNAVAILABLE') && /ECONNREFUSED|connection refused/.test(cause.message),
-  );
+  return connectionFaultOf(error) === 'refused' || chainOf(error).some((cause) => hasCode(cause, 'ECONNREFUSED'));
+}
+
+function connectionFaultOf(error: SeqError): ConnectionFault | undefined {
+  return mainFaultOf(chainOf(error).filter((cause) => SeqError.is(cause)));
 }
 
 function withCauses(error: Error): string {

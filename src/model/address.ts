@@ -1,4 +1,4 @@
-import { messageOf, SeqError, show } from '../base/errors.js';
+import { hasCode, messageOf, SeqError, show } from '../base/errors.js';
 
 /** The most nodes that a client or a gateway is configured to contact first. */
 export const ENDPOINTS_MAX = 64;
@@ -38,31 +38,33 @@ export function isLoopback(address: string): boolean {
 }
 
 /** System errors for an unresolved name or an unassigned address. Both may clear up while the machine boots. */
-const TRANSIENT_LISTEN_ERRORS = /ENOTFOUND|EAI_AGAIN|EAI_NODATA|EADDRNOTAVAIL|ENETDOWN/;
+const TRANSIENT_LISTEN_ERRORS = ['ENOTFOUND', 'EAI_AGAIN', 'EAI_NODATA', 'EADDRNOTAVAIL', 'ENETDOWN'];
 
 /**
  * Converts the system error of a failed listen into an error with advice. The code is UNAVAILABLE if a later attempt
  * may succeed without a config change, and INVALID_ARGUMENT otherwise.
  */
 export function cannotListen(address: string, cause: unknown): SeqError {
-  const text = messageOf(cause);
-  if (TRANSIENT_LISTEN_ERRORS.test(text)) {
+  if (hasCode(cause, ...TRANSIENT_LISTEN_ERRORS)) {
     const { host } = splitAddress(address);
     const advice = 'start again once it is, or correct the config file';
     const why = `${host} is not an address of this machine, or not yet: ${advice}`;
-    return new SeqError('UNAVAILABLE', `cannot listen on ${address}: ${why} (${text})`, { cause, definite: true });
+    return new SeqError('UNAVAILABLE', `cannot listen on ${address}: ${why} (${messageOf(cause)})`, {
+      cause,
+      definite: true,
+    });
   }
   return new SeqError(
     'INVALID_ARGUMENT',
-    `cannot listen on ${address}: ${portAdvice(text, splitAddress(address).port)}`,
+    `cannot listen on ${address}: ${portAdvice(cause, splitAddress(address).port)}`,
     { cause },
   );
 }
 
-function portAdvice(text: string, port: number): string {
-  if (/EADDRINUSE/.test(text)) return `port ${port} is in use by another process; stop it or choose another port`;
-  if (/EACCES/.test(text)) return `port ${port} needs privileges; choose one above 1023`;
-  return text;
+function portAdvice(cause: unknown, port: number): string {
+  if (hasCode(cause, 'EADDRINUSE')) return `port ${port} is in use by another process; stop it or choose another port`;
+  if (hasCode(cause, 'EACCES')) return `port ${port} needs privileges; choose one above 1023`;
+  return messageOf(cause);
 }
 
 /** The host of a valid `host:port`, without the brackets of an IPv6 address. */

@@ -1,7 +1,9 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 import { type ErrorCode, ERRORS, type Misdirection, optional, SeqError } from '../base/errors.js';
+import { FLOOR_REFUSAL } from '../model/operation.js';
 import type { Version } from '../model/version.js';
 import { versionFromWire, versionToWire } from './codec/model.js';
+import { classifyConnectionError } from './connection-fault.js';
 import { ErrorDetail } from './gen/seqsvr/v1/common.js';
 
 /** Carries an ErrorDetail. A status without it came from gRPC itself, which cannot know whether the server acted. */
@@ -94,7 +96,13 @@ export function errorFromWire(error: ServiceError, endpoint: string): SeqError {
   }
   const code = isBrokenConnection(error) ? 'UNAVAILABLE' : (CODE_OF[error.code] ?? 'PROTOCOL');
   const what = error.details === '' ? status[error.code] : plainDetails(error.details);
-  return new SeqError(code, `${endpoint}: ${what}`, { cause: error, endpoint, definite: false });
+  const fault = code === 'UNAVAILABLE' ? classifyConnectionError(error.details) : undefined;
+  return new SeqError(code, `${endpoint}: ${what}`, {
+    cause: error,
+    endpoint,
+    definite: false,
+    ...optional('connectionFault', fault),
+  });
 }
 
 /** Strips the boilerplate that grpc-js puts around a connection error, and explains a failed HTTP/2 handshake. */
@@ -120,6 +128,7 @@ export function errorToDetail(error: SeqError, routingVersion?: Version): ErrorD
     routingVersion: routingVersion === undefined ? undefined : versionToWire(routingVersion),
     message: error.message,
     ...optional('superseded', error.superseded),
+    ...optional('floorRefused', error.floorRefused),
     ...optional('misdirected', error.misdirected),
   };
 }
@@ -138,6 +147,8 @@ export function errorFromDetail(detail: ErrorDetail): SeqError {
       definite: detail.definite,
       // A 0.1.0 StoreSvr lacks this field and uses a message prefix instead.
       superseded: detail.superseded ?? (detail.code === 'NOT_OWNER' && detail.message.startsWith('superseded: ')),
+      // Nodes before 0.5.0 do the same for a refused floor.
+      floorRefused: detail.floorRefused ?? (detail.code === 'UNAVAILABLE' && detail.message.startsWith(FLOOR_REFUSAL)),
       ...optional('retryAfterMs', detail.retryAfterMs === 0 ? undefined : detail.retryAfterMs),
       ...optional(
         'redirect',

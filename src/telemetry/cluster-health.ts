@@ -1,5 +1,5 @@
 import { type Clock, isoTime } from '../base/clock.js';
-import { type ErrorCode, SeqError } from '../base/errors.js';
+import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import { versionToWire } from '../rpc/codec/model.js';
@@ -19,6 +19,7 @@ export interface NodeAnswer {
   /** Empty if the node responded. */
   readonly error: string;
   readonly code?: ErrorCode;
+  readonly connectionFault?: ConnectionFault;
 }
 
 /** The routing table from one node and the status of every node. */
@@ -109,6 +110,9 @@ interface NextStep {
 /** A store that lags by at most this many entries has caught up. The next appends carry the rest. */
 const CAUGHT_UP_LAG_MAX = 100n;
 
+/** The command of the next step when a node is down. */
+export const START_COMMAND = 'seqsvr start --config FILE';
+
 /** Asks the nodes concurrently. A node that fails has its error in its answer. */
 export function fetchStatuses(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
   return Promise.all(
@@ -120,7 +124,8 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
         return { address, status, error: '' };
       } catch (error) {
         if (!SeqError.is(error)) throw error;
-        return { address, status: undefined, error: error.message, code: error.code };
+        const { message, code, connectionFault } = error;
+        return { address, status: undefined, error: message, code, ...optional('connectionFault', connectionFault) };
       }
     }),
   );
@@ -314,7 +319,7 @@ function startStep({ name, role }: { readonly name: string; readonly role?: Node
     alloc: ` (if it is gone for good: 'seqctl alloc remove ${name}')`,
   };
   return {
-    command: 'seqsvr start --config FILE',
+    command: START_COMMAND,
     why: `to start ${name} on its machine${role === undefined ? '' : ifLost[role]}`,
   };
 }

@@ -256,8 +256,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('bare-status-is-definite', {
     rule: 'a bare gRPC status is never definite, UNAVAILABLE included',
     file: 'rpc/status.ts',
-    from: '{ cause: error, endpoint, definite: false }); } /** Strips the boilerplate',
-    to: '{ cause: error, endpoint, definite: true }); } /** Strips the boilerplate',
+    from: 'cause: error, endpoint, definite: false,',
+    to: 'cause: error, endpoint, definite: true,',
     test: ['rpc/status.test.ts', 'never calls a bare status definite, UNAVAILABLE included'],
   }),
 ];

@@ -1,6 +1,7 @@
 import type { Argv } from 'yargs';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { reasonFor } from '../../model/audit-reason.js';
 import { type AllocId, parseAllocId } from '../../model/ids.js';
 import { type GetArbiterResponse, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
@@ -17,7 +18,7 @@ import {
 } from '../connection.js';
 import { print, renderTable } from '../output.js';
 import { ALLOC_COLUMNS, allocRow } from '../placement-rows.js';
-import { fetchArbiter, type StoreSession, reasonFor, withSession } from '../session.js';
+import { fetchArbiter, type StoreSession, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 

@@ -3,6 +3,7 @@ import type { Argv } from 'yargs';
 import { isoTime } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { POLICY_ACTIONS, reasonFor } from '../../model/audit-reason.js';
 import { showVersion } from '../../model/version.js';
 import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
@@ -21,7 +22,7 @@ import {
 } from '../connection.js';
 import { type TableColumn, print, renderTable } from '../output.js';
 import { ALLOC_COLUMNS, allocRow, leaseText, MOVE_COLUMNS, moveRow, policyText } from '../placement-rows.js';
-import { fetchArbiter, reasonFor, setPolicy, withSession } from '../session.js';
+import { fetchArbiter, setPolicy, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
@@ -225,7 +226,9 @@ function arbiterPause(
       ? await setPolicy(
           finder,
           { ...before, isPaused: args.isPaused },
-          args.isPaused ? signed(reasonFor('pause', args.reason)) : reasonFor('resume', args.reason),
+          args.isPaused
+            ? signed(reasonFor(POLICY_ACTIONS.pause, args.reason))
+            : reasonFor(POLICY_ACTIONS.resume, args.reason),
         )
       : before;
     if (policy.isPaused)

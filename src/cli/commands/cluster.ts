@@ -3,6 +3,7 @@ import { formatAge, formatDuration } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
+import { reasonFor } from '../../model/audit-reason.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Geometry, sectionCountOf, showGeometry } from '../../model/geometry.js';
 import type { LeaseTerms } from '../../model/lease.js';
@@ -25,7 +26,7 @@ import {
 } from '../connection.js';
 import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../output.js';
-import { reasonFor, withSession } from '../session.js';
+import { withSession } from '../session.js';
 import { findSetProblems, type SetProblem } from '../sets/plan.js';
 import { fetchSetReport, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
 import { StoreFinder } from '../store-finder.js';

@@ -296,12 +296,11 @@ const STATUS_COLUMNS: readonly TableColumn<EndpointRow>[] = [
   { title: 'REASON', isWide: true, cell: ({ reason }) => reason },
 ];
 
-export function endpointRow({ address, status, error, code }: NodeAnswer, tookMs: number): EndpointRow {
+export function endpointRow({ address, status, error, connectionFault }: NodeAnswer, tookMs: number): EndpointRow {
   const row = { endpoint: address, tookMs: Math.round(tookMs) };
   if (status === undefined) {
     // A refused connection proves that the node is down. After a timeout or a denial, it may still be serving.
-    const isRefused = code === 'UNAVAILABLE' && error.includes('ECONNREFUSED');
-    return { ...row, health: isRefused ? 'unavailable' : 'unknown', reason: error };
+    return { ...row, health: connectionFault === 'refused' ? 'unavailable' : 'unknown', reason: error };
   }
   const { name, clusterId, version, pid, uptimeMs, role } = status;
   const node = { ...row, name, clusterId, version, pid, uptimeMs: Number(uptimeMs) };

@@ -1,5 +1,6 @@
 import { SeqError, show } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { reasonFor } from '../../model/audit-reason.js';
 import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { DEFAULT_KEY_SLOT_COUNT, KEY_BUMP_MAX, KEY_SLOTS_MAX } from '../../model/keys.js';
 import { keySetOf } from '../../model/sets.js';
@@ -7,7 +8,7 @@ import { type KeySections, PlacementServiceService as Placement } from '../../rp
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
 import { type TableColumn, print, renderTable } from '../output.js';
-import { fetchSections, fetchSetMap, reasonFor, requireStoresKnow, withSession } from '../session.js';
+import { fetchSections, fetchSetMap, requireStoresKnow, withSession } from '../session.js';
 import type { StoreFinder } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';

@@ -717,18 +717,12 @@ async function requireReplaceable(
 ): Promise<StoreStatus> {
   const { name, address } = old;
   const elsewhere = `to let another machine take its place: 'seqctl member replace ${name} NEWNAME ADDR'`;
-  let why = '';
-  const status = await session.finder.statusAt(address, (reason) => {
-    why = reason;
-  });
-  if (status === undefined) {
-    throw new SeqError(
-      'UNAVAILABLE',
+  const status = await session.finder.requireStatusAt(
+    address,
+    (why) =>
       `${name} does not answer at ${address} (${why}): start it; ` +
-        `if its data is lost, ${rejoinAdvice(old)}; ${elsewhere}`,
-      { definite: true },
-    );
-  }
+      `if its data is lost, ${rejoinAdvice(old)}; ${elsewhere}`,
+  );
   const store = storeOf(status, address);
   requireSameCluster(status, { address, clusterId });
   if (store.quarantine === undefined && store.nodeUuid === old.nodeUuid) {
@@ -785,20 +779,12 @@ async function fetchJoiningMember(
   expected: { readonly name: string; readonly address: string; readonly clusterId: string },
 ): Promise<JoiningMember> {
   const { name, address } = expected;
-  let why = '';
-  const status = await session.finder.statusAt(address, (reason) => {
-    why = reason;
-  });
-  if (status === undefined) {
-    throw new SeqError(
-      'UNAVAILABLE',
+  const status = await session.finder.requireStatusAt(
+    address,
+    (why) =>
       `${name} does not answer at ${address} (${why}): start it there first, ` +
-        `with 'join: true' in its config ('seqctl member config ${name} ${address} --out FILE' writes one)`,
-      {
-        definite: true,
-      },
-    );
-  }
+      `with 'join: true' in its config ('seqctl member config ${name} ${address} --out FILE' writes one)`,
+  );
   const store = storeOf(status, address);
   requireSameCluster(status, expected);
   if (status.name !== name) {

@@ -3,6 +3,7 @@ import { formatAge, formatDuration, parseDurationMs } from '../../base/duration.
 import { optional, SeqError } from '../../base/errors.js';
 import { parsePpm } from '../../config/fields.js';
 import { EXIT } from '../../daemon/exit.js';
+import { reasonFor } from '../../model/audit-reason.js';
 import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
@@ -24,7 +25,7 @@ import {
 import { inspectCluster, withPool } from '../inspect.js';
 import { print } from '../output.js';
 import { type CommittedLease, leaseText, policyText } from '../placement-rows.js';
-import { fetchArbiter, reasonFor, requireStoresKnow, setPolicy, withSession } from '../session.js';
+import { fetchArbiter, requireStoresKnow, setPolicy, withSession } from '../session.js';
 import type { StoreFinder } from '../store-finder.js';
 import { confirm, type Streams } from '../terminal.js';
 

@@ -1,6 +1,7 @@
 import type { Argv } from 'yargs';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { reasonFor } from '../../model/audit-reason.js';
 import { parseAllocId } from '../../model/ids.js';
 import { showVersion } from '../../model/version.js';
 import { geometryFromWire } from '../../rpc/codec/model.js';
@@ -32,7 +33,7 @@ import {
   SECTION_COLUMNS,
   sectionRow,
 } from '../placement-rows.js';
-import { fetchSections, type StoreSession, reasonFor, withSession } from '../session.js';
+import { fetchSections, type StoreSession, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 

@@ -1,6 +1,7 @@
 import { SeqError, show } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { splitAddress } from '../../model/address.js';
+import { reasonFor } from '../../model/audit-reason.js';
 import { parseName } from '../../model/ids.js';
 import { keySetOf, type SetEntry, type SetMap } from '../../model/sets.js';
 import { setMapFromWire, setMapToWire } from '../../rpc/codec/model.js';
@@ -8,7 +9,7 @@ import { type KeySections, PlacementServiceService as Placement } from '../../rp
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
 import { type TableColumn, print, renderTable } from '../output.js';
-import { fetchArbiter, fetchSections, fetchSetMap, reasonFor, withSession } from '../session.js';
+import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../session.js';
 import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from '../sets/plan.js';
 import { fetchSetReport, forEachSet, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
 import type { StoreFinder } from '../store-finder.js';

@@ -6,6 +6,7 @@ import { Monitor } from '../../console/overview.js';
 import type { Child, Supervisor } from '../../daemon/supervisor.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServer } from '../../telemetry/admin-server.js';
+import { START_COMMAND } from '../../telemetry/cluster-health.js';
 import { remoteSampler } from '../commands/top.js';
 
 /** How long a node on this machine may take to report its status. A paused node delays each refresh by this much. */
@@ -78,7 +79,7 @@ export async function openPlayground({
     const cluster = await monitor.overview();
     const processes = Object.fromEntries(supervisor.children.map(({ spec, state }) => [spec.name, state]));
     // The supervisor starts the nodes, so advice to start one by hand does not apply.
-    const next = cluster.next?.command.startsWith('seqsvr start') ? undefined : cluster.next;
+    const next = cluster.next?.command === START_COMMAND ? undefined : cluster.next;
     return { ...cluster, next, playground: { processes, load: load.stats } };
   };
   const acts = new Map<string, Act>([

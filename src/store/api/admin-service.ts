@@ -3,6 +3,7 @@ import { optional, SeqError, show } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import type { ActiveAlarms } from '../../model/alarms.js';
+import { isReasonFor } from '../../model/audit-reason.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Incarnation, parseName } from '../../model/ids.js';
 import { keySectionCountOf } from '../../model/keys.js';
@@ -395,8 +396,8 @@ export function expiredCountOf(state: StoreState, placement: Pick<PlacementPort,
 export function pauseOf(state: StoreState): Pause | undefined {
   if (state.cluster?.policy.isPaused !== true) return undefined;
   const changes = state.audit.filter(({ kind }) => kind === 'setPolicy');
-  const sinceResume = changes.slice(changes.findLastIndex(({ reason }) => reason.startsWith('operator: resume')) + 1);
-  const entry = sinceResume.find(({ reason }) => reason.startsWith('operator: pause')) ?? sinceResume.at(-1);
+  const sinceResume = changes.slice(changes.findLastIndex(({ reason }) => isReasonFor('resume', reason)) + 1);
+  const entry = sinceResume.find(({ reason }) => isReasonFor('pause', reason)) ?? sinceResume.at(-1);
   return { reason: entry?.reason ?? '', sinceUnixMs: BigInt(Math.floor(entry?.atMs ?? 0)) };
 }
 

@@ -15,7 +15,7 @@ import { AllocView, GetArbiterResponse } from '../../../src/rpc/gen/seqsvr/v1/pl
 import type { NodeAnswer } from '../../../src/telemetry/cluster-health.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
-const REFUSED = 'connect ECONNREFUSED';
+const REFUSED = 'the port is closed';
 
 /** How a node differs from a healthy one: in the leader's view, in its own status, or by not answering. */
 interface Change<View, Status> {
@@ -105,6 +105,7 @@ function answerOf(
   status: Partial<GetStatusResponse>,
   { error, alarm }: Change<object, object>,
 ): NodeAnswer {
+  if (error === REFUSED) return { address, status: undefined, error, connectionFault: 'refused' };
   if (error !== undefined) return { address, status: undefined, error };
   return {
     address,
@@ -193,6 +194,11 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
     'the quorum is lost',
     { stores: [LEADERLESS, STORE_DOWN, { error: 'timed out' }], arbiter: 'no quorum' },
     { s1: 'noLeader, absent s2, absent s3', s2: 'yes', s3: 'noLeader, absent s2, absent s3' },
+  ],
+  [
+    "the quorum is lost, and a running store's error quotes a refused connection",
+    { stores: [LEADERLESS, STORE_DOWN, { error: 's2: connect ECONNREFUSED' }], arbiter: 'no quorum' },
+    { s2: 'yes', s3: 'noLeader, absent s2, absent s3' },
   ],
   [
     'only a follower is reachable',

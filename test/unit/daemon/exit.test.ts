@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { InvariantError } from '../../../src/base/assert.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { type ConnectionFault, SeqError } from '../../../src/base/errors.js';
 import { EXIT, exitCodeOf, explain, RefusedError } from '../../../src/daemon/exit.js';
 import { cannotListen } from '../../../src/model/address.js';
 import { CorruptionError } from '../../../src/store/storage/errors.js';
@@ -33,15 +33,16 @@ describe('exit', () => {
   });
 
   it('suggests a dev cluster only if no cluster was named and nothing listens', () => {
-    const adviceOn = (message: string, devCommand?: string): string =>
-      explain(new SeqError('UNAVAILABLE', message), { debug: false, devCommand });
-    expect(adviceOn('nobody listens at h:1 (connection refused)', 'npm start')).to.include("'npm start' starts one");
-    expect(adviceOn('nobody listens at h:1 (connection refused)')).not.to.include('npm start');
-    expect(adviceOn('no lease', 'npm start')).not.to.include('npm start');
+    const adviceOn = (error: SeqError, devCommand?: string): string => explain(error, { debug: false, devCommand });
+    const refused = new SeqError('UNAVAILABLE', 'any text', { connectionFault: 'refused' });
+    expect(adviceOn(refused, 'npm start')).to.include("'npm start' starts one");
+    expect(adviceOn(refused)).not.to.include('npm start');
+    const fromServer = new SeqError('UNAVAILABLE', 'no lease: connect ECONNREFUSED');
+    expect(adviceOn(fromServer, 'npm start')).not.to.include('npm start');
   });
 
   it('asks whether the cluster runs when the time ended because nobody listens, however deep that is', () => {
-    const refused = new SeqError('UNAVAILABLE', '127.0.0.1:7070: connect ECONNREFUSED 127.0.0.1:7070');
+    const refused = new SeqError('UNAVAILABLE', 'any text', { connectionFault: 'refused' });
     for (const cause of [refused, new Error('between', { cause: refused })]) {
       const text = explain(new SeqError('TIMEOUT', 'x', { cause, definite: true }), { debug: false });
       expect(text).to.include('is the cluster running?').and.not.to.include('--timeout');
@@ -57,23 +58,18 @@ describe('exit', () => {
 
   it('adds no advice to a failure to listen, whatever its message', () => {
     for (const [syscall, code] of Object.entries({ listen: 'EADDRNOTAVAIL', getaddrinfo: 'ENOTFOUND' })) {
-      const error = cannotListen('h:1', Object.assign(new Error(`${syscall} ${code}`), { syscall, code }));
+      const error = cannotListen('h:1', Object.assign(new Error('any text'), { syscall, code }));
       expect(explain(error.with({ message: 'x' }), { debug: false })).to.equal('error UNAVAILABLE: x');
     }
   });
 
   it('speaks of TLS when one side spoke it and the other did not, and of a longer time no more', () => {
-    const adviceOn = (words: string): string =>
-      explain(new SeqError('TIMEOUT', 'x', { cause: new SeqError('UNAVAILABLE', words), definite: true }), {
-        debug: false,
-      });
-    for (const words of [
-      'SSL routines:ssl3_get_record:wrong version number',
-      'socket disconnected before secure TLS connection was established',
-    ])
-      expect(adviceOn(words), words).to.include('leave --ca out').and.not.to.include('--timeout');
-    for (const words of ['h:1: read ECONNRESET', 'h:1: Protocol error', 'h:1: Failed to connect'])
-      expect(adviceOn(words), words).to.include('give --ca, --cert and --key').and.not.to.include('--timeout');
+    const adviceOn = (connectionFault: ConnectionFault): string => {
+      const cause = new SeqError('UNAVAILABLE', 'any text', { connectionFault });
+      return explain(new SeqError('TIMEOUT', 'x', { cause, definite: true }), { debug: false });
+    };
+    expect(adviceOn('notTls')).to.include('leave --ca out').and.not.to.include('--timeout');
+    expect(adviceOn('closed')).to.include('give --ca, --cert and --key').and.not.to.include('--timeout');
   });
 
   it('shows a stack trace, with its causes, only to whoever asked for it', () => {

@@ -45,7 +45,7 @@ describe('address', () => {
       ],
     ];
     for (const [said, message] of rows) {
-      const cause = new Error(said);
+      const cause = systemError(said);
       expect(cannotListen('h:80', cause)).to.include({ code: 'INVALID_ARGUMENT', message, cause });
     }
   });
@@ -56,7 +56,7 @@ describe('address', () => {
       'getaddrinfo EAI_AGAIN h',
       'listen EADDRNOTAVAIL: address not available 10.0.0.1:80',
     ]) {
-      const error = cannotListen('h:80', new Error(said));
+      const error = cannotListen('h:80', systemError(said));
       expect(
         [error.code, error.message.includes('h is not an address of this machine, or not yet')],
         said,
@@ -64,3 +64,8 @@ describe('address', () => {
     }
   });
 });
+
+/** Builds the error that Node throws with this message. */
+function systemError(message: string): Error {
+  return Object.assign(new Error(message), { code: /\bE[A-Z_]+/.exec(message)?.[0] });
+}

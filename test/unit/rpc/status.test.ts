@@ -1,6 +1,10 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { ERRORS, type ErrorCode, SeqError } from '../../../src/base/errors.js';
+import { atAddress } from '../../../src/client/errors.js';
+import { FinalRefusal } from '../../../src/client/retry-policy.js';
+import { forCaller } from '../../../src/gateway/errors.js';
+import { floorRefusal, isFloorRefusal } from '../../../src/model/operation.js';
 import { errorFromDetail, errorFromWire, errorToDetail, errorToWire, type WireError } from '../../../src/rpc/status.js';
 
 describe('status', () => {
@@ -12,6 +16,40 @@ describe('status', () => {
     expect(received('any text', { superseded: true })).to.equal(true);
     expect(received('superseded: incarnation x of a is a former one')).to.equal(true);
     expect(received("section 0 does not belong to 'superseded: x'")).to.equal(undefined);
+  });
+
+  it('carries a refused floor as a field, through a client and a gateway, whatever its message says', () => {
+    const sent = floorRefusal(9n, 'the counter is 1').with({ message: 'any text' });
+    const atGateway = atAddress(errorFromWire(received(errorToWire(sent)), 'h:1'), 'h:1');
+    expect(isFloorRefusal(atGateway)).to.equal(true);
+    expect(errorToDetail(forCaller(new FinalRefusal(atGateway))).floorRefused).to.equal(true);
+  });
+
+  it('reads a refused floor from the message only if the field is absent, and keeps that text for older nodes', () => {
+    const detail = { ...errorToDetail(floorRefusal(9n, 'the counter is 1')), floorRefused: undefined };
+    expect(detail.message).to.equal('the caller has seen 9, but the counter is 1');
+    expect(isFloorRefusal(errorFromDetail(detail))).to.equal(true);
+    for (const change of [{ floorRefused: false }, { message: 'no lease' }, { code: 'TIMEOUT' }])
+      expect(errorFromDetail({ ...detail, ...change }).floorRefused, JSON.stringify(change)).to.equal(undefined);
+  });
+
+  for (const [details, fault] of [
+    ['No connection established. Last error: Error: connect ECONNREFUSED 127.0.0.1:1', 'refused'],
+    ['SSL routines:ssl3_get_record:wrong version number', 'notTls'],
+    ['socket disconnected before secure TLS connection was established', 'notTls'],
+    ['read ECONNRESET', 'closed'],
+    ['Protocol error (2026-01-01)', 'closed'],
+    ['Failed to connect', 'closed'],
+    ['connect EHOSTUNREACH', undefined],
+  ] as const)
+    it(`sets connectionFault to ${fault} when grpc-js reports '${details}'`, () => {
+      const error = errorFromWire(received({ code: status.UNAVAILABLE, details, metadata: new Metadata() }), 'h:1');
+      expect(atAddress(error, 'h:1').with({ message: 'any text' }).connectionFault).to.equal(fault);
+    });
+
+  it('sets no connectionFault when a running server reports that its own connection was refused', () => {
+    const sent = new SeqError('UNAVAILABLE', 'store:1: connect ECONNREFUSED', { connectionFault: 'refused' });
+    expect(errorFromWire(received(errorToWire(sent)), 'h:1').connectionFault).to.equal(undefined);
   });
 
   it('carries every code over the wire, with everything the caller needs', () => {

@@ -71,8 +71,14 @@ describe('endpoint view', () => {
     ['a node of no role', answer(undefined), 'unknown', /does not report its role/],
     [
       'a port where nobody listens',
-      { address: 'h:1', status: undefined, error: 'connect ECONNREFUSED', code: 'UNAVAILABLE' },
+      { address: 'h:1', status: undefined, error: 'any text', code: 'UNAVAILABLE', connectionFault: 'refused' },
       'unavailable',
+      /any text/,
+    ],
+    [
+      'a running node whose error quotes a refused connection',
+      { address: 'h:1', status: undefined, error: 'h:2: connect ECONNREFUSED', code: 'UNAVAILABLE' },
+      'unknown',
       /ECONNREFUSED/,
     ],
     [

@@ -254,6 +254,7 @@ const NO_DETAIL = {
   message: '',
   misdirected: undefined,
   superseded: undefined,
+  floorRefused: undefined,
 };
 
 function ones(count: number): bigint[] {
@@ -332,6 +333,7 @@ function randomReply(random: SeededRandom) {
     redirectAddress: 'h:1',
     misdirected: undefined,
     superseded: undefined,
+    floorRefused: undefined,
     routingVersion: undefined,
     message: 'no',
   };

@@ -243,7 +243,14 @@ export interface ErrorDetail {
    * True with NOT_OWNER if the calling AllocSvr's incarnation is over. Nodes of 0.1.0 neither send nor read this field:
    * for them the message begins with `superseded: `.
    */
-  superseded?: boolean | undefined;
+  superseded?:
+    | boolean
+    | undefined;
+  /**
+   * True with UNAVAILABLE if the caller's floor is above the counter. Nodes before 0.5.0 neither send nor read this
+   * field: for them the message begins with `the caller has seen`.
+   */
+  floorRefused?: boolean | undefined;
 }
 
 /** A key slot that may hand out numbers above the max_seq of its section. Requires cluster level 3. */
@@ -1417,6 +1424,7 @@ function createBaseErrorDetail(): ErrorDetail {
     message: "",
     misdirected: undefined,
     superseded: undefined,
+    floorRefused: undefined,
   };
 }
 
@@ -1448,6 +1456,9 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
     }
     if (message.superseded !== undefined) {
       writer.uint32(72).bool(message.superseded);
+    }
+    if (message.floorRefused !== undefined) {
+      writer.uint32(80).bool(message.floorRefused);
     }
     return writer;
   },
@@ -1535,6 +1546,14 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
             }
 
             message.superseded = reader.bool();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.floorRefused = reader.bool();
             continue;
           }
         }
