@@ -361,7 +361,7 @@ export class Ownership {
       renewOnce: (call) => {
         const { loads } = this.#raiser;
         return store.renewOnce(
-          { ...this.#caller, routingVersion: this.#version, loads, unusedCount: this.sections.unusedCount },
+          { ...this.#caller, routingVersion: this.#version, loads, unusedCount: this.sections.scanUnusedCount() },
           call,
         );
       },

@@ -112,19 +112,6 @@ export function isValidConf({ voters, votersOutgoing, learners, learnersNext, au
   );
 }
 
-/** Compares two configurations. Their lists must be ascending. */
-export function isSameConf(one: ConfState, other: ConfState): boolean {
-  const isSameList = (a: readonly NodeId[], b: readonly NodeId[]): boolean =>
-    a.length === b.length && a.every((id, index) => id === b[index]);
-  return (
-    isSameList(one.voters, other.voters) &&
-    isSameList(one.votersOutgoing, other.votersOutgoing) &&
-    isSameList(one.learners, other.learners) &&
-    isSameList(one.learnersNext, other.learnersNext) &&
-    one.autoLeave === other.autoLeave
-  );
-}
-
 /** Whether the joint configuration that the change enters is left automatically. `undefined` if it enters none. */
 export function jointAutoLeave({ transition, steps }: ConfChange): boolean | undefined {
   if (transition === 'auto' && steps.length <= 1) return undefined;

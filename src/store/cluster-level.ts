@@ -344,18 +344,6 @@ export function levelNotesFile(dataDir: string): LevelNotesFile {
   };
 }
 
-/** Keeps the notes of a node without a data directory, such as a simulated one. */
-export function levelNotesInMemory(): LevelNotesFile {
-  let kept = NO_LEVEL_NOTES;
-  return {
-    read: () => Promise.resolve(kept),
-    write(notes) {
-      kept = notes;
-      return Promise.resolve();
-    },
-  };
-}
-
 function unreadable(reason: string): LevelNotes {
   return { number: 0, hold: { reason, sinceMs: 0 }, quietMs: 0 };
 }

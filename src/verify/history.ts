@@ -148,12 +148,6 @@ export class HistoryParser {
   }
 }
 
-export function parseHistory(text: string, file: string): RecordedHistory {
-  const parser = new HistoryParser(file);
-  parser.write(text);
-  return parser.finish();
-}
-
 /** True for an object without its closing brace, and for the zeros that a power loss can leave at the end of a file. */
 function isTruncated(text: string): boolean {
   let depth = 0;

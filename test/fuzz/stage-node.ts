@@ -1,11 +1,12 @@
 import type { Clock } from '../../src/base/clock.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import type { Applied } from '../../src/raft/driver/driver.js';
-import { LevelKeeper, levelNotesInMemory, NO_LEVEL_NOTES } from '../../src/store/cluster-level.js';
+import { LevelKeeper, NO_LEVEL_NOTES } from '../../src/store/cluster-level.js';
 import { encodeCommand } from '../../src/store/state/command-codec.js';
 import type { Command } from '../../src/store/state/command.js';
 import type { ApplyResult } from '../../src/store/state/state-machine.js';
 import type { StoreState } from '../../src/store/state/state.js';
+import { levelNotesInMemory } from '../harness/fixtures/level-notes.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import { A, B } from '../harness/fixtures/placement.js';
 import { INIT, section } from '../harness/fixtures/store.js';

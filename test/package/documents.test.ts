@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { DEFAULT_PORT } from '../../src/cli/connection.js';
-import { DEFAULT_HTTP_PORT, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
+import { HTTP_PROXY_OFFSET, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
 import { projectRoot } from '../harness/project-root.js';
 import { type Block, blocksOf } from '../harness/blocks.js';
 import { skip } from '../harness/skip.js';
@@ -12,7 +12,7 @@ import type { Outcome } from './project.js';
 
 /** What documents say of where a cluster is, unless they say otherwise. */
 const USUAL_ADDRESS = `127.0.0.1:${DEFAULT_PORT}`;
-const USUAL_HTTP_ADDRESS = `127.0.0.1:${DEFAULT_HTTP_PORT}`;
+const USUAL_HTTP_ADDRESS = `127.0.0.1:${DEFAULT_PORT + HTTP_PROXY_OFFSET}`;
 const USUAL_REDIS_CLI = `redis-cli -p ${DEFAULT_PORT + REDIS_OFFSET}`;
 /** Languages that are run: by a shell, compiled for Node, and by python3. */
 const RUN = ['sh', 'ts', 'python'];

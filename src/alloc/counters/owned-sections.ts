@@ -7,7 +7,7 @@ import type { CounterPages } from './counters.js';
 import type { HotCounters } from './hot-counters.js';
 import type { SectionAllocator } from './section-allocator.js';
 
-/** The sections that one renewal reads for `unusedCount`. That takes about a millisecond. */
+/** The sections that one renewal reads in `scanUnusedCount`. That takes about a millisecond. */
 const SECTIONS_PER_SCAN = 4_096;
 /**
  * With more sections in use, a short gap between them is not given up ahead of its neighbours. Each such gap would add
@@ -145,10 +145,10 @@ export class OwnedSections {
   }
 
   /**
-   * The sum of the numbers left in open windows. It bounds what uids skip if this process crashes now. Each reading
+   * The sum of the numbers left in open windows. It bounds what uids skip if this process crashes now. Each call
    * scans up to SECTIONS_PER_SCAN further sections and returns the sum of the last complete scan.
    */
-  get unusedCount(): bigint {
+  scanUnusedCount(): bigint {
     const scan = this.#unusedScan ?? { allocators: this.#allocators.values(), sum: 0n };
     this.#unusedScan = scan;
     for (let count = 0; count <= SECTIONS_PER_SCAN && this.#unusedScan !== undefined; count++) {

@@ -617,7 +617,9 @@ export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): stri
 export function storeConfigOf({ file, text }: { readonly file: string; readonly text: string }): StoreConfig {
   const config = parseConfig(text, file);
   if (config.role !== 'store')
-    throw new SeqError('INVALID_ARGUMENT', `${file} must be the config of a store, got that of an AllocSvr`);
+    throw invalid(
+      `${file} must be the config of a store, got that of ${config.role === 'alloc' ? 'an AllocSvr' : 'a gateway'}`,
+    );
   return config;
 }
 

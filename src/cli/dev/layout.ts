@@ -2,11 +2,11 @@ import { stringify } from 'yaml';
 import { invalid, SeqError, show } from '../../base/errors.js';
 import type { NodeSpec } from '../../daemon/supervisor.js';
 import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
-import { DEFAULT_PORT } from '../connection.js';
 
 /** The listener name of the proxy in front of the HTTP gateways. */
 export const HTTP_PROXY = 'http';
-const HTTP_PROXY_OFFSET = 10;
+/** How far the HTTP port lies above the cluster's port. */
+export const HTTP_PROXY_OFFSET = 10;
 /** The listener name of the supervisor's console. */
 export const CONSOLE = 'console';
 const CONSOLE_OFFSET = 9;
@@ -14,8 +14,6 @@ const CONSOLE_OFFSET = 9;
 export const REDIS = 'redis';
 /** How far the Redis port lies above the cluster's port. */
 export const REDIS_OFFSET = 8;
-/** The preferred port of the HTTP proxy when the gRPC proxy listens on DEFAULT_PORT. */
-export const DEFAULT_HTTP_PORT = DEFAULT_PORT + HTTP_PROXY_OFFSET;
 export const DEFAULT_STORES = 3;
 export const DEFAULT_ALLOCS = 3;
 const ALLOCS_MAX = 16;

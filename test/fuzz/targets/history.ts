@@ -1,7 +1,8 @@
 import { checkHistory } from '../../../src/verify/check-history.js';
-import { operationToLine, parseHistory, showViolations } from '../../../src/verify/history.js';
+import { operationToLine, showViolations } from '../../../src/verify/history.js';
 import { timelineHtml } from '../../../src/verify/timeline.js';
 import { forKey, playedHistory, randomHistory } from '../../harness/history/histories.js';
+import { parseHistory } from '../../harness/history/history.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 
 const WORDS = [

@@ -7,7 +7,7 @@ import {
   type RecordedOperation,
   operationToLine,
   type RecordedOutcome,
-  parseHistory,
+  HistoryParser,
   type RecordedHistory,
 } from '../../../src/verify/history.js';
 
@@ -75,6 +75,12 @@ export class History {
 
 export function loadHistory(path: string): RecordedHistory['operations'] {
   return parseHistory(readFileSync(path, 'utf8'), path).operations;
+}
+
+export function parseHistory(text: string, file: string): RecordedHistory {
+  const parser = new HistoryParser(file);
+  parser.write(text);
+  return parser.finish();
 }
 
 function outcomeOfError(error: unknown): RecordedOutcome {

@@ -4,12 +4,11 @@ import {
   type ConfChange,
   decodeConfChange,
   encodeConfChange,
-  isSameConf,
   jointAutoLeave,
   leavesJoint,
   type Transition,
 } from '../../../src/raft/conf-change.js';
-import { changeOf, membersOf } from '../../harness/fixtures/raft-node.js';
+import { changeOf } from '../../harness/fixtures/raft-node.js';
 
 const anyChange: fc.Arbitrary<ConfChange> = fc.record({
   transition: fc.constantFrom('auto', 'implicit', 'explicit'),
@@ -93,23 +92,4 @@ describe('a change of members', () => {
       expect([jointAutoLeave(change), leavesJoint(change)]).to.deep.equal([autoLeave, leaves]);
     });
   }
-
-  it('leads to the same members only when every list is the same', () => {
-    const conf = membersOf({
-      voters: [1, 2],
-      votersOutgoing: [1, 3],
-      learners: [4],
-      learnersNext: [3],
-      autoLeave: true,
-    });
-    expect(isSameConf(conf, membersOf(conf))).to.equal(true);
-    for (const other of [
-      { voters: [1] },
-      { votersOutgoing: [1, 2] },
-      { learners: [] },
-      { learnersNext: [1, 3] },
-      { autoLeave: false },
-    ])
-      expect(isSameConf(conf, membersOf({ ...conf, ...other })), JSON.stringify(other)).to.equal(false);
-  });
 });

@@ -3,13 +3,13 @@ import { SeqError } from '../../../src/base/errors.js';
 import {
   LevelKeeper,
   type LevelNotes,
-  levelNotesInMemory,
   type LevelPeer,
   NO_LEVEL_NOTES,
   RISES_AFTER_MS,
 } from '../../../src/store/cluster-level.js';
 import type { StoreEvent } from '../../../src/store/events.js';
 import type { Command } from '../../../src/store/state/command.js';
+import { levelNotesInMemory } from '../../harness/fixtures/level-notes.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { run } from '../../harness/fixtures/store.js';
 

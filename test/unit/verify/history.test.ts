@@ -1,7 +1,8 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { type RecordedOperation, operationToLine, parseHistory } from '../../../src/verify/history.js';
+import { operationToLine, type RecordedOperation } from '../../../src/verify/history.js';
 import { advance, current, exact, next, refused, unknown, unknownAdvance } from '../../harness/history/histories.js';
+import { parseHistory } from '../../harness/history/history.js';
 
 const GOOD = operationToLine(next([1, 2], 5n, 3));
 

@@ -1,8 +1,9 @@
 import { expect } from 'chai';
 import { checkHistory, showViolations } from '../../../src/verify/check-history.js';
-import { operationToLine, parseHistory } from '../../../src/verify/history.js';
+import { operationToLine } from '../../../src/verify/history.js';
 import { timelineHtml, windowOf } from '../../../src/verify/timeline.js';
 import { advance, current, exact, forKey, next } from '../../harness/history/histories.js';
+import { parseHistory } from '../../harness/history/history.js';
 
 describe('a history with keys', () => {
   it('is read as it was written', () => {

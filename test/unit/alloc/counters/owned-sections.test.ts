@@ -48,12 +48,12 @@ describe('OwnedSections', () => {
 
   it('sums what is left in open windows, without sealed or unused sections', () => {
     sections.adopt([run(0, 3, 1)]);
-    expect(sections.unusedCount).to.equal(0n);
+    expect(sections.scanUnusedCount()).to.equal(0n);
     get(0)?.take(3 as Slot, 30);
     get(1)?.take(3 as Slot, 1);
-    expect(sections.unusedCount).to.equal(70n + 99n);
+    expect(sections.scanUnusedCount()).to.equal(70n + 99n);
     get(0)?.seal();
-    expect(sections.unusedCount).to.equal(99n);
+    expect(sections.scanUnusedCount()).to.equal(99n);
   });
 
   describe('gives up sections that nobody asked for', () => {

@@ -67,10 +67,15 @@ describe('member config', () => {
     expect(config).to.include({ advertise: '10.0.0.1:7071', peerAdvertise: '10.0.0.1:7081', dataDir: '/new' });
   });
 
+  it("names the role when the template is a gateway's config", () => {
+    const text = `role: gateway\nname: g\ncluster: '${clusterId}'\nlisten: 127.0.0.1:7100\nendpoints: [127.0.0.1:7070]`;
+    expect(() => configOf({ name: 'b', template: { file: 'x', text } })).to.throw('got that of a gateway');
+  });
+
   it('rejects a new store without an address, and the file of an AllocSvr or of another cluster', () => {
     expect(() => configOf({ name: 'd' })).to.throw("give the new store's ADDR");
     expect(() => configOf({ name: 'b', template: { file: 'x', text: files[3]!.text } })).to.throw(
-      'must be the config of a store',
+      'must be the config of a store, got that of an AllocSvr',
     );
     expect(() => configOf({ name: 'b', template }, { ...CLUSTER, clusterId: 'f'.repeat(32) })).to.throw(
       `got one of ${clusterId}`,
