@@ -18,7 +18,8 @@ import {
   addLimiterMetrics,
   addRoutingMetrics,
 } from '../telemetry/node-metrics.js';
-import { gatewayPages, withAdmin } from './admin.js';
+import { withAdmin } from './admin.js';
+import { gatewayPages } from './debug-pages.js';
 import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';

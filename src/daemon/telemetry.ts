@@ -37,7 +37,9 @@ import {
   StoreMetrics,
   type StoreReading,
 } from '../telemetry/store-metrics.js';
-import { allocPages, allocSample, storePages, storeSample, type Telemetry } from './admin.js';
+import type { Telemetry } from './admin.js';
+import { allocSample, storeSample } from './console-samples.js';
+import { allocPages, storePages } from './debug-pages.js';
 import type { NodeSecurity } from './security.js';
 
 const NO_VITALS: NodeVitals = {

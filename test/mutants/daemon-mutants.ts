@@ -4,7 +4,7 @@ import { type Mutant, mutant } from './mutant.js';
 export const DAEMON_MUTANTS: readonly Mutant[] = [
   mutant('debug-tells-paths', {
     rule: 'a page with settings names no file',
-    file: 'daemon/admin.ts',
+    file: 'daemon/debug-pages.ts',
     from: 'isSecret(key) || paths.has(key)',
     to: 'isSecret(key)',
     test: ['daemon/debug-pages.test.ts', 'without paths'],

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { parseConfig } from '../../../src/config/config.js';
-import { configPage } from '../../../src/daemon/admin.js';
+import { configPage } from '../../../src/daemon/debug-pages.js';
 
 describe('the settings that a node shows below /debug', () => {
   it('come without paths, wherever these stand in the file', () => {

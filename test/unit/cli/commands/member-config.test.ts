@@ -1,13 +1,13 @@
 import { expect } from 'chai';
 import { adminAddressOf } from '../../../../src/cli/admin-client.js';
+import { parseNamed } from '../../../../src/cli/commands/init.js';
+import { initFiles } from '../../../../src/cli/init/configs.js';
 import {
-  initFiles,
   type JoinedCluster,
   joiningConfig,
   type JoiningStore,
-  parseNamed,
   storeConfigOf,
-} from '../../../../src/cli/commands/init.js';
+} from '../../../../src/cli/init/joining-config.js';
 
 const clusterId = '0123456789abcdef0123456789abcdef';
 const stores = parseNamed('--peers', 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071');

@@ -1,0 +1,72 @@
+import { join } from 'node:path';
+import { SeqError } from '../../base/errors.js';
+import type { Random } from '../../base/random.js';
+import { splitAddress } from '../../model/address.js';
+import type { KeyedCertificate } from '../cert/x509.js';
+import type { NewFile } from '../host-bundle.js';
+import { NODE_DAYS, validityFrom } from '../commands/cert.js';
+import type { InitFile } from './configs.js';
+
+const CA_DAYS = 3_650;
+/** These directories sit next to those of the nodes, so no node may have their names. */
+export const ROOTS = 'roots';
+export const ADMIN = 'admin';
+/** The hosts that local hooks and probes use to reach a node. */
+const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
+
+/**
+ * Creates a client CA, a peer CA, and a directory for each node and for one operator. Each directory holds only what
+ * its owner needs. Throws INVALID_ARGUMENT if a node has a reserved name.
+ */
+export async function initTls(
+  nodes: readonly InitFile[],
+  { random, nowMs }: { readonly random: Random; readonly nowMs: number },
+): Promise<NewFile[]> {
+  const taken = nodes.find(({ name }) => name === ROOTS || name === ADMIN);
+  if (taken !== undefined)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `with --tls no node may be called ${ROOTS} or ${ADMIN}: these are folders of certificates; got ${taken.name}`,
+    );
+  // Loaded on demand, because only --tls needs the X.509 library.
+  const { makeCa, issueLeaf } = await import('../cert/x509.js');
+  const rootOf = (name: string): Promise<KeyedCertificate> =>
+    makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, CA_DAYS), random });
+  const [callers, peers] = [await rootOf('callers'), await rootOf('peers')];
+  const files = [...pair(join(ROOTS, 'callers', 'ca'), callers), ...pair(join(ROOTS, 'peers', 'ca'), peers)];
+  for (const { name, role, address } of nodes) {
+    const hosts = [...new Set([splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'), ...LOCAL_HOSTS])];
+    const issue = (ca: KeyedCertificate): Promise<KeyedCertificate> =>
+      issueLeaf({
+        ca,
+        principal: { role, name },
+        hosts,
+        isServer: true,
+        validity: validityFrom(nowMs, NODE_DAYS),
+        random,
+      });
+    files.push(...folderOf(name, name, callers, await issue(callers)));
+    if (role === 'store') files.push(...folderOf(join(name, 'peers'), name, peers, await issue(peers)));
+  }
+  const principal = { role: 'admin', name: ADMIN } as const;
+  const admin = await issueLeaf({
+    ca: callers,
+    principal,
+    hosts: [],
+    isServer: false,
+    validity: validityFrom(nowMs, NODE_DAYS),
+    random,
+  });
+  return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
+}
+
+function folderOf(folder: string, name: string, root: KeyedCertificate, own: KeyedCertificate): NewFile[] {
+  return [{ path: join(folder, 'ca.crt'), content: root.cert, mode: 0o644 }, ...pair(join(folder, name), own)];
+}
+
+function pair(path: string, { cert, key }: KeyedCertificate): NewFile[] {
+  return [
+    { path: `${path}.crt`, content: cert, mode: 0o644 },
+    { path: `${path}.key`, content: key, mode: 0o600 },
+  ];
+}

@@ -1,0 +1,65 @@
+import { writeFileSync } from 'node:fs';
+import { hasCode, SeqError } from '../../base/errors.js';
+import { readTextFile } from '../../base/text-file.js';
+import { EXIT, RefusedError } from '../../daemon/exit.js';
+import type { ConnectionArgs } from '../connection.js';
+import type { JoiningStore } from '../init/joining-config.js';
+import { print } from '../output.js';
+import { withSession } from '../session.js';
+import { bestOf } from '../store-finder.js';
+import { printDryRun, type Streams } from '../terminal.js';
+
+/** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
+export async function memberConfig(
+  args: ConnectionArgs &
+    Omit<JoiningStore, 'template'> & {
+      readonly from: string | undefined;
+      readonly out: string;
+      readonly isDryRun: boolean;
+    },
+  streams: Streams,
+): Promise<number> {
+  // Loaded on demand, because only this subcommand needs the config schema.
+  const { joiningConfig, storeConfigOf } = await import('../init/joining-config.js');
+  const { name, from, out } = args;
+  const { output } = streams;
+  const template = from === undefined ? undefined : { file: from, text: readTextFile(from, 'config file') };
+  return withSession(args, streams, async ({ finder }) => {
+    const best = bestOf(await finder.search());
+    if (best?.store.geometry === undefined)
+      throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
+    const { members, geometry } = best.store;
+    const { clusterId } = best.status;
+    const text = joiningConfig({ ...args, template }, { clusterId, geometry, members, hasTls: args.tls !== undefined });
+    const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
+    if (args.isDryRun)
+      return printDryRun(streams, args, {
+        command: 'member config',
+        change: `this writes ${out} for ${name} at ${advertise}`,
+      });
+    writeNew(out, text);
+    print(output, args.output, { kind: 'MemberConfig', body: { clusterId, name, file: out }, table: `${out}\n` });
+    if (tls !== undefined)
+      output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
+    output.talk(`on the machine of ${name}, make sure that ${dataDir} is empty, and run: seqsvr start --config ${out}`);
+    const old = members.find((member) => member.name === name);
+    if (old !== undefined)
+      output.talk(`then: seqctl member replace ${name}${old.address === advertise ? '' : ` ${name} ${advertise}`}`);
+    else
+      output.talk(
+        `then: seqctl member add ${name} ${advertise}, or to take the place of OLD: ` +
+          `seqctl member replace OLD ${name} ${advertise}`,
+      );
+    return EXIT.ok;
+  });
+}
+
+function writeNew(file: string, text: string): void {
+  try {
+    writeFileSync(file, text, { flag: 'wx', mode: 0o640 });
+  } catch (cause) {
+    throw hasCode(cause, 'EEXIST')
+      ? new RefusedError(`nothing was written: ${file} is there already, and may be in use`, { cause })
+      : cause;
+  }
+}

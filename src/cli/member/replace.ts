@@ -1,0 +1,218 @@
+import { SeqError } from '../../base/errors.js';
+import { EXIT } from '../../daemon/exit.js';
+import { parseName } from '../../model/ids.js';
+import { AdminServiceService as Admin, type StoreMember, type StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { type StoreSession, withSession } from '../session.js';
+import { confirm, printDryRun, type Streams } from '../terminal.js';
+import { printMember, promotionProgress } from './rows.js';
+import { reportStaleConfigs } from './stale-configs.js';
+import {
+  fetchJoiningMember,
+  type JoiningMember,
+  type MemberArgs,
+  parseTarget,
+  requireSameCluster,
+  storeOf,
+} from './target.js';
+
+/** The polling interval while a store restarts to rejoin. */
+const POLL_EVERY_MS = 250;
+
+interface ReplaceArgs extends MemberArgs {
+  /** The replacement machine. `undefined` if the same node rejoins with new data. */
+  readonly by: { readonly name: string; readonly address: string } | undefined;
+  readonly waits: boolean;
+  readonly isConfirmed: boolean;
+}
+
+/**
+ * `seqctl member replace NAME [NEWNAME ADDR]`. The new member joins as a learner and catches up. One configuration
+ * change then promotes it and removes the old member, which keeps its vote until then. A repeated command resumes where
+ * the previous one stopped.
+ */
+export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<number> {
+  const name = parseName(args.name, 'NAME');
+  const by =
+    args.by === undefined
+      ? undefined
+      : { name: parseName(args.by.name, 'NEWNAME'), address: parseTarget(args.by.address, 'ADDR') };
+  return withSession(args, streams, async (session) => {
+    const clusterId = await session.clusterId();
+    const { members } = await session.list();
+    const inProgress = members.find(
+      (member) => member.replacesId !== 0 && isReplacing(member, { name, by: by?.name }, members),
+    );
+    const old =
+      inProgress === undefined ? await session.member(name) : members.find(({ id }) => id === inProgress.replacesId);
+    if (old === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
+    if (args.isDryRun)
+      return printDryRun(streams, args, {
+        command: 'member replace',
+        change: await replaceText(session, { old, by, clusterId, inProgress }),
+      });
+    const joining = inProgress ?? (await prepareReplacement(session, { old, by, clusterId, args, streams }));
+    const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
+    if (inProgress === undefined) {
+      const request = { ...joining, clusterId, isLearner: false, replacesId: old.id };
+      await session.change(
+        (channel, options) => channel.call(Admin.addMember, request, options),
+        (now) => now.some(isNew),
+      );
+    }
+    if (args.waits)
+      await session.until(`the replacement of ${name}`, (now) => replacementProgress(now, { old, isNew, joining }));
+    await printMember(session, streams, { args, kind: 'MemberReplaced', is: isNew });
+    if (joining.address !== old.address)
+      await reportStaleConfigs(args, streams, { address: old.address, members: [...members, joining] });
+    return EXIT.ok;
+  });
+}
+
+/** Explains how a member that lost its data comes back. */
+function rejoinAdvice({ name, address, peerAddress }: StoreMember): string {
+  return (
+    'start it with an empty dataDir and four changes to its config: ' +
+    `remove 'nodeId', and add 'join: true', 'advertise: ${address}' ` +
+    `and 'peerAdvertise: ${peerAddress}' ` +
+    `('seqctl member config ${name} --from OLD.yaml --out NEW.yaml' writes that file)`
+  );
+}
+
+/** Whether an earlier invocation of the same command added this member. */
+function isReplacing(
+  member: StoreMember,
+  names: { readonly name: string; readonly by: string | undefined },
+  members: readonly StoreMember[],
+): boolean {
+  const old = members.find(({ id }) => id === member.replacesId);
+  return old?.name === names.name && member.name === (names.by ?? names.name);
+}
+
+function replacementProgress(
+  members: readonly StoreMember[],
+  {
+    old,
+    isNew,
+    joining,
+  }: {
+    readonly old: StoreMember;
+    readonly isNew: (member: StoreMember) => boolean;
+    readonly joining: Pick<JoiningMember, 'name'>;
+  },
+): string | undefined {
+  const word = promotionProgress(members.find(isNew), joining.name);
+  if (word !== undefined) return word;
+  return members.some(({ id }) => id === old.id) ? `${old.name} (id ${old.id}) is still leaving` : undefined;
+}
+
+interface Replacement {
+  readonly old: StoreMember;
+  readonly by: { readonly name: string; readonly address: string } | undefined;
+  readonly clusterId: string;
+  readonly args: ReplaceArgs;
+  readonly streams: Streams;
+}
+
+/** Describes the replacement for --dry-run. Throws if a precondition fails. */
+async function replaceText(
+  session: StoreSession,
+  {
+    old,
+    by,
+    clusterId,
+    inProgress,
+  }: Pick<Replacement, 'old' | 'by' | 'clusterId'> & { readonly inProgress: StoreMember | undefined },
+): Promise<string> {
+  if (inProgress !== undefined)
+    return `this waits for ${inProgress.name} (id ${inProgress.id}), which is already replacing ${old.name}`;
+  if (by === undefined) return consequenceOf(old, await requireReplaceable(session, { old, clusterId }));
+  await fetchJoiningMember(session, { ...by, clusterId });
+  return replaceByText(old, by.name);
+}
+
+function replaceByText({ name, id }: StoreMember, by: string): string {
+  return `this replaces ${name} (id ${id}) with ${by}: ${name} exits, and its data cannot be used again`;
+}
+
+function consequenceOf({ name, id, address }: StoreMember, { quarantine }: StoreStatus): string {
+  if (quarantine === undefined)
+    return (
+      `this replaces the old data of ${name} (id ${id}) with the new data directory at ${address}; ` +
+      'the old data cannot be used again'
+    );
+  return `${name} (id ${id}) is quarantined: ${quarantine.reason}. This moves its data aside and lets it rejoin empty`;
+}
+
+/** Asks for confirmation, and resolves once the replacement store is running and waiting to be added. */
+async function prepareReplacement(
+  session: StoreSession,
+  { old, by, clusterId, args, streams }: Replacement,
+): Promise<JoiningMember> {
+  const { isConfirmed } = args;
+  if (by !== undefined) {
+    const joining = await fetchJoiningMember(session, { ...by, clusterId });
+    await confirm({ consequence: replaceByText(old, by.name), word: old.name, isConfirmed, flag: '--yes' }, streams);
+    return joining;
+  }
+  const store = await requireReplaceable(session, { old, clusterId });
+  await confirm({ consequence: consequenceOf(old, store), word: old.name, isConfirmed, flag: '--yes' }, streams);
+  if (store.quarantine !== undefined) {
+    const request = { clusterId, nodeUuid: store.nodeUuid };
+    const { movedTo } = await session.finder.callAt(old.address, (channel, options) =>
+      channel.call(Admin.rejoin, request, options),
+    );
+    session.progress(`the old data of ${old.name} is in ${movedTo} there`);
+    await waitUntilJoining(session, old);
+  }
+  return fetchJoiningMember(session, { name: old.name, address: old.address, clusterId });
+}
+
+/** Returns the status of the store at the old member's address. Throws unless it is quarantined or has new data. */
+async function requireReplaceable(
+  session: StoreSession,
+  { old, clusterId }: Pick<Replacement, 'old' | 'clusterId'>,
+): Promise<StoreStatus> {
+  const { name, address } = old;
+  const elsewhere = `to let another machine take its place: 'seqctl member replace ${name} NEWNAME ADDR'`;
+  const status = await session.finder.requireStatusAt(
+    address,
+    (why) =>
+      `${name} does not answer at ${address} (${why}): start it; ` +
+      `if its data is lost, ${rejoinAdvice(old)}; ${elsewhere}`,
+  );
+  const store = storeOf(status, address);
+  requireSameCluster(status, { address, clusterId });
+  if (store.quarantine === undefined && store.nodeUuid === old.nodeUuid) {
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${name} at ${address} needs no new data: its data is sound, and it is a ${store.standing}; ${elsewhere}`,
+    );
+  }
+  if (store.quarantine === undefined && store.nodeId === old.id) {
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${name} lost its data, so it cannot return as node ${old.id}: stop it, then ${rejoinAdvice(old)}`,
+    );
+  }
+  return store;
+}
+
+/** Waits until the store that moved its data aside is ready to join. */
+async function waitUntilJoining(session: StoreSession, { name, address }: StoreMember): Promise<void> {
+  let word = `${name} does not answer yet`;
+  while (session.finder.leftMs > 0) {
+    const status = await session.finder.statusAt(address, (reason) => {
+      word = `${name} does not answer yet (${reason})`;
+    });
+    if (status !== undefined) {
+      const { standing, quarantine } = storeOf(status, address);
+      if (quarantine === undefined && standing === 'joining') return;
+      word = `${name} is ${standing}`;
+    }
+    session.progress(word);
+    await session.finder.pause(POLL_EVERY_MS);
+  }
+  throw new SeqError('TIMEOUT', `its data is put aside, but ${word}; run the command again once it is up`, {
+    definite: true,
+  });
+}

@@ -1,0 +1,94 @@
+import { SeqError } from '../../base/errors.js';
+import { isWildcard, splitAddress } from '../../model/address.js';
+import type { GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import type { ConnectionArgs } from '../connection.js';
+import type { StoreSession } from '../session.js';
+
+export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
+
+/** Validates a dialable `host:port`. Throws INVALID_ARGUMENT. */
+export function parseTarget(text: string, what: string): string {
+  if (splitAddress(text).port === 0 || isWildcard(text)) {
+    throw new SeqError('INVALID_ARGUMENT', `${what} is host:port that others can dial, got '${text}'`);
+  }
+  return text;
+}
+
+/** A running store that is waiting to be added. */
+export interface JoiningMember {
+  readonly clusterId: string;
+  readonly id: number;
+  readonly name: string;
+  readonly nodeUuid: string;
+  readonly peerAddress: string;
+  readonly address: string;
+}
+
+/**
+ * Fetches the identity of the store at `address`. Throws INVALID_ARGUMENT or UNAVAILABLE unless it is ready to join
+ * with the expected name and cluster. An existing member is accepted, so that the command can be repeated.
+ */
+export async function fetchJoiningMember(
+  session: StoreSession,
+  expected: { readonly name: string; readonly address: string; readonly clusterId: string },
+): Promise<JoiningMember> {
+  const { name, address } = expected;
+  const status = await session.finder.requireStatusAt(
+    address,
+    (why) =>
+      `${name} does not answer at ${address} (${why}): start it there first, ` +
+      `with 'join: true' in its config ('seqctl member config ${name} ${address} --out FILE' writes one)`,
+  );
+  const store = storeOf(status, address);
+  requireSameCluster(status, expected);
+  if (status.name !== name) {
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `the store at ${address} is called ${status.name}, not ${name}: ` +
+        `give its own name, or change 'name' in its config`,
+    );
+  }
+  requireJoinable(store, expected);
+  const { nodeId, nodeUuid, peerAddress } = store;
+  // Use the address that the store advertises, not the one that this tool dialled.
+  return { clusterId: status.clusterId, id: nodeId, name, nodeUuid, peerAddress, address: store.address };
+}
+
+export function storeOf(status: GetStatusResponse, address: string): StoreStatus {
+  if (status.role?.$case === 'store') return status.role.value;
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `${status.name} at ${address} is an AllocSvr: members are StoreSvrs, so give the 'listen' address of one`,
+  );
+}
+
+export function requireSameCluster(
+  status: GetStatusResponse,
+  { address, clusterId }: { readonly address: string; readonly clusterId: string },
+): void {
+  if (status.clusterId === clusterId) return;
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `${status.name} at ${address} is of cluster ${status.clusterId}, this one is ${clusterId}: ` +
+      `set 'cluster' in its config and give it an empty dataDir`,
+  );
+}
+
+function requireJoinable(
+  { standing, quarantine }: StoreStatus,
+  { name, address }: { readonly name: string; readonly address: string },
+): void {
+  if (quarantine !== undefined) {
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${name} at ${address} is quarantined (${quarantine.reason}): bring it back with 'seqctl member replace ${name}'`,
+    );
+  }
+  if (standing === 'removed') {
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${name} at ${address} was removed with the data that it has: ` +
+        `give it an empty dataDir and 'join: true' in its config, and start it again`,
+    );
+  }
+}

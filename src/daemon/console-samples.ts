@@ -1,0 +1,110 @@
+import type { AllocServer } from '../alloc/server.js';
+import type { Clock } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
+import { consoleAddressOf, DECISIONS_MAX, type Sample } from '../console/overview.js';
+import { isDialable } from '../model/address.js';
+import type { RoutingTable } from '../model/routing.js';
+import { ChannelPool } from '../rpc/client/channel-pool.js';
+import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
+import type { Transport } from '../rpc/transport.js';
+import type { StoreServer } from '../store/server.js';
+import { fetchStatuses, type QueryOptions } from '../telemetry/cluster-health.js';
+
+/** How long a node may take to report its status to the console. */
+const STATUS_LIMIT_MS = 1_000;
+/** Limits the concurrent status calls, because hundreds of TLS handshakes at once would delay Raft's heartbeats. */
+const STATUS_CALLS_MAX = 32;
+/** The console's connections to other nodes are closed after this long without a viewer. */
+const IDLE_LIMIT_MS = 60_000;
+
+/** Calls `ask` for each of `addresses`, which must belong to the table's cluster. The answers are sorted by address. */
+export type QueryNodes = <Answer extends { readonly address: string }>(
+  table: RoutingTable,
+  addresses: readonly string[],
+  ask: (address: string, options: QueryOptions) => Promise<Answer[]>,
+) => Promise<Answer[]>;
+
+export function nodeQueries(clock: Clock, wire: Transport | undefined): { readonly query: QueryNodes; close(): void } {
+  const pool = new ChannelPool({ clock, wire });
+  let cancelIdleTimer = (): void => undefined;
+  return {
+    query: async ({ clusterId }, addresses, ask) => {
+      cancelIdleTimer();
+      cancelIdleTimer = clock.after(IDLE_LIMIT_MS, () => pool.keepOnly(new Set()));
+      const wanted = new Set(addresses.filter(isDialable));
+      pool.setCluster(clusterId);
+      pool.keepOnly(wanted);
+      const queue = wanted.values();
+      const answers: Awaited<ReturnType<typeof ask>> = [];
+      const work = async (): Promise<void> => {
+        for (const address of queue) answers.push(...(await ask(address, { pool, clock, timeoutMs: STATUS_LIMIT_MS })));
+      };
+      await Promise.all(Array.from({ length: STATUS_CALLS_MAX }, work));
+      return answers.sort((one, other) => one.address.localeCompare(other.address));
+    },
+    close: () => {
+      cancelIdleTimer();
+      pool.close();
+    },
+  };
+}
+
+/**
+ * Samples the cluster for a store's console. Routes and decisions come from its own replica, so no leader is needed.
+ */
+export async function storeSample(server: Pick<StoreServer, 'node'> | undefined, query: QueryNodes): Promise<Sample> {
+  const table = server?.node.state.table();
+  if (server === undefined || table === undefined)
+    throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
+  const { node } = server;
+  const addresses = [...table.stores, ...node.members.list(), ...node.state.allocs].map(({ address }) => address);
+  const answers = await query(table, addresses, (address, options) => fetchStatuses([address], options));
+  const decisions = node.state.audit
+    .slice(-DECISIONS_MAX)
+    .map(({ atMs, kind, reason, sectionCount }) => ({ atUnixMs: atMs, kind, reason, sectionCount }));
+  // Sections may have moved during the queries.
+  return { table: node.state.table() ?? table, answers, decisions };
+}
+
+/** Samples an AllocSvr for its own console. The stores are queried only for the addresses of their consoles. */
+export async function allocSample(
+  server: Pick<AllocServer, 'node' | 'status'> | undefined,
+  query: QueryNodes,
+): Promise<Sample> {
+  const table = server?.node.table;
+  if (server === undefined || table === undefined)
+    throw new SeqError('UNAVAILABLE', 'this AllocSvr has not received a routing table from the stores yet');
+  const addresses = table.stores.map(({ address }) => address);
+  const consoles = new Map(
+    (await query(table, addresses, askForConsole)).map(({ address, bound }) => [
+      address,
+      consoleAddressOf(address, bound),
+    ]),
+  );
+  const storeLinks = table.stores.map(({ name, address }) => ({ name, address, adminAddress: consoles.get(address) }));
+  const status = server.status();
+  const address = table.allocs.find(({ id }) => id === status.name)?.address ?? '';
+  // The page needs no link to itself.
+  return {
+    table,
+    answers: [{ address, status: { ...status, adminAddress: undefined }, error: '' }],
+    decisions: [],
+    storeLinks,
+  };
+}
+
+/** Returns nothing if the store does not respond, has no admin port, or is older than 0.3.0. */
+async function askForConsole(
+  address: string,
+  { pool, timeoutMs }: QueryOptions,
+): Promise<{ address: string; bound: string }[]> {
+  try {
+    const { adminAddress } = await pool
+      .to(address)
+      .call(ConsoleServiceService.checkIn, { hasStopped: false }, { timeoutMs });
+    return [{ address, bound: adminAddress }];
+  } catch (error) {
+    if (SeqError.is(error)) return [];
+    throw error;
+  }
+}
