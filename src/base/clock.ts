@@ -87,6 +87,8 @@ function ifGenuine<Timer>(
     const timer = delayMs === undefined ? set(fire) : set(fire, delayMs);
     return () => clear(timer);
   };
+  // Bun lists no active resources, and its scheduler cannot stand in.
+  if (process.versions['bun'] !== undefined) return start;
   const countBefore = process.getActiveResourcesInfo().length;
   const cancel = start(() => undefined);
   const isGenuine = process.getActiveResourcesInfo().length > countBefore;
