@@ -2,14 +2,13 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join, relative, resolve } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { projectRoot } from '../harness/project-root.js';
+import { findUpstream, notFetched } from '../harness/upstream.js';
 import { runFile } from './run-file.js';
 
-/** Beside the project where it is developed; elsewhere they may be absent. */
-const SHARED_FOLDERS = ['../shared/conformance/etcd-raft', '../shared/conformance/raft-own'];
 export const SCENARIO_FOLDER = 'test/conformance/scenarios';
 
 /**
- * Runs every data file below the given folders, by default ours and what is shared, and prints a line for each. Returns
+ * Runs every data file below the given folders, by default ours and etcd/raft's, and prints a line for each. Returns
  * the exit code: 0 when all pass, 1 when one does not, 2 when a folder is missing or has no data file: nothing was
  * proved then.
  */
@@ -46,9 +45,10 @@ export function runConformance(
 }
 
 function defaultFolders(print: (line: string) => void): readonly string[] {
-  const shared = SHARED_FOLDERS.map((folder) => join(projectRoot, folder));
-  for (const folder of shared) if (!existsSync(folder)) print(`skipped: ${folder} is not there`);
-  return [...shared.filter((folder) => existsSync(folder)), join(projectRoot, SCENARIO_FOLDER)];
+  const [upstream, own] = [findUpstream('etcd-raft'), join(projectRoot, SCENARIO_FOLDER)];
+  if (upstream !== undefined) return [upstream, own];
+  print(`skipped: ${notFetched('etcd-raft')}`);
+  return [own];
 }
 
 /** In the order of their paths; a data file itself counts as the folder that holds it alone. */

@@ -10,6 +10,7 @@ import { type WholeVerdict, searchEach } from './partition.js';
 import { DEFAULT_LIMITS, type Limits } from '../harness/history/search.js';
 
 const LIST = 'expected.tsv';
+const PORCUPINE_TESTS = 'porcupine_test.go';
 const COLUMNS = ['file', 'model', 'expected'] as const;
 
 export interface CheckHistoriesOptions {
@@ -18,17 +19,16 @@ export interface CheckHistoriesOptions {
 }
 
 /**
- * Checks every history that the folder's expected.tsv names (columns file, model, expected: ok or illegal) and prints a
- * line for each. Returns the exit code: 0 when every verdict is as expected, 1 when one is not, is unknown or could not
- * be had, 2 without a list.
+ * Checks every history that the folder's expected.tsv names (columns file, model, expected: ok or illegal), or
+ * that a checkout of Porcupine tests, and prints a line for each. Returns the exit code: 0 when every verdict is as
+ * expected, 1 when one is not, is unknown or could not be had, 2 without a list.
  */
 export function checkHistories(folder: string, { print, limits = DEFAULT_LIMITS }: CheckHistoriesOptions): number {
-  const list = join(folder, LIST);
-  if (!existsSync(list)) {
+  const rows = readRows(folder);
+  if (rows === undefined) {
     print(`no ${LIST} in ${folder}`);
     return 2;
   }
-  const rows = parseList(readFileSync(list, 'utf8'));
   const counts = { right: 0, unknown: 0 };
   const spentMs = new Map<string, number>();
   for (const { file, model, expected } of rows) {
@@ -53,6 +53,30 @@ interface Row {
   readonly file: string;
   readonly model: string;
   readonly expected: string;
+}
+
+function readRows(folder: string): Row[] | undefined {
+  const [list, tests] = [join(folder, LIST), join(folder, PORCUPINE_TESTS)];
+  if (existsSync(list)) return parseList(readFileSync(list, 'utf8'));
+  return existsSync(tests) ? parsePorcupineTests(readFileSync(tests, 'utf8')) : undefined;
+}
+
+/** Porcupine states its verdicts only in its tests. Those that repeat a history without partitioning are left out. */
+function parsePorcupineTests(source: string): Row[] {
+  const rowsOf = (call: RegExp, model: string, fileOf: (name: string) => string): Row[] =>
+    [...source.matchAll(call)].map(([, name = '', isLegal]) => ({
+      file: `test_data/${fileOf(name)}`,
+      model,
+      expected: isLegal === 'true' ? 'ok' : 'illegal',
+    }));
+  return [
+    ...rowsOf(
+      /^\tcheckJepsen\(t, (\d+), (true|false)\)/gm,
+      'etcd-cas-register',
+      (number) => `jepsen/etcd_${number.padStart(3, '0')}.log`,
+    ),
+    ...rowsOf(/^\tcheckKv\(t, "([\w-]+)", (true|false), true\)/gm, 'kv-get-put-append', (name) => `kv/${name}.txt`),
+  ];
 }
 
 /**

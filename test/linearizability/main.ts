@@ -4,6 +4,7 @@ import { sequenceFigures } from './sequence-figures.js';
 
 const USAGE = `usage: npm run check-histories -- DIR            every history that DIR/expected.tsv names: file, \
 model, ok or illegal
+       npm run check-histories -- PORCUPINE      every recorded history in a checkout of Porcupine
        npm run check-histories -- --operations N  how long the exact check of sequence histories takes for N \
 operations`;
 

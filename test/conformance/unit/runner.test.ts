@@ -1,14 +1,15 @@
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
+import { skip } from '../../harness/skip.js';
+import { findUpstream, notFetched } from '../../harness/upstream.js';
 import { dataFilesBelow, runConformance, SCENARIO_FOLDER } from '../conformance.js';
 import { firstDifference } from '../compare.js';
 import { runFile, runText } from '../run-file.js';
 import { projectRoot } from '../../harness/project-root.js';
 
 const SCENARIOS = join(projectRoot, SCENARIO_FOLDER);
-const SHARED = join(projectRoot, '..', 'shared', 'conformance');
 
 describe('the scenarios of this project', () => {
   for (const path of dataFilesBelow(SCENARIOS)) {
@@ -23,17 +24,12 @@ describe('the scenarios of this project', () => {
   });
 });
 
-describe('the data files beside the project', () => {
-  for (const folder of ['etcd-raft', 'raft-own']) {
-    it(`${folder}: every one passes`, function () {
-      if (!existsSync(join(SHARED, folder))) {
-        console.log(`      skipped: no ${folder} beside the project`);
-        this.skip();
-      }
-      const failed = dataFilesBelow(join(SHARED, folder)).filter((path) => runFile(path).failure !== undefined);
-      expect(failed).to.deep.equal([]);
-    });
-  }
+describe('the scenarios of etcd/raft', () => {
+  it('all pass', function () {
+    const files = dataFilesBelow(findUpstream('etcd-raft') ?? skip(this, notFetched('etcd-raft')));
+    expect(files).to.have.length.greaterThan(0);
+    expect(files.filter((path) => runFile(path).failure !== undefined)).to.deep.equal([]);
+  });
 });
 
 describe('the conformance runner', () => {

@@ -1,11 +1,11 @@
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
+import { skip } from '../../harness/skip.js';
+import { findUpstream, notFetched } from '../../harness/upstream.js';
 import { checkHistories } from '../check-histories.js';
-import { projectRoot } from '../../harness/project-root.js';
 
-const GIVEN = join(projectRoot, '../shared/conformance/porcupine');
 /** Spaces in one line, tabs in the next, as in the recorded logs. */
 const WRITE_READ = 'INFO  jepsen.util - 0\t:invoke\t:write\t3\nINFO  jepsen.util - 0   :ok   :write   3\n';
 
@@ -157,14 +157,28 @@ describe('check-histories', () => {
     expect(check({})).to.deep.equal({ code: 2, lines: [`no expected.tsv in ${folder}`] });
   });
 
-  it('gives all recorded histories beside the project their verdicts', function () {
+  it('reads the expected verdicts from the Go tests of a Porcupine checkout, and fails on a different one', () => {
+    const calls = [
+      'checkJepsen(t, 7, true)',
+      'checkJepsen(t, 12, false)',
+      'checkKv(t, "a", true, true)',
+      'checkKv(t, "a", true, false)',
+    ];
+    const { code, lines } = check({
+      'porcupine_test.go': calls.map((call) => `\t${call}\n`).join(''),
+      'test_data/jepsen/etcd_007.log': WRITE_READ,
+      'test_data/jepsen/etcd_012.log': WRITE_READ,
+      'test_data/kv/a.txt': '{:process 0, :type :invoke, :f :put, :key "k", :value "v"}\n',
+    });
+    expect(lines[1]).to.include('FAIL test_data/jepsen/etcd_012.log ok, expected illegal');
+    expect([code, lines.at(-1)]).to.deep.equal([1, 'histories: 2/3 verdicts, 0 unknown']);
+  });
+
+  it('agrees with Porcupine on all of its recorded histories', function () {
     this.timeout(60_000);
-    if (!existsSync(GIVEN)) {
-      console.log(`        skipped: no histories in ${GIVEN}`);
-      this.skip();
-    }
+    const upstream = findUpstream('porcupine') ?? skip(this, notFetched('porcupine'));
     const lines: string[] = [];
-    const code = checkHistories(GIVEN, { print: (line) => lines.push(line) });
+    const code = checkHistories(upstream, { print: (line) => lines.push(line) });
     expect(lines.filter((line) => line.startsWith('FAIL'))).to.deep.equal([]);
     expect(code).to.equal(0);
   });

@@ -1,29 +1,56 @@
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { runProgram } from '../../../../src/cli/program.js';
 import { SeqClient } from '../../../../src/client/client.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
-import { projectRoot } from '../../../harness/project-root.js';
 
 const LAST_UID = 4_294_999_999n;
-/** Tables as users brought them, and what must come of each: counters, or the refusal. */
-const GIVEN = join(projectRoot, '..', 'shared', 'cases', 'import');
-const GIVEN_COME: Readonly<Record<string, Readonly<Record<string, bigint>> | string>> = {
-  'blank-rows.csv': { 42: 5_000n },
-  'columns-swapped.csv': { 42: 5_000n, 43: 7_000n },
-  'cr.csv': { 42: 5_000n, 43: 7_000n },
-  'id-uid-seq.csv': { 42: 5_000n, 43: 7_000n },
-  'null-tag-first.tsv': "null-tag-first.tsv:1: a uid must be a whole number in [0, 2^64), got '\\N'",
-  'one-row-per-message.csv': { 800: 1_000n },
-  'quoted-blank-first.csv': { 42: 5_000n, 43: 7_000n },
-  'semicolons.csv': { 42: 5_000n },
-  'seq-too-far.csv': 'seq-too-far.csv:2: uid 604 is at 0, and an import advances by at most 70368744177664',
-  'thousands.tsv': { 42: 1_234_567n, 43: 2_345_678n },
-  'uid-outside-of-set.csv': "uid-outside-of-set.csv:3: uid must be in this cluster's range",
-  'workbook.xlsx': 'workbook.xlsx is an Excel workbook: save the sheet as CSV',
-};
+const TWO_COUNTERS = { 17: 310n, 29: 8_642n };
+/** Tables as spreadsheets and databases export them, with the counters that each must give. */
+const ACCEPTED: readonly (readonly [what: string, text: string, counters: Readonly<Record<string, bigint>>])[] = [
+  ['rows of empty cells at its end', 'uid,seq\n17,310\n29,8642\n,\n,\n,\n', TWO_COUNTERS],
+  ['the number before the uid', 'seq,uid\n310,17\n8642,29\n', TWO_COUNTERS],
+  ['carriage returns as line ends', 'uid,seq\r17,310\r29,8642\r', TWO_COUNTERS],
+  ['a row id before the uid', 'id,uid,seq\n1,17,310\n2,29,8642\n', TWO_COUNTERS],
+  ['no header, and a quoted first uid that begins with a space', '" 17",310\n29,8642\n', TWO_COUNTERS],
+  ['semicolons as separators', 'uid;seq\n17;310\n29;8642\n', TWO_COUNTERS],
+  [
+    'tabs, and commas between thousands',
+    'uid\tseq\n17\t9,080,706\n29\t31,000,002\n',
+    { 17: 9_080_706n, 29: 31_000_002n },
+  ],
+  [
+    'one row for each message of a user',
+    `uid,seq\n${Array.from({ length: 1_500 }, (_, at) => `17,${at + 1}\n`).join('')}`,
+    { 17: 1_500n },
+  ],
+];
+/** Tables that must be rejected, with the text that follows the file name in the error. */
+const REJECTED: readonly (readonly [what: string, text: string, error: string])[] = [
+  [
+    'a dump whose first uid is NULL',
+    '\\N\t55\n17\t310\n29\t8642\n',
+    ":1: a uid must be a whole number in [0, 2^64), got '\\N'",
+  ],
+  [
+    'a number too far above its counter',
+    `uid,seq\n17,${2n ** 60n}\n`,
+    ':2: uid 17 is at 0, and an import advances by at most 70368744177664',
+  ],
+  [
+    'a uid outside the cluster',
+    `uid,seq\n17,310\n${LAST_UID + 1n},55\n29,8642\n`,
+    ":3: uid must be in this cluster's range",
+  ],
+  // A workbook is a zip archive: a header of 30 bytes, and then the name of its first file.
+  [
+    'an Excel workbook',
+    `${'PK\u0003\u0004'.padEnd(30, '\0')}[Content_Types].xml`,
+    ' is an Excel workbook: save the sheet as CSV',
+  ],
+];
 
 describe('seqctl import', () => {
   let server: MemorySeqServer;
@@ -42,17 +69,16 @@ describe('seqctl import', () => {
 
   after(() => rmSync(folder, { recursive: true }));
 
-  for (const [name, comes] of Object.entries(GIVEN_COME)) {
-    it(`${typeof comes === 'string' ? 'refuses' : 'lifts'} what users brought: ${name}`, async function () {
-      const file = join(GIVEN, name);
-      if (!existsSync(file)) {
-        console.log('      skipped: no such file beside the project');
-        this.skip();
-      }
-      if (typeof comes === 'string') await refused(['--file', file], comes);
-      else await lifted(['--file', file], comes);
+  for (const [what, text, counters] of ACCEPTED)
+    it(`imports a table with ${what}`, async () => {
+      await lifted(['--file', fileOf(text)], counters);
     });
-  }
+
+  for (const [what, text, error] of REJECTED)
+    it(`rejects ${what}, and names the file`, async () => {
+      const file = fileOf(text);
+      await refused(['--file', file], `${file}${error}`);
+    });
 
   it('reads all files and all commands that are named, and the largest number of each uid counts', async () => {
     const [one, other] = [fileOf('uid,seq\n42,5000\n600,900\n'), fileOf('last_seq;user\n950;600\n7;7\n')];
