@@ -74,6 +74,10 @@ export interface Counter {
    * rollback the record may exist without reaching readers: write it again. `timeoutMs` applies to each request, not to
    * `store`. Once `store` has begun, `signal` only reaches `store`: a record that commits is settled, and the call
    * resolves.
+   *
+   * While most stores are late, the client limits how many run at once. A new write then waits up to 5 s or `timeoutMs`
+   * before it reserves, or rejects with RESOURCE_EXHAUSTED. If `store` returns work that has not run, such as a
+   * generator, the call rejects with INVALID_ARGUMENT.
    */
   write(store: StoreRecord, options?: UidCallOptions): Promise<bigint>;
   /**

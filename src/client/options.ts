@@ -1,6 +1,6 @@
 import type { CancelSignal } from '../base/cancellation.js';
 import { type Clock, systemClock } from '../base/clock.js';
-import { invalid, show } from '../base/errors.js';
+import { invalid, messageOf, show } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
 import type { Span } from '../base/tracing.js';
 import { ENDPOINTS_MAX, splitAddress } from '../model/address.js';
@@ -385,6 +385,9 @@ export function checkWatchOptions(
 /** Throws INVALID_ARGUMENT unless the value is a function. */
 export function checkFunction(value: unknown, what: string): void {
   if (typeof value !== 'function') throw invalid(`${what} must be a function, got ${show(value)}`);
+  const kind: unknown = Reflect.get(value, Symbol.toStringTag);
+  if (kind === 'GeneratorFunction' || kind === 'AsyncGeneratorFunction')
+    throw invalid(`${what} must do its work when it is called, got a generator function`);
 }
 
 function checkSignal(signal: unknown): void {
@@ -396,7 +399,14 @@ function parseOnWarning({ onWarning, wire }: SeqClientOptions): ClientConfig['on
   if (onWarning === undefined)
     return wire === undefined ? (message) => process.emitWarning(message, 'SeqsvrWarning') : undefined;
   checkFunction(onWarning, 'onWarning');
-  return onWarning;
+  return (message) => {
+    try {
+      onWarning(message);
+    } catch (error) {
+      // Warnings come from loops over all readers, which an exception would leave half done.
+      process.emitWarning(`${message} (onWarning threw: ${messageOf(error)})`, 'SeqsvrWarning');
+    }
+  };
 }
 
 function parseCluster(cluster: unknown): string | undefined {

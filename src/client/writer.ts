@@ -17,7 +17,9 @@ import {
   type UidCallOptions,
 } from './options.js';
 import { showTarget, type Target } from './routing/table.js';
+import { pendingWorkOf } from './store-result.js';
 import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from './transport/operations.js';
+import { type Permit, WriteLimiter } from './write-limiter.js';
 
 /**
  * Stores a record under `seq`, and returns or resolves only once it is COMMITTED. `signal` is aborted when the time is
@@ -99,25 +101,27 @@ interface WriteRound {
   readonly askedAt: Instant;
   readonly claims: readonly WriteClaim[];
   isCancelled: boolean;
+  permit?: Permit;
 }
 
 /** Carries out the writes of one client: reserve, store, settle, and all of it again for the records that were late. */
 export class Writer {
   readonly #options: WriterOptions;
+  readonly #limiter: WriteLimiter;
   #idPrefix = '';
   #idCount = 0;
   #newestDeadline: StoreDeadline | undefined;
-  #storingCount = 0;
   /** The counters of all running writes, reserves and cancels. */
   #busyCount = 0;
   #onIdle: (() => void) | undefined;
 
   constructor(options: WriterOptions) {
     this.#options = options;
+    this.#limiter = new WriteLimiter(options);
   }
 
   get underWay(): UnderWay {
-    return { recordsBeingStored: this.#storingCount, countersBeingWritten: this.#busyCount };
+    return { recordsBeingStored: this.#limiter.storingCount, countersBeingWritten: this.#busyCount };
   }
 
   write(target: Target, store: StoreRecord, options: UidCallOptions | undefined): Promise<bigint> {
@@ -193,25 +197,33 @@ export class Writer {
     options: UidCallOptions | undefined,
   ): Promise<Seqs> {
     checkFunction(store, 'store');
+    const limiter = this.#limiter;
+    const isNested = limiter.isInsideStore;
     let late = claims;
     this.#busyCount += claims.length;
     try {
       for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
         const isCommitted = count > 0;
-        const beginning = this.#beginRound(late, options);
+        const beginning =
+          limiter.isLimiting && !isNested
+            ? this.#beginLimitedRound(late, options, isCommitted)
+            : this.#beginRound(late, options);
         const round = await (isCommitted
           ? beginning.catch((error: unknown) => Promise.reject(lateRecordError(late, error)))
           : beginning);
         const deadline = this.#beginStoring(round.askedAt.monoMs + leastMsOf(late), options?.signal);
+        const run = limiter.begin(round.permit, leastMsOf(late));
         try {
-          await store(seqsOf(claims), deadline.signal);
+          const pending = pendingWorkOf(await limiter.within(run, () => store(seqsOf(claims), deadline.signal)));
+          if (pending !== undefined) await pending;
+          limiter.end(run, true);
         } catch (error) {
+          limiter.end(run, false);
           // Any other error leaves the reservations open, because the records may still be committed.
           if (!RolledBack.is(error)) throw error;
           await this.#cancel(round);
           throw isCommitted ? lateRecordError(late, error.cause) : error.cause;
         } finally {
-          this.#storingCount -= 1;
           deadline.leave();
         }
         const tookMs = longestMs(round.askedAt, this.#options.clock.now());
@@ -232,6 +244,22 @@ export class Writer {
       'TIMEOUT',
       `a record of ${showClaims(late)} was late ${WRITE_ROUNDS_MAX} times, so readers may miss it: ${advice}`,
     );
+  }
+
+  /** Waits for a permit BEFORE it reserves, so that the wait neither holds readers nor uses up the writer's time. */
+  async #beginLimitedRound(
+    claims: readonly WriteClaim[],
+    options: UidCallOptions | undefined,
+    isRepeat: boolean,
+  ): Promise<WriteRound> {
+    const { timeoutMs, signal } = this.#options.calls.termsOf('next', options ?? {});
+    const permit = await this.#limiter.acquire({ isRepeat, timeoutMs, signal });
+    try {
+      return Object.assign(await this.#beginRound(claims, options), { permit });
+    } catch (error) {
+      this.#limiter.release(permit);
+      throw error;
+    }
   }
 
   /** Resolves once every claim has a number with time left. It cancels all other numbers that it asks for. */
@@ -296,7 +324,6 @@ export class Writer {
   }
 
   #beginStoring(atMs: number, signal: AbortSignal | undefined): StoreDeadline {
-    this.#storingCount += 1;
     if (this.#newestDeadline?.tryJoin(atMs, signal) !== true)
       this.#newestDeadline = new StoreDeadline(atMs, signal, this.#options);
     return this.#newestDeadline;

@@ -178,8 +178,8 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('redis-state-lost-after-outage', {
     rule: 'the state follows when the owner is back',
     file: 'gateway/redis/channels.ts',
-    from: '=> { isDue = true;',
-    to: '=> {',
+    from: '[undefined, true]',
+    to: '[undefined, isDue]',
     test: ['gateway/redis/channels.test.ts', 'when the owner is back'],
   }),
   mutant('redis-slow-reader-gets-all', {
@@ -218,5 +218,33 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['gateway/redis/records.test.ts', 'a ticket without time as late'],
     isForSim: true,
+  }),
+  mutant('redis-channel-message-inside-reply', {
+    rule: 'no message comes inside the reply to one command',
+    file: 'gateway/redis/connection.ts',
+    from: 'this.#isMidReply = this.#parser.isPartial;',
+    to: '',
+    test: ['gateway/redis/channels.test.ts', 'after the last confirmation'],
+  }),
+  mutant('redis-channel-state-replaces-error', {
+    rule: 'a state does not replace an unsent error',
+    file: 'gateway/redis/channels.ts',
+    from: '[kept, text]',
+    to: '[text]',
+    test: ['gateway/redis/channels.test.ts', 'until a long subscribe is confirmed'],
+  }),
+  mutant('redis-channel-time-ends-outage', {
+    rule: 'only the owner ends an outage',
+    file: 'gateway/redis/channels.ts',
+    from: ' && watches.isLive(target)',
+    to: '',
+    test: ['gateway/redis/channels.test.ts', 'repeats the outage'],
+  }),
+  mutant('redis-channel-unsubscribe-drops-error', {
+    rule: 'a failed channel counts until its error is sent',
+    file: 'gateway/redis/channels.ts',
+    from: ' + this.#failed.size',
+    to: '',
+    test: ['gateway/redis/channels.test.ts', 'although the last other channel'],
   }),
 ];

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { expect } from 'chai';
 import { type EarlyRange, SeqError } from '../../../src/client/client.js';
 import { CURSOR_CHECKS_MAX } from '../../../src/client/cursor-checks.js';
@@ -453,6 +454,18 @@ describe('client/reader', () => {
       expect(warnings[0]).to.match(/^cannot watch uid 1 yet.*the owner is full/);
       cluster.watch.tell({ stable: 3n });
       expect((await watch.next()).value).to.include({ upTo: 3n });
+    });
+
+    it('serves the other counters if onWarning throws for one, and emits the warning itself', async () => {
+      cluster = new ScriptedCluster({ onWarning: () => expect.fail('no logger') });
+      const warned = once(process, 'warning');
+      const watch = cluster.client.watch([1, 2].map((uid) => ({ counter: cluster.client.uid(uid), after: 0 })));
+      await cluster.clock.elapse(20);
+      cluster.watch.tell({ error: errorToDetail(new SeqError('RESOURCE_EXHAUSTED', 'the owner is full')) });
+      await cluster.clock.elapse(1_000);
+      cluster.watch.tell({ stable: 3n });
+      expect((await watch.batches().next()).value).to.have.length(2);
+      expect(String(await warned)).to.match(/the owner is full.*no logger/);
     });
 
     it('throws for a counter that cannot be watched, or goes on with onError', async () => {

@@ -63,6 +63,51 @@ describe('client/writer', () => {
 
   afterEach(() => expectIdle(client, cluster.clock));
 
+  describe('a store whose work has not run', () => {
+    function* generator() {
+      yield 1;
+    }
+    async function* asyncGenerator() {
+      yield 1;
+    }
+
+    it('rejects a generator function before it reserves', async () => {
+      for (const store of [generator, asyncGenerator, generator.bind(undefined)])
+        expect(await cluster.after(client.uid(1).write(store))).to.include({ code: 'INVALID_ARGUMENT' });
+      expect(sent()).to.deep.equal([]);
+    });
+
+    for (const [what, store] of Object.entries({
+      'a generator': () => generator(),
+      'an async generator': async () => asyncGenerator(),
+      'a function': () => () => undefined,
+      'an observable': () => ({ subscribe: () => undefined, pipe: () => undefined }),
+      'an array of generators': () => [generator()],
+      'promises of generators': () => [Promise.resolve(generator())],
+    })) {
+      it(`rejects, and neither settles nor cancels, if it returns ${what}`, async () => {
+        expect(await cluster.after(writeMany([1], store))).to.include({ code: 'INVALID_ARGUMENT', definite: false });
+        expect(sent()).to.deep.equal(['reserve 1']);
+      });
+    }
+
+    it('accepts the usual results of a query', async () => {
+      for (const result of [null, 1, [{ id: 1 }, null], new Map(), { next: 'page', return: 5 }])
+        expect(await cluster.after(writeMany([1], () => result))).to.be.an('array');
+    });
+
+    it('settles only after every promise of a returned array', async () => {
+      const call = writeMany([1, 2], (seqs) => seqs.map((seq) => sleep(cluster.clock, 100 * Number(seq))));
+      expect([await cluster.after(call, 199), sentOf('settle')]).to.deep.equal(['pending', []]);
+      expect(await cluster.after(call, 1)).to.deep.equal([1n, 2n]);
+    });
+
+    it('cancels nothing if only one promise of an array was rolled back', async () => {
+      const call = writeMany([1, 2], () => [Promise.resolve(), Promise.reject(new RolledBack('spam'))]);
+      expect([await cluster.after(call), sent()]).to.deep.equal(['spam', ['reserve 1', 'reserve 2']]);
+    });
+  });
+
   describe('writeMany', () => {
     it('reserves, stores once and settles, in two frames to each owner', async () => {
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 2n, 3n]);
