@@ -2,9 +2,10 @@ package seqsvr
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,10 +17,11 @@ const (
 	pingEvery   = time.Second
 	silenceMax  = 5 * time.Second
 	rereadAfter = time.Second
+	// refusedFor is how long a follower that has worked outlasts refusals, such as those of a token's rotation.
+	refusedFor = 30 * time.Second
+	// channelsPerCommand keeps a SUBSCRIBE of the longest keys below the gateway's limit of 1 MiB.
+	channelsPerCommand = 500
 )
-
-// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip new records. Start it from 0.
-var ErrCursorAhead = errors.New("seqsvr: the cursor is above its counter")
 
 // Range tells a reader what to read from its primary database: the records above After, up to ShowUpTo. UpTo is its
 // next cursor. ShowUpTo equals UpTo, except in FollowEarly, where the records between them come again.
@@ -28,7 +30,8 @@ type Range struct{ After, UpTo, ShowUpTo int64 }
 // Follow calls read with adjacent ranges from cursor on, in which no record can appear any more. A new reader starts
 // at 0. If read fails, its range comes again after a second. Each device of a user makes a call of its own.
 //
-// Follow outlasts any outage. It returns the cause of ctx, ErrClosed, ErrCursorAhead, or why the counter is invalid.
+// Follow outlasts any outage. It returns the cause of ctx, ErrClosed, ErrCursorAhead, or why it cannot continue: the
+// counter is invalid, the Redis client is closed, or the token or the gateway's certificate is refused.
 func (c *Client) Follow(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
 	return c.follow(ctx, counter, cursor, false, read)
 }
@@ -39,6 +42,9 @@ func (c *Client) FollowEarly(ctx context.Context, counter Counter, cursor int64,
 }
 
 func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, early bool, read func(Range) error) error {
+	if err := counter.check(); err != nil {
+		return err
+	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(c.follower.ctx, func() { end(ErrClosed) })()
@@ -52,7 +58,7 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 		var err error
 		if now.isKnown && !isChecked && cursor > now.showUpTo {
 			// The gateway may lag, so only the owner can reject the cursor.
-			if err = c.checkCursor(ctx, counter, cursor); errors.Is(err, ErrCursorAhead) {
+			if _, err = c.Stable(ctx, counter, cursor); err != nil && !isTransient(err) {
 				return err
 			}
 		}
@@ -65,7 +71,7 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 			err = read(next)
 		}
 		if err != nil {
-			if sleep(ctx, rereadAfter) == nil {
+			if sleep(ctx, rereadAfter) {
 				warn("a read of "+counter.name+" failed, and is repeated", err)
 			}
 			continue
@@ -77,16 +83,6 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 		}
 	}
 	return context.Cause(ctx)
-}
-
-func (c *Client) checkCursor(ctx context.Context, counter Counter, cursor int64) error {
-	rows, err := c.do(ctx, "SEQ.STABLE", counter.kind, counter.name, cursor).Slice()
-	for _, row := range rows {
-		if refusal, isRefused := row.([]any)[1].(error); isRefused {
-			return fmt.Errorf("%w: %v", ErrCursorAhead, refusal)
-		}
-	}
-	return err
 }
 
 // state is the newest message of a channel. outdated is closed when the next one arrives, even if that is equal.
@@ -108,6 +104,9 @@ type follower struct {
 	stop  context.CancelFunc
 	start func()
 	wake  chan struct{}
+	// hasWorked and refusedSince belong to the goroutine of run. Any subscription's message resets the second.
+	hasWorked    bool
+	refusedSince time.Time
 
 	lock     sync.Mutex
 	channels map[string]*channel
@@ -118,16 +117,61 @@ type follower struct {
 func newFollower(rdb *redis.Client) *follower {
 	f := &follower{wake: make(chan struct{}, 1), channels: map[string]*channel{}, changed: map[string]bool{}}
 	f.ctx, f.stop = context.WithCancel(context.Background())
-	f.start = sync.OnceFunc(func() {
-		go func() {
-			for f.ctx.Err() == nil {
-				if err := f.serve(rdb.Subscribe(f.ctx)); sleep(f.ctx, resendEvery) == nil {
-					warn("the follower connects again", err)
-				}
-			}
-		}()
-	})
+	// Without a timeout of its own, a handshake with a frozen gateway could last for ever.
+	f.start = sync.OnceFunc(func() { go f.run(rdb.WithTimeout(silenceMax)) })
 	return f
+}
+
+// run replaces the connection after EVERY error. go-redis reconnects by itself, but drops the errors of doing so, and
+// subscribes again in one command that may exceed the gateway's limit.
+func (f *follower) run(rdb *redis.Client) {
+	for f.ctx.Err() == nil {
+		if !f.noteAllChanged() {
+			select {
+			case <-f.wake:
+			case <-f.ctx.Done():
+			}
+			continue
+		}
+		err := f.serve(rdb.Subscribe(f.ctx))
+		if f.ctx.Err() == nil && f.isFinal(err) {
+			f.endAll(fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
+		}
+		if sleep(f.ctx, resendEvery) {
+			warn("the follower has lost its connection", err)
+		}
+	}
+}
+
+func (f *follower) isFinal(err error) bool {
+	if _, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err); isTransient(err) && !isUntrusted {
+		return false
+	}
+	if f.refusedSince.IsZero() {
+		f.refusedSince = time.Now()
+	}
+	return !f.hasWorked || errors.Is(err, redis.ErrClosed) || time.Since(f.refusedSince) >= refusedFor
+}
+
+func (f *follower) endAll(err error) {
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	for _, channel := range f.channels {
+		close(channel.outdated)
+		channel.state = state{err: err}
+	}
+	clear(f.channels)
+}
+
+// noteAllChanged prepares for a new connection, and reports whether any channel needs one.
+func (f *follower) noteAllChanged() bool {
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	clear(f.changed)
+	for name := range f.channels {
+		f.noteChange(name)
+	}
+	return len(f.channels) > 0
 }
 
 func (f *follower) join(name string) (joined *channel, leave func()) {
@@ -166,14 +210,14 @@ func (f *follower) noteChange(name string) {
 
 // serve uses one connection until it fails or falls silent.
 func (f *follower) serve(pubsub *redis.PubSub) error {
+	defer pubsub.Close()
+	// This connects once. Otherwise the sender and the receiver would each wait for a frozen gateway in turn.
+	if err := pubsub.Ping(f.ctx); err != nil {
+		return err
+	}
 	ctx, fail := context.WithCancelCause(f.ctx)
 	var sender sync.WaitGroup
 	defer sender.Wait()
-	f.lock.Lock()
-	for name := range f.channels {
-		f.noteChange(name)
-	}
-	f.lock.Unlock()
 	sender.Go(func() {
 		fail(f.send(ctx, pubsub))
 		pubsub.Close()
@@ -183,6 +227,7 @@ func (f *follower) serve(pubsub *redis.PubSub) error {
 		if err != nil {
 			fail(err)
 		} else if message, isMessage := reply.(*redis.Message); isMessage {
+			f.hasWorked, f.refusedSince = true, time.Time{}
 			f.receive(message.Channel, message.Payload)
 		}
 	}
@@ -202,14 +247,23 @@ func (f *follower) send(ctx context.Context, pubsub *redis.PubSub) (err error) {
 		case <-f.wake:
 		}
 		added, removed := f.takeChanges()
-		if err == nil && len(removed) > 0 {
-			err = pubsub.Unsubscribe(ctx, removed...)
+		if err == nil {
+			err = sendInChunks(ctx, pubsub.Unsubscribe, removed)
 		}
-		if err == nil && len(added) > 0 {
-			err = pubsub.Subscribe(ctx, added...)
+		if err == nil {
+			err = sendInChunks(ctx, pubsub.Subscribe, added)
 		}
 	}
 	return err
+}
+
+func sendInChunks(ctx context.Context, send func(context.Context, ...string) error, names []string) error {
+	for chunk := range slices.Chunk(names, channelsPerCommand) {
+		if err := send(ctx, chunk...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (f *follower) takeChanges() (added, removed []string) {
@@ -231,23 +285,25 @@ func (f *follower) receive(name, text string) {
 	defer f.lock.Unlock()
 	channel := f.channels[name]
 	next := state{isKnown: true, outdated: make(chan struct{})}
+	code := "PROTOCOL"
+	if rest, isError := strings.CutPrefix(text, "error "); isError {
+		code, _, _ = strings.Cut(rest, " ")
+	}
 	switch _, err := fmt.Sscan(text, &next.upTo, &next.showUpTo); {
 	case channel == nil:
 		return
-	case strings.HasPrefix(text, "error UNAVAILABLE"):
+	case code == "UNAVAILABLE":
 		warn(name+" waits for its owner", text)
 		return
-	case strings.HasPrefix(text, "error RESOURCE_EXHAUSTED"):
+	case code == "RESOURCE_EXHAUSTED":
 		warn(name+" waits for room", text)
 		f.changed[name] = true // It is sent with the next PING at the latest.
 		return
 	case err != nil:
-		next.err = fmt.Errorf("seqsvr: %s: %s", name, text)
+		next.err = withCode(code, fmt.Errorf("seqsvr: %s: %s", name, text))
 		delete(f.channels, name)
 		f.noteChange(name)
 	}
 	close(channel.outdated)
 	channel.state = next
 }
-
-func warn(what string, cause any) { slog.Warn("seqsvr: "+what, "cause", cause) }

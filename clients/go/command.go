@@ -1,0 +1,126 @@
+package seqsvr
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	resendEvery = 200 * time.Millisecond
+	resendFor   = 30 * time.Second
+)
+
+type command struct {
+	args []any
+	// limit covers connecting and all resends.
+	limit time.Duration
+	// onAbandoned, if set, gets a successful reply that arrives after the caller has stopped waiting.
+	onAbandoned func(*redis.Cmd)
+}
+
+func (c *Client) doOn(ctx context.Context, verb string, counter Counter, args ...any) *redis.Cmd {
+	if err := counter.check(); err != nil {
+		return redis.NewCmdResult(nil, err)
+	}
+	return c.do(ctx, command{args: append([]any{verb, counter.kind, counter.name}, args...), limit: resendFor})
+}
+
+// do sends a command until it has a final answer. Every command of seqsvr is safe to repeat.
+func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
+	limited, stop := context.WithTimeout(ctx, cmd.limit)
+	defer stop()
+	var lastErr error
+	for ; limited.Err() == nil; sleep(limited, resendEvery) {
+		reply := c.attempt(limited, cmd)
+		if !isTransient(reply.Err()) {
+			return reply
+		}
+		if limited.Err() == nil {
+			lastErr = reply.Err()
+		}
+	}
+	switch {
+	case ctx.Err() == nil:
+		return redis.NewCmdResult(nil, cmp.Or(lastErr, os.ErrDeadlineExceeded))
+	case lastErr == nil:
+		return redis.NewCmdResult(nil, whyDone(ctx))
+	}
+	return redis.NewCmdResult(nil, withCode(Code(ctx.Err()), fmt.Errorf("%w, after: %w", whyDone(ctx), lastErr)))
+}
+
+// attempt waits beside go-redis, which does not interrupt a handshake or a read when its context is cancelled, and by
+// default ignores a deadline there too. An abandoned attempt ends with its current read.
+func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
+	replies := make(chan *redis.Cmd)
+	go func() {
+		reply := redis.NewCmd(ctx, cmd.args...)
+		reply.SetErr(c.redis.Process(ctx, sentOnce{reply}))
+		select {
+		case replies <- reply:
+		case <-ctx.Done():
+			if reply.Err() == nil && cmd.onAbandoned != nil {
+				cmd.onAbandoned(reply)
+			}
+		}
+	}()
+	select {
+	case reply := <-replies:
+		return reply
+	case <-ctx.Done():
+		return redis.NewCmdResult(nil, ctx.Err())
+	}
+}
+
+// sentOnce turns the retries of go-redis off. They would hide the gateway's error from a caller whose time runs out.
+type sentOnce struct{ *redis.Cmd }
+
+func (sentOnce) NoRetry() bool { return true }
+
+// deliver sends a command that frees readers, even if ctx is done. It waits until grace after the end of ctx, and then
+// leaves the command to the background.
+func (c *Client) deliver(ctx context.Context, cmd command, grace time.Duration) *redis.Cmd {
+	replies := make(chan *redis.Cmd, 1)
+	go func() {
+		reply := c.do(context.WithoutCancel(ctx), cmd)
+		if reply.Err() != nil {
+			warn(fmt.Sprint(cmd.args[0], " failed, so readers may wait for the write timeout"), reply.Err())
+		}
+		replies <- reply
+	}()
+	select {
+	case reply := <-replies:
+		return reply
+	case <-ctx.Done():
+	}
+	select {
+	case reply := <-replies:
+		return reply
+	case <-time.After(grace):
+		return redis.NewCmdResult(nil, whyDone(ctx))
+	}
+}
+
+// whyDone returns an error that matches both the error of ctx and its cause.
+func whyDone(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	if errors.Is(cause, ctx.Err()) {
+		return cause
+	}
+	return fmt.Errorf("%w: %w", ctx.Err(), cause)
+}
+
+// sleep reports whether the whole time has passed before ctx ended.
+func sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-time.After(duration):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,93 @@
+package seqsvr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"regexp"
+
+	"github.com/redis/go-redis/v9"
+)
+
+var (
+	// ErrRolledBack says that a store function has stored nothing. Wrap it only after your ROLLBACK has succeeded, and
+	// never for a failed COMMIT.
+	ErrRolledBack = errors.New("rolled back")
+	// ErrLate says that a record is committed, but that readers may have passed it. Write it again.
+	ErrLate = withCode("TIMEOUT", errors.New("seqsvr: the record was committed too late"))
+	// ErrClosed ends the Follow calls of a closed Client.
+	ErrClosed = withCode("CLOSED", errors.New("seqsvr: the client is closed"))
+	// ErrCursorAhead says that a cursor is above its counter, so that its reader would skip records. Start it from 0.
+	ErrCursorAhead = withCode("OUT_OF_RANGE", errors.New("seqsvr: the cursor is above its counter"))
+	// ErrSlowDatabase refuses a write while earlier ones come back late. Try it again later.
+	ErrSlowDatabase = withCode("RESOURCE_EXHAUSTED",
+		errors.New("seqsvr: the database is slow, so writes are limited; nothing was reserved or stored"))
+)
+
+// LateError is the ErrLate of [Reservation.Settle]. Store the record again under new numbers of these counters.
+type LateError struct{ Counters []Counter }
+
+func (e *LateError) Error() string {
+	return fmt.Sprintf("%v for %d counters", ErrLate, len(e.Counters))
+}
+func (e *LateError) Unwrap() error { return ErrLate }
+
+var codeInReply = regexp.MustCompile(`^[A-Z]+ ([A-Z_]+):`)
+
+// Code returns the code of an error, such as "INVALID_ARGUMENT" or "RESOURCE_EXHAUSTED", also through wrapping. A
+// deadline gives "TIMEOUT", a cancelled context "ABORTED" and a failed connection "UNAVAILABLE", even if it was that
+// of a store function. Other errors and nil give "".
+func Code(err error) string {
+	if coded, ok := errors.AsType[*codedError](err); ok {
+		return coded.code
+	}
+	if reply, ok := errors.AsType[redis.Error](err); ok {
+		if match := codeInReply.FindStringSubmatch(reply.Error()); match != nil {
+			return match[1]
+		}
+	}
+	_, isNetwork := errors.AsType[*net.OpError](err)
+	switch {
+	case errors.Is(err, redis.ErrClosed):
+		return "CLOSED"
+	case errors.Is(err, context.Canceled):
+		return "ABORTED"
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		return "TIMEOUT"
+	case isNetwork, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, redis.ErrPoolTimeout):
+		return "UNAVAILABLE"
+	}
+	return ""
+}
+
+type codedError struct {
+	error
+	code string
+}
+
+func withCode(code string, err error) error { return &codedError{err, code} }
+func (e *codedError) Unwrap() error         { return e.error }
+
+// invalidError has the form of a gateway's reply, so that a caller need not know which side found its mistake.
+type invalidError string
+
+func invalid(format string, args ...any) error { return invalidError(fmt.Sprintf(format, args...)) }
+func (e invalidError) Error() string           { return "REFUSED INVALID_ARGUMENT: " + string(e) }
+func (invalidError) RedisError()               {}
+
+func unexpectedReply(command string, reply any) error {
+	return withCode("PROTOCOL", fmt.Errorf("seqsvr: unexpected reply to %s: %.200s", command, fmt.Sprint(reply)))
+}
+
+func isTransient(err error) bool {
+	if _, isReply := errors.AsType[redis.Error](err); isReply {
+		return redis.HasErrorPrefix(err, "LOADING ") || redis.HasErrorPrefix(err, "TRYAGAIN ")
+	}
+	return err != nil && !errors.Is(err, redis.ErrClosed) && Code(err) != "PROTOCOL"
+}
+
+func warn(what string, cause any) { slog.Warn("seqsvr: "+what, "cause", cause) }

@@ -1,0 +1,149 @@
+package seqsvr_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"seqsvr"
+)
+
+var wrongToken = rule{reply: "-NOAUTH UNAUTHENTICATED: text\r\n"}
+
+// follow starts a reader, and returns a function that lists its cursors and the code with which it has ended.
+func follow(t *testing.T, g *gateway, counter seqsvr.Counter) func() string {
+	var lock sync.Mutex
+	var events []any
+	note := func(event any) error {
+		lock.Lock()
+		defer lock.Unlock()
+		events = append(events, event)
+		return nil
+	}
+	read := func(next seqsvr.Range) error { return note(next.UpTo) }
+	go func() { note(seqsvr.Code(g.client.Follow(t.Context(), counter, 0, read))) }()
+	time.Sleep(time.Millisecond)
+	return func() string {
+		lock.Lock()
+		defer lock.Unlock()
+		return fmt.Sprint(events)
+	}
+}
+
+func TestFollowRejectsABadCounterWithoutHarmToOtherReaders(t *testing.T) {
+	for _, counter := range []seqsvr.Counter{{}, seqsvr.Key(strings.Repeat("k", 2*commandBytesMax))} {
+		test(t, func(t *testing.T, g *gateway) {
+			good, bad := follow(t, g, inbox), follow(t, g, counter)
+			g.hangUp()
+			time.Sleep(time.Second)
+			equal(t, good()+bad(), "[1][INVALID_ARGUMENT]")
+		})
+	}
+}
+
+func TestFollowResubscribesToMoreChannelsThanOneCommandHolds(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		var readers []func() string
+		for at := range 2100 {
+			readers = append(readers, follow(t, g, seqsvr.Key(fmt.Sprintf("%0512d", at))))
+		}
+		g.hangUp()
+		time.Sleep(time.Second)
+		for _, events := range readers {
+			equal(t, events(), "[1]")
+		}
+	})
+}
+
+func TestFollowLeavesAFrozenGatewayEvenWithoutAReadTimeout(t *testing.T) {
+	for _, verb := range []string{"HELLO", "SUBSCRIBE"} {
+		testWith(t, redis.Options{ReadTimeout: -1}, func(t *testing.T, g *gateway) {
+			g.stable = 3
+			g.on(verb, frozen)
+			events := follow(t, g, inbox)
+			g.on(verb, rule{})
+			time.Sleep(11 * time.Second)
+			equal(t, events(), "[3]")
+		})
+	}
+}
+
+func TestFollowFailsAtOnceWithAWrongTokenAndWorksOnceItIsRight(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.stable = 3
+		g.on("SUBSCRIBE", wrongToken)
+		equal(t, follow(t, g, inbox)(), "[UNAUTHENTICATED]")
+		g.on("SUBSCRIBE", rule{})
+		time.Sleep(time.Second)
+		equal(t, follow(t, g, inbox)(), "[3]")
+	})
+}
+
+func TestFollowOutlastsAShortRefusalAndReportsALongOne(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		events := follow(t, g, inbox)
+		for _, duration := range []time.Duration{20 * time.Second, 20 * time.Second, 40 * time.Second} {
+			g.on("SUBSCRIBE", wrongToken)
+			g.hangUp()
+			time.Sleep(duration)
+			g.on("SUBSCRIBE", rule{})
+			time.Sleep(time.Second)
+		}
+		equal(t, events(), "[1 2 UNAUTHENTICATED]")
+	})
+}
+
+func TestFollowTellsEveryReaderOfAClosedClient(t *testing.T) {
+	for _, end := range []func(*gateway){func(g *gateway) { g.rdb.Close() }, func(g *gateway) { g.client.Close() }} {
+		test(t, func(t *testing.T, g *gateway) {
+			one, two := follow(t, g, inbox), follow(t, g, other)
+			end(g)
+			time.Sleep(time.Second)
+			equal(t, one()+two(), "[CLOSED][CLOSED]")
+		})
+	}
+}
+
+func TestFollowRetriesOrReportsTheErrorOfAChannel(t *testing.T) {
+	for code, want := range map[string]string{"RESOURCE_EXHAUSTED": "[3]", "INVALID_ARGUMENT": "[INVALID_ARGUMENT]"} {
+		test(t, func(t *testing.T, g *gateway) {
+			g.stable = 3
+			g.on("SUBSCRIBE", rule{reply: message("early:key:inbox", "error "+code+" text")})
+			events := follow(t, g, inbox)
+			g.on("SUBSCRIBE", rule{})
+			time.Sleep(2 * time.Second)
+			equal(t, events(), want)
+		})
+	}
+}
+
+func TestFollowReportsARefusedCursorCheck(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.STABLE", wrongToken)
+		equal(t, seqsvr.Code(g.client.Follow(within(t, time.Minute), inbox, 7, nil)), "UNAUTHENTICATED")
+	})
+}
+
+func TestFollowRepeatsAFailedReadAndKeepsAPanicWithItsCaller(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.stable = 3
+		events, hasFailed := follow(t, g, inbox), false
+		defer func() {
+			equal[any](t, recover(), seqsvr.Range{UpTo: 3, ShowUpTo: 3})
+			g.hangUp()
+			time.Sleep(time.Second)
+			equal(t, events(), "[3 4]")
+		}()
+		g.client.Follow(within(t, time.Minute), inbox, 0, func(next seqsvr.Range) error {
+			if hasFailed {
+				panic(next)
+			}
+			hasFailed = true
+			return errors.New("the database is down")
+		})
+	})
+}

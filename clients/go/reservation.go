@@ -1,0 +1,173 @@
+package seqsvr
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	countersMax = 1000
+	// groupReserveFor bounds how long one dead owner holds the readers of a group's other counters.
+	groupReserveFor = 5 * time.Second
+	// withdrawFor limits the cancel of a reserve that has failed.
+	withdrawFor = 2 * time.Second
+	// endGrace lets a settle or cancel finish after its context has ended, because the process may be about to exit.
+	endGrace = 100 * time.Millisecond
+)
+
+var lastsMsInTicket = regexp.MustCompile(`^[\w-]+\.(\d+):`)
+
+// Reservation holds the readers of its counters until Settle, Cancel or the write timeout. Only the first call of
+// Settle or Cancel takes effect. If the outcome of the commit is unknown, call neither, and write the record again.
+type Reservation struct {
+	// Seqs has a number for each counter, in their order. A repeated counter repeats its number.
+	Seqs []int64
+
+	client   *Client
+	counters []Counter
+	ticket   string
+	start    time.Time
+	lasts    time.Duration
+	end      sync.Once
+	late     []Counter
+}
+
+// Reserve takes a number of each of 1 to 1,000 keys, or as many uids, for a transaction that the caller commits itself.
+// If it fails, it frees all of them. Prefer Write, which also repeats late records and protects a slow database.
+func (c *Client) Reserve(ctx context.Context, counters ...Counter) (*Reservation, error) {
+	if err := checkGroup(counters); err != nil {
+		return nil, err
+	}
+	var lastErr error
+	for end := time.Now().Add(resendFor); ctx.Err() == nil; sleep(ctx, resendEvery) {
+		limit := time.Until(end)
+		if len(counters) > 1 {
+			limit = min(limit, groupReserveFor)
+		}
+		reservation, err := c.reserveOnce(ctx, counters, limit)
+		if err == os.ErrDeadlineExceeded && lastErr != nil {
+			err = lastErr
+		}
+		lastErr = err
+		if !isTransient(err) || ctx.Err() != nil || time.Until(end) <= resendEvery {
+			return reservation, err
+		}
+	}
+	return nil, whyDone(ctx)
+}
+
+// Deadline returns the time by which the record must be committed.
+func (r *Reservation) Deadline() time.Time { return r.start.Add(r.lasts) }
+
+// Settle frees the readers. Call it only AFTER the outermost commit has succeeded. It returns nil if readers will get
+// the record, and otherwise a [*LateError], as it does after Cancel.
+//
+// If no gateway has answered 100 ms after the end of ctx, the settle goes on in the background and Deadline decides.
+func (r *Reservation) Settle(ctx context.Context) error {
+	if late := r.settle(ctx); len(late) > 0 {
+		return &LateError{slices.Clone(late)}
+	}
+	return nil
+}
+
+// Cancel frees the readers. Call it only if the record certainly does not exist, so never after a failed COMMIT.
+// It is sent even if ctx is done. After an error, readers may wait for the write timeout.
+func (r *Reservation) Cancel(ctx context.Context) (err error) {
+	r.end.Do(func() {
+		r.late = r.counters
+		err = r.client.deliver(ctx, command{args: []any{"SEQ.CANCEL", r.ticket}, limit: resendFor}, endGrace).Err()
+	})
+	return err
+}
+
+// settle returns the counters that were late.
+func (r *Reservation) settle(ctx context.Context) []Counter {
+	r.end.Do(func() {
+		elapsed := r.elapsed()
+		cmd := command{args: []any{"SEQ.SETTLE", r.ticket, elapsed.Milliseconds() + 1}, limit: resendFor}
+		names, err := r.client.deliver(ctx, cmd, endGrace).StringSlice()
+		for _, name := range names {
+			r.late = append(r.late, Counter{r.counters[0].kind, name})
+		}
+		if err != nil && elapsed >= r.lasts {
+			r.late = r.counters
+		}
+	})
+	return r.late
+}
+
+func (r *Reservation) elapsed() time.Duration {
+	// Round(0) selects the wall clock, which also runs while the machine is suspended.
+	return max(time.Since(r.start), time.Since(r.start.Round(0)))
+}
+
+func checkGroup(counters []Counter) error {
+	if len(counters) == 0 || len(counters) > countersMax {
+		return invalid("a write must have 1 to %d counters, got %d", countersMax, len(counters))
+	}
+	for _, counter := range counters {
+		if err := counter.check(); err != nil {
+			return err
+		}
+		if counter.kind != counters[0].kind {
+			return invalid("a write must have only keys or only uids, got %v and %v", counters[0], counter)
+		}
+	}
+	return nil
+}
+
+// reserveOnce reserves under one new id, which gives a resend the same numbers.
+func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time.Duration) (*Reservation, error) {
+	words := []any{"ID", rand.Text(), counters[0].kind}
+	for _, counter := range counters {
+		words = append(words, counter.name)
+	}
+	r := &Reservation{client: c, counters: slices.Clone(counters), start: time.Now()}
+	withdraw := func(what ...any) {
+		c.deliver(ctx, command{args: append([]any{"SEQ.CANCEL"}, what...), limit: withdrawFor}, 0)
+	}
+	// Gateways before 0.5.0 cancel only by ticket.
+	onAbandoned := func(cmd *redis.Cmd) {
+		if reply, _ := cmd.StringSlice(); len(reply) > 0 {
+			withdraw(reply[0])
+		}
+	}
+	if err := r.parse(c.do(ctx, command{append([]any{"SEQ.RESERVE"}, words...), limit, onAbandoned})); err != nil {
+		withdraw(words...)
+		return nil, err
+	}
+	if elapsed := r.elapsed(); elapsed >= r.lasts {
+		withdraw(r.ticket)
+		return nil, withCode("TIMEOUT", fmt.Errorf("seqsvr: a reservation for %v arrived after %v", r.lasts, elapsed))
+	}
+	return r, nil
+}
+
+func (r *Reservation) parse(cmd *redis.Cmd) error {
+	if cmd.Err() != nil {
+		return cmd.Err()
+	}
+	reply, _ := cmd.StringSlice()
+	if len(reply) != 1+len(r.counters) || !lastsMsInTicket.MatchString(reply[0]) {
+		return unexpectedReply("SEQ.RESERVE", cmd.Val())
+	}
+	var numbers []int64
+	for _, text := range slices.Concat(lastsMsInTicket.FindStringSubmatch(reply[0])[1:], reply[1:]) {
+		number, err := strconv.ParseInt(text, 10, 64)
+		if err != nil {
+			return unexpectedReply("SEQ.RESERVE", reply)
+		}
+		numbers = append(numbers, number)
+	}
+	r.ticket, r.lasts, r.Seqs = reply[0], time.Duration(numbers[0])*time.Millisecond, numbers[1:]
+	return nil
+}

@@ -1,0 +1,117 @@
+package seqsvr_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"seqsvr"
+)
+
+var group = []seqsvr.Counter{inbox, other}
+
+func taking(duration time.Duration) func(int64) error {
+	return func(int64) error { time.Sleep(duration); return nil }
+}
+
+func TestWriteManyCancelsAFailedReserveAndReturnsItsError(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.RESERVE", rule{reply: "-REFUSED OUT_OF_RANGE: text\r\n"})
+		g.on("SEQ.CANCEL", rule{reply: "-REFUSED INVALID_ARGUMENT: an older gateway\r\n"})
+		_, err := g.client.WriteMany(t.Context(), group, nil)
+		equal(t, g.sent("SEQ.CANCEL"), g.sent("SEQ.RESERVE"))
+		equal(t, seqsvr.Code(err), "OUT_OF_RANGE")
+	})
+}
+
+func TestWriteManyFreesTheGroupEvery5SecondsWhileAnOwnerIsAway(t *testing.T) {
+	testWith(t, redis.Options{ReadTimeout: 5 * time.Second}, func(t *testing.T, g *gateway) {
+		g.on("SEQ.RESERVE", rule{4500 * time.Millisecond, loading})
+		_, err := g.client.WriteMany(t.Context(), group, nil)
+		equal(t, redis.HasErrorPrefix(err, "LOADING"), true)
+		cancels := g.sent("SEQ.CANCEL")
+		equal(t, len(cancels), 6)
+		equal(t, cancels[0] == cancels[1], false)
+	})
+}
+
+func TestWriteCancelsByIDAndTicketIfNumbersArriveAfterItsDeadline(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.RESERVE", rule{delay: 2 * time.Second})
+		equal(t, seqsvr.Code(errorOf(g.client.Write(within(t, time.Second), inbox, nil))), "TIMEOUT")
+		equal(t, g.sent("SEQ.CANCEL"), g.sent("SEQ.RESERVE"))
+		time.Sleep(2 * time.Second)
+		equal(t, strings.HasSuffix(g.sent("SEQ.CANCEL")[1], ":inbox"), true)
+	})
+}
+
+func TestWriteStoresNothingUnderAnExpiredOrMalformedReservation(t *testing.T) {
+	for reply, code := range map[string]string{
+		array("id.0:inbox", "1"): "TIMEOUT", array("id.9:inbox", "x"): "PROTOCOL", array(): "PROTOCOL",
+	} {
+		test(t, func(t *testing.T, g *gateway) {
+			g.on("SEQ.RESERVE", rule{reply: reply})
+			equal(t, seqsvr.Code(errorOf(g.client.Write(t.Context(), inbox, nil))), code)
+		})
+	}
+}
+
+func TestWriteKeepsItsDeadlineAndSettlesInTheBackground(t *testing.T) {
+	for took, want := range map[time.Duration]error{time.Second: nil, writeTimeout: seqsvr.ErrLate} {
+		test(t, func(t *testing.T, g *gateway) {
+			g.on("SEQ.SETTLE", frozen)
+			start := time.Now()
+			is(t, errorOf(g.client.Write(within(t, took), inbox, taking(took))), want)
+			equal(t, time.Since(start), took+100*time.Millisecond)
+			g.on("SEQ.SETTLE", rule{})
+			time.Sleep(time.Minute)
+			equal(t, len(g.sent("SEQ.SETTLE")), 2)
+		})
+	}
+}
+
+func TestWriteCancelsOnlyAfterARollback(t *testing.T) {
+	for failure, cancelCount := range map[error]int{seqsvr.ErrRolledBack: 1, errors.New("COMMIT failed"): 0} {
+		test(t, func(t *testing.T, g *gateway) {
+			equal(t, errorOf(g.client.Write(t.Context(), inbox, func(int64) error { return failure })), failure)
+			equal(t, []int{len(g.sent("SEQ.CANCEL")), len(g.sent("SEQ.SETTLE"))}, []int{cancelCount, 0})
+		})
+	}
+}
+
+func TestWriteManyRenumbersOnlyLateCountersAndGivesUpAfterFiveRounds(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SEQ.SETTLE", rule{reply: array("other")})
+		stored := ""
+		_, err := g.client.WriteMany(t.Context(), group, func(seqs []int64) error {
+			stored += fmt.Sprint(seqs)
+			return nil
+		})
+		is(t, err, seqsvr.ErrLate)
+		equal(t, stored, "[1 2][1 3][1 4][1 5][1 6]")
+	})
+}
+
+func TestReservationEndsOnlyOnce(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		ctx := t.Context()
+		settled, _ := g.client.Reserve(ctx, inbox)
+		is(t, errors.Join(settled.Settle(ctx), settled.Cancel(ctx), settled.Settle(ctx)), nil)
+		cancelled, _ := g.client.Reserve(ctx, inbox)
+		is(t, cancelled.Cancel(ctx), nil)
+		is(t, cancelled.Settle(ctx), seqsvr.ErrLate)
+		equal(t, []int{len(g.sent("SEQ.CANCEL")), len(g.sent("SEQ.SETTLE"))}, []int{1, 1})
+	})
+}
+
+func TestSettleAfterTheDeadlineNamesTheLateCounters(t *testing.T) {
+	test(t, func(t *testing.T, g *gateway) {
+		reservation, _ := g.client.Reserve(t.Context(), group...)
+		equal(t, time.Until(reservation.Deadline()), writeTimeout)
+		time.Sleep(writeTimeout)
+		equal[error](t, reservation.Settle(t.Context()), &seqsvr.LateError{Counters: group})
+	})
+}
