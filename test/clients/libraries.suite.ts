@@ -129,6 +129,12 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     expect(await library.begin('write', one, newKey()).take()).to.match(/^error .*only keys or only uids/);
   });
 
+  itEach('frees the valid members of a group write that fails', async (library) => {
+    const member = (nameCount += 1);
+    expect(await library.begin('write', member, 600).take()).to.match(/^error .*INVALID_ARGUMENT/);
+    await library.begin('follow', member, 0).readUpTo(0n, await library.commit(member));
+  });
+
   for (const [outcome, result] of [
     ['ok', 'ok 1'],
     ['rollBack', 'error rolledBack'],
@@ -228,7 +234,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
       const key = newKey();
       const good = library.begin('follow', key, 0);
       await library.begin('follow', key, 1_000_000).expect('error cursorAhead');
-      for (const invalid of [600, 'k'.repeat(513)])
+      for (const invalid of [600, 'k'.repeat(513), 'k'.repeat(2 ** 21)])
         expect(await library.begin('follow', invalid, 0).take()).to.match(/^error .*INVALID_ARGUMENT/);
       await good.readUpTo(0n, await library.commit(key));
     },
@@ -303,6 +309,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
       await library.begin('follow', key, 0).readUpTo(0n, await library.commit(key, PATIENT_MS), PATIENT_MS);
       const stranger = start(command, secure.urlOf('gateway-1', 'wrong'), env);
       expect(await stranger.begin('next', key).take(3 * PROMPT_MS)).to.match(/^error .*UNAUTHENTICATED/);
+      expect(await stranger.begin('follow', key, 0).take(PATIENT_MS)).to.match(/^error .*UNAUTHENTICATED/);
     });
   });
 });

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { run } from '../../harness/processes/run.js';
 import { EXAMPLES, FETCH_LIMIT_MS, HERE, type Language, LIBRARIES, WORK } from './language.js';
 
-const QUICK_GO = {
+export const QUICK_GO = {
   GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`,
   CGO_ENABLED: '0',
   GOGC: '400',
@@ -10,24 +10,38 @@ const QUICK_GO = {
 
 export function go(): Language {
   const programs = { driver: join(HERE, 'go'), library: join(HERE, 'go/library'), example: join(EXAMPLES, 'go') };
-  const modules = { ...programs, chat: join(EXAMPLES, 'chat'), ours: join(LIBRARIES, 'go') };
+  const modules = [programs.driver, programs.example, join(EXAMPLES, 'chat')];
   const binary = (name: string): string => join(WORK, 'go', name);
   return {
     name: 'Go',
     fetch: async () => {
-      for (const cwd of Object.values(modules)) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
+      for (const cwd of modules) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
     },
     build: async () => {
       for (const [name, cwd] of Object.entries(programs))
         await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
     },
     lint: async () => {
-      const difference = await run(['gofmt', '-d', ...Object.values(modules)]);
+      const difference = await run(['gofmt', '-d', ...modules, join(LIBRARIES, 'go'), join(HERE, '../compat')]);
       if (difference !== '') throw new Error(`gofmt would change:\n${difference}`);
-      for (const cwd of Object.values(modules)) await run(['go', 'vet', '.'], { cwd, env: QUICK_GO });
+      for (const cwd of modules) await run(['go', 'vet', './...'], { cwd, env: QUICK_GO });
+      // In its own folder, the library would compile a second version of go-redis.
+      await run(['go', 'vet', 'seqsvr'], { cwd: programs.driver, env: QUICK_GO });
     },
     drivers: { 'go-redis': [binary('driver')] },
     library: [binary('library')],
     example: [binary('example')],
+    applications: [
+      {
+        name: 'pgx',
+        stream: 'events',
+        build: async () =>
+          void (await run(['go', 'build', '-o', binary('application'), './application'], {
+            cwd: programs.driver,
+            env: QUICK_GO,
+          })),
+        launch: async () => [binary('application')],
+      },
+    ],
   };
 }

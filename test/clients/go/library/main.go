@@ -15,6 +15,8 @@ import (
 	"seqsvr"
 )
 
+const lineBytesMax = 4 << 20
+
 type call struct {
 	id      string
 	replies chan string
@@ -27,7 +29,9 @@ func main() {
 		log.Fatal(err)
 	}
 	client, calls := seqsvr.New(redis.NewClient(options)), map[string]call{}
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, lineBytesMax)
+	for lines.Scan() {
 		words := strings.Fields(lines.Text())
 		switch id, verb := words[0], words[1]; verb {
 		case "reply":
