@@ -1,7 +1,11 @@
 """Takes numbers, writes records and follows counters through seqsvr's Redis port."""
 
-from ._client import Client, Counter, LateError, RolledBack
-from ._follower import CursorAheadError, Follower, Range, Reader
+from . import asyncio as asyncio
+from ._client import Client, Reservation
+from ._commands import Counter
+from ._errors import CursorAheadError, LateError, RolledBack, SeqError
+from ._follower import Follower, Reader
+from ._subscriptions import Range
 
 __all__ = [
     "Client",
@@ -11,5 +15,7 @@ __all__ = [
     "LateError",
     "Range",
     "Reader",
+    "Reservation",
     "RolledBack",
+    "SeqError",
 ]

@@ -1,48 +1,83 @@
-import logging
-import secrets
-import time
+"""The blocking client."""
+
+from __future__ import annotations
+
 from collections.abc import Callable, Sequence
 from typing import Any
 
-import redis
+import redis.asyncio
+from redis import Redis
 
-Counter = str | int
-"""A key with 1 to 512 bytes of UTF-8, or a uid. "42" and 42 are different counters."""
-
-RESEND_EVERY_S = 0.2
-RESEND_FOR_S = 30
-ROUNDS_MAX = 5
-
-log = logging.getLogger("seqsvr")
-
-
-class RolledBack(Exception):
-    """Raise it in `store` only after your ROLLBACK has succeeded, and never for a failed COMMIT."""
-
-
-class LateError(Exception):
-    """A record is committed, but readers may have passed it. Write it again."""
+from ._blocking_io import BlockingIo, run
+from ._callbacks import check_callback
+from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
+from ._errors import UsageError
+from ._io import PerProcess
+from ._limiter import Limiter
+from ._writer import BaseReservation, Write, reserve
 
 
 class Client:
-    """Safe for many threads. It resends a command for up to 30 s while no gateway answers.
+    """Safe for many threads, and across a fork. Its methods raise SeqError.
 
-    Give the Redis client a `socket_timeout`, or a frozen gateway blocks a call for good.
+    It opens connections of its own, with the address, TLS and token of the Redis client.
+    `timeout_s` (above 0, at most 86,400) limits each command, with connecting and all resends.
+    Every method can override it. It does not limit `store`.
     """
 
-    def __init__(self, connection: redis.Redis) -> None:
+    def __init__(self, connection: Redis, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> None:
+        if issubclass(type(connection), redis.asyncio.Redis):
+            raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
         self.redis = connection
+        self._io = BlockingIo(lambda: self.redis)
+        self._commands = Commands(self._io, timeout_s)
+        self._limiter = PerProcess(Limiter)
 
-    def next(self, counter: Counter) -> int:
+    def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:
         """Returns a number above all earlier ones. Use `write` if the counter has readers."""
-        return int(send(self.redis, "SEQ.NEXT", kind_of(counter), counter))
+        return run(self._commands.within(timeout_s).next(counter))
 
-    def write(self, counter: Counter, store: Callable[[int], object]) -> int:
+    def next_range(self, counter: Counter, count: int, *, timeout_s: float | None = None) -> range:
+        """Returns `count` consecutive numbers (1 to 1,000,000) above all earlier ones."""
+        return run(self._commands.within(timeout_s).next_range(counter, count))
+
+    def advance(self, counter: Counter, to: int, *, timeout_s: float | None = None) -> int:
+        """Raises the counter to at least `to`, by up to 2^40 by default, and returns its value."""
+        return run(self._commands.within(timeout_s).advance(counter, to))
+
+    def stable(
+        self, counter: Counter, after: int, *, wait_s: float = 0, timeout_s: float | None = None
+    ) -> int:
+        """Returns how far a reader may read and save as its cursor, or `after` without news.
+
+        Call it FIRST, then read (after, result] from your primary. It waits up to `wait_s` (0 to
+        60, added to the timeout) for news. Raises CursorAheadError if `after` is above the counter.
+        """
+        return run(self._commands.within(timeout_s).stable(counter, after, wait_s))
+
+    def write(
+        self,
+        counter: Counter,
+        store: Callable[[int], object],
+        *,
+        independent: bool = False,
+        timeout_s: float | None = None,
+    ) -> int:
         """Does `write_many` for one counter."""
-        return self.write_many([counter], lambda seqs: store(seqs[0]))[0]
+        check_callback("store", store)
+        # A subclass may override write_many without these options.
+        options: dict[str, Any] = {}
+        if independent or timeout_s is not None:
+            options = {"independent": independent, "timeout_s": timeout_s}
+        return self.write_many([counter], lambda seqs: store(seqs[0]), **options)[0]
 
     def write_many(
-        self, counters: Sequence[Counter], store: Callable[[list[int]], object]
+        self,
+        counters: Sequence[Counter],
+        store: Callable[[list[int]], object],
+        *,
+        independent: bool = False,
+        timeout_s: float | None = None,
     ) -> list[int]:
         """Numbers a record for 1 to 1,000 keys, or as many uids, so that no reader misses it.
 
@@ -50,64 +85,49 @@ class Client:
         late, it runs again with higher numbers, so it must upsert by the record's id and KEEP THE
         HIGHER NUMBER. `RolledBack` frees the numbers. After any other error of this call, the
         record may exist without reaching readers: write it again.
+
+        Inside a Django transaction, the numbers are settled after its commit, which raises
+        LateError if it came too late. Pass `independent` if `store` commits somewhere else.
+
+        Raises TypeError if `store` returns a coroutine or generator, and RESOURCE_EXHAUSTED before
+        `store` runs if the database is too slow for further writes.
         """
-        kinds = {kind_of(counter) for counter in counters}
-        if len(kinds) != 1 or isinstance(counters, str):
-            raise ValueError(f"a write needs a list of only keys or only uids, got {counters!r}")
-        (kind,) = kinds
-        names = [str(counter) for counter in counters]
-        seqs: dict[str, int] = {}
+        check_callback("store", store)
+        commands = self._commands.within(timeout_s)
+        write = Write(commands, self._limiter.get(), counters, store, independent=independent)
+        return run(write.run())
 
-        def store_all(taken: dict[str, int]) -> None:
-            seqs.update(taken)
-            store([seqs[name] for name in names])
+    def reserve(self, counter: Counter, *, timeout_s: float | None = None) -> Reservation:
+        """Does `reserve_many` for one counter."""
+        return self.reserve_many([counter], timeout_s=timeout_s)
 
-        late = self._write_once(kind, names, store_all)
-        for _ in range(ROUNDS_MAX - 1):
-            try:
-                late = late and self._write_once(kind, late, store_all)
-            except Exception as error:
-                # RolledBack would deny the commit of the first round.
-                raise LateError(f"the record of {late} was late, and then failed") from error
-        if late:
-            raise LateError(f"the record of {late} was late {ROUNDS_MAX} times")
-        return [seqs[name] for name in names]
+    def reserve_many(
+        self, counters: Sequence[Counter], *, timeout_s: float | None = None
+    ) -> Reservation:
+        """Takes a number of 1 to 1,000 keys, or as many uids, for a transaction of your own."""
+        return Reservation(run(reserve(self._commands.within(timeout_s), counters)))
 
-    def _write_once(
-        self, kind: str, names: list[str], store: Callable[[dict[str, int]], None]
-    ) -> list[str]:
-        """Reserves, stores and settles, and returns the names that were late."""
-        steady, wall = time.monotonic(), time.time()  # The first stops during a suspend.
-        # The id gives a resend the same numbers.
-        ticket, *seqs = send(self.redis, "SEQ.RESERVE", "ID", secrets.token_hex(16), kind, *names)
-        try:
-            # After any other error the record may still be committed, so the ticket must run out.
-            store(dict(zip(names, map(int, seqs), strict=True)))
-        except RolledBack:
-            try:
-                send(self.redis, "SEQ.CANCEL", ticket)
-            except redis.RedisError as error:
-                log.warning("a cancel failed, so readers wait for the write timeout: %s", error)
-            raise
-        elapsed_ms = int(max(time.monotonic() - steady, time.time() - wall) * 1000) + 1
-        return [text_of(name) for name in send(self.redis, "SEQ.SETTLE", ticket, elapsed_ms)]
+    def close(self) -> None:
+        """Closes the idle connections. A later call opens new ones."""
+        self._io.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
 
-def send(connection: redis.Redis, *words: str | int) -> Any:  # noqa: ANN401
-    """Sends a command until it has a final answer. Every command of seqsvr is safe to repeat."""
-    end = time.monotonic() + RESEND_FOR_S
-    while True:
-        try:
-            return connection.execute_command(*words)  # type: ignore[no-untyped-call]
-        except (redis.ConnectionError, redis.TimeoutError, redis.exceptions.TryAgainError) as error:
-            if isinstance(error, redis.AuthenticationError) or time.monotonic() > end:
-                raise
-        time.sleep(RESEND_EVERY_S)
+class Reservation(BaseReservation):
+    """Numbers that readers wait for until `settle`, `cancel` or the write timeout."""
 
+    def settle(self, *, independent: bool = False) -> None:
+        """Call it AFTER the commit. On LateError, store the record again under a new number.
 
-def kind_of(counter: Counter) -> str:
-    return "key" if isinstance(counter, str) else "uid"
+        Inside a Django transaction it takes effect after the commit, unless `independent`.
+        """
+        run(self._settle(independent=independent))
 
-
-def text_of(reply: bytes | str) -> str:
-    return reply.decode() if isinstance(reply, bytes) else reply
+    def cancel(self) -> None:
+        """Call it only if the record certainly does not exist. It does nothing after `settle`."""
+        run(self._cancel())

@@ -1,36 +1,29 @@
+"""Calls the readers of the blocking client on a pool of threads."""
+
 from __future__ import annotations
 
+import atexit
+import os
 import threading
 import time
+import weakref
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
-from typing import NamedTuple
+from dataclasses import dataclass
+from queue import SimpleQueue
 
-import redis
-from redis.client import PubSub
+from . import _django
+from ._blocking_io import run
+from ._callbacks import check_callback, finish_blocking
+from ._client import Client
+from ._commands import Commands, Counter
+from ._errors import ArgumentError, ClosedError, SeqError, UsageError, log
+from ._io import PerProcess
+from ._subscriptions import Range, Subscriber, Subscriptions
 
-from ._client import RESEND_EVERY_S, Client, Counter, kind_of, log, send, text_of
-
-PING_EVERY_S = 1
-SILENCE_MAX_S = 5
-POLL_S = 0.02
-"""A connection of redis-py belongs to one thread, which looks for new readers this often."""
-
-
-class CursorAheadError(Exception):
-    """A cursor is above its counter, so its reader would skip new records. Start it from 0."""
-
-
-class Range(NamedTuple):
-    """Read the records in (after, show_up_to] from your primary, and save `up_to` as the cursor.
-
-    The two ends are equal, except for an early reader, which gets the records between them again.
-    """
-
-    after: int
-    up_to: int
-    show_up_to: int
+FUTURE_WAIT_MAX_S = 60
+"""A read whose future takes longer has failed, and is repeated."""
+EXIT_WAIT_MAX_S = 10
+"""How long the end of the process waits for the running reads of a follower."""
 
 
 @dataclass(eq=False)
@@ -42,34 +35,21 @@ class Reader:
     read: Callable[[Range], object]
     on_error: Callable[[Exception], object]
     early: bool
-    _is_checked: bool = False
-    _is_due: bool = False
-    _is_running: bool = False
-
-
-@dataclass
-class _Channel:
-    readers: set[Reader] = field(default_factory=set)
-    state: tuple[int, int] | None = None
 
 
 class Follower:
     """Follows any number of counters on one connection of its own, through any outage.
 
     `read` and `on_error` run on up to `workers` threads, one call at a time for each reader.
+    A follower may be made before a fork. Each reader runs in the process that added it.
     """
 
     def __init__(self, client: Client, *, workers: int = 8) -> None:
-        self._redis = client.redis
-        self._lock = threading.Lock()
-        self._channels: dict[str, _Channel] = {}
-        self._changed: set[str] = set()  # To subscribe to, or to unsubscribe from.
-        self._refused: set[str] = set()  # To subscribe to again with the next tick.
-        self._failed: set[Reader] = set()  # To read again with the next tick.
-        self._closed = threading.Event()
-        self._workers = ThreadPoolExecutor(workers, "seqsvr-reader")
-        self._thread = threading.Thread(target=self._run, name="seqsvr-follower", daemon=True)
-        self._thread.start()
+        if not isinstance(client, Client):
+            raise UsageError(f"a Follower must get a blocking seqsvr.Client, got {client!r}")
+        if workers < 1:
+            raise ArgumentError(f"workers must be at least 1, got {workers}")
+        self._pools = PerProcess(lambda: _ReaderPool(client._commands, workers))
 
     def add(
         self,
@@ -83,35 +63,26 @@ class Follower:
         """Calls `read` with adjacent ranges from `cursor` on. A new device starts at 0.
 
         If `read` raises, its range comes again within a second. With `early`, it is also called
-        whenever a record was committed behind one that is still being written. `on_error` gets
-        CursorAheadError, or ValueError for an invalid counter; the reader is then removed.
+        whenever a record was committed behind one that is still being written.
+
+        A reader that cannot continue is removed, and `on_error` gets a SeqError: CursorAheadError,
+        a ValueError for an invalid counter or cursor, a TypeError if `read` returned a coroutine or
+        generator, the error of a refused token, or CLOSED after `close` and in a forked child.
+        Raises TypeError for an async or generator function, and RuntimeError if no thread starts.
         """
+        check_callback("read", read)
+        check_callback("on_error", on_error)
         reader = Reader(counter, cursor, read, on_error, early)
-        name = _channel_of(counter)
-        with self._lock:
-            if name not in self._channels:
-                self._changed.add(name)
-            self._channels.setdefault(name, _Channel()).readers.add(reader)
-            self._wake(reader)
+        self._pools.get().add(reader)
         return reader
 
     def remove(self, reader: Reader) -> None:
         """Ends a reader. A `read` that is running still finishes."""
-        name = _channel_of(reader.counter)
-        with self._lock:
-            readers = self._channels.get(name, _Channel()).readers
-            readers.discard(reader)
-            if not readers and name in self._channels:
-                del self._channels[name]
-                self._changed.add(name)
+        self._pools.get().remove(reader)
 
     def close(self) -> None:
         """Ends all readers and waits for their running calls. It leaves the Redis client open."""
-        with self._lock:
-            self._closed.set()
-            self._channels.clear()
-        self._thread.join()
-        self._workers.shutdown()
+        self._pools.get().close()
 
     def __enter__(self) -> Follower:
         return self
@@ -119,110 +90,141 @@ class Follower:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _run(self) -> None:
-        while not self._closed.is_set():
-            try:
-                with self._redis.pubsub() as pubsub:
-                    self._serve(pubsub)
-            except (redis.RedisError, OSError) as error:
-                log.warning("the follower connects again: %s", error)
-                self._closed.wait(RESEND_EVERY_S)
 
-    def _serve(self, pubsub: PubSub) -> None:
-        """Uses one connection until it fails or falls silent."""
-        with self._lock:
-            self._changed = set(self._channels)
-        pubsub.ping()
-        heard_at = pinged_at = time.monotonic()
-        while not self._closed.is_set():
-            if time.monotonic() > pinged_at + PING_EVERY_S:
-                pinged_at = time.monotonic()
-                pubsub.ping()
-                self._retry()
-            self._send_changes(pubsub)
-            # get_message() would not read while no channel is subscribed.
-            reply = pubsub.parse_response(block=False, timeout=POLL_S)  # type: ignore[no-untyped-call]
-            if reply is not None:
-                heard_at = time.monotonic()
-                if isinstance(reply, list) and text_of(reply[0]) == "message":
-                    self._receive(text_of(reply[1]), text_of(reply[2]))
-            elif time.monotonic() > heard_at + SILENCE_MAX_S:
-                raise redis.TimeoutError(f"no answer for {SILENCE_MAX_S} s")
+class _ReaderPool:
+    """Has its own threads, because an executor rejects all tasks once the main thread has ended."""
 
-    def _send_changes(self, pubsub: PubSub) -> None:
-        with self._lock:
-            changed, self._changed = self._changed, set()
-            added = {name for name in changed if name in self._channels}
-        for command, names in ("UNSUBSCRIBE", changed - added), ("SUBSCRIBE", added):
-            if names:
-                pubsub.execute_command(command, *names)  # type: ignore[no-untyped-call]
+    def __init__(self, commands: Commands, workers: int) -> None:
+        self.pid = os.getpid()
+        self.readers: dict[Reader, Subscriber] = {}
+        self._subscriptions = Subscriptions(commands)
+        self._lock = self._subscriptions.lock
+        self._queue: SimpleQueue[Reader | None] = SimpleQueue()  # Holds each reader at most once.
+        self._scheduled: set[Reader] = set()  # Queued or running.
+        self._due: set[Reader] = set()
+        self._threads: list[threading.Thread] = []
+        self._threads_max = workers
+        self._is_closed = False
+        _pools.add(self)
 
-    def _retry(self) -> None:
+    def add(self, reader: Reader) -> None:
         with self._lock:
-            self._changed |= self._refused
-            for reader in self._failed:
-                self._wake(reader)
-            self._refused, self._failed = set(), set()
-
-    def _receive(self, name: str, text: str) -> None:
-        first, second, *_ = text.split(" ")
-        with self._lock:
-            channel = self._channels.get(name)
-            if channel is None:
+            if not self._is_closed:
+                if not self._threads:
+                    self._start_thread()
+                subscriber = Subscriber(reader.counter, lambda: self._wake(reader))
+                self.readers[reader] = subscriber
+                try:
+                    self._subscriptions.add(subscriber, reader.cursor)
+                except Exception:
+                    del self.readers[reader]
+                    raise
                 return
-            if first != "error":
-                channel.state = (int(first), int(second))
-                for reader in channel.readers:  # An equal message is news to an early reader.
-                    self._wake(reader)
-            elif second in ("UNAVAILABLE", "RESOURCE_EXHAUSTED"):
-                log.warning("%s waits: %s", name, text)
-                if second == "RESOURCE_EXHAUSTED":
-                    self._refused.add(name)
-            else:
-                for reader in self._channels.pop(name).readers:
-                    self._workers.submit(reader.on_error, ValueError(f"{name}: {text}"))
+        _report(reader, ClosedError("the follower is closed"))
+
+    def remove(self, reader: Reader) -> None:
+        with self._lock:
+            if subscriber := self.readers.pop(reader, None):
+                self._subscriptions.end(subscriber)
+
+    def close(self, limit_s: float | None = None) -> None:
+        with self._lock:
+            self._is_closed = True
+            self._subscriptions.end_all()
+            for _ in self._threads:
+                self._queue.put(None)
+        if threading.current_thread() in self._threads:
+            return  # A reader cannot wait for itself.
+        started_at = time.monotonic()
+        for thread in self._threads:
+            thread.join(None if limit_s is None else started_at + limit_s - time.monotonic())
 
     def _wake(self, reader: Reader) -> None:
         """Needs the lock."""
-        reader._is_due = True
-        if not reader._is_running and not self._closed.is_set():
-            reader._is_running = True
-            self._workers.submit(self._work, reader)
+        if self._is_closed or reader not in self.readers:
+            return
+        self._due.add(reader)
+        if reader in self._scheduled:
+            return
+        self._scheduled.add(reader)
+        self._queue.put(reader)
+        if len(self._threads) < min(len(self._scheduled), self._threads_max):
+            try:
+                self._start_thread()
+            except RuntimeError as error:
+                log.warning("the follower continues on %d threads: %s", len(self._threads), error)
 
-    def _work(self, reader: Reader) -> None:
-        with self._lock:
-            channel = self._channels.get(_channel_of(reader.counter), _Channel())
-            state = channel.state if reader in channel.readers else None
-            reader._is_due = False
-        try:
-            if state is not None:
-                self._read(reader, *state)
-        except Exception:
-            log.exception("a read of %r failed, and is repeated", reader.counter)
+    def _start_thread(self) -> None:
+        thread = threading.Thread(target=self._work, name="seqsvr-reader", daemon=True)
+        thread.start()
+        self._threads.append(thread)
+
+    def _work(self) -> None:
+        while reader := self._queue.get():
             with self._lock:
-                self._failed.add(reader)
-        with self._lock:
-            reader._is_running = False
-            if reader._is_due:
-                self._wake(reader)
+                self._due.discard(reader)
+                subscriber = self.readers.get(reader)
+            if subscriber:
+                self._serve(reader, subscriber)
+            with self._lock:
+                self._scheduled.discard(reader)
+                if reader in self._due:
+                    self._due.discard(reader)
+                    self._wake(reader)
 
-    def _read(self, reader: Reader, up_to: int, show_up_to: int) -> None:
-        counter, cursor = reader.counter, reader.cursor
-        if not reader._is_checked and cursor > show_up_to:
-            # The gateway may lag, so only the owner can reject the cursor.
-            for _, answer in send(self._redis, "SEQ.STABLE", kind_of(counter), counter, cursor):
-                if isinstance(answer, Exception):
-                    self.remove(reader)
-                    reader.on_error(CursorAheadError(str(answer)))
-                    return
-        reader._is_checked = True
-        up_to = max(cursor, up_to)
-        show_up_to = max(cursor, show_up_to) if reader.early else up_to
-        if show_up_to > cursor:
-            reader.read(Range(cursor, up_to, show_up_to))
-            reader.cursor = up_to
+    def _serve(self, reader: Reader, subscriber: Subscriber) -> None:
+        try:
+            self._read(reader, subscriber)
+        except UsageError as error:
+            self._subscriptions.end(subscriber, error)
+        except BaseException:  # SystemExit and CancelledError must not end a shared thread.
+            log.exception("a read of %r failed, and is repeated", reader.counter)
+            self._subscriptions.wake_later(subscriber)
+        if subscriber.error:
+            self.remove(reader)
+            _report(reader, subscriber.error)
+
+    def _read(self, reader: Reader, subscriber: Subscriber) -> None:
+        new = run(self._subscriptions.range_of(subscriber, reader.cursor, early=reader.early))
+        if new is None:
+            return
+        try:
+            finish_blocking(reader.read(new), FUTURE_WAIT_MAX_S)
+        except Exception:
+            _django.close_broken_connections()
+            raise
+        reader.cursor = new.up_to
 
 
-def _channel_of(counter: Counter) -> str:
-    """An early channel also tells the stable number, and bounds a cursor at once."""
-    return f"early:{kind_of(counter)}:{counter}"
+def _report(reader: Reader, error: SeqError) -> None:
+    try:
+        finish_blocking(reader.on_error(error), FUTURE_WAIT_MAX_S)
+    except BaseException:
+        log.exception("the on_error of %r failed for: %s", reader.counter, error)
+
+
+def _end_inherited_readers() -> None:
+    """Continuing them in a forked child would deliver each range in both processes."""
+    # A thread of the parent may hold any lock, so none is taken.
+    readers = [key for pool in _pools for key, it in pool.readers.items() if not it.has_ended]
+    _pools.clear()
+
+    def report_all() -> None:
+        for reader in readers:
+            text = f"the reader of {reader.counter!r} stays in the parent: add it after the fork"
+            _report(reader, ClosedError(text))
+
+    if readers:
+        threading.Thread(target=report_all, name="seqsvr-reader", daemon=True).start()
+
+
+def _finish_running_reads() -> None:
+    for pool in list(_pools):
+        if pool.pid == os.getpid():
+            pool.close(EXIT_WAIT_MAX_S)
+
+
+_pools: weakref.WeakSet[_ReaderPool] = weakref.WeakSet()
+atexit.register(_finish_running_reads)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_end_inherited_readers)

@@ -1,0 +1,166 @@
+"""Implements `Io` with threads and redis-py's blocking connections."""
+
+import concurrent.futures
+import contextlib
+import copy
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any, cast
+from weakref import WeakKeyDictionary
+
+import redis
+
+from ._callbacks import finish_blocking
+from ._io import Link, PerProcess, Pool, Reply, T, Words, Work, answer_limit_s, connection_options
+
+IDLE_CONNECTIONS_MAX = 128
+POLL_S = 0.02
+"""A connection of redis-py belongs to one thread, which looks for new readers this often."""
+
+Connection = Any
+
+# Clients of one pool share their connections, so a client for each request stays cheap.
+_idle: PerProcess[WeakKeyDictionary[Pool, deque[Connection]]] = PerProcess(WeakKeyDictionary)
+
+
+def run(work: Work[T]) -> T:
+    """Runs a coroutine that awaits only a BlockingIo."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        return cast(T, end.value)
+    except RuntimeError as error:
+        # Python wraps a StopIteration of the application's callback (PEP 479).
+        if error.__cause__ and error.args == ("coroutine raised StopIteration",):
+            raise error.__cause__ from None
+        raise
+    raise AssertionError("a coroutine of the blocking client must not suspend")
+
+
+class BlockingIo:
+    def __init__(self, get_redis: Callable[[], redis.Redis]) -> None:
+        self._get_redis = get_redis
+
+    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+        # A proxy, such as Flask's or Django's, hands out the methods of the real client.
+        execute: Callable[..., Reply] = self._get_redis().execute_command
+        client = getattr(execute, "__self__", None)
+        if not isinstance(client, redis.Redis):
+            return execute(*words)  # A wrapper or a mock manages its own connections.
+        pool = client.connection_pool
+        limit_s = min(limit_s, answer_limit_s(pool) + block_s)
+        end = time.monotonic() + limit_s
+        idle = _idle.get().setdefault(pool, deque())
+        connection = _take(idle) or _connect(pool, limit_s)
+        is_usable = False
+        try:
+            reply = _execute(client, connection, words, end - time.monotonic())
+            is_usable = True
+            return reply
+        except redis.RedisError as error:
+            is_usable = isinstance(error, redis.ResponseError)
+            if type(error) in (redis.ConnectionError, redis.TimeoutError):
+                self.close()  # The idle connections may lead to the same dead gateway.
+            raise
+        finally:
+            if is_usable and len(idle) < IDLE_CONNECTIONS_MAX:
+                idle.append(connection)
+            else:
+                connection.disconnect()
+
+    def close(self) -> None:
+        idle = _idle.get().get(self._get_redis().connection_pool, deque())
+        while connection := _take(idle):
+            connection.disconnect()
+
+    async def open_link(self, limit_s: float) -> Link:
+        return _BlockingLink(_connect(self._get_redis().connection_pool, limit_s))
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def wait(self, future: concurrent.futures.Future[Any], limit_s: float) -> None:
+        concurrent.futures.wait([future], limit_s)
+
+    async def finish(self, result: object, limit_s: float) -> None:
+        finish_blocking(result, limit_s)
+
+    def spawn(self, work: Work[None]) -> None:
+        try:
+            threading.Thread(target=run, args=[work], name="seqsvr", daemon=True).start()
+        except RuntimeError:
+            work.close()
+            raise
+
+    async def shield(self, work: Work[T]) -> T:
+        return await work
+
+    async def in_django_thread(self, call: Callable[[], T]) -> T:
+        return call()
+
+    def run_in_hook(self, work: Work[T]) -> T:
+        return run(work)
+
+
+class _BlockingLink:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+
+    async def send(self, words: Words) -> None:
+        self._connection.send_command(*words)
+
+    async def receive(self, limit_s: float) -> Reply:
+        has_reply = self._connection.can_read(timeout=POLL_S)
+        return self._connection.read_response() if has_reply else None
+
+    def interrupt(self) -> None:
+        """Does nothing, because `receive` returns within POLL_S."""
+
+    async def close(self) -> None:
+        self._connection.disconnect()
+
+
+def _take(idle: deque[Connection]) -> Connection:
+    with contextlib.suppress(IndexError):
+        return idle.pop()
+    return None
+
+
+def _connect(pool: Pool, limit_s: float) -> Connection:
+    """Connects in a thread, because no socket timeout covers DNS or the sum of the handshakes."""
+    connection = pool.connection_class(**connection_options(pool, limit_s))
+    connected: concurrent.futures.Future[None] = concurrent.futures.Future()
+
+    def connect() -> None:
+        try:
+            connected.set_result(connection.connect())
+        except Exception as error:
+            connected.set_exception(error)
+
+    try:
+        threading.Thread(target=connect, name="seqsvr-connect", daemon=True).start()
+    except RuntimeError:  # Python starts no thread while it exits.
+        connect()
+    if concurrent.futures.wait([connected], limit_s).not_done:
+        connected.add_done_callback(lambda _: connection.disconnect())
+        raise redis.TimeoutError(f"no connection within {limit_s:.3g} s")
+    connected.result()
+    return connection
+
+
+def _execute(client: redis.Redis, connection: Connection, words: Words, limit_s: float) -> Reply:
+    """Sends through a copy of the application's client, so that its subclass and tracing apply."""
+    if limit_s <= 0:
+        raise redis.TimeoutError("connecting took all of the time")
+    # redis-py 5 has no public way to change the timeout of an open connection.
+    connection._sock.settimeout(limit_s)
+    sender: Any = copy.copy(client)
+    sender.auto_close_connection_pool = False
+    sender.single_connection_lock = threading.RLock()
+    sender.connection = connection
+    try:
+        return sender.execute_command(*words)
+    finally:
+        sender.connection = None

@@ -1,0 +1,114 @@
+"""Sends commands until they have a final answer or their time is up."""
+
+import math
+import re
+import time
+from collections.abc import Awaitable, Callable
+
+import redis
+
+from ._errors import (
+    RETRYABLE_CODES,
+    ArgumentError,
+    CursorAheadError,
+    DeadlineError,
+    SeqError,
+    UnreachableError,
+    with_code,
+)
+from ._io import Io, Reply, T, Words
+
+Counter = str | int
+"""A key with 1 to 512 bytes of UTF-8, or a uid. "42" and 42 are different counters."""
+
+DEFAULT_TIMEOUT_S = 30
+TIMEOUT_MAX_S = 86_400
+RESEND_EVERY_S = 0.2
+STABLE_WAIT_MAX_S = 60
+_RETRY_AFTER = re.compile(r"\(retry in (\d+) ms\)$")
+
+
+class Commands:
+    """Every command of seqsvr is safe to repeat."""
+
+    def __init__(self, io: Io, timeout_s: float) -> None:
+        if not isinstance(timeout_s, int | float) or not 0 < timeout_s <= TIMEOUT_MAX_S:
+            raise ArgumentError(
+                f"timeout_s must be above 0 and at most {TIMEOUT_MAX_S}, got {timeout_s!r}"
+            )
+        self.io = io
+        self.timeout_s = timeout_s
+
+    def within(self, timeout_s: float | None) -> "Commands":
+        return self if timeout_s is None else Commands(self.io, timeout_s)
+
+    async def next(self, counter: Counter) -> int:
+        return int(await self.send("SEQ.NEXT", kind_of(counter), counter))
+
+    async def next_range(self, counter: Counter, count: int) -> range:
+        last = int(await self.send("SEQ.NEXT", kind_of(counter), counter, "COUNT", count))
+        return range(last - int(count) + 1, last + 1)
+
+    async def advance(self, counter: Counter, to: int) -> int:
+        return int(await self.send("SEQ.ADVANCE", kind_of(counter), counter, to))
+
+    async def stable(self, counter: Counter, after: int, wait_s: float = 0) -> int:
+        if not isinstance(wait_s, int | float) or not 0 <= wait_s <= STABLE_WAIT_MAX_S:
+            raise ArgumentError(f"wait_s must be 0 to {STABLE_WAIT_MAX_S}, got {wait_s!r}")
+
+        async def attempt(left_s: float) -> Reply:
+            block_s = min(wait_s, max(0, left_s - self.timeout_s))
+            block_ms = math.ceil(block_s * 1000)
+            words = ("SEQ.STABLE", "BLOCK", block_ms, kind_of(counter), str(counter), after)
+            return await self.request(words, limit_s=left_s, block_s=block_s)
+
+        rows = await self.retry(attempt, extra_s=wait_s)
+        answer = rows[0][1] if rows else after
+        if isinstance(answer, Exception):
+            error = with_code(answer)
+            raise CursorAheadError(str(error)) if error.code == "OUT_OF_RANGE" else error
+        return max(int(after), int(answer))
+
+    async def send(self, *words: str | int) -> Reply:
+        return await self.retry(lambda left_s: self.request(words, limit_s=left_s))
+
+    async def request(self, words: Words, *, limit_s: float, block_s: float = 0) -> Reply:
+        try:
+            return await self.io.request(words, limit_s=limit_s, block_s=block_s)
+        except redis.RedisError as error:
+            raise with_code(error) from error
+
+    async def retry(self, attempt: Callable[[float], Awaitable[T]], *, extra_s: float = 0) -> T:
+        """Calls `attempt` with the seconds that are left, and finally raises its last error."""
+        left_s = self.timeout_s + extra_s
+        end = time.monotonic() + left_s
+        failure: SeqError | None = None
+        while True:
+            try:
+                return await attempt(left_s)
+            except SeqError as error:
+                if error.code not in RETRYABLE_CODES:
+                    raise
+                pause_s = _pause_s(error, is_first=failure is None)
+                # An attempt that the deadline cut short says less than the one before it.
+                is_cut_short = isinstance(error, DeadlineError) and time.monotonic() >= end
+                failure = failure if failure and is_cut_short else error
+            await self.io.sleep(max(0, min(pause_s, end - time.monotonic())))
+            left_s = end - time.monotonic()
+            if left_s <= 0:
+                raise failure
+
+
+def _pause_s(error: SeqError, *, is_first: bool) -> float:
+    if is_first and isinstance(error, UnreachableError):
+        return 0  # A balancer may only have closed an idle connection.
+    match = _RETRY_AFTER.search(str(error))
+    return max(RESEND_EVERY_S, int(match[1]) / 1000 if match else 0)
+
+
+def kind_of(counter: Counter) -> str:
+    return "key" if isinstance(counter, str) else "uid"
+
+
+def text_of(reply: bytes | str) -> str:
+    return reply.decode() if isinstance(reply, bytes) else reply

@@ -1,0 +1,107 @@
+"""Each error has a code, and is also an instance of the matching class of redis-py or Python."""
+
+import logging
+import re
+
+import redis.exceptions
+
+log = logging.getLogger("seqsvr")
+
+RETRYABLE_CODES = ("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED")
+_CODE = re.compile(r"(?:[A-Z]+ )?([A-Z_]+): ")
+
+
+class RolledBack(Exception):
+    """Raise it in `store` only after your ROLLBACK has succeeded, and never for a failed COMMIT."""
+
+
+class SeqError(Exception):
+    """The base of this library's errors. `code` is one of seqsvr's, such as "UNAVAILABLE"."""
+
+    code = "PROTOCOL"
+
+
+class LateError(SeqError):
+    """A record is committed, but readers may have passed it. Write it again."""
+
+    code = "TIMEOUT"
+
+
+class CursorAheadError(SeqError):
+    """A cursor is above its counter, so its reader would skip new records. Start it from 0."""
+
+    code = "OUT_OF_RANGE"
+
+
+class ClosedError(SeqError):
+    code = "CLOSED"
+
+
+class ArgumentError(SeqError, ValueError):
+    code = "INVALID_ARGUMENT"
+
+
+class UsageError(SeqError, TypeError):
+    code = "INVALID_ARGUMENT"
+
+
+class DataError(SeqError, redis.DataError):
+    code = "INVALID_ARGUMENT"
+
+
+class AuthenticationError(SeqError, redis.AuthenticationError):
+    code = "UNAUTHENTICATED"
+
+
+class NoPermissionError(SeqError, redis.exceptions.NoPermissionError):
+    code = "PERMISSION_DENIED"
+
+
+class BusyLoadingError(SeqError, redis.BusyLoadingError):
+    code = "UNAVAILABLE"
+
+
+class UnreachableError(SeqError, redis.ConnectionError):
+    code = "UNAVAILABLE"
+
+
+class DeadlineError(SeqError, redis.TimeoutError):
+    code = "TIMEOUT"
+
+
+class TryAgainError(SeqError, redis.exceptions.TryAgainError):
+    code = "RESOURCE_EXHAUSTED"
+
+
+class ResponseError(SeqError, redis.ResponseError):
+    code = "PROTOCOL"
+
+
+class InvalidResponse(SeqError, redis.InvalidResponse):
+    code = "PROTOCOL"
+
+
+_CLASSES: dict[type, type[SeqError]] = {
+    redis.DataError: DataError,
+    redis.AuthenticationError: AuthenticationError,
+    redis.exceptions.NoPermissionError: NoPermissionError,
+    redis.BusyLoadingError: BusyLoadingError,
+    redis.ConnectionError: UnreachableError,
+    OSError: UnreachableError,
+    redis.TimeoutError: DeadlineError,
+    redis.exceptions.TryAgainError: TryAgainError,
+    redis.ResponseError: ResponseError,
+    Exception: InvalidResponse,
+}
+
+
+def with_code(cause: Exception) -> SeqError:
+    """Converts an error of redis-py, and keeps its message and attributes."""
+    if isinstance(cause, SeqError):
+        return cause
+    error = next(_CLASSES[base] for base in type(cause).__mro__ if base in _CLASSES)(str(cause))
+    vars(error).update(vars(cause))
+    error.__cause__ = cause
+    if match := _CODE.match(str(cause)):
+        error.code = match[1]
+    return error

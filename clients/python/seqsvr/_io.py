@@ -1,0 +1,94 @@
+"""Defines everything that differs between threads and asyncio.
+
+The logic of this library consists of coroutines that await only an `Io`. The blocking `Io` never
+suspends, so the blocking client runs the same coroutines without an event loop.
+"""
+
+import os
+from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future
+from typing import Any, Generic, Protocol, TypeVar
+
+T = TypeVar("T")
+Work = Coroutine[Any, Any, T]
+Words = Sequence[str | int]
+Reply = Any
+Pool = Any
+"""A blocking or asyncio connection pool of redis-py."""
+
+ANSWER_MAX_S = 6
+"""Replaces a missing `socket_timeout`. A gateway holds a command for 4.5 s at most."""
+
+
+class Link(Protocol):
+    """A connection for subscriptions. It must be closed after its first error."""
+
+    async def send(self, words: Words) -> None: ...
+
+    async def receive(self, limit_s: float) -> Reply:
+        """Returns None if nothing has arrived, possibly before the limit."""
+
+    def interrupt(self) -> None:
+        """Makes `receive` return soon."""
+
+    async def close(self) -> None: ...
+
+
+class Io(Protocol):
+    async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
+        """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll."""
+
+    async def open_link(self, limit_s: float) -> Link: ...
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    async def wait(self, future: Future[Any], limit_s: float) -> None:
+        """Returns when the future is done or the limit is reached."""
+
+    async def finish(self, result: object, limit_s: float) -> None:
+        """Waits for the work that a callback returned, or raises UsageError if it cannot."""
+
+    def spawn(self, work: Work[None]) -> object:
+        """Starts work in the background. Raises RuntimeError if no thread can be started."""
+
+    async def shield(self, work: Work[T]) -> T:
+        """Runs work that continues even if the caller is cancelled."""
+
+    async def in_django_thread(self, call: Callable[[], T]) -> T:
+        """Calls a function in the thread that holds the caller's Django transactions."""
+
+    def run_in_hook(self, work: Work[T]) -> T:
+        """Runs work to its end from a commit hook of Django."""
+
+
+def connection_options(pool: Pool, socket_timeout_s: float | None) -> dict[str, Any]:
+    """Returns the application's address, TLS and token, without redis-py's retries.
+
+    Those retries would outlast our deadlines, and replace a subscribed connection unnoticed.
+    """
+    dropped = ("retry", "health_check", "maint", "orig_", "encoding")
+    return {
+        **{key: it for key, it in pool.connection_kwargs.items() if not key.startswith(dropped)},
+        # Each version of redis-py handles the pushes of RESP3 differently.
+        "protocol": 2,
+        "socket_timeout": socket_timeout_s,
+    }
+
+
+def answer_limit_s(pool: Pool) -> float:
+    """Returns after how long a silent gateway counts as frozen."""
+    return float(pool.connection_kwargs.get("socket_timeout") or ANSWER_MAX_S)
+
+
+class PerProcess(Generic[T]):
+    """Holds a value that is made again after a fork, which breaks threads, locks and sockets."""
+
+    def __init__(self, make: Callable[[], T]) -> None:
+        self._make = make
+        self._by_pid: dict[int, T] = {}
+
+    def get(self) -> T:
+        pid = os.getpid()
+        if pid not in self._by_pid:
+            self._by_pid.setdefault(pid, self._make())
+        return self._by_pid[pid]

@@ -1,0 +1,117 @@
+"""Limits how many writes run at once while the database is slow.
+
+A late record is stored again, so without a limit an overloaded database gets ever more work.
+"""
+
+import math
+import threading
+import time
+from collections import deque
+from concurrent.futures import Future
+from dataclasses import dataclass
+
+from ._errors import TryAgainError
+from ._io import Io
+
+LATE_SCORE_MAX = 8
+"""The limit begins once late rounds outnumber timely ones by this many."""
+FIRST_LIMIT = 4
+NEW_WAIT_MAX_S = 5
+REPEAT_WAIT_MAX_S = 600
+WAITING_MAX = 10_000
+_REFUSAL = "the database is slow, so writes are limited; nothing was reserved or stored"
+
+
+@dataclass
+class Round:
+    """Describes one call of `store`. `lasts_s` is the time that it had, or 0 if it did not run."""
+
+    store_s: float = 0
+    lasts_s: float = 0
+    has_succeeded: bool = False
+
+
+@dataclass(eq=False)
+class Window:
+    """A period with one growing limit. A round's permit is the window that admitted it."""
+
+    lasts_s: float
+    admitted_at: float
+    limit: int = FIRST_LIMIT
+    running: int = 0
+    fastest_s: float = math.inf
+
+
+class Limiter:
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._score = 0
+        self._window: Window | None = None
+        self._repeats: deque[Future[Window | None]] = deque()
+        self._fresh: deque[Future[Window | None]] = deque()
+
+    @property
+    def is_limiting(self) -> bool:
+        return self._window is not None
+
+    async def acquire(self, io: Io, limit_s: float, *, is_repeat: bool) -> Window | None:
+        """Waits for a permit, or raises RESOURCE_EXHAUSTED. Committed records go first."""
+        queue = self._repeats if is_repeat else self._fresh
+        turn: Future[Window | None] = Future()
+        with self._lock:
+            window, now = self._window, time.monotonic()
+            if window and now - window.admitted_at >= window.lasts_s:
+                self._window = Window(window.lasts_s, now)  # Stores that hang lose their permits.
+                self._admit()
+            if not is_repeat and len(queue) >= WAITING_MAX:
+                raise TryAgainError(_REFUSAL)
+            queue.append(turn)
+            self._admit()
+        try:
+            if not turn.done():
+                await io.wait(turn, limit_s)
+            if not turn.done():
+                raise TryAgainError(_REFUSAL)
+        except BaseException:
+            with self._lock:
+                if not turn.done():
+                    queue.remove(turn)
+            if turn.done():
+                self.release(turn.result(), Round())
+            raise
+        return turn.result()
+
+    def release(self, permit: Window | None, outcome: Round) -> None:
+        """Ends a round, also one that ran without a permit."""
+        with self._lock:
+            if permit:
+                permit.running -= 1
+            if outcome.lasts_s > 0:
+                self._learn(outcome, is_current=permit is self._window)
+            self._admit()
+
+    def _learn(self, outcome: Round, *, is_current: bool) -> None:
+        window = self._window
+        if outcome.store_s >= outcome.lasts_s:
+            self._score = min(LATE_SCORE_MAX, self._score + 1)
+            if self._score == LATE_SCORE_MAX and is_current:
+                self._window = Window(outcome.lasts_s, time.monotonic())
+        elif outcome.has_succeeded:
+            self._score = max(0, self._score - 1)
+            if window and is_current:
+                window.fastest_s = min(window.fastest_s, outcome.store_s)
+                # The limit grows only while queueing takes little of the time to spare.
+                if outcome.store_s < window.fastest_s + (outcome.lasts_s - window.fastest_s) / 4:
+                    window.limit += 1
+                if self._score == 0 and not self._repeats and not self._fresh:
+                    self._window = None
+
+    def _admit(self) -> None:
+        window = self._window
+        while queue := self._repeats or self._fresh:
+            if window:
+                if window.running >= window.limit:
+                    return
+                window.running += 1
+                window.admitted_at = time.monotonic()
+            queue.popleft().set_result(window)

@@ -1,0 +1,257 @@
+"""Keeps the channels of many readers subscribed on one connection, and computes their ranges."""
+
+import numbers
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import NamedTuple
+
+import redis
+
+from ._commands import RESEND_EVERY_S, Commands, Counter, kind_of, text_of
+from ._errors import (
+    RETRYABLE_CODES,
+    ArgumentError,
+    ClosedError,
+    CursorAheadError,
+    SeqError,
+    log,
+    with_code,
+)
+from ._io import Link
+
+PING_EVERY_S = 1
+SILENCE_MAX_S = 5
+CHANNELS_PER_COMMAND = 1000
+KEY_MAX_BYTES = 512
+SEQ_MAX = 2**63 - 1
+
+
+class Range(NamedTuple):
+    """Read the records in (after, show_up_to] from your primary, and save `up_to` as the cursor.
+
+    The two ends are equal, except for an early reader, which gets the records between them again.
+    """
+
+    after: int
+    up_to: int
+    show_up_to: int
+
+
+@dataclass(eq=False)
+class Subscriber:
+    counter: Counter
+    wake: Callable[[], object]
+    """Announces a new state or the end. It runs under the lock, so it must not block."""
+    has_ended: bool = False
+    error: SeqError | None = None
+    is_checked: bool = False
+
+    @property
+    def channel(self) -> str:
+        """An early channel also tells the stable number, and bounds a cursor at once."""
+        return f"early:{kind_of(self.counter)}:{self.counter!s}"
+
+
+@dataclass
+class _Channel:
+    subscribers: set[Subscriber] = field(default_factory=set)
+    state: tuple[int, int] | None = None
+
+
+class Subscriptions:
+    """Safe for many threads. It has a connection only while it has subscribers."""
+
+    def __init__(self, commands: Commands) -> None:
+        self.lock = threading.RLock()
+        self._commands = commands.within(SILENCE_MAX_S)
+        self._io = commands.io
+        self._channels: dict[str, _Channel] = {}
+        self._changed: set[str] = set()  # To subscribe to, or to unsubscribe from.
+        self._refused: set[str] = set()  # To subscribe to again with the next tick.
+        self._failed: set[Subscriber] = set()  # To wake with the next tick.
+        self._link: Link | None = None
+        self._is_running = False
+        self._is_closing = False
+
+    def add(self, subscriber: Subscriber, cursor: int) -> None:
+        """Raises RuntimeError if no thread can be started. Bad input ends the subscriber."""
+        with self.lock:
+            if error := _input_error(subscriber.counter, cursor):
+                self.end(subscriber, error)
+                return
+            if not self._is_running:
+                self._io.spawn(self._run())
+            self._is_running, self._is_closing = True, False
+            name = subscriber.channel
+            if name not in self._channels:
+                self._channels[name] = _Channel()
+                self._change(name)
+            self._channels[name].subscribers.add(subscriber)
+            subscriber.wake()
+
+    def end(self, subscriber: Subscriber, error: SeqError | None = None) -> None:
+        with self.lock:
+            if subscriber.has_ended:
+                return
+            subscriber.error, subscriber.has_ended = error, True
+            if channel := self._channels.get(subscriber.channel):
+                channel.subscribers.discard(subscriber)
+                if not channel.subscribers:
+                    del self._channels[subscriber.channel]
+                    self._change(subscriber.channel)
+            subscriber.wake()
+
+    def end_all(self, error: SeqError | None = None) -> None:
+        with self.lock:
+            self._is_closing = True
+            for channel in list(self._channels.values()):
+                for subscriber in list(channel.subscribers):
+                    self.end(subscriber, error)
+            if self._link:
+                self._link.interrupt()
+
+    def wake_later(self, subscriber: Subscriber) -> None:
+        with self.lock:
+            self._failed.add(subscriber)
+
+    async def range_of(self, subscriber: Subscriber, cursor: int, *, early: bool) -> Range | None:
+        """Returns what the subscriber may read now. After None, it must wait for `wake`."""
+        with self.lock:
+            state = None if subscriber.has_ended else self._channels[subscriber.channel].state
+        if state is None:
+            return None
+        up_to, show_up_to = state
+        if not subscriber.is_checked and cursor > show_up_to:
+            # The gateway may lag, so only the owner can reject the cursor.
+            try:
+                await self._commands.stable(subscriber.counter, int(cursor))
+            except SeqError as error:
+                if error.code in RETRYABLE_CODES:
+                    log.warning("the cursor of %r is checked again: %s", subscriber.counter, error)
+                    self.wake_later(subscriber)
+                else:
+                    self.end(subscriber, error)
+                return None
+        subscriber.is_checked = True
+        up_to = max(cursor, up_to)
+        show_up_to = max(cursor, show_up_to) if early else up_to
+        return Range(cursor, up_to, show_up_to) if show_up_to > cursor else None
+
+    def _change(self, name: str) -> None:
+        self._changed.add(name)
+        if self._link:
+            self._link.interrupt()
+
+    async def _run(self) -> None:
+        try:
+            while self._keeps_running():
+                try:
+                    await self._connect_and_serve()
+                except Exception as cause:
+                    error = with_code(cause)
+                    if error.code not in RETRYABLE_CODES:
+                        self.end_all(error)
+                    else:
+                        log.warning("the follower connects again: %s", error)
+                        await self._io.sleep(RESEND_EVERY_S)
+        except BaseException as cause:
+            with self.lock:
+                self._is_running = False
+                self.end_all(ClosedError(f"the follower was stopped by {cause!r}"))
+            raise
+
+    def _keeps_running(self) -> bool:
+        with self.lock:
+            self._is_running = bool(self._channels)
+            return self._is_running
+
+    async def _connect_and_serve(self) -> None:
+        self._retry()
+        link = await self._io.open_link(SILENCE_MAX_S)
+        try:
+            with self.lock:
+                self._link, self._changed = link, set(self._channels)
+            await self._serve(link)
+        finally:
+            with self.lock:
+                self._link = None
+            await link.close()
+
+    async def _serve(self, link: Link) -> None:
+        """Uses one connection until it fails, falls silent or is no longer needed."""
+        tick_at = time.monotonic() + PING_EVERY_S
+        # Counting pings keeps a pause of this process from looking like a silent gateway.
+        unanswered_count = 0
+        while not self._is_closing:
+            if time.monotonic() >= tick_at:
+                tick_at = time.monotonic() + PING_EVERY_S
+                self._retry()
+                if not self._channels:
+                    return
+                unanswered_count += 1
+                if unanswered_count * PING_EVERY_S >= SILENCE_MAX_S:
+                    raise redis.TimeoutError(f"no answer for {SILENCE_MAX_S} s")
+                await link.send(["PING"])
+            await self._send_changes(link)
+            reply = await link.receive(tick_at - time.monotonic())
+            if reply is not None:
+                unanswered_count = 0
+                if isinstance(reply, list) and text_of(reply[0]) == "message":
+                    self._receive(text_of(reply[1]), text_of(reply[2]))
+
+    async def _send_changes(self, link: Link) -> None:
+        with self.lock:
+            count = min(len(self._changed), CHANNELS_PER_COMMAND)
+            changed = {self._changed.pop() for _ in range(count)}
+            added = {name for name in changed if name in self._channels}
+        for command, names in ("UNSUBSCRIBE", changed - added), ("SUBSCRIBE", added):
+            if names:
+                await link.send([command, *names])
+
+    def _retry(self) -> None:
+        with self.lock:
+            self._changed |= self._refused
+            for subscriber in self._failed:
+                subscriber.wake()
+            self._refused, self._failed = set(), set()
+
+    def _receive(self, name: str, text: str) -> None:
+        first, second, *_ = text.split(" ")
+        with self.lock:
+            channel = self._channels.get(name)
+            if channel is None:
+                return
+            if first != "error":
+                channel.state = (int(first), int(second))
+                # An equal message is news to an early reader.
+                for subscriber in list(channel.subscribers):
+                    subscriber.wake()
+            elif second in RETRYABLE_CODES:
+                log.warning("%s waits: %s", name, text)
+                if second != "UNAVAILABLE":
+                    self._refused.add(name)
+            else:
+                for subscriber in list(channel.subscribers):
+                    error = ArgumentError(f"{name}: {text}")
+                    error.code = second
+                    self.end(subscriber, error)
+
+
+def _input_error(counter: Counter, cursor: object) -> SeqError | None:
+    """Finds input that would break the shared connection, or fail every read."""
+    name = str(counter)
+    encoded = name.encode(errors="replace")
+    if not 1 <= len(encoded) <= KEY_MAX_BYTES or encoded.decode() != name:
+        return ArgumentError(
+            f"INVALID_ARGUMENT: a key must have 1 to {KEY_MAX_BYTES} bytes of UTF-8, "
+            f"got {name[:40]!r} with {len(encoded)} bytes"
+        )
+    # A database driver may return a saved cursor as a Decimal.
+    if not isinstance(cursor, numbers.Real | Decimal) or cursor != cursor:
+        return ArgumentError(f"INVALID_ARGUMENT: a cursor must be an integer, got {cursor!r}")
+    if not cursor <= SEQ_MAX:
+        return CursorAheadError(f"OUT_OF_RANGE: a cursor must be at most {SEQ_MAX}, got {cursor}")
+    return None

@@ -1,0 +1,98 @@
+"""Reserves numbers, and ends the reservation."""
+
+import re
+import secrets
+import time
+from collections.abc import Sequence
+
+from ._commands import Commands, Counter, kind_of, text_of
+from ._errors import RETRYABLE_CODES, ArgumentError, BusyLoadingError, SeqError, log
+from ._io import Words
+
+ABANDON_MAX_S = 2
+"""Limits the cancel of a failed reserve. A gateway answers it within 1 s."""
+_LASTS_MS = re.compile(r"[\w-]+\.(\d+):")
+
+
+def names_of(counters: Sequence[Counter]) -> tuple[str, list[str]]:
+    """Returns the kind and the names of a record's counters."""
+    kinds = {kind_of(counter) for counter in counters}
+    if len(kinds) != 1 or isinstance(counters, str):
+        raise ArgumentError(f"a write needs a list of only keys or only uids, got {counters!r}")
+    return kinds.pop(), [str(counter) for counter in counters]
+
+
+class Ticket:
+    def __init__(self, commands: Commands, kind: str, names: list[str]) -> None:
+        self.commands = commands
+        self.names = names
+        self.seqs: list[int] = []
+        self.lasts_s = 0.0
+        self._kind = kind
+        self._text = ""
+        self._begin()
+
+    def _begin(self) -> None:
+        # The id gives a resend the same numbers.
+        self._words: Words = ("ID", secrets.token_hex(16), self._kind, *self.names)
+        self._steady, self._wall = time.monotonic(), time.time()
+
+    def elapsed_s(self) -> float:
+        # The monotonic clock stops during a suspend.
+        return max(time.monotonic() - self._steady, time.time() - self._wall)
+
+    async def reserve(self) -> None:
+        """Fills `seqs` and `lasts_s`. A failure frees the counters that were already reserved."""
+        io, end = self.commands.io, time.monotonic() + self.commands.timeout_s
+        try:
+            await self.commands.retry(self._reserve_once)
+        except BaseException as error:
+            if isinstance(error, SeqError) and end - time.monotonic() > ABANDON_MAX_S:
+                await io.shield(self._abandon())
+            elif not isinstance(error, GeneratorExit | UnicodeError):
+                try:
+                    io.spawn(self._abandon())
+                except RuntimeError as refusal:
+                    log.warning("a failed reserve is left to expire: %s", refusal)
+            raise
+
+    async def _reserve_once(self, left_s: float) -> None:
+        end = time.monotonic() + left_s
+        try:
+            text, *seqs = await self.commands.request(("SEQ.RESERVE", *self._words), limit_s=left_s)
+        except BusyLoadingError:
+            # An owner is down. The readers of the other owners must not wait for its successor.
+            if len(self.names) > 1 and end - time.monotonic() > ABANDON_MAX_S:
+                await self._abandon()
+            raise
+        self._text, self.seqs = text_of(text), [int(seq) for seq in seqs]
+        match = _LASTS_MS.match(self._text)
+        self.lasts_s = int(match[1]) / 1000 if match else float("inf")
+
+    async def _abandon(self) -> None:
+        """Cancels by the id, and takes a new one unless the gateway certainly did nothing."""
+        try:
+            await self.commands.request(("SEQ.CANCEL", *self._words), limit_s=ABANDON_MAX_S)
+        except SeqError as error:
+            log.info("a failed reserve is left to expire: %s", error)
+            if error.code == "INVALID_ARGUMENT":  # A gateway of 0.4.0 does not know this form.
+                return
+        self._begin()
+
+    async def settle(self, elapsed_s: float) -> list[str]:
+        """Returns the names that were late. `elapsed_s` must be taken AFTER the commit."""
+        try:
+            late = await self.commands.send("SEQ.SETTLE", self._text, int(elapsed_s * 1000) + 1)
+        except SeqError as error:
+            # Without the owner's verdict, the writer's own clocks decide.
+            if error.code not in RETRYABLE_CODES or elapsed_s >= self.lasts_s:
+                raise
+            log.warning("a settle failed, so readers wait for the write timeout: %s", error)
+            return []
+        return [text_of(name) for name in late]
+
+    async def cancel(self) -> None:
+        try:
+            await self.commands.send("SEQ.CANCEL", self._text)
+        except SeqError as error:
+            log.warning("a cancel failed, so readers wait for the write timeout: %s", error)

@@ -1,0 +1,153 @@
+"""Writes a record: reserves its numbers, stores it, settles, and repeats that if it was late."""
+
+import time
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+from . import _django
+from ._commands import Commands, Counter
+from ._errors import ArgumentError, LateError, RolledBack
+from ._limiter import NEW_WAIT_MAX_S, REPEAT_WAIT_MAX_S, Limiter, Round
+from ._ticket import Ticket, names_of
+
+ROUNDS_MAX = 5
+RESERVE_MIN_S = 0.05
+"""A write that has waited for nearly its whole timeout still gets this long to reserve."""
+
+
+@dataclass
+class _Scope:
+    """A task that `store` starts inherits the scope, and may outlive it."""
+
+    is_storing: bool = True
+
+
+_scope: ContextVar[_Scope | None] = ContextVar("seqsvr_store", default=None)
+
+
+class Write:
+    def __init__(
+        self,
+        commands: Commands,
+        limiter: Limiter,
+        counters: Sequence[Counter],
+        store: Callable[[list[int]], object],
+        *,
+        independent: bool,
+    ) -> None:
+        self._commands = commands
+        self._io = commands.io
+        self._limiter = limiter
+        self._kind, self._names = names_of(counters)
+        self._store = store
+        self._independent = independent
+        self._seqs: dict[str, int] = {}
+
+    async def run(self) -> list[int]:
+        late = await self._round(self._names, is_repeat=False)
+        for _ in range(ROUNDS_MAX - 1):
+            try:
+                late = late and await self._round(late, is_repeat=True)
+            except Exception as error:
+                # RolledBack would deny the commit of the first round.
+                raise LateError(f"the record of {late} was late, and then failed") from error
+        if late:
+            raise LateError(f"the record of {late} was late {ROUNDS_MAX} times")
+        return [self._seqs[name] for name in self._names]
+
+    async def _round(self, names: list[str], *, is_repeat: bool) -> list[str]:
+        """Returns the names that were late."""
+        commands, permit, outcome = self._commands, None, Round()
+        if self._limiter.is_limiting and not await self._is_nested():
+            end = time.monotonic() + commands.timeout_s
+            limit_s = REPEAT_WAIT_MAX_S if is_repeat else min(NEW_WAIT_MAX_S, commands.timeout_s)
+            permit = await self._limiter.acquire(self._io, limit_s, is_repeat=is_repeat)
+            if not is_repeat:
+                commands = commands.within(max(RESERVE_MIN_S, end - time.monotonic()))
+        ticket = Ticket(commands, self._kind, names)
+        try:
+            try:
+                await ticket.reserve()
+                ticket.commands = self._commands
+                await self._store_under(ticket, outcome)
+            finally:
+                self._limiter.release(permit, outcome)
+        except RolledBack:
+            # After any other error the record may still be committed, so the ticket must expire.
+            await self._io.shield(ticket.cancel())
+            raise
+        return await _settle(ticket, independent=self._independent)
+
+    async def _is_nested(self) -> bool:
+        """A nested write must never wait, because it may hold locks that the others need."""
+        scope = _scope.get()
+        if scope is not None and scope.is_storing:
+            return True
+        return await self._io.in_django_thread(_django.is_in_transaction)
+
+    async def _store_under(self, ticket: Ticket, outcome: Round) -> None:
+        self._seqs.update(zip(ticket.names, ticket.seqs, strict=True))
+        scope, started_at = _Scope(), time.monotonic()
+        token = _scope.set(scope)
+        try:
+            result = self._store([self._seqs[name] for name in self._names])
+            await self._io.finish(result, self._commands.timeout_s)
+            outcome.has_succeeded = True
+        finally:
+            outcome.store_s, outcome.lasts_s = time.monotonic() - started_at, ticket.lasts_s
+            scope.is_storing = False
+            _scope.reset(token)
+
+
+class BaseReservation:
+    """Holds what the blocking and the asyncio reservation have in common."""
+
+    def __init__(self, ticket: Ticket) -> None:
+        self._ticket = ticket
+        self._is_cancelled = False
+        self._is_committed = False
+
+    @property
+    def seq(self) -> int:
+        """The number of the first counter."""
+        return self._ticket.seqs[0]
+
+    @property
+    def seqs(self) -> list[int]:
+        """The number of each counter, in the order in which they were given."""
+        return list(self._ticket.seqs)
+
+    @property
+    def remaining_s(self) -> float:
+        """The seconds that are left for the commit, or 0."""
+        return max(0, self._ticket.lasts_s - self._ticket.elapsed_s())
+
+    async def _settle(self, *, independent: bool) -> None:
+        if self._is_cancelled:
+            raise ArgumentError(f"a cancelled reservation must not be settled, got {self.seqs}")
+        self._is_committed = True
+        if late := await _settle(self._ticket, independent=independent):
+            raise LateError(f"the record of {late} was late")
+
+    async def _cancel(self) -> None:
+        if not self._is_committed:
+            self._is_cancelled = True
+            await self._ticket.commands.io.shield(self._ticket.cancel())
+
+
+async def reserve(commands: Commands, counters: Sequence[Counter]) -> Ticket:
+    ticket = Ticket(commands, *names_of(counters))
+    await ticket.reserve()
+    return ticket
+
+
+async def _settle(ticket: Ticket, *, independent: bool) -> list[str]:
+    """Settles now or after Django's commit, and returns the names that are known to be late."""
+    io, elapsed_s = ticket.commands.io, ticket.elapsed_s()
+    if independent or not await io.in_django_thread(_django.is_in_transaction):
+        return await io.shield(ticket.settle(elapsed_s))
+    if elapsed_s >= ticket.lasts_s:
+        return ticket.names
+    await io.in_django_thread(lambda: _django.settle_after_commit(ticket))
+    return []

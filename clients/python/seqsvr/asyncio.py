@@ -1,0 +1,185 @@
+"""The client for asyncio, over redis.asyncio. Any of its calls may be cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Callable, Sequence
+
+import redis.asyncio
+
+from ._async_io import AsyncIo, forget_closed_loops
+from ._callbacks import check_callback
+from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
+from ._errors import UsageError
+from ._io import PerProcess
+from ._limiter import Limiter
+from ._subscriptions import Range, Subscriber, Subscriptions
+from ._writer import BaseReservation, Write, reserve
+
+__all__ = ["Client", "Reader", "Reservation"]
+
+
+class Client:
+    """Has the methods, limits and errors of `seqsvr.Client`, and `follow`.
+
+    It may be made before an event loop runs, and be used by several loops.
+    """
+
+    def __init__(
+        self, connection: redis.asyncio.Redis, *, timeout_s: float = DEFAULT_TIMEOUT_S
+    ) -> None:
+        pool = getattr(connection, "connection_pool", None)
+        if not isinstance(pool, redis.asyncio.ConnectionPool):
+            raise UsageError(f"connection must be a redis.asyncio.Redis, got {type(connection)}")
+        self._io = AsyncIo(pool)
+        self._commands = Commands(self._io, timeout_s)
+        self._limiter = PerProcess(Limiter)
+        self._subscriptions: dict[asyncio.AbstractEventLoop, Subscriptions] = {}
+
+    async def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:
+        """Returns a number above all earlier ones. Use `write` if the counter has readers."""
+        return await self._commands.within(timeout_s).next(counter)
+
+    async def next_range(
+        self, counter: Counter, count: int, *, timeout_s: float | None = None
+    ) -> range:
+        """Returns `count` consecutive numbers (1 to 1,000,000) above all earlier ones."""
+        return await self._commands.within(timeout_s).next_range(counter, count)
+
+    async def advance(self, counter: Counter, to: int, *, timeout_s: float | None = None) -> int:
+        """Raises the counter to at least `to`, by up to 2^40 by default, and returns its value."""
+        return await self._commands.within(timeout_s).advance(counter, to)
+
+    async def stable(
+        self, counter: Counter, after: int, *, wait_s: float = 0, timeout_s: float | None = None
+    ) -> int:
+        """Returns how far a reader may read. See `seqsvr.Client.stable`."""
+        return await self._commands.within(timeout_s).stable(counter, after, wait_s)
+
+    async def write(
+        self,
+        counter: Counter,
+        store: Callable[[int], object],
+        *,
+        independent: bool = False,
+        timeout_s: float | None = None,
+    ) -> int:
+        """Does `write_many` for one counter."""
+        check_callback("store", store, can_await=True)
+        (seq,) = await self.write_many(
+            [counter], lambda seqs: store(seqs[0]), independent=independent, timeout_s=timeout_s
+        )
+        return seq
+
+    async def write_many(
+        self,
+        counters: Sequence[Counter],
+        store: Callable[[list[int]], object],
+        *,
+        independent: bool = False,
+        timeout_s: float | None = None,
+    ) -> list[int]:
+        """Does `seqsvr.Client.write_many`, and awaits `store` in the caller's task.
+
+        A cancellation before `store` frees the numbers, and one after it still settles them. One
+        during `store` lets them expire, because the commit may be under way. As after any error,
+        write the record of a cancelled call again.
+        """
+        check_callback("store", store, can_await=True)
+        commands = self._commands.within(timeout_s)
+        write = Write(commands, self._limiter.get(), counters, store, independent=independent)
+        return await write.run()
+
+    async def reserve(self, counter: Counter, *, timeout_s: float | None = None) -> Reservation:
+        """Does `reserve_many` for one counter."""
+        return await self.reserve_many([counter], timeout_s=timeout_s)
+
+    async def reserve_many(
+        self, counters: Sequence[Counter], *, timeout_s: float | None = None
+    ) -> Reservation:
+        """Takes a number of 1 to 1,000 keys, or as many uids, for a transaction of your own."""
+        return Reservation(await reserve(self._commands.within(timeout_s), counters))
+
+    def follow(self, counter: Counter, cursor: int, *, early: bool = False) -> Reader:
+        """Yields adjacent ranges from `cursor` on to `async for`. A new device starts at 0.
+
+        All readers share one connection, and outlast any outage. With `early`, a range also comes
+        whenever a record was committed behind one that is still being written. The loop raises
+        CursorAheadError, a ValueError for an invalid counter or cursor, or the error of a refused
+        token. It ends with `break`, or with `aclose` of the reader or the client.
+        """
+        loop = asyncio.get_running_loop()
+        if loop not in self._subscriptions:
+            forget_closed_loops(self._subscriptions)
+            self._subscriptions[loop] = Subscriptions(self._commands)
+        return Reader(self._subscriptions[loop], counter, cursor, early=early)
+
+    async def aclose(self) -> None:
+        """Ends this loop's readers, waits for settles that are under way, and disconnects."""
+        if subscriptions := self._subscriptions.pop(asyncio.get_running_loop(), None):
+            subscriptions.end_all()
+        await self._io.close(self._commands.timeout_s)
+
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+
+class Reservation(BaseReservation):
+    """Numbers that readers wait for until `settle`, `cancel` or the write timeout."""
+
+    async def settle(self, *, independent: bool = False) -> None:
+        """Call it AFTER the commit. On LateError, store the record again under a new number."""
+        await self._settle(independent=independent)
+
+    async def cancel(self) -> None:
+        """Call it only if the record certainly does not exist. It does nothing after `settle`."""
+        await self._cancel()
+
+
+class Reader:
+    """The iterator of `Client.follow`. Unlike a generator, it survives a cancelled `anext`."""
+
+    def __init__(
+        self, subscriptions: Subscriptions, counter: Counter, cursor: int, *, early: bool
+    ) -> None:
+        self._subscriptions = subscriptions
+        self._cursor = cursor
+        self._early = early
+        self._news = asyncio.Event()
+        self._subscriber = subscriber = Subscriber(counter, self._news.set)
+        subscriptions.add(subscriber, cursor)
+        loop = asyncio.get_running_loop()
+
+        def unsubscribe() -> None:
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(subscriptions.end, subscriber)
+
+        weakref.finalize(self, unsubscribe)  # `break` calls no method of the iterator.
+
+    def __aiter__(self) -> Reader:
+        return self
+
+    async def __anext__(self) -> Range:
+        subscriber = self._subscriber
+        while not subscriber.has_ended:
+            await self._news.wait()
+            self._news.clear()
+            try:
+                new = await self._subscriptions.range_of(
+                    subscriber, self._cursor, early=self._early
+                )
+            except asyncio.CancelledError:
+                self._news.set()
+                raise
+            if new is not None:
+                self._cursor = new.up_to
+                return new
+        raise subscriber.error or StopAsyncIteration
+
+    async def aclose(self) -> None:
+        """Ends the iteration."""
+        self._subscriptions.end(self._subscriber)

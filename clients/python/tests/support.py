@@ -1,0 +1,105 @@
+"""A scripted gateway on loopback, so that the tests run the real connections of redis-py."""
+
+import asyncio
+import contextlib
+import socket
+import socketserver
+import time
+from collections import defaultdict
+
+LIMIT_S = 30
+LASTS_S = 1000
+SILENCE = object()
+
+
+def until(condition):
+    end = time.monotonic() + LIMIT_S
+    while not condition():
+        assert time.monotonic() < end, "the condition did not come true"
+        time.sleep(0.005)
+
+
+async def eventually(condition):
+    await asyncio.to_thread(until, condition)
+
+
+def fail(error):
+    def callback(*_):
+        raise error
+
+    return callback
+
+
+class Gateway(socketserver.ThreadingTCPServer):
+    """`script[command]` holds the next replies: values, errors, SILENCE, or functions for them."""
+
+    daemon_threads = True
+    request_queue_size = 256
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), _Session)
+        self.address = {"host": "127.0.0.1", "port": self.server_address[1]}
+        self.script = defaultdict(list)
+        self.got = defaultdict(list)
+        self.sessions = []
+        self.is_frozen = False
+        self.state = "1 1"
+        self.last = 0
+
+    def answer(self, command, words):
+        self.got[command].append(words)
+        if self.is_frozen:
+            return SILENCE
+        if self.script[command]:
+            reply = self.script[command].pop(0)
+            return reply() if callable(reply) else reply
+        if command in ("SEQ.NEXT", "SEQ.RESERVE"):
+            self.last += 1
+            ticket = f"{words[1]}.{LASTS_S * 1000}:{self.last}"
+            return self.last if command == "SEQ.NEXT" else [ticket, *[self.last] * len(words[3:])]
+        if command == "SEQ.SETTLE":
+            return ["a"] if int(words[1]) >= LASTS_S * 1000 else []
+        return [] if command == "SEQ.STABLE" else "OK"
+
+    def publish(self, state):
+        self.state = state
+        for session in self.sessions:
+            for channel in list(session.channels):
+                session.send(["message", channel, state])
+
+    def hang_up(self):
+        for session in list(self.sessions):
+            with contextlib.suppress(OSError):
+                session.request.shutdown(socket.SHUT_RDWR)
+
+
+class _Session(socketserver.StreamRequestHandler):
+    disable_nagle_algorithm = True
+
+    def handle(self):
+        self.channels = set()
+        self.server.sessions.append(self)
+        with contextlib.suppress(ConnectionError):
+            while line := self.rfile.readline():
+                command, *words = (self._read_word() for _ in range(int(line[1:])))
+                reply = self.server.answer(command, words)
+                if command == "SUBSCRIBE" and reply == "OK":
+                    for channel in words:
+                        self.channels.add(channel)
+                        self.send(["subscribe", channel, len(self.channels)])
+                        self.send(["message", channel, self.server.state])
+                elif reply is not SILENCE:
+                    self.send(reply)
+
+    def send(self, reply):
+        with contextlib.suppress(OSError):
+            self.request.sendall(_encode(reply).encode())
+
+    def _read_word(self):
+        return self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2].decode()
+
+
+def _encode(reply):
+    if isinstance(reply, list):
+        return f"*{len(reply)}\r\n" + "".join(map(_encode, reply))
+    return f"-{reply}\r\n" if isinstance(reply, Exception) else f"+{reply}\r\n"

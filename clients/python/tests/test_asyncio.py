@@ -1,0 +1,140 @@
+import asyncio
+
+import pytest
+import redis.asyncio
+from support import SILENCE, eventually, until
+
+import seqsvr.asyncio
+from seqsvr._limiter import FIRST_LIMIT
+
+
+@pytest.fixture
+def client(gateway):
+    return seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+
+
+async def cancel_when(work, condition):
+    task = asyncio.ensure_future(work)
+    await eventually(condition)
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+
+
+def test_client_works_in_successive_loops(client):
+    assert [asyncio.run(client.next("a")) for _ in range(2)] == [1, 2]
+
+
+def test_each_client_rejects_the_other_kind_of_redis(gateway):
+    with pytest.raises(TypeError):
+        seqsvr.Client(redis.asyncio.Redis(**gateway.address))
+    with pytest.raises(TypeError):
+        seqsvr.asyncio.Client(redis.Redis(**gateway.address))
+
+
+async def test_next_times_out_at_a_frozen_gateway(gateway, client):
+    gateway.is_frozen = True
+    with pytest.raises(redis.TimeoutError):
+        await client.next("a", timeout_s=0.1)
+
+
+async def test_next_never_gets_the_reply_of_a_cancelled_call(gateway, client):
+    released = []
+    gateway.script["SEQ.NEXT"] = [lambda: until(lambda: released) or 99]
+    await cancel_when(client.next("a"), lambda: not gateway.script["SEQ.NEXT"])
+    released.append(True)
+    assert await client.next("a") == 1
+
+
+async def test_write_awaits_a_coroutine_that_store_returns(client):
+    rows = asyncio.Queue()
+
+    async def store(seq):
+        return rows.put(seq)
+
+    assert await client.write("a", store) == rows.get_nowait()
+
+
+async def test_write_cancelled_before_store_frees_its_numbers(gateway, client):
+    gateway.script["SEQ.RESERVE"] = [SILENCE]
+    await cancel_when(client.write("a", pytest.fail), lambda: gateway.got["SEQ.RESERVE"])
+    await client.aclose()
+    assert gateway.got["SEQ.CANCEL"] == gateway.got["SEQ.RESERVE"]
+
+
+async def test_write_cancelled_during_store_lets_its_numbers_expire(gateway, client):
+    seqs = []
+    await cancel_when(
+        client.write("a", lambda seq: seqs.append(seq) or asyncio.Future()), seqs.copy
+    )
+    await client.aclose()
+    assert gateway.got["SEQ.CANCEL"] == gateway.got["SEQ.SETTLE"] == []
+
+
+async def test_write_cancelled_after_store_settles(gateway, client):
+    with pytest.raises(asyncio.CancelledError):
+        await asyncio.create_task(client.write("a", lambda seq: asyncio.current_task().cancel()))
+    await client.aclose()
+    assert len(gateway.got["SEQ.SETTLE"]) == 1
+
+
+async def test_follow_survives_a_cancelled_wait_and_a_hang_up(gateway, client):
+    reader = client.follow("a", 0)
+    assert await anext(reader) == (0, 1, 1)
+    await cancel_when(anext(reader), lambda: True)
+    gateway.state = "2 2"
+    gateway.hang_up()
+    assert await anext(reader) == (1, 2, 2)
+    await client.aclose()
+    assert [new async for new in reader] == []
+
+
+async def test_follow_unsubscribes_at_break_and_serves_other_readers(gateway, client):
+    other = client.follow("b", 0)
+    async for _ in client.follow("a", 0):
+        break
+    await eventually(lambda: gateway.got["UNSUBSCRIBE"] == [["early:key:a"]])
+    assert await anext(other) == (0, 1, 1)
+
+
+async def test_follow_raises_for_a_cursor_ahead(gateway, client):
+    gateway.script["SEQ.STABLE"] = [[["a", Exception("REFUSED OUT_OF_RANGE: ahead")]]]
+    with pytest.raises(seqsvr.CursorAheadError):
+        await anext(client.follow("a", 9))
+
+
+async def test_writes_are_limited_after_a_stall_until_the_database_recovers(
+    gateway, client, expire
+):
+    running = []
+
+    async def store(seq):
+        running.append(commit := asyncio.Future())
+        if await commit == "nested":
+            await client.write("b", str)
+
+    def commit_all(result=None):
+        while running:
+            running.pop().set_result(result)
+
+    async def start_unlimited():
+        writes = asyncio.gather(*(client.write("a", store) for _ in range(20)))
+        await eventually(lambda: len(running) == 20)
+        return writes
+
+    writes = await start_unlimited()
+    expire()
+    commit_all()
+    await eventually(lambda: len(gateway.got["SEQ.SETTLE"]) == 20 and len(running) >= FIRST_LIMIT)
+    with pytest.raises(seqsvr.SeqError) as refusal:
+        await client.write("a", pytest.fail, timeout_s=0.1)
+    await cancel_when(client.write("a", pytest.fail), lambda: True)
+    assert refusal.value.code == "RESOURCE_EXHAUSTED"
+    assert len(gateway.got["SEQ.RESERVE"]) == 20 + FIRST_LIMIT
+    while not writes.done():
+        commit_all("nested")
+        await eventually(lambda: running or writes.done())
+    await writes
+    writes = await start_unlimited()
+    commit_all()
+    await writes

@@ -1,0 +1,109 @@
+import contextlib
+
+import django
+import pytest
+import redis.asyncio
+from asgiref.sync import async_to_sync
+from django.conf import settings
+from django.db import connection, transaction
+from django.db.transaction import atomic
+from django.test import TestCase
+from support import fail
+
+import seqsvr
+
+SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+settings.configure(DATABASES={"default": dict(SQLITE), "other": dict(SQLITE)}, USE_TZ=True)
+django.setup()
+
+
+@pytest.fixture
+def settles(gateway):
+    return gateway.got["SEQ.SETTLE"]
+
+
+@pytest.mark.parametrize("inner", ["default", "other"])
+def test_write_and_reservation_settle_after_the_outermost_commit(client, settles, inner):
+    with atomic():
+        with atomic(inner):
+            assert client.write("a", atomic(lambda seq: None)) == 1
+            client.reserve("a").settle()
+        assert settles == []
+    assert len(settles) == 2
+
+
+def test_asyncio_write_under_async_to_sync_settles_after_the_commit(gateway, settles):
+    client = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address))
+    with atomic():
+        async_to_sync(client.write)("a", str)
+        assert settles == []
+    assert len(settles) == 1
+
+
+def test_independent_write_settles_at_once(client, settles):
+    with atomic():
+        client.write("a", str, independent=True)
+        assert len(settles) == 1
+
+
+def test_rollback_neither_settles_nor_cancels(gateway, client, settles):
+    with atomic():
+        client.write("a", str)
+        transaction.set_rollback(True)
+    with atomic():
+        pass
+    assert settles == gateway.got["SEQ.CANCEL"] == []
+
+
+def test_write_that_is_already_late_stores_again_before_it_returns(client, expire):
+    with atomic():
+        assert client.write("a", lambda seq: seq == 1 and expire()) == 2
+
+
+def test_late_commit_raises_after_all_settles_and_hooks(client, settles, expire):
+    calls = []
+    with pytest.raises(seqsvr.LateError), atomic():
+        client.write("a", calls.append)
+        expire()
+        client.write("b", calls.append)
+        transaction.on_commit(lambda: calls.append("hook"))
+    assert (calls, len(settles)) == ([1, 2, "hook"], 2)
+
+
+@pytest.mark.parametrize("inner", ["default", "other"])
+def test_late_commit_raises_although_an_inner_block_rolled_back(client, expire, inner):
+    with pytest.raises(seqsvr.LateError), atomic():
+        with contextlib.suppress(KeyError), atomic(inner):
+            client.write("a", str)
+            raise KeyError
+        expire()
+
+
+def test_write_settles_although_an_earlier_hook_fails(client, settles):
+    with pytest.raises(KeyError), atomic():
+        transaction.on_commit(fail(KeyError()))
+        client.write("a", str)
+    assert len(settles) == 1
+
+
+def test_write_rejects_a_manual_transaction_unless_store_commits(client, settles):
+    transaction.set_autocommit(False)
+    try:
+        connection.cursor().execute("BEGIN")
+        with pytest.raises(TypeError, match="autocommit"):
+            client.write("a", str)
+        client.write("a", lambda seq: transaction.commit())
+        assert len(settles) == 1
+    finally:
+        transaction.set_autocommit(True)
+
+
+class TestInsideTestCase(TestCase):
+    @pytest.fixture(autouse=True)
+    def _fixtures(self, client, settles):
+        self.seqsvr, self.settles = client, settles
+
+    def test_write_settles_at_once(self):
+        with atomic():
+            self.seqsvr.write("a", str)
+        assert len(self.settles) == 1

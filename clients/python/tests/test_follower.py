@@ -1,0 +1,111 @@
+import asyncio
+import multiprocessing
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from queue import Queue
+
+import pytest
+from support import LIMIT_S, fail, until
+
+import seqsvr
+
+
+@pytest.fixture
+def follower(client):
+    with seqsvr.Follower(client, workers=1) as follower:
+        yield follower
+
+
+def listen(follower, counter="a", cursor=0, read=None):
+    """Returns a function that waits for the reader's next range or error."""
+    news = Queue()
+    follower.add(counter, cursor, read or news.put, on_error=news.put)
+    return lambda: news.get(timeout=LIMIT_S)
+
+
+def test_follower_subscribes_again_after_a_hang_up(gateway, follower):
+    take = listen(follower)
+    assert take() == (0, 1, 1)
+    gateway.state = "2 2"
+    gateway.hang_up()
+    assert take() == (1, 2, 2)
+
+
+@pytest.mark.parametrize(
+    ("counter", "cursor", "code"),
+    [
+        ("\ud800", 0, "INVALID_ARGUMENT"),
+        ("k" * 513, 0, "INVALID_ARGUMENT"),
+        ("a", "5", "INVALID_ARGUMENT"),
+        ("a", None, "INVALID_ARGUMENT"),
+        ("a", 2**63, "OUT_OF_RANGE"),
+    ],
+)
+def test_bad_input_ends_only_its_reader(follower, counter, cursor, code):
+    assert listen(follower, counter, cursor)().code == code
+    assert listen(follower)() == (0, 1, 1)
+
+
+@pytest.mark.parametrize("error", [OSError(), SystemExit(), asyncio.CancelledError()])
+def test_read_is_repeated_after_any_error(follower, error):
+    ranges = []
+    reads = [ranges.append, fail(error)]
+    follower.add("", 0, print, on_error=fail(error))
+    follower.add("a", 0, lambda new: reads.pop()(new))
+    until(lambda: ranges == [(0, 1, 1)])
+
+
+def test_read_is_repeated_after_its_future_has_failed(follower):
+    ranges = []
+    reads = [ranges.append, fail(OSError())]
+    with ThreadPoolExecutor() as pool:
+        follower.add("a", 0, lambda new: pool.submit(reads.pop(), new))
+        until(lambda: ranges == [(0, 1, 1)])
+
+
+def test_async_read_is_an_error(follower):
+    with pytest.raises(TypeError, match="must not be async"):
+        follower.add("a", 0, asyncio.sleep)
+    assert isinstance(listen(follower, read=lambda new: asyncio.sleep(0))(), TypeError)
+
+
+def test_refused_token_is_reported_and_a_later_reader_works(gateway, follower):
+    gateway.script["SUBSCRIBE"] = [Exception("NOAUTH UNAUTHENTICATED: no token")]
+    assert listen(follower)().code == "UNAUTHENTICATED"
+    assert listen(follower)() == (0, 1, 1)
+
+
+def test_readers_continue_when_no_further_thread_starts(client, monkeypatch):
+    with seqsvr.Follower(client) as follower:
+        started, released = threading.Event(), threading.Event()
+        follower.add("a", 0, lambda new: started.set() or released.wait(LIMIT_S))
+        assert started.wait(LIMIT_S)
+        monkeypatch.setattr(threading.Thread, "start", fail(RuntimeError("no thread")))
+        takes = [listen(follower) for _ in range(20)]
+        released.set()
+        assert [take() for take in takes] == [(0, 1, 1)] * 20
+
+
+def test_reader_added_after_close_gets_an_error(follower):
+    follower.close()
+    assert listen(follower)().code == "CLOSED"
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_forked_child_serves_new_readers_and_ends_inherited_ones(gateway, client, follower):
+    errors = Queue()
+    reader = follower.add("a", 0, len, on_error=errors.put)
+    until(lambda: reader.cursor == 1)
+    client.next("a")
+
+    def in_child():
+        assert errors.get(timeout=LIMIT_S).code == "CLOSED"
+        assert listen(follower)() == (0, 1, 1)
+        assert client.next("a") == 2
+
+    child = multiprocessing.get_context("fork").Process(target=in_child, daemon=True)
+    child.start()
+    child.join(LIMIT_S)
+    assert (child.exitcode, len(gateway.sessions)) == (0, 4)
+    gateway.publish("2 2")
+    until(lambda: reader.cursor == 2)
