@@ -1,36 +1,29 @@
 import { join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
-import { EXAMPLES, FETCH_LIMIT_MS, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.js';
+import {
+  type Application,
+  EXAMPLES,
+  FETCH_LIMIT_MS,
+  HERE,
+  installOnce,
+  type Language,
+  LIBRARIES,
+  WORK,
+} from './language.js';
+
+const TOOLS = join(WORK, 'python');
+const LIBRARY = join(WORK, 'python-library');
 
 export function python(): Language {
-  const folder = join(WORK, 'python');
-  const sources = [join(HERE, 'python'), join(EXAMPLES, 'python'), join(LIBRARIES, 'python')];
-  const pins = [join(HERE, 'python/requirements.txt')];
+  const examples = ['python', 'fastapi', 'django'].map((name) => join(EXAMPLES, name));
+  const sources = [join(HERE, 'python'), ...examples, join(LIBRARIES, 'python')];
   const ruff = (...args: string[]) =>
-    run([join(folder, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
-  const installed = join(WORK, 'python-library');
-  const pip = (target: string, ...args: string[]) =>
-    run(
-      [
-        'python3',
-        '-m',
-        'pip',
-        'install',
-        '--quiet',
-        '--disable-pip-version-check',
-        '--no-compile',
-        '--target',
-        target,
-        ...args,
-      ],
-      { limitMs: FETCH_LIMIT_MS },
-    );
-  const script = (...args: string[]): Command => ['env', `PYTHONPATH=${folder}:${installed}`, 'python3', '-B', ...args];
+    run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
+  const script = (...args: string[]): Command => ['env', `PYTHONPATH=${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
   return {
     name: 'Python',
-    fetch: () =>
-      installOnce(folder, pins, async () => void (await pip(folder, ...pins.flatMap((file) => ['-r', file])))),
-    build: async () => void (await pip(installed, '--upgrade', '--no-deps', join(LIBRARIES, 'python'))),
+    fetch: () => installRequirements(TOOLS, join(HERE, 'python/requirements.txt')),
+    build: () => pip(LIBRARY, ['--upgrade', '--no-deps', join(LIBRARIES, 'python')]),
     lint: async () => {
       await ruff('format', '--diff');
       await ruff('check');
@@ -41,5 +34,49 @@ export function python(): Language {
     patterns: (url, key, lines) => script(join(HERE, 'python/patterns.py'), url, key, ...lines),
     library: script(join(HERE, 'python/library.py')),
     example: script(join(EXAMPLES, 'python/inbox.py')),
+    applications: [fastApi(), django()],
   };
+}
+
+function fastApi(): Application {
+  const { build, command } = exampleIn('fastapi');
+  return {
+    name: 'FastAPI',
+    stream: 'websocket',
+    build,
+    launch: async (env) => command('-m', 'uvicorn', 'main:app', `--port=${env['PORT']}`, '--no-access-log'),
+  };
+}
+
+function django(): Application {
+  const { build, command } = exampleIn('django');
+  return {
+    name: 'Django',
+    stream: 'events',
+    build,
+    launch: async (env) => {
+      await run(command('manage.py', 'migrate'), { env });
+      const flags = ['--preload', '--workers=2', '--threads=40', `--bind=127.0.0.1:${env['PORT']}`];
+      return command('-m', 'gunicorn', ...flags, '--no-control-socket', 'mysite.wsgi');
+    },
+  };
+}
+
+/** Installs the packages of an example, and runs Python in its folder. */
+export function exampleIn(name: string): { build: () => Promise<void>; command: (...args: string[]) => Command } {
+  const [source, packages] = [join(EXAMPLES, name), join(WORK, `python-${name}`)];
+  const path = `PYTHONPATH=${packages}:${TOOLS}:${LIBRARY}`;
+  return {
+    build: () => installRequirements(packages, join(source, 'requirements.txt')),
+    command: (...args: string[]): Command => ['env', '-C', source, path, 'python3', '-B', ...args],
+  };
+}
+
+function installRequirements(target: string, file: string): Promise<void> {
+  return installOnce(target, [file], () => pip(target, ['-r', file]));
+}
+
+async function pip(target: string, args: readonly string[]): Promise<void> {
+  const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', target];
+  await run(['python3', '-m', 'pip', 'install', ...flags, ...args], { limitMs: FETCH_LIMIT_MS });
 }

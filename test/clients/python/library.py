@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import Iterable
 from queue import Queue
+from urllib.parse import urlparse
 
 import redis
 
@@ -15,7 +16,12 @@ KINDS: dict[type, str] = {
     seqsvr.LateError: "late",
     seqsvr.CursorAheadError: "cursorAhead",
 }
-client = seqsvr.Client(redis.Redis.from_url(os.environ["SEQSVR_URL"], socket_timeout=6))
+url = urlparse(os.environ["SEQSVR_URL"])
+assert url.hostname and url.port
+# Unlike from_url(), the constructor turns on redis-py's own retries and reconnects.
+client = seqsvr.Client(
+    redis.Redis(host=url.hostname, port=url.port, password=url.password, ssl=url.scheme == "rediss")
+)
 follower = seqsvr.Follower(client)
 printing = threading.Lock()
 

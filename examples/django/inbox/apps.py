@@ -1,0 +1,12 @@
+import redis
+from django.apps import AppConfig
+from django.conf import settings
+
+import seqsvr
+
+client = seqsvr.Client(redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT))
+follower = seqsvr.Follower(client)
+
+
+class InboxConfig(AppConfig):
+    name = "inbox"

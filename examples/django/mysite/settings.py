@@ -1,0 +1,26 @@
+import os
+
+ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
+INSTALLED_APPS = ["inbox"]
+MIDDLEWARE = ["inbox.middleware.SeqErrorMiddleware"]
+ROOT_URLCONF = "mysite.urls"
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+
+DATABASES = {
+    "default": {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": os.environ["PGDATABASE"],  # The driver reads PGHOST and the like.
+        "ATOMIC_REQUESTS": True,
+        "OPTIONS": {"pool": {"max_size": 20}},
+    }
+}
+
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {"console": {"class": "logging.StreamHandler"}},
+    "root": {"handlers": ["console"], "level": "WARNING"},
+}
+
+SEQSVR_HOST = os.environ.get("SEQSVR_HOST", "127.0.0.1")
+SEQSVR_PORT = int(os.environ.get("SEQSVR_PORT", "7078"))

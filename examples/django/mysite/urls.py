@@ -1,0 +1,7 @@
+from django.urls import path
+from inbox import views
+
+urlpatterns = [
+    path("inboxes/<str:user>/messages", views.MessagesView.as_view()),
+    path("inboxes/<str:user>/stream", views.stream),
+]

@@ -1,0 +1,118 @@
+"""An inbox service: it stores messages, answers sync requests and pushes over websockets."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import redis.asyncio
+from fastapi import FastAPI, HTTPException, Request, WebSocket, WebSocketDisconnect
+from fastapi.responses import JSONResponse
+from pydantic import BaseModel
+from sqlalchemy import BigInteger, Index, func, select
+from sqlalchemy.dialects.postgresql import insert
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+
+import seqsvr.asyncio
+
+STATUSES = {"INVALID_ARGUMENT": 400, "OUT_OF_RANGE": 409}
+
+engine = create_async_engine("postgresql+psycopg://")  # It reads PGHOST and the like.
+Session = async_sessionmaker(engine)
+client = seqsvr.asyncio.Client(
+    redis.asyncio.Redis(
+        host=os.environ.get("SEQSVR_HOST", "127.0.0.1"),
+        port=int(os.environ.get("SEQSVR_PORT", "7078")),
+    )
+)
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Message(Base):
+    __tablename__ = "messages"
+    __table_args__ = (Index("messages_by_seq", "inbox", "seq"),)
+
+    inbox: Mapped[str] = mapped_column(primary_key=True)
+    id: Mapped[str] = mapped_column(primary_key=True)
+    seq: Mapped[int] = mapped_column(BigInteger)
+    body: Mapped[str]
+
+
+class NewMessage(BaseModel):
+    id: str
+    body: str
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    async with engine.begin() as connection:
+        await connection.run_sync(Base.metadata.create_all)
+    yield
+    await client.aclose()
+    await engine.dispose()
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.exception_handler(seqsvr.SeqError)
+async def handle_error(request: Request, error: seqsvr.SeqError) -> JSONResponse:
+    return JSONResponse({"code": error.code, "detail": str(error)}, STATUSES.get(error.code, 503))
+
+
+@app.post("/inboxes/{user}/messages", status_code=201)
+async def send(user: str, message: NewMessage) -> dict[str, str]:
+    async def store(seq: int) -> None:
+        row = insert(Message).values(inbox=user, id=message.id, seq=seq, body=message.body)
+        # Keep the higher number, or a delayed attempt would move the message behind a cursor.
+        upsert = row.on_conflict_do_update(
+            index_elements=["inbox", "id"],
+            set_={"seq": func.greatest(Message.seq, row.excluded.seq)},
+        )
+        async with Session.begin() as session:
+            await session.execute(upsert)
+            if "spam" in message.body:  # Stands for any check that needs the transaction.
+                raise seqsvr.RolledBack("the message is spam")
+
+    try:
+        return {"seq": str(await client.write(f"inbox/{user}", store))}
+    except seqsvr.RolledBack as error:
+        raise HTTPException(422, str(error)) from error
+
+
+@app.get("/inboxes/{user}/messages")
+async def sync(user: str, after: int = 0) -> dict[str, object]:
+    return await read_page(user, after, await client.stable(f"inbox/{user}", after))
+
+
+@app.websocket("/inboxes/{user}/stream")
+async def stream(websocket: WebSocket, user: str, after: int = 0) -> None:
+    await websocket.accept()
+    reader = client.follow(f"inbox/{user}", after)
+
+    async def end_at_disconnect() -> None:
+        while (await websocket.receive())["type"] != "websocket.disconnect":
+            pass
+        await reader.aclose()
+
+    listener = asyncio.create_task(end_at_disconnect())
+    try:
+        with suppress(WebSocketDisconnect):
+            async for new in reader:
+                await websocket.send_json(await read_page(user, new.after, new.up_to))
+    except seqsvr.SeqError as error:
+        await websocket.close(1008, error.code)
+    finally:
+        listener.cancel()
+
+
+async def read_page(user: str, after: int, up_to: int) -> dict[str, object]:
+    query = select(Message).where(Message.inbox == user, Message.seq > after, Message.seq <= up_to)
+    async with Session() as session:
+        rows = await session.scalars(query.order_by(Message.seq))
+        messages = [{"id": row.id, "seq": str(row.seq), "body": row.body} for row in rows]
+    return {"upTo": str(up_to), "messages": messages}

@@ -1,0 +1,88 @@
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { portOf } from '../harness/ports.js';
+import { findProgram } from '../harness/processes/find-program.js';
+import { startPostgresServer } from '../harness/processes/postgres.js';
+import { run } from '../harness/processes/run.js';
+import { skip } from '../harness/skip.js';
+import { Database } from './applications/database.js';
+import { HERE, installOnce, LIBRARIES, WORK } from './languages/language.js';
+import { exampleIn, python } from './languages/python.js';
+
+const LIMIT_MS = 900_000;
+const SOURCE = join(LIBRARIES, 'python');
+
+describe('the Python library', function () {
+  this.timeout(LIMIT_MS).slow(LIMIT_MS);
+  const stops: (() => unknown)[] = [];
+  let port: string;
+
+  before(async () => {
+    const storeConfig = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 } };
+    const cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'], storeConfig });
+    stops.push(() => cluster.dispose());
+    port = String(portOf(cluster.addressOf('alloc-1', 'redisListen')));
+  });
+
+  after(async () => {
+    for (const stop of stops.toReversed()) await stop();
+  });
+
+  it('runs the code of its README, with SQLAlchemy on PostgreSQL', async function () {
+    const program = findProgram('postgres') ?? skip(this, 'PostgreSQL is not installed');
+    const [language, withSqlAlchemy] = [python(), exampleIn('fastapi')];
+    const why = await language.fetch().then(() => undefined, messageOf);
+    if (why !== undefined) skip(this, `the libraries of Python could not be fetched: ${why}`);
+    await Promise.all([language.build?.(), withSqlAlchemy.build()]);
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-python-'));
+    stops.push(() => rmSync(folder, { recursive: true, force: true }));
+    const postgres = await startPostgresServer(program, folder);
+    stops.push(() => postgres.stop());
+    const database = await Database.create(postgres, 'readme');
+    stops.push(() => database.close());
+    const command = withSqlAlchemy.command(join(HERE, 'python/readme.py'), join(SOURCE, 'README.md'), port);
+    expect(await run(command, { env: database.env })).to.equal(
+      "['hello']\nread above 0 up to 1\n3 [('m2', 2), ('m1', 3)]\n",
+    );
+  });
+
+  for (const [index, versions] of ['oldest', 'newest'].entries()) {
+    it(`passes its unit tests and live operations on the ${versions} Python, redis-py and Django`, async function () {
+      const micromamba = findProgram('micromamba') ?? skip(this, 'micromamba is not installed');
+      const interpreter = await installVersions(micromamba, versions);
+      await run([interpreter, '-B', '-m', 'pytest', '--quiet'], { cwd: SOURCE });
+      const firstUid = String(2 * index);
+      await run([interpreter, '-B', join(HERE, 'python/operations.py'), port, firstUid], {
+        env: { PYTHONPATH: SOURCE },
+      });
+    });
+  }
+});
+
+/** Returns an interpreter with the pinned packages. The first line of their file names its version. */
+async function installVersions(micromamba: string, versions: string): Promise<string> {
+  const [folder, pins] = [join(WORK, `python-${versions}`), join(HERE, 'python', `${versions}.txt`)];
+  const interpreter = join(folder, 'env/bin/python');
+  await installOnce(folder, [pins], async () => {
+    const [version] = /python=[\d.]+/.exec(readFileSync(pins, 'utf8'))!;
+    await run([
+      micromamba,
+      'create',
+      '-q',
+      '-y',
+      '--no-pyc',
+      '-p',
+      join(folder, 'env'),
+      '-c',
+      'conda-forge',
+      version,
+      'pip',
+    ]);
+    await run([interpreter, '-m', 'pip', 'install', '--quiet', '--no-compile', '-r', pins]);
+  });
+  return interpreter;
+}
