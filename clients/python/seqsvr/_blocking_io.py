@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import copy
+import socket
 import threading
 import time
 from collections import deque
@@ -53,10 +54,10 @@ class BlockingIo:
         limit_s = min(limit_s, answer_limit_s(pool) + block_s)
         end = time.monotonic() + limit_s
         idle = _idle.get().setdefault(pool, deque())
-        connection = _take(idle) or _connect(pool, limit_s)
+        connection = _take(idle) or _connect(pool, limit_s, end=end)
         is_usable = False
         try:
-            reply = _execute(client, connection, words, end - time.monotonic())
+            reply = _execute(client, connection, words, end)
             is_usable = True
             return reply
         except redis.RedisError as error:
@@ -65,7 +66,7 @@ class BlockingIo:
                 self.close()  # The idle connections may lead to the same dead gateway.
             raise
         finally:
-            if is_usable and len(idle) < IDLE_CONNECTIONS_MAX:
+            if is_usable and connection._sock and len(idle) < IDLE_CONNECTIONS_MAX:
                 idle.append(connection)
             else:
                 connection.disconnect()
@@ -122,15 +123,34 @@ class _BlockingLink:
         self._connection.disconnect()
 
 
+class _DeadlineSocket:
+    """Limits a whole command. The timeout of redis-py begins again with each part of a reply."""
+
+    def __init__(self, inner: socket.socket, end: float) -> None:
+        self._inner = inner
+        self.end = end
+
+    def __getattr__(self, name: str) -> object:
+        if name in ("recv", "recv_into", "sendall"):
+            left_s = self.end - time.monotonic()
+            if left_s <= 0:
+                raise TimeoutError
+            self._inner.settimeout(left_s)
+        return getattr(self._inner, name)
+
+
 def _take(idle: deque[Connection]) -> Connection:
     with contextlib.suppress(IndexError):
         return idle.pop()
     return None
 
 
-def _connect(pool: Pool, limit_s: float) -> Connection:
+def _connect(pool: Pool, limit_s: float, *, end: float | None = None) -> Connection:
     """Connects in a thread, because no socket timeout covers DNS or the sum of the handshakes."""
     connection = pool.connection_class(**connection_options(pool, limit_s))
+    if end is not None:
+        open_socket = connection._connect
+        connection._connect = lambda: _DeadlineSocket(open_socket(), end)
     connected: concurrent.futures.Future[None] = concurrent.futures.Future()
 
     def connect() -> None:
@@ -150,12 +170,9 @@ def _connect(pool: Pool, limit_s: float) -> Connection:
     return connection
 
 
-def _execute(client: redis.Redis, connection: Connection, words: Words, limit_s: float) -> Reply:
+def _execute(client: redis.Redis, connection: Connection, words: Words, end: float) -> Reply:
     """Sends through a copy of the application's client, so that its subclass and tracing apply."""
-    if limit_s <= 0:
-        raise redis.TimeoutError("connecting took all of the time")
-    # redis-py 5 has no public way to change the timeout of an open connection.
-    connection._sock.settimeout(limit_s)
+    connection._sock.end = end
     sender: Any = copy.copy(client)
     sender.auto_close_connection_pool = False
     sender.single_connection_lock = threading.RLock()

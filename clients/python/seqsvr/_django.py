@@ -132,4 +132,6 @@ def _is_manual(database: Database) -> bool:
         return False
     if database.vendor == "postgresql":
         return bool(database.connection.info.transaction_status)
-    return bool(getattr(database.connection, "in_transaction", True))
+    # With a driver that does not tell, the only sign is whether commit() has been called at all.
+    has_committed = database.run_commit_hooks_on_set_autocommit_on
+    return bool(getattr(database.connection, "in_transaction", not has_committed))

@@ -19,6 +19,7 @@ FIRST_LIMIT = 4
 NEW_WAIT_MAX_S = 5
 REPEAT_WAIT_MAX_S = 600
 WAITING_MAX = 10_000
+HANG_CHECK_EVERY_S = 5
 _REFUSAL = "the database is slow, so writes are limited; nothing was reserved or stored"
 
 
@@ -58,20 +59,20 @@ class Limiter:
         """Waits for a permit, or raises RESOURCE_EXHAUSTED. Committed records go first."""
         queue = self._repeats if is_repeat else self._fresh
         turn: Future[Window | None] = Future()
+        end = time.monotonic() + limit_s
         with self._lock:
-            window, now = self._window, time.monotonic()
-            if window and now - window.admitted_at >= window.lasts_s:
-                self._window = Window(window.lasts_s, now)  # Stores that hang lose their permits.
-                self._admit()
             if not is_repeat and len(queue) >= WAITING_MAX:
                 raise TryAgainError(_REFUSAL)
             queue.append(turn)
             self._admit()
         try:
-            if not turn.done():
-                await io.wait(turn, limit_s)
-            if not turn.done():
-                raise TryAgainError(_REFUSAL)
+            while not turn.done():
+                left_s = end - time.monotonic()
+                if left_s <= 0:
+                    raise TryAgainError(_REFUSAL)
+                await io.wait(turn, min(left_s, HANG_CHECK_EVERY_S))
+                with self._lock:
+                    self._admit()
         except BaseException:
             with self._lock:
                 if not turn.done():
@@ -107,11 +108,14 @@ class Limiter:
                     self._window = None
 
     def _admit(self) -> None:
-        window = self._window
+        window, now = self._window, time.monotonic()
         while queue := self._repeats or self._fresh:
             if window:
+                if now - window.admitted_at >= window.lasts_s:
+                    # Stores that hang must not keep the permits.
+                    window = self._window = Window(window.lasts_s, now)
                 if window.running >= window.limit:
                     return
                 window.running += 1
-                window.admitted_at = time.monotonic()
+                window.admitted_at = now
             queue.popleft().set_result(window)

@@ -51,6 +51,20 @@ def test_next_times_out_at_a_frozen_gateway_without_retries_of_redis_py(gateway,
     assert len(gateway.sessions) <= 2
 
 
+def test_next_times_out_while_a_reply_trickles_in(gateway, client):
+    ended = threading.Event()
+
+    def trickle():
+        until(lambda: ended.is_set() or gateway.sessions[0].request.sendall(b"+"))
+        return SILENCE
+
+    client.next("a")
+    gateway.script["SEQ.NEXT"] = [trickle]
+    with pytest.raises(redis.TimeoutError):
+        client.next("a", timeout_s=0.5)
+    ended.set()
+
+
 def test_next_times_out_while_dns_hangs(client, monkeypatch):
     released = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_: released.wait(LIMIT_S) and [])
@@ -165,3 +179,10 @@ def test_cancelled_reservation_cannot_be_settled(client):
     reservation.cancel()
     with pytest.raises(ValueError, match="cancelled"):
         reservation.settle()
+
+
+def test_write_without_an_answer_to_its_settle_is_judged_by_its_clock(gateway, client, expire):
+    gateway.script["SEQ.SETTLE"] = [LOADING] * 100
+    assert client.write("a", str, timeout_s=2) == 1
+    with pytest.raises(redis.BusyLoadingError):
+        client.write("a", expire, timeout_s=2)

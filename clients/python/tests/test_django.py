@@ -8,7 +8,7 @@ from django.conf import settings
 from django.db import connection, transaction
 from django.db.transaction import atomic
 from django.test import TestCase
-from support import fail
+from support import fail, until
 
 import seqsvr
 
@@ -96,6 +96,19 @@ def test_write_rejects_a_manual_transaction_unless_store_commits(client, settles
         assert len(settles) == 1
     finally:
         transaction.set_autocommit(True)
+
+
+def test_follower_closes_a_broken_connection_before_it_reads_again(client):
+    closed = []
+
+    def read(new):
+        # Django never closes an SQLite database in memory.
+        connection.is_usable, connection.close = lambda: False, lambda: closed.append(True)
+        connection.cursor().execute("SELECT 1" if closed else "broken")
+
+    with seqsvr.Follower(client, workers=1) as follower:
+        reader = follower.add("a", 0, read)
+        until(lambda: reader.cursor == 1)
 
 
 class TestInsideTestCase(TestCase):

@@ -1,0 +1,48 @@
+from types import SimpleNamespace
+
+import pytest
+from support import LASTS_S
+
+from seqsvr._blocking_io import run
+from seqsvr._limiter import FIRST_LIMIT, LATE_SCORE_MAX, Limiter, Round
+
+LATE = Round(store_s=LASTS_S, lasts_s=LASTS_S, has_succeeded=True)
+PROMPT = Round(store_s=1, lasts_s=LASTS_S, has_succeeded=True)
+
+
+def acquire(limiter, while_waiting=pytest.fail, *, is_repeat=False):
+    async def wait(*_):
+        while_waiting()
+
+    return run(limiter.acquire(SimpleNamespace(wait=wait), 10 * LASTS_S, is_repeat=is_repeat))
+
+
+def take_all_permits(limiter):
+    for _ in range(LATE_SCORE_MAX):
+        limiter.release(None, LATE)
+    return [acquire(limiter) for _ in range(FIRST_LIMIT)]
+
+
+def test_occasional_late_rounds_start_no_limit():
+    limiter = Limiter()
+    for outcome in [LATE, PROMPT] * 100:
+        limiter.release(None, outcome)
+        assert not limiter.is_limiting
+
+
+def test_repeat_goes_before_a_new_write_that_already_waits():
+    limiter = Limiter()
+    permits = take_all_permits(limiter)
+
+    def repeat():
+        permit = acquire(limiter, lambda: limiter.release(permits.pop(), Round()), is_repeat=True)
+        limiter.release(permit, Round())
+
+    acquire(limiter, repeat)
+    assert len(permits) == FIRST_LIMIT - 1
+
+
+def test_stores_that_hang_lose_their_permits(expire):
+    limiter = Limiter()
+    permits = take_all_permits(limiter)
+    assert acquire(limiter, expire, is_repeat=True) not in permits
