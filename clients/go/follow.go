@@ -16,6 +16,7 @@ import (
 const (
 	pingEvery   = time.Second
 	silenceMax  = 5 * time.Second
+	warnEvery   = time.Second
 	rereadAfter = time.Second
 	// refusedFor is how long a follower that has worked outlasts refusals, such as those of a token's rotation.
 	refusedFor = 30 * time.Second
@@ -111,7 +112,8 @@ type follower struct {
 	lock     sync.Mutex
 	channels map[string]*channel
 	// changed has the channels that the connection must subscribe to, or unsubscribe from if they have no reader.
-	changed map[string]bool
+	changed  map[string]bool
+	warnedAt time.Time
 }
 
 func newFollower(rdb *redis.Client) *follower {
@@ -293,10 +295,10 @@ func (f *follower) receive(name, text string) {
 	case channel == nil:
 		return
 	case code == "UNAVAILABLE":
-		warn(name+" waits for its owner", text)
+		f.warnOfChannel(name+" waits for its owner", text)
 		return
 	case code == "RESOURCE_EXHAUSTED":
-		warn(name+" waits for room", text)
+		f.warnOfChannel(name+" waits for room", text)
 		f.changed[name] = true // It is sent with the next PING at the latest.
 		return
 	case err != nil:
@@ -306,4 +308,12 @@ func (f *follower) receive(name, text string) {
 	}
 	close(channel.outdated)
 	channel.state = next
+}
+
+// warnOfChannel limits the log, because one outage may affect thousands of channels.
+func (f *follower) warnOfChannel(what, cause string) {
+	if time.Since(f.warnedAt) >= warnEvery {
+		f.warnedAt = time.Now()
+		warn(what, cause)
+	}
 }

@@ -3,6 +3,7 @@ package seqsvr_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -119,6 +120,17 @@ func TestFollowRetriesOrReportsTheErrorOfAChannel(t *testing.T) {
 			equal(t, events(), want)
 		})
 	}
+}
+
+func TestFollowLogsABurstOfChannelErrorsOnce(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	test(t, func(t *testing.T, g *gateway) {
+		g.on("SUBSCRIBE", rule{reply: strings.Repeat(message("early:key:inbox", "error UNAVAILABLE text"), 100)})
+		equal(t, follow(t, g, inbox)(), "[]")
+	})
+	equal(t, strings.Count(log.String(), "waits for its owner"), 1)
 }
 
 func TestFollowReportsARefusedCursorCheck(t *testing.T) {

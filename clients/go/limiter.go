@@ -27,6 +27,8 @@ type limiter struct {
 	window *window
 	// Each waiting round is a channel for its permit. Repeats go first, because their records are committed.
 	repeats, fresh list.List
+	// recheck runs admit while rounds wait, in case no store function returns.
+	recheck *time.Timer
 }
 
 // window counts only the rounds that it admitted itself, and serves as their permit.
@@ -85,10 +87,6 @@ func (l *limiter) enqueue(queue *list.List, turn chan *window) *list.Element {
 	l.lock.Lock()
 	defer l.lock.Unlock()
 	defer l.admit()
-	// Store functions that hang must not keep the permits.
-	if l.window != nil && time.Since(l.window.admittedAt) >= l.window.lasts {
-		l.window = newWindow(l.window.lasts)
-	}
 	if queue == &l.fresh && queue.Len() >= waitingMax {
 		return nil
 	}
@@ -121,13 +119,20 @@ func (l *limiter) release(permit *window, result storeResult) {
 		if result.took < permit.fastest+(result.lasts-permit.fastest)/4 {
 			permit.limit++
 		}
-		if l.lateScore == 0 && l.repeats.Len()+l.fresh.Len() == 0 {
+		if l.lateScore == 0 && !l.hasWaiting() {
 			l.window = nil
 		}
 	}
 }
 
 func (l *limiter) admit() {
+	if l.recheck != nil {
+		l.recheck.Stop()
+	}
+	// Store functions that hang must not keep the permits.
+	if l.window != nil && l.hasWaiting() && time.Since(l.window.admittedAt) >= l.window.lasts {
+		l.window = newWindow(l.window.lasts)
+	}
 	for _, queue := range []*list.List{&l.repeats, &l.fresh} {
 		for queue.Len() > 0 && (l.window == nil || l.window.running < l.window.limit) {
 			if l.window != nil {
@@ -137,4 +142,10 @@ func (l *limiter) admit() {
 			queue.Remove(queue.Front()).(chan *window) <- l.window
 		}
 	}
+	if l.hasWaiting() {
+		left := l.window.lasts - time.Since(l.window.admittedAt)
+		l.recheck = time.AfterFunc(left, func() { l.release(nil, storeResult{}) })
+	}
 }
+
+func (l *limiter) hasWaiting() bool { return l.repeats.Len()+l.fresh.Len() > 0 }

@@ -62,7 +62,7 @@ func TestALimitedWriteIsRefusedBeforeItReserves(t *testing.T) {
 func TestHungStoresLoseTheirPermits(t *testing.T) {
 	testLimited(t, func(t *testing.T, g *gateway) {
 		startWrites(t, g, 4, taking(time.Minute))
-		time.Sleep(writeTimeout)
+		time.Sleep(writeTimeout - time.Second)
 		is(t, errorOf(g.client.Write(t.Context(), inbox, taking(0))), nil)
 	})
 }

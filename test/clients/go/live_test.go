@@ -53,7 +53,7 @@ func TestEveryReaderOfManyLongKeysHearsFromTheGateway(t *testing.T) {
 		readers.Go(func() {
 			// The first state of its channel makes a reader check its cursor.
 			err := client.Follow(ctx, seqsvr.Key(prefix+rand.Text()), 1<<40, nil)
-			if !errors.Is(err, seqsvr.ErrCursorAhead) {
+			if !errors.Is(err, seqsvr.ErrCursorAhead) && !t.Failed() {
 				t.Error(err)
 			}
 		})
