@@ -4,8 +4,11 @@ import { type Command, run } from '../../harness/processes/run.js';
 import { projectRoot } from '../../harness/project-root.js';
 import { FETCH_LIMIT_MS, HERE, installOnce, type Language, WORK } from './language.js';
 
+/** Where the packages of test/clients/node/package.json are installed. */
+export const NODE_FOLDER = join(WORK, 'node');
+
 export function node(): Language {
-  const folder = join(WORK, 'node');
+  const folder = NODE_FOLDER;
   const pins = join(HERE, 'node', 'package.json');
   const driver = (library: string): Command => [
     process.execPath,

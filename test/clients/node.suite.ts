@@ -1,0 +1,70 @@
+import { once } from 'node:events';
+import { readdirSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { type AddressInfo, createServer } from 'node:net';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { untilReady } from '../harness/cluster/fronted-clusters.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+import { until } from '../harness/until.js';
+import { FETCH_LIMIT_MS } from './languages/language.js';
+import { node, NODE_FOLDER } from './languages/node.js';
+
+const LIMIT_MS = 60_000;
+const APPLICATION = join(projectRoot, 'dist/test/clients/node/application.js');
+
+describe('JavaScript applications', function () {
+  this.timeout(FETCH_LIMIT_MS + LIMIT_MS);
+  let cluster: TestCluster;
+  const redisAddress = (): string => cluster.addressOf('gateway-1', 'redisListen');
+
+  before(async function () {
+    await node()
+      .fetch()
+      .catch((error: unknown) => skip(this, messageOf(error)));
+    cluster = await TestCluster.start({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'] });
+    await untilReady(redisAddress());
+  });
+  after(() => cluster?.dispose());
+
+  for (const [runtime, program] of Object.entries({ Node: () => process.execPath, Bun: bun })) {
+    const outcomesOf = async (endpoint: string, timeoutMs: number): Promise<string[]> =>
+      JSON.parse(await run([program(), APPLICATION, endpoint, runtime, String(timeoutMs)], { limitMs: LIMIT_MS }));
+
+    it(`the client writes, follows and takes numbers under ${runtime}`, async () => {
+      expect(await outcomesOf(cluster.addressOf('alloc-1'), LIMIT_MS / 2)).to.deep.equal(Array(5).fill('OK'));
+    });
+
+    it(`the client's calls time out under ${runtime} if the server accepts and never answers`, async () => {
+      const server = createServer((socket) => socket.resume().on('error', () => socket.destroy()));
+      await once(server.listen(0, '127.0.0.1'), 'listening');
+      const outcomes = outcomesOf(`127.0.0.1:${(server.address() as AddressInfo).port}`, 300);
+      expect(await outcomes.finally(() => server.close())).to.deep.equal(Array(5).fill('TIMEOUT'));
+    });
+  }
+
+  it('node-redis gets the first state of 5,000 channels that another connection follows already', async () => {
+    const { createClient } = createRequire(join(NODE_FOLDER, 'package.json'))('redis');
+    const channels = Array.from({ length: 5_000 }, (_, at) => `stable:key:inbox/${at}`);
+    const clients = await Promise.all([1, 2].map(() => createClient({ url: `redis://${redisAddress()}` }).connect()));
+    try {
+      for (const client of clients) {
+        const silent = new Set(channels);
+        await client.subscribe(channels, (text: string, name: string) => /^\d+$/.test(text) && silent.delete(name));
+        await until('every channel has a state', LIMIT_MS, async () => silent.size === 0 || undefined);
+      }
+    } finally {
+      for (const client of clients) client.destroy();
+    }
+  });
+});
+
+/** Install scripts are off, so the program stays in the package of its platform. */
+function bun(): string {
+  const packages = join(NODE_FOLDER, 'node_modules/@oven');
+  return join(packages, readdirSync(packages).sort()[0]!, 'bin/bun');
+}
