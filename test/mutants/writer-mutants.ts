@@ -91,9 +91,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     rule: 'once store has begun, only the application cancels',
     file: 'client/writer.ts',
     from: 'const pending =',
-    to:
-      "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); " +
-      'const pending =',
+    to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); const pending =",
     test: ['client/writer.test.ts', 'keeps the number while store runs'],
     isForSim: true,
   }),

@@ -22,6 +22,8 @@ describe('client/write-limiter', () => {
   let cluster: ScriptedCluster;
   /** The commits that the database has not carried out yet. */
   let queue: (() => void)[];
+  /** The outcomes of the writes that start() has begun. */
+  let writes: Promise<unknown>[];
 
   const commit = () => new Promise<void>((resolve) => queue.push(resolve));
   const write = (store: StoreRecord = commit, options?: CallOptions): Promise<unknown> =>
@@ -30,10 +32,9 @@ describe('client/write-limiter', () => {
       .write(store, options)
       .catch((error: unknown) => error);
 
-  async function start(count: number, store?: StoreRecord): Promise<Promise<unknown>[]> {
-    const writes = Array.from({ length: count }, () => write(store));
+  async function start(count: number, store?: StoreRecord): Promise<void> {
+    writes.push(...Array.from({ length: count }, () => write(store)));
     await cluster.clock.elapse(0);
-    return writes;
   }
 
   async function finish(count = queue.length): Promise<void> {
@@ -42,11 +43,10 @@ describe('client/write-limiter', () => {
   }
 
   /** Leaves `count` late records, of which the first are being stored again. */
-  async function stall(count = LATE_SCORE_MAX): Promise<Promise<unknown>[]> {
-    const writes = await start(count);
+  async function stall(count = LATE_SCORE_MAX): Promise<void> {
+    await start(count);
     await cluster.clock.elapse(TIMEOUT_MS);
     await finish();
-    return writes;
   }
 
   /** Leaves a limit of which no permit is taken. */
@@ -58,6 +58,7 @@ describe('client/write-limiter', () => {
   beforeEach(() => {
     cluster = new ScriptedCluster();
     queue = [];
+    writes = [];
     let lastSeq = 0n;
     // Without a verdict, the writer's own clock decides what is late.
     cluster.answer = ({ kind }) =>
@@ -72,9 +73,8 @@ describe('client/write-limiter', () => {
   });
 
   it('recovers from a stall of three write timeouts at half load, and gives up no committed record', async () => {
-    const writes: Promise<unknown>[] = [];
     for (let second = 0; second < 100; second++) {
-      writes.push(...(await start(3)));
+      await start(3);
       await finish(second < 30 ? 0 : 6);
       await cluster.clock.elapse(1_000);
     }
@@ -129,20 +129,20 @@ describe('client/write-limiter', () => {
   }
 
   it('ends a wait on its signal and on close(), and says if the record is committed', async () => {
-    const repeats = await stall();
+    await stall();
     const controller = new AbortController();
     const call = write(commit, { signal: controller.signal });
     controller.abort();
     expect(await cluster.after(call)).to.include({ code: 'ABORTED' });
     void cluster.client.close();
-    expect(String(await cluster.after(repeats.at(-1)!))).to.match(/IS committed.*closed/);
+    expect(String(await cluster.after(writes.at(-1)!))).to.match(/IS committed.*closed/);
   });
 
   it('replaces the permits of stores that hang, and ends the wait of a late record at its limit', async () => {
-    const repeats = await stall(FIRST_LIMIT * (2 + REPEAT_WAIT_MAX_MS / TIMEOUT_MS));
+    await stall(FIRST_LIMIT * (2 + REPEAT_WAIT_MAX_MS / TIMEOUT_MS));
     await cluster.clock.elapse(TIMEOUT_MS);
     expect(queue).to.have.length(2 * FIRST_LIMIT);
-    const error = await cluster.after(repeats.at(-1)!, REPEAT_WAIT_MAX_MS - TIMEOUT_MS);
+    const error = await cluster.after(writes.at(-1)!, REPEAT_WAIT_MAX_MS - TIMEOUT_MS);
     expect(String(error)).to.match(/IS committed.*database is slow/);
   });
 

@@ -72,7 +72,10 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say('SEQ.CANCEL ID another UID 71 72')).to.equal('OK');
     expect(await redis.say('SEQ.STABLE UID 71 0 72 0')).to.deep.equal([]);
     expect(await redis.say(`SEQ.CANCEL ${group}`)).to.equal('OK');
-    expect(String(await redis.say('SEQ.STABLE UID 71 0 72 0'))).to.equal('71,1,72,1');
+    expect(await redis.say('SEQ.STABLE UID 71 0 72 0')).to.deep.equal([
+      ['71', '1'],
+      ['72', '1'],
+    ]);
   });
 
   it('gives no time to a reserve that the cancel of its id has overtaken', async () => {
