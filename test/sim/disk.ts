@@ -197,7 +197,6 @@ export class SimDisk {
     return {
       get: (key) => Promise.resolve(read().get(key)),
       getSync: (key) => read().get(key),
-      put: (key, value) => batch([{ type: 'put', key, value }]),
       batch,
       iterator: ({ gte, lt }) => entriesOf(read(), gte, lt),
       pause: () => new Promise((resolve) => process.clock.defer(resolve)),

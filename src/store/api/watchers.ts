@@ -50,10 +50,6 @@ export class TableWatchers {
     this.#push(stream, watcher);
   }
 
-  get count(): number {
-    return this.#watchers.size;
-  }
-
   /** Sends the current version to every watcher that does not have it. */
   push(): void {
     for (const [stream, watcher] of this.#watchers) this.#push(stream, watcher);

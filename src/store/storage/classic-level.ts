@@ -62,7 +62,6 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
   return {
     get: (key) => database.get(key),
     getSync: (key) => database.getSync(key),
-    put: (key, value, how) => database.put(key, value, how),
     batch: (operations, how) =>
       operations.length > RECORDS_PER_TURN_MAX ? writeInTurns(database, operations) : database.batch(operations, how),
     pause,

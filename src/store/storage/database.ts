@@ -27,7 +27,6 @@ export type DatabaseOperation =
 export interface Database {
   get(key: string): Promise<Uint8Array | undefined>;
   getSync(key: string): Uint8Array | undefined;
-  put(key: string, value: Uint8Array, options: { readonly sync: true }): Promise<void>;
   /** Applies the operations atomically. */
   batch(operations: DatabaseOperation[], options: { readonly sync: true }): Promise<void>;
   /** Iterates in key order. */
