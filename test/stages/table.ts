@@ -18,6 +18,8 @@ const UNIT: Stage = {
       'stages/',
       ...['compat', 'conformance', 'linearizability', 'mutants', 'security', 'sim'].map((suite) => `${suite}/unit/`),
     ),
+    // Ending a CPU profile discards V8's precise coverage for the whole process, so these files run apart.
+    files('units that take a CPU profile', 'unit/daemon/admin', 'unit/telemetry/debug-handler'),
   ],
 };
 

@@ -67,7 +67,8 @@ describe('contexts', () => {
       'console.log(JSON.stringify([contextFile({}), readContexts(contextFile())]))';
     const run = (variables: NodeJS.ProcessEnv): unknown => {
       const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], {
-        env: variables,
+        // Node passes this variable on by itself, and the other user cannot write to that folder.
+        env: { ...variables, NODE_V8_COVERAGE: '' },
         encoding: 'utf8',
       });
       expect(stderr).to.equal('');
