@@ -248,6 +248,16 @@ describe('a clean stop', () => {
       expect(fixture.current(a, 0, 5)).to.deep.equal({ seq: base, exact: false, epoch: 3 });
     });
 
+    it('releases without a digest and reports the reason if the counters cannot be saved', async () => {
+      fixture.saveError = new Error('no space left on device');
+      await stopAll();
+      expect(a.events.find(({ type }) => type === 'countersNotSaved')).to.include({ why: 'no space left on device' });
+      expect(fixture.section(0).handoff).to.equal(undefined);
+      a = await fixture.start('a', { file: true });
+      give(a, 0);
+      expect(fixture.current(a, 0, 5)).to.deep.equal({ seq: 7n, exact: false, epoch: 2 });
+    });
+
     it('saves what it could not read again when it stops before anybody asked', async () => {
       await stopAll();
       a = await fixture.start('a', { file: true });

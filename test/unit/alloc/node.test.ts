@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { serveBatch } from '../../../src/alloc/api/pending-operations.js';
 import type { AllocEvent } from '../../../src/alloc/events.js';
 import { AllocNode } from '../../../src/alloc/node.js';
 import type { WaitContext } from '../../../src/alloc/types.js';
@@ -1037,5 +1038,65 @@ describe('AllocNode', () => {
       if (call % 200 === 0) await clock.elapse(1);
     }
     expect(typesOf()).to.not.include('windowEmpty');
+  });
+
+  it('reports an expired lease only while the stores have not answered for a whole lease', async () => {
+    await started(0);
+    store.failures.set('renew', UNKNOWN);
+    await clock.elapse(2000);
+    expect(node.hasLeaseExpired).to.equal(false);
+    await clock.elapse(1000);
+    expect(node.hasLeaseExpired).to.equal(true);
+    store.failures.clear();
+    await clock.elapse(1000);
+    expect(node.hasLeaseExpired).to.equal(false);
+  });
+
+  it('rejects a routing table whose geometry is not the one it registered for', async () => {
+    await started(0);
+    store.assign('a', 1);
+    const assignment = store.assignment();
+    const { table } = assignment;
+    const geometry = { ...table.geometry, lastUid: table.geometry.lastUid - 1n };
+    expect(() => node.adopt({ ...assignment, table: { ...table, geometry } }))
+      .to.throw('we registered for')
+      .with.property('code', 'PROTOCOL');
+    expect(node.sectionCount).to.equal(1);
+  });
+
+  it('rejects a call with RESOURCE_EXHAUSTED while 20,000 others wait, and accepts one after them', async () => {
+    await started(0);
+    const confirm = () => node.confirm(new Set(), context());
+    const waiting = Array.from({ length: 20_000 }, confirm);
+    const error = await confirm().catch((caught: unknown) => caught);
+    expect(error).to.include({ code: 'RESOURCE_EXHAUSTED', message: '20000 calls are already waiting' });
+    await Promise.all(waiting);
+    expect((await confirm()).size).to.equal(0);
+  });
+
+  it('ends this incarnation if the release of an idle section is refused while it still owns it', async () => {
+    await started(0);
+    store.planMove(0);
+    const release = store.release.bind(store);
+    store.release = (...args) => {
+      // A release below base is impossible.
+      store.sections[0]!.base = 50n;
+      return release(...args);
+    };
+    store.push();
+    await handOff(0);
+    await clock.settle();
+    expect(fatal.map(({ message }) => message)).to.deep.equal([
+      'the release of section 0 at epoch 1 was refused, but the section is still ours',
+    ]);
+  });
+
+  it('answers the waiting operations of a cancelled batch with ABORTED, and takes no numbers for them', async () => {
+    await started(0);
+    const requests = [request(0, { count: 1_000 }), request(0, { slot: 1, count: 1_000 })];
+    const served = serveBatch<'next'>({ node, clock, requests, context: { ...context(), isCancelled: () => true } });
+    await clock.elapse(10);
+    expect((await served).map((outcome) => SeqError.is(outcome, 'ABORTED'))).to.deep.equal([true, true]);
+    expect([next(0), next(0, { slot: 1 })]).to.deep.equal([1n, 1n]);
   });
 });

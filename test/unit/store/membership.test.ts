@@ -8,6 +8,7 @@ import { GroupAdmin, type GroupPort } from '../../../src/store/membership.js';
 import type { Command } from '../../../src/store/state/command.js';
 import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/state/membership-change.js';
 import { INIT, TestReplica } from '../../harness/fixtures/store.js';
+import { nextTurn } from '../../harness/until.js';
 
 const LAST = 5_000;
 const initialMember = (id: number) => ({
@@ -144,6 +145,31 @@ describe('group admin', () => {
     expect((await refusalOf(fixture.admin.promote('s2'))).message).to.contain('s2 is a voter');
   });
 
+  it('promotes a learner on request once it has caught up', async () => {
+    await fixture.admin.add({ ...joiningMember, isLearner: true });
+    fixture.learn(LAST);
+    await fixture.admin.promote('s4');
+    expect(membershipChangeFrom(fixture.changes.at(-1)!)).to.deep.equal({ type: 'promote', id: joiningMember.id });
+  });
+
+  it('retries an automatic promotion that failed', async () => {
+    await fixture.admin.add(joiningMember);
+    fixture.learn(LAST);
+    const changeMembers = fixture.changeMembers.bind(fixture);
+    fixture.changeMembers = () => Promise.reject(new SeqError('UNAVAILABLE', 'another change is in progress'));
+    fixture.admin.reconcile();
+    await nextTurn();
+    fixture.changeMembers = changeMembers;
+    fixture.admin.reconcile();
+    expect(fixture.changes.map((change) => membershipChangeFrom(change).type)).to.deep.equal(['add', 'promote']);
+  });
+
+  it('refuses a second replacement for one member', async () => {
+    await fixture.admin.add({ ...joiningMember, replacesId: 2 });
+    const error = await refusalOf(fixture.admin.add({ ...initialMember(5), isLearner: false, replacesId: 2 }));
+    expect(error.message).to.include('s4 (node 70000) is replacing node 2 already');
+  });
+
   it('refuses a removal after which too few would answer, with the count', async () => {
     fixture.silence(3);
     const error = await refusalOf(fixture.admin.remove('s2'));
@@ -187,5 +213,15 @@ describe('group admin', () => {
     );
     await fixture.admin.update('s2', { address: 'new:2' });
     expect(fixture.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });
+  });
+});
+
+describe('membershipChangeFrom', () => {
+  it('asks for an upgrade if the change is of an unknown kind', () => {
+    // An empty message in field 15.
+    const context = Uint8Array.of(0x7a, 0);
+    expect(() => membershipChangeFrom({ transition: 'auto', steps: [], context }))
+      .to.throw('upgrade this node')
+      .with.property('code', 'PROTOCOL');
   });
 });

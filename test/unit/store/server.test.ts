@@ -8,9 +8,13 @@ import { type Channel, GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { StoreServiceService as Store } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import type { StoreEvent } from '../../../src/store/events.js';
+import type { StoreNode } from '../../../src/store/node.js';
 import { StoreServer, type StoreServerOptions } from '../../../src/store/server.js';
+import { CHECKPOINT_EVERY } from '../../../src/store/state/consistency-check.js';
+import { CorruptionError } from '../../../src/store/storage/errors.js';
 import { expectIdle } from '../../harness/idle.js';
 import { CLUSTER_ID, GEOMETRY, INIT, run } from '../../harness/fixtures/store.js';
+import { freePorts } from '../../harness/ports.js';
 import { eventually } from '../../harness/until.js';
 import { TestFolder } from './storage/disk.js';
 
@@ -235,6 +239,79 @@ describe('StoreServer', () => {
       'geometry is fixed at bootstrap: ' +
         'committed uids 0..699 in sections of 10, configured uids 0..799 in sections of 10',
     ]);
+  });
+
+  it('refuses invalid admin requests and names the rule', async () => {
+    const server = await start();
+    await eventually('the node leads', async () => server.node.requireLeading());
+    await use(server, async (channel) => {
+      const { addMember, updateMember, transferLeader, holdLevel, rejoin } = AdminServiceService;
+      const member = { clusterId: '', id: 2, name: 's2', nodeUuid: 'e'.repeat(32), isLearner: true, replacesId: 0 };
+      const add = (change: object) =>
+        channel.call(addMember, { ...member, address: server.address, peerAddress: server.address, ...change }, CALL);
+      const expectInvalid = (call: Promise<unknown>, why: string) => expectRefusal(call, 'INVALID_ARGUMENT', why);
+      await expectRefusal(add({ clusterId: 'd'.repeat(32) }), 'PERMISSION_DENIED', `this is cluster ${CLUSTER_ID}`);
+      await expectInvalid(add({ id: 0 }), 'id must be');
+      await expectInvalid(add({ nodeUuid: 'e' }), 'node_uuid must be 32 hex digits');
+      await expectInvalid(add({ replacesId: 2 }), "replaces_id must be another member's");
+      await expectInvalid(add({ peerAddress: '127.0.0.1:0' }), 'peer_address: others must be able to dial it');
+      await expectInvalid(
+        channel.call(updateMember, { name: 's1', address: '', peerAddress: '' }, CALL),
+        'got neither',
+      );
+      await expectInvalid(channel.call(transferLeader, { name: '' }, CALL), 'nobody else can lead');
+      await expectInvalid(channel.call(transferLeader, { name: 's1' }, CALL), 's1 leads already');
+      await expectInvalid(channel.call(transferLeader, { name: 's9' }, CALL), 'no member is called s9');
+      await expectInvalid(channel.call(holdLevel, { reason: 'x'.repeat(301), isOver: false }, CALL), 'at most 300');
+      await expectInvalid(channel.call(rejoin, { clusterId: '', nodeUuid: '' }, CALL), 's1 is not quarantined');
+    });
+    expect(fatal).to.deep.equal([]);
+  });
+
+  it('reports a voter with another state hash, and fails when a majority has that hash', async () => {
+    const ports = await freePorts(6);
+    const members = [1, 2, 3].map((id) => ({
+      id,
+      name: `s${id}`,
+      address: `127.0.0.1:${ports[id - 1]}`,
+      peerAddress: `127.0.0.1:${ports[id + 2]}`,
+    }));
+    const events: StoreEvent[] = [];
+    const nodes: StoreNode[] = [];
+    for (const { id, name, address, peerAddress } of members) {
+      const addresses = { listen: address, advertise: address, peerListen: peerAddress, peerAdvertise: peerAddress };
+      const observe = (event: StoreEvent): void => void (id === 1 && events.push(event));
+      const server = await start({
+        name,
+        nodeId: id,
+        dataDir: folder.in(name),
+        members,
+        electionMinMs: 300,
+        observe,
+        ...addresses,
+      });
+      nodes.push(server.node);
+    }
+    await eventually('a checkpoint is committed', () => {
+      const leader = nodes.find(({ isLeading }) => isLeading) ?? expect.fail('no node leads');
+      const command = { type: 'register', ...A, address: 'a1:7000', zone: '' } as const;
+      return Promise.all(Array.from({ length: CHECKPOINT_EVERY }, () => leader.propose(command)));
+    });
+    const checkpoint = { appliedIndex: CHECKPOINT_EVERY, stateHash: 'f'.repeat(nodes[0]!.stateHash.length) };
+
+    const event = await eventually('s1 reports the difference', async () => {
+      nodes[1]!.transport.sendCheckpoint(checkpoint);
+      return events.find(({ type }) => type === 'stateDiffers') ?? expect.fail('there is no event');
+    });
+    expect(event).to.include({ from: 2, index: CHECKPOINT_EVERY });
+    expect(fatal).to.deep.equal([]);
+
+    const error = await eventually('s1 fails', async () => {
+      for (const { transport } of nodes.slice(1)) transport.sendCheckpoint(checkpoint);
+      return fatal[0] ?? expect.fail('no node has failed');
+    });
+    expect(error).to.be.instanceOf(CorruptionError);
+    expect((error as Error).message).to.include('a majority of the voters holds another state');
   });
 });
 

@@ -152,6 +152,17 @@ describe('keys on an AllocSvr', () => {
     });
   });
 
+  it('limit the audit lines of advances below the highest counter, and count those left out', async () => {
+    await start();
+    const advance = (uid: number, to: bigint) => fixture.call('advance', { uid: BigInt(uid), to });
+    const lines = () => fixture.events.filter((event) => event.type === 'largeAdvance');
+    await Promise.all([advance(0, 9_000_000n), fixture.clock.elapse(10)]);
+    for (const to of [2_000_000n, 4_000_000n]) for (let uid = 1; uid <= 505; uid++) await advance(uid, to);
+    expect(lines()).to.have.length(1 + 1_000);
+    await Promise.all([advance(0, 11_000_000n), fixture.clock.elapse(10)]);
+    expect(lines().at(-1)).to.include({ after: 11_000_000n, leftOutCount: 10 });
+  });
+
   it('count against quotas and the advance limit', async () => {
     await start({
       limits: { operationsPerSecond: 0, numbersPerSecond: 2, burstMs: 1_000 },

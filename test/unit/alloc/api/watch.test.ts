@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { IDLE_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
+import { WATCHES_PER_STREAM_MAX } from '../../../../src/rpc/limits.js';
 import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
 
 describe('early readers of an AllocSvr', () => {
@@ -96,6 +97,19 @@ describe('early readers of an AllocSvr', () => {
       expect(stream.take()).to.deep.equal(['7: 0 of 3']);
       await settle('b');
       expect([await tokensWithin(99), await tokensWithin(1), await tokensWithin(500)]).to.deep.equal([[], [7], []]);
+    });
+
+    it('is refused if its stream is full, until another watch is removed', () => {
+      for (let first = 1; first <= WATCHES_PER_STREAM_MAX; first += 1_000) {
+        const add = Array.from({ length: 1_000 }, (_, at) => ({ ...watchOf(8, false), watchId: first + at }));
+        stream.emit('data', { add, remove: [] });
+      }
+      stream.responses.length = 0;
+      const extra = { ...watchOf(7), watchId: 0 };
+      stream.send({ add: [extra] });
+      expect(stream.take()).to.deep.equal(['0: RESOURCE_EXHAUSTED']);
+      stream.send({ add: [extra], remove: [1] });
+      expect(stream.take()).to.deep.equal(['0: 0 of 3']);
     });
 
     it('gets its token late after a takeover if it is one of many idle ones, unless it is settled', async () => {

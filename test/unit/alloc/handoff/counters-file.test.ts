@@ -57,6 +57,15 @@ describe('CountersFile', () => {
     expect((await load()).map((section) => section.holds)).to.deep.equal([holds, undefined]);
   });
 
+  it('loads every section of a file that was written in several pieces', async () => {
+    const taken = Array.from({ length: UID_COUNT }, (_, slot) => [slot, slot + 1] as const);
+    const many = Array.from({ length: 20 }, (_, section) => sealed(section, taken));
+    expect(await file.save(many, CLUSTER)).to.be.above(64 * 1024);
+    expect((await load()).map(({ section, digest }) => [section, digest])).to.deep.equal(
+      many.map(({ section, digest }) => [section, digest]),
+    );
+  });
+
   it('gives back what was saved, digests included', async () => {
     expect(await load()).to.deep.equal([]);
     expect(await file.save(all, CLUSTER)).to.equal(readFileSync(path).length);

@@ -90,6 +90,7 @@ export class HandoffFixture {
   successorCount: number | undefined;
   /** How long saving counters takes, in ms. */
   saveMs = 0;
+  saveError: Error | undefined;
   readonly #watchers = new Map<Incarnation, WatchHandlers>();
   #incarnations: Record<string, number> = {};
 
@@ -392,6 +393,7 @@ export class HandoffFixture {
     return {
       save: async (sealed, clusterId) => {
         if (this.saveMs > 0) await sleep(this.clock, this.saveMs);
+        if (this.saveError !== undefined) throw this.saveError;
         alloc.file = { sealed, clusterId };
         return 1;
       },

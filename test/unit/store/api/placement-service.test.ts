@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
 import { parseAllocId, toSectionId } from '../../../../src/model/ids.js';
+import { DEFAULT_KEY_SLOT_COUNT, makeKeySlots } from '../../../../src/model/keys.js';
 import { DEFAULT_POLICY } from '../../../../src/model/policy.js';
 import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { PlacementServiceService as Placement } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
@@ -477,5 +478,16 @@ describe('PlacementService', () => {
         (await channel.call(Placement.rebalance, { isDryRun: true, reason: '', listsKeys: true }, CALL)).moves,
       ).to.have.length(2);
     });
+  });
+
+  it('refuses to move or pin a range that has both uid sections and key sections', async () => {
+    const keySlots = makeKeySlots(DEFAULT_KEY_SLOT_COUNT, Buffer.alloc(16, 7));
+    node.store.run({ type: 'enableKeys', keySlots, bump: 0n, reason: 'why', atMs: 0 });
+    const range = { firstSection: 69, sectionCount: 2, reason: 'why' };
+    const moved = await refusal(
+      channel.call(Placement.moveSections, { ...range, toAllocId: 'b2', isDryRun: true }, CALL),
+    );
+    const pinned = await refusal(channel.call(Placement.pinSections, { ...range, isOver: false }, CALL));
+    for (const { message } of [moved, pinned]) expect(message).to.include('there are no sections 69+2 of one kind');
   });
 });

@@ -138,4 +138,14 @@ describe('AssignmentCache', () => {
     for (const blocks of [[], [17, 20]])
       expect(() => cache.complete({ ...reply, page: { ...reply.page!, blocks } })).to.throw(/block/);
   });
+
+  it('rejects with UNAVAILABLE if the leader keeps returning an older table than the reply had', async () => {
+    handOff(b, a, 0, 4_490);
+    const old = replyTo(cache.query);
+    handOff(a, b, 0, 4_490);
+    cache = new AssignmentCache(systemClock, () => Promise.resolve(old));
+    const error = await refresh().catch((caught: unknown) => caught);
+    expect(error).to.include({ code: 'UNAVAILABLE' });
+    expect(String(error)).to.include('an older routing table');
+  });
 });

@@ -54,6 +54,19 @@ describe('Handshake', () => {
     expect(judged(handshake, { knownLevel: 1 })).to.equal('accepted');
     expect(judged(memberWith(UUID_OF_2, 0))).to.equal('accepted');
   });
+
+  it('accepts a removal notice only from the dialed peer and only for its own data directory', () => {
+    const notice = { clusterId: CLUSTER_ID, nodeId: 2, nodeUuid: UUID_OF_2, removedUuid: OWN_UUID };
+    const check = (change: object) => () => memberWith(UUID_OF_2).checkRemoved({ ...notice, ...change }, 2);
+    expect(check({})).not.to.throw();
+    for (const change of [
+      { clusterId: 'd'.repeat(32) },
+      { nodeId: 3 },
+      { nodeUuid: OTHER_UUID },
+      { removedUuid: OTHER_UUID },
+    ])
+      expect(check(change)).to.throw('it is not the dialed peer or names another directory');
+  });
 });
 
 describe("a peer's member table", () => {

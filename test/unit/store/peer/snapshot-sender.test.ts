@@ -1,14 +1,18 @@
 import { createHash } from 'node:crypto';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { expect } from 'chai';
 import type { MessageOf } from '../../../../src/raft/message.js';
 import { type Offer, offerToWire, snapshotRequest, snapshotResponse } from '../../../../src/rpc/codec/peer.js';
-import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
+import { Lane, type SnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
+import type { Transport } from '../../../../src/rpc/transport.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
+import { SnapshotSender } from '../../../../src/store/peer/snapshot-sender.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, uuidOf } from '../../../harness/fixtures/peer.js';
+import { SeededRandom } from '../../../harness/seeded-random.js';
 import { untilTrue } from '../../../harness/until.js';
 import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
+import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 /** Five chunks, the last one short. */
 const DATA = bytesOf(4 * CHUNK_BYTES_MAX + 12_345);
@@ -337,4 +341,86 @@ describe('snapshots between peers', function () {
       return answer?.$case === 'progress' ? answer.value.receivedBytes : undefined;
     }
   });
+});
+
+describe('SnapshotSender', () => {
+  const HELLO = { $case: 'hello', value: helloOf() } as const;
+  const progress = (receivedBytes: bigint, isComplete: boolean) =>
+    ({ $case: 'progress', value: { receivedBytes, isComplete } }) as const;
+  let clock: VirtualClock;
+  let sender: SnapshotSender;
+  let address: string;
+  let streams: (EventEmitter & { readonly address: string; isCancelled: boolean })[];
+  let outcomes: boolean[];
+
+  function reply(...answers: readonly SnapshotResponse['answer'][]): void {
+    for (const answer of answers) streams.at(-1)!.emit('data', snapshotResponse.encode({ answer }));
+  }
+
+  async function expectSuccessOnSecondStream(): Promise<void> {
+    await clock.elapse(500);
+    expect(streams.map(({ isCancelled }) => isCancelled)).to.deep.equal([true, false]);
+    expect(outcomes).to.deep.equal([]);
+    reply(HELLO, progress(0n, false), progress(100n, true));
+    expect(outcomes).to.deep.equal([true]);
+  }
+
+  beforeEach(async () => {
+    [clock, address, streams, outcomes] = [new VirtualClock(), 'old:1', [], []];
+    const ignore = (): void => undefined;
+    const channel = (options: { readonly address: string }) => {
+      const cancel = (): boolean => (stream.isCancelled = true);
+      const stream = Object.assign(new EventEmitter(), {
+        address: options.address,
+        isCancelled: false,
+        write: () => true,
+        cancel,
+      });
+      streams.push(stream);
+      return { duplexStream: () => stream, close: ignore };
+    };
+    sender = new SnapshotSender({
+      peerId: 2,
+      address: () => address,
+      hello: helloOf,
+      onHello: ignore,
+      onRemoved: ignore,
+      onSent: (ok) => outcomes.push(ok),
+      clock,
+      wire: { channel } as unknown as Transport,
+      random: new SeededRandom(1),
+      observe: ignore,
+    });
+    sender.send(message(bytesOf(100)));
+    await clock.elapse(1);
+  });
+  afterEach(() => sender.close());
+
+  it('continues at the new address of a peer that has moved', async () => {
+    reply(HELLO);
+    address = 'new:1';
+    sender.redial();
+    await expectSuccessOnSecondStream();
+    expect(streams.map((stream) => stream.address)).to.deep.equal(['old:1', 'new:1']);
+  });
+
+  it('reconnects if the peer is silent for five seconds', async () => {
+    reply(HELLO, progress(0n, false));
+    await clock.elapse(4_999);
+    expect(streams[0]?.isCancelled).to.equal(false);
+    await expectSuccessOnSecondStream();
+  });
+
+  for (const [what, answers] of [
+    ['reports more bytes than the snapshot has', [HELLO, progress(101n, false)]],
+    ['reports completion too early', [HELLO, progress(50n, true)]],
+    ['reports fewer bytes than before', [HELLO, progress(50n, false), progress(40n, false)]],
+    ['replies without a hello', [progress(100n, true)]],
+    ['sends an unknown reply', [HELLO, undefined]],
+  ] as const) {
+    it(`reconnects if the peer ${what}`, async () => {
+      reply(...answers);
+      await expectSuccessOnSecondStream();
+    });
+  }
 });

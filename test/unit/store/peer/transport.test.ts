@@ -397,4 +397,22 @@ describe('peer transport', () => {
       expect(one.transport.counts.dropped.unknownPeer).to.equal(1);
     });
   });
+
+  it('drops and reports the messages of one turn beyond 4,096', async () => {
+    const [one, two] = await fixture.pair();
+    for (let count = 0; count < 4_097; count++) one.transport.send(heartbeat(1, 2));
+    await untilTrue(() => two.received.length >= 4_096);
+    expect(one.eventsOf('peerDropped').map(({ why, count }) => [why, count])).to.deep.equal([['full', 1]]);
+  });
+
+  it('does not connect to a peer that answers with another data directory than the known one', async () => {
+    const [one, two] = [fixture.peer(1, [1, 2]), fixture.peer(2, [1, 2])];
+    one.dials(2, await two.listen());
+    one.transport.start();
+    // The hello is already on its way without a directory, so only the dialing side can notice.
+    one.knows(2, { nodeUuid: uuidOf(9) });
+    await untilTrue(() => one.eventsOf('peerRefused').length > 0);
+    expect(one.eventsOf('peerRefused')[0]).to.include({ nodeId: 2, reason: 'wrongUuid' });
+    expect(one.transport.isConnected(2)).to.equal(false);
+  });
 });

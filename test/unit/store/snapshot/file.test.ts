@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { systemRandom } from '../../../../src/base/random.js';
@@ -51,6 +51,13 @@ describe('a snapshot file', () => {
     }
     for (const length of [0, 7, 8, 15, 47, 48, whole.length - 33, whole.length - 1])
       await expectRefusal(whole.subarray(0, length), `cut to ${length}`);
+  });
+
+  it('is refused without being read if it is missing or larger than any snapshot', async () => {
+    expect(await failureOf(readSnapshotFile(file))).to.include(`there is no file ${file}`);
+    writeFileSync(file, '');
+    truncateSync(file, 2 ** 32);
+    expect(await failureOf(readSnapshotFile(file))).to.include('has 4294967296 bytes, a snapshot has at most');
   });
 
   it('of another format is told from a damaged one', async () => {

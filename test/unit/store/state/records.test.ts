@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { UnknownLevelError } from '../../../../src/model/cluster-level.js';
 import { toSectionId } from '../../../../src/model/ids.js';
-import { LevelRecord, SectionBlock, SectionRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
+import { AllocRecord, LevelRecord, SectionBlock, SectionRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../../../harness/fixtures/store.js';
@@ -61,6 +61,15 @@ describe('records of the state', () => {
       'a section in epoch 0 has',
     ],
     ['an AllocSvr has no proper name', (records) => records.set('alloc/a1', new Uint8Array()), 'cannot be read'],
+    [
+      'an AllocSvr is in an unknown state',
+      (records) =>
+        records.set(
+          'alloc/a1',
+          AllocRecord.encode({ ...AllocRecord.decode(records.get('alloc/a1')!), state: 'asleep' }).finish(),
+        ),
+      "unknown state 'asleep'",
+    ],
   ];
   for (const [name, damage, why] of rows) {
     it(`are not believed when ${name}`, () => {

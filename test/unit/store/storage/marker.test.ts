@@ -2,7 +2,7 @@ import { appendFile, open, truncate, writeFile } from 'node:fs/promises';
 import { expect } from 'chai';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { type Mark, Marker } from '../../../../src/store/storage/marker.js';
-import { rewrite, TestFolder } from './disk.js';
+import { errorOf, rewrite, TestFolder } from './disk.js';
 
 const HASH = Uint8Array.from({ length: 16 }, (_, at) => at);
 const SLOT_BYTES = 512;
@@ -105,6 +105,17 @@ describe('marker', () => {
     const marker = await Marker.create(path);
     await marker.close();
     await marker.close();
+  });
+
+  it('closes its file and passes the error on if the first write or read fails', async () => {
+    const error = new Error('EIO');
+    const fail = () => Promise.reject(error);
+    let closeCount = 0;
+    const file = { read: fail, write: fail, datasync: fail, close: async () => void (closeCount += 1) };
+    const disk = { openFile: () => Promise.resolve(file) };
+    expect(await errorOf(Marker.create(path, undefined, disk))).to.equal(error);
+    expect(await errorOf(Marker.open(path, disk))).to.equal(error);
+    expect(closeCount).to.equal(2);
   });
 });
 

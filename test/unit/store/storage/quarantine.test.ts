@@ -1,4 +1,6 @@
+import fs from 'node:fs';
 import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
 import { basename } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
@@ -50,6 +52,33 @@ describe('quarantine', () => {
     expect(await readQuarantine(path)).to.equal(undefined);
     writeQuarantine(path, NOTE);
     expect(await readQuarantine(path)).to.deep.equal(NOTE);
+  });
+
+  it('keeps the identity and the first reason on a file system without hard links', async () => {
+    const [{ linkSync }, { link }] = [fs, fs.promises];
+    const refuse = (): never => {
+      throw Object.assign(new Error('operation not permitted'), { code: 'EPERM' });
+    };
+    fs.linkSync = refuse;
+    fs.promises.link = async () => refuse();
+    syncBuiltinESMExports();
+    try {
+      const other = folder.in('other');
+      const { identity } = await openDataDir(other, NODE);
+      writeQuarantine(other, NOTE);
+      writeQuarantine(other, { reason: 'something else', sinceUnixMs: 5 });
+      expect(await findIdentity(other)).to.include(identity);
+      expect(await readQuarantine(other)).to.deep.equal(NOTE);
+    } finally {
+      fs.linkSync = linkSync;
+      fs.promises.link = link;
+      syncBuiltinESMExports();
+    }
+  });
+
+  it('shows no identity if the identity file is corrupt', async () => {
+    await writeFile(`${path}/identity.json`, '{"half":');
+    expect(await findIdentity(path)).to.equal(undefined);
   });
 
   it('lasts when its note cannot be read', async () => {
