@@ -1,13 +1,25 @@
-import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
 import { type Command, run } from '../../harness/processes/run.js';
-import { EXAMPLES, FETCH_LIMIT_MS, HERE, installOnce, type Language, LIBRARIES, WORK } from './language.js';
+import { projectRoot } from '../../harness/project-root.js';
+import {
+  type Application,
+  EXAMPLES,
+  FETCH_LIMIT_MS,
+  HERE,
+  installOnce,
+  type Language,
+  LIBRARIES,
+  WORK,
+} from './language.js';
 
 /** These programs are short-lived, so a quick start counts for more than fast code. */
 export const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];
 const MAVEN_ENV = { MAVEN_OPTS: `${process.env['MAVEN_OPTS'] ?? ''} ${QUICK_JVM.join(' ')}` };
-const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+export const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+const MAVEN_LIMIT_MS = 600_000;
 const JAVA_VERSION_MIN = 17;
+const PROJECTS = join(WORK, 'maven');
 
 export function java(): Language {
   const folder = join(WORK, 'java');
@@ -16,7 +28,12 @@ export function java(): Language {
     join(HERE, 'java'),
     join(EXAMPLES, 'java/src/main/java'),
     join(LIBRARIES, 'java/src/main/java/seqsvr'),
-  ].flatMap((from) => readdirSync(from).flatMap((name) => (name.endsWith('.java') ? [join(from, name)] : [])));
+  ].flatMap(sourcesIn);
+  const builtElsewhere = [
+    join(LIBRARIES, 'java/src/test'),
+    join(EXAMPLES, 'spring-boot/src'),
+    join(projectRoot, 'test/compat'),
+  ].flatMap(sourcesIn);
   const argumentFile = join(folder, 'class-path-arguments');
   const classPath = `@${argumentFile}`;
   const main = (...args: string[]): Command => ['java', ...QUICK_JVM, classPath, ...args];
@@ -51,7 +68,14 @@ export function java(): Language {
         (name) => `--add-exports=jdk.compiler/com.sun.tools.javac.${name}=ALL-UNNAMED`,
       );
       await run(
-        main(...exports, 'com.google.googlejavaformat.java.Main', '--dry-run', '--set-exit-if-changed', ...sources),
+        main(
+          ...exports,
+          'com.google.googlejavaformat.java.Main',
+          '--dry-run',
+          '--set-exit-if-changed',
+          ...sources,
+          ...builtElsewhere,
+        ),
       );
     },
     drivers: {
@@ -67,16 +91,44 @@ export function java(): Language {
     library: main('LibraryDriver'),
     example: main('Inbox'),
     documentedExample: async () => {
-      // Maven builds beside the sources, so it gets copies.
-      cpSync(join(LIBRARIES, 'java'), join(folder, 'library'), { recursive: true });
-      await run(['mvn', '-B', '-q', '-f', join(folder, 'library', 'pom.xml'), 'install'], {
-        env: MAVEN_ENV,
-        limitMs: FETCH_LIMIT_MS,
-      });
-      cpSync(join(EXAMPLES, 'java'), join(folder, 'example'), { recursive: true });
-      return ['mvn', '-B', '-q', '-f', join(folder, 'example', 'pom.xml'), 'compile', 'exec:java'];
+      await installLibrary();
+      return ['mvn', '-B', '-q', '-f', copyProject(join(EXAMPLES, 'java'), 'example'), 'compile', 'exec:java'];
     },
+    applications: [springBoot()],
   };
+}
+
+/** Returns a fresh copy of a project, because Maven builds beside the sources. */
+export function copyProject(from: string, name: string): string {
+  const copy = join(PROJECTS, name);
+  rmSync(copy, { recursive: true, force: true });
+  cpSync(from, copy, { recursive: true, filter: (path) => basename(path) !== 'target' });
+  return copy;
+}
+
+export function maven(project: string, args: readonly string[]): Promise<string> {
+  return run(['mvn', '-B', '-q', '-f', project, ...args], { env: MAVEN_ENV, limitMs: MAVEN_LIMIT_MS });
+}
+
+function springBoot(): Application {
+  return {
+    name: 'Spring Boot',
+    stream: 'events',
+    build: async () => {
+      await installLibrary();
+      await maven(copyProject(join(EXAMPLES, 'spring-boot'), 'spring-boot'), ['package']);
+    },
+    launch: async () => ['java', ...QUICK_JVM, '-jar', join(PROJECTS, 'spring-boot/target/spring-inbox-0.jar')],
+  };
+}
+
+async function installLibrary(): Promise<void> {
+  await maven(copyProject(join(LIBRARIES, 'java'), 'library'), ['install', '-Dmaven.test.skip']);
+}
+
+function sourcesIn(folder: string): string[] {
+  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' });
+  return names.filter((name) => name.endsWith('.java')).map((name) => join(folder, name));
 }
 
 function javaOf(lines: readonly string[]): string {

@@ -1,20 +1,22 @@
 package seqsvr;
 
 import static java.lang.System.Logger.Level.WARNING;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static seqsvr.SeqClient.LOG;
 
-import io.lettuce.core.RedisCommandExecutionException;
+import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisFuture;
 import io.lettuce.core.pubsub.RedisPubSubAdapter;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
+import java.io.Serializable;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.function.Consumer;
@@ -23,6 +25,13 @@ import java.util.function.Consumer;
 public final class Follower implements AutoCloseable {
   private static final long TICK_MS = 1_000;
   private static final long SILENCE_MAX_MS = 5_000;
+  private static final int NAME_MAX_BYTES = 512;
+
+  /** Keeps a SUBSCRIBE below the gateway's limit of 1 MiB for a command. */
+  private static final int CHANNELS_PER_COMMAND_MAX = 1_000;
+
+  /** No reconnect cures these errors. */
+  private static final Set<String> ACCESS_CODES = Set.of("UNAUTHENTICATED", "PERMISSION_DENIED");
 
   /**
    * Read the records in (after, showUpTo] from your primary, and save upTo as the cursor. The two
@@ -30,49 +39,69 @@ public final class Follower implements AutoCloseable {
    */
   public record Range(long after, long upTo, long showUpTo) {}
 
-  /** Reads a range. If it throws, the range comes again after a second. */
+  /**
+   * Reads a range before it returns. If it throws, the range comes again after a second. It is
+   * Serializable for the same reason as {@link SeqClient.Store}.
+   */
   @FunctionalInterface
-  public interface Read {
+  public interface Read extends Serializable {
     void read(Range range) throws Exception;
   }
 
   /** A cursor is above its counter, so its reader would skip new records. Start it from 0. */
-  public static final class CursorAheadException extends RuntimeException {
+  public static final class CursorAheadException extends RuntimeException implements SeqError {
     private static final long serialVersionUID = 1;
 
     CursorAheadException(Throwable cause) {
       super(cause.getMessage(), cause);
+    }
+
+    @Override
+    public String code() {
+      return "OUT_OF_RANGE";
     }
   }
 
   private static final class Channel {
     final Set<Reader> readers = new HashSet<>();
     Range state;
+
+    void fail(RuntimeException error) {
+      for (Reader reader : List.copyOf(readers)) reader.fail(error);
+    }
   }
 
   private final SeqClient client;
-  private final Executor workers;
+  private final Dispatcher dispatcher;
 
   /** Its only thread owns the fields below, and the scheduling of every Reader. */
   private final ScheduledThreadPoolExecutor loop =
       new ScheduledThreadPoolExecutor(
-          1, Executors.defaultThreadFactory(), new ThreadPoolExecutor.DiscardPolicy());
+          1, task -> new Thread(task, "seqsvr-follower"), new ThreadPoolExecutor.DiscardPolicy());
 
   private final Map<String, Channel> channels = new HashMap<>();
-  private StatefulRedisPubSubConnection<String, String> connection;
-  private volatile long heardAtNs;
+  private Connection<StatefulRedisPubSubConnection<String, String>> connection;
 
-  /** {@code workers} runs the callbacks, one at a time for each reader. */
+  /** Until then, an attempt to connect that has not ended is the only one. */
+  private Deadline nextConnect = Deadline.inMs(0);
+
+  private volatile Deadline silenceEnd;
+  private volatile boolean isFollowerClosed;
+
+  /** {@code workers} runs the callbacks, one at a time for each reader. It may be bounded. */
   public Follower(SeqClient client, Executor workers) {
     this.client = client;
-    this.workers = workers;
-    loop.scheduleWithFixedDelay(this::tick, 0, TICK_MS, MILLISECONDS);
+    this.dispatcher = new Dispatcher(Objects.requireNonNull(workers, "workers must not be null"));
+    loop.scheduleWithFixedDelay(() -> guard(this::tick), 0, TICK_MS, MILLISECONDS);
   }
 
   /**
    * Calls {@code read} with adjacent ranges from {@code cursor} on. A new device starts at 0.
-   * {@code onError} gets CursorAheadException, or IllegalArgumentException for an invalid counter;
-   * the reader is then closed.
+   * {@code onError} gets CursorAheadException, IllegalArgumentException for an invalid counter, or
+   * a RedisException if access is denied or if the follower, its workers or its Redis client were
+   * shut down. The reader is then closed.
+   *
+   * @throws IllegalArgumentException if {@code read} drops a future instead of waiting for it
    */
   public Reader add(Counter counter, long cursor, Read read, Consumer<RuntimeException> onError) {
     return new Reader(counter, cursor, false, read, onError).start();
@@ -86,57 +115,126 @@ public final class Follower implements AutoCloseable {
 
   /** Ends all readers, and leaves the client and the workers open. */
   @Override
-  public void close() {
+  public synchronized void close() {
+    isFollowerClosed = true;
+    dispatcher.close();
     loop.execute(
         () -> {
           loop.shutdownNow();
-          if (connection != null) connection.closeAsync();
+          if (connection != null) connection.close();
         });
   }
 
-  private void tick() {
+  /** Queues a step before that of close(). Returns false if the follower is already closed. */
+  private synchronized boolean post(Runnable step) {
+    if (!isFollowerClosed) loop.execute(() -> guard(step));
+    return !isFollowerClosed;
+  }
+
+  /**
+   * The loop would hide an exception, and never tick again. A new connection restores all state.
+   */
+  private void guard(Runnable step) {
     try {
-      if (connection != null && SeqClient.msSince(heardAtNs) > SILENCE_MAX_MS)
-        drop(connection, "no answer for " + SILENCE_MAX_MS + " ms");
-      if (connection == null) connect();
-      expect(connection.async().ping());
-    } catch (RuntimeException error) {
-      LOG.log(WARNING, "the follower cannot connect: " + error);
+      step.run();
+    } catch (RuntimeException | Error error) {
+      drop(error);
     }
   }
 
+  private void tick() {
+    if (dispatcher.isShutDown()) failAll(closed("the follower's executor was shut down", null));
+    if (connection != null && connection.isClosed()) drop("the connection was lost");
+    if (connection != null && silenceEnd.hasPassed())
+      drop("no answer for " + SILENCE_MAX_MS + " ms");
+    if (connection != null) expect(connection.redis.async().ping());
+    else if (nextConnect.hasPassed()) connect();
+  }
+
   private void connect() {
-    connection = client.redis.connectPubSub();
-    heardAtNs = System.nanoTime();
-    connection.addListener(
+    nextConnect = Deadline.inMs(SILENCE_MAX_MS);
+    client
+        .gateway
+        .connectPubSub()
+        .whenComplete(
+            (opened, error) -> {
+              if (error != null) post(() -> onConnectFailed(error));
+              else if (!post(() -> adopt(opened))) opened.close();
+            });
+  }
+
+  private void onConnectFailed(Throwable error) {
+    if (connection != null) return;
+    nextConnect = Deadline.inMs(0);
+    LOG.log(WARNING, "the follower cannot connect: " + error);
+    if (error.getCause() instanceof IllegalStateException cause)
+      failAll(closed("the Redis client cannot be used: " + cause.getMessage(), cause));
+    else failAllIfDenied(error);
+  }
+
+  private void adopt(Connection<StatefulRedisPubSubConnection<String, String>> opened) {
+    if (connection != null) {
+      opened.close();
+      return;
+    }
+    connection = opened;
+    nextConnect = Deadline.inMs(0);
+    noteAnswer();
+    opened.redis.addListener(
         new RedisPubSubAdapter<String, String>() {
           @Override
           public void message(String name, String text) {
-            heardAtNs = System.nanoTime();
-            loop.execute(() -> receive(name, text));
+            noteAnswer();
+            post(() -> receive(name, text));
           }
         });
-    subscribe(channels.keySet().toArray(String[]::new));
+    List<String> names = List.copyOf(channels.keySet());
+    for (int at = 0; at < names.size(); at += CHANNELS_PER_COMMAND_MAX) {
+      int end = Math.min(names.size(), at + CHANNELS_PER_COMMAND_MAX);
+      subscribe(names.subList(at, end).toArray(String[]::new));
+    }
+  }
+
+  private void noteAnswer() {
+    silenceEnd = Deadline.inMs(SILENCE_MAX_MS);
   }
 
   private void subscribe(String... names) {
-    if (connection != null && names.length > 0) expect(connection.async().subscribe(names));
+    if (connection != null) expect(connection.redis.async().subscribe(names));
   }
 
   private void expect(RedisFuture<?> reply) {
     var asked = connection;
     reply.whenComplete(
         (value, error) -> {
-          if (error == null) heardAtNs = System.nanoTime();
-          else loop.execute(() -> drop(asked, error));
+          if (error == null) noteAnswer();
+          else post(() -> onCommandFailed(asked, error));
         });
   }
 
-  private void drop(StatefulRedisPubSubConnection<String, String> failed, Object cause) {
-    if (failed != connection) return;
+  private void onCommandFailed(Connection<?> asked, Throwable error) {
+    if (asked != connection) return;
+    drop(error);
+    failAllIfDenied(error);
+  }
+
+  private void drop(Object cause) {
     LOG.log(WARNING, "the follower connects again: " + cause);
+    if (connection != null) connection.close();
     connection = null;
-    failed.closeAsync();
+  }
+
+  private void failAllIfDenied(Throwable cause) {
+    RedisException error = Errors.of(cause);
+    if (ACCESS_CODES.contains(SeqError.codeOf(error))) failAll(error);
+  }
+
+  private void failAll(RuntimeException error) {
+    for (Channel channel : List.copyOf(channels.values())) channel.fail(error);
+  }
+
+  private static RedisException closed(String message, Throwable cause) {
+    return new Errors.Failed("CLOSED", message, cause);
   }
 
   private void receive(String name, String text) {
@@ -146,22 +244,23 @@ public final class Follower implements AutoCloseable {
     if (!words[0].equals("error")) {
       channel.state = new Range(0, Long.parseLong(words[0]), Long.parseLong(words[1]));
       channel.readers.forEach(Reader::wake); // An equal message is news to an early reader.
-    } else if (words[1].equals("UNAVAILABLE")) {
-      LOG.log(WARNING, name + " waits for its owner: " + text);
-    } else if (words[1].equals("RESOURCE_EXHAUSTED")) {
-      LOG.log(WARNING, name + " waits for room: " + text);
-      Runnable again =
-          () -> {
-            if (channels.get(name) == channel) subscribe(name);
-          };
-      loop.schedule(again, TICK_MS, MILLISECONDS);
-    } else {
-      var error = new IllegalArgumentException(name + ": " + text);
-      for (Reader reader : List.copyOf(channel.readers)) {
-        reader.leave();
-        workers.execute(() -> reader.onError.accept(error));
-      }
+      return;
     }
+    switch (words[1]) {
+      case "UNAVAILABLE" -> LOG.log(WARNING, name + " waits for its owner: " + text);
+      case "RESOURCE_EXHAUSTED", "TIMEOUT", "CLOSED" -> {
+        LOG.log(WARNING, name + " will be subscribed again: " + text);
+        afterTick(
+            () -> {
+              if (channels.get(name) == channel) subscribe(name);
+            });
+      }
+      default -> channel.fail(new Errors.Invalid(words[1], name + ": " + text, null));
+    }
+  }
+
+  private void afterTick(Runnable step) {
+    loop.schedule(() -> guard(step), TICK_MS, MILLISECONDS);
   }
 
   /** One device's place in one counter. */
@@ -175,6 +274,7 @@ public final class Follower implements AutoCloseable {
     private boolean isChecked;
     private boolean isDue;
     private boolean isRunning;
+    private RuntimeException failure;
     private volatile boolean isClosed;
 
     private Reader(
@@ -183,6 +283,7 @@ public final class Follower implements AutoCloseable {
         boolean isEarly,
         Read read,
         Consumer<RuntimeException> onError) {
+      Callbacks.requireBlocking(read);
       this.counter = counter;
       // An early channel also tells the stable number, and bounds a cursor at once.
       this.name = "early:" + counter.kind() + ":" + counter.name();
@@ -196,17 +297,36 @@ public final class Follower implements AutoCloseable {
     @Override
     public void close() {
       isClosed = true;
-      loop.execute(this::leave);
+      post(this::leave);
     }
 
     private Reader start() {
-      loop.execute(
-          () -> {
-            if (!channels.containsKey(name)) subscribe(name);
-            channels.computeIfAbsent(name, key -> new Channel()).readers.add(this);
-            wake();
-          });
+      if (!post(this::join)) onError.accept(closed("the follower is closed", null));
       return this;
+    }
+
+    private void join() {
+      // A huge name would end the shared connection. A malformed one would return in another form.
+      String text = counter.name();
+      if (text == null
+          || text.getBytes(UTF_8).length > NAME_MAX_BYTES
+          || !UTF_8.newEncoder().canEncode(text)) {
+        String rule = "INVALID_ARGUMENT: a name must be 1 to %d bytes of valid UTF-8, got %.40s";
+        fail(Errors.invalid(rule.formatted(NAME_MAX_BYTES, text)));
+        return;
+      }
+      Channel channel = channels.computeIfAbsent(name, key -> new Channel());
+      channel.readers.add(this);
+      if (channel.readers.size() == 1) subscribe(name);
+      wake();
+    }
+
+    /** Ends the reader. It gets the error after the read that may be running. */
+    private void fail(RuntimeException error) {
+      if (isClosed) return;
+      failure = error;
+      if (!isRunning) finish(false);
+      leave();
     }
 
     private void leave() {
@@ -214,7 +334,7 @@ public final class Follower implements AutoCloseable {
       Channel channel = channels.get(name);
       if (channel == null || !channel.readers.remove(this) || !channel.readers.isEmpty()) return;
       channels.remove(name);
-      if (connection != null) expect(connection.async().unsubscribe(name));
+      if (connection != null) expect(connection.redis.async().unsubscribe(name));
     }
 
     private void wake() {
@@ -222,34 +342,34 @@ public final class Follower implements AutoCloseable {
       isDue = isRunning;
       if (isRunning || state == null) return;
       isRunning = true;
-      workers.execute(() -> work(state));
+      dispatcher.run(() -> work(state));
     }
 
     private void work(Range state) {
       try {
-        if (!isClosed && (isChecked || isCursorValid(state))) readUpTo(state);
-        loop.execute(() -> finish(isDue));
-      } catch (Exception error) {
+        boolean isActive = !isClosed && !isFollowerClosed && !dispatcher.isShutDown();
+        if (isActive && (isChecked || isCursorValid(state))) readUpTo(state);
+        post(() -> finish(isDue));
+      } catch (Throwable error) {
+        afterTick(() -> finish(true));
         LOG.log(WARNING, "a read of " + counter.name() + " failed, and is repeated", error);
-        loop.schedule(() -> finish(true), TICK_MS, MILLISECONDS);
       }
     }
 
     private void finish(boolean hasMore) {
       isRunning = false;
-      if (hasMore) wake();
+      if (failure != null) dispatcher.run(() -> onError.accept(failure));
+      else if (hasMore) wake();
     }
 
     /** The gateway may lag, so only the owner can reject the cursor. */
     private boolean isCursorValid(Range state) {
       try {
-        var words = List.of(counter.kind(), counter.name(), Long.toString(cursor));
-        if (cursor > state.showUpTo()) client.send("SEQ.STABLE", words);
+        if (cursor > state.showUpTo()) client.askStable(counter, cursor, client.deadline(), 0);
         isChecked = true;
-      } catch (RedisCommandExecutionException error) {
-        if (!error.getMessage().contains("OUT_OF_RANGE")) throw error;
-        close();
-        onError.accept(new CursorAheadException(error));
+      } catch (CursorAheadException | RedisException error) {
+        if (error instanceof RedisException failed && Errors.isTransient(failed)) throw error;
+        post(() -> fail(error));
       }
       return isChecked;
     }

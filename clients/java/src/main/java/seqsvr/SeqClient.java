@@ -1,37 +1,24 @@
 package seqsvr;
 
-import static java.lang.System.Logger.Level.WARNING;
-import static java.nio.charset.StandardCharsets.UTF_8;
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import io.lettuce.core.RedisClient;
-import io.lettuce.core.RedisCommandExecutionException;
-import io.lettuce.core.RedisException;
-import io.lettuce.core.api.StatefulRedisConnection;
-import io.lettuce.core.codec.StringCodec;
-import io.lettuce.core.output.NestedMultiOutput;
-import io.lettuce.core.protocol.CommandArgs;
+import java.io.Serializable;
+import java.time.Duration;
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
-import java.util.UUID;
-import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
-import java.util.concurrent.LinkedBlockingQueue;
+import seqsvr.Connection.Command;
 
 /**
  * Takes numbers and writes records through seqsvr's Redis port. It is safe for many threads, and
- * resends a command for up to 30 s while no gateway answers. It then throws RedisException.
+ * resends a command until its timeout while no gateway answers. A failed command throws a
+ * RedisException, whose code {@link SeqError#codeOf} returns.
  */
 public final class SeqClient implements AutoCloseable {
   static final System.Logger LOG = System.getLogger("seqsvr");
-  private static final long RESEND_EVERY_MS = 200;
-  private static final long RESEND_FOR_MS = 30_000;
-  private static final long REPLY_MAX_MS = 6_000;
-  private static final int ROUNDS_MAX = 5;
-  private static final int IDLE_CONNECTIONS_MAX = 64;
+  private static final long DEFAULT_TIMEOUT_MS = 30_000;
+  private static final Duration TIMEOUT_MAX = Duration.ofDays(1);
+  private static final Duration STABLE_WAIT_MAX = Duration.ofSeconds(60);
 
   /** Throw it in a Store only after your ROLLBACK has succeeded, and never for a failed COMMIT. */
   public static final class RolledBack extends RuntimeException {
@@ -42,45 +29,129 @@ public final class SeqClient implements AutoCloseable {
     }
   }
 
-  /** A record is committed, but readers may have passed it. Write it again. */
-  public static final class LateException extends RuntimeException {
+  /** A record may be committed, but readers may have passed it. Write it again. */
+  public static final class LateException extends RuntimeException implements SeqError {
     private static final long serialVersionUID = 1;
 
     LateException(String message, Throwable cause) {
       super(message, cause);
     }
+
+    @Override
+    public String code() {
+      return "TIMEOUT";
+    }
   }
 
   /**
-   * Stores a record under its numbers, and returns only after the commit. If it was late, it runs
-   * again with higher numbers, so it must upsert by the record's id and KEEP THE HIGHER NUMBER.
+   * Stores a record under its numbers, and either commits it or leaves it in the thread's Spring
+   * transaction. If it was late, it runs again with higher numbers, so it must upsert by the
+   * record's id and KEEP THE HIGHER NUMBER.
+   *
+   * <p>A store is never serialized. Being Serializable lets the client recognize and reject a
+   * lambda that only starts its work, such as one that drops a future.
    */
   @FunctionalInterface
-  public interface Store<Seqs, Failure extends Exception> {
+  public interface Store<Seqs, Failure extends Exception> extends Serializable {
     void store(Seqs seqs) throws Failure;
   }
 
-  final RedisClient redis;
+  /** Consecutive numbers, including {@code first} and {@code last}. */
+  public record SeqRange(long first, long last) {}
 
-  /** Each call has a connection to itself, because a slow reply would delay those behind it. */
-  private final BlockingQueue<StatefulRedisConnection<String, String>> idle =
-      new LinkedBlockingQueue<>(IDLE_CONNECTIONS_MAX);
+  final Gateway gateway;
+  final Clock clock;
+  final WriteLimiter limiter;
+  final boolean isIndependent;
+  private final long timeoutMs;
 
   /** {@code redis} must have been created with the address of the port. */
   public SeqClient(RedisClient redis) {
-    this.redis = redis;
+    this(redis, Clock.SYSTEM);
+  }
+
+  SeqClient(RedisClient redis, Clock clock) {
+    this.gateway = new Gateway(redis);
+    this.clock = clock;
+    this.limiter = new WriteLimiter(clock);
+    this.isIndependent = false;
+    this.timeoutMs = DEFAULT_TIMEOUT_MS;
+  }
+
+  private SeqClient(SeqClient shared, long timeoutMs, boolean isIndependent) {
+    this.gateway = shared.gateway;
+    this.clock = shared.clock;
+    this.limiter = shared.limiter;
+    this.isIndependent = isIndependent;
+    this.timeoutMs = timeoutMs;
+  }
+
+  /**
+   * Returns a client on the same connections with another timeout, from 1 ms to one day. The
+   * default is 30 s. It covers connecting and all resends of one command, whatever Lettuce's
+   * settings. A write has it once to reserve and once to settle; it does not limit the store.
+   */
+  public SeqClient withTimeout(Duration timeout) {
+    long ms = toMs("timeout", timeout, Duration.ofMillis(1), TIMEOUT_MAX);
+    return new SeqClient(this, ms, isIndependent);
+  }
+
+  /**
+   * Returns a client on the same connections whose writes do not wait for an open Spring
+   * transaction. Use it only for a store that commits by itself, such as with REQUIRES_NEW.
+   */
+  public SeqClient independent() {
+    return new SeqClient(this, timeoutMs, true);
   }
 
   /** Returns a number above all earlier ones. Use write if the counter has readers. */
   public long next(Counter counter) {
-    List<?> reply = send("SEQ.NEXT", List.of(counter.kind(), counter.name()));
-    return Long.parseLong((String) reply.get(0));
+    return number(Command.NEXT, counter);
+  }
+
+  /** Returns 1 to 1,000,000 consecutive numbers above all earlier ones. */
+  public SeqRange nextRange(Counter counter, int count) {
+    long last = number(Command.NEXT, counter, "COUNT", Integer.toString(count));
+    return new SeqRange(last - count + 1, last);
+  }
+
+  /** Advances a counter to at least {@code to}, by at most 2^40 by default. Returns its value. */
+  public long advance(Counter counter, long to) {
+    return number(Command.ADVANCE, counter, Long.toString(to));
+  }
+
+  /**
+   * Returns how far a reader at the cursor {@code after} may read, or {@code after} while no higher
+   * number is known to be stable. Call it FIRST, then read (after, result] from your primary in a
+   * new snapshot, and save the result as the cursor.
+   *
+   * @throws Follower.CursorAheadException if the cursor is above the counter
+   */
+  public long stable(Counter counter, long after) {
+    return stable(counter, after, Duration.ZERO);
+  }
+
+  /**
+   * Does {@link #stable(Counter, long)}, but waits for a number above {@code after}. The wait is 0
+   * to 60 s, and is added to the timeout.
+   */
+  public long stable(Counter counter, long after, Duration wait) {
+    long waitMs = toMs("wait", wait, Duration.ZERO, STABLE_WAIT_MAX);
+    if (after < 0) throw Errors.invalid("a cursor must be at least 0, got " + after);
+    Deadline waitEnd = Deadline.inMs(waitMs);
+    Deadline deadline = Deadline.inMs(waitMs + timeoutMs);
+    return Gateway.retry(
+        deadline,
+        () -> askStable(counter, after, deadline, NANOSECONDS.toMillis(waitEnd.leftNs())));
   }
 
   /** Does {@link #writeMany} for one counter. */
   public <Failure extends Exception> long write(Counter counter, Store<Long, Failure> store)
       throws Failure, InterruptedException {
-    return this.<Failure>writeMany(List.of(counter), seqs -> store.store(seqs.get(0))).get(0);
+    Callbacks.requireBlocking(store);
+    return new Write<Failure>(this, List.of(counter), seqs -> store.store(seqs.get(0)))
+        .run()
+        .get(0);
   }
 
   /**
@@ -88,125 +159,71 @@ public final class SeqClient implements AutoCloseable {
    * frees the numbers. After any other error, the record may exist without reaching readers: write
    * it again. The reservation is settled or cancelled even if the thread is interrupted.
    *
+   * <p>Inside a Spring transaction, the reservation is settled after the commit, which throws a
+   * LateException if it comes too late. The store never runs after this method has returned.
+   *
+   * <p>While the database is slow, a write may wait 5 s and then fail with RESOURCE_EXHAUSTED
+   * before anything is stored. A late record waits up to 10 minutes to be stored again.
+   *
+   * @throws IllegalArgumentException if the store only starts its work, and does not wait for it
    * @throws InterruptedException if the thread was interrupted before the record was stored
    */
   public <Failure extends Exception> List<Long> writeMany(
       List<Counter> counters, Store<List<Long>, Failure> store)
       throws Failure, InterruptedException {
-    if (counters.stream().map(Counter::kind).distinct().count() != 1)
-      throw new IllegalArgumentException("a write needs only keys or only uids, got " + counters);
-    String kind = counters.get(0).kind();
-    List<String> names = counters.stream().map(Counter::name).toList();
-    Map<String, Long> seqs = new HashMap<>();
-    Store<Map<String, Long>, Failure> storeAll =
-        taken -> {
-          seqs.putAll(taken);
-          store.store(names.stream().map(seqs::get).toList());
-        };
-    List<String> late = writeOnce(kind, names, storeAll);
-    for (int round = 1; !late.isEmpty(); round++) {
-      if (round == ROUNDS_MAX) throw new LateException(late + " was late five times", null);
-      try {
-        late = writeOnce(kind, late, storeAll);
-      } catch (Exception error) {
-        if (error instanceof InterruptedException) Thread.currentThread().interrupt();
-        // RolledBack would deny the commit of the first round.
-        throw new LateException(late + " was late, and storing it again failed", error);
-      }
-    }
-    return names.stream().map(seqs::get).toList();
+    Callbacks.requireBlocking(store);
+    return new Write<>(this, groupOf(counters), store).run();
+  }
+
+  /** Does {@link #reserveMany} for one counter. */
+  public Reservation reserve(Counter counter) {
+    return reserveMany(List.of(counter));
+  }
+
+  /** Reserves a number for 1 to 1,000 keys, or as many uids. The caller settles or cancels it. */
+  public Reservation reserveMany(List<Counter> counters) {
+    return new ReserveCall(this, groupOf(counters), deadline()).run();
   }
 
   /** Closes the idle connections, and leaves the Redis client open. */
   @Override
   public void close() {
-    for (var connection = idle.poll(); connection != null; connection = idle.poll())
-      connection.closeAsync();
+    gateway.closeIdle();
   }
 
-  /** Reserves, stores and settles, and returns the names that were late. */
-  private <Failure extends Exception> List<String> writeOnce(
-      String kind, List<String> names, Store<Map<String, Long>, Failure> store)
-      throws Failure, InterruptedException {
-    long steadyNs = System.nanoTime(); // It stops while the machine is suspended.
-    long wallMs = System.currentTimeMillis();
-    // The id gives a resend the same numbers.
-    List<String> words = new ArrayList<>(List.of("ID", UUID.randomUUID().toString(), kind));
-    words.addAll(names);
-    List<?> reply = send("SEQ.RESERVE", words);
-    String ticket = (String) reply.get(0);
-    if (Thread.interrupted()) {
-      cancel(ticket);
-      throw new InterruptedException();
-    }
-    Map<String, Long> taken = new HashMap<>();
-    for (int at = 0; at < names.size(); at++)
-      taken.put(names.get(at), Long.parseLong((String) reply.get(1 + at)));
+  Deadline deadline() {
+    return Deadline.inMs(timeoutMs);
+  }
+
+  /** Makes one attempt of {@link #stable}. */
+  long askStable(Counter counter, long after, Deadline deadline, long blockMs) {
+    var words =
+        List.of(
+            "BLOCK", Long.toString(blockMs), counter.kind(), counter.name(), Long.toString(after));
     try {
-      // After any other error the record may still be committed, so the ticket must run out.
-      store.store(taken);
-    } catch (RolledBack error) {
-      cancel(ticket);
-      throw error;
-    }
-    long elapsedMs = 1 + Math.max(msSince(steadyNs), System.currentTimeMillis() - wallMs);
-    List<?> late = send("SEQ.SETTLE", List.of(ticket, Long.toString(elapsedMs)));
-    return late.stream().map(String.class::cast).toList();
-  }
-
-  private void cancel(String ticket) {
-    try {
-      send("SEQ.CANCEL", List.of(ticket));
-    } catch (RedisException error) {
-      LOG.log(WARNING, "a cancel failed, so readers wait for the write timeout", error);
+      List<?> rows = gateway.sendOnce(Command.STABLE, words, deadline, blockMs);
+      return rows.isEmpty() ? after : Long.parseLong((String) ((List<?>) rows.get(0)).get(1));
+    } catch (Errors.Refused error) {
+      throw error.code().equals("OUT_OF_RANGE") ? new Follower.CursorAheadException(error) : error;
     }
   }
 
-  /** Sends a command until it has a final answer. An interrupt waits until after that. */
-  List<?> send(String name, List<String> words) {
-    long startNs = System.nanoTime();
-    boolean isInterrupted = false;
-    try {
-      while (true) {
-        isInterrupted |= Thread.interrupted();
-        try {
-          return sendOnce(name, words);
-        } catch (RedisException error) {
-          if (!isTransient(error) || msSince(startNs) > RESEND_FOR_MS) throw error;
-          new CompletableFuture<>().completeOnTimeout(name, RESEND_EVERY_MS, MILLISECONDS).join();
-        }
-      }
-    } finally {
-      if (isInterrupted) Thread.currentThread().interrupt();
-    }
+  private long number(Command command, Counter counter, String... options) {
+    var words = new ArrayList<>(List.of(counter.kind(), counter.name()));
+    words.addAll(List.of(options));
+    return Long.parseLong((String) gateway.send(command, words, deadline()).get(0));
   }
 
-  private List<?> sendOnce(String name, List<String> words) {
-    var connection = idle.poll();
-    if (connection == null) connection = redis.connect();
-    var output = new NestedMultiOutput<>(StringCodec.UTF8);
-    var args = new CommandArgs<>(StringCodec.UTF8).addValues(words);
-    var reply = connection.async().dispatch(() -> name.getBytes(UTF_8), output, args);
-    try {
-      List<?> items = reply.toCompletableFuture().orTimeout(REPLY_MAX_MS, MILLISECONDS).join();
-      if (!idle.offer(connection)) connection.closeAsync();
-      return items;
-    } catch (CompletionException error) {
-      connection.closeAsync();
-      if (error.getCause() instanceof RedisException cause) throw cause;
-      // The other connections probably lead to the same silent gateway.
-      close();
-      throw new RedisException("no reply to " + name, error.getCause());
-    }
+  private static List<Counter> groupOf(List<Counter> counters) {
+    if (counters.stream().map(Counter::kind).distinct().count() != 1)
+      throw Errors.invalid("a write needs only keys or only uids, got " + counters);
+    return List.copyOf(counters);
   }
 
-  private static boolean isTransient(Throwable error) {
-    if (error instanceof RedisCommandExecutionException)
-      return error.getMessage().matches("(LOADING|TRYAGAIN) .*");
-    return error.getCause() == null || isTransient(error.getCause());
-  }
-
-  static long msSince(long startNs) {
-    return (System.nanoTime() - startNs) / 1_000_000;
+  private static long toMs(String name, Duration value, Duration min, Duration max) {
+    if (value == null || value.compareTo(min) < 0 || value.compareTo(max) > 0)
+      throw Errors.invalid(
+          "%s must be %d to %d ms, got %s".formatted(name, min.toMillis(), max.toMillis(), value));
+    return value.toMillis();
   }
 }

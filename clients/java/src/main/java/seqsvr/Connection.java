@@ -1,0 +1,66 @@
+package seqsvr;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.lettuce.core.RedisChannelHandler;
+import io.lettuce.core.RedisConnectionStateListener;
+import io.lettuce.core.api.StatefulRedisConnection;
+import io.lettuce.core.codec.StringCodec;
+import io.lettuce.core.output.NestedMultiOutput;
+import io.lettuce.core.protocol.CommandArgs;
+import io.lettuce.core.protocol.ProtocolKeyword;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/**
+ * A connection of Lettuce that ends with its socket. Left open, it would reconnect, replay commands
+ * after their deadlines, and subscribe again without reporting a failure.
+ */
+final class Connection<Redis extends StatefulRedisConnection<String, String>> {
+  @SuppressWarnings("deprecation") // Lettuce 6.4 and older call name(), which an enum provides.
+  enum Command implements ProtocolKeyword {
+    NEXT,
+    ADVANCE,
+    RESERVE,
+    SETTLE,
+    CANCEL,
+    STABLE;
+
+    @Override
+    public byte[] getBytes() {
+      return ("SEQ." + name()).getBytes(UTF_8);
+    }
+  }
+
+  final Redis redis;
+  private final AtomicBoolean isClosed = new AtomicBoolean();
+
+  Connection(Redis redis) {
+    this.redis = redis;
+    redis.addListener(
+        new RedisConnectionStateListener() {
+          @Override
+          public void onRedisDisconnected(RedisChannelHandler<?, ?> handler) {
+            if (handler.isClosed()) isClosed.set(true);
+            else close();
+          }
+        });
+    if (!redis.isOpen()) close();
+  }
+
+  CompletableFuture<List<Object>> send(Command command, List<String> words) {
+    var output = new NestedMultiOutput<>(StringCodec.UTF8);
+    var args = new CommandArgs<>(StringCodec.UTF8).addValues(words);
+    return redis.async().dispatch(command, output, args).toCompletableFuture();
+  }
+
+  boolean isClosed() {
+    return isClosed.get();
+  }
+
+  /** Closes the socket, and cancels the commands that have no reply yet. */
+  void close() {
+    if (!isClosed.getAndSet(true)) redis.closeAsync();
+  }
+}

@@ -1,0 +1,132 @@
+package seqsvr;
+
+import io.lettuce.core.RedisCommandExecutionException;
+import io.lettuce.core.RedisCommandTimeoutException;
+import io.lettuce.core.RedisConnectionException;
+import io.lettuce.core.RedisException;
+import io.lettuce.core.RedisLoadingException;
+import java.util.Set;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.TimeoutException;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** Adds a code to each of Lettuce's exceptions, and keeps the class by which callers catch it. */
+final class Errors {
+  private static final Pattern CODE = Pattern.compile("[A-Z]+ ([A-Z_]+):");
+  private static final Set<String> TRANSIENT_CODES =
+      Set.of("UNAVAILABLE", "TIMEOUT", "RESOURCE_EXHAUSTED");
+
+  private Errors() {}
+
+  static RedisException of(Throwable error) {
+    if (error instanceof CompletionException) return of(error.getCause());
+    if (error instanceof Error fatal) throw fatal;
+    if (error instanceof SeqError && error instanceof RedisException coded) return coded;
+    if (error instanceof TimeoutException || error instanceof RedisCommandTimeoutException)
+      return new Failed("TIMEOUT", "the gateway did not reply in time", error);
+    String code = codeOfReplyIn(error);
+    if (error instanceof RedisLoadingException) return new Loading(code, error.getMessage(), error);
+    if (error instanceof RedisCommandExecutionException)
+      return new Refused(code, error.getMessage(), error);
+    if (error instanceof RedisConnectionException)
+      return new NotConnected(code, error.getMessage(), error.getCause());
+    return new Failed(code, "the connection failed: " + error, error);
+  }
+
+  /** Returns whether the same command may succeed later. */
+  static boolean isTransient(RedisException error) {
+    return error instanceof SeqError coded && TRANSIENT_CODES.contains(coded.code());
+  }
+
+  static IllegalArgumentException invalid(String message) {
+    return new Invalid("INVALID_ARGUMENT", message, null);
+  }
+
+  /** Looks through the causes, because Lettuce wraps an error reply to its handshake. */
+  private static String codeOfReplyIn(Throwable error) {
+    if (error == null) return "UNAVAILABLE";
+    if (!(error instanceof RedisCommandExecutionException)) return codeOfReplyIn(error.getCause());
+    String reply = String.valueOf(error.getMessage());
+    Matcher code = CODE.matcher(reply);
+    if (reply.startsWith("LOADING"))
+      return reply.startsWith("LOADING TIMEOUT:") ? "TIMEOUT" : "UNAVAILABLE";
+    if (reply.startsWith("TRYAGAIN")) return "RESOURCE_EXHAUSTED";
+    return code.lookingAt() ? code.group(1) : "PROTOCOL";
+  }
+
+  static final class Failed extends RedisException implements SeqError {
+    private static final long serialVersionUID = 1;
+    private final String code;
+
+    Failed(String code, String message, Throwable cause) {
+      super(message, cause);
+      this.code = code;
+    }
+
+    @Override
+    public String code() {
+      return code;
+    }
+  }
+
+  static final class Refused extends RedisCommandExecutionException implements SeqError {
+    private static final long serialVersionUID = 1;
+    private final String code;
+
+    Refused(String code, String message, Throwable cause) {
+      super(message, cause);
+      this.code = code;
+    }
+
+    @Override
+    public String code() {
+      return code;
+    }
+  }
+
+  static final class Loading extends RedisLoadingException implements SeqError {
+    private static final long serialVersionUID = 1;
+    private final String code;
+
+    Loading(String code, String message, Throwable cause) {
+      super(message, cause);
+      this.code = code;
+    }
+
+    @Override
+    public String code() {
+      return code;
+    }
+  }
+
+  static final class NotConnected extends RedisConnectionException implements SeqError {
+    private static final long serialVersionUID = 1;
+    private final String code;
+
+    NotConnected(String code, String message, Throwable cause) {
+      super(message, cause);
+      this.code = code;
+    }
+
+    @Override
+    public String code() {
+      return code;
+    }
+  }
+
+  static final class Invalid extends IllegalArgumentException implements SeqError {
+    private static final long serialVersionUID = 1;
+    private final String code;
+
+    Invalid(String code, String message, Throwable cause) {
+      super(message, cause);
+      this.code = code;
+    }
+
+    @Override
+    public String code() {
+      return code;
+    }
+  }
+}

@@ -1,0 +1,100 @@
+package seqsvr;
+
+import static java.lang.System.Logger.Level.WARNING;
+import static seqsvr.SeqClient.LOG;
+
+import io.lettuce.core.RedisException;
+import java.time.Duration;
+import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import seqsvr.Connection.Command;
+
+/**
+ * Numbers that readers do not pass until they are settled or cancelled, or until they expire. If
+ * you do not know whether the record was committed, call neither method and write it again.
+ */
+public final class Reservation {
+  private static final Pattern TICKET_HEAD = Pattern.compile("[\\w-]+\\.(\\d+):");
+
+  final List<Counter> counters;
+  final long lastsMs;
+  private final SeqClient client;
+  private final Clock.Time askedAt;
+  private final String ticket;
+  private final List<Long> seqs;
+
+  Reservation(SeqClient client, List<Counter> counters, Clock.Time askedAt, List<?> reply) {
+    this.client = client;
+    this.counters = counters;
+    this.askedAt = askedAt;
+    ticket = (String) reply.get(0);
+    seqs = reply.stream().skip(1).map(seq -> Long.valueOf((String) seq)).toList();
+    Matcher head = TICKET_HEAD.matcher(ticket);
+    if (!head.lookingAt())
+      throw new Errors.Failed(
+          "PROTOCOL", "a ticket must begin with ID.LASTSMS, got " + ticket, null);
+    lastsMs = Long.parseLong(head.group(1));
+  }
+
+  /** Returns the number of the first counter. */
+  public long seq() {
+    return seqs.get(0);
+  }
+
+  /** Returns a number for each counter, in the order of the request. */
+  public List<Long> seqs() {
+    return seqs;
+  }
+
+  /** Returns the time that remains for the commit, or zero. */
+  public Duration timeLeft() {
+    return Duration.ofMillis(Math.max(0, lastsMs - elapsedMs()));
+  }
+
+  /**
+   * Tells readers that the record is committed. Call it only AFTER the commit.
+   *
+   * @throws SeqClient.LateException if readers may have passed the record. Reserve again, and store
+   *     it under the new numbers.
+   * @throws RedisException if no gateway answered within the timeout. The call may be repeated.
+   */
+  public void settle() {
+    List<Counter> late = settle(elapsedMs());
+    if (!late.isEmpty())
+      throw new SeqClient.LateException(late + " was committed late, so write it again", null);
+  }
+
+  /**
+   * Frees the numbers. Call it only if the record certainly does not exist, and never will. A
+   * failure is only logged, because the reservation then expires by itself.
+   */
+  public void cancel() {
+    cancel(client.deadline());
+  }
+
+  void cancel(Deadline deadline) {
+    try {
+      client.gateway.send(Command.CANCEL, List.of(ticket), deadline);
+    } catch (RedisException error) {
+      LOG.log(WARNING, "a cancel failed, so readers wait for the write timeout", error);
+    }
+  }
+
+  /** Returns the counters that were late. {@code elapsedMs} must be measured after the commit. */
+  List<Counter> settle(long elapsedMs) {
+    var words = List.of(ticket, Long.toString(elapsedMs));
+    List<?> names = client.gateway.send(Command.SETTLE, words, client.deadline());
+    var late = counters.stream().distinct().filter(it -> names.contains(it.name())).toList();
+    // The gateway may spell a name differently, such as a uid with leading zeros.
+    return late.size() == names.size() ? late : counters;
+  }
+
+  long elapsedMs() {
+    return client.clock.now().msSince(askedAt);
+  }
+
+  boolean isOverdue() {
+    return elapsedMs() >= lastsMs;
+  }
+}

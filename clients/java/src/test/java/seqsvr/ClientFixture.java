@@ -1,0 +1,61 @@
+package seqsvr;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static seqsvr.FakeGateway.LASTS_MS;
+
+import io.lettuce.core.RedisClient;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.function.Executable;
+
+/** A client on a default RedisClient and a fake gateway. Its writers use a manual clock. */
+@Timeout(value = 50, threadMode = Timeout.ThreadMode.SEPARATE_THREAD) // Lettuce would wait 60 s.
+abstract class ClientFixture {
+  static final Counter A = Counter.key("a");
+  static final Counter B = Counter.key("b");
+
+  final AtomicLong nowMs = new AtomicLong();
+  final List<Long> stored = new CopyOnWriteArrayList<>();
+  FakeGateway gateway;
+  RedisClient redis;
+  SeqClient client;
+
+  @BeforeEach
+  void startClient() throws IOException {
+    gateway = new FakeGateway();
+    redis = RedisClient.create(gateway.url());
+    client = new SeqClient(redis, () -> new Clock.Time(nowMs.get(), 0));
+  }
+
+  @AfterEach
+  void stopClient() throws IOException {
+    redis.shutdown();
+    gateway.stop();
+  }
+
+  int count(String command) {
+    return gateway.calls(command).size();
+  }
+
+  /** Makes the limiter start, and takes all its permits. */
+  void saturateLimiter() throws InterruptedException {
+    for (int at = 0; at < WriteLimiter.LATE_SCORE_MAX; at++)
+      client.write(A, seq -> nowMs.addAndGet(LASTS_MS));
+    for (int at = 0; at < WriteLimiter.FIRST_LIMIT; at++) client.limiter.request(false, false);
+  }
+
+  static void until(BooleanSupplier condition) throws InterruptedException {
+    while (!condition.getAsBoolean()) Thread.sleep(10);
+  }
+
+  static void assertFails(Class<? extends Throwable> type, String code, Executable call) {
+    assertEquals(code, SeqError.codeOf(assertThrows(type, call)));
+  }
+}

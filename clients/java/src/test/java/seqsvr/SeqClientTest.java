@@ -1,0 +1,182 @@
+package seqsvr;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static seqsvr.FakeGateway.HANG_UP;
+import static seqsvr.FakeGateway.LASTS_MS;
+import static seqsvr.FakeGateway.SILENCE;
+import static seqsvr.FakeGateway.array;
+import static seqsvr.FakeGateway.error;
+
+import io.lettuce.core.RedisCommandExecutionException;
+import io.lettuce.core.RedisConnectionException;
+import io.lettuce.core.RedisException;
+import io.lettuce.core.RedisLoadingException;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import seqsvr.SeqClient.LateException;
+
+class SeqClientTest extends ClientFixture {
+  private static final Duration SHORT = Duration.ofMillis(200);
+
+  @Test
+  void nextResendsAfterTransientErrorsAndLostConnections() {
+    gateway.script(
+        "SEQ.NEXT",
+        error("LOADING UNAVAILABLE: x"),
+        HANG_UP,
+        error("TRYAGAIN RESOURCE_EXHAUSTED: x"));
+    assertEquals(1, client.next(A));
+    assertEquals(4, count("SEQ.NEXT"));
+  }
+
+  @Test
+  void errorsHaveACodeAndKeepTheClassOfLettuce() {
+    gateway.script("HELLO", error("WRONGPASS UNAUTHENTICATED: x"));
+    assertFails(RedisConnectionException.class, "UNAUTHENTICATED", () -> client.next(A));
+    gateway.script("SEQ.NEXT", error("REFUSED INVALID_ARGUMENT: x"));
+    assertFails(RedisCommandExecutionException.class, "INVALID_ARGUMENT", () -> client.next(A));
+    assertInstanceOf(RedisLoadingException.class, Errors.of(new RedisLoadingException("LOADING")));
+  }
+
+  @Test
+  void timeoutEndsAHandshakeWithoutReply() {
+    gateway.script("HELLO", SILENCE);
+    assertFails(RedisConnectionException.class, "TIMEOUT", () -> client.withTimeout(SHORT).next(A));
+  }
+
+  @Test
+  void timeoutEndsAReserveWithoutReplyAndCancelsIt() throws Exception {
+    client.next(A);
+    gateway.script("SEQ.RESERVE", SILENCE);
+    assertFails(
+        RedisException.class, "TIMEOUT", () -> client.withTimeout(SHORT).write(A, stored::add));
+    until(() -> count("SEQ.CANCEL") == 1);
+    assertEquals(List.of(), stored);
+  }
+
+  @Test
+  void connectionFailsItsCommandInsteadOfReplayingIt() {
+    var connection = new Connection<>(redis.connect());
+    gateway.script("SEQ.NEXT", HANG_UP);
+    assertThrows(RuntimeException.class, connection.send(Connection.Command.NEXT, List.of())::join);
+    assertEquals(1, count("SEQ.NEXT"));
+  }
+
+  @Test
+  void argumentsOutOfRangeAreRejected() {
+    for (Executable call :
+        List.<Executable>of(
+            () -> client.withTimeout(Duration.ZERO),
+            () -> client.withTimeout(null),
+            () -> client.stable(A, -1),
+            () -> client.stable(A, 0, Duration.ofSeconds(61)),
+            () -> client.reserveMany(List.of()),
+            () -> client.reserveMany(List.of(A, Counter.uid(1)))))
+      assertFails(IllegalArgumentException.class, "INVALID_ARGUMENT", call);
+  }
+
+  @Test
+  void stableReturnsTheNewsOrTheCursorAndRejectsACursorAhead() {
+    gateway.script(
+        "SEQ.STABLE",
+        "*1\r\n" + array("a", "9"),
+        array(),
+        "*1\r\n*2\r\n$1\r\na\r\n" + error("REFUSED OUT_OF_RANGE: x"));
+    assertEquals(9, client.stable(A, 3));
+    assertEquals(9, client.stable(A, 9));
+    assertFails(Follower.CursorAheadException.class, "OUT_OF_RANGE", () -> client.stable(A, 99));
+  }
+
+  @Test
+  void settleSendsTheElapsedTimeAndThrowsIfLate() {
+    Reservation reservation = client.reserve(A);
+    nowMs.set(LASTS_MS);
+    assertEquals(Duration.ZERO, reservation.timeLeft());
+    gateway.script("SEQ.SETTLE", array("a"));
+    assertFails(LateException.class, "TIMEOUT", reservation::settle);
+    assertEquals("10001", gateway.calls("SEQ.SETTLE").get(0).get(1));
+  }
+
+  @Test
+  void writeManyRenumbersOnlyTheLateCounters() throws Exception {
+    gateway.script("SEQ.SETTLE", array("b"));
+    assertEquals(List.of(1L, 3L), client.writeMany(List.of(A, B), stored::addAll));
+    assertEquals(List.of(1L, 2L, 1L, 3L), stored);
+  }
+
+  @Test
+  void writeCancelsOnlyAfterRolledBack() {
+    assertThrows(
+        IOException.class,
+        () ->
+            client.write(
+                A,
+                seq -> {
+                  throw new IOException();
+                }));
+    assertEquals(0, count("SEQ.CANCEL"));
+    assertThrows(
+        SeqClient.RolledBack.class,
+        () ->
+            client.write(
+                A,
+                seq -> {
+                  throw new SeqClient.RolledBack(null);
+                }));
+    assertEquals(1, count("SEQ.CANCEL"));
+    assertEquals(0, count("SEQ.SETTLE"));
+  }
+
+  @Test
+  void writeDoesNotStoreUnderNumbersWithoutTimeLeft() throws Exception {
+    gateway.script("SEQ.RESERVE", array("id.0:", "77"));
+    client.write(A, stored::add);
+    assertEquals(List.of(1L), stored);
+    assertEquals(List.of(List.of("id.0:")), gateway.calls("SEQ.CANCEL"));
+  }
+
+  @Test
+  void failedReserveIsCancelledAndKeepsItsOwnError() {
+    gateway.script("SEQ.RESERVE", error("REFUSED OUT_OF_RANGE: x"));
+    gateway.script("SEQ.CANCEL", error("REFUSED INVALID_ARGUMENT: x"));
+    assertFails(RedisException.class, "OUT_OF_RANGE", () -> client.reserveMany(List.of(A, B)));
+    assertEquals(gateway.calls("SEQ.RESERVE"), gateway.calls("SEQ.CANCEL"));
+  }
+
+  @Test
+  void reserveKeepsItsIdAfterALostReplyButNotAfterACancel() {
+    gateway.script("SEQ.RESERVE", HANG_UP, error("LOADING UNAVAILABLE: x"));
+    client.reserveMany(List.of(A, B));
+    var reserves = gateway.calls("SEQ.RESERVE");
+    assertEquals(reserves.get(0), reserves.get(1));
+    assertEquals(List.of(reserves.get(1)), gateway.calls("SEQ.CANCEL"));
+    assertNotEquals(reserves.get(1), reserves.get(2));
+  }
+
+  @Test
+  void writeIsRefusedBeforeItReservesWhileTheDatabaseIsSlow() throws Exception {
+    saturateLimiter();
+    assertFails(
+        RedisException.class,
+        "RESOURCE_EXHAUSTED",
+        () -> client.withTimeout(SHORT).write(A, stored::add));
+    assertEquals(WriteLimiter.LATE_SCORE_MAX, count("SEQ.RESERVE"));
+  }
+
+  @Test
+  void writeInsideAStoreDoesNotWaitForAPermit() throws Exception {
+    client.write(
+        A,
+        seq -> {
+          saturateLimiter();
+          client.write(B, stored::add);
+        });
+    assertEquals(1, stored.size());
+  }
+}

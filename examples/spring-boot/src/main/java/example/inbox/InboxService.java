@@ -1,0 +1,59 @@
+package example.inbox;
+
+import java.util.List;
+import org.springframework.http.HttpStatus;
+import org.springframework.jdbc.core.simple.JdbcClient;
+import org.springframework.stereotype.Service;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.web.server.ResponseStatusException;
+import seqsvr.Counter;
+import seqsvr.SeqClient;
+
+@Service
+public class InboxService {
+  /** Numbers are strings in JSON, because JavaScript rounds integers above 2^53. */
+  public record Message(String id, String seq, String body) {}
+
+  public record Page(String upTo, List<Message> messages) {}
+
+  // Keep the higher number, or a delayed attempt would move the message behind a cursor.
+  private static final String UPSERT =
+      """
+      INSERT INTO messages (inbox, id, seq, body) VALUES (?, ?, ?, ?)
+      ON CONFLICT (inbox, id) DO UPDATE SET seq = GREATEST(messages.seq, EXCLUDED.seq)
+      """;
+  private static final String SELECT =
+      "SELECT id, seq, body FROM messages WHERE inbox = ? AND seq > ? AND seq <= ? ORDER BY seq";
+
+  private final SeqClient client;
+  private final JdbcClient jdbc;
+
+  InboxService(SeqClient client, JdbcClient jdbc) {
+    this.client = client;
+    this.jdbc = jdbc;
+  }
+
+  static Counter inboxOf(String user) {
+    return Counter.key("inbox/" + user);
+  }
+
+  /** Readers get the message after this transaction has committed. */
+  @Transactional
+  public long send(String user, String id, String body) throws InterruptedException {
+    long written =
+        client.write(inboxOf(user), seq -> jdbc.sql(UPSERT).params(user, id, seq, body).update());
+    // This stands for any later step that rolls the transaction back.
+    if (body.contains("spam"))
+      throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "a message must not be spam");
+    return written;
+  }
+
+  public Page sync(String user, long after) {
+    return read(user, after, client.stable(inboxOf(user), after));
+  }
+
+  public Page read(String user, long after, long upTo) {
+    var messages = jdbc.sql(SELECT).params(user, after, upTo).query(Message.class).list();
+    return new Page(Long.toString(upTo), messages);
+  }
+}

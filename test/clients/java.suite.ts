@@ -1,0 +1,73 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { run } from '../harness/processes/run.js';
+import { skip } from '../harness/skip.js';
+import { copyProject, java, maven, MAVEN_CLASS_PATH, QUICK_JVM } from './languages/java.js';
+import { HERE, LIBRARIES } from './languages/language.js';
+
+const LIMIT_MS = 900_000;
+const VERSIONS = [
+  { name: 'newest', profile: [], lettuce: 'lettuce-core-7.', firstUid: 0 },
+  { name: 'oldest', profile: ['-Poldest'], lettuce: 'lettuce-core-6.3.0', firstUid: 300 },
+];
+
+describe('the Java library', function () {
+  this.timeout(LIMIT_MS).slow(LIMIT_MS);
+  let project: string;
+
+  before(async function () {
+    const why = await java()
+      .fetch()
+      .then(() => undefined, messageOf);
+    if (why !== undefined) skip(this, `the libraries of Java could not be fetched: ${why}`);
+    project = copyProject(join(LIBRARIES, 'java'), 'versions');
+    await maven(project, ['compile']);
+  });
+
+  for (const { name, profile } of VERSIONS) {
+    // An application runs the same classes, whichever versions it selects, so they are not compiled again.
+    it(`passes its unit tests with the ${name} Lettuce and Spring (long)`, () =>
+      maven(project, [...profile, '-Dmaven.main.skip', 'test']));
+  }
+
+  describe('on a cluster', () => {
+    let cluster: TestCluster;
+
+    before(async () => {
+      const storeConfig = { geometry: { firstUid: 0, lastUid: 599, uidsPerSection: 100 } };
+      cluster = await TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'], storeConfig });
+    });
+
+    after(() => cluster?.dispose());
+
+    for (const { name, profile, lettuce, firstUid } of VERSIONS) {
+      it(`runs every operation with the ${name} Lettuce and without Spring`, async () => {
+        const jarsFile = join(project, `${name}-jars`);
+        await maven(project, [...profile, MAVEN_CLASS_PATH, '-DincludeScope=runtime', `-Dmdep.outputFile=${jarsFile}`]);
+        const jars = readFileSync(jarsFile, 'utf8').trim();
+        expect(jars).to.include(lettuce).and.not.include('springframework');
+        const classPath = `${join(project, 'target/classes')}:${jars}`;
+        const url = `redis://${cluster.addressOf('alloc-1', 'redisListen')}`;
+        const program = join(HERE, 'java/Operations.java');
+        const output = await run(['java', ...QUICK_JVM, '-cp', classPath, program, url, String(firstUid)]);
+        expect(output.trim().split('\n')).to.deep.equal([
+          'next: 1',
+          'advance: 100',
+          'range: SeqRange[first=101, last=110]',
+          'empty range: INVALID_ARGUMENT',
+          'cursor ahead: OUT_OF_RANGE',
+          'written: 1',
+          'behind a reservation: 1',
+          'cancelled: 3',
+          'invalid member: INVALID_ARGUMENT',
+          'valid member is free: true',
+          'all read 1: true',
+          'all read 2: true',
+        ]);
+      });
+    }
+  });
+});
