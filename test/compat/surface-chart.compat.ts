@@ -7,7 +7,7 @@ import { figure } from '../harness/figure.js';
 import { need, run } from '../harness/processes/tools.js';
 import { projectRoot } from '../harness/project-root.js';
 import { describeEachRelease, isAtLeast, type Release, releasedOrSkip } from '../harness/releases/released.js';
-import { BASE, CHANGES, type Values } from './surface/chart-values.js';
+import { BASE, changesOf, type Values } from './surface/chart-values.js';
 
 const CHART = join('deploy', 'helm', 'seqsvr');
 /** The checksum of the config files changes with every key that a later release adds. */
@@ -17,7 +17,7 @@ describeEachRelease('a values file for the released chart', defineSuite, (releas
 
 /**
  * The effect of some values is what they add to the rendered objects, and what they take away. Whatever no value
- * decides, such as an update strategy, may change.
+ * decides, such as a probe, may change.
  */
 function defineSuite(this: Mocha.Suite, release: Release): void {
   this.timeout(60_000);
@@ -38,15 +38,15 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     const before = leavesOf(defaultsOf(root));
     figure(this, `${before.length} values`);
     expect(leavesOf(defaultsOf(projectRoot))).to.include.deep.members(before);
-    const changed = Object.values(CHANGES).flatMap((values) => leavesOf(values));
+    const changed = changesOf(release).flatMap(([, files]) => files.flatMap((values) => leavesOf(values)));
     const untried = before.filter(([path]) => !changed.some(([other]) => `${other}.`.startsWith(`${path}.`)));
     expect(untried, 'values that no case sets').to.deep.equal([]);
   });
 
-  for (const [what, values] of Object.entries(CHANGES)) {
+  for (const [what, values] of changesOf(release)) {
     it(`keeps the effect of its values: ${what}`, function () {
       need(this, 'helm');
-      base ??= render(root, {});
+      base ??= render(root, []);
       const [before, now] = [new Set(render(root, values)), new Set(render(projectRoot, values))];
       const added = [...before].filter((fact) => !base?.includes(fact) || fact.endsWith(' exists'));
       const removed = base.filter((fact) => !before.has(fact));
@@ -60,9 +60,13 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
   }
 
   /** Renders the chart of a checkout for a user who has copied the released values.yaml and changed it. */
-  function render(checkout: string, values: Values): string[] {
-    writeFileSync(join(folder, 'changes.json'), JSON.stringify(values));
-    const files = [join(root, CHART, 'values.yaml'), join(folder, 'base.json'), join(folder, 'changes.json')];
+  function render(checkout: string, changes: readonly Values[]): string[] {
+    const files = [join(root, CHART, 'values.yaml'), join(folder, 'base.json')];
+    for (const [at, values] of changes.entries()) {
+      const file = join(folder, `changes-${at}.json`);
+      writeFileSync(file, JSON.stringify(values));
+      files.push(file);
+    }
     const flags = ['--namespace', 'shop', '--values', files.join()];
     const { code, text } = run('helm', ['template', 'ids', join(checkout, CHART), ...flags]);
     expect(code, text).to.equal(0);

@@ -155,7 +155,7 @@ describeEachRelease('what was set up around the released nodes', function (relea
     }
   });
 
-  if (hasGateways) defineGatewayCases(() => ({ released, old, today }));
+  if (hasGateways) defineGatewayCases(release, () => ({ released, old, today }));
 
   it('finds every event in the log, with its fields', function () {
     const before = eventsIn(released.root);

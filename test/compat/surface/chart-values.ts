@@ -1,3 +1,5 @@
+import { isAtLeast, type Release } from '../../harness/releases/released.js';
+
 /** Settings of the chart, as in a values file. */
 export type Values = Readonly<Record<string, unknown>>;
 
@@ -24,7 +26,7 @@ function nodeOf(name: string): Values {
 }
 
 /** Changes of BASE. Between them they set every value of 0.3.0, each where no other value hides its effect. */
-export const CHANGES: Readonly<Record<string, Values>> = {
+const CHANGES: Readonly<Record<string, Values>> = {
   'sizes, places and names': {
     clusterId: '7a2e4c6f8091b3d5e7f9a1c3b5d70246',
     image: {
@@ -83,3 +85,23 @@ export const CHANGES: Readonly<Record<string, Values>> = {
     monitoring: { enabled: false },
   },
 };
+
+/** The values that 0.4.0 added, by the change that they extend. */
+const CHANGES_SINCE_0_4: Readonly<Record<string, Values>> = {
+  'sizes, places and names': {
+    updateStrategy: 'OnDelete',
+    store: { podLabels: { tier: 'stores' } },
+    alloc: { podLabels: { tier: 'allocs' } },
+    gateway: { podLabels: { tier: 'gateways' }, service: { externalTrafficPolicy: 'Local' } },
+    tls: { trustBundles: { callers: 'caller-roots', peers: 'peer-roots' } },
+    seqctl: { podLabels: { tier: 'tools' }, podAnnotations: { team: 'tools' } },
+    backup: { podLabels: { tier: 'backups' }, podAnnotations: { team: 'backups' } },
+  },
+  'own Secrets, an own claim and maintenance': { openShift: true, store: { spread: 'machines' } },
+};
+
+/** The changes that set every value of a release. Each is a list of values files, which Helm merges. */
+export function changesOf(release: Release): (readonly [what: string, files: readonly Values[]])[] {
+  const added = isAtLeast(release, '0.4.0') ? CHANGES_SINCE_0_4 : {};
+  return Object.entries(CHANGES).map(([what, values]) => [what, [values, added[what] ?? {}]]);
+}

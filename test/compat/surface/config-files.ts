@@ -76,10 +76,16 @@ export interface FullConfig {
 export function fullConfigsOf(release: Release): readonly FullConfig[] {
   const store = hasKeys(release) ? { ...STORE, keySlots: 1_024, writeTimeout: '20s' } : STORE;
   const alloc = hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC;
+  const since04 = isAtLeast(release, '0.4.0') ? { redisIgnoreExpire: true } : {};
   return [
     { ...store, nodeId: 1 },
     { ...store, join: true },
-    ...(isAtLeast(release, '0.3.0') ? [{ ...alloc, redisListen: GATEWAY.redisListen }, GATEWAY] : [alloc]),
+    ...(isAtLeast(release, '0.3.0')
+      ? [
+          { ...alloc, redisListen: GATEWAY.redisListen, ...since04 },
+          { ...GATEWAY, ...since04 },
+        ]
+      : [alloc]),
   ];
 }
 

@@ -4,10 +4,11 @@ import { expect } from 'chai';
 import * as thisClient from '../../../src/client/client.js';
 import { figure } from '../../harness/figure.js';
 import { ReplyError } from '../../harness/interfaces/resp.js';
-import { clientOf, type Released } from '../../harness/releases/released.js';
+import { clientOf, isAtLeast, type Release, type Released } from '../../harness/releases/released.js';
 import { addressOf, type Cluster, type Port } from './cluster.js';
 import { callEveryMethod, seqServiceOf } from './grpc-calls.js';
-import { COMMANDS, connectRedis, converse, REFUSED } from './redis-commands.js';
+import { commandsOf, connectRedis, converse, REFUSED } from './redis-commands.js';
+import { checkSubscription } from './subscriptions.js';
 
 const STABLE_LIMIT_MS = 30_000;
 /** By its own time, a writer that reports this is late. Only an owner that knows the reservation says otherwise. */
@@ -23,18 +24,19 @@ export interface Versions {
 }
 
 /** Adds the cases of Redis' protocol and of the gateways' gRPC port to the suite that runs these nodes. */
-export function defineGatewayCases(versionsOf: () => Versions): void {
+export function defineGatewayCases(release: Release, versionsOf: () => Versions): void {
+  const commands = commandsOf(release);
   let lastUid = 0;
   const unusedUid = (): number => (lastUid += UIDS_PER_USE);
 
   it("gives the same replies in Redis' protocol, on AllocSvrs and gateways", async function () {
     const { released, old, today } = versionsOf();
-    const words = [...COMMANDS, ...REFUSED].flatMap((command) => command.split(' '));
+    const words = [...commands, ...REFUSED].flatMap((command) => command.split(' '));
     expect(words).to.include.members(documentedWords(released.root));
     const [before, ...others] = await Promise.all(
-      [old.alloc, today.alloc, old.gateway, today.gateway].map(({ redis }) => converse(redis, unusedUid())),
+      [old.alloc, today.alloc, old.gateway, today.gateway].map(({ redis }) => converse(redis, commands, unusedUid())),
     );
-    figure(this, `${COMMANDS.length} commands`);
+    figure(this, `${commands.length} commands`);
     expect(before).to.deep.include(['INCRBY $key 100', 102n]);
     expect(before).to.deep.include(['SEQ.STABLE BLOCK 30000 EARLY UID $user 1 0', [['$user', '1', '3', 'string']]]);
     for (const replies of others) expect(replies).to.deep.equal(before);
@@ -52,15 +54,23 @@ export function defineGatewayCases(versionsOf: () => Versions): void {
   });
 
   it("settles and cancels the other version's tickets", async () => {
-    const { old, today } = versionsOf();
-    for (const [maker, taker] of [
-      [old.alloc, today.gateway],
-      [today.gateway, old.alloc],
-      [today.alloc, old.gateway],
-      [old.gateway, today.alloc],
-    ] as const)
-      await passTickets({ maker: maker.redis, taker: taker.redis, uid: unusedUid() });
+    for (const ports of mixedPairs(versionsOf())) await passTickets({ ...ports, uid: unusedUid() });
   });
+
+  if (isAtLeast(release, '0.4.0')) {
+    it('returns the same numbers when SEQ.RESERVE ID is resent to the other version', async () => {
+      await Promise.all(mixedPairs(versionsOf()).map((ports) => resendReserve({ ...ports, uid: unusedUid() })));
+    });
+
+    it('sends subscribers the same replies and messages, in RESP2 and RESP3', async () => {
+      const { old, today } = versionsOf();
+      const checks = [old.alloc, today.alloc, old.gateway, today.gateway].flatMap(({ redis }) => [
+        checkSubscription(redis, { protocol: 2, kind: 'key', name: `inbox:${unusedUid()}` }),
+        checkSubscription(redis, { protocol: 3, kind: 'uid', name: String(unusedUid()) }),
+      ]);
+      await Promise.all(checks);
+    });
+  }
 
   it('answers every unary gRPC method alike at the gateways', async function () {
     const { released, old, today } = versionsOf();
@@ -98,8 +108,41 @@ function documentedWords(root: string): string[] {
   return commands.match(/(?<=`)(?!OK)[A-Z][A-Z.]+(?=[ `])/g)!;
 }
 
+/** Two Redis ports of one cluster that run different versions. */
+interface MixedPair {
+  readonly maker: Port;
+  readonly taker: Port;
+}
+
+function mixedPairs({ old, today }: Versions): MixedPair[] {
+  return [
+    { maker: old.alloc.redis, taker: today.gateway.redis },
+    { maker: today.gateway.redis, taker: old.alloc.redis },
+    { maker: today.alloc.redis, taker: old.gateway.redis },
+    { maker: old.gateway.redis, taker: today.alloc.redis },
+  ];
+}
+
+/** Sends one reserve to both ports. Settling the second ticket must also end the first. */
+async function resendReserve(ports: MixedPair & { readonly uid: number }): Promise<void> {
+  const [maker, taker] = [connectRedis(ports.maker), connectRedis(ports.taker)];
+  try {
+    for (const kind of ['UID', 'KEY']) {
+      const reserve = `SEQ.RESERVE ID write-${ports.uid} ${kind} ${ports.uid} ${ports.uid + 1}`;
+      const [, ...first] = (await maker.say(reserve)) as string[];
+      const [ticket, ...second] = (await taker.say(reserve)) as string[];
+      expect({ first, second }).to.deep.equal({ first: ['1', '1'], second: ['1', '1'] });
+      expect(await taker.say(`SEQ.SETTLE ${ticket} ${LONG_AGO_MS}`)).to.deep.equal([]);
+      const stable = await maker.say(`SEQ.STABLE BLOCK ${STABLE_LIMIT_MS} ${kind} ${ports.uid} 0`);
+      expect(stable).to.deep.equal([[String(ports.uid), '1']]);
+    }
+  } finally {
+    for (const { socket } of [maker, taker]) socket.destroy();
+  }
+}
+
 /** Reserves at one port and ends the tickets at another. Readers get on only if the owner has really ended them. */
-async function passTickets(ports: { readonly maker: Port; readonly taker: Port; readonly uid: number }): Promise<void> {
+async function passTickets(ports: MixedPair & { readonly uid: number }): Promise<void> {
   const [maker, taker] = [connectRedis(ports.maker), connectRedis(ports.taker)];
   const counters = { UID: [ports.uid, ports.uid + 1].map(String), KEY: [`a:b.${ports.uid}`, `caf\u00e9/${ports.uid}`] };
   try {

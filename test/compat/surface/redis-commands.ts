@@ -1,12 +1,13 @@
 import { connect } from 'node:tls';
 import { ReplyError, RespClient, type Value } from '../../harness/interfaces/resp.js';
+import { isAtLeast, type Release } from '../../harness/releases/released.js';
 import type { Port } from './cluster.js';
 
 /**
  * One conversation, in this order. `$key` and `$uid` are counters that take plain numbers, `$inbox` and `$user` are
  * counters that have readers, and `$ticket` is the ticket that was given last.
  */
-export const COMMANDS: readonly string[] = [
+const COMMANDS: readonly string[] = [
   'PING',
   'PING hello',
   'ECHO hello',
@@ -71,6 +72,24 @@ export const COMMANDS: readonly string[] = [
   'QUIT',
 ];
 
+/** What 0.4.0 added. `$chat` is a further counter with readers. */
+const COMMANDS_SINCE_0_4: readonly string[] = [
+  'ROLE',
+  'SEQ.RESERVE ID first_write-1 KEY $chat',
+  'SEQ.RESERVE ID first_write-1 KEY $chat',
+  'SEQ.SETTLE $ticket 1',
+  'SEQ.STABLE BLOCK 30000 KEY $chat 0',
+  `SEQ.RESERVE ID ${'a'.repeat(128)} KEY $chat`,
+  'SEQ.CANCEL $ticket',
+  'SEQ.RESERVE ID a.b KEY $chat',
+  'UNSUBSCRIBE',
+];
+
+/** The conversation with all commands that the release has, except SUBSCRIBE, which has more than one reply. */
+export function commandsOf(release: Release): readonly string[] {
+  return [...(isAtLeast(release, '0.4.0') ? COMMANDS_SINCE_0_4 : []), ...COMMANDS];
+}
+
 /** Commands that must stay errors, whatever their words: each would repeat numbers or mislead its caller. */
 export const REFUSED: readonly string[] = [
   'GET a',
@@ -88,6 +107,9 @@ export const REFUSED: readonly string[] = [
   'HINCRBY a b 1',
   'EVAL return 0',
   'WATCH a',
+  'PUBLISH a 1',
+  'PSUBSCRIBE *',
+  'SUBSCRIBE news',
   'SELECT 1',
   'HELLO 4',
   'INCR',
@@ -102,19 +124,24 @@ export function connectRedis({ host, port, tls }: Port): RespClient {
 }
 
 /**
- * Sends COMMANDS on counters that are unused and begin at `firstUid`. Returns each command with its reply, in a form
+ * Sends commands on counters that are unused and begin at `firstUid`. Returns each command with its reply, in a form
  * that depends neither on those counters nor on chance.
  */
-export async function converse(port: Port, firstUid: number): Promise<(readonly [string, unknown])[]> {
+export async function converse(
+  port: Port,
+  commands: readonly string[],
+  firstUid: number,
+): Promise<(readonly [string, unknown])[]> {
   const names = new Map([
     ['$key', `orders/${firstUid}`],
     ['$inbox', `inbox/${firstUid}`],
+    ['$chat', `chat/${firstUid}`],
     ['$uid', String(firstUid)],
     ['$user', String(firstUid + 1)],
   ]);
   const client = connectRedis(port);
   const replies: (readonly [string, unknown])[] = [];
-  for (const command of COMMANDS) {
+  for (const command of commands) {
     const reply = await client.call(...command.split(' ').map((word) => names.get(word) ?? word));
     if (command.startsWith('SEQ.RESERVE') && Array.isArray(reply)) names.set('$ticket', String(reply[0]));
     replies.push([command, promisedOf(command, withPlaceholders(reply, names))]);

@@ -39,7 +39,7 @@ export function runTranscript(root: string, release: Release, folder: string): T
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
   const file = join(tests, release.transcript, 'transcript.test.ts');
   removeCheck(file, TALK_CHECK);
-  removeCheck(join(tests, release.transcript, 'shape.ts'), ADDED_FIELDS_CHECK);
+  removeCheck(join(tests, release.shapeFolder ?? release.transcript, 'shape.ts'), ADDED_FIELDS_CHECK);
   const report = join(folder, 'report.json');
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
   const reporter = ['--reporter', 'json', '--reporter-option', `output=${report}`];

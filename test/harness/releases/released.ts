@@ -18,6 +18,7 @@ import { CEILINGS_LEVEL } from '../../../src/model/ceilings.js';
 import { KEYS_LEVEL, NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import { isAlive } from '../processes/is-alive.js';
 import { projectRoot } from '../project-root.js';
+import { skip } from '../skip.js';
 
 /** A released version. Programs, scripts, configs and data made for it keep working. */
 export interface Release {
@@ -29,11 +30,12 @@ export interface Release {
   readonly modules: readonly string[];
   /** The folder of its command transcript, below `test`. */
   readonly transcript: string;
+  /** The folder of the `shape.ts` that the transcript imports, if that is another. */
+  readonly shapeFolder?: string;
 }
 
-const MODULES_SINCE_0_2 = [
+const SOURCES_SINCE_0_2 = [
   'src/cli/command-tree',
-  'test/cli/json-shapes',
   'src/config/config',
   'src/config/schema',
   'src/config/keys',
@@ -53,15 +55,23 @@ export const RELEASES: readonly Release[] = [
     version: '0.2.0',
     commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584',
     level: 2,
-    modules: MODULES_SINCE_0_2,
+    modules: [...SOURCES_SINCE_0_2, 'test/cli/json-shapes'],
     transcript: 'cli',
   },
   {
     version: '0.3.0',
     commit: '88a4836fa192c2d713762111715ec886ce73a3c6',
     level: 3,
-    modules: MODULES_SINCE_0_2,
+    modules: [...SOURCES_SINCE_0_2, 'test/cli/json-shapes'],
     transcript: 'cli',
+  },
+  {
+    version: '0.4.0',
+    commit: '760c0857ca9e72bb133a5b3d094dddec85b296ea',
+    level: 3,
+    modules: [...SOURCES_SINCE_0_2, 'test/harness/interfaces/json-shapes'],
+    transcript: 'cli',
+    shapeFolder: 'harness/interfaces',
   },
 ];
 
@@ -170,7 +180,10 @@ export async function releasedProgram(source: ReleasedSource): Promise<Released 
 /** For a `before` hook: the released program, or the suite is skipped where its history is missing. */
 export async function releasedOrSkip(context: Mocha.Context, release: Release): Promise<Released> {
   context.timeout(BUILD_LIMIT_MS);
-  return (await releasedProgram(sourceOf(release))) ?? context.skip();
+  return (
+    (await releasedProgram(sourceOf(release))) ??
+    skip(context, `this clone lacks the history to build ${release.version}`)
+  );
 }
 
 async function hasCommit(repository: string, commit: string): Promise<boolean> {
@@ -221,7 +234,7 @@ async function installAndCompile(root: string): Promise<void> {
   }
   const config = 'tsconfig.released.json';
   const compilerOptions = { noCheck: true, sourceMap: false, declarationMap: false };
-  const include = ['src', 'test/cli/json-shapes.ts'];
+  const include = ['src', 'test/**/json-shapes.ts'];
   writeFileSync(join(root, config), JSON.stringify({ extends: './tsconfig.json', compilerOptions, include }));
   await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
   // The console's files, since 0.2.0.

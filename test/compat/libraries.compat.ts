@@ -1,0 +1,81 @@
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { splitAddress } from '../../src/model/address.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { type Command, run } from '../harness/processes/run.js';
+import { need } from '../harness/processes/tools.js';
+import { projectRoot } from '../harness/project-root.js';
+import {
+  describeEachRelease,
+  isAtLeast,
+  type Release,
+  type Released,
+  releasedOrSkip,
+} from '../harness/releases/released.js';
+import { LANGUAGES } from './programs/languages.js';
+
+/** Two builds with their downloads, and the runs. */
+const CASE_LIMIT_MS = 1_200_000;
+/** A program waits for one write timeout, and up to 30 s for its library to stop resending. */
+const RUN_LIMIT_MS = 300_000;
+const UIDS_PER_RUN = 10;
+
+describeEachRelease('a program written for the released libraries', defineSuite, (release) =>
+  isAtLeast(release, '0.4.0'),
+);
+
+function defineSuite(this: Mocha.Suite, release: Release): void {
+  this.timeout(CASE_LIMIT_MS);
+  const brokenPort = createServer((socket) => socket.destroy());
+  let released: Released;
+  let folder: string;
+  let oldServer: TestCluster;
+  let newServer: TestCluster;
+  let lastUid = 0;
+
+  before(async function () {
+    released = await releasedOrSkip(this, release);
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-libraries-'));
+    await once(brokenPort.listen(0, '127.0.0.1'), 'listening');
+    const start = (program: string) =>
+      TestCluster.start({ stores: 1, allocs: 1, extraPorts: ['redisListen'], program });
+    oldServer = await start(released.main);
+    newServer = await start(PROGRAM);
+  });
+  after(async () => {
+    brokenPort.close();
+    await Promise.all([oldServer?.dispose(), newServer?.dispose()]);
+    if (folder !== undefined) rmSync(folder, { recursive: true });
+  });
+
+  for (const { name, tool, build } of LANGUAGES) {
+    it(`in ${name} builds and runs with either library and the other version's server`, async function () {
+      need(this, tool);
+      const withOld = await build(released.root, join(folder, `${name}-released`));
+      const withNew = await build(projectRoot, join(folder, `${name}-current`));
+      const pairs = [
+        ['released library, current server', withOld, newServer],
+        ['current library, current server', withNew, newServer],
+        ['current library, released server', withNew, oldServer],
+      ] as const;
+      const results = await Promise.all(
+        pairs.map(async ([pair, program, server]) => `${pair}: ${await outputOf(program, server)}`),
+      );
+      expect(results, results.join('\n')).to.deep.equal(pairs.map(([pair]) => `${pair}: passed\n`));
+    });
+  }
+
+  /** Runs a program on unused counters. Returns what it printed, or how it failed. */
+  function outputOf(program: Command, server: TestCluster): Promise<string> {
+    const { port } = splitAddress(server.addressOf('alloc-1', 'redisListen'));
+    lastUid += UIDS_PER_RUN;
+    const args = [port, (brokenPort.address() as AddressInfo).port, lastUid].map(String);
+    return run([...program, ...args], { limitMs: RUN_LIMIT_MS }).catch(messageOf);
+  }
+}

@@ -1,0 +1,64 @@
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import { type Command, run } from '../../harness/processes/run.js';
+import { projectRoot } from '../../harness/project-root.js';
+
+const PROGRAMS = join(projectRoot, 'test', 'compat', 'programs');
+/** The version that an application had installed at the time of release 0.4.0. */
+const REDIS_PY = 'redis==8.2.1';
+const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+/** These programs are short-lived, so a quick build and start count for more than fast code. */
+const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];
+const QUICK_GO = { GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`, CGO_ENABLED: '0' };
+
+export interface Language {
+  readonly name: string;
+  readonly tool: string;
+  /** Builds the program in the new `folder` with the library of `checkout`, and returns the command that runs it. */
+  readonly build: (checkout: string, folder: string) => Promise<Command>;
+}
+
+/** Each program gets its library through the language's package manager, under the released name. */
+export const LANGUAGES: readonly Language[] = [
+  { name: 'Go', tool: 'go', build: buildGo },
+  { name: 'Python', tool: 'python3', build: buildPython },
+  { name: 'Java', tool: 'mvn', build: buildJava },
+];
+
+async function buildGo(checkout: string, folder: string): Promise<Command> {
+  cpSync(join(PROGRAMS, 'go'), folder, { recursive: true });
+  const go = (...args: string[]) => run(['go', ...args], { cwd: folder, env: QUICK_GO });
+  await go('mod', 'init', 'program');
+  await go('mod', 'edit', '-require', 'seqsvr@v0.0.0', '-replace', `seqsvr=${join(checkout, 'clients', 'go')}`);
+  await go('mod', 'tidy');
+  await go('vet');
+  await go('build');
+  return [join(folder, 'program')];
+}
+
+async function buildPython(checkout: string, folder: string): Promise<Command> {
+  const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
+  await run(['python3', '-m', 'pip', 'install', ...flags, REDIS_PY, join(checkout, 'clients', 'python')]);
+  return ['env', `PYTHONPATH=${folder}`, 'python3', join(PROGRAMS, 'python', 'program.py')];
+}
+
+/** Builds library and program as two modules, so that nothing is installed in the user's Maven repository. */
+async function buildJava(checkout: string, folder: string): Promise<Command> {
+  const [library, program] = [join(folder, 'library'), join(folder, 'program')];
+  cpSync(join(checkout, 'clients', 'java'), library, { recursive: true });
+  cpSync(join(PROGRAMS, 'java'), program, { recursive: true });
+  writeFileSync(
+    join(folder, 'pom.xml'),
+    `<project>
+      <modelVersion>4.0.0</modelVersion>
+      <groupId>example</groupId><artifactId>both</artifactId><version>0</version><packaging>pom</packaging>
+      <modules><module>library</module><module>program</module></modules>
+    </project>`,
+  );
+  const version = /<version>(.*?)<\/version>/.exec(readFileSync(join(library, 'pom.xml'), 'utf8'))?.[1];
+  const flags = ['-B', '-q', '-pl', 'program', '-am', `-Dseqsvr.version=${version}`, '-Dmdep.outputFile=jars'];
+  const env = { MAVEN_OPTS: [process.env['MAVEN_OPTS'] ?? '', ...QUICK_JVM].join(' ') };
+  await run(['mvn', ...flags, 'compile', MAVEN_CLASS_PATH], { cwd: folder, env });
+  const classPath = [join(program, 'target', 'classes'), readFileSync(join(program, 'jars'), 'utf8').trim()];
+  return ['java', ...QUICK_JVM, '-cp', classPath.join(delimiter), 'Program'];
+}
