@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import * as currentClient from '../../src/client/client.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import type { Shape } from '../harness/interfaces/json-shapes.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
@@ -11,6 +11,7 @@ import { pause } from '../harness/until.js';
 import { failedOf } from '../harness/history/history-figures.js';
 import { CallLoad, CONTENDED } from '../harness/load/call-load.js';
 import { projectRoot } from '../harness/project-root.js';
+import { markViolations } from '../harness/violation.js';
 import { changesOf, differences, readsOf, type Step } from './commands.js';
 import { figure } from '../harness/figure.js';
 import {
@@ -115,7 +116,7 @@ for (const isReleased of [false, true]) {
       const { violations } = checkHistory(history.operations);
       figure(this, `${failed.length} of ${history.operations.length} calls failed, ${violations.length} violations`);
       expect(failed).to.deep.equal([]);
-      expect(violations.length, showViolations(violations)).to.equal(0);
+      expect(violations.length, markViolations(violations)).to.equal(0);
     });
 
     it('reports errors to a client with the same codes', async () => {

@@ -15,6 +15,7 @@ import {
   releasedOrSkip,
 } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { violation } from '../harness/violation.js';
 import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
 
 const HOME = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
@@ -155,7 +156,8 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     await seqctl.ok(`${restore} --bump ${bump} --confirm ${restored.clusterId}`);
     renameSync(join(folder, 'store-1'), restored.dataDirOf('store-1'));
     await restored.startAll();
-    expect((await numbersOf(restored)).map((seq, at) => seq > before[at]!)).to.deep.equal(before.map(() => true));
+    const repeated = (await numbersOf(restored)).filter((seq, at) => seq <= before[at]!);
+    expect(repeated, violation('the restored cluster repeated numbers')).to.deep.equal([]);
     return restored;
   }
 

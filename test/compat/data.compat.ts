@@ -2,7 +2,7 @@ import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
@@ -19,6 +19,7 @@ import {
   releasedOrSkip,
 } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { markViolations, violation } from '../harness/violation.js';
 import { expectOwnCeilings, LARGE_SEQ } from './own-ceilings.js';
 import { operate } from './usage.js';
 import { type Decision, decisionsOf, viewOf, type ClusterView } from './view.js';
@@ -174,16 +175,16 @@ describeEachRelease('data of the released program', function (release) {
     await load!.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${answeredCount} calls checked, ${violations.length} violations`);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
   });
 
   async function countKeys(on: TestCluster, growth: 'by one' | 'above'): Promise<void> {
     await using client = await SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
     const numbers = await Promise.all(lastOfKeys.map((_, at) => client.key(KEYS[at]!).next()));
-    const wrong = numbers.filter((seq, at) =>
-      growth === 'by one' ? seq !== lastOfKeys[at]! + 1n : seq <= lastOfKeys[at]!,
-    );
-    expect(wrong, `keys that stood at ${lastOfKeys.join(', ')}`).to.deep.equal([]);
+    const what = `keys that stood at ${lastOfKeys.join(', ')}`;
+    const repeated = numbers.filter((seq, at) => seq <= lastOfKeys[at]!);
+    expect(repeated, violation(what)).to.deep.equal([]);
+    if (growth === 'by one') expect(numbers, what).to.deep.equal(lastOfKeys.map((seq) => seq + 1n));
     lastOfKeys = numbers;
   }
 

@@ -11,6 +11,7 @@ import { figure } from '../harness/figure.js';
 import { clientOf, describeEachRelease, hasKeys, type Release, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
 import { CallLoad, EVERY_CLIENT } from '../harness/load/call-load.js';
+import { markViolations } from '../harness/violation.js';
 
 const GEOMETRY = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const UIDS = Array.from({ length: 12 }, (_, section) => BigInt(section * 100));
@@ -130,7 +131,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     await load.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${violations.length} violations in ${answeredCount.toLocaleString('en')} answers`);
-    expect([violations, load.skips().jumps]).to.deep.equal([[], []]);
+    expect([violations, load.skips().jumps], markViolations(violations)).to.deep.equal([[], []]);
     expect(answeredCount).to.equal(history.operations.length);
   });
 

@@ -4,7 +4,7 @@ import { SeqClient } from '../../src/client/client.js';
 import { decodeCommand } from '../../src/store/state/command-codec.js';
 import { findIdentity, openDataDir } from '../../src/store/storage/data-dir.js';
 import { DiskStorage } from '../../src/store/storage/raft-storage.js';
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
@@ -15,6 +15,7 @@ import { projectRoot } from '../harness/project-root.js';
 import { figure } from '../harness/figure.js';
 import { describeEachRelease, hasOwnCeilings, type Released, releasedOrSkip } from '../harness/releases/released.js';
 import { Seqctl } from '../harness/releases/seqctl.js';
+import { markViolations } from '../harness/violation.js';
 import { LARGE_SEQ } from './own-ceilings.js';
 import { operate } from './usage.js';
 
@@ -128,7 +129,7 @@ describeEachRelease('a group of stores of both versions', function (release) {
     expect([...kinds.keys()]).to.include.members(KINDS);
     expect([failedOf(operations), jumps]).to.deep.equal([[], []]);
     const { violations } = checkHistory(operations);
-    expect(violations.length, showViolations(violations)).to.equal(0);
+    expect(violations.length, markViolations(violations)).to.equal(0);
     // At least one for each raise that was made for its entry.
     expect(kinds.get('raise')).to.be.above(4 * RAISES);
     const entries = [...kinds.values()].reduce((sum, count) => sum + count, 0);

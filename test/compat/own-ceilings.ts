@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import type { SeqClient } from '../../src/client/client.js';
+import { violation } from '../harness/violation.js';
 
 /** A key that is advanced to this gets a ceiling of its own, from cluster level 3 on. */
 export const LARGE_SEQ = 10n ** 12n;
@@ -12,7 +13,8 @@ const SMALL_SEQ_MAX = 2n ** 31n;
  * neighbours. A restore lifts every key by `bump`.
  */
 export async function expectOwnCeilings(client: SeqClient, keys: readonly string[], bump = 0n): Promise<void> {
-  for (const key of keys) expect((await client.key(key).next()) > LARGE_SEQ + bump, key).to.equal(true);
+  for (const key of keys)
+    expect((await client.key(key).next()) > LARGE_SEQ + bump, violation(`${key} went back`)).to.equal(true);
   const seqs = await Promise.all(SMALL_KEYS.map((key) => client.key(key).next()));
   // One of them may share a large key's slot.
   expect(seqs.filter((seq) => seq >= SMALL_SEQ_MAX + bump).length, 'lifted neighbours').to.be.at.most(1);
