@@ -1,3 +1,4 @@
+import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { encode, type Value } from '../../harness/interfaces/resp.js';
 import { until } from '../../harness/until.js';
@@ -22,7 +23,7 @@ export async function checkSubscription(port: Port, { protocol, kind, name }: Su
   const received = () => reader.unasked.map(withoutErrorText);
   const receives = (...values: Value[]) =>
     until('the subscriber receives its replies and messages', MESSAGE_LIMIT_MS, () => {
-      expect(received(), received().join('; ')).to.include.deep.members(values);
+      expect(received(), inspect(received())).to.include.deep.members(values);
       return true;
     });
   try {
