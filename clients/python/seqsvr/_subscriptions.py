@@ -90,7 +90,8 @@ class Subscriptions:
                 self._channels[name] = _Channel()
                 self._change(name)
             self._channels[name].subscribers.add(subscriber)
-            subscriber.wake()
+            if self._channels[name].state is not None:
+                subscriber.wake()
 
     def end(self, subscriber: Subscriber, error: SeqError | None = None) -> None:
         with self.lock:

@@ -16,7 +16,12 @@ const LIBRARY = join(WORK, 'python-library');
 
 export function python(): Language {
   const examples = ['python', 'fastapi', 'django'].map((name) => join(EXAMPLES, name));
-  const sources = [join(HERE, 'python'), ...examples, join(LIBRARIES, 'python')];
+  const sources = [
+    join(HERE, 'python'),
+    ...examples,
+    join(LIBRARIES, 'python'),
+    join(HERE, '../compat/programs/python'),
+  ];
   const ruff = (...args: string[]) =>
     run([join(TOOLS, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
   const script = (...args: string[]): Command => ['env', `PYTHONPATH=${TOOLS}:${LIBRARY}`, 'python3', '-B', ...args];
