@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { scriptCommandOf } from '../job-process.js';
 import { isAt, jobOf, jobsOf } from '../stage.js';
@@ -33,6 +34,12 @@ describe('the table of stages', () => {
   it('names each stage, job and path once', () => {
     for (const names of [STAGES.map(({ name }) => name), jobs.map(({ name }) => name), paths])
       expect(names).to.have.members([...new Set(names)]);
+  });
+
+  it('can show a reason for every skipped test, because no test calls Mocha to skip', () => {
+    const skipsDirectly = (file: string) =>
+      /\b(?:this|context|it|describe)\.skip\b/.test(readFileSync(`test/${file}`, 'utf8'));
+    expect(files.filter(skipsDirectly)).to.deep.equal([]);
   });
 
   it('runs every *.test.ts in either npm test or test:full', () => {
