@@ -66,9 +66,8 @@ final class Callbacks {
         if (call.isDropped() && isA(call.result(), LAZY) && !call.name().equals("subscribeWith"))
           return Optional.of(call);
         // A reader may hand its range to a device's own queue, since reading later misses nothing.
-        boolean isUnawaited =
-            (call.isDropped() && isPending(call))
-                || (callback instanceof SeqClient.Store && isHandOff(call));
+        if (!(callback instanceof SeqClient.Store)) continue;
+        boolean isUnawaited = (call.isDropped() && isPending(call)) || isHandOff(call);
         if (isUnawaited && onlyStartWork(calls.stream().filter(other -> other != call).toList()))
           return Optional.of(call);
       }

@@ -101,7 +101,7 @@ public final class Follower implements AutoCloseable {
    * a RedisException if access is denied or if the follower, its workers or its Redis client were
    * shut down. The reader is then closed.
    *
-   * @throws IllegalArgumentException if {@code read} drops a future instead of waiting for it
+   * @throws IllegalArgumentException if {@code read} drops a Mono or Stream, which never runs
    */
   public Reader add(Counter counter, long cursor, Read read, Consumer<RuntimeException> onError) {
     return new Reader(counter, cursor, false, read, onError).start();

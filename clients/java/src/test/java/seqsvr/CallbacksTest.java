@@ -1,5 +1,6 @@
 package seqsvr;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -78,12 +79,19 @@ class CallbacksTest extends ClientFixture {
   }
 
   @Test
-  void addRejectsAReaderThatDropsAFuture() {
+  void addAcceptsAReaderThatHandsItsRangeToAnotherThread() {
+    try (var follower = new Follower(client, pool)) {
+      assertDoesNotThrow(() -> follower.add(A, 0, range -> saveLater(range.upTo()), error -> {}));
+    }
+  }
+
+  @Test
+  void addRejectsAReaderWhoseWorkNeverRuns() {
     try (var follower = new Follower(client, pool)) {
       assertFails(
           IllegalArgumentException.class,
           "INVALID_ARGUMENT",
-          () -> follower.add(A, 0, range -> saveLater(range.upTo()), error -> {}));
+          () -> follower.add(A, 0, range -> Mono.just(range.upTo()).map(stored::add), error -> {}));
     }
   }
 
