@@ -1,6 +1,7 @@
 package seqsvr;
 
 import static java.lang.System.Logger.Level.DEBUG;
+import static java.lang.System.Logger.Level.WARNING;
 import static seqsvr.SeqClient.LOG;
 
 import java.io.IOException;
@@ -21,7 +22,7 @@ import seqsvr.ClassFile.Call;
  * <p>Java accepts that lambda for a void interface and drops the future, so there is no result to
  * check. An overload for futures would make {@code seq -> save(seq)} ambiguous. This class
  * therefore looks at the calls in the lambda's class file, once for each lambda. It accepts a
- * callback that it cannot read, and one in which any other call may have done the work.
+ * callback that it cannot read, and only warns if any other call may have done the work.
  */
 final class Callbacks {
   private static final Set<String> FUTURES =
@@ -35,6 +36,9 @@ final class Callbacks {
           "org.reactivestreams.Publisher");
 
   private static final String ASYNC = "org.springframework.scheduling.annotation.Async";
+
+  private static final String DOUBT =
+      "a store does not wait for {0}.{1}(); if that call saves the record, readers can miss it";
 
   /** The call that each class of callback does not wait for. It is null before the first check. */
   private static final ClassValue<AtomicReference<Optional<Call>>> UNAWAITED =
@@ -70,6 +74,7 @@ final class Callbacks {
         boolean isUnawaited = (call.isDropped() && isPending(call)) || isHandOff(call);
         if (isUnawaited && onlyStartWork(calls.stream().filter(other -> other != call).toList()))
           return Optional.of(call);
+        if (isUnawaited) LOG.log(WARNING, DOUBT, call.owner().getSimpleName(), call.name());
       }
     } catch (IOException | ReflectiveOperationException | RuntimeException | LinkageError error) {
       LOG.log(DEBUG, "cannot check whether " + callback + " waits for its work", error);

@@ -5,11 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.ForkJoinPool;
+import java.util.logging.Logger;
+import java.util.logging.SimpleFormatter;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.springframework.scheduling.annotation.Async;
@@ -76,6 +79,19 @@ class CallbacksTest extends ClientFixture {
               done.await();
             });
     for (var store : stores) assertTrue(stored.contains(client.write(A, store)));
+  }
+
+  @Test
+  void writeWarnsOnceOfADroppedFutureBesideOtherWork() throws Exception {
+    var warnings = new ArrayList<String>();
+    Logger logger = Logger.getLogger(SeqClient.LOG.getName());
+    logger.setFilter(entry -> warnings.add(new SimpleFormatter().formatMessage(entry)));
+    try {
+      for (int at = 0; at < 2; at++) client.write(A, seq -> announce(stored.add(seq)));
+    } finally {
+      logger.setFilter(null);
+    }
+    assertEquals(1, warnings.stream().filter(text -> text.contains("announce()")).count());
   }
 
   @Test
