@@ -98,6 +98,10 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     await pause(stableAfterMsOf({ writeTimeoutMs: DEFAULT_WRITE_TIMEOUT_MS }));
   });
 
+  afterEach(() => {
+    for (const { library } of subjects) library.answerReadsAutomatically();
+  });
+
   after(async () => {
     for (const stop of stops.toReversed()) await stop();
   });

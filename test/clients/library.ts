@@ -44,10 +44,15 @@ export class Library extends Program {
     }
   }
 
+  /** The present readers go on, but need no more replies. Unanswered reads would occupy all threads of a follower. */
+  answerReadsAutomatically(): void {
+    for (const call of this.#calls.values()) call.answerReadsAutomatically();
+  }
+
   async #dispatch(): Promise<void> {
     for await (const line of this.lines) {
       const [id = '', ...words] = line.split(' ');
-      this.#calls.get(id)?.events.push(words.join(' '));
+      this.#calls.get(id)?.receive(words.join(' '));
     }
   }
 }
@@ -56,9 +61,20 @@ export class LibraryCall {
   /** What it has printed, and the test has not taken yet. */
   readonly events: string[] = [];
   readonly #send: (line: string) => void;
+  #answersReads = false;
 
   constructor(send: (line: string) => void) {
     this.#send = send;
+  }
+
+  receive(event: string): void {
+    if (this.#answersReads && event.startsWith('read ')) this.reply('ok');
+    else this.events.push(event);
+  }
+
+  answerReadsAutomatically(): void {
+    this.#answersReads = true;
+    for (const event of this.events.splice(0)) this.receive(event);
   }
 
   take(limitMs = PROMPT_MS): Promise<string> {

@@ -130,7 +130,7 @@ const RELEASE: readonly Stage[] = [
   {
     name: 'clients',
     reads: ['test/clients/', 'clients/', 'examples/', 'docs/redis.md', 'docs/grpc.md', ...CLUSTER_PAGES],
-    serial: [script('test:clients', { suffix: '.suite.ts' })],
+    serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 60 })],
   },
   {
     name: 'procedures',
