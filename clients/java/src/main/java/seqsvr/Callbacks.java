@@ -36,6 +36,8 @@ final class Callbacks {
           "org.reactivestreams.Publisher");
 
   private static final String ASYNC = "org.springframework.scheduling.annotation.Async";
+  private static final String BUILDERS = "<init>|set[A-Z].*";
+  private static final String VALUE_CLASSES = "java\\.lang\\.(String|Long|Integer)";
 
   private static final String DOUBT =
       "a store does not wait for {0}.{1}(); if that call saves the record, readers can miss it";
@@ -108,9 +110,23 @@ final class Callbacks {
 
   private static boolean onlyStartWork(List<Call> calls)
       throws IOException, ClassNotFoundException {
-    for (Call call : calls)
-      if (!(isA(call.result(), FUTURES) ? isPending(call) : isPreparation(call))) return false;
+    for (Call call : calls) {
+      boolean isFuture = isA(call.result(), FUTURES);
+      if (!(isFuture ? isPending(call) : isPreparation(call) || isFactory(call))) return false;
+    }
     return true;
+  }
+
+  /** Returns whether a method only constructs its result, as {@code toEntity(seq)} does. */
+  private static boolean isFactory(Call call) throws IOException, ClassNotFoundException {
+    if (call.isDropped() || call.owner().getName().startsWith("java.")) return false;
+    boolean constructsResult = false;
+    for (Call inner : ClassFile.callsIn(call)) {
+      boolean buildsResult = inner.owner() == call.result() && inner.name().matches(BUILDERS);
+      if (!buildsResult && !inner.owner().getName().matches(VALUE_CLASSES)) return false;
+      constructsResult |= buildsResult && inner.name().equals("<init>");
+    }
+    return constructsResult;
   }
 
   /** Returns whether the call passes its work to another thread, whatever it returns. */
@@ -133,8 +149,7 @@ final class Callbacks {
     if (call.name().matches("<init>|requireNonNull|delayedExecutor") || isDeferred(call.result()))
       return true;
     String owner = call.owner().getName();
-    if (owner.matches("java\\.lang\\.(String|Long|Integer)|java\\.io\\.PrintStream|.*Logger"))
-      return true;
+    if (owner.matches(VALUE_CLASSES + "|java\\.io\\.PrintStream|.*Logger")) return true;
     if (owner.equals("java.util.List") && call.name().equals("get")) return true;
     if (isDeferred(call.owner()) || owner.matches("java\\.(sql|util\\.concurrent)\\..*"))
       return false;

@@ -26,6 +26,7 @@ class CallbacksTest extends ClientFixture {
     List<SeqClient.Store<Long, Exception>> stores =
         List.of(
             this::saveLater,
+            seq -> saveLater(toRow(seq).seq()),
             seq -> saveLater(seq + 5_000_000_000L),
             seq -> saveLater(seq).thenRun(() -> {}),
             seq -> pool.submit(() -> stored.add(seq)),
@@ -57,6 +58,7 @@ class CallbacksTest extends ClientFixture {
         List.of(
             stored::add,
             this::saveNow,
+            seq -> announce(insertRow(seq) != null),
             this::saveAndAnnounce,
             seq -> saveNow(seq),
             seq -> saveLater(seq).join(),
@@ -109,6 +111,17 @@ class CallbacksTest extends ClientFixture {
           "INVALID_ARGUMENT",
           () -> follower.add(A, 0, range -> Mono.just(range.upTo()).map(stored::add), error -> {}));
     }
+  }
+
+  private record Row(long seq) {}
+
+  private static Row toRow(long seq) {
+    return new Row(seq);
+  }
+
+  private Row insertRow(long seq) {
+    stored.add(seq);
+    return new Row(seq);
   }
 
   private CompletableFuture<Boolean> saveLater(long seq) {
