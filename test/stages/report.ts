@@ -48,7 +48,7 @@ export function notesOf({ stage, ledger }: StageRecord): string[] {
       if (logFile === violating)
         return `${job.name} violated a guarantee, and fails until the code changes: ${logFile}`;
       if (!isUnsuccessful(attempt)) return [];
-      return `${job.name} ${result === undefined ? 'did not finish' : 'failed'}: ${logFile}`;
+      return `${job.name} ${result === undefined ? 'is running or was interrupted' : 'failed'}: ${logFile}`;
     });
     const last = attempts.findLast(({ result }) => result !== undefined);
     if (last === undefined || (ledger.resultOf(job)?.skipped ?? 0) === 0) return failures;

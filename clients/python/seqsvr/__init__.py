@@ -3,7 +3,7 @@
 from . import asyncio as asyncio
 from ._client import Client, Reservation
 from ._commands import Counter
-from ._errors import CursorAheadError, LateError, RolledBack, SeqError
+from ._errors import CursorAheadError, LateError, RolledBack, SeqError, UsageError
 from ._follower import Follower, Reader
 from ._subscriptions import Range
 
@@ -18,4 +18,5 @@ __all__ = [
     "Reservation",
     "RolledBack",
     "SeqError",
+    "UsageError",
 ]
