@@ -44,7 +44,7 @@ export async function measureGrowth(stage: Stage): Promise<void> {
     const subjects = await prepare([SMALL_SIZES[dimension], SMALL_SIZES[dimension] * GROWTH_FACTOR]);
     // The collections have discarded compiled code.
     for (const { work } of subjects) await work();
-    for (let round = 0; round < stage.options.rounds; round += 1) {
+    for (let round = 0; round < stage.options.loadRounds; round += 1) {
       for (const [at, { cluster, bytes, work }] of subjects.entries()) {
         const pids = [...cluster.pids.keys()];
         const busy = await costOf(pids, async () => {

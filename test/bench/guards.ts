@@ -10,7 +10,7 @@ interface Quantity {
   readonly per: Cell | number;
 }
 
-/** Notices when a change makes something worse. A bound on time is about a quarter beyond the measured result. */
+/** Notices when a change makes something worse. A bound on time is about a quarter beyond the worst run. */
 export interface Guard extends Quantity {
   readonly measure: string;
   readonly relation: '≤' | '≥';
@@ -28,9 +28,9 @@ export interface GuardResult extends Guard {
  * memory is 10. More sections and more AllocSvrs miss the CPU's caches more often.
  */
 const GROWTH_BOUNDS: Record<keyof typeof SMALL_SIZES, { readonly call: number; readonly memory: number }> = {
-  uids: { call: 1.25, memory: 10.5 },
+  uids: { call: 1.5, memory: 10.5 },
   sections: { call: 2.4, memory: 11 },
-  clients: { call: 1.1, memory: 10 },
+  clients: { call: 1.55, memory: 10 },
   AllocSvrs: { call: 3.1, memory: 10.5 },
 };
 

@@ -25,7 +25,7 @@ export interface BenchOptions {
   /** The sizes of cluster that the loads run on. */
   readonly allocs: readonly number[];
   readonly rounds: number;
-  /** The rounds of the loads whose rates and CPU times are compared with a baseline. */
+  /** The rounds of the loads whose rates and CPU times are compared with a baseline, and those of growth. */
   readonly loadRounds: number;
   /** The length of one load in one round. */
   readonly seconds: number;
@@ -54,7 +54,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      connections, memory, growth: idle connections, a counter, ten times the size
   --guards           all guards, and only the measurements that they need
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
-  --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for the loads, and else ${ROUNDS})
+  --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for loads and growth, else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
