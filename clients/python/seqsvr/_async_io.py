@@ -69,7 +69,7 @@ class AsyncIo:
         loop = asyncio.get_running_loop()
         if loop not in self._loops:
             forget_closed_loops(self._loops)
-            self._loops[loop] = _LoopState()
+            self._loops[loop] = _LoopState(min(CONNECTIONS_MAX, self._pool.max_connections))
             await anext(self._loops[loop].lifetime)
         return self._loops[loop]
 
@@ -123,9 +123,9 @@ def forget_closed_loops(by_loop: dict[asyncio.AbstractEventLoop, T]) -> None:
 class _LoopState:
     """Holds the connections of one event loop, because no other loop can use them."""
 
-    def __init__(self) -> None:
+    def __init__(self, connections_max: int) -> None:
         self.idle: list[Connection] = []
-        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
+        self.slots = asyncio.Semaphore(connections_max)
         self.lifetime = self._disconnect_at_shutdown()
 
     async def disconnect(self) -> None:

@@ -7,7 +7,7 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, cast
 from weakref import WeakKeyDictionary
 
@@ -22,8 +22,26 @@ POLL_S = 0.02
 
 Connection = Any
 
+
+class _Connections:
+    """Holds our connections for one pool of the application, within that pool's limit."""
+
+    def __init__(self, pool: Pool) -> None:
+        self.idle: deque[Connection] = deque()
+        self._slots = threading.Semaphore(pool.max_connections)
+
+    @contextlib.contextmanager
+    def slot(self, limit_s: float) -> Iterator[None]:
+        if not self._slots.acquire(timeout=limit_s):
+            raise redis.TimeoutError(f"all max_connections stayed in use for {limit_s:.3g} s")
+        try:
+            yield
+        finally:
+            self._slots.release()
+
+
 # Clients of one pool share their connections, so a client for each request stays cheap.
-_idle: PerProcess[WeakKeyDictionary[Pool, deque[Connection]]] = PerProcess(WeakKeyDictionary)
+_by_pool: PerProcess[WeakKeyDictionary[Pool, _Connections]] = PerProcess(WeakKeyDictionary)
 
 
 def run(work: Work[T]) -> T:
@@ -51,9 +69,16 @@ class BlockingIo:
         if not isinstance(client, redis.Redis):
             return execute(*words)  # A wrapper or a mock manages its own connections.
         pool = client.connection_pool
-        limit_s = min(limit_s, answer_limit_s(pool) + block_s)
         end = time.monotonic() + limit_s
-        idle = _idle.get().setdefault(pool, deque())
+        # Long polls do not count, so they delay no write.
+        with contextlib.nullcontext() if block_s else _connections_of(pool).slot(limit_s):
+            left_s = max(0, end - time.monotonic())
+            return self._send(client, words, min(left_s, answer_limit_s(pool) + block_s))
+
+    def _send(self, client: redis.Redis, words: Words, limit_s: float) -> Reply:
+        pool = client.connection_pool
+        end = time.monotonic() + limit_s
+        idle = _connections_of(pool).idle
         connection = _take(idle) or _connect(pool, limit_s, end=end)
         is_usable = False
         try:
@@ -72,7 +97,7 @@ class BlockingIo:
                 connection.disconnect()
 
     def close(self) -> None:
-        idle = _idle.get().get(self._get_redis().connection_pool, deque())
+        idle = _connections_of(self._get_redis().connection_pool).idle
         while connection := _take(idle):
             connection.disconnect()
 
@@ -137,6 +162,11 @@ class _DeadlineSocket:
                 raise TimeoutError
             self._inner.settimeout(left_s)
         return getattr(self._inner, name)
+
+
+def _connections_of(pool: Pool) -> _Connections:
+    by_pool = _by_pool.get()
+    return by_pool.get(pool) or by_pool.setdefault(pool, _Connections(pool))
 
 
 def _take(idle: deque[Connection]) -> Connection:

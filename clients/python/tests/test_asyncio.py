@@ -38,6 +38,12 @@ async def test_next_times_out_at_a_frozen_gateway(gateway, client):
         await client.next("a", timeout_s=0.1)
 
 
+async def test_next_waits_for_a_connection_at_max_connections(gateway):
+    client = seqsvr.asyncio.Client(redis.asyncio.Redis(**gateway.address, max_connections=1))
+    assert sorted(await asyncio.gather(*(client.next("a") for _ in range(5)))) == [1, 2, 3, 4, 5]
+    assert len(gateway.sessions) == 1
+
+
 async def test_next_never_gets_the_reply_of_a_cancelled_call(gateway, client):
     released = []
     gateway.script["SEQ.NEXT"] = [lambda: until(lambda: released) or 99]

@@ -92,6 +92,21 @@ def test_clients_share_a_connection_and_use_a_subclass_of_redis(gateway):
     assert (traced, len(gateway.sessions)) == (["SEQ.NEXT"] * 2, 1)
 
 
+def test_next_waits_for_a_connection_at_max_connections(gateway):
+    pool = redis.BlockingConnectionPool(**gateway.address, max_connections=1)
+    client = seqsvr.Client(redis.Redis(connection_pool=pool))
+    gateway.script["SEQ.NEXT"] = [SILENCE]
+    with ThreadPoolExecutor(20) as threads:
+        first = threads.submit(client.next, "a")
+        until(lambda: gateway.got["SEQ.NEXT"])
+        others = [threads.submit(client.next, "a") for _ in range(19)]
+        with pytest.raises(redis.TimeoutError, match="max_connections"):
+            client.next("a", timeout_s=0.1)
+        gateway.sessions[0].send(100)
+        assert sorted(it.result() for it in [first, *others]) == [*range(1, 20), 100]
+    assert len(gateway.sessions) == 1
+
+
 def test_stable_never_goes_back_and_rejects_a_cursor_ahead(gateway, client):
     ahead = Exception("REFUSED OUT_OF_RANGE: ahead")
     gateway.script["SEQ.STABLE"] = [[["a", 9]], [], [["a", ahead]]]
