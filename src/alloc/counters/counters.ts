@@ -19,6 +19,7 @@ import {
   type PageFormat,
   SLOTS_PER_PAGE,
   SPARSE_UID_PAGES,
+  sparseCounterCountOf,
   UID_PAGES,
 } from './page.js';
 
@@ -374,6 +375,7 @@ export class SectionCounters {
 
   #decode(page: number, bytes: Uint8Array): void {
     if (this.#format === UID_PAGES && hasMoreVarints(bytes, SPARSE_COUNT_MAX)) this.hot.reserveDense(page);
+    if (this.isSparse) this.hot.reserveSparse(sparseCounterCountOf(bytes));
     const words = this.#denseWordsOf(page);
     if (words !== undefined && decodeDense(bytes, words)) return;
     const firstSlot = page * this.#format.slotsPerPage;

@@ -101,6 +101,14 @@ export class SlotWords {
     this.#growPage(page, SLOTS_PER_PAGE);
   }
 
+  /** Allocates the first buffer with room for `slotCount` scattered slots, which the caller then sets in order. */
+  reserveSparse(slotCount: number): void {
+    const length = Math.max(PAGES_LENGTH_MIN, slotCount * lengthFor(1));
+    if (this.words.length > 0 || this.#needsFullSize(length)) return;
+    this.words = new Uint32Array(this.pageCount + length);
+    this.#usedLength = this.pageCount;
+  }
+
   protected entryOf(page: number): number {
     return this.words[page] ?? 0;
   }
@@ -125,9 +133,15 @@ export class SlotWords {
     return at + 1;
   }
 
-  /** Gives a page at least `length` words. Its former place stays unused until the buffer is replaced. */
+  /**
+   * Gives a page at least `length` words. The last sparse page of the buffer grows in place. Any other page moves, and
+   * its former place stays unused until the buffer is replaced.
+   */
   #growPage(page: number, length: number): void {
-    if (this.words.length === this.#fullLength) this.#append(this.words, page, SLOTS_PER_PAGE);
+    const from = this.entryOf(page) >>> FLAG_BITS;
+    const isLast = this.isTouched(page) && from + pageLengthIn(this.words, page) === this.#usedLength;
+    if (isLast && length < SLOTS_PER_PAGE && from + length <= this.words.length) this.#usedLength = from + length;
+    else if (this.words.length === this.#fullLength) this.#append(this.words, page, SLOTS_PER_PAGE);
     else if (this.#usedLength + length <= this.words.length) this.#append(this.words, page, length);
     else this.#replaceBuffer(page, length);
   }
@@ -138,7 +152,7 @@ export class SlotWords {
     const lengthOf = (page: number): number => (page === grownPage ? grownLength : pageLengthIn(former, page));
     let neededLength = 0;
     for (let page = 0; page < pageCount; page++) neededLength += lengthOf(page);
-    const isFullSize = neededLength * FULL_SIZE_DIVISOR >= pageCount * SLOTS_PER_PAGE;
+    const isFullSize = this.#needsFullSize(neededLength);
     this.words = new Uint32Array(
       isFullSize ? this.#fullLength : pageCount + Math.max(PAGES_LENGTH_MIN, neededLength * GROWTH_FACTOR),
     );
@@ -169,6 +183,10 @@ export class SlotWords {
     }
     words[page] = (to << FLAG_BITS) | (entry & (WIDE | HASHED)) | kind;
     this.#usedLength += length;
+  }
+
+  #needsFullSize(pagesLength: number): boolean {
+    return pagesLength * FULL_SIZE_DIVISOR >= this.pageCount * SLOTS_PER_PAGE;
   }
 
   get #fullLength(): number {

@@ -144,7 +144,7 @@ export function decodePage(bytes: Uint8Array, visit: CounterVisitor, format = UI
  * lone uid would keep a kilobyte, and one frame of scattered keys would have to decode every page in one turn.
  */
 export function isSparsePage(bytes: Uint8Array, { sparseVarintsMax }: PageFormat): boolean {
-  return !hasMoreVarints(bytes, sparseVarintsMax);
+  return bytes.length <= sparseVarintsMax || !hasMoreVarints(bytes, sparseVarintsMax);
 }
 
 /** Whether a checked page has more than `limit` nonzero varints. In UID_PAGES, each is a counter. */
@@ -155,6 +155,13 @@ export function hasMoreVarints(bytes: Uint8Array, limit: number): boolean {
     if (byte > 0 && byte < 0x80) count += 1;
   }
   return count > limit;
+}
+
+/** Returns the number of counters on a checked page of SPARSE_UID_PAGES, where each takes two varints. */
+export function sparseCounterCountOf(bytes: Uint8Array): number {
+  let varintCount = 0;
+  for (let at = 0; at < bytes.length; at++) if ((bytes[at] ?? 0) < 0x80) varintCount += 1;
+  return varintCount / 2;
 }
 
 /**

@@ -78,6 +78,11 @@ describe('sparse counters', () => {
       expect(sizesOf(scattered(false))).to.have.length(98);
     });
 
+    it('are installed in one buffer of 16 bytes a counter beside the page table', () => {
+      const { hot } = handOff(scattered(true));
+      expect(hot.sizeBytes - 4 * hot.pageCount).to.equal(16 * 232);
+    });
+
     it('keep every counter across owners that choose different formats', () => {
       const random = new SeededRandom(2);
       let section = open({ uidCount: 300_000, mayBeSparse: () => true });
