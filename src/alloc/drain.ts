@@ -5,6 +5,7 @@ import { FairQueue } from '../base/scheduler.js';
 import type { Assignment, Draining, StoreCall } from '../store/client/client.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
+import { DrainDeadline } from './drain-deadline.js';
 import type { AllocEvent } from './events.js';
 import type { HandoffCoordinator, SavedCounters } from './handoff/handoff.js';
 import type { SealedSection } from './handoff/holds.js';
@@ -50,24 +51,25 @@ export class Drain {
     this.#options = options;
   }
 
-  /** Resolves when the drain is complete, or after `withinMs`. */
+  /** Resolves when the drain is complete or has stalled, or after `withinMs`. */
   async run(withinMs: number): Promise<void> {
     const { clock, stopped, sections, handoffs } = this.#options;
-    const giveUpMs = clock.nowMs() + withinMs - Math.min(FINAL_RELEASE_MS, withinMs / 2);
-    const isDone = await Promise.race([this.#drain(giveUpMs), sleep(clock, withinMs, stopped)]);
+    const deadline = new DrainDeadline({ clock, withinMs, sections });
+    const giveUpMs = (): number => deadline.update() - Math.min(FINAL_RELEASE_MS, withinMs / 2);
+    const isDone = await Promise.race([this.#drain(giveUpMs), deadline.wait(stopped)]);
     if (isDone === true || stopped.aborted) return;
     if (sections.openedCount > 0) this.#reportUnfinished('release', sections.openedCount);
     else this.#reportUnfinished('fetch', handoffs.sender.unfetched.length);
   }
 
   /** Returns false if the store has not confirmed the release. */
-  async #drain(giveUpMs: number): Promise<boolean> {
+  async #drain(giveUpMs: () => number): Promise<boolean> {
     const { clock, stopped, sections, routing, stopServing, release, handoffs } = this.#options;
     const { sender } = handoffs;
     const successors = await this.#handOffAll(giveUpMs);
     if (successors === 'some') this.#reportUnfinished('move', sections.openedCount);
     // Incoming counters would otherwise be lost. Their wait ends by itself if none arrive.
-    const installEndMs = Math.max(giveUpMs, clock.nowMs() + INSTALL_LIMIT_MS);
+    const installEndMs = Math.max(giveUpMs(), clock.nowMs() + INSTALL_LIMIT_MS);
     while (handoffs.installingCount > 0 && clock.nowMs() < installEndMs && !stopped.aborted)
       await sleep(clock, POLL_EVERY_MS, stopped);
     if (stopped.aborted) return true;
@@ -117,11 +119,11 @@ export class Drain {
   }
 
   /** Waits for the sections to move. Returns whether successors exist, or 'unknown' if the store was unreachable. */
-  async #handOffAll(giveUpMs: number): Promise<'some' | 'none' | 'unknown'> {
+  async #handOffAll(giveUpMs: () => number): Promise<'some' | 'none' | 'unknown'> {
     const { clock, stopped, sections, routing, drain, adopt, observe } = this.#options;
     let successors: 'some' | 'unknown' = 'unknown';
     while (!stopped.aborted) {
-      const leftMs = giveUpMs - clock.nowMs();
+      const leftMs = giveUpMs() - clock.nowMs();
       if (leftMs <= 0) break;
       try {
         // The reply includes sections that were granted before the store recorded the drain.

@@ -22,6 +22,7 @@ import { type AdvanceLimits, callerQuotas, type QuotaLimits } from './api/limits
 import type { LocalOwner } from './api/local.js';
 import { AllocService } from './api/service.js';
 import { DEFAULT_RAISE_AHEAD_MS } from './counters/preallocator.js';
+import { DRAIN_STALL_LIMIT_MS } from './drain-deadline.js';
 import type { AllocEvent } from './events.js';
 import { CountersFile } from './handoff/counters-file.js';
 import type { SavedCounters } from './handoff/handoff.js';
@@ -29,9 +30,6 @@ import { pullOver } from './handoff/service.js';
 import { KnownStoresFile } from './known-stores.js';
 import { AllocNode } from './node.js';
 import type { StabilityLimits } from './readers/stability.js';
-
-/** Time limit for a clean stop to hand off or release all sections. */
-const DRAIN_LIMIT_MS = 20_000;
 
 export interface AllocServerOptions {
   /** The name of this AllocSvr: 1 to 63 of [A-Za-z0-9._-], unique within the set. */
@@ -199,10 +197,10 @@ export class AllocServer {
     return this.#node.incarnation;
   }
 
-  /** Hands off sections while still serving, releases the rest and closes. Takes at most about DRAIN_LIMIT_MS. */
-  async drainAndStop(): Promise<void> {
+  /** Hands off sections while still serving, releases the rest and closes. Takes at most about `withinMs`. */
+  async drainAndStop(withinMs = DRAIN_STALL_LIMIT_MS): Promise<void> {
     this.#health.close();
-    await this.#node.drain({ withinMs: DRAIN_LIMIT_MS });
+    await this.#node.drain({ withinMs });
     closeAll(this.#node, this.#store, this.#peers);
     this.#service.closeStreams();
     await this.#server.close();

@@ -13,6 +13,7 @@ import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
+import { stopLimitsOf } from './stop-limits.js';
 
 /**
  * The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher.
@@ -134,5 +135,9 @@ async function startAlloc(
     version: programVersion(),
   });
   telemetry?.watch(server);
-  return { address: server.address, server, stop: () => server.drainAndStop() };
+  return {
+    address: server.address,
+    server,
+    stop: () => server.drainAndStop(stopLimitsOf(context.stopLimitMs).drainMs),
+  };
 }

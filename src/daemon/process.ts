@@ -7,17 +7,12 @@ import type { RecentLog } from '../telemetry/log.js';
 import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
 import type { NodeLog } from './log-lines.js';
 import { hasTerminal } from './signals.js';
+import { STOP_LIMIT_MS } from './stop-limits.js';
 
 /** The variable that a supervisor sets in its children. */
 export const SUPERVISED_ENV = 'SEQSVR_SUPERVISED';
 /** The variable with the incarnation that the supervisor chose for an AllocSvr. */
 export const INCARNATION_ENV = 'SEQSVR_INCARNATION';
-/** How long a graceful stop may take before the process exits anyway. Even kill -9 loses no data. */
-export const STOP_LIMIT_MS = 25_000;
-/** How long a supervisor waits for a stopping child before killing it. The child's own limit expires first. */
-export const KILL_AFTER_MS = STOP_LIMIT_MS + 2_000;
-/** The stop limit of a supervisor, whose children stop in parallel. */
-export const SUPERVISOR_STOP_LIMIT_MS = KILL_AFTER_MS + 2_000;
 /**
  * How long a supervised store delays a SIGTERM while waiting for its supervisor's stop message. A signal to the whole
  * process group (from a service manager or `timeout`) reaches all nodes at once, and the AllocSvrs need the stores to
@@ -36,6 +31,8 @@ export interface ProcessContext {
   readonly recentLog?: RecentLog;
   /** The incarnation chosen by the supervisor. If absent, an AllocSvr picks its own. */
   readonly incarnation?: Incarnation | undefined;
+  /** How long a graceful stop may take. Defaults to STOP_LIMIT_MS. */
+  readonly stopLimitMs?: number;
   /** Exits immediately, for example after a storage error, a broken invariant or a superseded incarnation. */
   readonly fail: (error: unknown) => never;
 }
@@ -145,7 +142,7 @@ export async function runProcess({
   const stopOnce = (reason: string): void => (isStopping ? undefined : stop(reason));
   listenForStop({ host, clock, log, isNeededByOthers }, { stop, stopOnce });
 
-  const started = await serve({ clock, random, log, logThreshold, fail, incarnation: host.incarnation });
+  const started = await serve({ clock, random, log, logThreshold, fail, stopLimitMs, incarnation: host.incarnation });
   running = started;
   log.write('info', 'processReady', { address: started.address, pid: process.pid });
   host.send({ type: 'ready', address: started.address });

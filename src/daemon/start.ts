@@ -14,13 +14,15 @@ import { dependencyFindings, requireDependencies } from './dependency-floors.js'
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo } from './own-address.js';
-import { runProcess, STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS, systemProcess } from './process.js';
+import { runProcess, systemProcess } from './process.js';
 import { requireTls } from './tls-files.js';
+import { stopLimitsOf } from './stop-limits.js';
 
 /** Runs `seqsvr start --config FILE`: one production process. Never resolves, because a signal ends the process. */
 export async function start(options: {
   readonly config: string;
   readonly logLevel: LogLevel;
+  readonly stopLimitMs: number;
   readonly worker: number | undefined;
 }): Promise<never> {
   quietGrpc();
@@ -50,7 +52,7 @@ export async function start(options: {
     logThreshold,
     host: systemProcess,
     isNeededByOthers: config.role === 'store',
-    stopLimitMs: isSupervisor(config) ? SUPERVISOR_STOP_LIMIT_MS : STOP_LIMIT_MS,
+    stopLimitMs: isSupervisor(config) ? stopLimitsOf(options.stopLimitMs).supervisorMs : options.stopLimitMs,
     serve: async (context) => {
       // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
       if (isSupervisor(config)) return (await import('./workers.js')).serveWorkers(config, options, context);

@@ -16,7 +16,8 @@ import type { Random } from '../base/random.js';
 import { type Incarnation, parseIncarnation } from '../model/ids.js';
 import { EXIT } from './exit.js';
 import { DNS_CACHE_MS } from './dns-caches.js';
-import { INCARNATION_ENV, KILL_AFTER_MS, type ReadyMessage, type StopMessage, SUPERVISED_ENV } from './process.js';
+import { INCARNATION_ENV, type ReadyMessage, type StopMessage, SUPERVISED_ENV } from './process.js';
+import { stopLimitsOf } from './stop-limits.js';
 
 /** How long a node may take from spawn to serving. */
 const READY_LIMIT_MS = 30_000 + DNS_CACHE_MS;
@@ -69,6 +70,8 @@ interface SupervisorOptions {
   readonly observe: Observer<ChildEvent>;
   /** Called with the children's pids whenever a child starts or exits. */
   readonly onPids: (pids: readonly number[]) => void;
+  /** The stop limit of each child. Defaults to STOP_LIMIT_MS. */
+  readonly stopLimitMs?: number;
   /** Defaults to spawn() of node:child_process. */
   readonly spawn?: Spawn;
 }
@@ -188,7 +191,7 @@ export class Supervisor {
     const children = [...this.#children.values()].filter(({ spec }) => spec.role === role);
     for (const child of children) child.stop();
     const timer = new AbortController();
-    void sleep(this.#options.clock, KILL_AFTER_MS, timer.signal).then(() => {
+    void sleep(this.#options.clock, stopLimitsOf(this.#options.stopLimitMs).killAfterMs, timer.signal).then(() => {
       for (const child of children) child.kill();
     });
     await Promise.all(children.map((child) => child.exited));

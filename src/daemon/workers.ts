@@ -18,10 +18,17 @@ const REPORT_LIMIT_MS = 30_000;
 /** The maximum number of reports in flight. Further reports are dropped. */
 const REPORTS_MAX = 256;
 
+/** The options of `seqsvr start` that the workers inherit. */
+interface InheritedOptions {
+  readonly config: string;
+  readonly logLevel: LogLevel;
+  readonly stopLimitMs: number;
+}
+
 /** Runs `workers: N`: supervises N AllocSvr processes and reports their exits to the stores. */
 export async function serveWorkers(
   config: SupervisorConfig,
-  { config: configFile, logLevel }: { readonly config: string; readonly logLevel: LogLevel },
+  { config: configFile, logLevel, stopLimitMs }: InheritedOptions,
   context: ProcessContext,
 ): Promise<Running> {
   const { clock, random, log } = context;
@@ -46,13 +53,14 @@ export async function serveWorkers(
       configFile,
       logFile: undefined,
       worker: index + 1,
-      env: { SEQSVR_LOG_LEVEL: logLevel },
+      env: { SEQSVR_LOG_LEVEL: logLevel, SEQSVR_STOP_TIMEOUT: `${stopLimitMs}ms` },
     };
   });
   const supervisor = new Supervisor({
     specs,
     program: fileURLToPath(new URL('../cli/main.js', import.meta.url)),
     restart: true,
+    stopLimitMs,
     clock,
     random,
     onPids: () => undefined,

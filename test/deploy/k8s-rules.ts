@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { tlsSetupsOf } from '../../src/cli/doctor/tls.js';
 import type { NodeConfig } from '../../src/config/config.js';
 import { PORTS } from '../../src/config/ports.js';
-import { STOP_LIMIT_MS } from '../../src/daemon/process.js';
+import { STOP_LIMIT_MS } from '../../src/daemon/stop-limits.js';
 import { discordIn, portOf } from './configs.js';
 import {
   checkMountedTls,

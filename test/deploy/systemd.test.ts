@@ -2,7 +2,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { EXIT } from '../../src/daemon/exit.js';
-import { STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS } from '../../src/daemon/process.js';
+import { parseStopLimitMs, STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.js';
+import { environmentOfUnit } from '../harness/cluster/unit-environment.js';
 import { projectRoot } from '../harness/project-root.js';
 import { need, run } from '../harness/processes/tools.js';
 
@@ -55,7 +56,9 @@ describe('the systemd units', () => {
   it('leave a node the time that it takes to stop', () => {
     for (const unit of UNITS) {
       const seconds = Number(/^(\d+)s$/.exec(settingsOf(unit).get('TimeoutStopSec') ?? '')?.[1]);
-      expect(seconds * 1000, unit).to.be.greaterThan(Math.max(STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS));
+      const timeout = environmentOfUnit(unit)['SEQSVR_STOP_TIMEOUT'];
+      const limitMs = timeout === undefined ? STOP_LIMIT_MS : parseStopLimitMs(timeout);
+      expect(seconds * 1000, unit).to.be.greaterThan(stopLimitsOf(limitMs).supervisorMs);
     }
   });
 

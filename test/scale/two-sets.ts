@@ -17,6 +17,7 @@ import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
 import { PROGRAM } from '../harness/cluster/node-process.js';
 import { pause, until } from '../harness/until.js';
+import { environmentOfUnit } from '../harness/cluster/unit-environment.js';
 import { Population, scatter, Tally } from './population.js';
 
 const SETS = ['home', 'second'] as const;
@@ -40,7 +41,7 @@ const TAKEOVER_LIMIT_MS = 60_000;
 const args = await yargs(process.argv.slice(2))
   .scriptName('npm run scale:sets --')
   .usage(
-    'Loads two sets with default settings through a rolling restart, ' +
+    'Loads two sets with the settings of the systemd units through a rolling restart, ' +
       'a kill -9 and the restore of one set. Exits with 1 if a promise broke.',
   )
   .option('uids', { type: 'number', default: 10_000_000, describe: 'Random uids, half of them in each set' })
@@ -154,7 +155,14 @@ async function run(): Promise<void> {
 async function startSet(set: SetName): Promise<Roll> {
   const geometry = { firstUid: String(FIRST_UID[set]), lastUid: String(FIRST_UID[set] + UIDS_PER_SET - 1n) };
   const storeConfig = set === 'home' ? { geometry } : { geometry, keySlots: 0 };
-  const cluster = await TestCluster.start({ allocs: 2, storeConfig });
+  const cluster = await TestCluster.start({
+    allocs: 2,
+    storeConfig,
+    placeOf: (name) => ({
+      host: '127.0.0.1',
+      env: environmentOfUnit(`deploy/systemd/seqsvr-${name.split('-')[0]}.service`),
+    }),
+  });
   clusters.push(cluster);
   return { cluster, program: PROGRAM };
 }

@@ -163,7 +163,7 @@ const RELEASE: readonly Stage[] = [
   },
   {
     name: 'scale',
-    reads: ['test/scale/', ...CLUSTER_PAGES],
+    reads: ['test/scale/', 'deploy/systemd/', ...CLUSTER_PAGES],
     serial: [script('scale:sets', { limitMinutes: 60 })],
   },
   { name: 'guards', reads: ['test/bench/', ...CLUSTER_PAGES], serial: [script('bench --guards', { needs: 'wrk' })] },

@@ -1,4 +1,6 @@
+import { formatDuration } from '../../base/duration.js';
 import { setUpHeap } from '../../daemon/heap.js';
+import { parseStopLimitMs, STOP_LIMIT_MS } from '../../daemon/stop-limits.js';
 import { LOG_LEVELS } from '../../telemetry/log-level.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { fromEnv, parseInteger } from '../connection.js';
@@ -17,6 +19,15 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
           'log-level',
           fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'Minimum log level' }),
         )
+        .option(
+          'stop-timeout',
+          fromEnv('stop-timeout', {
+            type: 'string',
+            default: formatDuration(STOP_LIMIT_MS),
+            describe: 'Time limit of a graceful stop, 15s to 1h; the service manager must allow 5s more',
+            requiresArg: true,
+          }),
+        )
         .option('worker', {
           type: 'string',
           describe: 'AllocSvr worker number, starting at 1 (set by the supervisor)',
@@ -30,9 +41,11 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
     (args) =>
       choose(async () => {
         const worker = args.worker === undefined ? undefined : parseInteger('--worker', args.worker);
+        const stopLimitMs = parseStopLimitMs(args.stopTimeout);
         // Set the V8 flags BEFORE the modules of the node are loaded.
         setUpHeap();
-        return (await import('../../daemon/start.js')).start({ config: args.config, logLevel: args.logLevel, worker });
+        const { start } = await import('../../daemon/start.js');
+        return start({ config: args.config, logLevel: args.logLevel, stopLimitMs, worker });
       }),
   );
 }

@@ -1,13 +1,14 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { parseDurationMs } from '../../../src/base/duration.js';
 import { projectRoot } from '../project-root.js';
 import { until } from '../until.js';
 
 export const PROGRAM = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
 const READY_LIMIT_MS = 30_000;
-/** A clean stop may take 25 s, and then the process ends itself. */
-const EXIT_LIMIT_MS = 30_000;
+/** The wait beyond the stop timeout, at which the process ends itself. */
+const EXIT_MARGIN_MS = 5_000;
 /** Of the log of a process that ended before it served: there it says why. */
 const END_LINES = 3;
 
@@ -76,7 +77,8 @@ export class NodeProcess {
     child.kill(signal);
     // A store that has a supervisor waits 3 s for its word, so that the AllocSvrs of a group that is stopped go first.
     if (signal === 'SIGTERM' && child.connected) child.send({ type: 'stop' }, () => undefined);
-    await until(`${this.name} ends on ${signal}`, EXIT_LIMIT_MS, () => !this.isRunning || undefined);
+    const limitMs = parseDurationMs(this.#env['SEQSVR_STOP_TIMEOUT'] ?? '25s') + EXIT_MARGIN_MS;
+    await until(`${this.name} ends on ${signal}`, limitMs, () => !this.isRunning || undefined);
     return child.exitCode ?? child.signalCode;
   }
 

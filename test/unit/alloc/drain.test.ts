@@ -59,6 +59,30 @@ describe('a clean stop', () => {
       expect(a.file, 'nothing needs a file').to.equal(undefined);
     });
 
+    it('continues beyond 20 s while sections keep leaving, if its limit allows that', async () => {
+      const stop = drain(a, 100_000);
+      for (const section of [2, 1, 0]) {
+        await fixture.clock.elapse(15_000);
+        takes(a, 0, 5, 1);
+        plan(b, section);
+      }
+      await fixture.clock.elapse(200);
+      expect(stop.doneMs()).to.be.within(45_000, 45_200);
+      expect(fixture.next(b, 0, { slot: 5 })).to.equal(11n);
+      expect(typesOf(a)).to.not.include('handoffUnfinished');
+    });
+
+    it('saves and releases the rest 18 s after a section last left, however long its limit is', async () => {
+      drain(a, 100_000);
+      await fixture.clock.elapse(5_000);
+      plan(b, 1);
+      await fixture.clock.elapse(17_900);
+      expect(fixture.next(a, 0, { slot: 5 })).to.equal(8n);
+      await fixture.clock.elapse(300);
+      expect(fixture.section(0).owner).to.equal(undefined);
+      expect(typesOf(a)).to.include('countersSaved');
+    });
+
     it('keeps its lease meanwhile', async () => {
       drain(a);
       await fixture.clock.elapse(10_000);

@@ -7,13 +7,13 @@ import {
   type ProcessHost,
   type Running,
   runProcess,
-  STOP_LIMIT_MS,
 } from '../../../src/daemon/process.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 import { nextTurn } from '../../harness/until.js';
+import { STOP_LIMIT_MS } from '../../../src/daemon/stop-limits.js';
 
 class Exited extends Error {}
 
