@@ -201,7 +201,7 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: store-1 }
             exp_annotations:
               summary: Synced writes of store-1 take 1.63s (p99), as long as an election
-              description: Leaders with such a disk are deposed again and again.
+              description: Raises and elections are slow. Beyond 1 s for each fsync, calls may fail.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # The only AllocSvr stops to serve.
@@ -640,6 +640,78 @@ tests:
                 Its data exists only while it runs. Run 'seqctl snapshot save FILE' before any store restarts.
               runbook_url: docs/runbooks.md#seqsvrdatadeleted
 
+  # A slow disk hangs for half an hour.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_store_disk_wait_seconds{set="s", instance="store-1"}'
+        values: '2x10 60+60x30 0x5'
+    alert_rule_test:
+      - { alertname: SeqsvrDiskHangs, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrDiskHangs
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: s, instance: store-1 }
+            exp_annotations:
+              summary: StoreSvr store-1 cannot write to its disk
+              description: It answers, but does not count for the majority. Stop no other store.
+              runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
+      - { alertname: SeqsvrDiskHangs, eval_time: 45m, exp_alerts: [] }
+
+  # The same happens to a store of release 0.4.0.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_raft_applied_index{set="s", instance="store-1"}'
+        values: '7x41 9x5'
+      - series: 'seqsvr_raft_has_leader{set="s", instance="store-1"}'
+        values: '1x47'
+      - series: 'seqsvr_raft_commit_index{set="s", instance="store-2"}'
+        values: '7x10 9x36'
+    alert_rule_test:
+      - { alertname: SeqsvrDiskHangs, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrDiskHangs
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: s, instance: store-1 }
+            exp_annotations:
+              summary: StoreSvr store-1 cannot write to its disk
+              description: It answers, but does not count for the majority. Stop no other store.
+              runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
+      - { alertname: SeqsvrDiskHangs, eval_time: 45m, exp_alerts: [] }
+
+  # A member stores no entries for half an hour.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_raft_peer_healthy{set="s", instance="store-1", peer="store-2"}'
+        values: '1x10 0x30 1x5'
+    alert_rule_test:
+      - { alertname: SeqsvrStoreUnhealthy, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrStoreUnhealthy
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s, peer: store-2 }
+            exp_annotations:
+              summary: StoreSvr store-2 of set 's' does not replicate
+              description: It does not count for the majority. 'seqctl cluster status' names the cause.
+              runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
+      - { alertname: SeqsvrStoreUnhealthy, eval_time: 45m, exp_alerts: [] }
+
+  # A token file is invalid for half an hour.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_alarm_active{set="s", instance="alloc-1", kind="TOKENS"}'
+        values: '0x10 1x30 0x5'
+    alert_rule_test:
+      - { alertname: SeqsvrFileRefused, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrFileRefused
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s, instance: alloc-1, kind: TOKENS }
+            exp_annotations:
+              summary: alloc-1 cannot use a file (TOKENS)
+              description: It keeps its former certificate or tokens, and would not come back from a restart.
+              runbook_url: docs/runbooks.md#seqsvrfilerefused
+      - { alertname: SeqsvrFileRefused, eval_time: 45m, exp_alerts: [] }
+
   # One write hangs.
   - interval: 1m
     input_series:
@@ -653,7 +725,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: A write of store-1 took longer than an election
-              description: If it was the leader, it has stepped down.
+              description: If it was the leader and other stores are faster, it has handed over.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # A disk of 8 GiB fills, by 128 MiB a minute. One of unknown size says nothing.

@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: >-
             Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99), as long as an election
-          description: Leaders with such a disk are deposed again and again.
+          description: Raises and elections are slow. Beyond 1 s for each fsync, calls may fail.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrMemberSilent
@@ -136,6 +136,30 @@ groups:
           summary: The leader of set '{{ $labels.set }}' does not hear {{ $value }} of the stores
           description: They do not count for the majority, whatever their own scrapes say.
           runbook_url: docs/runbooks.md#seqsvrmembersilent
+
+      # The window bridges a change of leader. A member that is down also raises SeqsvrMemberSilent.
+      - alert: SeqsvrStoreUnhealthy
+        expr: min by (set, peer) (avg_over_time(seqsvr_raft_peer_healthy[1m])) < 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.peer }} of set '{{ $labels.set }}' does not replicate
+          description: It does not count for the majority. 'seqctl cluster status' names the cause.
+          runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
+
+      # Stores up to release 0.4.0 do not report the wait. They follow a leader, but stop applying its entries.
+      - alert: SeqsvrDiskHangs
+        expr: |
+          seqsvr_store_disk_wait_seconds > 5
+            or (changes(seqsvr_raft_applied_index[2m]) == 0 and seqsvr_raft_has_leader == 1
+              and seqsvr_raft_applied_index < on (set) group_left () max by (set) (seqsvr_raft_commit_index)
+              unless seqsvr_store_disk_wait_seconds)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} cannot write to its disk
+          description: It answers, but does not count for the majority. Stop no other store.
+          runbook_url: docs/runbooks.md#seqsvrstoreunhealthy
 
       - alert: SeqsvrPeerFar
         expr: instance_peer:seqsvr_raft_peer_rtt_seconds:p99_rate5m > 0.15
@@ -195,7 +219,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A write of {{ $labels.instance }} took longer than an election
-          description: If it was the leader, it has stepped down.
+          description: If it was the leader and other stores are faster, it has handed over.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrDiskLow
@@ -523,6 +547,15 @@ groups:
             Certificate '{{ $labels.certificate }}' of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
           description: Once it expires, new connections fail and open ones are closed.
           runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
+
+      - alert: SeqsvrFileRefused
+        expr: seqsvr_alarm_active{kind=~"CERTIFICATE|TOKENS"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} cannot use a file ({{ $labels.kind }})'
+          description: It keeps its former certificate or tokens, and would not come back from a restart.
+          runbook_url: docs/runbooks.md#seqsvrfilerefused
 
       - alert: SeqsvrCallerCertificateExpiry
         expr: max by (set, certificate) (seqsvr_certificate_left_seconds{certificate=~"caller:.+"}) < 14 * 86400

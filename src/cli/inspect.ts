@@ -17,6 +17,7 @@ import {
   type Inspection,
   type NodeAnswer,
   type QueryOptions,
+  withProgress,
 } from '../telemetry/cluster-health.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
 import { transportOf } from './dial.js';
@@ -101,7 +102,9 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
     ...options,
     timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()),
   });
-  return { table, answers: [...first, ...second] };
+  // Leave time for the caller's further calls.
+  const watch = { ...options, timeoutMs: leftMs() / 2 };
+  return { table, answers: await Promise.all([...first, ...second].map((answer) => withProgress(answer, watch))) };
 }
 
 /**

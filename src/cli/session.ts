@@ -1,10 +1,12 @@
 import { systemClock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
+import { ERRORS, optional, SeqError } from '../base/errors.js';
+import { memberNamed } from '../model/member-checks.js';
 import type { Policy } from '../model/policy.js';
 import { NO_SETS, type SetMap } from '../model/sets.js';
 import { policyFromWire, policyToWire, setMapFromWire } from '../rpc/codec/model.js';
 import {
   AdminServiceService as Admin,
+  type GetStatusResponse,
   type ListMembersResponse,
   type StoreMember,
 } from '../rpc/gen/seqsvr/v1/admin.js';
@@ -19,6 +21,8 @@ import { bestOf, StoreFinder } from './store-finder.js';
 import type { Streams } from './terminal.js';
 
 const POLL_EVERY_MS = 250;
+/** Without --timeout, a store may take this long to start. A mistyped address should not block for five minutes. */
+const START_WAIT_DEFAULT_MS = 15_000;
 
 /** Runs `work` in a session with the stores of a set. The command's timeout starts here. */
 export async function withSession<Result>(
@@ -28,7 +32,7 @@ export async function withSession<Result>(
 ): Promise<Result> {
   return withPool(args, async (pool) => {
     const finder = new StoreFinder({ endpoints: args.endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
-    return work(new StoreSession(finder, streams));
+    return work(new StoreSession(finder, streams, args.isTimeoutGiven ? args.timeoutMs : undefined));
   });
 }
 
@@ -36,9 +40,11 @@ export async function withSession<Result>(
 export class StoreSession {
   readonly finder: StoreFinder;
   readonly #voices: Streams;
+  readonly #startWaitMs: number;
   #lastMessage = '';
 
-  constructor(finder: StoreFinder, streams: Streams) {
+  constructor(finder: StoreFinder, streams: Streams, startWaitMs = START_WAIT_DEFAULT_MS) {
+    this.#startWaitMs = startWaitMs;
     this.finder = finder;
     this.#voices = streams;
   }
@@ -58,17 +64,27 @@ export class StoreSession {
 
   /** Finds a member by name, preferring the old member to its replacement. Throws INVALID_ARGUMENT if there is none. */
   async member(name: string): Promise<StoreMember> {
-    const { members } = await this.list();
-    const found = members
-      .filter((member) => member.name === name)
-      .sort((one, other) => one.replacesId - other.replacesId)[0];
-    if (found === undefined) {
-      throw new SeqError(
-        'INVALID_ARGUMENT',
-        `no member is called ${name}; there are ${members.map((member) => member.name).join(', ')}`,
-      );
+    return memberNamed((await this.list()).members, name);
+  }
+
+  /**
+   * Waits for the status of a store that may still be starting, or whose name may not resolve yet. Throws UNAVAILABLE,
+   * with the message that `describe` makes, at the timeout or after an error that waiting cannot cure.
+   */
+  async awaitStatus(address: string, describe: (reason: string) => string): Promise<GetStatusResponse> {
+    // An attempt that is cut short would hide the real error behind a timeout.
+    const reservedMs = Math.max(2 * POLL_EVERY_MS, this.finder.leftMs - this.#startWaitMs);
+    for (;;) {
+      const { status, error, code = 'UNAVAILABLE', connectionFault } = await this.finder.answerAt(address);
+      if (status !== undefined) return status;
+      if (!ERRORS[code].retryable || this.finder.leftMs <= reservedMs)
+        throw new SeqError('UNAVAILABLE', describe(error), {
+          definite: true,
+          ...optional('connectionFault', connectionFault),
+        });
+      this.progress(`waiting for a store at ${address}`);
+      await this.finder.pause(POLL_EVERY_MS);
     }
-    return found;
   }
 
   /**

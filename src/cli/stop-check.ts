@@ -1,7 +1,8 @@
 import { SeqError, show } from '../base/errors.js';
+import { isFollowing } from '../model/store-health.js';
 import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.js';
-import { type Inspection, isCaughtUp, leaderAmong, type NodeAnswer, viewOf } from '../telemetry/cluster-health.js';
+import { type Inspection, leaderAmong, memberFaultOf, type NodeAnswer, viewOf } from '../telemetry/cluster-health.js';
 
 /** What is known about a cluster. Every release reports all of it. */
 export interface StopFacts extends Inspection {
@@ -26,12 +27,14 @@ export interface Obstacle {
     | 'noLeader'
     | 'quorum'
     | 'catchUp'
+    | 'disk'
     | 'absent'
     | 'lastAlloc'
     | 'moving'
     | 'paused'
     | 'dataDeleted'
-    | 'certificate';
+    | 'certificate'
+    | 'tokens';
   /** The node that needs attention, if it is a single one. */
   readonly node?: string;
   readonly message: string;
@@ -99,7 +102,7 @@ export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdi
     obstacles.push(
       ...nodes.filter(stays).flatMap(({ obstacle }) => obstacle ?? []),
       ...unsettledSections(arbiter, leader),
-      ...badCertificates(answers),
+      ...refusedFiles(answers),
     );
   const isLeader = leader.members.some(({ id, name }) => id === leader.nodeId && names.includes(name));
   return { names, canStop: obstacles.length === 0, isLeader, obstacles };
@@ -127,24 +130,27 @@ function checkWithoutLeader(names: readonly string[], facts: Inspection): StopVe
   return { names, canStop: false, isLeader: false, obstacles: [{ kind: 'noLeader', message }, ...absent] };
 }
 
-/** The leader remembers a member as active for a while, so a store that has just restarted must confirm it. */
 function storeNode(member: StoreMember, answer: NodeAnswer | undefined, leader: StoreStatus): Node {
   const { name, role, isActive } = member;
   const store = answer?.status?.role?.$case === 'store' ? answer.status.role.value : undefined;
-  const follows = store?.nodeId === member.id && store.term === leader.term && store.leaderId === leader.nodeId;
+  const follows = store?.nodeId === member.id && isFollowing(store, leader);
   const blocked = (obstacle: Obstacle): Node => ({ name, isOut: !isActive && !follows, isAvailable: false, obstacle });
-  if (store === undefined) return blocked(absence(name, `does not answer: ${answer?.error ?? 'it was not asked'}`));
-  if (store.quarantine !== undefined || store.nodeId !== member.id)
+  const fault = memberFaultOf(member, answer, leader);
+  if (fault?.kind === 'quarantined' || fault?.kind === 'replaced')
     return blocked(absence(name, `needs 'seqctl member replace ${name}'`));
-  if (!follows || !isActive) return blocked(absence(name, 'runs, but has not rejoined the leader'));
+  if (fault?.kind === 'unreachable' || fault?.kind === 'disconnected') return blocked(absence(name, fault.text));
   if (role === 'leaving' || (role === 'learner' && member.wantsVote))
     return blocked({
       kind: 'catchUp',
       node: name,
       message: `${name} is still ${role === 'leaving' ? 'leaving' : 'joining'} the voters`,
     });
-  if (role === 'voter' && !isCaughtUp(member, store))
-    return blocked({ kind: 'catchUp', node: name, message: `${name} is still catching up` });
+  if (role === 'voter' && fault !== undefined)
+    return blocked({
+      kind: fault.kind === 'diskStalled' ? 'disk' : 'catchUp',
+      node: name,
+      message: `${name} ${fault.text}`,
+    });
   return { name, isOut: false, isAvailable: true, obstacle: undefined };
 }
 
@@ -218,13 +224,12 @@ function deletedData(names: readonly string[], answers: readonly NodeAnswer[]): 
 }
 
 /** Such a node may work on, but it would not come back from any restart, planned or not. */
-function badCertificates(answers: readonly NodeAnswer[]): Obstacle[] {
-  return answers.flatMap(({ status }): Obstacle[] => {
-    const alarm = status?.alarms.find(({ kind }) => kind === 'CERTIFICATE');
-    if (status === undefined || alarm === undefined) return [];
-    return [
-      { kind: 'certificate', node: status.name, message: `${status.name} could not connect anew: ${alarm.what}` },
-    ];
+function refusedFiles(answers: readonly NodeAnswer[]): Obstacle[] {
+  const alarms = answers.flatMap(({ status }) => status?.alarms.map((one) => ({ ...one, node: status.name })) ?? []);
+  return alarms.flatMap(({ kind, node, what }): Obstacle[] => {
+    if (kind === 'TOKENS') return [{ kind: 'tokens', node, message: `${node} could not restart: ${what}` }];
+    if (kind !== 'CERTIFICATE') return [];
+    return [{ kind: 'certificate', node, message: `${node} could not connect anew: ${what}` }];
   });
 }
 

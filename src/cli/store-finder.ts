@@ -8,7 +8,7 @@ import { mainFaultOf } from '../rpc/connection-fault.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
-import { fetchStatuses } from '../telemetry/cluster-health.js';
+import { fetchStatuses, type NodeAnswer, withProgress } from '../telemetry/cluster-health.js';
 import { ATTEMPT_LIMIT_MS } from './inspect.js';
 
 /** The longest attempt at a change: the server's own limit plus time for the network. */
@@ -96,10 +96,14 @@ export class StoreFinder {
       if (status?.role?.$case === 'alloc') for (const store of await this.#storesOf(address)) discovered.add(store);
     }
     const others = [...discovered].filter((address) => isDialable(address) && !this.#endpoints.includes(address));
-    const answers = [...first, ...(await this.#probe(others.slice(0, STORES_MAX)))];
-    return answers.flatMap(({ address, status }) =>
-      status?.role?.$case === 'store' ? [{ address, status, store: status.role.value }] : [],
-    );
+    return storesAmong([...first, ...(await this.#probe(others.slice(0, STORES_MAX)))]);
+  }
+
+  /** Returns the stores that reply at these addresses, with all facts that the health rule needs. */
+  async inspect(addresses: readonly string[]): Promise<SeenStore[]> {
+    const answers = await this.#probe(addresses.filter(isDialable).slice(0, STORES_MAX));
+    const options = { pool: this.#pool, clock: this.#clock, timeoutMs: this.leftMs / 2 };
+    return storesAmong(await Promise.all(answers.map((answer) => withProgress(answer, options))));
   }
 
   /** Returns one store's status. If there is no reply, passes the reason to `why` and returns `undefined`. */
@@ -107,19 +111,15 @@ export class StoreFinder {
     address: string,
     why: (reason: string) => void = () => undefined,
   ): Promise<GetStatusResponse | undefined> {
-    const [answer] = await this.#probe([address]);
-    if (answer?.status === undefined) why(answer?.error ?? 'it was not asked');
-    return answer?.status;
+    const { status, error } = await this.answerAt(address);
+    if (status === undefined) why(error);
+    return status;
   }
 
-  /** Returns one store's status. If there is no reply, throws UNAVAILABLE with the message that `describe` makes. */
-  async requireStatusAt(address: string, describe: (reason: string) => string): Promise<GetStatusResponse> {
-    const [answer] = await this.#probe([address]);
-    if (answer?.status !== undefined) return answer.status;
-    throw new SeqError('UNAVAILABLE', describe(answer?.error ?? 'it was not asked'), {
-      definite: true,
-      ...optional('connectionFault', answer?.connectionFault),
-    });
+  /** Asks one node for its status, once. */
+  async answerAt(address: string): Promise<NodeAnswer> {
+    const [answer = { address, status: undefined, error: 'it was not asked' }] = await this.#probe([address]);
+    return answer;
   }
 
   /** Makes one attempt at one node. */
@@ -190,6 +190,12 @@ export class StoreFinder {
   #attemptMs(): number {
     return Math.max(1, Math.min(CALL_LIMIT_MS, this.leftMs));
   }
+}
+
+function storesAmong(answers: readonly NodeAnswer[]): SeenStore[] {
+  return answers.flatMap(({ address, status }) =>
+    status?.role?.$case === 'store' ? [{ address, status, store: status.role.value }] : [],
+  );
 }
 
 /** Returns the store that claims to lead. If two do for a moment, the higher term wins. */

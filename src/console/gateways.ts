@@ -15,8 +15,14 @@ export const FORGET_AFTER_MS = 600_000;
 export const GATEWAYS_MAX = 256;
 /** The limit of a gateway's host, version and protocols together, in characters. */
 const TEXT_MAX = 400;
+/** A gateway cuts the description of an alarm to this many characters. */
+export const ALARM_TEXT_MAX = 400;
+/** The limit of all its alarms together, which leaves room for kinds that a later release adds. */
+const ALARMS_TEXT_MAX = 4 * ALARM_TEXT_MAX;
+/** A later time cannot be shown as a date. */
+const UNIX_MS_MAX = 8.64e15;
 
-/** The gateways that have checked in with one store. The list exists only in memory, and only the console uses it. */
+/** The gateways that have checked in with one store. The list exists only in memory, for the console and alarms. */
 export class GatewayList {
   readonly #clock: Clock;
   /** Ordered by `atMs`. */
@@ -47,7 +53,12 @@ export class GatewayList {
   list(): GatewayStatus[] {
     const nowMs = this.#clock.nowMs();
     return [...this.#reports.values()]
-      .map(({ atMs, status }) => ({ ...status, heardMsAgo: Math.floor(nowMs - atMs) }))
+      .map(({ atMs, status }) => ({
+        ...status,
+        heardMsAgo: Math.floor(nowMs - atMs),
+        // Alarms end with their process.
+        alarms: nowMs - atMs < SILENT_AFTER_MS ? status.alarms : [],
+      }))
       .filter(({ heardMsAgo }) => heardMsAgo < FORGET_AFTER_MS);
   }
 }
@@ -71,7 +82,7 @@ export function gatewayIdOf({ name, host }: Pick<GatewayStatus, 'name' | 'host'>
   return `${name}@${host}`;
 }
 
-function checkStatus({ name, host, version, protocols, calls }: GatewayStatus): void {
+function checkStatus({ name, host, version, protocols, calls, alarms }: GatewayStatus): void {
   parseName(name, 'the name of a gateway');
   const text = [host, version, ...protocols].join(' ');
   if (text.length > TEXT_MAX)
@@ -79,6 +90,10 @@ function checkStatus({ name, host, version, protocols, calls }: GatewayStatus): 
       'INVALID_ARGUMENT',
       `host, version and protocols take at most ${TEXT_MAX} characters, got ${show(text)}`,
     );
+  if (alarms.map(({ kind, what }) => `${kind} ${what}`).join(' ').length > ALARMS_TEXT_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `the alarms of a gateway take at most ${ALARMS_TEXT_MAX} characters`);
+  if (alarms.some(({ sinceUnixMs, lastUnixMs }) => sinceUnixMs > UNIX_MS_MAX || lastUnixMs > UNIX_MS_MAX))
+    throw new SeqError('INVALID_ARGUMENT', `the time of an alarm is at most ${UNIX_MS_MAX} ms`);
   for (const count of [calls?.servedCount ?? 0, calls?.refusedCount ?? 0])
     if (!Number.isSafeInteger(count) || count < 0)
       throw new SeqError('INVALID_ARGUMENT', `a count of calls is a whole number from 0, got ${count}`);

@@ -8,6 +8,7 @@ import { writeTimeoutMsOf } from '../model/stable.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import {
   type ClusterReport,
+  gatewayAlarmsOf,
   type Health,
   type Inspection,
   type NodeView,
@@ -45,7 +46,8 @@ const ALARM_RUNBOOKS: Readonly<Record<string, string>> = {
   NOSPACE: 'SeqsvrDiskLow',
   CLOCK_JUMP: 'SeqsvrClockJumps',
   ORDER: 'SeqsvrSecondOwner',
-  CERTIFICATE: 'SeqsvrCertificateExpiry',
+  CERTIFICATE: 'SeqsvrFileRefused',
+  TOKENS: 'SeqsvrFileRefused',
 } satisfies Record<AlarmKind, string>;
 
 export interface ShownDecision {
@@ -258,7 +260,7 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
       certificateCheck(statuses),
       readerCheck(traffic, table),
       versionCheck(statuses, store),
-      ...alarmChecks(statuses, view, moment),
+      ...alarmChecks(sample, view, moment),
     ],
     decisions: sample.decisions.toReversed(),
   };
@@ -430,11 +432,15 @@ function quorumCheck({ nodes }: ClusterReport, store: StoreStatus | undefined): 
   const check = { title: 'Quorum', details: [], runbook: 'SeqsvrNoLeader' };
   if (store?.raftRole !== 'leader') return { ...check, ...withoutLeader(nodes, store) };
   const voters = store.members.filter(({ role }) => role !== 'learner');
-  const responding = new Set(nodes.filter(({ state }) => state !== 'unreachable').map(({ address }) => address));
-  const activeCount = voters.filter(
-    ({ id, isActive, address }) => (isActive || id === store.nodeId) && responding.has(address),
-  ).length;
+  const rows = nodes.filter(
+    ({ role, state }) => role === 'store' && !['learner', 'joining', 'removed'].includes(state),
+  );
+  const activeCount = rows.filter(({ fault }) => fault === undefined).length;
+  const isStalled = rows.some(({ fault }) => fault?.kind === 'diskStalled' || fault?.kind === 'behind');
+  const runbook = isStalled ? 'SeqsvrStoreUnhealthy' : 'SeqsvrStoreDown';
   const spareCount = activeCount - (Math.floor(voters.length / 2) + 1);
+  if (spareCount < 0 && isStalled)
+    return { ...check, value: `only ${activeCount} of ${voters.length} stores are healthy`, verdict: 'bad', runbook };
   // A leader without a quorum steps down within a second. If it stays, the stores are only out of this node's reach.
   if (spareCount < 0)
     return { ...check, value: `only ${activeCount} of ${voters.length} stores respond here`, verdict: 'warn' };
@@ -445,7 +451,7 @@ function quorumCheck({ nodes }: ClusterReport, store: StoreStatus | undefined): 
     ...check,
     value,
     verdict: spareCount > 0 && activeCount === voters.length ? 'ok' : 'warn',
-    runbook: 'SeqsvrStoreDown',
+    runbook,
   };
 }
 
@@ -562,12 +568,9 @@ function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus
 }
 
 /** Returns one check for each kind of active alarm. */
-function alarmChecks(
-  statuses: readonly GetStatusResponse[],
-  { nodes }: ClusterReport,
-  { atUnixMs }: Moment,
-): OverviewCheck[] {
-  const all = statuses.flatMap(({ name, alarms }) => alarms.map((alarm) => ({ name, ...alarm })));
+function alarmChecks({ answers }: Sample, { nodes }: ClusterReport, { atUnixMs }: Moment): OverviewCheck[] {
+  const own = answers.flatMap(({ status }) => status?.alarms.map((alarm) => ({ name: status.name, ...alarm })) ?? []);
+  const all = [...own, ...gatewayAlarmsOf(answers)];
   if (all.length === 0) {
     const isWhole = nodes.every(({ state }) => state !== 'unreachable');
     return [

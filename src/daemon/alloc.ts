@@ -60,6 +60,7 @@ function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: 
     version: programVersion(),
     clock: context.clock,
     certificatesLeft: security.certificatesLeft,
+    alarms: security.alarms,
   });
   return withAdmin({
     address: adminListen,

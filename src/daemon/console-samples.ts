@@ -8,7 +8,7 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
-import { fetchStatuses, type QueryOptions } from '../telemetry/cluster-health.js';
+import { fetchStatuses, type QueryOptions, withProgress } from '../telemetry/cluster-health.js';
 
 /** How long a node may take to report its status to the console. */
 const STATUS_LIMIT_MS = 1_000;
@@ -58,7 +58,9 @@ export async function storeSample(server: Pick<StoreServer, 'node'> | undefined,
     throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
   const { node } = server;
   const addresses = [...table.stores, ...node.members.list(), ...node.state.allocs].map(({ address }) => address);
-  const answers = await query(table, addresses, (address, options) => fetchStatuses([address], options));
+  const answers = await query(table, addresses, async (address, options) =>
+    Promise.all((await fetchStatuses([address], options)).map((answer) => withProgress(answer, options))),
+  );
   const decisions = node.state.audit
     .slice(-DECISIONS_MAX)
     .map(({ atMs, kind, reason, sectionCount }) => ({ atUnixMs: atMs, kind, reason, sectionCount }));

@@ -46,7 +46,12 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   const host = {
     context,
     security,
-    telemetry: gatewayTelemetry(metrics, { name: config.name, version: programVersion(), clock }),
+    telemetry: gatewayTelemetry(metrics, {
+      name: config.name,
+      version: programVersion(),
+      clock,
+      alarms: security.alarms,
+    }),
   };
   const core = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
   const probe = new ClusterProbe(core.sets, context);

@@ -44,7 +44,7 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
   return isReached;
 }
 
-function socketOptions(address: string): { readonly host: string; readonly port: number } {
+function socketOptions(address: string): { readonly host?: string; readonly port: number } {
   const { host, port } = splitAddress(address);
-  return { host: host.replace(/^\[|\]$/g, ''), port };
+  return host === '*' ? { port } : { host: host.replace(/^\[|\]$/g, ''), port };
 }

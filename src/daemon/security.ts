@@ -28,7 +28,7 @@ export interface NodeSecurity {
    * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts; 'caller:ROLE/NAME' is a recent caller's.
    */
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
-  /** The alarms of the process. CERTIFICATE is kept up to date here. */
+  /** The alarms of the process. CERTIFICATE and TOKENS are kept up to date here. */
   readonly alarms: ActiveAlarms;
   /** Stops watching the certificate and token files. */
   readonly close: () => void;
@@ -60,7 +60,10 @@ export function nodeSecurity(
   const closers: (() => void)[] = [];
   /** By the file of each certificate. */
   const troubles = new Map<string, string>();
-  const tokens = tls.tokens === undefined ? undefined : track(watchTokenFile(tls.tokens, { clock, log })).lookup;
+  const tokens =
+    tls.tokens === undefined
+      ? undefined
+      : track(watchTokenFile(tls.tokens, { clock, log, onChecked: noteTokens })).lookup;
   const callers = securityOf('listen', tls, tokens);
   const transport = transportOf(callers);
   const peers = tls.peer === undefined ? undefined : securityOf('peerListen', tls.peer, undefined);
@@ -77,6 +80,11 @@ export function nodeSecurity(
   function track<Watcher extends { readonly close: () => void }>(watcher: Watcher): Watcher {
     closers.push(watcher.close);
     return watcher;
+  }
+
+  function noteTokens(refusal: string | undefined): void {
+    if (refusal === undefined) alarms.disarm('TOKENS');
+    else alarms.raise('TOKENS', `${refusal}; the former tokens stay valid`, clock.wallMs());
   }
 
   function noteTrouble(file: string, trouble: string | undefined): void {

@@ -15,6 +15,7 @@ import { arbiterRole } from './arbiter.js';
 import { RefusedError } from './exit.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
+import { SyncProbe } from './sync-probe.js';
 import { storeTelemetry, type StoreTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
@@ -55,6 +56,7 @@ function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: 
     clock: context.clock,
     dataDir: config.dataDir,
     certificatesLeft: security.certificatesLeft,
+    alarms: security.alarms,
   });
   return withAdmin({
     address: adminListen,
@@ -113,6 +115,7 @@ async function startStore(
   const arbiterLog = log.component('arbiter');
   const { alarms } = security;
   let disk: DiskMonitor | undefined;
+  let probe: SyncProbe | undefined;
   const observe = observeAll(
     logEvent,
     storeAlarms(alarms, clock),
@@ -121,7 +124,7 @@ async function startStore(
   const server = await StoreServer.start({
     ...config,
     alarms,
-    diskUse: () => disk?.usage,
+    diskUse: () => ({ dataBytes: 0, freeBytes: 0, ...disk?.usage, syncMs: probe?.syncMs }),
     adminStatus: () => telemetry?.adminStatus(),
     consoleService: telemetry?.consoleService,
     nodeId: join ? undefined : config.nodeId,
@@ -163,10 +166,12 @@ async function startStore(
   });
   telemetry?.watch(server);
   disk = new DiskMonitor({ alarms, clock, observe, folder: config.dataDir });
+  probe = new SyncProbe({ clock, dataDir: config.dataDir, onFatal });
   return {
     address: server.address,
     stop: () => {
       disk?.stop();
+      probe?.stop();
       return server.stop();
     },
   };

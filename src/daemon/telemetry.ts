@@ -5,10 +5,13 @@ import type { Takeover } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
 import { observeAll, type Observer, observeTypes } from '../base/observer.js';
 import type { SeqClient } from '../client/client.js';
-import { consoleService, GatewayList } from '../console/gateways.js';
+import { ALARM_TEXT_MAX, consoleService, GatewayList } from '../console/gateways.js';
 import { type BudgetName, BUDGETS } from '../gateway/budget.js';
 import type { GatewayEvent, HttpGateway } from '../gateway/http/server.js';
-import type { CallCounts, GatewayStatus, NodeVitals } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { ActiveAlarms } from '../model/alarms.js';
+import { storeFaultOf } from '../model/store-health.js';
+import { alarmsToWire } from '../rpc/codec/model.js';
+import type { CallCounts, GatewayStatus, NodeVitals, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { Handlers, Service } from '../rpc/server/service.js';
 import type { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
@@ -25,6 +28,7 @@ import {
 } from '../telemetry/alloc-metrics.js';
 import { bit, Metrics } from '../telemetry/metrics.js';
 import {
+  addAlarmMetrics,
   addCallMetrics,
   addCertificateMetrics,
   addLimiterMetrics,
@@ -80,6 +84,7 @@ export function allocTelemetry(options: {
   readonly version: string;
   readonly clock: Clock;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
+  readonly alarms?: ActiveAlarms;
 }): AllocTelemetry {
   const { version, clock, certificatesLeft = () => ({}) } = options;
   let server: WatchedAlloc | undefined;
@@ -128,16 +133,18 @@ export function allocTelemetry(options: {
   };
 }
 
-/** Adds the metrics of the gateways and of their client. */
+/** Adds the metrics of the gateways, of their client and of the alarms of the process. */
 export function gatewayTelemetry(
   metrics: Metrics,
-  { name, version, clock }: { readonly name: string; readonly version: string; readonly clock: Clock },
+  options: { readonly name: string; readonly version: string; readonly clock: Clock; readonly alarms?: ActiveAlarms },
 ): GatewayTelemetry {
+  const { name, version, clock, alarms } = options;
   const startedMs = clock.nowMs();
   let gateway: Pick<HttpGateway, 'stats'> | undefined;
   let redis: { readonly stats: RedisReading } | undefined;
   let client: Pick<SeqClient, 'metrics'> | undefined;
   const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
+  addAlarmMetrics(metrics, alarms);
   addRedisMetrics(metrics, () => redis?.stats);
   addClientMetrics(metrics, () => client?.metrics());
   const refusals = metrics.counterBy(
@@ -166,6 +173,7 @@ export function gatewayTelemetry(
         protocols: [...(gateway ? ['http'] : []), ...(redis ? ['redis'] : [])],
         calls: forwardedCalls(client),
         heardMsAgo: 0,
+        alarms: alarmsToWire(alarms?.alarms ?? []).map((one) => ({ ...one, what: one.what.slice(0, ALARM_TEXT_MAX) })),
       },
   };
 }
@@ -257,6 +265,7 @@ export function storeTelemetry(options: {
   readonly clock: Clock;
   readonly dataDir: string;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
+  readonly alarms?: ActiveAlarms;
 }): StoreTelemetry {
   const { version, dataDir, certificatesLeft = () => ({}) } = options;
   let server: WatchedStore | undefined;
@@ -272,6 +281,12 @@ export function storeTelemetry(options: {
   addRaftMetrics(metrics, () => (server === undefined ? undefined : readRaftStats(server)));
   addRoutingMetrics(metrics, () => server?.node.state.table());
   addDiskMetrics(metrics, dataDir);
+  addAlarmMetrics(metrics, options.alarms);
+  metrics.gauge(
+    'seqsvr_store_disk_wait_seconds',
+    'Age of the disk write in progress, or duration of the latest periodic sync if that is longer.',
+    () => Number(statusOf(server)?.diskWaitMs ?? 0n) / 1_000,
+  );
   metrics.gauge(
     'seqsvr_store_quarantined',
     'Whether this store is quarantined because its data is corrupt (1) or not (0).',
@@ -282,7 +297,12 @@ export function storeTelemetry(options: {
     checks: [
       { name: 'leader known', isPassed: () => server?.node.raft.leaderId !== undefined },
       { name: 'cluster founded', isPassed: () => server?.node.state.cluster !== undefined },
-      { name: 'caught up', onlyFor: 'caught-up', isPassed: () => server?.node.isCaughtUp() ?? false },
+      {
+        name: 'caught up',
+        onlyFor: 'caught-up',
+        isPassed: () =>
+          server !== undefined && storeFaultOf({ own: statusOf(server) }) === undefined && server.node.isCaughtUp(),
+      },
     ],
     adminStatus: () => ({
       adminAddress,
@@ -310,6 +330,11 @@ export function storeTelemetry(options: {
     arbiterBlocked: (isBlocked) => store.arbiterHeld(isBlocked),
     takenOver: (takeover) => store.takenOver(takeover),
   };
+}
+
+function statusOf(server: WatchedStore | undefined): StoreStatus | undefined {
+  const role = server?.status().role;
+  return role?.$case === 'store' ? role.value : undefined;
 }
 
 function storeObserver(store: StoreMetrics, isLeading: () => boolean): Observer<StoreEvent> {
@@ -344,7 +369,7 @@ function readRaftStats({ node: { work, members, identity } }: WatchedStore): Raf
     members
       .list()
       .filter(({ id }) => id !== identity.nodeId)
-      .map(({ id, name, lag }) => [name, { name, lag, heartbeats: stats.heartbeatsOf(id) }]),
+      .map(({ id, name, lag, fault }) => [name, { name, lag, fault, heartbeats: stats.heartbeatsOf(id) }]),
   );
   const { committedCount, failedCount, commits, applies, reads } = stats;
   return { pendingCount, committedCount, failedCount, commits, applies, reads, peers: [...peers.values()] };
@@ -377,10 +402,7 @@ function readStore(server: WatchedStore): StoreReading {
       (sum, { alloc, sectionCount }) => sum + (alloc === undefined ? sectionCount : 0),
       0,
     ),
-    expiredCount: () => {
-      const { role } = server.status();
-      return role?.$case === 'store' ? (role.value.expiredCount ?? 0) : 0;
-    },
+    expiredCount: () => statusOf(server)?.expiredCount ?? 0,
     ownCeilingCount: () => state.ownCeilingCount,
     version: state.version,
     peers: transport.counts,

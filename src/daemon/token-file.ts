@@ -18,26 +18,38 @@ interface TokenLine {
   readonly holder: Principal;
 }
 
+interface TokenWatchOptions {
+  readonly clock: Clock;
+  readonly log: ComponentLog<'security'>;
+  /** Called after each check, with the reason why the file cannot be loaded. */
+  readonly onChecked?: (refusal: string | undefined) => void;
+}
+
 /**
  * Loads a token file and reloads it when it changes. An invalid update is logged once and ignored. Throws
  * INVALID_ARGUMENT if the file is invalid at the start.
  */
 export function watchTokenFile(
   file: string,
-  { clock, log }: { readonly clock: Clock; readonly log: ComponentLog<'security'> },
+  { clock, log, onChecked }: TokenWatchOptions,
 ): { readonly lookup: TokenLookup; readonly close: () => void } {
-  let seen = readTextFile(file);
-  let lines = parseTokens(seen, file);
+  let loaded = readTextFile(file);
+  let lines = parseTokens(loaded, file);
+  let refusal: string | undefined;
   const close = every(clock, TOKENS_RELOAD_EVERY_MS, () => {
     try {
       const text = readTextFile(file);
-      if (text === seen) return;
-      seen = text;
-      lines = parseTokens(text, file);
-      log.write('info', 'tokensReplaced', { file, count: lines.length });
+      if (text !== loaded) {
+        lines = parseTokens(text, file);
+        loaded = text;
+        log.write('info', 'tokensReplaced', { file, count: lines.length });
+      }
+      refusal = undefined;
     } catch (error) {
-      log.write('error', 'tokensRefused', { file, reason: messageOf(error) });
+      if (messageOf(error) !== refusal) log.write('error', 'tokensRefused', { file, reason: messageOf(error) });
+      refusal = messageOf(error);
     }
+    onChecked?.(refusal);
   });
   return { lookup: (token) => lookupIn(lines, token), close };
 }

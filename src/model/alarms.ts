@@ -8,8 +8,9 @@ import { SeqError, show } from '../base/errors.js';
  * - CLOCK_JUMP: one of its clocks jumped relative to the others.
  * - ORDER: a client has seen a higher number than the uid's owner has allocated.
  * - CERTIFICATE: it could not connect anew with its TLS files. This one ends by itself when they are mended.
+ * - TOKENS: its token file is invalid, so it keeps the former tokens and could not restart. This one ends likewise.
  */
-export const ALARM_KINDS = ['CORRUPT', 'DELETED', 'NOSPACE', 'CLOCK_JUMP', 'ORDER', 'CERTIFICATE'] as const;
+export const ALARM_KINDS = ['CORRUPT', 'DELETED', 'NOSPACE', 'CLOCK_JUMP', 'ORDER', 'CERTIFICATE', 'TOKENS'] as const;
 export type AlarmKind = (typeof ALARM_KINDS)[number];
 
 export interface Alarm {

@@ -1,7 +1,9 @@
+import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
+import { memberNamed, requirePromotable, requireRemovable } from '../model/member-checks.js';
+import { REPLICATION_WAIT_MAX_MS, type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ConfChange } from '../raft/conf-change.js';
 import type { RaftCore } from '../raft/core.js';
-import { majorityOf } from '../raft/quorum.js';
 import type { NodeId } from '../raft/types.js';
 import type { Command } from './state/command.js';
 import { confChangeOf, type MembershipChange, refuseMembershipChange } from './state/membership-change.js';
@@ -9,11 +11,8 @@ import type { Refusal, ApplyResult } from './state/state-machine.js';
 import type { MemberEntry, StoreState } from './state/state.js';
 import { refusalError } from './state/result.js';
 
-/** A learner may be promoted if it lags by at most this many entries. The next appends carry the rest. */
-const PROMOTE_LAG_MAX = 100;
-/** The retry hints for a change in progress and for a learner that is catching up. */
+/** The retry hint for a change in progress. */
 const CHANGE_RETRY_AFTER_MS = 200;
-const LEARNER_RETRY_AFTER_MS = 1_000;
 
 /** Operator access to the membership. Every method but `list` may reject with a SeqError. */
 export interface MembershipAdmin {
@@ -45,6 +44,10 @@ export interface MemberView {
   readonly matchIndex: number;
   /** How many entries the member is behind the leader. `undefined` on other nodes or if unknown. */
   readonly lag: number | undefined;
+  /** The member has not stored an entry within REPLICATION_WAIT_MAX_MS. `undefined` on other nodes than the leader. */
+  readonly isBehind: boolean | undefined;
+  /** Why the leader considers the member unhealthy. `undefined` if it is healthy, and on other nodes. */
+  readonly fault: StoreFault | undefined;
   /** The learner is promoted automatically once it has caught up. */
   readonly wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. */
@@ -66,11 +69,18 @@ export interface NewMember {
 export interface GroupPort {
   readonly state: StoreState;
   readonly raft: RaftCore;
+  readonly clock: Clock;
   /** Throws NOT_LEADER with a redirect unless this node is the leader. */
   requireLeading(): void;
   readonly isLeading: boolean;
   changeMembers(change: ConfChange): Promise<{ readonly result: ApplyResult }>;
   propose(command: Command): Promise<{ readonly result: ApplyResult }>;
+}
+
+interface LogSample {
+  readonly atMs: number;
+  readonly term: number;
+  readonly lastIndex: number;
 }
 
 /**
@@ -82,6 +92,10 @@ export class GroupAdmin implements MembershipAdmin {
   readonly #onFatal: (error: unknown) => void;
   /** The index that each learner must reach to be promoted: the commit index when it was first checked. */
   readonly #goals = new Map<NodeId, number>();
+  /** The leader's last index at each check within REPLICATION_WAIT_MAX_MS, oldest first. */
+  #logSamples: LogSample[] = [];
+  /** The newest sample before those. Every member should have stored its index by now. */
+  #due: LogSample | undefined;
   #isPromoting = false;
 
   constructor(port: GroupPort, onFatal: (error: unknown) => void) {
@@ -99,25 +113,15 @@ export class GroupAdmin implements MembershipAdmin {
 
   async promote(name: string): Promise<void> {
     const member = this.#memberNamed(name);
-    const { role, lag, isActive } = this.#viewOf(member);
-    if (role !== 'learner') throw new SeqError('INVALID_ARGUMENT', `${name} is a ${role}: only a learner is promoted`);
-    if (!isActive || lag === undefined || lag > PROMOTE_LAG_MAX) {
-      const why = isActive
-        ? `it is ${lag ?? 'an unknown number of'} entries behind, and may be ${PROMOTE_LAG_MAX}`
-        : 'it does not answer';
-      throw new SeqError('UNAVAILABLE', `${name} has not caught up: ${why}`, {
-        definite: true,
-        retryAfterMs: LEARNER_RETRY_AFTER_MS,
-      });
-    }
+    requirePromotable(member);
     await this.#promote(member);
   }
 
   async remove(name: string): Promise<void> {
-    const { id } = this.#memberNamed(name);
+    const member = this.#memberNamed(name);
     this.#requireNoJoint();
-    this.#requireQuorumWithout(id, name);
-    await this.#change({ type: 'remove', id });
+    requireRemovable(member, this.list());
+    await this.#change({ type: 'remove', id: member.id });
   }
 
   async update(name: string, to: { readonly peerAddress?: string; readonly address?: string }): Promise<void> {
@@ -128,10 +132,11 @@ export class GroupAdmin implements MembershipAdmin {
 
   /**
    * Promotes one learner that wants a vote and has caught up. The leader calls this periodically, which also retries
-   * failures.
+   * failures and finds the members that are behind.
    */
   reconcile(): void {
     const { raft, state, isLeading } = this.#port;
+    this.#sampleLog();
     if (!isLeading || this.#isPromoting || raft.confState.votersOutgoing.length > 0) return;
     const ready = state.members.find((member) => this.#hasCaughtUp(member));
     if (ready === undefined) return;
@@ -145,25 +150,30 @@ export class GroupAdmin implements MembershipAdmin {
     );
   }
 
-  /** Whether the learner has reached its goal index and is close to the leader now. */
-  #hasCaughtUp({ id, wantsVote }: MemberEntry): boolean {
+  #sampleLog(): void {
+    const { raft, clock } = this.#port;
+    const nowMs = clock.nowMs();
+    const isDue = ({ atMs }: LogSample): boolean => nowMs - atMs >= REPLICATION_WAIT_MAX_MS;
+    this.#due = this.#logSamples.findLast(isDue) ?? this.#due;
+    this.#logSamples = this.#logSamples.filter((sample) => !isDue(sample));
+    this.#logSamples.push({ atMs: nowMs, term: raft.term, lastIndex: raft.log.lastIndex });
+  }
+
+  /** Whether the learner has reached its goal index and is healthy now. */
+  #hasCaughtUp(member: MemberEntry): boolean {
+    const { id, wantsVote } = member;
     const { raft } = this.#port;
     if (!wantsVote || !raft.confState.learners.includes(id)) {
       this.#goals.delete(id);
       return false;
     }
-    const progress = raft.progress.get(id);
     const goal = this.#goals.get(id) ?? raft.log.commitIndex;
     this.#goals.set(id, goal);
-    return (
-      progress !== undefined &&
-      progress.wasActiveLately &&
-      progress.match >= goal &&
-      raft.log.lastIndex - progress.match <= PROMOTE_LAG_MAX
-    );
+    const { matchIndex, fault } = this.#viewOf(member);
+    return matchIndex >= goal && fault === undefined;
   }
 
-  async #promote({ id, replacesId }: MemberEntry): Promise<void> {
+  async #promote({ id, replacesId }: Pick<MemberEntry, 'id' | 'replacesId'>): Promise<void> {
     const replaced = replacesId === undefined ? undefined : this.#port.state.member(replacesId);
     // The member to replace may have been removed in the meantime.
     await this.#change(replaced === undefined ? { type: 'promote', id } : { type: 'replace', id, oldId: replaced.id });
@@ -186,34 +196,10 @@ export class GroupAdmin implements MembershipAdmin {
     throw new SeqError('UNAVAILABLE', why, { definite: true, retryAfterMs: CHANGE_RETRY_AFTER_MS });
   }
 
-  /** The remaining voters must have a quorum, or no member could ever be added again. */
-  #requireQuorumWithout(id: NodeId, name: string): void {
-    const { raft } = this.#port;
-    if (!raft.confState.voters.includes(id)) return;
-    const rest = raft.confState.voters.filter((voter) => voter !== id);
-    if (rest.length === 0) throw new SeqError('WOULD_LOSE_QUORUM', `${name} is the only voter`);
-    const active = rest.filter(
-      (voter) => voter === raft.id || raft.progress.get(voter)?.wasActiveLately === true,
-    ).length;
-    const needed = majorityOf(rest.length);
-    if (active >= needed) return;
-    throw new SeqError(
-      'WOULD_LOSE_QUORUM',
-      `without ${name} there are ${rest.length} voters, of which ${needed} must answer, and ${active} do`,
-    );
-  }
-
-  /** Finds a member by name, preferring it to a replacement of the same name. Throws NOT_LEADER or INVALID_ARGUMENT. */
-  #memberNamed(name: string): MemberEntry {
+  /** Throws NOT_LEADER or INVALID_ARGUMENT. */
+  #memberNamed(name: string): MemberView {
     this.#port.requireLeading();
-    const { members } = this.#port.state;
-    const called = members.filter((member) => member.name === name);
-    const found = called.find(({ replacesId }) => replacesId === undefined) ?? called[0];
-    if (found !== undefined) return found;
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `no member is called ${name}; there are ${members.map((member) => member.name).join(', ')}`,
-    );
+    return memberNamed(this.list(), name);
   }
 
   #viewOf(member: MemberEntry): MemberView {
@@ -221,7 +207,8 @@ export class GroupAdmin implements MembershipAdmin {
     const { id, name, nodeUuid, peerAddress, address, wantsVote, replacesId } = member;
     const isLeader = raft.leaderId === id;
     const progress = raft.role === 'leader' ? raft.progress.get(id) : undefined;
-    return {
+    const dueIndex = this.#due?.term === raft.term ? this.#due.lastIndex : 0;
+    const view = {
       id,
       name,
       nodeUuid,
@@ -234,7 +221,9 @@ export class GroupAdmin implements MembershipAdmin {
       isActive: id === raft.id || progress?.wasActiveLately === true,
       matchIndex: progress?.match ?? 0,
       lag: progress && raft.log.lastIndex - progress.match,
+      isBehind: progress && progress.match < dueIndex,
     };
+    return { ...view, fault: progress && storeFaultOf({ progress: view }) };
   }
 }
 

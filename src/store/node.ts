@@ -202,6 +202,10 @@ export class StoreNode {
     return { index, term: this.raft.term, data, stateHash: this.stateHash, growth: this.#growth.peak };
   }
 
+  get clock(): Clock {
+    return this.#options.clock;
+  }
+
   /** The source of the key hash's secret. */
   get random(): Random {
     return this.#options.random;
@@ -212,8 +216,8 @@ export class StoreNode {
     return this.#driver.core;
   }
 
-  /** The Raft driver's stats and its number of pending proposals. */
-  get work(): Pick<RaftDriver<ApplyResult>, 'stats' | 'pendingCount'> {
+  /** The Raft driver's stats, its number of pending proposals and the age of its current write. */
+  get work(): Pick<RaftDriver<ApplyResult>, 'stats' | 'pendingCount' | 'stalledMs'> {
     return this.#driver;
   }
 

@@ -1,10 +1,12 @@
-import { type Clock, isoTime } from '../base/clock.js';
+import { type Clock, isoTime, sleep } from '../base/clock.js';
 import { type ConnectionFault, type ErrorCode, optional, SeqError } from '../base/errors.js';
 import type { RoutingTable } from '../model/routing.js';
+import { type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import {
   AdminServiceService,
+  type Alarm,
   type AllocMember,
   type GetStatusResponse,
   type StoreMember,
@@ -42,9 +44,9 @@ export interface QueryOptions {
 export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
 
 /**
- * - healthy: all nodes respond, and every section is served.
- * - degraded: numbers are issued, but a node is down, a section has no owner, the arbiter is paused, or a recovery has
- *   left a single store.
+ * - healthy: all nodes respond, all voters persist and replicate, and every section is served.
+ * - degraded: numbers are issued, but a node is down or unhealthy, a section has no owner, the arbiter is paused, or a
+ *   recovery has left a single store.
  * - unavailable: no AllocSvr is serving.
  * - unknown: AllocSvrs are serving, but no store responded, so raises may be failing.
  */
@@ -62,6 +64,8 @@ export interface NodeView {
    * - Any node: 'unreachable'.
    */
   readonly state: string;
+  /** Why a member of the Raft group is unhealthy. The stop hook, deploy/hand-over.mjs, reads this. */
+  readonly fault?: StoreFault | undefined;
   /** Why an AllocSvr accepts no sections. An 'absent' one has stopped and is expected back. */
   readonly condition?: 'absent' | 'draining' | 'drained' | 'removed' | undefined;
   readonly term?: bigint | undefined;
@@ -107,8 +111,9 @@ interface NextStep {
   readonly why: string;
 }
 
-/** A store that lags by at most this many entries has caught up. The next appends carry the rest. */
-const CAUGHT_UP_LAG_MAX = 100n;
+/** How long a member of an older leader may take to store an entry. Those releases tolerate no disk this slow. */
+const PROGRESS_WATCH_MAX_MS = 2_000;
+const PROGRESS_POLL_EVERY_MS = 100;
 
 /** The command of the next step when a node is down. */
 export const START_COMMAND = 'seqsvr start --config FILE';
@@ -129,6 +134,29 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
       }
     }),
   );
+}
+
+/**
+ * Adds `isBehind` to the members of a leader up to release 0.4.0, which does not report it. It polls that leader until
+ * the active members have stored the entries that they lacked, for at most 2 s or `timeoutMs`. Other answers are
+ * returned at once.
+ */
+export async function withProgress(answer: NodeAnswer, options: QueryOptions): Promise<NodeAnswer> {
+  const { clock, timeoutMs, signal } = options;
+  const leader = leaderAmong([answer]);
+  if (answer.status === undefined || leader === undefined) return answer;
+  let behind = leader.members.filter(({ isBehind, isActive, lag }) => isBehind === undefined && isActive && lag > 0n);
+  const endMs = clock.nowMs() + Math.min(PROGRESS_WATCH_MAX_MS, timeoutMs);
+  while (behind.length > 0 && clock.nowMs() + PROGRESS_POLL_EVERY_MS < endMs) {
+    await sleep(clock, PROGRESS_POLL_EVERY_MS, signal);
+    const leftMs = Math.max(1, endMs - clock.nowMs());
+    const now = leaderAmong(await fetchStatuses([answer.address], { ...options, timeoutMs: leftMs }));
+    behind = behind.filter(
+      ({ id }) => !now?.members.some((one) => one.id === id && one.matchIndex >= leader.lastIndex),
+    );
+  }
+  const members = leader.members.map((member) => (behind.includes(member) ? { ...member, isBehind: true } : member));
+  return { ...answer, status: { ...answer.status, role: { $case: 'store', value: { ...leader, members } } } };
 }
 
 /** Derives the node rows and the overall health from an inspection. */
@@ -154,7 +182,10 @@ export function viewOf({ table, answers }: Inspection): ClusterReport {
     reason: known.pause.reason,
     since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
   };
-  const alarmCount = answers.reduce((sum, { status }) => sum + (status?.alarms.length ?? 0), 0);
+  const alarmCount = answers.reduce(
+    (sum, { status }) => sum + (status?.alarms.length ?? 0),
+    gatewayAlarmsOf(answers).length,
+  );
   const deleted = answers.flatMap(({ status }) =>
     status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : [],
   );
@@ -168,7 +199,7 @@ export function viewOf({ table, answers }: Inspection): ClusterReport {
       ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`]
       : []),
     ...shared,
-    ...nodes.flatMap(problemOf),
+    ...nodes.flatMap((node) => problemOf(node, leader)),
     ...(pause === undefined ? [] : [pauseText(pause)]),
     ...(isLoneSurvivor(known)
       ? ['only one store is left after a recovery: if its disk fails, the cluster is lost']
@@ -206,17 +237,31 @@ export function leaderAmong(answers: readonly NodeAnswer[]): StoreStatus | undef
   return stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term))[0];
 }
 
-/** Whether a store has the log, according to the leader's `member`, and has applied it, according to its own status. */
-export function isCaughtUp({ lag }: StoreMember, { commitIndex, appliedIndex }: StoreStatus): boolean {
-  return lag >= 0n && lag <= CAUGHT_UP_LAG_MAX && commitIndex - appliedIndex <= CAUGHT_UP_LAG_MAX;
+/** Applies the health rule to a member, given the answer from its address. */
+export function memberFaultOf(
+  member: StoreName,
+  answer: NodeAnswer | undefined,
+  leader: StoreStatus | undefined,
+): StoreFault | undefined {
+  const own = answer?.status?.role?.$case === 'store' ? answer.status.role.value : undefined;
+  const error = own === undefined ? (answer?.error ?? 'it was not asked') : undefined;
+  return storeFaultOf({ error, own, member, leader, progress: leader?.members.find(({ id }) => id === member.id) });
+}
+
+/** The alarms that gateways have reported to the stores, each once. `name` is NAME@HOST. */
+export function gatewayAlarmsOf(answers: readonly NodeAnswer[]): (Alarm & { readonly name: string })[] {
+  const reports = answers.flatMap(({ status }) =>
+    status?.role?.$case === 'store' ? (status.vitals?.gateways ?? []) : [],
+  );
+  const byName = new Map(
+    reports.filter(({ alarms }) => alarms.length > 0).map(({ name, host, alarms }) => [`${name}@${host}`, alarms]),
+  );
+  return [...byName].flatMap(([name, alarms]) => alarms.map((alarm) => ({ name, ...alarm })));
 }
 
 function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): ClusterReport['redundancy'] {
   const voters = members.filter(({ role }) => role === 'voter');
-  const voting = voters.filter(
-    ({ address, isActive }) =>
-      isActive && nodes.some((node) => node.address === address && ['leader', 'follower'].includes(node.state)),
-  );
+  const voting = nodes.filter(({ state, fault }) => ['leader', 'follower'].includes(state) && fault === undefined);
   const serving = nodes.filter(({ state, condition }) => state === 'serving' && condition === undefined);
   return {
     stores: Math.max(0, voting.length - Math.floor(voters.length / 2) - 1),
@@ -298,11 +343,13 @@ function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]
 /** The next step that restores redundancy. Stores come first in `nodes`, so they are repaired first. */
 function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
   for (const node of nodes) {
-    const { name, state, address } = node;
+    const { name, state, address, fault } = node;
     if (state === 'unreachable') return startStep(node);
     if (state === 'quarantined' || state === 'replaced')
       return { command: `seqctl member replace ${name}`, why: `to let ${name} rejoin with new data` };
-    if (state === 'noLease')
+    if (fault?.kind === 'diskStalled' || fault?.kind === 'behind')
+      return { command: 'seqctl doctor --config FILE', why: `on the machine of ${name}, to test its disk and network` };
+    if (state === 'noLease' || fault?.kind === 'disconnected')
       return {
         command: 'seqctl check network',
         why: `on the machine of ${name} (${address}), to see whether it reaches the stores`,
@@ -334,13 +381,13 @@ function healthOf(facts: {
   return facts.problems.length > 0 ? 'degraded' : 'healthy';
 }
 
-function problemOf(node: NodeView): string[] {
-  if (node.state === 'unreachable') return [`${node.name} does not answer: ${node.error}`];
-  if (node.state === 'quarantined') return [`${node.name} is quarantined: ${node.error}`];
-  if (node.state === 'replaced')
-    return [`another data directory answers in the place of ${node.name}: see 'seqctl member replace'`];
-  if (node.state === 'noLease') return [`${node.name} holds no lease`];
-  return [];
+function problemOf({ name, state, error, fault }: NodeView, leader: StoreStatus | undefined): string[] {
+  // A missing leader is reported once, and a new learner is expected to lag.
+  if (fault?.kind === 'disconnected' && leader === undefined) return [];
+  if (fault?.kind === 'catchingUp' && state === 'learner') return [];
+  if (fault !== undefined) return [`${name} ${fault.text}`];
+  if (state === 'unreachable') return [`${name} does not answer: ${error}`];
+  return state === 'noLease' ? [`${name} holds no lease`] : [];
 }
 
 type StoreName = Pick<StoreMember, 'id' | 'name' | 'address'> & { readonly role?: string; readonly nodeUuid?: string };
@@ -363,10 +410,12 @@ function storeRow(member: StoreName, answer: NodeAnswer | undefined, leader: Sto
   const store = status?.role?.$case === 'store' ? status.role.value : undefined;
   const match = leader?.members.find(({ id }) => id === member.id)?.matchIndex ?? 0n;
   const isLeader = leader !== undefined && leader.nodeId === member.id;
+  const fault = memberFaultOf(member, answer, leader);
   return {
     ...baseRow({ name: member.name, role: 'store', address: member.address }, status, answer),
     ...(store?.quarantine === undefined ? {} : { error: store.quarantine.reason }),
-    state: store === undefined ? 'unreachable' : storeState(member, store),
+    state: store === undefined ? 'unreachable' : storeState(member, store, fault),
+    ...optional('fault', fault),
     term: store?.term,
     commitIndex: store?.commitIndex,
     appliedIndex: store?.appliedIndex,
@@ -374,9 +423,8 @@ function storeRow(member: StoreName, answer: NodeAnswer | undefined, leader: Sto
   };
 }
 
-function storeState({ role, nodeUuid }: StoreName, store: StoreStatus): string {
-  if (store.quarantine !== undefined) return 'quarantined';
-  if (nodeUuid !== undefined && nodeUuid !== '' && store.nodeUuid !== nodeUuid) return 'replaced';
+function storeState({ role }: StoreName, store: StoreStatus, fault: StoreFault | undefined): string {
+  if (fault?.kind === 'quarantined' || fault?.kind === 'replaced') return fault.kind;
   return role === 'learner' || role === 'leaving' ? role : store.raftRole;
 }
 

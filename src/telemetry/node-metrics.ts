@@ -1,10 +1,11 @@
 import { DURATION_BUCKETS } from '../base/histogram.js';
+import { type ActiveAlarms, ALARM_KINDS } from '../model/alarms.js';
 import type { RoutingTable } from '../model/routing.js';
 import { tableToWire } from '../rpc/codec/model.js';
 import * as common from '../rpc/gen/seqsvr/v1/common.js';
 import type { MethodCounts } from '../rpc/server/method-stats.js';
 import { NO_SERVER_STATS, type ServerStats } from '../rpc/server/server.js';
-import type { Metrics } from './metrics.js';
+import { bit, type Metrics } from './metrics.js';
 
 /** The gRPC status names by code, spelled as in go-grpc-prometheus so that existing dashboards work. */
 const CODE_NAMES = [
@@ -114,6 +115,13 @@ export function addCertificateMetrics(metrics: Metrics, read: () => Readonly<Rec
       "of the CA that expires first, and of callers' certificates. Negative after expiry.",
     'certificate',
     read,
+  );
+}
+
+export function addAlarmMetrics(metrics: Metrics, active: ActiveAlarms | undefined): void {
+  const isActive = (kind: string): boolean => active?.alarms.some((alarm) => alarm.kind === kind) === true;
+  metrics.gaugesOf('seqsvr_alarm_active', 'Whether an alarm of this node is active (1) or not (0).', 'kind', () =>
+    Object.fromEntries(ALARM_KINDS.map((kind) => [kind, bit(isActive(kind))])),
   );
 }
 

@@ -1,5 +1,6 @@
 import { statfs } from 'node:fs/promises';
 import { DURATION_BUCKETS, DurationCounts } from '../base/histogram.js';
+import type { StoreFault } from '../model/store-health.js';
 import type { Version } from '../model/version.js';
 import { bit, type Counts, type Distribution, type HistogramRow, type Meter, type Metrics } from './metrics.js';
 
@@ -353,6 +354,8 @@ export interface RaftPeer {
   readonly name: string;
   /** How many entries the peer is behind. `undefined` if this node is not the leader or has had no reply from it. */
   readonly lag: number | undefined;
+  /** Why the leader considers the peer unhealthy. */
+  readonly fault?: StoreFault | undefined;
   /** `undefined` if this node has never sent the peer a heartbeat. */
   readonly heartbeats: { readonly roundTrips: DurationCounts; readonly missedCount: number } | undefined;
 }
@@ -408,6 +411,13 @@ export function addRaftMetrics(metrics: Metrics, read: () => RaftStats | undefin
     'Entries by which a member lags; reported by the leader only.',
     'peer',
     () => Object.fromEntries(peers().flatMap(({ name, lag }) => (lag === undefined ? [] : [[name, lag]]))),
+  );
+  metrics.gaugesOf(
+    'seqsvr_raft_peer_healthy',
+    'Whether a member answers and stores entries in time (1) or not (0); reported by the leader only.',
+    'peer',
+    () =>
+      Object.fromEntries(peers().flatMap(({ name, lag, fault }) => (lag === undefined ? [] : [[name, bit(!fault)]]))),
   );
   metrics.countersOf(
     'seqsvr_raft_heartbeat_failures_total',

@@ -107,8 +107,8 @@ const STEPS: readonly Step[] = [
   { line: 'route explain 99999999999', codes: [2], says: 'uid must be in' },
   { line: 'route explain --key inbox/ada', kind: 'KeyRouteExplanation' },
   { line: 'member list', kind: 'MemberList' },
-  { line: 'member add store-4 127.0.0.1:1', codes: [3], says: 'store-4 does not answer' },
-  { line: 'member promote store-2 --dry-run', kind: 'DryRun' },
+  { line: 'member add store-4 127.0.0.1:1 --timeout 2s', codes: [3], says: 'store-4 does not answer' },
+  { line: 'member promote store-2 --dry-run', codes: [2], says: 'store-2' },
   { line: 'member promote store-2', codes: [2], says: 'store-2' },
   {
     line: 'member remove store-9 --yes',

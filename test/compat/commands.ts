@@ -70,7 +70,7 @@ const CHANGES: readonly Step[] = [
   { line: 'lease set --lease 4s --yes', kind: 'Lease' },
   { line: 'lease set --lease 1ms --yes', codes: [2] },
   { line: 'set add west --seeds 127.0.0.1:1', codes: [3] },
-  { line: 'member add store-4 127.0.0.1:1', codes: [3] },
+  { line: 'member add store-4 127.0.0.1:1 --timeout 2s', codes: [3] },
   { line: 'member promote store-2', codes: [2] },
   { line: 'member remove store-9 --yes', codes: [2] },
   { line: 'leader transfer', kind: 'LeaderTransferred' },

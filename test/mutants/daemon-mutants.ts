@@ -19,7 +19,7 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
   mutant('stop-ignores-certificate', {
     rule: 'no node may stop while one could not connect anew',
     file: 'cli/stop-check.ts',
-    from: '...badCertificates(answers)',
+    from: '...refusedFiles(answers)',
     to: '...[]',
     test: ['cli/stop-check.test.ts', 'could not connect anew'],
   }),

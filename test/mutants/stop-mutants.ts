@@ -14,10 +14,17 @@ export const STOP_MUTANTS: readonly Mutant[] = [
   }),
   mutant('stop-trusts-old-activity', {
     rule: 'a restarted store counts only once it follows the leader again',
-    file: FILE,
-    from: '!follows || !isActive',
-    to: '!isActive',
+    file: 'model/store-health.ts',
+    from: '!isFollowing(own, leader)',
+    to: 'false',
     test: [TEST, 'has restarted before the leader noticed'],
+  }),
+  mutant('hung-disk-is-healthy', {
+    rule: 'a voter that cannot persist is unhealthy',
+    file: 'model/store-health.ts',
+    from: 'diskWaitMs > DISK_WAIT_MAX_MS',
+    to: 'false',
+    test: [TEST, 'disk of a store hangs'],
   }),
   mutant('stop-trusts-former-incarnation', {
     rule: 'a restarted AllocSvr counts only once the leader knows its incarnation',

@@ -76,8 +76,8 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('learner-promoted-at-once', {
     rule: 'hazard 28: a learner votes once it has come to where the leader was',
     file: 'store/membership.ts',
-    from: 'progress !== undefined && progress.wasActiveLately && progress.match >= goal &&',
-    to: 'progress !== undefined && progress.wasActiveLately ||',
+    from: 'matchIndex >= goal && fault === undefined',
+    to: 'true',
     test: ['store/membership.test.ts', 'promotes a learner automatically, but only after it has caught up'],
   }),
   mutant('certificate-for-any-store', {

@@ -75,6 +75,7 @@ const LIVE: Stage = {
     'fence',
     'forgotten-connections',
     'gateway-restart',
+    'health',
     'identity',
     'import',
     'inbox-sync',

@@ -4,7 +4,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { NodeAnswer } from '../../telemetry/cluster-health.js';
+import { gatewayAlarmsOf, type NodeAnswer } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connection.js';
 import { inspectCluster, requireAccess, withPool } from '../inspect.js';
@@ -54,7 +54,7 @@ export function alarmCommand(streams: Streams, choose: Choose): CliCommand {
 /** One row of `seqctl alarm list`. */
 interface AlarmRow {
   readonly node: string;
-  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP or ORDER. */
+  /** One of ALARM_KINDS, or a kind of a later release. */
   readonly alarm: string;
   /** The first occurrence since the alarm was last disarmed, by the node's clock. `last` is the latest. */
   readonly since: string;
@@ -74,6 +74,7 @@ const COLUMNS: readonly TableColumn<AlarmRow>[] = [
 function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withNodes(args, (answers) => {
     const rows = answers.flatMap(({ status }) => (status === undefined ? [] : alarmRows(status)));
+    rows.push(...gatewayAlarmsOf(answers).flatMap((alarm) => rowsOf(alarm.name, [alarm])));
     const silent = answers.filter(({ status }) => status === undefined).map(({ address }) => address);
     print(streams.output, args.output, {
       kind: 'AlarmList',

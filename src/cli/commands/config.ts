@@ -1,7 +1,7 @@
 import { readdirSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Argv } from 'yargs';
-import { messageOf, optional, SeqError } from '../../base/errors.js';
+import { hasCode, messageOf, optional, SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig, configError } from '../../config/config.js';
 import { type ConfigProblem, formatProblem } from '../../config/document.js';
@@ -9,7 +9,10 @@ import { NODE_ROLES, type NodeRole } from '../../config/ports.js';
 import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.js';
 import { unusableAddresses } from '../../config/warnings.js';
 import { EXIT } from '../../daemon/exit.js';
+import { readTls } from '../../daemon/tls-files.js';
+import { parseTokens } from '../../daemon/token-file.js';
 import { parseName } from '../../model/ids.js';
+import { TlsIdentity } from '../../rpc/auth/tls.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
   CONNECTION_DEFAULTS,
@@ -314,7 +317,7 @@ function checkFile(file: string, isStrict: boolean): CheckedFile {
     };
   }
   const { config, problems, warnings } = examineConfig(text, file);
-  const rejected = isStrict ? warnings : unusableAddresses(warnings);
+  const rejected = [...(isStrict ? warnings : unusableAddresses(warnings)), ...tlsProblems(file, config?.tls)];
   const others = warnings.filter((warning) => !rejected.includes(warning));
   return {
     file,
@@ -322,6 +325,24 @@ function checkFile(file: string, isStrict: boolean): CheckedFile {
     problems: [...problems, ...rejected],
     warnings: others,
   };
+}
+
+/** Loads the TLS and token files as a starting node does. It skips those that only the node's machine or user has. */
+function tlsProblems(file: string, tls: NodeConfig['tls']): ConfigProblem[] {
+  const loaders = {
+    tls: () => tls && new TlsIdentity(readTls(tls), { allowsNoRoots: true }),
+    'tls.peer': () => tls?.peer && new TlsIdentity(readTls(tls.peer), { allowsNoRoots: true }),
+    'tls.tokens': () => tls?.tokens && parseTokens(readTextFile(tls.tokens), tls.tokens),
+  };
+  return Object.entries(loaders).flatMap(([key, load]) => {
+    try {
+      load();
+      return [];
+    } catch (error) {
+      if (!SeqError.is(error)) throw error;
+      return hasCode(error.cause, 'ENOENT', 'EACCES') ? [] : [{ file, line: undefined, key, rule: error.message }];
+    }
+  });
 }
 
 /** The log level is a setting of the process, although the config file has no key for it. */

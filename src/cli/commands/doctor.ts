@@ -10,6 +10,7 @@ import { type Finding, checkDiskSpace } from '../../daemon/alarms.js';
 import { dependencyFindings } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
+import { parseTokens, readToken } from '../../daemon/token-file.js';
 import { programVersion } from '../../daemon/version.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
@@ -178,7 +179,11 @@ export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes):
       ];
       if (uses.length === 0)
         return [{ check: 'tls', verdict: 'ok', what: 'no certificates to check: TLS is not configured', todo: '' }];
-      return (await Promise.all(uses.map((use) => examineTls(use, probes.clock.wallMs())))).flat();
+      return [
+        ...(await Promise.all(uses.map((use) => examineTls(use, probes.clock.wallMs())))).flat(),
+        ...examineTokens('tls.tokens', config?.tls?.tokens, (file) => parseTokens(readTextFile(file), file)),
+        ...examineTokens('--token-file', args.tls?.tokenFile, readToken),
+      ];
     },
     fsync: () => (folder === undefined ? [] : examineDisk(existingFolder(folder), probes)),
     clock: async () => [
@@ -204,6 +209,17 @@ export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes):
   // Run the checks one at a time, so that they do not disturb the disk measurement.
   for (const part of DOCTOR_PARTS) if (args.parts.includes(part)) all.push(...(await runners[part]()));
   return all;
+}
+
+function examineTokens(key: string, file: string | undefined, load: (file: string) => unknown): Finding[] {
+  if (file === undefined) return [];
+  try {
+    load(file);
+    return [{ check: 'tls', verdict: 'ok', what: `${key}: the file is valid`, todo: '' }];
+  } catch (error) {
+    if (!SeqError.is(error)) throw error;
+    return [{ check: 'tls', verdict: 'fail', what: `${key}: ${error.message}`, todo: 'correct the token file' }];
+  }
 }
 
 function readConfig(file: string): { readonly config: NodeConfig | undefined; readonly findings: readonly Finding[] } {

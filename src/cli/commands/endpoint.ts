@@ -2,6 +2,7 @@ import { systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
+import { storeFaultOf } from '../../model/store-health.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { quietGrpc } from '../../rpc/transport.js';
@@ -26,9 +27,6 @@ const ALL_NODES = {
 const POLL_EVERY_MS = 100;
 /** Polling is limited because busy stores may never be observed at the same index. */
 const POLLS_MAX = 20;
-
-/** A store is degraded if more committed entries than this are waiting to be applied. */
-const APPLY_LAG_MAX = 1_000n;
 
 /** `seqctl endpoint ...` */
 export function endpointCommand(streams: Streams, choose: Choose): CliCommand {
@@ -326,18 +324,13 @@ function storeFields(store: StoreStatus) {
   };
 }
 
-function storeHealth({ quarantine, standing, leaderId, commitIndex, appliedIndex }: StoreStatus): {
-  readonly health: Health;
-  readonly reason: string;
-} {
+function storeHealth(own: StoreStatus): { readonly health: Health; readonly reason: string } {
+  const { quarantine, standing } = own;
   if (quarantine !== undefined) return { health: 'unavailable', reason: `quarantined: ${quarantine.reason}` };
   if (standing === 'removed') return { health: 'unavailable', reason: 'it was removed from the cluster' };
   if (standing === 'joining') return { health: 'unavailable', reason: "it waits for 'seqctl member add'" };
-  if (leaderId === 0) return { health: 'degraded', reason: 'it knows no leader' };
-  const behind = commitIndex - appliedIndex;
-  if (behind > APPLY_LAG_MAX)
-    return { health: 'degraded', reason: `it has still to apply ${behind} committed entries` };
-  return { health: 'healthy', reason: '' };
+  const fault = storeFaultOf({ own });
+  return fault === undefined ? { health: 'healthy', reason: '' } : { health: 'degraded', reason: `it ${fault.text}` };
 }
 
 function allocFields({ sectionCount, isServing, leaseLeftMs }: AllocStatus) {

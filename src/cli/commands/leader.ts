@@ -1,9 +1,11 @@
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
-import { AdminServiceService as Admin, type ListMembersResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { memberNamed } from '../../model/member-checks.js';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import { type ConnectionArgs, DRY_RUN, parseConnection, WAITING_OPTIONS } from '../connection.js';
+import { type CheckedGroup, checkGroup } from '../member/checks.js';
 import { type TableColumn, print, renderTable } from '../output.js';
 import { type StoreSession, withSession } from '../session.js';
 import { leaderOf } from '../store-finder.js';
@@ -11,6 +13,9 @@ import { printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
 const SEARCH_PAUSE_MS = 200;
+/** An election on slow disks takes several seconds. */
+const TRANSFER_TIMEOUT = '15s';
+const TRANSFER_HELP = `The default --timeout of this command is ${TRANSFER_TIMEOUT}.`;
 
 /** `seqctl leader ...` */
 export function leaderCommand(streams: Streams, choose: Choose): CliCommand {
@@ -31,24 +36,32 @@ export function leaderCommand(streams: Streams, choose: Choose): CliCommand {
         'Transfer leadership to another StoreSvr',
         (leaf) =>
           asLeaf(leaf)
-            .positional('name', { type: 'string', describe: 'New leader (default: the most up-to-date active voter)' })
+            .positional('name', { type: 'string', describe: 'New leader (default: the most up-to-date healthy voter)' })
             .option('dry-run', DRY_RUN)
+            .epilogue(TRANSFER_HELP)
             .example('$0 leader transfer store-2', 'Make store-2 the leader without failing any calls'),
         (args) =>
           choose(async () =>
-            leaderTransfer({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, streams),
+            leaderTransfer(
+              { ...parseConnection(args, TRANSFER_TIMEOUT), name: args.name, isDryRun: args['dry-run'] },
+              streams,
+            ),
           ),
       )
       .command(
         'step-down',
-        'Transfer leadership to the most up-to-date active voter',
+        'Transfer leadership to the most up-to-date healthy voter',
         (leaf) =>
           asLeaf(leaf)
             .option('dry-run', DRY_RUN)
+            .epilogue(TRANSFER_HELP)
             .example('$0 leader step-down', 'Move leadership away before maintenance'),
         (args) =>
           choose(async () =>
-            leaderTransfer({ ...parseConnection(args), name: undefined, isDryRun: args['dry-run'] }, streams),
+            leaderTransfer(
+              { ...parseConnection(args, TRANSFER_TIMEOUT), name: undefined, isDryRun: args['dry-run'] },
+              streams,
+            ),
           ),
       )
       .example('$0 leader transfer', 'Transfer leadership to the most up-to-date voter'),
@@ -79,45 +92,43 @@ function leaderTransfer(
   args: ConnectionArgs & { readonly name: string | undefined; readonly isDryRun: boolean },
   streams: Streams,
 ): Promise<number> {
-  const name = args.name === undefined ? '' : parseName(args.name, 'NAME');
+  const asked = args.name === undefined ? '' : parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
     const { finder } = session;
-    if (args.isDryRun)
-      return printDryRun(streams, args, {
-        command: 'leader transfer',
-        change: transferText(await session.list(), name),
-      });
+    const { from, to: name } = await checkGroup(session, (group) => planTransfer(group, asked));
+    const change = `leadership moves from ${from} to ${name}`;
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'leader transfer', change });
     try {
       await finder.callLeader((channel, options) => channel.call(Admin.transferLeader, { name }, options));
     } catch (error) {
       // The reply may be lost during the transfer, so check which store leads now.
       const isTransferred =
-        SeqError.is(error) && !error.definite && name !== '' && leaderOf(await finder.search())?.status.name === name;
+        SeqError.is(error) && !error.definite && leaderOf(await finder.search())?.status.name === name;
       if (!isTransferred) throw error;
     }
     return show(session, streams, { args, kind: 'LeaderTransferred' });
   });
 }
 
-/** Describes a transfer for --dry-run. Throws INVALID_ARGUMENT, listing the eligible voters, if `name` cannot lead. */
-export function transferText(
-  { members, leaderId }: Pick<ListMembersResponse, 'members' | 'leaderId'>,
+/**
+ * Chooses the next leader: `name`, or for '' the most up-to-date healthy voter. Throws INVALID_ARGUMENT if there is no
+ * such voter beside the leader, and UNAVAILABLE while it is unhealthy.
+ */
+export function planTransfer(
+  { members, leaderId }: CheckedGroup,
   name: string,
-): string {
+): { readonly from: string; readonly to: string } {
   const from = members.find(({ id }) => id === leaderId)?.name ?? 'nobody';
-  const voters = members.filter(({ id, role, isActive }) => id !== leaderId && role === 'voter' && isActive);
-  const mostUpToDate = [...voters].sort((one, other) => Number(other.matchIndex - one.matchIndex))[0];
-  const to = name === '' ? mostUpToDate : voters.find((voter) => voter.name === name);
-  if (name !== '' && name === from) return `nothing changes: ${name} leads already`;
-  if (to === undefined) {
-    const names = voters.map((voter) => voter.name).join(', ');
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `${name === '' ? 'nobody else can lead now' : `${name} cannot lead now`}; ` +
-        `active voters besides ${from}: ${names === '' ? 'none' : names}`,
-    );
-  }
-  return `leadership moves from ${from} to ${to.name}`;
+  const asked = name === '' ? members : [memberNamed(members, name)];
+  const voters = asked.filter(({ id, role }) => id !== leaderId && role === 'voter');
+  if (voters.length === 0 && name === '')
+    throw new SeqError('INVALID_ARGUMENT', `nobody else can lead: ${from} is the only voter`);
+  if (voters.length === 0)
+    throw new SeqError('INVALID_ARGUMENT', `${name} ${name === from ? 'leads already' : 'is no voter'}`);
+  const [to] = voters.filter(({ fault }) => !fault).sort((one, other) => Number(other.matchIndex - one.matchIndex));
+  if (to !== undefined) return { from, to: to.name };
+  const faults = voters.map((voter) => `${voter.name} ${voter.fault?.text}`).join(', and ');
+  throw new SeqError('UNAVAILABLE', `only a healthy voter can lead, but ${faults}`, { definite: true });
 }
 
 async function show(

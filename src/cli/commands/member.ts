@@ -2,6 +2,7 @@ import type { Argv } from 'yargs';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
+import { memberNamed, requirePromotable, requireRemovable } from '../../model/member-checks.js';
 import { AdminServiceService as Admin, type StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
@@ -14,6 +15,7 @@ import {
   WAITING_OPTIONS,
   YES,
 } from '../connection.js';
+import { checkAdd, checkChange } from '../member/checks.js';
 import { memberConfig } from '../member/config.js';
 import { memberReplace } from '../member/replace.js';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from '../member/rows.js';
@@ -26,6 +28,9 @@ import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
 const NAME = { type: 'string', demandOption: true, describe: "Member name, as shown by 'member list'" } as const;
+
+const START_WAIT =
+  'The command waits for the new store to answer: until --timeout, or for up to 15s without that flag.';
 
 /** `seqctl member ...` */
 export function memberCommand(streams: Streams, choose: Choose): CliCommand {
@@ -67,6 +72,7 @@ function addAdd(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose):
           describe: "Keep it a non-voting learner until 'member promote'",
         })
         .options({ wait: WAIT, 'dry-run': DRY_RUN })
+        .epilogue(START_WAIT)
         .example('$0 member add store-4 10.0.0.4:7071', 'Add store-4 and wait until it is a voter')
         .example('$0 member add store-4 10.0.0.4:7071 --learner', 'Add store-4 as a non-voting member'),
     (args) =>
@@ -103,7 +109,7 @@ function addPromote(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
 function addRemove(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'remove <name>',
-    'Permanently remove a StoreSvr (exit code 5 if too few active voters would remain)',
+    'Permanently remove a StoreSvr (exit code 5 if too few healthy voters would remain)',
     (leaf) =>
       asLeaf(leaf)
         .positional('name', NAME)
@@ -139,6 +145,7 @@ function addReplace(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
           describe: "The host:port at which the replacement's 'listen' port is reachable",
         })
         .options({ wait: WAIT, yes: YES, 'dry-run': DRY_RUN })
+        .epilogue(START_WAIT)
         .example(
           '$0 member replace store-2',
           'Rejoin store-2, which is quarantined or waiting to join with an empty dataDir',
@@ -257,10 +264,10 @@ function addConfig(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
 function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withSession(args, streams, async ({ finder }) => {
     const stores = await finder.search();
-    const best = bestOf(stores);
+    const leader = leaderOf(stores);
+    const best = bestOf([...(await finder.inspect(leader === undefined ? [] : [leader.address])), ...stores]);
     if (best === undefined)
       throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
-    const leader = leaderOf(stores);
     const rows = await Promise.all(
       best.store.members.map(async (member) => {
         const status =
@@ -298,10 +305,14 @@ function memberAdd(
     const joining = await fetchJoiningMember(session, { name, address, clusterId });
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     const request = { ...joining, isLearner: args.isLearner, replacesId: 0 };
-    if (args.isDryRun)
-      return printDryRun(streams, args, { command: 'member add', change: addText(joining, args.isLearner) });
     // A repeated command resumes where the previous one stopped.
-    if (!(await session.list()).members.some(isNew)) {
+    const isAdded = (await session.list()).members.some(isNew);
+    if (!isAdded) await checkAdd(session, joining);
+    if (args.isDryRun) {
+      const change = isAdded ? `nothing changes: ${name} is a member already` : addText(joining, args.isLearner);
+      return printDryRun(streams, args, { command: 'member add', change });
+    }
+    if (!isAdded) {
       await session.change(
         (channel, options) => channel.call(Admin.addMember, request, options),
         (members) => members.some(isNew),
@@ -318,8 +329,12 @@ function memberPromote(args: MemberArgs, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
     const isTarget = (member: StoreMember): boolean => member.name === name;
-    if (args.isDryRun)
-      return printDryRun(streams, args, { command: 'member promote', change: promoteText(await session.member(name)) });
+    const learner = await checkChange(session, ({ members }) => {
+      const member = memberNamed(members, name);
+      requirePromotable(member);
+      return member;
+    });
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member promote', change: promoteText(learner) });
     await session.change(
       (channel, options) => channel.call(Admin.promoteMember, { name }, options),
       (members) => members.find(isTarget)?.role === 'voter',
@@ -335,8 +350,11 @@ function memberRemove(
 ): Promise<number> {
   const name = parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
-    const { id, nodeUuid, address } = await session.member(name);
-    const { members: before } = await session.list();
+    const before = await checkChange(session, ({ members }) => {
+      requireRemovable(memberNamed(members, name), members);
+      return members;
+    });
+    const { id, nodeUuid, address } = memberNamed(before, name);
     const effect = 'its data directory never counts again, and its process ends';
     const consequence = `this removes ${name} (id ${id}) for good: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
@@ -390,9 +408,8 @@ function addText({ name, id, address }: JoiningMember, isLearner: boolean): stri
   return `this adds ${name} (id ${id}) at ${address}: ${then}`;
 }
 
-function promoteText({ name, id, role, lag }: StoreMember): string {
-  if (role !== 'learner') return `nothing changes: ${name} (id ${id}) is a ${role}`;
-  return `this makes ${name} (id ${id}) a voter; it is ${lag < 0n ? 'not known how far' : `${lag} entries`} behind`;
+function promoteText({ name, id, lag }: StoreMember): string {
+  return `this makes ${name} (id ${id}) a voter; it is ${lag} entries behind`;
 }
 
 function updateText(

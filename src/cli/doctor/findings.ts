@@ -17,8 +17,8 @@ import { CHRONY_SLEW_PPM, type TimeDaemon } from './time-daemon.js';
 const SYNC_MIN_MS = 0.02;
 /** A slower fsync noticeably delays every raise and election. */
 const SYNC_SLOW_MS = 25;
-/** The default minimum election timeout. Followers presume a leader dead if its fsync takes this long. */
-const SYNC_FATAL_MS = 500;
+/** The slowest fsync with which a cluster is guaranteed to keep serving. */
+const SYNC_FATAL_MS = 1_000;
 /** Clocks that diverge by more than this between two readings have been stepped. */
 const JUMP_MS = 50;
 /** A suggested drift is rounded up to a multiple of this. */
@@ -57,14 +57,14 @@ export function checkFsync(timesMs: readonly number[], folder: string, isMemory:
         'unless its cache survives a power loss, look for a write cache, ' +
         'a virtual disk or a mount option (nobarrier, eatmydata) that ignores fsync',
     };
-  if (worst >= SYNC_FATAL_MS)
+  if (worst > SYNC_FATAL_MS)
     return {
       check,
       verdict: 'fail',
-      what: `${what}: as long as an election timeout`,
-      todo: 'use a faster disk with no other load, or lengthen election and lease',
+      what: `${what}: longer than the tolerated ${SYNC_FATAL_MS}ms`,
+      todo: 'use a faster disk with no other load',
     };
-  if (median > SYNC_SLOW_MS)
+  if (median > SYNC_SLOW_MS || worst >= SYNC_FATAL_MS / 2)
     return { check, verdict: 'warn', what: `${what}: slow`, todo: 'use a dedicated SSD or NVMe disk' };
   return { check, verdict: 'ok', what, todo: '' };
 }

@@ -1,3 +1,4 @@
+import { isIPv4 } from 'node:net';
 import { join } from 'node:path';
 import { stringify } from 'yaml';
 import { invalid } from '../../base/errors.js';
@@ -192,7 +193,9 @@ function wrap(text: string): string[] {
 export function listenFor(address: string): string {
   const { host, port } = splitAddress(address);
   if (isLoopback(address)) return address;
-  return host.startsWith('[') ? `[::]:${port}` : `0.0.0.0:${port}`;
+  if (isIPv4(host)) return `0.0.0.0:${port}`;
+  // A name may have addresses of either family. `*` covers both, and also works on a machine without IPv6.
+  return host.startsWith('[') ? `[::]:${port}` : `*:${port}`;
 }
 
 function withPortOffset(address: string, by: number): string {

@@ -1,5 +1,6 @@
-import { writeFileSync } from 'node:fs';
-import { hasCode, SeqError } from '../../base/errors.js';
+import { accessSync, constants, lstatSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import type { ConnectionArgs } from '../connection.js';
@@ -32,12 +33,15 @@ export async function memberConfig(
     const { clusterId } = best.status;
     const text = joiningConfig({ ...args, template }, { clusterId, geometry, members, hasTls: args.tls !== undefined });
     const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
+    if (lstatSync(out, { throwIfNoEntry: false }) !== undefined)
+      throw new RefusedError(`nothing was written: ${out} is there already, and may be in use`);
+    accessSync(dirname(out), constants.W_OK);
     if (args.isDryRun)
       return printDryRun(streams, args, {
         command: 'member config',
         change: `this writes ${out} for ${name} at ${advertise}`,
       });
-    writeNew(out, text);
+    writeFileSync(out, text, { flag: 'wx', mode: 0o640 });
     print(output, args.output, { kind: 'MemberConfig', body: { clusterId, name, file: out }, table: `${out}\n` });
     if (tls !== undefined)
       output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
@@ -52,14 +56,4 @@ export async function memberConfig(
       );
     return EXIT.ok;
   });
-}
-
-function writeNew(file: string, text: string): void {
-  try {
-    writeFileSync(file, text, { flag: 'wx', mode: 0o640 });
-  } catch (cause) {
-    throw hasCode(cause, 'EEXIST')
-      ? new RefusedError(`nothing was written: ${file} is there already, and may be in use`, { cause })
-      : cause;
-  }
 }

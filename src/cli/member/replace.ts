@@ -1,9 +1,15 @@
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
-import { AdminServiceService as Admin, type StoreMember, type StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import {
+  AdminServiceService as Admin,
+  type RejoinRequest,
+  type StoreMember,
+  type StoreStatus,
+} from '../../rpc/gen/seqsvr/v1/admin.js';
 import { type StoreSession, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
+import { checkAdd } from './checks.js';
 import { printMember, promotionProgress } from './rows.js';
 import { reportStaleConfigs } from './stale-configs.js';
 import {
@@ -45,12 +51,11 @@ export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<numb
     const old =
       inProgress === undefined ? await session.member(name) : members.find(({ id }) => id === inProgress.replacesId);
     if (old === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
-    if (args.isDryRun)
-      return printDryRun(streams, args, {
-        command: 'member replace',
-        change: await replaceText(session, { old, by, clusterId, inProgress }),
-      });
-    const joining = inProgress ?? (await prepareReplacement(session, { old, by, clusterId, args, streams }));
+    const { consequence, prepare } = await planReplacement(session, { old, by, clusterId, inProgress });
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member replace', change: consequence });
+    if (inProgress === undefined)
+      await confirm({ consequence, word: old.name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+    const joining = await prepare();
     const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
     if (inProgress === undefined) {
       const request = { ...joining, clusterId, isLearner: false, replacesId: old.id };
@@ -109,25 +114,37 @@ interface Replacement {
   readonly old: StoreMember;
   readonly by: { readonly name: string; readonly address: string } | undefined;
   readonly clusterId: string;
-  readonly args: ReplaceArgs;
-  readonly streams: Streams;
+  /** The replacement that an earlier run of the command added. */
+  readonly inProgress: StoreMember | undefined;
 }
 
-/** Describes the replacement for --dry-run. Throws if a precondition fails. */
-async function replaceText(
+interface ReplacementPlan {
+  readonly consequence: string;
+  /** Resolves once the replacement store is running and waiting to be added. */
+  readonly prepare: () => Promise<Omit<JoiningMember, 'clusterId'>>;
+}
+
+/** Checks the preconditions and changes nothing, so that a dry run fails where the real command does. */
+async function planReplacement(
   session: StoreSession,
-  {
-    old,
-    by,
-    clusterId,
-    inProgress,
-  }: Pick<Replacement, 'old' | 'by' | 'clusterId'> & { readonly inProgress: StoreMember | undefined },
-): Promise<string> {
-  if (inProgress !== undefined)
-    return `this waits for ${inProgress.name} (id ${inProgress.id}), which is already replacing ${old.name}`;
-  if (by === undefined) return consequenceOf(old, await requireReplaceable(session, { old, clusterId }));
-  await fetchJoiningMember(session, { ...by, clusterId });
-  return replaceByText(old, by.name);
+  { old, by, clusterId, inProgress }: Replacement,
+): Promise<ReplacementPlan> {
+  if (inProgress !== undefined) {
+    const { name, id } = inProgress;
+    const consequence = `this waits for ${name} (id ${id}), which is already replacing ${old.name}`;
+    return { consequence, prepare: () => Promise.resolve(inProgress) };
+  }
+  const { name, address } = by ?? old;
+  const store = by === undefined ? await requireReplaceable(session, { old, clusterId }) : undefined;
+  const consequence = store === undefined ? replaceByText(old, name) : consequenceOf(old, store);
+  if (store?.quarantine !== undefined) {
+    // The store draws its new identity only when it rejoins.
+    await checkAdd(session, { ...old, clusterId, id: 0, nodeUuid: 'new' }, old.id);
+    return { consequence, prepare: () => rejoin(session, old, { clusterId, nodeUuid: store.nodeUuid }) };
+  }
+  const joining = await fetchJoiningMember(session, { name, address, clusterId });
+  await checkAdd(session, joining, old.id);
+  return { consequence, prepare: () => Promise.resolve(joining) };
 }
 
 function replaceByText({ name, id }: StoreMember, by: string): string {
@@ -143,28 +160,15 @@ function consequenceOf({ name, id, address }: StoreMember, { quarantine }: Store
   return `${name} (id ${id}) is quarantined: ${quarantine.reason}. This moves its data aside and lets it rejoin empty`;
 }
 
-/** Asks for confirmation, and resolves once the replacement store is running and waiting to be added. */
-async function prepareReplacement(
-  session: StoreSession,
-  { old, by, clusterId, args, streams }: Replacement,
-): Promise<JoiningMember> {
-  const { isConfirmed } = args;
-  if (by !== undefined) {
-    const joining = await fetchJoiningMember(session, { ...by, clusterId });
-    await confirm({ consequence: replaceByText(old, by.name), word: old.name, isConfirmed, flag: '--yes' }, streams);
-    return joining;
-  }
-  const store = await requireReplaceable(session, { old, clusterId });
-  await confirm({ consequence: consequenceOf(old, store), word: old.name, isConfirmed, flag: '--yes' }, streams);
-  if (store.quarantine !== undefined) {
-    const request = { clusterId, nodeUuid: store.nodeUuid };
-    const { movedTo } = await session.finder.callAt(old.address, (channel, options) =>
-      channel.call(Admin.rejoin, request, options),
-    );
-    session.progress(`the old data of ${old.name} is in ${movedTo} there`);
-    await waitUntilJoining(session, old);
-  }
-  return fetchJoiningMember(session, { name: old.name, address: old.address, clusterId });
+/** Makes a quarantined store move its data aside, and returns its new identity. */
+async function rejoin(session: StoreSession, old: StoreMember, request: RejoinRequest): Promise<JoiningMember> {
+  const { name, address } = old;
+  const { movedTo } = await session.finder.callAt(address, (channel, options) =>
+    channel.call(Admin.rejoin, request, options),
+  );
+  session.progress(`the old data of ${name} is in ${movedTo} there`);
+  await waitUntilJoining(session, old);
+  return fetchJoiningMember(session, { name, address, clusterId: request.clusterId });
 }
 
 /** Returns the status of the store at the old member's address. Throws unless it is quarantined or has new data. */
@@ -174,7 +178,7 @@ async function requireReplaceable(
 ): Promise<StoreStatus> {
   const { name, address } = old;
   const elsewhere = `to let another machine take its place: 'seqctl member replace ${name} NEWNAME ADDR'`;
-  const status = await session.finder.requireStatusAt(
+  const status = await session.awaitStatus(
     address,
     (why) =>
       `${name} does not answer at ${address} (${why}): start it; ` +

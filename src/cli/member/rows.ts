@@ -1,4 +1,5 @@
 import { EXIT } from '../../daemon/exit.js';
+import { type StoreFault, storeFaultOf } from '../../model/store-health.js';
 import type { GetStatusResponse, StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { ConnectionArgs } from '../connection.js';
 import { type TableColumn, print, renderTable } from '../output.js';
@@ -39,6 +40,7 @@ interface MemberRow {
    * - unheard: responds to this tool but not to the leader.
    * - unreachable: responds to the leader but not to this tool.
    * - replaced: the node at its address has a different data directory.
+   * - diskStalled, behind, catchingUp: responds, but does not persist or replicate in time.
    */
   readonly state: string;
   readonly matchIndex: bigint | undefined;
@@ -48,7 +50,7 @@ interface MemberRow {
   readonly nodeUuid: string;
   readonly wantsVote: boolean;
   readonly replacesId: number | undefined;
-  /** The reason for a quarantine. */
+  /** Why the member is quarantined or unhealthy. */
   readonly reason: string | undefined;
 }
 
@@ -76,6 +78,7 @@ export function memberRow(
 ): MemberRow {
   const { id, name, peerAddress, address, nodeUuid, wantsVote, matchIndex, lag, replacesId } = member;
   const store = status?.role?.$case === 'store' ? status.role.value : undefined;
+  const fault = storeFaultOf({ own: store, member, progress: leaderId === undefined ? undefined : member });
   return {
     name,
     id,
@@ -84,6 +87,7 @@ export function memberRow(
       member,
       answers: status !== undefined,
       store,
+      fault,
       isActive: leaderId === undefined ? undefined : id === leaderId || member.isActive,
     }),
     matchIndex: matchIndex === 0n ? undefined : matchIndex,
@@ -93,7 +97,7 @@ export function memberRow(
     nodeUuid,
     wantsVote,
     replacesId: replacesId === 0 ? undefined : replacesId,
-    reason: store?.quarantine?.reason,
+    reason: store?.quarantine?.reason ?? fault?.text,
   };
 }
 
@@ -105,14 +109,16 @@ function stateOf(facts: {
   readonly member: StoreMember;
   readonly answers: boolean;
   readonly store: { readonly nodeUuid: string; readonly quarantine?: object | undefined } | undefined;
+  readonly fault: StoreFault | undefined;
   readonly isActive: boolean | undefined;
 }): string {
-  const { member, answers, store, isActive } = facts;
+  const { member, answers, store, fault, isActive } = facts;
   if (!answers) return isActive === true ? 'unreachable' : 'down';
   // A store that cannot read its identity is assumed to be the member at that address.
   if (store?.quarantine !== undefined && (store.nodeUuid === '' || store.nodeUuid === member.nodeUuid))
     return 'quarantined';
   if (store === undefined || (member.nodeUuid !== '' && store.nodeUuid !== member.nodeUuid)) return 'replaced';
+  if (fault !== undefined && fault.kind !== 'disconnected') return fault.kind;
   return isActive === false ? 'unheard' : 'up';
 }
 

@@ -25,15 +25,15 @@ export interface JoiningMember {
 }
 
 /**
- * Fetches the identity of the store at `address`. Throws INVALID_ARGUMENT or UNAVAILABLE unless it is ready to join
- * with the expected name and cluster. An existing member is accepted, so that the command can be repeated.
+ * Waits for the store at `address` and returns its identity. Throws INVALID_ARGUMENT or UNAVAILABLE unless it is ready
+ * to join with the expected name and cluster. An existing member is accepted, so that the command can be repeated.
  */
 export async function fetchJoiningMember(
   session: StoreSession,
   expected: { readonly name: string; readonly address: string; readonly clusterId: string },
 ): Promise<JoiningMember> {
   const { name, address } = expected;
-  const status = await session.finder.requireStatusAt(
+  const status = await session.awaitStatus(
     address,
     (why) =>
       `${name} does not answer at ${address} (${why}): start it there first, ` +

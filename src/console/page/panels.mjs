@@ -19,6 +19,7 @@ const TONES = {
   up: 'ok',
   failing: 'bad',
   noLease: 'bad',
+  diskStalled: 'bad',
   unavailable: 'bad',
   unreachable: 'bad',
   quarantined: 'bad',
@@ -134,12 +135,13 @@ export function linkTo({ name, address, adminAddress }) {
 }
 
 /** The supervisor of a dev cluster knows why a node does not respond. */
-function stateOf({ state, condition, isRenewing, error }, processState = 'running') {
+function stateOf({ state, condition, isRenewing, error, fault }, processState = 'running') {
   // A condition says more than 'serving' or 'gone', but must not hide a fault.
-  const reported = toneOf(state) === 'bad' ? state : (condition ?? state);
+  const reported = toneOf(state) === 'bad' ? state : (fault?.kind ?? condition ?? state);
   const seen = isRenewing ? 'out of reach' : reported;
   const word = processState === 'running' ? seen : processState;
-  return element('span', { class: `pill ${toneOf(word)}`, title: error }, word === 'noLease' ? 'no lease' : word);
+  const text = word.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
+  return element('span', { class: `pill ${toneOf(word)}`, title: error ?? fault?.text }, text);
 }
 
 function buttonsOf(name, processState = 'down') {

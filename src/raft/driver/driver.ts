@@ -182,6 +182,11 @@ export class RaftDriver<Result> {
     return this.core.role === 'leader' && this.#readyTerm === this.core.term;
   }
 
+  /** The age of the disk write in progress, or 0 if there is none. */
+  get stalledMs(): number {
+    return this.#writer.stalledMs;
+  }
+
   /** The number of local proposals whose outcome is still open. */
   get pendingCount(): number {
     return this.#proposals.count;

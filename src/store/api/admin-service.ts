@@ -150,6 +150,7 @@ function membersOf(node: AdministeredNode): ListMembersResponse {
     leaderId: raft.leaderId ?? 0,
     term: BigInt(raft.term),
     appliedIndex: BigInt(raft.log.appliedIndex),
+    removedIds: node.state.removed.map(({ id }) => id),
   };
 }
 
@@ -242,6 +243,8 @@ export interface StatusNode {
       readonly appliedIndex: number;
     };
   };
+  /** `stalledMs` is the age of the disk write in progress, or 0. */
+  readonly work: { readonly stalledMs: number };
   readonly members: Pick<MembershipAdmin, 'list'>;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
   /** Whether a peer has reported that this node was removed. */
@@ -273,6 +276,8 @@ export interface StatusParts {
 export interface DiskUse {
   readonly dataBytes: number;
   readonly freeBytes: number;
+  /** The duration of the latest periodic sync. */
+  readonly syncMs?: number | undefined;
 }
 
 /** The program's version and process id. */
@@ -311,6 +316,7 @@ function memberToWire(member: MemberView): StoreMember {
     matchIndex: BigInt(member.matchIndex),
     lag: BigInt(member.lag ?? -1),
     replacesId: member.replacesId ?? 0,
+    isBehind: member.isBehind,
   };
 }
 
@@ -362,6 +368,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     address: own?.address ?? advertise,
     dataBytes: BigInt(use?.dataBytes ?? 0),
     diskFreeBytes: BigInt(use?.freeBytes ?? 0),
+    diskWaitMs: BigInt(Math.round(Math.max(node.work.stalledMs, use?.syncMs ?? 0))),
   };
 }
 

@@ -5,7 +5,7 @@ import { MembershipChange as ChangeMessage } from '../../rpc/gen/seqsvr/v1/log.j
 import { decodedFromLog, memberFromWire } from './command-codec.js';
 import type { Member } from './command.js';
 import { bumpVersion, type Refusal, refuse, type ApplyResult } from './result.js';
-import type { StoreState } from './state.js';
+import type { MemberEntry, StoreState } from './state.js';
 
 /** The effect of a Raft membership change on the member table. */
 export type MembershipChange =
@@ -88,14 +88,18 @@ export function refuseMembershipChange(state: StoreState, change: MembershipChan
   return undefined;
 }
 
-function refuseAdd(state: StoreState, { member, replacesId }: ChangeOf<'add'>): Refusal | undefined {
+/** Returns the refusal for a member that cannot be added, or `undefined`. seqctl also calls this, for a dry run. */
+export function refuseAdd(
+  state: Pick<StoreState, 'wasMember'> & { readonly members: readonly (Member & Pick<MemberEntry, 'replacesId'>)[] },
+  { member, replacesId }: Pick<ChangeOf<'add'>, 'member' | 'replacesId'>,
+): Refusal | undefined {
   const { id, name, nodeUuid, peerAddress, address } = member;
   if (state.wasMember({ id, nodeUuid }))
     return refuse(
       'INVALID_ARGUMENT',
       `node ${id} (${nodeUuid}) was removed and cannot rejoin: it needs a new data directory`,
     );
-  const replaced = replacesId === undefined ? undefined : state.member(replacesId);
+  const replaced = state.members.find((other) => other.id === replacesId);
   if (replacesId !== undefined && replaced === undefined)
     return refuse('INVALID_ARGUMENT', `there is no member ${replacesId} to replace`);
   for (const other of state.members) {

@@ -43,7 +43,7 @@ export const adminServiceTarget: Target = {
     packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>
     feedCalls(input, METHODS, ({ node, clock, handlers }) => {
-      const group = new Group(node);
+      const group = new Group(node, clock);
       const onFatal = (error: unknown): never => {
         throw error;
       };
@@ -55,6 +55,7 @@ export const adminServiceTarget: Target = {
         level: node.level,
         raft: group.raft,
         members,
+        work: { stalledMs: 0 },
         transferLeader: (name: string | undefined) => Promise.resolve({ name: name ?? 's2' }),
         confirmLeadership: () => Promise.resolve(),
       };
@@ -92,8 +93,10 @@ class Group implements GroupPort {
   readonly #node: StageNode;
   #tracked: Tracked = trackedFrom({ ...EMPTY_CONF_STATE, voters: [1, 2, 3] }, LIMITS);
   readonly isLeading = true;
+  readonly clock: GroupPort['clock'];
 
-  constructor(node: StageNode) {
+  constructor(node: StageNode, clock: GroupPort['clock']) {
+    this.clock = clock;
     this.#node = node;
     this.#hearAll();
   }

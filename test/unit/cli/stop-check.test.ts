@@ -41,6 +41,7 @@ interface Situation {
 
 const UP = {};
 const STORE_DOWN: StoreChange = { error: REFUSED, view: { isActive: false } };
+const SLOW: StoreChange = { own: { diskWaitMs: 4_000n }, view: { lag: 3n } };
 const LEADERLESS: StoreChange = { own: { raftRole: 'preCandidate', leaderId: 0 } };
 const LEARNER: StoreChange = { view: { role: 'learner' } };
 const DRAINED: AllocChange = { view: { state: 'draining', sectionCount: 0 } };
@@ -57,7 +58,15 @@ function factsOf({
   orphanCount = 0,
 }: Situation): StopFacts {
   const members = stores.map(({ view }, at) =>
-    filled(StoreMember, { id: at + 1, name: `s${at + 1}`, address: `s:${at}`, role: 'voter', isActive: true, ...view }),
+    filled(StoreMember, {
+      id: at + 1,
+      name: `s${at + 1}`,
+      address: `s:${at}`,
+      role: 'voter',
+      isActive: true,
+      matchIndex: 800n,
+      ...view,
+    }),
   );
   const healthy = { state: 'joined', incarnation: 'new', sectionCount: 10, heardMsAgo: 100n, waitLeftMs: 3_000 };
   const views = allocs.map(({ view }, at) =>
@@ -160,6 +169,23 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
     { s2: 'quorum, absent s3' },
   ],
   ['a store lacks entries', { stores: [UP, UP, { view: { lag: 101n } }] }, { s2: 'quorum, catchUp s3', s3: 'yes' }],
+  [
+    'the disk of a store hangs',
+    { stores: [UP, UP, { own: { diskWaitMs: 5_001n } }] },
+    { s2: 'quorum, disk s3', a1: 'disk s3', s3: 'yes' },
+  ],
+  ['all disks are slow', { stores: [SLOW, SLOW, SLOW] }, { s2: 'yes' }],
+  [
+    'a store lacks one old entry',
+    { stores: [UP, UP, { view: { lag: 1n, isBehind: true } }] },
+    { s2: 'quorum, catchUp s3' },
+  ],
+  [
+    'a store has acknowledged nothing',
+    { stores: [UP, UP, { view: { lag: 9n, matchIndex: 0n } }] },
+    { s2: 'quorum, catchUp s3' },
+  ],
+  ['an AllocSvr has an invalid token file', { allocs: [{ alarm: 'TOKENS' }, UP] }, { a1: 'tokens a1' }],
   ['a store lacks only the newest entries', { stores: [UP, UP, { view: { lag: 100n } }] }, { s2: 'yes' }],
   ['the lag of a store is unknown', { stores: [UP, UP, { view: { lag: -1n } }] }, { s2: 'quorum, catchUp s3' }],
   [

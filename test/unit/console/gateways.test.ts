@@ -10,7 +10,9 @@ const G1: GatewayStatus = {
   protocols: ['http'],
   uptimeMs: 0n,
   heardMsAgo: 0,
+  alarms: [],
 };
+const ALARM = { kind: 'TOKENS', what: 'invalid', sinceUnixMs: 1n, lastUnixMs: 1n };
 
 describe("a store's list of gateways", () => {
   it('keeps the last report of each name and host, with its age, until the gateway signs off or is long silent', () => {
@@ -37,7 +39,18 @@ describe("a store's list of gateways", () => {
     expect(gateways.list()).to.have.length(GATEWAYS_MAX);
   });
 
+  it('drops the alarms of a silent gateway', () => {
+    const clock = new VirtualClock();
+    const gateways = new GatewayList(clock);
+    gateways.record({ ...G1, alarms: [ALARM] });
+    expect(gateways.list()[0]?.alarms).to.deep.equal([ALARM]);
+    clock.advance(SILENT_AFTER_MS);
+    expect(gateways.list()[0]?.alarms).to.deep.equal([]);
+  });
+
   const malformed: readonly [Partial<GatewayStatus>, string][] = [
+    [{ alarms: Array.from({ length: 200 }, () => ALARM) }, 'at most 1600 characters'],
+    [{ alarms: [{ ...ALARM, sinceUnixMs: 2n ** 63n }] }, 'the time of an alarm'],
     [{ name: '' }, 'the name of a gateway'],
     [{ host: 'h'.repeat(401) }, 'at most 400 characters'],
     [{ protocols: Array.from({ length: 401 }, () => '') }, 'at most 400 characters'],

@@ -69,14 +69,17 @@ describe('a token file', () => {
     const said: string[] = [];
     const log: Log = { write: (level, event) => void said.push(`${level} ${event}`), component: () => log };
     writeFileSync(file, line('one'));
-    const { lookup, close } = watchTokenFile(file, { clock, log });
+    const refusals: (string | undefined)[] = [];
+    const { lookup, close } = watchTokenFile(file, { clock, log, onChecked: (refusal) => refusals.push(refusal) });
     const put = (text: string): void => {
       writeFileSync(file, text);
       for (let look = 0; look < 2; look++) clock.advance(RELOAD_EVERY_MS);
     };
     put('nonsense');
     expect([lookup('one')?.name, said]).to.deep.equal(['bob', ['error tokensRefused']]);
+    expect(refusals.at(-1)).to.include(`${file}:1`);
     put(line('two'));
+    expect(refusals.at(-1)).to.equal(undefined);
     expect([lookup('one'), lookup('two')?.name, said.at(-1)]).to.deep.equal([undefined, 'bob', 'info tokensReplaced']);
     close();
     rmSync(folder, { recursive: true });

@@ -9,6 +9,7 @@ import type { Command } from '../../../src/store/state/command.js';
 import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/state/membership-change.js';
 import { INIT, TestReplica } from '../../harness/fixtures/store.js';
 import { nextTurn } from '../../harness/until.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 const LAST = 5_000;
 const initialMember = (id: number) => ({
@@ -27,6 +28,8 @@ class Fixture implements GroupPort {
   readonly changes: ConfChange[] = [];
   conf = { ...EMPTY_CONF_STATE, voters: [1, 2, 3] as readonly number[] };
   isLeading = true;
+  term = 1;
+  readonly clock = new VirtualClock();
   readonly admin: GroupAdmin;
 
   constructor() {
@@ -44,6 +47,7 @@ class Fixture implements GroupPort {
     return {
       id: 1,
       role: 'leader',
+      term: this.term,
       leaderId: 1,
       confState: this.conf,
       progress: this.progress,
@@ -140,7 +144,7 @@ describe('group admin', () => {
     const error = await refusalOf(fixture.admin.promote('s4'));
     expect([error.code, error.message]).to.deep.equal([
       'UNAVAILABLE',
-      's4 has not caught up: it is 4000 entries behind, and may be 100',
+      's4 is still catching up: it is 4000 entries behind',
     ]);
     expect((await refusalOf(fixture.admin.promote('s2'))).message).to.contain('s2 is a voter');
   });
@@ -175,10 +179,30 @@ describe('group admin', () => {
     const error = await refusalOf(fixture.admin.remove('s2'));
     expect([error.code, error.message]).to.deep.equal([
       'WOULD_LOSE_QUORUM',
-      'without s2 there are 2 voters, of which 2 must answer, and 1 do',
+      'without s2 there are 2 voters, of which 2 must be healthy, but s3 does not answer the leader',
     ]);
     await fixture.admin.remove('s3');
     expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'remove', nodeId: 3 }]]);
+  });
+
+  it('does not count a voter that answers but has lacked an entry for 10 s of this term', async () => {
+    fixture.add(3, { match: LAST - 1 });
+    const faultAfter = (ms: number): string | undefined => {
+      fixture.clock.advance(ms);
+      fixture.admin.reconcile();
+      return fixture.admin.list()[2]?.fault?.kind;
+    };
+    expect([0, 9_999, 1, 60_000].map(faultAfter)).to.deep.equal([undefined, undefined, 'behind', 'behind']);
+    expect((await refusalOf(fixture.admin.remove('s2'))).code).to.equal('WOULD_LOSE_QUORUM');
+    fixture.term += 1;
+    expect([1, 10_000].map(faultAfter)).to.deep.equal([undefined, 'behind']);
+    fixture.add(3, { match: LAST });
+    expect(faultAfter(0)).to.equal(undefined);
+  });
+
+  it('asks to retry a removal while a remaining voter catches up', async () => {
+    fixture.add(3, { match: LAST - 500 });
+    expect(await refusalOf(fixture.admin.remove('s2'))).to.include({ code: 'UNAVAILABLE', definite: true });
   });
 
   it('refuses to remove the only voter', async () => {

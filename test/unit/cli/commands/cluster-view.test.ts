@@ -309,7 +309,7 @@ describe('cluster view', () => {
 
     it('is degraded when another data directory answers for a member', () => {
       const { problems } = view(store(1), store(2, { nodeUuid: 'v' }), store(3), alloc(1), alloc(2));
-      expect(problems.join()).to.include('in the place of store-2');
+      expect(problems.join()).to.include('store-2 answers with another data directory');
     });
 
     it('shows stores that are no members beside them: they are no problem', () => {

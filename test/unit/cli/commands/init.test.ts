@@ -30,6 +30,13 @@ describe('init', () => {
     expect(store).to.deep.include({ geometry: { ...newSet, uidsPerSection: 100_000 }, keySlots: 0 });
   });
 
+  it('listens on IPv4 and IPv6 for a host name', () => {
+    const files = initFiles({ ...OPTIONS, stores: parseNamed('--peers', 'a=one.test:7071') });
+    const [store, alloc] = files.map(({ name, text }) => parseConfig(text, name));
+    expect(store).to.include({ listen: '*:7071', peerListen: '*:7081', adminListen: '*:7171' });
+    expect(alloc).to.include({ listen: '*:7091' });
+  });
+
   it('makes a store and an AllocSvr for each machine, which agree on who is where', () => {
     const configs = initFiles(OPTIONS).map(({ name, text }) => parseConfig(text, name));
     expect(configs.map(({ role, name }) => `${role} ${name}`)).to.deep.equal([

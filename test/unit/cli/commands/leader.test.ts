@@ -1,9 +1,11 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { transferText } from '../../../../src/cli/commands/leader.js';
-import type { StoreMember } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { planTransfer } from '../../../../src/cli/commands/leader.js';
+import type { CheckedGroup } from '../../../../src/cli/member/checks.js';
 
-function member(id: number, change: Partial<StoreMember> = {}): StoreMember {
+type Member = CheckedGroup['members'][number];
+
+function member(id: number, change: Partial<Member> = {}): Member {
   const rest = {
     peerAddress: '',
     address: '',
@@ -11,6 +13,7 @@ function member(id: number, change: Partial<StoreMember> = {}): StoreMember {
     isActive: true,
     role: 'voter',
     lag: 0n,
+    fault: undefined,
     wantsVote: false,
     replacesId: 0,
     matchIndex: 100n,
@@ -18,31 +21,35 @@ function member(id: number, change: Partial<StoreMember> = {}): StoreMember {
   return { id, name: `store-${id}`, ...rest, ...change };
 }
 
-describe('leader transfer --dry-run', () => {
+describe('planTransfer', () => {
   const members = [
     member(1),
     member(2, { matchIndex: 90n }),
     member(3, { matchIndex: 95n }),
     member(4, { role: 'learner' }),
-    member(5, { isActive: false }),
+    member(5, { fault: { kind: 'diskStalled', text: 'cannot persist' } }),
   ];
-  const words = (name: string): string => transferText({ members, leaderId: 1 }, name);
+  const plan = (name: string) => planTransfer({ members, leaderId: 1 }, name);
 
-  it('names the active voter that is the furthest when no name is given, else the one named', () => {
-    expect(words('')).to.equal('leadership moves from store-1 to store-3');
-    expect(words('store-2')).to.equal('leadership moves from store-1 to store-2');
-    expect(words('store-1')).to.equal('nothing changes: store-1 leads already');
+  it('chooses the named voter, or else the most up-to-date healthy one', () => {
+    expect(plan('')).to.deep.equal({ from: 'store-1', to: 'store-3' });
+    expect(plan('store-2')).to.deep.equal({ from: 'store-1', to: 'store-2' });
   });
 
-  it('refuses a learner, who is silent and who is no member, with the names that can', () => {
-    for (const name of ['store-4', 'store-5', 'store-9'])
-      expect(() => words(name)).to.throw(
-        SeqError,
-        `${name} cannot lead now; active voters besides store-1: store-2, store-3`,
-      );
-    expect(() => transferText({ members: [member(1)], leaderId: 1 }, '')).to.throw(
-      SeqError,
-      'nobody else can lead now',
-    );
+  for (const [name, code, message] of [
+    ['store-1', 'INVALID_ARGUMENT', 'store-1 leads already'],
+    ['store-4', 'INVALID_ARGUMENT', 'store-4 is no voter'],
+    ['store-5', 'UNAVAILABLE', 'store-5 cannot persist'],
+    ['store-9', 'INVALID_ARGUMENT', 'no member is called store-9'],
+  ] as const) {
+    it(`throws ${code} if ${message}`, () => {
+      expect(() => plan(name))
+        .to.throw(SeqError, message)
+        .with.property('code', code);
+    });
+  }
+
+  it('refuses if the leader is the only voter', () => {
+    expect(() => planTransfer({ members: [member(1)], leaderId: 1 }, '')).to.throw(SeqError, 'nobody else can lead');
   });
 });

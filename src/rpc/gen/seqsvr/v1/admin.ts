@@ -113,10 +113,12 @@ export interface GatewayStatus {
     | undefined;
   /** Set by the StoreSvr: the age of this status. */
   heardMsAgo: number;
+  /** The active alarms of its process. */
+  alarms: Alarm[];
 }
 
 export interface Alarm {
-  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER or CERTIFICATE. */
+  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE or TOKENS. */
   kind: string;
   /** A human-readable description of the latest occurrence. */
   what: string;
@@ -233,7 +235,14 @@ export interface StoreStatus {
    * Leader only: the number of sections that nobody serves although the routing table names an owner, because that
    * owner's lease has expired. They are not part of unassigned_count. Absent: none.
    */
-  expiredCount?: number | undefined;
+  expiredCount?:
+    | number
+    | undefined;
+  /**
+   * How long the store waits for its disk: the age of the write in progress, or the duration of the latest periodic
+   * sync if that is longer. Absent up to release 0.4.0.
+   */
+  diskWaitMs?: bigint | undefined;
 }
 
 /** An operator's pause of the arbiter. */
@@ -303,6 +312,11 @@ export interface StoreMember {
   wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. 0: none. */
   replacesId: number;
+  /**
+   * Leader only: whether the member has not stored an entry that the leader has had for 10 s. Absent up to release
+   * 0.4.0.
+   */
+  isBehind?: boolean | undefined;
 }
 
 export interface ListMembersRequest {
@@ -322,6 +336,8 @@ export interface ListMembersResponse {
   term: bigint;
   /** Index of the last applied entry, as of which `members` is valid. */
   appliedIndex: bigint;
+  /** The Raft node ids of removed members, which cannot be added again. Empty up to release 0.4.0. */
+  removedIds: number[];
 }
 
 export interface AddMemberRequest {
@@ -1002,7 +1018,7 @@ export const CallCounts: MessageFns<CallCounts> = {
 };
 
 function createBaseGatewayStatus(): GatewayStatus {
-  return { name: "", host: "", version: "", uptimeMs: 0n, protocols: [], calls: undefined, heardMsAgo: 0 };
+  return { name: "", host: "", version: "", uptimeMs: 0n, protocols: [], calls: undefined, heardMsAgo: 0, alarms: [] };
 }
 
 export const GatewayStatus: MessageFns<GatewayStatus> = {
@@ -1030,6 +1046,9 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
     }
     if (message.heardMsAgo !== 0) {
       writer.uint32(56).uint32(message.heardMsAgo);
+    }
+    for (const v of message.alarms) {
+      Alarm.encode(v!, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -1101,6 +1120,14 @@ export const GatewayStatus: MessageFns<GatewayStatus> = {
             }
 
             message.heardMsAgo = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.alarms.push(Alarm.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -1327,6 +1354,7 @@ function createBaseStoreStatus(): StoreStatus {
     isRecovered: undefined,
     keySectionCount: undefined,
     expiredCount: undefined,
+    diskWaitMs: undefined,
   };
 }
 
@@ -1454,6 +1482,12 @@ export const StoreStatus: MessageFns<StoreStatus> = {
     }
     if (message.expiredCount !== undefined) {
       writer.uint32(256).uint32(message.expiredCount);
+    }
+    if (message.diskWaitMs !== undefined) {
+      if (BigInt.asUintN(64, message.diskWaitMs) !== message.diskWaitMs) {
+        throw new globalThis.Error("value provided for field message.diskWaitMs of type uint64 too large");
+      }
+      writer.uint32(264).uint64(message.diskWaitMs);
     }
     return writer;
   },
@@ -1725,6 +1759,14 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             }
 
             message.expiredCount = reader.uint32();
+            continue;
+          }
+          case 33: {
+            if (tag !== 264) {
+              break;
+            }
+
+            message.diskWaitMs = reader.uint64() as bigint;
             continue;
           }
         }
@@ -2048,6 +2090,7 @@ function createBaseStoreMember(): StoreMember {
     lag: 0n,
     wantsVote: false,
     replacesId: 0,
+    isBehind: undefined,
   };
 }
 
@@ -2091,6 +2134,9 @@ export const StoreMember: MessageFns<StoreMember> = {
     }
     if (message.replacesId !== 0) {
       writer.uint32(88).uint32(message.replacesId);
+    }
+    if (message.isBehind !== undefined) {
+      writer.uint32(96).bool(message.isBehind);
     }
     return writer;
   },
@@ -2196,6 +2242,14 @@ export const StoreMember: MessageFns<StoreMember> = {
             message.replacesId = reader.uint32();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.isBehind = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2256,7 +2310,7 @@ export const ListMembersRequest: MessageFns<ListMembersRequest> = {
 };
 
 function createBaseListMembersResponse(): ListMembersResponse {
-  return { members: [], leaderId: 0, term: 0n, appliedIndex: 0n };
+  return { members: [], leaderId: 0, term: 0n, appliedIndex: 0n, removedIds: [] };
 }
 
 export const ListMembersResponse: MessageFns<ListMembersResponse> = {
@@ -2278,6 +2332,13 @@ export const ListMembersResponse: MessageFns<ListMembersResponse> = {
         throw new globalThis.Error("value provided for field message.appliedIndex of type uint64 too large");
       }
       writer.uint32(32).uint64(message.appliedIndex);
+    }
+    if (message.removedIds.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.removedIds) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -2326,6 +2387,24 @@ export const ListMembersResponse: MessageFns<ListMembersResponse> = {
 
             message.appliedIndex = reader.uint64() as bigint;
             continue;
+          }
+          case 5: {
+            if (tag === 40) {
+              message.removedIds.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.removedIds.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -3832,7 +3911,7 @@ export const AdminServiceService = {
   },
   /**
    * Removes a member. Its data directory can never be used again. Fails with WOULD_LOSE_QUORUM if too few of the
-   * remaining members are active.
+   * remaining voters are healthy.
    */
   removeMember: {
     path: "/seqsvr.v1.AdminService/RemoveMember" as const,
@@ -3948,7 +4027,7 @@ export interface AdminServiceServer extends UntypedServiceImplementation {
   promoteMember: handleUnaryCall<PromoteMemberRequest, PromoteMemberResponse>;
   /**
    * Removes a member. Its data directory can never be used again. Fails with WOULD_LOSE_QUORUM if too few of the
-   * remaining members are active.
+   * remaining voters are healthy.
    */
   removeMember: handleUnaryCall<RemoveMemberRequest, RemoveMemberResponse>;
   /** Changes the addresses of a member. */
@@ -4050,7 +4129,7 @@ export interface AdminServiceClient extends Client {
   ): ClientUnaryCall;
   /**
    * Removes a member. Its data directory can never be used again. Fails with WOULD_LOSE_QUORUM if too few of the
-   * remaining members are active.
+   * remaining voters are healthy.
    */
   removeMember(
     request: RemoveMemberRequest,

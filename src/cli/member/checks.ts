@@ -1,0 +1,55 @@
+import { SeqError } from '../../base/errors.js';
+import type { CheckedMember } from '../../model/member-checks.js';
+import { storeFaultOf } from '../../model/store-health.js';
+import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
+import { refuseAdd } from '../../store/state/membership-change.js';
+import { refusalError } from '../../store/state/result.js';
+import type { StoreSession } from '../session.js';
+import { leaderOf } from '../store-finder.js';
+import type { JoiningMember } from './target.js';
+
+/** The leader's member list, with the health of each member. */
+export interface CheckedGroup {
+  readonly leaderId: number;
+  readonly members: readonly (StoreMember & CheckedMember)[];
+}
+
+/** Runs the check that precedes a membership change, with or without --dry-run, once earlier changes are complete. */
+export async function checkChange<Result>(
+  session: StoreSession,
+  check: (group: CheckedGroup & { readonly removedIds: readonly number[] }) => Result,
+): Promise<Result> {
+  const { removedIds } = await session.list();
+  return checkGroup(session, (group) => {
+    const leaving = group.members.find(({ role }) => role === 'leaving');
+    if (leaving === undefined) return check({ ...group, removedIds });
+    throw new SeqError('UNAVAILABLE', `the replacement of ${leaving.name} is under way`, { definite: true });
+  });
+}
+
+/**
+ * Retries `check` until the timeout while it throws retryable errors, like a call that the leader refuses. The leader's
+ * view decides about a member that this program cannot reach. It requests only statuses, which a store's certificate
+ * allows, because the stop hook has no other.
+ */
+export function checkGroup<Result>({ finder }: StoreSession, check: (group: CheckedGroup) => Result): Promise<Result> {
+  return finder.callLeader(async ({ address }) => {
+    const leader = leaderOf(await finder.inspect([address]))?.store;
+    if (leader === undefined) throw new SeqError('UNAVAILABLE', `${address} no longer leads`, { definite: true });
+    const followers = leader.members.filter(({ id, isActive }) => isActive && id !== leader.nodeId);
+    const stores = await finder.inspect(followers.map((member) => member.address));
+    const members = leader.members.map((member) => {
+      const own = member.id === leader.nodeId ? leader : stores.find((one) => one.address === member.address)?.store;
+      return { ...member, fault: storeFaultOf({ own, member, leader, progress: member }) };
+    });
+    return check({ leaderId: leader.nodeId, members });
+  });
+}
+
+/** Throws INVALID_ARGUMENT if the leader would refuse to add the store. */
+export function checkAdd(session: StoreSession, member: JoiningMember, replacesId?: number): Promise<void> {
+  return checkChange(session, ({ members, removedIds }) => {
+    const refusal = refuseAdd({ members, wasMember: () => removedIds.includes(member.id) }, { member, replacesId });
+    if (refusal !== undefined) throw refusalError(refusal);
+  });
+}

@@ -1,0 +1,37 @@
+import { expect } from 'chai';
+import { SYNC_PROBE_EVERY_MS, SyncProbe } from '../../../src/daemon/sync-probe.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+
+describe('SyncProbe', () => {
+  it('reports a hung sync until a later one is fast, and starts no other meanwhile', async () => {
+    const clock = new VirtualClock();
+    const pending: (() => void)[] = [];
+    const sync = () => new Promise<void>((resolve) => pending.push(resolve));
+    const probe = new SyncProbe({ clock, dataDir: '/data', onFatal: () => expect.fail() }, sync);
+    await clock.elapse(SYNC_PROBE_EVERY_MS + 20_000);
+    expect([probe.syncMs, pending.length]).to.deep.equal([20_000, 1]);
+    pending[0]!();
+    await clock.elapse(SYNC_PROBE_EVERY_MS);
+    expect(probe.syncMs).to.be.at.least(20_000);
+    pending[1]!();
+    await clock.elapse(1);
+    expect(probe.syncMs).to.be.at.most(1);
+  });
+
+  for (const [code, fatalCount] of [
+    ['EIO', 1],
+    ['EROFS', 1],
+    ['ENOENT', 0],
+    ['EMFILE', 0],
+  ] as const) {
+    it(`${fatalCount === 1 ? 'ends' : 'does not end'} the store after ${code}`, async () => {
+      const clock = new VirtualClock();
+      const errors: unknown[] = [];
+      const sync = () => Promise.reject(Object.assign(new Error(code), { code }));
+      const probe = new SyncProbe({ clock, dataDir: '/data', onFatal: (error) => errors.push(error) }, sync);
+      await clock.elapse(SYNC_PROBE_EVERY_MS + 1);
+      probe.stop();
+      expect(errors).to.have.length(fatalCount);
+    });
+  }
+});
