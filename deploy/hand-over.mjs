@@ -1,9 +1,12 @@
 // Transfers leadership away from a StoreSvr that is about to stop, so that nobody waits for an election.
 // Run `node hand-over.mjs --config store.yaml`, or set SEQSVR_CONFIG, in a preStop hook or ExecStop.
-// With SEQSVR_HOLD_STOP=true it first waits, without a limit, while the quorum needs this store.
+// With SEQSVR_HOLD_STOP=true it first waits while the quorum needs this store. That wait ends a minute before
+// SEQSVR_GRACE_SECONDS, if that is set, or once the file /tmp/stop-now exists.
 // It always exits with 0, because stopping is safe even if the transfer fails.
 import { execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -16,7 +19,10 @@ const CHECK_EVERY_MS = 2_000;
 const UNSERVED_MAX_MS = 30_000;
 /** Until then, DNS caches may still have the former address of a store that has restarted. */
 const DNS_CACHE_MS = 33_000;
-const CAUGHT_UP_LAG_MAX = 100;
+/** The end of the grace period is kept for the last check, the transfer and the store's own stop. */
+const STOP_RESERVE_MS = 60_000;
+/** The kubelet ignores a shorter grace period once a pod is terminating, so operators need this way out. */
+const RELEASE_FILE = join(tmpdir(), 'stop-now');
 /** The states in `cluster status` of stores that no quorum counts on. */
 const VOTELESS = ['learner', 'joining', 'removed'];
 const program = process.env['SEQSVR_PROGRAM'] ?? fileURLToPath(new URL('../dist/src/cli/main.js', import.meta.url));
@@ -37,6 +43,7 @@ try {
 }
 
 async function whileNeeded(name, connection) {
+  const holdMaxMs = Number(process.env['SEQSVR_GRACE_SECONDS'] || Number.POSITIVE_INFINITY) * 1_000 - STOP_RESERVE_MS;
   for (let servedAtMs = performance.now(); performance.now() - servedAtMs < UNSERVED_MAX_MS; ) {
     // A cluster that is not healthy is described too, with another exit code.
     const text = await seqctl(connection, 'cluster', 'status', '-o', 'json').catch((error) => error.stdout);
@@ -44,16 +51,20 @@ async function whileNeeded(name, connection) {
     const stores = nodes.filter(({ role }) => role === 'store');
     if (stores.length > 0 && mayStop(name, stores)) return;
     if (nodes.some(({ state }) => state === 'serving')) servedAtMs = performance.now();
+    if (performance.now() >= holdMaxMs || existsSync(RELEASE_FILE))
+      return console.error(`${name} stops although the quorum may need it`);
     await sleep(CHECK_EVERY_MS);
   }
 }
 
-/** A store may stop if it has no vote, or if every other voter is back. */
+/** A store may stop if it has no vote, or if every other voter is healthy and can be found by its name. */
 function mayStop(name, stores) {
   const own = stores.find((store) => store.name === name);
   if (own === undefined || [...VOTELESS, 'quarantined', 'replaced'].includes(own.state)) return true;
-  const isBack = ({ state, lag, uptimeMs }) =>
-    ['leader', 'follower'].includes(state) && Number(lag) <= CAUGHT_UP_LAG_MAX && uptimeMs >= DNS_CACHE_MS;
+  const isBack = ({ state, fault, uptimeMs }) =>
+    ['leader', 'follower'].includes(state) && fault === undefined && uptimeMs >= DNS_CACHE_MS;
+  // Only a leader knows whether the others replicate.
+  if (stores.length > 1 && !stores.some(({ state }) => state === 'leader')) return false;
   return stores.every((store) => store === own || VOTELESS.includes(store.state) || isBack(store));
 }
 

@@ -18,6 +18,7 @@ import {
   parseManifests,
   type Rendered,
   type Secrets,
+  variableOf,
 } from './manifests.js';
 import { need, run, type Said } from '../harness/processes/tools.js';
 
@@ -64,7 +65,19 @@ describe('the chart', () => {
     expect(code, text).to.equal(0);
   });
 
+  for (const [value, seconds] of [
+    ['600', 600],
+    ['null', 86_400],
+  ] as const) {
+    it(`gives the stores and their hook ${seconds} s of grace if the value is ${value}`, () => {
+      const template = render(`store.terminationGracePeriodSeconds=${value}`).templates.get('store')!;
+      expect(template.spec.terminationGracePeriodSeconds).to.equal(seconds);
+      expect(variableOf(template, 'SEQSVR_GRACE_SECONDS')).to.equal(String(seconds));
+    });
+  }
+
   for (const [values, message] of [
+    ['store.terminationGracePeriodSeconds=30', /terminationGracePeriodSeconds/],
     ['clusterId=', /clusterId must be 32 .*openssl rand/],
     [`clusterId=${'f'.repeat(32)}`, /clusterId must be your own/],
     ['store.replicas=2', /store.replicas/],

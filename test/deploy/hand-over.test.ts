@@ -58,16 +58,30 @@ describe('the hook before a store stops', () => {
     expect(asked).to.equal(`${asks} show -o json\n${asks} transfer\n`);
   });
 
-  const BACK = { role: 'store', state: 'follower', lag: '0', uptimeMs: 60_000 };
-  for (const [title, own, others, isHeld] of [
+  const BACK = { role: 'store', state: 'follower', uptimeMs: 60_000 };
+  for (const [title, own, others, isHeld, limit] of [
     ['all others are back', {}, [{ state: 'leader' }, {}], false],
     ['it is the only store', { state: 'leader' }, [], false],
-    ['another waits to join', {}, [{ state: 'leader' }, {}, { state: 'joining', lag: undefined }], false],
+    ['another waits to join', {}, [{ state: 'leader' }, {}, { state: 'joining' }], false],
     ['it has no vote itself', { state: 'quarantined' }, [{ state: 'leader' }, { state: 'unreachable' }], false],
     ['another is down', {}, [{ state: 'leader' }, { state: 'unreachable' }], true],
     ['one of five is down', {}, [{ state: 'leader' }, {}, {}, { state: 'unreachable' }], true],
-    ['another is behind', {}, [{ state: 'leader' }, { lag: '101' }], true],
-    ['the leader has not reached another', {}, [{ state: 'leader' }, { lag: undefined }], true],
+    ['another is unhealthy', {}, [{ state: 'leader' }, { fault: { kind: 'diskStalled' } }], true],
+    ['no leader answers', { state: 'unreachable' }, [{}, {}], true],
+    [
+      'another is down, but the grace period is ending',
+      {},
+      [{ state: 'leader' }, { state: 'unreachable' }],
+      false,
+      'grace',
+    ],
+    [
+      'another is down, but an operator ends the hold',
+      {},
+      [{ state: 'leader' }, { state: 'unreachable' }],
+      false,
+      'file',
+    ],
     ['DNS may have the old address of another', {}, [{ state: 'leader' }, { uptimeMs: 29_000 }], true],
   ] as const) {
     it(`${isHeld ? 'holds the stop' : 'lets a pod stop'} if ${title}`, () => {
@@ -87,7 +101,13 @@ describe('the hook before a store stops', () => {
         console.log(JSON.stringify(command === 'status' ? ${JSON.stringify(answers)}[count - 1] : { name: 'store-1' }));
         process.exitCode = count === 1 ? 4 : 0;`,
       );
-      const env = { SEQSVR_PROGRAM: program!, SEQSVR_HOLD_STOP: 'true' };
+      if (limit === 'file') writeFileSync(join(folder, 'stop-now'), '');
+      const env = {
+        SEQSVR_PROGRAM: program!,
+        SEQSVR_HOLD_STOP: 'true',
+        SEQSVR_GRACE_SECONDS: limit === 'grace' ? '60' : '600',
+        TMPDIR: folder,
+      };
       run(process.execPath, ['deploy/hand-over.mjs', '--config', config!], env);
       expect(readFileSync(asked!, 'utf8')).to.equal(isHeld ? 'status status show ' : 'status show ');
     });

@@ -119,6 +119,7 @@ export function describeDeployment(title: string, expected: Deployment): void {
       const template = rendered.templates.get('store')!;
       expect(variableOf(template, 'SEQSVR_HOLD_STOP')).to.equal('true');
       expect(template.spec.terminationGracePeriodSeconds).to.equal(86_400);
+      expect(variableOf(template, 'SEQSVR_GRACE_SECONDS')).to.equal('86400');
       const [{ startupProbe, livenessProbe }] = template.spec.containers;
       for (const probe of [startupProbe, livenessProbe]) expect(probe?.terminationGracePeriodSeconds).to.equal(60);
     });

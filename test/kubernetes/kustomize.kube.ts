@@ -1,12 +1,23 @@
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { parse, stringify } from 'yaml';
 import type { Release } from '../harness/releases/released.js';
-import { pause } from '../harness/until.js';
+import { pause, until } from '../harness/until.js';
 import type { Cluster } from './cluster/cluster.js';
 import { NODES } from './cluster/kubelet.js';
 import { procedureOf } from './manual.js';
-import { type Caller, CASE_LIMIT_MS, emptyCluster, provide, undisturbed, untilReady } from './operator.js';
+import {
+  type Caller,
+  CASE_LIMIT_MS,
+  deletedDuring,
+  emptyCluster,
+  provide,
+  runningStores,
+  undisturbed,
+  untilReady,
+  WAIT_LIMIT_MS,
+} from './operator.js';
 import { RELEASE_0_2, RELEASE_0_3 } from './settings.js';
 
 /** AllocSvrs of 0.2.0 do not hand over their open writes, so readers wait for the write timeout after a move. */
@@ -57,6 +68,38 @@ describe('kustomize:', function () {
       'kubectl create job now --from cronjob/backup; kubectl wait job/now --for condition=complete --timeout 5m',
     );
     expect(await cluster.run(`${SEQCTL} cluster status`)).to.include('is healthy');
+  });
+
+  it('replaces a lost volume, although the apply deletes the pod of a healthy store', async function () {
+    await cluster.run('rm -rf joining; cp -rL deploy/k8s/base joining; kubectl apply -k joining');
+    await untilReady(cluster, 6);
+    const file = join(cluster.home, 'joining/config/store-0.yaml');
+    const config = parse(readFileSync(file, 'utf8'));
+    const [{ address: advertise, peerAddress: peerAdvertise }, ...members] = config.members;
+    writeFileSync(file, stringify({ ...config, nodeId: undefined, join: true, advertise, peerAdvertise, members }));
+    await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, async () => {
+      await cluster.run('kubectl delete pvc/data-store-0 pod/store-0');
+      await until('the empty store runs', WAIT_LIMIT_MS, () => runningStores(cluster).length === 3 || undefined);
+      const repair = procedureOf('A lost volume with kustomize', { OVERLAY: 'joining' });
+      const deleted = await deletedDuring(cluster, () => cluster.run(repair));
+      expect(deleted.slice(0, 2)).to.have.members(['store-0', 'store-2']);
+    });
+    await cluster.run(`${SEQCTL} cluster can-stop store-0 --wait`);
+  });
+
+  it('ends a held stop on request, but not for a second deletion', async () => {
+    await cluster.run('kubectl apply -k deploy/k8s/base');
+    await untilReady(cluster, 6);
+    await cluster.run(`
+      kubectl cordon ${[...NODES.keys()].join(' ')}
+      kubectl delete pod store-0
+      kubectl delete pod store-2 --wait=false
+      kubectl delete pod store-2 --wait=false --grace-period 1`);
+    await pause(10_000);
+    expect(runningStores(cluster)).to.deep.equal(['store-1', 'store-2']);
+    const store = cluster.kubelet.workerOf('seqsvr', 'store-2')!.runs.get('store')!;
+    await cluster.run(procedureOf('End a held stop', { POD: 'store-2' }));
+    expect(await until('the store exits', WAIT_LIMIT_MS, () => store.exitCode)).to.equal(0);
   });
 
   for (const [name, release, flags] of [

@@ -41,7 +41,10 @@ export async function emptyCluster(): Promise<Cluster> {
   await cluster.run(`
     if kubectl get namespace seqsvr; then
       kubectl --namespace seqsvr delete statefulsets,deployments,pods --all --grace-period 1 --wait=false
-    fi
+    fi`);
+  // A pod that was terminating already keeps its grace period of a day.
+  for (const name of runningStores(cluster)) cluster.kubelet.workerOf('seqsvr', name)?.runs.get('store')?.kill();
+  await cluster.run(`
     kubectl delete namespace seqsvr --ignore-not-found
     kubectl uncordon ${[...NODES.keys()].join(' ')}
     ${[...NODES].map(([node, zone]) => `kubectl label --overwrite node ${node} ${ZONE_LABEL}=${zone}`).join('\n')}

@@ -32,6 +32,9 @@ store:
   join: []
   # Starts the store pods without a store, for a restore or a forced recovery. Also suspends the backups.
   maintenance: false
+  # A deleted store keeps voting while another is unhealthy, until a minute before this ends. At least 120.
+  # With Karpenter, keep it well below the node pool's terminationGracePeriod: see docs/operations/kubernetes.md.
+  terminationGracePeriodSeconds: 86400
   # More keys for the config files, such as { lease: 5s }: see docs/reference/config.md.
   # Put numbers above 2^53 in quotes.
   config: {}

@@ -32,7 +32,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # A store keeps voting for up to a day after its deletion, while another store is down.
+      # A store keeps voting after its deletion while another is unhealthy. Keep SEQSVR_GRACE_SECONDS equal to this.
       terminationGracePeriodSeconds: 86400
       affinity:
         podAntiAffinity:
@@ -60,6 +60,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: SEQSVR_CONFIG, value: /etc/seqsvr/$(POD_NAME).yaml }
             - { name: SEQSVR_HOLD_STOP, value: 'true' }
+            - { name: SEQSVR_GRACE_SECONDS, value: '86400' }
           ports:
             - { name: client, containerPort: 7071 }
             - { name: peer, containerPort: 7081 }

@@ -8,6 +8,9 @@ import { pause } from '../../harness/until.js';
 import type { Container, Handler, Probe } from './objects.js';
 import type { Sandbox } from './sandbox.js';
 
+/** The kubelet's minimumGracePeriodInSeconds. */
+const STOP_MIN_MS = 2_000;
+
 export interface RunOptions {
   readonly spec: Container;
   readonly sandbox: Sandbox;
@@ -49,17 +52,25 @@ export class ContainerRun {
     return this.#adopt(this.#options.sandbox.spawn(command, 'pipe'));
   }
 
-  /** Runs the preStop hook and sends SIGTERM. SIGKILL follows `graceMs` after this call. */
+  /**
+   * Follows the kubelet's killContainer: the preStop hook gets at most `graceMs`, and SIGTERM gets the rest. A later
+   * call only waits, because SyncTerminatingPod ignores a shortened grace period and stops the liveness probe.
+   */
   async stop(graceMs: number): Promise<void> {
-    const timer = setTimeout(() => this.#main.kill('SIGKILL'), graceMs);
-    if (!this.#isStopping && this.exitCode === undefined && graceMs > 0) {
-      this.#isStopping = true;
-      const hook = this.#options.spec.lifecycle?.preStop;
-      if (hook !== undefined) await Promise.race([this.#handle(hook, graceMs), this.exited]);
-      this.#main.kill('SIGTERM');
-    }
+    if (this.#isStopping || this.exitCode !== undefined) return void (await this.exited);
+    this.#isStopping = true;
+    const endMs = performance.now() + graceMs;
+    const hook = this.#options.spec.lifecycle?.preStop;
+    if (hook !== undefined && graceMs > 0) await Promise.race([this.#handle(hook, graceMs), this.exited]);
+    this.#main.kill('SIGTERM');
+    const timer = setTimeout(() => this.kill(), Math.max(STOP_MIN_MS, endMs - performance.now()));
     await this.exited;
     clearTimeout(timer);
+  }
+
+  /** Ends the container at once, as `crictl stop --timeout 0` does. */
+  kill(): void {
+    this.#main.kill('SIGKILL');
   }
 
   async #probe(): Promise<void> {

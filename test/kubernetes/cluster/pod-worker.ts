@@ -66,7 +66,7 @@ export class PodWorker {
     this.#enter(results.includes(false) ? 'Failed' : 'Succeeded');
   }
 
-  /** Stops the containers, and then removes the pod from the API server. A later call can only shorten the time. */
+  /** Stops the containers, and then removes the pod from the API server. A later call changes nothing. */
   async terminate(graceMs: number): Promise<void> {
     const isFirst = !this.#isStopping;
     this.#isStopping = true;

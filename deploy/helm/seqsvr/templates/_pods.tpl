@@ -119,6 +119,8 @@ scaling leaves the pod template as it is. A trust bundle replaces the one root t
 {{- $isGateway := eq $component "gateway" }}
 {{- $hasTls := ne $.Values.tls.mode "none" }}
 {{- $isRequired := eq $values.spread "required" }}
+{{- /* `helm upgrade --reuse-values` from an older chart has no such value. */}}
+{{- $graceSeconds := $.Values.store.terminationGracePeriodSeconds | default 86400 | int }}
 {{- $scheme := $hasTls | ternary ", scheme: HTTPS" "" -}}
 metadata:
   {{- include "seqsvr.podMetadata" (list $ $component $labels (dict "checksum/config" (last . | sha256sum)))
@@ -126,8 +128,8 @@ metadata:
 spec:
   {{- include "seqsvr.pod" (list $ $component) | nindent 2 }}
   {{- if $isStore }}
-  # A store keeps voting for up to a day after its deletion, while another store is down.
-  terminationGracePeriodSeconds: 86400
+  # A store keeps voting after its deletion while another is unhealthy. Keep SEQSVR_GRACE_SECONDS equal to this.
+  terminationGracePeriodSeconds: {{ $graceSeconds }}
   {{- else }}
   terminationGracePeriodSeconds: 60
   {{- end }}
@@ -162,6 +164,7 @@ spec:
         - { name: SEQSVR_CONFIG, value: /etc/seqsvr/{{ $isGateway | ternary "gateway" "$(POD_NAME)" }}.yaml }
         {{- if $isStore }}
         - { name: SEQSVR_HOLD_STOP, value: 'true' }
+        - { name: SEQSVR_GRACE_SECONDS, value: '{{ $graceSeconds }}' }
         {{- end }}
       ports:
         {{- if $isStore }}
