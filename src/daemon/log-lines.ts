@@ -205,7 +205,7 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
   snapshotUnreadable: { when: 'A snapshot from a peer was unreadable and was discarded.', fields: [`from`, 'index'] },
   written: { when: 'A write to the Raft log was synced to disk.', fields: ['entryCount', 'tookMs'] },
   diskStalled: {
-    when: 'A write has been pending for longer than an election timeout. A leader transfers its leadership.',
+    when: 'A write has been pending for longer than an election timeout. A leader hands over to a faster quorum.',
     fields: ['forMs', 'isLeader'],
   },
   lateTick: { when: 'A Raft tick ran late because the event loop was delayed.', fields: ['lateMs'] },

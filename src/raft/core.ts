@@ -26,11 +26,14 @@ export type { RaftOptions } from './state.js';
  * message (test/conformance).
  */
 export class RaftCore extends RaftState {
-  /** Advances the logical clock by one tick. A caller that is late must not make up for missed ticks. */
-  tick(): void {
+  /**
+   * Advances the logical clock by one tick. A caller that is late must not make up for missed ticks. The node campaigns
+   * only once its election timeout and `extraTicks` have passed.
+   */
+  tick(extraTicks = 0): void {
     this.electionElapsed += 1;
     if (this.role === 'leader') return this.#tickLeader();
-    if (!this.isPromotable || this.electionElapsed < this.electionTimeoutTicks) return;
+    if (!this.isPromotable || this.electionElapsed < this.electionTimeoutTicks + extraTicks) return;
     this.electionElapsed = 0;
     this.campaign();
   }

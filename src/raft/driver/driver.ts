@@ -5,10 +5,11 @@ import type { Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { type ConfChange, decodeConfChange, encodeConfChange, leavesJoint } from '../conf-change.js';
 import { RaftCore, type RaftOptions } from '../core.js';
-import { mostCaughtUp } from '../leader.js';
 import type { Message } from '../message.js';
 import type { AppendWork, SoftState } from '../ready.js';
 import type { ConfState, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term } from '../types.js';
+import { ElectionBackoff } from './election-backoff.js';
+import { Handover } from './handover.js';
 import { type Applied, PendingProposals, PendingReads } from './pending.js';
 import type { RaftEvent, RaftStorage, StateMachine, RaftTransport } from './ports.js';
 import { DriverStats } from './stats.js';
@@ -58,6 +59,9 @@ export class RaftDriver<Result> {
   readonly #options: DriverOptions<Result>;
   readonly #writer: LogWriter;
   readonly #ticker: Ticker;
+  readonly #backoff: ElectionBackoff;
+  /** `undefined` unless this node is the leader. */
+  #handover: Handover | undefined;
   readonly #proposals: PendingProposals<Result>;
   readonly #reads: PendingReads;
   readonly #spans = ProposalSpans.find();
@@ -83,6 +87,7 @@ export class RaftDriver<Result> {
       { hardState, log: storage, appliedIndex, confState },
     );
     this.#applied = { index: appliedIndex, term: this.core.log.termAt(appliedIndex) ?? 0 };
+    this.#backoff = new ElectionBackoff(this.core);
     this.#writer = new LogWriter({
       storage,
       machine,
@@ -116,7 +121,13 @@ export class RaftDriver<Result> {
       return this.#options.observe({ type: 'snapshotUnreadable', from: message.from, index: message.snapshot.index });
     if (message.type === 'heartbeatReply') this.stats.heartbeatAnswered(message.from, this.#options.clock.nowMs());
     if (message.type === 'appendReply') this.#spans?.answered(message);
-    this.#guard(() => this.core.step(message));
+    this.#guard(() => {
+      if (message.type === 'preVote') {
+        if (this.#backoff.isPremature(message.from, this.#ticker.count)) return;
+        this.#backoff.yieldTo(message);
+      }
+      this.core.step(message);
+    });
     this.#schedule();
   }
 
@@ -152,9 +163,10 @@ export class RaftDriver<Result> {
     return this.#read({ mustLead: false });
   }
 
-  /** Tries for one election timeout to transfer leadership to `to`. */
+  /** Tries to transfer leadership for TRANSFER_MAX_ELECTIONS election timeouts, or for one if `to` is unreachable. */
   transferLeader(to: NodeId): void {
     this.#guard(() => this.core.transferLeader(to));
+    this.#handover?.prolongTransfer();
     this.#schedule();
   }
 
@@ -162,6 +174,7 @@ export class RaftDriver<Result> {
   reportUnreachable(id: NodeId): void {
     if (this.#isStopped) return;
     this.#guard(() => this.core.reportUnreachable(id));
+    this.#handover?.reportUnreachable(id);
     this.#schedule();
   }
 
@@ -222,8 +235,10 @@ export class RaftDriver<Result> {
 
   #tick(): void {
     this.#guard(() => {
-      this.core.tick();
-      this.#watchDisk();
+      if (this.#writer.stalledMs >= this.#options.tickMs) this.#backoff.busy(this.#ticker.count);
+      this.core.tick(this.#backoff.extraTicksAt(this.#ticker.count));
+      this.#reportStall();
+      if (this.core.role === 'leader') this.#handover?.tick(this.#writer.stalledMs);
       this.#compact();
     });
     if (this.#isStopped) return;
@@ -231,25 +246,16 @@ export class RaftDriver<Result> {
     if (this.core.hasReady || this.#writer.isDue) this.#schedule();
   }
 
-  /**
-   * Makes a leader with a stalled disk transfer leadership or step down. Heartbeats need no disk, so it would otherwise
-   * block the group forever (Raft hazard 11).
-   */
-  #watchDisk(): void {
-    const electionMs = this.core.options.electionTicks * this.#options.tickMs;
+  get #electionMs(): number {
+    return this.core.options.electionTicks * this.#options.tickMs;
+  }
+
+  #reportStall(): void {
     const forMs = this.#writer.stalledMs;
-    if (forMs < electionMs) {
-      this.#isStallReported = false;
-      return;
-    }
-    const isLeader = this.core.role === 'leader';
-    if (isLeader) {
-      const successor = mostCaughtUp(this.core);
-      if (successor === undefined || forMs >= 2 * electionMs) this.core.stepDown();
-      else this.core.transferLeader(successor);
-    }
-    if (!this.#isStallReported) this.#options.observe({ type: 'diskStalled', forMs, isLeader });
-    this.#isStallReported = true;
+    const isStalled = forMs >= this.#electionMs;
+    if (isStalled && !this.#isStallReported)
+      this.#options.observe({ type: 'diskStalled', forMs, isLeader: this.core.role === 'leader' });
+    this.#isStallReported = isStalled;
   }
 
   /** Compacts entries that are in the saved state and on all active members, but keeps a tail for absent members. */
@@ -282,6 +288,7 @@ export class RaftDriver<Result> {
     this.#reads.request(this.core, this.#ticker.count);
     while (this.core.hasReady) {
       const ready = this.core.takeReady();
+      if (ready.append !== undefined) this.#backoff.queued(ready.append, this.#ticker.count);
       if (ready.softState !== undefined) this.#onSoftState(ready.softState);
       for (const message of ready.messages) this.#send(message);
       if (ready.append !== undefined) this.#writer.push(ready.append);
@@ -289,6 +296,7 @@ export class RaftDriver<Result> {
       for (const read of ready.reads) this.#reads.confirmed(read);
       this.#reads.answer(this.core.log.appliedIndex);
     }
+    this.#handover?.measure();
     this.#writer.kick();
     this.#ticker.arm();
   }
@@ -320,6 +328,9 @@ export class RaftDriver<Result> {
   }
 
   #onSoftState({ role, leaderId }: SoftState): void {
+    const { clock } = this.#options;
+    this.#handover = role === 'leader' ? new Handover(this.core, { clock, electionMs: this.#electionMs }) : undefined;
+    this.#backoff.roleChanged();
     this.stats.forgetUnanswered();
     this.#reads.rejectAll();
     if (role !== 'leader')
@@ -373,6 +384,7 @@ export class RaftDriver<Result> {
   #onWritten(works: readonly AppendWork[]): void {
     if (this.#isStopped) return;
     this.#guard(() => {
+      this.#backoff.written(works, this.#ticker.count);
       for (const { replies, ack, snapshot } of works) {
         if (snapshot !== undefined) this.#restore(snapshot);
         if (ack !== undefined) this.core.appended(ack);

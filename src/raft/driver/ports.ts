@@ -84,6 +84,6 @@ export type RaftEvent =
   /** A peer sent a malformed snapshot, which was dropped. */
   | { readonly type: 'snapshotUnreadable'; readonly from: NodeId; readonly index: Index }
   | { readonly type: 'written'; readonly entryCount: number; readonly tookMs: number }
-  /** A write has taken longer than an election timeout. A leader then gives up its leadership. */
+  /** A write has taken longer than an election timeout. A leader then hands over if a quorum is faster. */
   | { readonly type: 'diskStalled'; readonly forMs: number; readonly isLeader: boolean }
   | { readonly type: 'lateTick'; readonly lateMs: number };

@@ -56,16 +56,16 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     await fixture.expectRecovery();
   });
 
-  it('makes a leader without a successor give up at once', async () => {
+  it('never makes the only voter step down', async () => {
     const fixture = new DriverFixture(1);
     const { driver, storage } = await fixture.begin();
     storage.hold();
     const outcome = watch(driver.propose(bytesOf('a')));
-    await fixture.clock.elapse(ELECTION_MS + TICK_MS);
-    expect([driver.core.role === 'leader', codeOf(outcome.error)]).to.deep.equal([false, 'UNAVAILABLE unknown']);
+    await fixture.clock.elapse(ELECTION_MS * 30);
+    expect([driver.isReadyLeader, outcome.isDone]).to.deep.equal([true, false]);
     storage.release();
-    await fixture.clock.elapse(ELECTION_MS * 3);
-    expect(driver.isReadyLeader).to.equal(true);
+    await fixture.clock.settle();
+    expect(outcome.value?.result).to.equal('A');
     await fixture.expectRecovery();
   });
 

@@ -188,10 +188,10 @@ describe('RaftDriver, handing leadership over', () => {
       (outcome.error as SeqError).retryAfterMs,
       leader.driver.core.log.lastIndex,
     ]).to.deep.equal(['UNAVAILABLE definite', 50, 1]);
-    await fixture.clock.elapse(TICK_MS * 11);
+    await fixture.clock.elapse(TICK_MS * 101);
     const again = watch(leader.driver.propose(bytesOf('a')));
     await fixture.clock.settle();
-    expect(again.value?.result, 'given up after an election timeout').to.equal('A');
+    expect(again.value?.result, 'given up after ten election timeouts').to.equal('A');
     await fixture.expectRecovery();
   });
 
