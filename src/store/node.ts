@@ -9,6 +9,7 @@ import type { LeaseTerms } from '../model/lease.js';
 import { isSame, showVersion, type Version } from '../model/version.js';
 import type { ConfChange } from '../raft/conf-change.js';
 import { type Applied, RaftDriver } from '../raft/driver/driver.js';
+import { TRANSFER_MAX_ELECTIONS } from '../raft/driver/handover.js';
 import type { RaftEvent } from '../raft/driver/ports.js';
 import { mostCaughtUp } from '../raft/leader.js';
 import { LogLostError } from '../raft/log.js';
@@ -20,9 +21,9 @@ import type { StoreEvent } from './events.js';
 import { GroupAdmin, type MembershipAdmin } from './membership.js';
 import type { PeerMember } from './peer/handshake.js';
 import { PeerTransport } from './peer/transport.js';
+import { SharedProposals } from './shared-proposals.js';
 import { GrowthMeter } from './snapshot/growth.js';
 import type { StateCopy } from './snapshot/source.js';
-import { encodeCommand } from './state/command-codec.js';
 import type { Command, Member } from './state/command.js';
 import { Divergence } from './state/consistency-check.js';
 import type { MembershipChange } from './state/membership-change.js';
@@ -37,9 +38,10 @@ import type { OpenedStorage } from './storage/raft-storage.js';
 const MEMBER_CHECK_EVERY_MS = 1_000;
 /** How often an unchanged state hash is sent again, in case a stream was down. */
 const CHECKPOINT_RESEND_MS = 10_000;
-/** How often a leadership transfer is polled, and after how many election timeouts it fails. */
+/** How often a leadership transfer is polled. */
 const TRANSFER_POLL_MS = 20;
-const TRANSFER_ELECTIONS_MAX = 4;
+/** How many election timeouts the caller of a transfer waits. The voters need as long for their disks as the target. */
+const TRANSFER_WAIT_ELECTIONS = 2 * TRANSFER_MAX_ELECTIONS;
 
 /** raft/options.ts describes what happens at each limit. */
 const RAFT_LIMITS = {
@@ -102,6 +104,7 @@ export class StoreNode {
   readonly #options: StoreNodeOptions;
   readonly #replica: Replica;
   readonly #driver: RaftDriver<ApplyResult>;
+  readonly #proposals = new SharedProposals((data) => this.#driver.propose(data));
   readonly #bootstrapper: Bootstrapper;
   readonly #group: GroupAdmin;
   readonly #divergence = new Divergence();
@@ -249,7 +252,7 @@ export class StoreNode {
   async propose(command: Command, cause?: string): Promise<Applied<ApplyResult>> {
     if (isDecision(command)) this.#lastDecision = { arbiterTerm: command.arbiterTerm, basedOn: command.basedOn, cause };
     try {
-      return await this.#driver.propose(encodeCommand(command));
+      return await this.#proposals.propose(command);
     } catch (error) {
       throw this.#withRedirect(error);
     }
@@ -287,7 +290,7 @@ export class StoreNode {
     const to = this.#transferee(name);
     const { term } = this.raft;
     this.#driver.transferLeader(to.id);
-    const limitMs = TRANSFER_ELECTIONS_MAX * this.#options.electionMinMs;
+    const limitMs = TRANSFER_WAIT_ELECTIONS * this.#options.electionMinMs;
     for (let waitedMs = 0; waitedMs < limitMs; waitedMs += TRANSFER_POLL_MS) {
       await sleep(this.#options.clock, TRANSFER_POLL_MS);
       const { leaderId } = this.raft;

@@ -5,6 +5,7 @@ import { splitAddress } from '../../src/model/address.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { Proxy, type ProxyRoute } from '../harness/network/proxy.js';
 import { skip } from '../harness/skip.js';
+import { until } from '../harness/until.js';
 
 const GOAL_MS = 1_500;
 const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];
@@ -59,7 +60,7 @@ describe('a real cluster behind firewalls that forget connections', function () 
   it('keeps the lease of the AllocSvr', async () => {
     expect(atStore.forget()).to.be.above(0);
     await cluster.outlastLease('alloc-1');
-    expect(cluster.logHas('alloc-1', 'renewalFailed'), 'the fault was felt').to.equal(true);
+    await until('the fault was felt', 5_000, () => cluster.logHas('alloc-1', 'renewalFailed') || undefined);
     expect(cluster.logHas('alloc-1', 'leaseLost')).to.equal(false);
   });
 

@@ -13,8 +13,9 @@ import type { RaiseScheduler, SectionAllocator } from './section-allocator.js';
 
 /** Maximum number of requests in flight. Each section is in at most one of them. */
 const REQUESTS_MAX = 2;
-/** Total timeout of one request. The same raises are then retried. */
+/** Total timeout of one request. The same raises are then retried, with twice the time after each failure. */
 const REQUEST_TIMEOUT_MS = 2_000;
+const REQUEST_TIMEOUT_MAX_MS = 32_000;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 1_000;
 /** Minimum delay before a section retries a refused raise. */
@@ -145,9 +146,8 @@ export class Raiser implements RaiseScheduler {
     this.#requestCount += 1;
     try {
       const raises = batch.map(({ item }) => item);
-      const outcomes = await this.#traced(batch, () =>
-        this.#options.raise(raises, { timeoutMs: REQUEST_TIMEOUT_MS, signal }),
-      );
+      const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MS * 2 ** this.#failureCount);
+      const outcomes = await this.#traced(batch, () => this.#options.raise(raises, { timeoutMs, signal }));
       this.#failureCount = 0;
       this.#failures.reset();
       this.#settle(batch, outcomes, this.#clock.nowMs() - sentAtMs);

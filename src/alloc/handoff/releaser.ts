@@ -10,8 +10,9 @@ import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
 import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.js';
 
-/** Total timeout of one request. The identical request is then retried. */
+/** Total timeout of one request. The identical request is then retried, with twice the time after each failure. */
 const REQUEST_TIMEOUT_MS = 1_000;
+const REQUEST_TIMEOUT_MAX_MS = 8_000;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 500;
 
@@ -149,7 +150,8 @@ export class Releaser {
     const { signal } = this.#abort;
     for (let attempt = 0; !signal.aborted && !isOver(); attempt++) {
       try {
-        const answer = await request({ timeoutMs: REQUEST_TIMEOUT_MS, signal });
+        const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MS * 2 ** attempt);
+        const answer = await request({ timeoutMs, signal });
         this.#failures.reset();
         return answer;
       } catch (error) {

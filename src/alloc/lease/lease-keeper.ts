@@ -6,12 +6,13 @@ import type { Renewal, RenewCall } from '../../store/client/client.js';
 import type { AllocEvent } from '../events.js';
 
 /**
- * How long an attempt waits for its reply, even after newer attempts were sent. A leader with a slow disk answers late,
- * and a late reply still grants the rest of a lease that counts from the send.
+ * An attempt waits one lease for its reply, within these limits, even after newer attempts were sent. A leader with a
+ * slow disk answers late, and a late reply still grants the rest of a lease that counts from the send.
  */
-const REPLY_TIMEOUT_MS = 1_000;
-/** Twice the renewals that the normal interval yields within REPLY_TIMEOUT_MS. It also bounds renewNow(). */
-const ATTEMPTS_IN_FLIGHT_MAX = 8;
+const REPLY_TIMEOUT_MIN_MS = 1_000;
+const REPLY_TIMEOUT_MAX_MS = 10_000;
+/** Attempts in flight for each second of that wait: twice what a silent store causes. It also bounds renewNow(). */
+const IN_FLIGHT_PER_SECOND_MAX = 8;
 /** The minimum time between a renewal and one that catchUp() adds, however many callers wait. */
 const CATCH_UP_INTERVAL_MIN_MS = 50;
 
@@ -50,6 +51,7 @@ export class LeaseKeeper {
   readonly #failures: EventThrottle;
   #lease = Lease.none;
   #pace: RenewalTiming;
+  #replyTimeoutMs = DEFAULT_LEASE_TERMS.leaseMs;
   /** Counts the renewals sent. */
   #attempt = 0;
   /** The attempt that obtained the current lease. */
@@ -138,14 +140,14 @@ export class LeaseKeeper {
     // Schedule the next attempt now, in case this one never settles.
     const { attemptMs, retryAfterMs } = this.#pace;
     this.#sendAfter(attemptMs + retryAfterMs);
-    if (this.#inFlightCount >= ATTEMPTS_IN_FLIGHT_MAX) return;
+    if (this.#inFlightCount >= (IN_FLIGHT_PER_SECOND_MAX * this.#replyTimeoutMs) / 1_000) return;
     const attempt = ++this.#attempt;
     this.#inFlightCount += 1;
     // The lease counts from here. Read the clock BEFORE the send and keep the reading with this attempt.
     const sentAt = this.#clock.now();
     this.#sentAtMs = sentAt.monoMs;
     const catchUp = this.#takeCatchUp();
-    void this.#options.renewOnce({ timeoutMs: REPLY_TIMEOUT_MS, moveOnAfterMs: attemptMs }).then(
+    void this.#options.renewOnce({ timeoutMs: this.#replyTimeoutMs, moveOnAfterMs: attemptMs }).then(
       (renewal) => {
         this.#renewed({ attempt, sentAt, renewal });
         catchUp?.settle(this.#leaseAttempt >= attempt);
@@ -210,6 +212,7 @@ export class LeaseKeeper {
     if (pace.everyMs < renewEveryMs && pace.everyMs !== this.#pace.everyMs)
       this.#options.observe({ type: 'renewalsSpedUp', leaseMs, everyMs: pace.everyMs });
     this.#pace = pace;
+    this.#replyTimeoutMs = Math.min(REPLY_TIMEOUT_MAX_MS, Math.max(REPLY_TIMEOUT_MIN_MS, leaseMs));
   }
 
   #reportIfRegained(now: Instant): void {

@@ -18,7 +18,6 @@ const ROUND_TIMEOUT_MAX_MS = 5_000;
 
 /** Minimum interval between the confirmations of SelfFence, however many callers trigger them. */
 const FENCE_EVERY_MS = 1_000;
-const CONFIRM_TIMEOUT_MS = 1_000;
 
 /** A (section, epoch) to confirm. It is compared by identity, so each pair must have only one object. */
 export type SectionEpoch = OwnedSection;
@@ -254,7 +253,7 @@ export class SelfFence<Served extends Suspect> {
     if (suspects.length === 0) return;
     try {
       const owned = await this.#options.confirm(suspects, {
-        timeoutMs: CONFIRM_TIMEOUT_MS,
+        timeoutMs: ROUND_TIMEOUT_MAX_MS,
         signal: this.#abort.signal,
       });
       // Ignore sections that were sealed or lost while the request was in flight.

@@ -62,6 +62,8 @@ export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/c
 
 /** Limits what a dead or paused store costs one attempt, because grpc-js has no connect timeout. */
 const ATTEMPT_TIMEOUT_MS = 250;
+/** When a renewal reports its connection as silent. A new connection must replace a dropped one within the lease. */
+const RENEWAL_SILENT_MS = 1_000;
 /** Total timeout for one further page of windows. It outlasts an election. */
 const PAGE_TIMEOUT_MS = 3_000;
 
@@ -212,7 +214,10 @@ export class StoreClient {
       this.#leader.silent(address, sentAtMs);
     });
     try {
-      const response = await this.#pool.to(address).call(StoreServiceService.renew, request, call);
+      const channel = this.#pool.to(address);
+      const reply = channel.call(StoreServiceService.renew, request, call);
+      const reportSilence = (): void => channel.unanswered(sentAtMs, sentAtMs + RENEWAL_SILENT_MS);
+      const response = await reply.finally(this.#clock.after(RENEWAL_SILENT_MS, reportSilence));
       this.#confirm(address);
       // The leader has answered, however long the remaining pages take.
       cancelMoveOn();

@@ -7,7 +7,7 @@ import type { ChannelCallOptions, Channel } from '../../rpc/client/channel.js';
 
 const BACKOFF_BASE_MS = 50;
 const BACKOFF_MAX_MS = 500;
-/** The longest timeout of an attempt, however slow the leader's disk is. */
+/** The longest timeout of an attempt. A slower commit is not lost, because the retry waits for the same entry. */
 const ATTEMPT_TIMEOUT_MAX_MS = 2_000;
 /** A retry with less time than this would time out and only turn a definite failure into an indefinite one. */
 const RETRY_MIN_MS = 20;

@@ -294,8 +294,10 @@ describe('StoreServer', () => {
     }
     await eventually('a checkpoint is committed', () => {
       const leader = nodes.find(({ isLeading }) => isLeading) ?? expect.fail('no node leads');
-      const command = { type: 'register', ...A, address: 'a1:7000', zone: '' } as const;
-      return Promise.all(Array.from({ length: CHECKPOINT_EVERY }, () => leader.propose(command)));
+      const command = { type: 'register', ...A, address: 'a1:7000' } as const;
+      return Promise.all(
+        Array.from({ length: CHECKPOINT_EVERY }, (_, at) => leader.propose({ ...command, zone: `z${at}` })),
+      );
     });
     const checkpoint = { appliedIndex: CHECKPOINT_EVERY, stateHash: 'f'.repeat(nodes[0]!.stateHash.length) };
 

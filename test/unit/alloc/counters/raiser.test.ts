@@ -10,6 +10,7 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 interface Request {
   readonly raises: readonly RaiseItem[];
+  readonly timeoutMs: number;
   answer(outcomes?: RaiseAnswer[]): void;
   fail(error: SeqError): void;
 }
@@ -47,9 +48,9 @@ describe('Raiser', () => {
       clock,
       random: new SeededRandom(1),
       observe: (event) => events.push(event),
-      raise: (raises) =>
+      raise: (raises, { timeoutMs }) =>
         new Promise((resolve, reject) =>
-          requests.push({ raises, answer: (outcomes = raised(raises)) => resolve(outcomes), fail: reject }),
+          requests.push({ raises, timeoutMs, answer: (outcomes = raised(raises)) => resolve(outcomes), fail: reject }),
         ),
       onError: (error) => errors.push(error),
       onNotOwner: () => {
@@ -66,6 +67,21 @@ describe('Raiser', () => {
     expect([clock.timerCount, raiser.loads.length]).to.deep.equal([1, 1]);
     await clock.elapse(1_000);
     expect([clock.timerCount, raiser.loads]).to.deep.equal([0, []]);
+  });
+
+  it('doubles the timeout of a request that expired, up to 32 s, and resets it after a quick reply', async () => {
+    open(4).take(0 as Slot, 90);
+    await clock.settle();
+    for (let count = 0; count < 5; count++) {
+      await clock.elapse(requests[count]!.timeoutMs);
+      requests[count]!.fail(new SeqError('TIMEOUT', 'no answer'));
+      await clock.elapse(1_000);
+    }
+    requests[5]!.answer();
+    await clock.settle();
+    open(5).take(0 as Slot, 90);
+    await clock.settle();
+    expect(requests.slice(0, 7).map(({ timeoutMs }) => timeoutMs / 1_000)).to.deep.equal([2, 4, 8, 16, 32, 32, 2]);
   });
 
   it('sends all raises of one turn in one request', async () => {

@@ -13,6 +13,7 @@ describe('Releaser', () => {
   let clock: VirtualClock;
   let asked: (readonly ReleasedRun[])[];
   let answers: (ReleaseOutcome | SeqError)[];
+  let timeoutsMs: number[];
   let log: string[];
   let releaser: Releaser;
 
@@ -36,12 +37,14 @@ describe('Releaser', () => {
     clock = new VirtualClock();
     asked = [];
     answers = [];
+    timeoutsMs = [];
     log = [];
     releaser = new Releaser({
       clock,
       random: new SeededRandom(1),
       observe: ({ type }) => log.push(type),
-      release: (releases) => {
+      release: (releases, { timeoutMs }) => {
+        timeoutsMs.push(timeoutMs);
         asked.push(releases);
         const answer = answers.shift() ?? { releasedCount: releases.length, refusedCount: 0 };
         return answer instanceof SeqError ? Promise.reject(answer) : Promise.resolve(answer);
@@ -63,6 +66,13 @@ describe('Releaser', () => {
       epoch: 1 as Epoch,
       base: 0n as Seq,
     }));
+
+  it('doubles the timeout of a request that expired, up to 8 s', async () => {
+    answers = Array.from({ length: 4 }, () => new SeqError('TIMEOUT', 'no answer'));
+    releaser.release([sealed(0)]);
+    await clock.elapse(5_000);
+    expect(timeoutsMs).to.deep.equal([1_000, 2_000, 4_000, 8_000, 8_000]);
+  });
 
   it('spreads many unused sections over several requests, and splits no range', async () => {
     releaser.releaseIdle(idleRanges(5, BATCH_IDLE_SECTIONS / 2));

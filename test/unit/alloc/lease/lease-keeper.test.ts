@@ -254,8 +254,20 @@ describe('LeaseKeeper', () => {
   it('has a bounded number of attempts on their way', async () => {
     keeper.start();
     await clock.elapse(60_000);
-    expect(attempts).to.have.length(8);
+    expect(attempts).to.have.length(21);
   });
+
+  for (const [leaseMs, timeoutMs] of [
+    [3_000, 3_000],
+    [60_000, 10_000],
+  ] as const) {
+    it(`waits ${timeoutMs} ms for a reply with a lease of ${leaseMs} ms, and keeps sending meanwhile`, async () => {
+      keeper.start();
+      attempts[0]!.answer(leaseMs);
+      await clock.elapse(500 + timeoutMs);
+      expect([calls[1]?.timeoutMs, attempts.at(-1)?.sentAtMs]).to.deep.equal([timeoutMs, clock.nowMs()]);
+    });
+  }
 
   it('keeps up with a lease that became shorter than the pace allows, and says so once', async () => {
     keeper.start();
@@ -265,7 +277,7 @@ describe('LeaseKeeper', () => {
     attempts[1]!.answer(400);
     await clock.settle();
     expect(calls).to.deep.equal([
-      { timeoutMs: 1_000, moveOnAfterMs: 200 },
+      { timeoutMs: 2_600, moveOnAfterMs: 200 },
       { timeoutMs: 1_000, moveOnAfterMs: 50 },
     ]);
     expect(events.filter(({ type }) => type === 'renewalsSpedUp')).to.deep.equal([
