@@ -1,6 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Redis, type RedisOptions } from 'ioredis';
+import { optional } from '../../src/base/errors.js';
 import { GuardedProcess } from '../harness/processes/guarded-process.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import type { Network } from '../harness/network/network.js';
@@ -35,12 +36,13 @@ export interface Site {
 
 /**
  * A store and an AllocSvr on each host, with default settings. The primary's host has both the key's owner and the Raft
- * leader.
+ * leader. `program` is the main.js of a release, and defaults to this build's.
  */
-export async function startSeqsvr({ network, folder, onStop }: Site): Promise<System> {
+export async function startSeqsvr({ network, folder, onStop }: Site, program?: string): Promise<System> {
   const hostOf = (node: string): string => node.replace(/^\w+/, 'host');
   const nodeAt = (host: string, role: string): string => host.replace('host', role);
   const cluster = await TestCluster.start({
+    ...optional('program', program),
     parentFolder: folder,
     extraPorts: ['redisListen'],
     placeOf: (node) => ({ host: network.hostOf(hostOf(node)), prefix: network.prefixOf(hostOf(node)) }),

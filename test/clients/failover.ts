@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { markdownTable, showFixed } from '../harness/markdown.js';
+import { RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.js';
 import { makeScratch } from '../harness/scratch.js';
 import { Network } from '../harness/network/network.js';
 import { pause, until } from '../harness/until.js';
@@ -13,15 +14,16 @@ import { HOSTS, type Site, startSentinel, startSeqsvr, type System } from './fai
 import { run } from '../harness/processes/run.js';
 
 const CUT_MS = 10_000;
-const USAGE = `npm run failover -- [--runs N] [--only TEXT]
+const USAGE = `npm run failover -- [--runs N] [--only TEXT] [--release VERSION]
 
 Puts ioredis through the same failover of Redis with Sentinel and of seqsvr, on three hosts in network namespaces.
 One caller runs on the primary's host and one on another; each sends an INCR of the same key about every 10 ms.
 The primary's host is cut off, and its servers are killed ${CUT_MS / 1_000} s later. It needs root, iproute2,
   nftables and redis-server.
-  --runs  how often each system is tried. Default 1, which takes about three minutes
-  --only  the systems whose names contain this text
-  --help  this
+  --runs     how often each system is tried, in turns. Default 1, which takes about three minutes
+  --only     the systems whose names contain this text
+  --release  also measure this release of seqsvr, such as 0.4.0
+  --help     this
 The exit code is 0 if every system was measured and seqsvr repeated no number.`;
 const WARM_UP_COUNT = 200;
 const SERVICE_LIMIT_MS = 120_000;
@@ -60,6 +62,7 @@ async function main(args: readonly string[]): Promise<number> {
   const options = {
     runs: { type: 'string', default: '1' },
     only: { type: 'string', default: '' },
+    release: { type: 'string' },
     help: { type: 'boolean' },
   } as const;
   const { values } = parseArgs({ args: [...args], options });
@@ -72,6 +75,10 @@ async function main(args: readonly string[]): Promise<number> {
   if (systems.length === 0) throw new Error(`--only must match one of: ${Object.keys(SYSTEMS).join('; ')}`);
   const whyNot = Network.whyNot();
   if (whyNot !== undefined) throw new Error(whyNot);
+  if (values.release !== undefined) {
+    const program = await programOf(values.release);
+    systems.push([`seqsvr ${values.release}, defaults`, (site) => startSeqsvr(site, program)]);
+  }
   console.log(
     `${(await run(['redis-server', '--version'])).trim()}\ntuned: ${[...TUNED.redis, ...TUNED.sentinel].join(', ')}`,
   );
@@ -86,8 +93,10 @@ async function main(args: readonly string[]): Promise<number> {
     process.on(signal, () => void stopAll().then(() => process.exit(130)));
   const rows: string[][] = [];
   let isSafe = true;
-  for (const [name, start] of systems) {
-    for (let count = 1; count <= Number(values.runs); count += 1) {
+  const outagesMs = new Map<string, number>();
+  // The systems take turns, so that a change in the machine's load affects them alike.
+  for (let count = 1; count <= Number(values.runs); count += 1) {
+    for (const [name, start] of systems) {
       console.log(`${name}: run ${count}`);
       const site: Site = {
         network,
@@ -99,11 +108,24 @@ async function main(args: readonly string[]): Promise<number> {
         showFixed(value, 0),
       );
       rows.push([name, ...counts, showFixed(outcome.outageMs / 1_000, 1)]);
+      outagesMs.set(name, (outagesMs.get(name) ?? 0) + outcome.outageMs);
       isSafe &&= start !== startSeqsvr || outcome.repeatedCount === 0;
     }
   }
-  console.log(`\n${markdownTable(COLUMNS, rows)}`);
+  console.log(`\n${markdownTable(COLUMNS, rows)}\n`);
+  for (const [name, sumMs] of outagesMs)
+    console.log(`${name}: ${showFixed(sumMs / Number(values.runs) / 1_000, 2)} s without service on average`);
   return isSafe ? 0 : 1;
+}
+
+/** Builds a release unless it is cached, and returns its main.js. */
+async function programOf(version: string): Promise<string> {
+  const release = RELEASES.find((each) => each.version === version);
+  if (release === undefined)
+    throw new Error(`--release must be one of ${RELEASES.map((each) => each.version).join(', ')}, got ${version}`);
+  const released = await releasedProgram(sourceOf(release));
+  if (released === undefined) throw new Error(`this clone lacks the commit of release ${version}`);
+  return released.main;
 }
 
 async function measure(start: (site: Site) => Promise<System>, site: Site): Promise<Outcome> {
