@@ -5,12 +5,12 @@ import { parseArgs } from 'node:util';
 import { projectRoot } from '../harness/project-root.js';
 import { violation } from '../harness/violation.js';
 import type { Fault } from './fault-kinds.js';
-import { drawMistakeOptions, drawOptions, type SimOptions } from './options.js';
+import { drawOptions, MODES, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';
 import { addProgress, readProgress } from './progress.js';
 import { simulate, type SimResult } from './run.js';
 import { shrink } from './shrink.js';
-import { MISTAKE_SITUATIONS, SITUATIONS } from './situations.js';
+import { MISTAKE_SITUATIONS, SITUATIONS, SLOW_SITUATIONS } from './situations.js';
 import { neverReached, Tally } from './tally.js';
 import type { Failure } from './summary.js';
 
@@ -20,6 +20,7 @@ npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [
                                                            many seeds; --nightly fails if a situation never arose,
                                                            and --progress continues the run that wrote FILE
 npm run sim -- --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
+npm run sim -- --slow ...                                  with --seed or --seeds: disks and links that stay slow
 npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, \
 20 clients`;
 
@@ -70,17 +71,20 @@ const { values } = parseArgs({
     'fail-fast': { type: 'boolean', default: false },
     nightly: { type: 'boolean', default: false },
     mistakes: { type: 'boolean', default: false },
+    slow: { type: 'boolean', default: false },
     speed: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
   },
 });
 
+const mode = (['mistakes', 'slow'] as const).find((name) => values[name]) ?? 'faults';
+
 process.exitCode = await main();
 
 async function main(): Promise<number> {
   try {
-    if (values.seed !== undefined)
-      return await replay((values.mistakes ? drawMistakeOptions : drawOptions)(whole(values.seed, 'seed')), undefined);
+    if (values.mistakes && values.slow) throw new UsageError('--mistakes and --slow cannot be combined');
+    if (values.seed !== undefined) return await replay(MODES[mode](whole(values.seed, 'seed')), undefined);
     if (values.file !== undefined) return await replayFile(values.file);
     if (values.speed) return await speed();
     if (values.seeds !== undefined || values.minutes !== undefined) return await many();
@@ -107,7 +111,7 @@ async function many(): Promise<number> {
     count: values.seeds === undefined ? Number.MAX_SAFE_INTEGER : whole(values.seeds, 'seeds'),
     minutes: values.minutes === undefined ? undefined : whole(values.minutes, 'minutes'),
     workerCount: values.workers === undefined ? availableParallelism() : whole(values.workers, 'workers'),
-    isMistakes: values.mistakes,
+    mode,
     onSummary: (summary) => {
       tally.add(summary);
       const cpuMinutes = usedCpuMinutes() - recordedCpuMinutes;
@@ -124,7 +128,7 @@ async function many(): Promise<number> {
   console.log(tally.show(earlier.reduce((sum, { cpuMinutes }) => sum + cpuMinutes, usedCpuMinutes())));
   for (const [place, { failure }] of failed.slice(0, 3).entries()) await tell(failure, place === 0);
   const missed = values.nightly
-    ? neverReached(tally.situations, values.mistakes ? MISTAKE_SITUATIONS : SITUATIONS)
+    ? neverReached(tally.situations, { faults: SITUATIONS, mistakes: MISTAKE_SITUATIONS, slow: SLOW_SITUATIONS }[mode])
     : [];
   for (const name of missed) console.log(`never reached: ${name}`);
   console.log(`${tally.runCount - failed.length} passed, ${failed.length} failed`);
@@ -172,7 +176,7 @@ async function tell({ violations, options, schedule, recent }: Failure, isFirst 
   console.log(recent.slice(-RECENT_SHOWN).join('\n'));
   for (const { kind, why, atMs } of violations) console.log(`${kind} at ${atMs.toFixed(3)} ms: ${why}`);
   console.log(`options: ${JSON.stringify(options)}`);
-  const bySeed = `${values.mistakes ? '--mistakes ' : ''}--seed ${options.seed}`;
+  const bySeed = `${mode === 'faults' ? '' : `--${mode} `}--seed ${options.seed}`;
   console.log(`again: npm run sim -- ${values.file === undefined ? bySeed : `--file ${values.file}`}`);
   const [first] = violations;
   if (values['no-shrink'] || values['fail-fast'] || !isFirst || first === undefined) return;

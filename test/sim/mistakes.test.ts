@@ -61,7 +61,7 @@ describe('simulated sets under mistakes', function () {
       first: 1,
       count: SEEDS,
       workerCount: 2,
-      isMistakes: true,
+      mode: 'mistakes',
       onSummary: ({ seed, failure }) => {
         if (failure !== undefined)
           failures.push(`${failure.violations[0]?.why}; replay with: npm run sim -- --mistakes --seed ${seed}`);

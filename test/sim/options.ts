@@ -1,4 +1,6 @@
+import { DEFAULT_RAISE_AHEAD_MS } from '../../src/alloc/counters/preallocator.js';
 import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.js';
+import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS } from '../../src/model/lease.js';
 import { SeededRandom } from '../harness/seeded-random.js';
 import {
   APP_FAULTS,
@@ -10,6 +12,7 @@ import {
   STAGED_FAULTS,
   UPGRADE_FAULT,
 } from './fault-kinds.js';
+import { CALM } from './net.js';
 
 /**
  * Everything that a seed decides before its world begins. Printed with each failure; a run follows from it and the seed
@@ -76,6 +79,26 @@ export interface SimOptions {
   readonly sync?: SyncOptions | undefined;
   /** Makes this a run of mistakes. Of the options above it uses the sizes, the timing, the network and the crashes. */
   readonly mistakes?: MistakeOptions;
+  /** Makes this a run in which disks and links stay slow. */
+  readonly slow?: SlowOptions;
+}
+
+/** The stores whose disks are slow, by their roles when the slowness begins. */
+export const SLOW_DISKS = ['all', 'leader', 'follower', 'followers'] as const;
+const SOLE_STORE_INCIDENTS = ['leaderRestart', 'allocStop', 'allocCrash'] as const;
+export const SLOW_INCIDENTS = [...SOLE_STORE_INCIDENTS, 'leaderLoss', 'leaderDiskHang', 'transfer'] as const;
+
+export interface SlowOptions {
+  readonly disks: (typeof SLOW_DISKS)[number];
+  /** A sync takes between `syncMs - jitterMs` and `syncMs`. */
+  readonly syncMs: number;
+  readonly jitterMs: number;
+  /** Messages of one server, or of all, take `linkMs` longer in each direction. */
+  readonly links: 'one' | 'all';
+  readonly linkMs: number;
+  readonly incident: (typeof SLOW_INCIDENTS)[number];
+  /** If false, the incident comes before any node has noticed the slowness. */
+  readonly isSteadyFirst: boolean;
 }
 
 export interface MistakeOptions {
@@ -216,6 +239,49 @@ export function drawMistakeOptions(seed: number, overrides: Partial<SimOptions> 
     ...overrides,
   };
 }
+
+/** The options of a run that stays slow. It has the product's default settings, and no other faults. */
+export function drawSlowOptions(seed: number): SimOptions {
+  const random = new SeededRandom(seed ^ 0x510e);
+  const storeCount = random.pick([1, 3, 3, 3, 5]);
+  const syncMs = random.pick([150, 300, 400, 600, 1_000, 1_000]);
+  return drawOptions(seed, {
+    ...DEFAULT_LEASE_TERMS,
+    renewEveryMs: DEFAULT_RENEW_EVERY_MS,
+    raiseAheadMs: DEFAULT_RAISE_AHEAD_MS,
+    raiseBy: 10_000,
+    heartbeatMs: 100,
+    electionMinMs: 500,
+    storeCount,
+    allocCount: random.pick([2, 3]),
+    clientCount: 2,
+    sectionCount: 4,
+    uidsPerSection: 100,
+    uidCount: 4,
+    net: CALM,
+    skewPpm: 1_000,
+    isBeyondDrift: false,
+    isFoundedByOlder: false,
+    healsCoreOnly: false,
+    faults: [],
+    safetyMs: 0,
+    keys: undefined,
+    sync: undefined,
+    slow: {
+      disks: storeCount === 1 || random.chance(0.4) ? 'all' : random.pick(SLOW_DISKS),
+      syncMs,
+      jitterMs: syncMs * random.pick([0, 0, 0.2, 0.9]),
+      links: random.pick(['one', 'all']),
+      linkMs: random.pick([0, 0, 10, 50]),
+      incident: random.pick(storeCount === 1 ? SOLE_STORE_INCIDENTS : SLOW_INCIDENTS),
+      isSteadyFirst: random.chance(0.6),
+    },
+  });
+}
+
+/** How each mode of the simulator turns a seed into options. */
+export const MODES = { faults: drawOptions, mistakes: drawMistakeOptions, slow: drawSlowOptions } as const;
+export type Mode = keyof typeof MODES;
 
 /** Most runs have fewer slots than keys, so that keys share counters. */
 function drawKeys(random: SeededRandom, isFoundedByOlder: boolean): KeyOptions | undefined {

@@ -1,4 +1,5 @@
 import { Worker } from 'node:worker_threads';
+import type { Mode } from './options.js';
 import type { RunSummary } from './summary.js';
 
 export interface PoolOptions {
@@ -10,8 +11,8 @@ export interface PoolOptions {
   /** Seeds that an earlier run has played. They count towards `count`. */
   readonly done?: ReadonlySet<number>;
   readonly workerCount: number;
-  /** Plays mistakes instead of faults. */
-  readonly isMistakes?: boolean;
+  /** Defaults to `faults`. */
+  readonly mode?: Mode;
   /** Returns whether that is enough: no seed begins after it. */
   readonly onSummary: (summary: RunSummary) => boolean;
 }
@@ -25,7 +26,7 @@ export async function runSeeds({
   minutes,
   done = new Set(),
   workerCount,
-  isMistakes = false,
+  mode = 'faults',
   onSummary,
 }: PoolOptions): Promise<void> {
   const endAtMs = minutes === undefined ? Number.POSITIVE_INFINITY : performance.now() + minutes * 60_000;
@@ -38,13 +39,11 @@ export async function runSeeds({
   const heard = (summary: RunSummary): void => {
     if (onSummary(summary)) isEnough = true;
   };
-  await Promise.all(
-    Array.from({ length: Math.min(workerCount, count) }, () => work(isMistakes ? 'mistakes' : 'seeds', take, heard)),
-  );
+  await Promise.all(Array.from({ length: Math.min(workerCount, count) }, () => work(mode, take, heard)));
 }
 
 function work(
-  workerData: 'seeds' | 'mistakes',
+  workerData: Mode,
   take: () => number | undefined,
   onSummary: (summary: RunSummary) => void,
 ): Promise<void> {

@@ -11,6 +11,7 @@ import { OnlineCheck } from './online-check.js';
 import type { SimOptions } from './options.js';
 import { Oracles, type Violation, type ViolationKind } from './oracles.js';
 import { drawSchedule } from './schedule.js';
+import { SlowSpell } from './slow-spell.js';
 import { TimeStandsStill } from './world.js';
 
 /** A cluster that has not served everybody after so long without faults never will, in ms. */
@@ -110,6 +111,11 @@ class Run {
     net.rates = { minMs, meanMs, loss, duplicate, replay };
     this.#cluster.reading.lagSinceMs = world.nowMs + (this.#schedule[0]?.atMs ?? 0);
     for (const fault of this.#schedule) world.after(fault.atMs, 'fault', () => this.#injector.inject(fault));
+    if (this.#options.slow !== undefined)
+      await new SlowSpell(this.#cluster, this.#options.slow, {
+        go: (forMs, isDone) => this.#go(forMs, isDone),
+        reportStuck: (why) => this.#report('stuck', `${why}: ${this.#showNodes()}`),
+      }).play();
     await this.#go(this.#options.safetyMs);
     if (this.#violations.length > 0) return;
     this.#readerLagMs = this.#cluster.reading.longestLagMs;

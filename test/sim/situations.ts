@@ -1,4 +1,5 @@
 import { ALL_FAULTS, MISTAKES } from './fault-kinds.js';
+import { SLOW_DISKS, SLOW_INCIDENTS } from './options.js';
 
 /**
  * What must come about now and then, or the simulator does not test what it is there for: events of the product, and
@@ -96,6 +97,9 @@ export const SITUATIONS: readonly string[] = [
   'writer.ticketHadNoTime',
   'writer.unknownOutcome',
 ];
+
+/** What runs that stay slow must reach. */
+export const SLOW_SITUATIONS: readonly string[] = [...SLOW_DISKS, ...SLOW_INCIDENTS].map((name) => `slow.${name}`);
 
 /** What runs of mistakes must reach. */
 export const MISTAKE_SITUATIONS: readonly string[] = [

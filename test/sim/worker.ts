@@ -1,5 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { drawMistakeOptions, drawOptions } from './options.js';
+import { type Mode, MODES } from './options.js';
 import { simulate } from './run.js';
 import { summaryOf } from './summary.js';
 
@@ -23,7 +23,7 @@ function serve(): void {
 }
 
 async function runSeed(seed: number) {
-  const options = workerData === 'mistakes' ? drawMistakeOptions(seed) : drawOptions(seed);
+  const options = MODES[workerData as Mode](seed);
   const summary = summaryOf(await simulate(options));
   if (seed % TWICE_EVERY_SEEDS !== 0 || summary.failure !== undefined) return summary;
   const again = await simulate(options);
@@ -34,4 +34,4 @@ async function runSeed(seed: number) {
   return { ...summary, failure: { violations: [{ kind: 'bug' as const, why, atMs: 0 }], options, schedule, recent } };
 }
 
-if (workerData === 'seeds' || workerData === 'mistakes') serve();
+if (Object.hasOwn(MODES, workerData)) serve();

@@ -86,6 +86,7 @@ const LIVE: Stage = {
     'replaced-stores',
     'set-life-cycle',
     'sets',
+    'slow-disks',
     'workers',
   ].map((name) => files(`jepsen/${name}`)),
 };
@@ -154,7 +155,7 @@ const RELEASE: readonly Stage[] = [
     reads: ['test/', 'deploy/', 'examples/', 'docs/runbooks.md', 'docs/openapi.json'],
     serial: [script('mutants', { limitMinutes: 120 })],
   },
-  { name: 'jepsen', reads: JEPSEN_FILES, serial: [script('jepsen --campaign 20', { limitMinutes: 60 })] },
+  { name: 'jepsen', reads: JEPSEN_FILES, serial: [script('jepsen --campaign 21', { limitMinutes: 60 })] },
   {
     name: 'readers',
     reads: JEPSEN_FILES,
@@ -172,6 +173,11 @@ const RELEASE: readonly Stage[] = [
     name: 'mistakes',
     reads: ['test/sim/'],
     serial: [script('sim --mistakes --seeds 500 --nightly', { isResumable: true, limitMinutes: 120 })],
+  },
+  {
+    name: 'slow-seeds',
+    reads: ['test/sim/'],
+    serial: [script('sim --slow --seeds 300 --nightly', { isResumable: true, limitMinutes: 60 })],
   },
   {
     name: 'seeds',

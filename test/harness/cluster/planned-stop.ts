@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient } from '../../../src/client/client.js';
 import { DEFAULT_GEOMETRY, sectionCountOf } from '../../../src/model/geometry.js';
 import { SeededRandom } from '../seeded-random.js';
-import { TestCluster } from './cluster.js';
+import { type ClusterOptions, TestCluster } from './cluster.js';
 import { meteredPlace, type Turns, turnsIn } from '../processes/turns.js';
 import { until } from '../until.js';
 
@@ -14,7 +14,7 @@ const UIDS_PER_CALL = 2_000;
 const PACE_MS = 5;
 const STOPPED = 'alloc-1';
 
-export interface StopOptions {
+export interface StopOptions extends Pick<ClusterOptions, 'placeOf'> {
   readonly sectionCount: number;
   /** The sections in use, spread evenly over the set. */
   readonly usedCount: number;
@@ -26,6 +26,8 @@ export interface StopOptions {
   readonly isMetered?: boolean;
   /** Whether to record what ran in the longest turns. */
   readonly isTraced?: boolean;
+  /** Injects a fault once the counters are in use. */
+  readonly beforeStop?: () => void;
 }
 
 export interface LiveStop {
@@ -53,6 +55,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
       awaitAllocs: allocCount,
       ...(sectionCount === DEFAULT_SECTIONS ? {} : { geometry: { lastUid: sectionCount * uidsPerSection - 1 } }),
     },
+    ...(options.placeOf && { placeOf: options.placeOf }),
     ...(isMetered && { placeOf: () => meteredPlace(options) }),
   });
   const toggleMeter = (name: string): void => void (isMetered && cluster.signal(name, 'SIGUSR2'));
@@ -68,6 +71,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
     // Put a higher counter into each section, so that a section that lost its counters makes its other uids jump.
     for (let round = 0; round < 2; round++) await takeAll(patient, spares);
     for (const name of cluster.pids.values()) toggleMeter(name);
+    options.beforeStop?.();
     const fromMs = performance.now();
     const stopping = cluster.stop(STOPPED).then((exitCode) => ({ exitCode, stopMs: performance.now() - fromMs }));
     const calls = await callUntil(allocCount === 1 ? Promise.resolve() : stopping, ordinary, uids);

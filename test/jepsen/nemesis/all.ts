@@ -6,7 +6,7 @@ import { Network } from '../../harness/network/network.js';
 import { type Need, whyNotFaketime } from '../world.js';
 import { clock } from './clocks.js';
 import { lostDirectory, oldCopy } from './data-dirs.js';
-import { diskFull, fsyncError, hungDisk, lyingFsync, powerLoss } from './disks.js';
+import { diskFull, fsyncError, hungDisk, lyingFsync, powerLoss, slowDisks } from './disks.js';
 import { cpuQuota, fileLimit } from './limits.js';
 import type { Nemesis } from './nemesis.js';
 import { cutConnections, delay, loss, partition } from './network.js';
@@ -35,6 +35,7 @@ export const NEMESES: readonly Nemesis[] = [
   rollingRestart,
   cpuQuota,
   fileLimit,
+  slowDisks,
 ];
 
 /** Asks the machine once. By need: why it cannot be had here, undefined when it can. */

@@ -4,6 +4,8 @@ import { LEASE_MS, type World } from '../world.js';
 import { BrokenGuarantee, type Nemesis } from './nemesis.js';
 
 const ENDS_WITHIN_MS = 15_000;
+/** The limit that GUARANTEES.md states for an election on slow disks. */
+const PROGRESS_WITHIN_MS = 20_000;
 
 /** The disk of a store takes some more bytes, then none. The store must end; with space again it comes back. */
 export const diskFull: Nemesis = {
@@ -93,7 +95,7 @@ export const powerLoss: Nemesis = {
   },
 };
 
-/** Each sync of one store takes 1 to 30 s. */
+/** Each sync of one store takes 1 to 30 s. If the others are a quorum, they must go on meanwhile. */
 export const hungDisk: Nemesis = {
   name: 'hung-disk',
   needs: ['shim'],
@@ -104,15 +106,56 @@ export const hungDisk: Nemesis = {
     const disk = world.diskOf(store);
     const before = disk.counts.hung;
     disk.hang(hangMs);
-    await pause(durationMs);
-    disk.heal();
+    try {
+      await pause(durationMs);
+      if (world.stores.length >= 3) await requireProgress(world, `the disk of ${store} hangs`);
+    } finally {
+      disk.heal();
+    }
     const hung = disk.counts.hung - before;
     return {
-      what: `syncs of ${store} hang for up to ${Math.min(hangMs, durationMs)} ms`,
+      what: `syncs of ${store} take ${hangMs} ms, for at least ${durationMs} ms`,
       proof: hung > 0 ? `${hung} syncs hung` : undefined,
     };
   },
 };
+
+/** Each sync of all stores takes 0.3 to 1 s, and the leader may crash. The cluster must go on while they stay slow. */
+export const slowDisks: Nemesis = {
+  name: 'slow-disks',
+  needs: ['shim'],
+  async strike(world, random) {
+    const syncMs = 300 + random.below(701);
+    const victims = random.chance(0.5) ? [await world.cluster.leader()] : [];
+    const what = `syncs of all stores take ${syncMs} ms${victims.map((name) => `, and ${name} is killed`).join('')}`;
+    const disks = world.stores.map((store) => world.diskOf(store));
+    const slowCount = (): number => disks.reduce((sum, { counts }) => sum + counts.hung, 0);
+    const before = slowCount();
+    for (const disk of disks) disk.hang(syncMs);
+    try {
+      await pause(LEASE_MS * 2);
+      await world.holding(victims, async () => {
+        for (const name of victims) await world.cluster.kill(name);
+        await Promise.all([requireProgress(world, what), ...victims.map((name) => world.revive(name))]);
+      });
+    } finally {
+      for (const disk of disks) disk.heal();
+    }
+    return { what, proof: slowCount() > before ? `${slowCount() - before} syncs were slow` : undefined };
+  },
+};
+
+/** Waits until one leader has applied further entries of the load, and every AllocSvr has a lease. */
+async function requireProgress({ cluster, allocs }: World, fault: string): Promise<void> {
+  let first: { readonly term: bigint; readonly appliedIndex: bigint } | undefined;
+  await until(`the cluster commits and serves while ${fault}`, PROGRESS_WITHIN_MS, async () => {
+    const leader = await cluster.storeStatus(await cluster.leader());
+    if (first?.term !== leader.term) first = leader;
+    const statuses = await Promise.all(allocs.map((name) => cluster.allocStatus(name)));
+    // One entry could be the no-op of a new leader.
+    return (leader.appliedIndex > first.appliedIndex + 1n && statuses.every(({ isServing }) => isServing)) || undefined;
+  });
+}
 
 /** A store whose disk fails ends by itself, and comes back once the disk is healed. */
 async function failing(

@@ -161,6 +161,12 @@ static size_t fitting(size_t length) {
   return left > 0 ? (size_t)left : 0;
 }
 
+static int64_t now_ms(void) {
+  struct timespec now;
+  clock_gettime(CLOCK_MONOTONIC, &now);
+  return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
 static int synced(int fd, int (*sync)(int)) {
   struct stat info;
   if (!is_ours(fd, &info)) return sync(fd);
@@ -182,7 +188,8 @@ static int synced(int fd, int (*sync)(int)) {
   if (control->sync_mode == SYNC_HANGS) {
     __atomic_add_fetch(&control->syncs_hung, 1, __ATOMIC_SEQ_CST);
     struct timespec step = {0, 10 * 1000 * 1000};
-    for (uint32_t waited = 0; waited < control->hang_ms && control->sync_mode == SYNC_HANGS; waited += 10)
+    /* Read the clock, because each step takes longer on a busy machine. */
+    for (int64_t began = now_ms(); now_ms() - began < control->hang_ms && control->sync_mode == SYNC_HANGS;)
       nanosleep(&step, NULL);
   }
   int result = sync(fd);
