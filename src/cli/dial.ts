@@ -1,18 +1,22 @@
 import type { RequestOptions } from 'node:https';
+import { systemClock } from '../base/clock.js';
 import { readTls } from '../daemon/tls-files.js';
 import { readToken } from '../daemon/token-file.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import type { DialSecurity } from '../rpc/client/channel.js';
 import { withCallLogging } from '../rpc/client/logging-channel.js';
-import { clientTransport, type Transport } from '../rpc/transport.js';
+import { clientTransport, type Transport, withLookupWait } from '../rpc/transport.js';
 import type { ConnectionArgs, DialFiles } from './connection.js';
 
 /**
  * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags
  * does not load gRPC. Throws INVALID_ARGUMENT for an unreadable or invalid file.
  */
-export function transportOf({ tls, calls }: Pick<ConnectionArgs, 'tls' | 'calls'>): Transport {
-  const wire = clientTransport({ security: securityOf(tls), request: calls?.request });
+export function transportOf(args: Pick<ConnectionArgs, 'tls' | 'calls'> & { readonly timeoutMs?: number }): Transport {
+  const { tls, calls, timeoutMs = 0 } = args;
+  const plain = clientTransport({ security: securityOf(tls), request: calls?.request });
+  // A name that never resolves must leave time for the other nodes.
+  const wire = withLookupWait(plain, systemClock.nowMs() + timeoutMs / 2);
   const log = calls?.log;
   if (log === undefined) return wire;
   return withCallLogging(wire, ({ address, method, outcome, tookMs }) =>

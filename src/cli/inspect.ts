@@ -1,13 +1,15 @@
-import { createConnection } from 'node:net';
+import { createConnection, isIP } from 'node:net';
 import { connect } from 'node:tls';
 import { type Clock, sleep, systemClock } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
+import { GrowingTimeout } from '../base/growing-timeout.js';
 import { EXIT } from '../daemon/exit.js';
-import { splitAddress } from '../model/address.js';
+import { bareHostOf, splitAddress } from '../model/address.js';
 import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
 import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
+import { processHosts } from '../rpc/client/host-cache.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { quietGrpc } from '../rpc/transport.js';
@@ -24,6 +26,8 @@ import { transportOf } from './dial.js';
 
 /** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
 export const ATTEMPT_LIMIT_MS = 1_000;
+/** That timeout grows while no endpoint answers in time, because the network may only be slow. */
+export const ATTEMPT_TIMEOUT = { firstMs: ATTEMPT_LIMIT_MS, maxMs: 8_000 };
 /** The pause between two rounds over all endpoints. */
 const ROUND_PAUSE_MS = 100;
 /** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
@@ -54,14 +58,16 @@ export async function withPool<Result>(
 export async function fetchTable(
   endpoints: readonly string[],
   { pool, clock, timeoutMs, signal }: QueryOptions,
+  attempt = new GrowingTimeout(ATTEMPT_TIMEOUT),
 ): Promise<RoutingTable> {
   for (const endpoint of endpoints) splitAddress(endpoint);
   const endMs = clock.nowMs() + timeoutMs;
   let last = new SeqError('UNAVAILABLE', 'no time was left');
   while (clock.nowMs() < endMs) {
     let isPermanent = true;
+    let hasTimedOut = false;
     for (const endpoint of endpoints) {
-      const attemptMs = Math.min(ATTEMPT_LIMIT_MS, endMs - clock.nowMs());
+      const attemptMs = Math.min(attempt.ms, endMs - clock.nowMs());
       if (attemptMs <= 0) break;
       try {
         const { routing } = await pool
@@ -79,8 +85,10 @@ export async function fetchTable(
         last = error;
       }
       isPermanent &&= !last.retryable;
+      hasTimedOut ||= last.code === 'TIMEOUT';
     }
     if (isPermanent) throw last;
+    if (hasTimedOut) attempt.onExpired();
     await sleep(clock, Math.min(ROUND_PAUSE_MS, Math.max(0, endMs - clock.nowMs())), signal);
   }
   const message =
@@ -93,14 +101,15 @@ export async function inspectCluster(endpoints: readonly string[], options: Quer
   const leftMs = budgetOf(options.timeoutMs, options.clock);
   // Reserve some time for the status calls, however long fetching the table takes.
   const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
-  const table = await fetchTable(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs });
+  const attempt = new GrowingTimeout(ATTEMPT_TIMEOUT);
+  const table = await fetchTable(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs }, attempt);
   options.pool.setCluster(table.clusterId);
   const named = new Set([...table.stores, ...table.allocs].map(({ address }) => address));
-  const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
+  const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(attempt.ms, leftMs()) });
   const unlisted = membersOf(first).filter((address) => !named.has(address));
   const second = await fetchStatuses([...new Set(unlisted)], {
     ...options,
-    timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()),
+    timeoutMs: Math.min(attempt.ms, leftMs()),
   });
   // Leave time for the caller's further calls.
   const watch = { ...options, timeoutMs: leftMs() / 2 };
@@ -186,6 +195,8 @@ export async function liveNodes(
   const plain = new ChannelPool({ clock });
   const secure = tls && new ChannelPool({ clock, wire: transportOf({ tls }) });
   const identify = async (address: string): Promise<string[]> => {
+    // A slow name server must not make a running node look stopped.
+    await processHosts.preload([address]);
     // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
     const certified = await certifiedNameAt(address, clock);
     const pool = certified === undefined ? plain : secure;
@@ -214,7 +225,12 @@ function certifiedNameAt(address: string, clock: Clock): Promise<string | undefi
       rejectUnauthorized: false,
       ALPNProtocols: ['h2'],
     });
-    const cancel = clock.after(ATTEMPT_LIMIT_MS, () => socket.destroy());
+    let cancel = (): void => undefined;
+    const startTimer = (): void => {
+      cancel = clock.after(ATTEMPT_LIMIT_MS, () => socket.destroy());
+    };
+    if (isIP(bareHostOf(address)) === 0) socket.once('lookup', startTimer);
+    else startTimer();
     socket.once('secureConnect', () => {
       resolve(principalOfAltNames(socket.getPeerCertificate().subjectaltname)?.name);
       socket.destroy();

@@ -1,6 +1,7 @@
 import { type Clock, sleep } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { optional, SeqError } from '../base/errors.js';
+import { GrowingTimeout } from '../base/growing-timeout.js';
 import { type Random, systemRandom } from '../base/random.js';
 import { isDialable } from '../model/address.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
@@ -9,7 +10,7 @@ import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
 import { fetchStatuses, type NodeAnswer, withProgress } from '../telemetry/cluster-health.js';
-import { ATTEMPT_LIMIT_MS } from './inspect.js';
+import { ATTEMPT_TIMEOUT } from './inspect.js';
 
 /** The longest attempt at a change: the server's own limit plus time for the network. */
 const CALL_LIMIT_MS = 31_000;
@@ -33,6 +34,7 @@ export class StoreFinder {
   readonly #random: Random;
   readonly #endMs: number;
   readonly #timeoutMs: number;
+  readonly #probeTimeout = new GrowingTimeout(ATTEMPT_TIMEOUT);
 
   /** `timeoutMs` starts now and covers all calls made through this finder. */
   constructor(options: {
@@ -71,7 +73,7 @@ export class StoreFinder {
   }
 
   /**
-   * Returns every store that replies within a second, among the endpoints, the members that they list, and the stores
+   * Returns every store that replies in time, among the endpoints, the members that they list, and the stores
    * in the routing tables of AllocSvrs. If no endpoint returns a status, throws their access error or UNAVAILABLE.
    */
   async search(): Promise<SeenStore[]> {
@@ -82,6 +84,11 @@ export class StoreFinder {
         (answer) => answer.code === 'PERMISSION_DENIED' || answer.code === 'UNAUTHENTICATED',
       )?.code;
       if (code !== undefined) throw new SeqError(code, why, { definite: true });
+      const hasTimedOut = first.some((answer) => answer.code === 'TIMEOUT');
+      if (hasTimedOut && 2 * this.#probeTimeout.ms <= Math.min(this.leftMs, ATTEMPT_TIMEOUT.maxMs)) {
+        this.#probeTimeout.onExpired();
+        return this.search();
+      }
       throw new SeqError('UNAVAILABLE', `no endpoint answers: ${why}`, {
         definite: true,
         ...optional('connectionFault', mainFaultOf(first)),
@@ -184,7 +191,7 @@ export class StoreFinder {
   }
 
   #probeMs(): number {
-    return Math.max(1, Math.min(ATTEMPT_LIMIT_MS, this.leftMs));
+    return Math.max(1, Math.min(this.#probeTimeout.ms, this.leftMs));
   }
 
   #attemptMs(): number {

@@ -4,6 +4,7 @@ import { optional } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { AllocConfig } from '../config/config.js';
 import type { Cost } from '../model/operation.js';
+import { processHosts } from '../rpc/client/host-cache.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
@@ -106,8 +107,10 @@ async function startAlloc(
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
+  let started: AllocServer | undefined;
   const observers = [
     logEvent,
+    ({ type }: AllocEvent) => type === 'tableAdopted' && preloadHosts(started),
     allocAlarms(alarms, context.clock),
     ...(telemetry === undefined ? [] : [telemetry.observe]),
   ];
@@ -135,10 +138,18 @@ async function startAlloc(
     onFatal: (error) => context.fail(error),
     version: programVersion(),
   });
+  started = server;
+  preloadHosts(server);
   telemetry?.watch(server);
   return {
     address: server.address,
     server,
     stop: () => server.drainAndStop(stopLimitsOf(context.stopLimitMs).drainMs),
   };
+}
+
+/** Looks up the other nodes before they are needed, because the leader or an owner may change during a DNS outage. */
+function preloadHosts(server: AllocServer | undefined): void {
+  const { stores = [], allocs = [] } = server?.node.table ?? {};
+  void processHosts.preload([...stores, ...allocs].map(({ address }) => address));
 }

@@ -1,9 +1,12 @@
 import { logVerbosity, setLogVerbosity } from '@grpc/grpc-js';
 import { assert } from '../base/assert.js';
+import { Canceller, onAbort } from '../base/cancellation.js';
+import { sleep } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { AuditEvent } from './auth/audit.js';
 import { type Channel, type DialOptions, type DialSecurity, GrpcChannel } from './client/channel.js';
+import { processHosts } from './client/host-cache.js';
 import { GrpcServer, type RpcServer, type ServeOptions, type ServerSecurity } from './server/server.js';
 
 /**
@@ -59,6 +62,28 @@ export function clientTransport(options: {
     channel: (given) => new GrpcChannel({ ...given, ...options }),
     serve: () => Promise.reject(new SeqError('CLOSED', 'a client transport cannot serve')),
   };
+}
+
+/**
+ * Starts the timeout of a call only after the first lookup of its host name, or at the monotonic time `untilMs`. A
+ * command knows no address when it starts, and makes many of its calls only once.
+ */
+export function withLookupWait(transport: Transport, untilMs: number): Transport {
+  const channel = (given: DialOptions): Channel => {
+    const inner = transport.channel(given);
+    const call = inner.call.bind(inner);
+    inner.call = async (method, request, options) => {
+      const waiting = new Canceller();
+      const stop = (): void => waiting.abort(undefined);
+      const detach = onAbort([options.signal], stop);
+      void processHosts.preload([given.address]).then(stop);
+      if (!options.signal?.aborted) await sleep(given.clock, Math.max(0, untilMs - given.clock.nowMs()), waiting);
+      detach();
+      return call(method, request, options);
+    };
+    return inner;
+  };
+  return { channel, serve: (given) => transport.serve(given) };
 }
 
 /**

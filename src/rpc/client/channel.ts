@@ -14,7 +14,7 @@ import {
   status,
 } from '@grpc/grpc-js';
 import type { CancelSignal } from '../../base/cancellation.js';
-import type { Clock } from '../../base/clock.js';
+import { backgroundClock, type Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -26,7 +26,9 @@ import { RESPONSE_BYTES_MAX } from '../limits.js';
 import { type CallTarget, setTarget } from '../misdirected.js';
 import { controlSockets } from '../server/grpc-internals.js';
 import { errorFromWire, isFromServer } from '../status.js';
+import { processHosts } from './host-cache.js';
 import { timeoutFactorAt, SilenceDetector } from './keepalive.js';
+import { resolvedTargetOf, RESOLVER_OPTION, type ResolverContext } from './resolver.js';
 
 /** Maximum replaced connections that still carry calls. Above it, the oldest is closed and its calls fail. */
 const RETIRED_MAX = 8;
@@ -47,8 +49,6 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.initial_reconnect_backoff_ms': 50,
   'grpc.max_reconnect_backoff_ms': 500,
   'grpc.max_receive_message_length': RESPONSE_BYTES_MAX,
-  // Resolve the name again on the next attempt, in case its address changed. The default is 30 s.
-  'grpc.dns_min_time_between_resolutions_ms': 500,
   'grpc.enable_retries': 0,
   'grpc.enable_http_proxy': 0,
   'grpc.enable_channelz': 0,
@@ -331,7 +331,10 @@ export class ChannelConnection {
     const named =
       context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
     const dialing = controlSockets(credentialsOf(host, context), { isUnref: options.isUnref ?? false });
-    this.client = new Client(targetOf(address, host), dialing, { ...CHANNEL_OPTIONS, ...named });
+    const isConnecting = (): boolean => this.#connectingSinceMs !== undefined;
+    const resolver: ResolverContext = { hosts: processHosts, clock: backgroundClock, isConnecting };
+    const channelOptions = { ...CHANNEL_OPTIONS, ...named, [RESOLVER_OPTION]: resolver };
+    this.client = new Client(targetOf(address, host), dialing, channelOptions);
     this.#watch();
   }
 
@@ -394,7 +397,7 @@ function abortedBy(signal: CancelSignal, definite: boolean): SeqError {
 /** Marks IP addresses as such to bypass the DNS resolver, which costs much more than the connection itself. */
 function targetOf(address: string, host: string): string {
   const family = isIP(host);
-  return family === 0 ? address : `ipv${family}:${address}`;
+  return family === 0 ? resolvedTargetOf(address) : `ipv${family}:${address}`;
 }
 
 function credentialsOf(host: string, context: SecureContext | undefined): ChannelCredentials {

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import type { NodeId } from '../../raft/types.js';
 import { type PeerInfo, peerInfoOf } from '../../rpc/auth/authenticator.js';
 import { type FrameStream, peerServiceOf } from '../../rpc/codec/peer.js';
@@ -8,7 +9,7 @@ import type { Handlers, Service } from '../../rpc/server/service.js';
 import type { RefusalReason } from '../events.js';
 import type { Handshake } from './handshake.js';
 import type { HelloFrame, InboundMethod, MessageHandler } from './message-handler.js';
-import { HELLO_TIMEOUT_MS } from './outbound.js';
+import { HELLO_TIMEOUT } from './outbound.js';
 import type { PeerStats } from './stats.js';
 
 /** Maximum streams that have not sent a hello; more are rejected. All members can still reconnect at once. */
@@ -29,6 +30,8 @@ export class InboundStreams implements InboundListener {
   readonly #pending = new Set<InboundStream>();
   /** Accepted streams, by node id and stream type. */
   readonly #accepted = new Map<string, InboundStream>();
+  /** All streams share it, because a stream's peer is unknown until its hello. */
+  readonly #helloTimeout = new GrowingTimeout(HELLO_TIMEOUT);
   #isClosed = false;
 
   constructor(options: InboundStreamsOptions) {
@@ -39,7 +42,9 @@ export class InboundStreams implements InboundListener {
     const { clock, messageHandler } = this.#options;
     const serve = <Body extends { readonly $case: string }>(method: InboundMethod<Body>) =>
       handlers.duplex<Buffer, Buffer>((stream) =>
-        this.#onStream(new GrpcInboundStream({ stream, method, handlers, listener: this, clock })),
+        this.#onStream(
+          new GrpcInboundStream({ stream, method, handlers, listener: this, clock, timeoutMs: this.#helloTimeout.ms }),
+        ),
       );
     return peerServiceOf({
       deliver: serve(messageHandler.deliver),
@@ -64,6 +69,7 @@ export class InboundStreams implements InboundListener {
     if (!this.#validate(stream, hello)) return;
     const { handshake, onAccepted } = this.#options;
     handshake.accept(hello);
+    this.#helloTimeout.reset();
     const key = keyOf(hello);
     // The previous stream belongs to a dead connection or process, so anything that it still delivers is stale.
     this.#accepted.get(key)?.close('the same node has opened a newer stream');
@@ -74,6 +80,7 @@ export class InboundStreams implements InboundListener {
   }
 
   onRefused({ hello }: InboundStream, reason: RefusalReason, { message }: SeqError): void {
+    if (reason === 'silent') this.#helloTimeout.onExpired();
     this.#options.stats.refused(hello?.nodeId ?? 0, reason, message);
   }
 
@@ -152,6 +159,8 @@ class GrpcInboundStream<Body extends { readonly $case: string }> implements Inbo
     readonly handlers: Handlers;
     readonly listener: InboundListener;
     readonly clock: Clock;
+    /** The time for the hello to arrive. */
+    readonly timeoutMs: number;
   }) {
     const { stream, method } = options;
     this.#stream = stream;
@@ -159,8 +168,8 @@ class GrpcInboundStream<Body extends { readonly $case: string }> implements Inbo
     this.#handlers = options.handlers;
     this.#listener = options.listener;
     this.#handle = method.createHandler();
-    this.#cancelTimer = options.clock.after(HELLO_TIMEOUT_MS, () =>
-      this.refuse('silent', new SeqError('UNAVAILABLE', `no hello within ${HELLO_TIMEOUT_MS} ms`)),
+    this.#cancelTimer = options.clock.after(options.timeoutMs, () =>
+      this.refuse('silent', new SeqError('UNAVAILABLE', `no hello within ${options.timeoutMs} ms`)),
     );
     stream.on('data', (bytes: Buffer) => this.#onData(bytes));
     stream.on('end', () => {

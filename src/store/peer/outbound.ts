@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import type { Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { type NodeId, totalSize } from '../../raft/types.js';
@@ -30,8 +31,8 @@ const WAITING_BYTES_MAX = 32 * 1024 * 1024;
 /** Maximum messages per turn; more are dropped. Raft's own limits keep the number far lower. */
 const TURN_MESSAGES_MAX = 4_096;
 
-/** How long a peer may take to send its hello. The connection is then closed and dialed again. */
-export const HELLO_TIMEOUT_MS = 1_000;
+/** The time to connect to a peer and receive its hello. The connection is then closed and dialed again. */
+export const HELLO_TIMEOUT = { firstMs: 1_000, maxMs: 8_000 };
 
 export interface OutboundStreamOptions {
   readonly peerId: NodeId;
@@ -59,7 +60,10 @@ interface Frame {
 export class OutboundStream {
   readonly #options: OutboundStreamOptions;
   readonly #streamType: Hello['lane'];
+  readonly #helloTimeout = new GrowingTimeout(HELLO_TIMEOUT);
   #call: PeerCall<never> | undefined;
+  /** Whether onPeerSeen() has replaced an attempt since the stream was last up. */
+  #hasRestarted = false;
   #peerUuid: string | undefined;
   #isClosed = false;
   #attempt = 0;
@@ -106,6 +110,18 @@ export class OutboundStream {
   /** Sends a best-effort frame if the stream is up and not full. */
   sendFrame(frame: NonNullable<DeliverRequest['frame']>): void {
     if (this.#dropReason(0) === undefined) this.#write(deliverRequest.encode({ frame }));
+  }
+
+  /**
+   * Replaces a long attempt when the peer has dialed this node, because it probably began while the peer was
+   * unreachable. This happens once in each outage, so that two slow peers cannot keep interrupting each other.
+   */
+  onPeerSeen(): void {
+    if (this.#hasRestarted || this.#call === undefined || this.isUp) return;
+    if (this.#helloTimeout.ms === HELLO_TIMEOUT.firstMs) return;
+    this.#hasRestarted = true;
+    this.#call.end();
+    this.#dial();
   }
 
   close(): void {
@@ -172,6 +188,7 @@ export class OutboundStream {
       address,
       method: 'deliver',
       hello: deliverRequest.encode({ frame: { $case: 'hello', value: hello() } }),
+      helloTimeout: this.#helloTimeout,
       answers: deliverResponse,
       onHello: (answered) => this.#onHello(answered),
       onRemoved,
@@ -187,6 +204,7 @@ export class OutboundStream {
     onHello(hello);
     this.#peerUuid = hello.nodeUuid;
     this.#attempt = 0;
+    this.#hasRestarted = false;
     observe({ type: 'peerUp', peerId, lane: this.#streamType });
   }
 
@@ -243,6 +261,8 @@ export interface PeerCallOptions<Body> {
   readonly method: keyof typeof peerMethods;
   /** The encoded hello, with its checksum. */
   readonly hello: Buffer;
+  /** Shared by the attempts of one stream. The call reports its outcome to it. */
+  readonly helloTimeout: GrowingTimeout;
   readonly answers: Pick<FrameCodec<PeerAnswer<Body>>, 'verifyAndDecode'>;
   /** Validates the peer's hello. Throws a SeqError to end the call. */
   readonly onHello: (hello: Hello) => void;
@@ -277,9 +297,11 @@ export class PeerCall<Body> {
     stream.on('data', (bytes: Buffer) => this.#onData(bytes));
     stream.on('error', (error) => this.#down(this.#channel.errorOf(error as Parameters<Channel['errorOf']>[0])));
     stream.on('end', () => this.#down(new SeqError('UNAVAILABLE', 'closed by the peer')));
-    this.#cancelTimer = options.clock.after(HELLO_TIMEOUT_MS, () => {
-      // The peer is paused, or the connection is half open.
-      this.#down(new SeqError('UNAVAILABLE', `said nothing for ${HELLO_TIMEOUT_MS} ms`));
+    const timeoutMs = options.helloTimeout.ms;
+    this.#cancelTimer = options.clock.after(timeoutMs, () => {
+      // The peer is paused or slow, or the connection is half open.
+      options.helloTimeout.onExpired();
+      this.#down(new SeqError('UNAVAILABLE', `said nothing for ${timeoutMs} ms`));
     });
     stream.write(options.hello);
   }
@@ -325,6 +347,7 @@ export class PeerCall<Body> {
     }
     if (this.#isUp) throw new SeqError('PROTOCOL', 'the peer sent a second hello');
     this.#cancelTimer();
+    this.#options.helloTimeout.reset();
     this.#isUp = true;
     this.#options.onHello(reply.value);
   }

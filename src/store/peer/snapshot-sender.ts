@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { type ErrorCode, SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import type { Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { MessageOf } from '../../raft/message.js';
@@ -16,13 +17,13 @@ import type {
 import type { Transport } from '../../rpc/transport.js';
 import type { StoreEvent } from '../events.js';
 import { sha256Of } from '../snapshot/source.js';
-import { PeerCall, REDIAL } from './outbound.js';
+import { HELLO_TIMEOUT, PeerCall, REDIAL } from './outbound.js';
 import { CHUNK_BYTES_MAX, SNAPSHOT_BYTES_MAX } from './snapshot-receiver.js';
 
 /** Maximum unacknowledged bytes. At the limit the sender waits. */
 const WINDOW_BYTES = 16 * CHUNK_BYTES_MAX;
 /** The stream is reopened after this long without a reply. */
-const STALL_MS = 5_000;
+const STALL_TIMEOUT = { firstMs: 5_000, maxMs: 20_000 };
 /** The transfer fails after this many consecutive attempts without progress. Raft starts another when needed. */
 const STALLED_ATTEMPTS_MAX = 20;
 /** The transfer fails if the receiver discards its partial snapshot more often than this. */
@@ -73,6 +74,8 @@ interface Transfer {
  */
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
+  readonly #helloTimeout = new GrowingTimeout(HELLO_TIMEOUT);
+  readonly #stallTimeout = new GrowingTimeout(STALL_TIMEOUT);
   #transfer: Transfer | undefined;
   #call: PeerCall<ProgressReply> | undefined;
   #cancelHash: () => void = () => undefined;
@@ -148,6 +151,7 @@ export class SnapshotSender {
       address: address(),
       method: 'installSnapshot',
       hello: snapshotRequest.encode({ frame: { $case: 'hello', value: hello() } }),
+      helloTimeout: this.#helloTimeout,
       answers: snapshotResponse,
       onHello: (answered) => {
         onHello(answered);
@@ -218,9 +222,11 @@ export class SnapshotSender {
 
   #watchStall(transfer: Transfer): void {
     this.#cancelStall();
-    this.#cancelStall = this.#options.clock.after(STALL_MS, () => {
+    const timeoutMs = this.#stallTimeout.ms;
+    this.#cancelStall = this.#options.clock.after(timeoutMs, () => {
+      this.#stallTimeout.onExpired();
       this.#stopCall();
-      this.#onDown(transfer, new SeqError('UNAVAILABLE', `no answer for ${STALL_MS} ms`));
+      this.#onDown(transfer, new SeqError('UNAVAILABLE', `no answer for ${timeoutMs} ms`));
     });
   }
 
@@ -241,6 +247,7 @@ export class SnapshotSender {
   #finish(transfer: Transfer, failure: string | undefined): void {
     if (transfer !== this.#transfer) return;
     this.close();
+    this.#stallTimeout.reset();
     const { peerId, observe, clock, onSent } = this.#options;
     const { attemptCount, message, startedMs } = transfer;
     const about = { peerId, index: message.snapshot.index, totalBytes: message.snapshot.data.length, attemptCount };

@@ -87,7 +87,7 @@ export class PeerTransport implements RaftTransport {
       messageHandler,
       stats,
       clock,
-      onAccepted: () => this.#onAccepted(),
+      onAccepted: ({ nodeId }) => this.#onAccepted(nodeId),
     });
   }
 
@@ -200,7 +200,10 @@ export class PeerTransport implements RaftTransport {
     this.refresh();
   }
 
-  #onAccepted(): void {
+  #onAccepted(id: NodeId): void {
+    const streams = this.#peers.get(id)?.streams;
+    streams?.control.onPeerSeen();
+    streams?.append.onPeerSeen();
     // A joining node dials back every peer that it accepts.
     if (this.#options.isJoining()) this.#redial();
     this.#options.onHello();

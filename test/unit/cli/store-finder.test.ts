@@ -48,6 +48,17 @@ describe('a call of the leader that nobody can carry out', () => {
 });
 
 describe('StoreFinder', () => {
+  it('finds a store whose every answer takes 3 s', async () => {
+    const clock = new VirtualClock();
+    const call = async (_method: unknown, _request: unknown, { timeoutMs }: { readonly timeoutMs: number }) => {
+      clock.advance(Math.min(timeoutMs, 3_000));
+      if (timeoutMs < 3_000) throw new SeqError('TIMEOUT', 'no answer');
+      return LEADER;
+    };
+    const pool = new ChannelPool({ clock, wire: { channel: () => ({ call }) as unknown as Channel } });
+    expect(await new StoreFinder({ endpoints: ['s1:1'], pool, clock, timeoutMs: 10_000 }).search()).to.have.length(1);
+  });
+
   it('gives an attempt no more time than the whole command has left', async () => {
     const clock = new VirtualClock();
     const wire = {

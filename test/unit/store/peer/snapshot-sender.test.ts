@@ -411,6 +411,15 @@ describe('SnapshotSender', () => {
     await expectSuccessOnSecondStream();
   });
 
+  it('waits longer for progress on the stream after a stalled one', async () => {
+    reply(HELLO);
+    await clock.elapse(5_500);
+    reply(HELLO);
+    await clock.elapse(9_000);
+    reply(progress(100n, true));
+    expect([outcomes, streams.length]).to.deep.equal([[true], 2]);
+  });
+
   for (const [what, answers] of [
     ['reports more bytes than the snapshot has', [HELLO, progress(101n, false)]],
     ['reports completion too early', [HELLO, progress(50n, true)]],
