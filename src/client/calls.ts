@@ -3,7 +3,7 @@ import { parseUid, toSeq } from '../model/ids.js';
 import { type Current, isFloorRefusal } from '../model/operation.js';
 import { asOneSentence, busyError, closedError } from './errors.js';
 import type { CallMethod, ClientStats } from './metrics.js';
-import { callMany, pushTo } from './next-many.js';
+import { callMany, pushTo, type SendMany } from './next-many.js';
 import {
   type CallOptions,
   CALLS_IN_FLIGHT_MAX,
@@ -12,10 +12,13 @@ import {
   type LooseTarget,
   parseCallOptions,
   parseUidCallOptions,
+  SET_CALLS_IN_FLIGHT_MAX,
+  SET_CALLS_WAITING_MAX,
   type UidCallOptions,
+  type WaitListener,
 } from './options.js';
 import { FinalRefusal } from './retry-policy.js';
-import { callOwner, CallScope } from './retry.js';
+import { type CallDependencies, callOwner, CallScope } from './retry.js';
 import type { SetConnection, SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
 import { CallTrace } from './tracing.js';
@@ -51,6 +54,8 @@ export class Calls {
   readonly #scopes = new Set<CallScope>();
   /** Calls in flight that have no scope. */
   #unscopedCount = 0;
+  /** Calls in flight that wait for an unavailable owner. */
+  #waitingCount = 0;
   #isClosed = false;
 
   constructor(config: ClientConfig, sets: SetConnections, stats: ClientStats) {
@@ -66,6 +71,10 @@ export class Calls {
     return this.#scopes.size + this.#unscopedCount;
   }
 
+  get #isFull(): boolean {
+    return this.inFlightCount - this.#waitingCount >= this.#inFlightMax;
+  }
+
   /** Runs one operation on one counter. */
   one<Value>(target: LooseTarget, op: FrameOp<Value>, options: UidCallOptions | undefined): Promise<Value> {
     try {
@@ -73,6 +82,14 @@ export class Calls {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** Returns a view whose calls report their waits for an unavailable owner. */
+  reportingTo(onWait: WaitListener): Pick<Calls, 'one' | 'termsOf'> {
+    return {
+      one: async (target, op, options = {}) => this.send(target, op, { ...this.termsOf(op.method, options), onWait }),
+      termsOf: (method, options) => this.termsOf(method, options),
+    };
   }
 
   /** Validates the options of a call for one counter. Throws INVALID_ARGUMENT, and counts that as a failed call. */
@@ -110,7 +127,7 @@ export class Calls {
       if (targets.length === 0) return resolve([]);
       const terms = this.parse('nextMany', options);
       const isSent = this.#trySendMany(targets, terms, (items, { hasErrors, connection, startedMs }) => {
-        const rest = (all: readonly Target[], scope: CallScope) => callSet(connection, all, scope, terms, items);
+        const rest = (all: readonly Target[], scope: CallScope) => this.#callSet(connection, all, scope, terms, items);
         if (hasErrors) return resolve(this.#callMany(targets, { terms, startedMs }, rest));
         this.#stats.answered('nextMany', startedMs);
         resolve(items);
@@ -167,7 +184,7 @@ export class Calls {
     if (connection === undefined) return undefined;
     const request = new SingleRequest(connection.cache, target, op, terms);
     const stream = connection.attempts.ownerStream(request);
-    if (stream === undefined || !this.#tryBegin(connection, terms)) return undefined;
+    if (stream === undefined || stream.isSilent || !this.#tryBegin(connection, terms)) return undefined;
     return request.sendOn(stream, connection === this.#sets.home ? this.#homeListener : this.#listenerOf(connection));
   }
 
@@ -184,7 +201,8 @@ export class Calls {
       this.#end(connection);
       onItems(items, { hasErrors, connection, startedMs });
     });
-    if (!batch.hasOwners || !this.#tryBegin(connection, terms)) return false;
+    if (!batch.hasOwners || connection.attempts.hasSilentOwner(batch, terms) || !this.#tryBegin(connection, terms))
+      return false;
     connection.attempts.sendToOwners(batch, terms);
     return true;
   }
@@ -206,7 +224,7 @@ export class Calls {
   /** Counts a call without a scope as in flight. Returns false if it must be traced or rejected instead. */
   #tryBegin(connection: SetConnection, { signal }: CallTerms): boolean {
     if (this.#isClosed || signal?.aborted || this.#trace?.isActive) return false;
-    if (this.inFlightCount >= this.#inFlightMax || !connection.calls.tryAcquire()) return false;
+    if (this.#isFull || !connection.calls.tryAcquire()) return false;
     this.#unscopedCount += 1;
     return true;
   }
@@ -255,9 +273,11 @@ export class Calls {
     const { target } = call;
     const route = async (scope: CallScope, earlier?: SeqError): Promise<Value> => {
       const connection = this.#sets.find(target) ?? (await this.#sets.connectionFor(target, scope));
-      return connection.withinLimit(() =>
-        callOwner(connection.deps, scope, target, (address) => send(connection, address, scope), earlier),
-      );
+      return this.#withinLimit(connection, call.terms, (deps) => {
+        const sendTo = (address: string) =>
+          attemptAt(address, { connection, deps }, () => send(connection, address, scope));
+        return callOwner(deps, scope, target, sendTo, earlier);
+      });
     };
     return this.#call(call, (scope) =>
       route(scope, failed).catch((error: unknown) =>
@@ -326,10 +346,59 @@ export class Calls {
     await Promise.all(
       [...indexesBySet].map(async ([connection, indexes]) => {
         const setTargets = indexes.map((index) => targets[index] as Target);
-        const items = await callSet(connection, setTargets, scope, terms);
+        const items = await this.#callSet(connection, setTargets, scope, terms);
         for (const [at, index] of indexes.entries()) results[index] = items[at] as Items[number];
       }),
     );
+  }
+
+  /** Allocates one number for each of many counters of one set. `firstRound` holds the results of a first attempt. */
+  #callSet(
+    connection: SetConnection,
+    targets: readonly Target[],
+    scope: CallScope,
+    terms: CallTerms,
+    firstRound?: Items,
+  ): Promise<Items> {
+    return this.#withinLimit(connection, terms, (deps) => {
+      const send: SendMany = (address, chunk) =>
+        attemptAt(address, { connection, deps }, () =>
+          connection.attempts.nextMany(address, chunk, scope, terms.strict),
+        );
+      return callMany(deps, scope, targets, send, firstRound);
+    });
+  }
+
+  /**
+   * Runs a call within its set's limit for calls in flight, or for waiting calls once its owner is unavailable. Throws
+   * RESOURCE_EXHAUSTED at either limit.
+   */
+  async #withinLimit<Value>(
+    { calls, waitingCalls, deps }: SetConnection,
+    terms: CallTerms,
+    run: (deps: CallDependencies) => Promise<Value>,
+  ): Promise<Value> {
+    if (!calls.tryAcquire())
+      throw busyError(`${SET_CALLS_IN_FLIGHT_MAX} calls of this client to one set are in flight already`);
+    let counter = calls;
+    let endWait: (() => void) | undefined;
+    const onWait = (): SeqError | undefined => {
+      if (counter === waitingCalls) return undefined;
+      if (!waitingCalls.tryAcquire())
+        return busyError(`${SET_CALLS_WAITING_MAX} calls of this client to one set are waiting for an owner already`);
+      calls.release();
+      counter = waitingCalls;
+      this.#waitingCount += 1;
+      endWait = terms.onWait?.();
+      return undefined;
+    };
+    try {
+      return await run({ ...deps, onWait });
+    } finally {
+      counter.release();
+      if (counter === waitingCalls) this.#waitingCount -= 1;
+      endWait?.();
+    }
   }
 
   /** Returns an error that affects only this counter, and throws one that ends the whole call. */
@@ -364,7 +433,7 @@ export class Calls {
     const { clock } = this.#config;
     // A call that has made an attempt was admitted then, and its error must say whether that attempt was sent.
     if (startedMs === undefined && this.#isClosed) throw closedError();
-    if (startedMs === undefined && this.inFlightCount >= this.#inFlightMax)
+    if (startedMs === undefined && this.#isFull)
       throw busyError(`${CALLS_IN_FLIGHT_MAX} calls of this client are in flight already`);
     const spentMs = startedMs === undefined ? 0 : clock.nowMs() - startedMs;
     const scope = new CallScope({ clock, timeoutMs: terms.timeoutMs, signal: terms.signal, spentMs });
@@ -390,18 +459,16 @@ export class Calls {
   }
 }
 
-/** Allocates one number for each of many counters of one set. `firstRound` holds the results of an earlier attempt. */
-function callSet(
-  connection: SetConnection,
-  targets: readonly Target[],
-  scope: CallScope,
-  { strict }: CallTerms,
-  firstRound?: Items,
-): Promise<Items> {
-  const { deps, attempts } = connection;
-  return connection.withinLimit(() =>
-    callMany(deps, scope, targets, (address, chunk) => attempts.nextMany(address, chunk, scope, strict), firstRound),
-  );
+/** Makes an attempt. At a node that may be hung, that counts as waiting, and throws if too many calls wait already. */
+function attemptAt<Value>(
+  address: string,
+  { connection, deps }: { readonly connection: SetConnection; readonly deps: CallDependencies },
+  attempt: () => Promise<Value>,
+): Promise<Value> {
+  if (!connection.health.isFailing(address)) return attempt();
+  const refusal = deps.onWait?.();
+  if (refusal !== undefined) throw new FinalRefusal(refusal, refusal.retryAfterMs);
+  return deps.waiting.pollDuring(attempt());
 }
 
 function exact(target: LooseTarget): Target {

@@ -10,7 +10,7 @@ import { CounterHandle, type CounterHost } from './counter.js';
 import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEvents } from './events.js';
 import { ClientStats, type SeqClientMetrics } from './metrics.js';
-import type { CallTerms, ClientConfig } from './options.js';
+import type { CallTerms, ClientConfig, WaitListener } from './options.js';
 import { SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
 import { OrderChecker } from './order-checker.js';
@@ -80,10 +80,11 @@ export class ClientCore implements CounterHost {
     operation: OperationOf<Type, Target>,
     terms: OperationTerms,
   ): Promise<Results[Type]>;
-  perform(operation: Operation<Target>, { timeoutMs, signal, strict, requestedBy }: OperationTerms): Promise<Result> {
+  perform(operation: Operation<Target>, given: OperationTerms): Promise<Result> {
+    const { timeoutMs, signal, strict, requestedBy, onWait } = given;
     const { counter } = operation;
     const floor = 'floor' in operation && operation.floor > 0n ? operation.floor : undefined;
-    const terms = { timeoutMs, signal, strict, floor };
+    const terms = { timeoutMs, signal, strict, floor, onWait };
     if (operation.type === 'advance') return this.calls.advance(counter, operation.to, { ...terms, requestedBy });
     if (operation.type === 'stable') {
       const { after } = operation;
@@ -94,18 +95,18 @@ export class ClientCore implements CounterHost {
   }
 
   /** Does perform() for a `next` of each of 1 to 1,000 valid keys, with one promise. Rejects only for a bug. */
-  nextOfEach(keys: readonly string[], { timeoutMs, signal, strict }: OperationTerms): Promise<Items> {
-    return this.calls.each(keys, { timeoutMs, signal, strict, floor: undefined });
+  nextOfEach(keys: readonly string[], { timeoutMs, signal, strict, onWait }: OperationTerms): Promise<Items> {
+    return this.calls.each(keys, { timeoutMs, signal, strict, floor: undefined, onWait });
   }
 
   /** Returns a further writer. Its ids say nothing about those of another, and close() does not wait for it. */
-  newWriter(): Writer {
+  newWriter(onWait?: WaitListener): Writer {
     const { clock, random } = this.config;
     return new Writer({
       clock,
       random,
       closing: this.#closing,
-      calls: this.calls,
+      calls: onWait === undefined ? this.calls : this.calls.reportingTo(onWait),
       closingCalls: this.#closingCalls,
       termsOf: (target) => this.#writeTermsOf(target),
     });

@@ -23,7 +23,7 @@ export async function callMany(
   try {
     const failed = firstRound && recordFirstRound(scope, batch, firstRound);
     if (firstRound !== undefined && failed === undefined) return batch.results();
-    await retry(deps, scope, () => runRound(deps, scope, batch, send), failed);
+    await retry(deps, scope, () => runRound(deps, scope, batch, send), { failed, errorsOf: () => batch.errors });
   } catch (error) {
     if (!(error instanceof SeqError)) throw error;
     if (error.code === 'ABORTED' || error.code === 'CLOSED') throw error.with({ definite: batch.isDefinite });

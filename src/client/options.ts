@@ -166,7 +166,14 @@ export interface CallTerms {
   readonly requestedBy?: string | undefined;
   /** The span of a traced attempt. */
   readonly span?: Span | undefined;
+  readonly onWait?: WaitListener | undefined;
 }
+
+/**
+ * Called when a call begins to wait for an unavailable owner, so that a gateway can give the call's room to others. The
+ * function that it returns is called before the call ends.
+ */
+export type WaitListener = () => (() => void) | undefined;
 
 /** A validated uid or key. A uid may stay a safe integer, because creating a bigint costs a tenth of a call. */
 export type LooseTarget = Uid | number | string;
@@ -175,6 +182,8 @@ export type LooseTarget = Uid | number | string;
 export const CALLS_IN_FLIGHT_MAX = 40_000;
 /** The maximum number of calls in flight per set, so that an unavailable set leaves capacity for the others. */
 export const SET_CALLS_IN_FLIGHT_MAX = 20_000;
+/** The maximum number of calls per set that wait for an unavailable owner. They count towards neither limit above. */
+export const SET_CALLS_WAITING_MAX = 20_000;
 /** The maximum number of uids in one `nextMany`. */
 export const NEXT_MANY_UIDS_MAX = 1_000_000;
 

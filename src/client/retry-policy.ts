@@ -21,12 +21,13 @@ export type RetryDecision =
 
 /** Ends a call with a refusal that no retry within the call can cure, although its code is retryable. */
 export class FinalRefusal extends SeqError {
-  constructor({ code, message, definite, attempts, endpoint, floorRefused }: SeqError) {
+  constructor({ code, message, definite, attempts, endpoint, floorRefused }: SeqError, retryAfterMs?: number) {
     super(code, message, {
       definite,
       attempts,
       floorRefused: floorRefused === true,
       ...optional('endpoint', endpoint),
+      ...optional('retryAfterMs', retryAfterMs),
     });
   }
 }
@@ -41,6 +42,20 @@ export class RetryPolicy {
   constructor(options: { readonly retry: Required<RetryOptions>; readonly random: Random }) {
     this.#retry = options.retry;
     this.#random = options.random;
+  }
+
+  /** Estimates how long the attempts before the last one would take, if each failed after `attemptMs`. */
+  remainingMs(attemptMs: number): number {
+    const { maxAttempts, baseMs, maxMs } = this.#retry;
+    let totalMs = 0;
+    for (let count = this.#attemptCount; count < maxAttempts; count++)
+      totalMs += attemptMs + Math.min(maxMs, baseMs * 2 ** (count - 1)) / 2;
+    return totalMs;
+  }
+
+  /** Makes the next attempt the last, because the call has waited for remainingMs() instead of retrying. */
+  skipToLastAttempt(): void {
+    this.#attemptCount = this.#retry.maxAttempts;
   }
 
   /** `leftMs` is the time until the call's deadline. */
@@ -152,6 +167,11 @@ export class BatchCall {
       !this.#results.some((result) => typeof result === 'bigint') &&
       [...this.#failures.values()].every(({ isDefinite }) => isDefinite)
     );
+  }
+
+  /** The distinct errors of the items that will be retried. */
+  get errors(): SeqError[] {
+    return [...new Set(this.#failed.values())];
   }
 
   targetsOf(chunk: Chunk): Target[] {

@@ -11,9 +11,7 @@ import type { RetryOptions } from './options.js';
 import { CallFailures, RetryPolicy } from './retry-policy.js';
 import type { RouteRefresh } from './routing/route-refresh.js';
 import { type RoutingCache, showTarget, type Target } from './routing/table.js';
-
-/** How often a waiting call polls for a newer routing table. This bounds the time to notice a takeover. */
-const ROUTE_POLL_MS = 100;
+import { ROUTE_POLL_MS, type WaitingCalls, type WaitingGroup } from './waiting-calls.js';
 
 /** The timeout of a single attempt, so that a hung server leaves time to try another. */
 export const ATTEMPT_MAX_MS = 1_000;
@@ -25,11 +23,21 @@ export interface CallDependencies {
   readonly retry: Required<RetryOptions>;
   readonly random: Random;
   readonly stats: Pick<ClientStats, 'retried'>;
+  readonly waiting: WaitingCalls;
+  /** Called before each wait for an unavailable owner. Returns an error if too many calls are waiting already. */
+  readonly onWait?: () => SeqError | undefined;
+}
+
+interface RetryTerms {
+  /** The error of an attempt made before the call had a scope. */
+  readonly failed?: SeqError | undefined;
+  /** Returns the owners' errors behind a failed attempt. Omit it if the attempts only fetch the routing table. */
+  readonly errorsOf?: (error: SeqError) => readonly SeqError[];
 }
 
 /**
  * Sends a call to the counter's owner, retrying and following redirects until it succeeds or times out. `send` makes
- * one attempt. Rejects with a SeqError other than NOT_OWNER. See retry() for `failed`.
+ * one attempt. Rejects with a SeqError other than NOT_OWNER. See RetryTerms for `failed`.
  */
 export function callOwner<Value>(
   deps: CallDependencies,
@@ -42,30 +50,36 @@ export function callOwner<Value>(
     const address = redirect ?? deps.cache.pick(target) ?? (await findOwner(deps, scope, target));
     return send(address);
   };
-  return retry(deps, scope, attempt, failed);
+  return retry(deps, scope, attempt, { failed, errorsOf: (error) => (deps.cache.table === undefined ? [] : [error]) });
 }
 
 /**
  * Runs `attempt` until it succeeds or `scope` ends. After a retryable SeqError it backs off or passes a redirect to the
- * next attempt; any other error ends the call. `failed` is the error of an attempt made before the call had a scope.
+ * next attempt; any other error ends the call.
  */
 export async function retry<Value>(
   deps: CallDependencies,
   scope: CallScope,
   attempt: (redirect: string | undefined) => Promise<Value>,
-  failed?: SeqError,
+  { failed, errorsOf = () => [] }: RetryTerms = {},
 ): Promise<Value> {
-  const policy = new RetryPolicy(deps);
-  const failures = new CallFailures();
-  let redirect = failed === undefined ? undefined : await recover({ deps, scope, policy, failures }, failed);
-  for (;;) {
-    if (scope.stopError !== undefined) throw failures.stopped(scope.stopError);
-    try {
-      return await attempt(redirect);
-    } catch (thrown) {
-      if (!(thrown instanceof SeqError)) throw thrown;
-      redirect = await recover({ deps, scope, policy, failures }, thrown);
+  const recovery = new CallRecovery(deps, scope, errorsOf);
+  let hasSucceeded = false;
+  try {
+    let redirect = failed === undefined ? undefined : await recovery.after(failed);
+    for (;;) {
+      recovery.beginAttempt();
+      try {
+        const value = await attempt(redirect);
+        hasSucceeded = true;
+        return value;
+      } catch (thrown) {
+        if (!(thrown instanceof SeqError)) throw thrown;
+        redirect = await recovery.after(thrown);
+      }
     }
+  } finally {
+    recovery.leaveGroup(hasSucceeded);
   }
 }
 
@@ -77,38 +91,92 @@ export async function ensureTable(deps: CallDependencies, scope: CallScope): Pro
   if (deps.cache.table === undefined) throw new SeqError('UNAVAILABLE', 'no routing table yet', { definite: true });
 }
 
-/** Applies the retry policy to `error` and returns the redirect address, if any. Throws if the call must end. */
-async function recover(
-  {
-    deps,
-    scope,
-    policy,
-    failures,
-  }: { deps: CallDependencies; scope: CallScope; policy: RetryPolicy; failures: CallFailures },
-  error: SeqError,
-): Promise<string | undefined> {
-  failures.record(error, scope.stopError !== undefined);
-  if (scope.stopError !== undefined) throw failures.stopped(scope.stopError);
-  const decision = policy.after(error, scope.leftMs());
-  if (decision.type !== 'giveUp') deps.stats.retried(error);
-  switch (decision.type) {
-    case 'follow':
-      return decision.address;
-    case 'giveUp':
-      throw failures.exhausted(error);
-    case 'wait':
-      if (decision.refresh) {
-        const wrongCluster = await waitForRoute(deps, scope, decision.waitMs);
-        if (wrongCluster === undefined) return undefined;
-        failures.record(wrongCluster, false);
-        throw failures
-          .exhausted(wrongCluster)
-          .with({ message: `this is not the cluster that this client began with: ${wrongCluster.message}` });
-      }
-      await scope.sleep(decision.waitMs);
-      return undefined;
-    default:
-      return unreachable(decision);
+/** What one call does between its attempts. */
+class CallRecovery {
+  readonly #deps: CallDependencies;
+  readonly #scope: CallScope;
+  readonly #errorsOf: Required<RetryTerms>['errorsOf'];
+  readonly #policy: RetryPolicy;
+  readonly #failures = new CallFailures();
+  #attemptAtMs: number;
+  #group: WaitingGroup | undefined;
+
+  constructor(deps: CallDependencies, scope: CallScope, errorsOf: Required<RetryTerms>['errorsOf']) {
+    this.#deps = deps;
+    this.#scope = scope;
+    this.#errorsOf = errorsOf;
+    this.#policy = new RetryPolicy(deps);
+    this.#attemptAtMs = scope.startedMs;
+  }
+
+  /** Throws if the call has been stopped. */
+  beginAttempt(): void {
+    const { stopError, clock } = this.#scope;
+    if (stopError !== undefined) throw this.#failures.stopped(stopError);
+    this.#attemptAtMs = clock.nowMs();
+  }
+
+  /** Applies the retry policy to `error` and returns the redirect address, if any. Throws if the call must end. */
+  async after(error: SeqError): Promise<string | undefined> {
+    const { stopError } = this.#scope;
+    this.#failures.record(error, stopError !== undefined);
+    if (stopError !== undefined) throw this.#failures.stopped(stopError);
+    const decision = this.#policy.after(error, this.#scope.leftMs());
+    if (decision.type !== 'giveUp') this.#deps.stats.retried(error);
+    switch (decision.type) {
+      case 'follow':
+        return decision.address;
+      case 'giveUp':
+        this.leaveGroup(!error.retryable);
+        throw this.#failures.exhausted(error);
+      case 'wait':
+        if (decision.refresh) await this.#waitForOwner(error, decision.waitMs);
+        else {
+          this.leaveGroup(true);
+          await this.#scope.sleep(decision.waitMs);
+        }
+        return undefined;
+      default:
+        return unreachable(decision);
+    }
+  }
+
+  /** See WaitingCalls.leave(). */
+  leaveGroup(isCauseOver: boolean): void {
+    if (this.#group !== undefined) this.#deps.waiting.leave(this.#group, this.#scope, isCauseOver);
+    this.#group = undefined;
+  }
+
+  /** Waits for at least `waitMs`, unless the routing table changes. */
+  async #waitForOwner(error: SeqError, waitMs: number): Promise<void> {
+    const [deps, scope] = [this.#deps, this.#scope];
+    const refusal = deps.onWait?.();
+    if (refusal !== undefined) throw this.#failures.exhausted(refusal);
+    const { version } = deps.cache;
+    const dueMs = scope.clock.nowMs() + waitMs;
+    const group = this.#joinGroup(error);
+    if (group !== undefined && group.probe !== scope) {
+      const attemptMs = error.code === 'TIMEOUT' ? ATTEMPT_MAX_MS : Math.max(ROUTE_POLL_MS, error.retryAfterMs ?? 0);
+      const limitMs = waitMs + this.#policy.remainingMs(attemptMs);
+      if (await deps.waiting.suspend(group, scope, limitMs)) this.#policy.skipToLastAttempt();
+      if (!isSame(deps.cache.version, version) || scope.clock.nowMs() > dueMs) return;
+    }
+    const wrongCluster = await waitForRoute(deps, scope, Math.max(0, dueMs - scope.clock.nowMs()));
+    if (wrongCluster === undefined) return;
+    this.leaveGroup(true);
+    this.#failures.record(wrongCluster, false);
+    throw this.#failures
+      .exhausted(wrongCluster)
+      .with({ message: `this is not the cluster that this client began with: ${wrongCluster.message}` });
+  }
+
+  #joinGroup(error: SeqError): WaitingGroup | undefined {
+    // Each call must find out by itself whether the whole cluster was replaced, because it then fails at once.
+    const isAlone = error.misdirected === 'cluster';
+    const group = isAlone ? undefined : this.#deps.waiting.join(this.#scope, this.#errorsOf(error), this.#attemptAtMs);
+    if (group !== this.#group) this.leaveGroup(true);
+    this.#group = group;
+    return group;
   }
 }
 
@@ -148,7 +216,9 @@ export class CallScope {
   readonly timeoutMs: number;
   /** The number of attempts so far; counted only for traced calls. */
   attemptCount = 0;
-  readonly #clock: Clock;
+  readonly clock: Clock;
+  /** When the call began, on the monotonic clock. */
+  readonly startedMs: number;
   readonly #deadlineMs: number;
   readonly #canceller = new Canceller();
   readonly #cleanUp: () => void;
@@ -164,9 +234,11 @@ export class CallScope {
   }) {
     const { clock, timeoutMs, signal, spentMs = 0 } = options;
     this.timeoutMs = timeoutMs;
-    this.#clock = clock;
+    this.clock = clock;
     const leftMs = Math.max(0, timeoutMs - spentMs);
-    this.#deadlineMs = clock.nowMs() + leftMs;
+    const nowMs = clock.nowMs();
+    this.startedMs = nowMs - spentMs;
+    this.#deadlineMs = nowMs + leftMs;
     const cancelTimer = afterReading(clock, leftMs, () => this.#timeOut());
     const abort = (): void => this.stop(abortedError(signal));
     const detach = onAbort([signal], abort);
@@ -192,7 +264,7 @@ export class CallScope {
   }
 
   leftMs(): number {
-    return Math.max(0, this.#deadlineMs - this.#clock.nowMs());
+    return Math.max(0, this.#deadlineMs - this.clock.nowMs());
   }
 
   /** Aborted once the call has to end. */
@@ -207,7 +279,7 @@ export class CallScope {
 
   /** Resolves after `waitMs`, or as soon as the call is stopped. */
   sleep(waitMs: number): Promise<void> {
-    return sleep(this.#clock, waitMs, this.#canceller);
+    return sleep(this.clock, waitMs, this.#canceller);
   }
 
   /** Waits for work that several calls share, until it is done or this call is stopped. Does not stop the work. */

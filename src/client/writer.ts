@@ -63,7 +63,7 @@ const DEADLINE_SLACK_MS = 5;
 const IDS_PER_PREFIX = 1_000;
 
 interface WriterOptions {
-  readonly calls: Calls;
+  readonly calls: Pick<Calls, 'one' | 'termsOf'>;
   /** Carries settles and cancels from the start of close() to its end. */
   readonly closingCalls: Calls;
   readonly clock: Clock;

@@ -5,6 +5,7 @@ import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import { ClientCore, type OperationTerms } from '../client/core.js';
 import { parseClientOptions, type SeqClientOptions } from '../client/options.js';
+import type { SetConnection } from '../client/routing/set.js';
 import type { Target } from '../client/routing/table.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../client/retry.js';
 import type { Items } from '../client/transport/request.js';
@@ -22,13 +23,13 @@ const SMALL_BATCH_MAX = 64;
 
 /** What all callers of a process share, whatever their protocol. */
 export interface BackendLimits extends WatchLimits {
-  /** Operations in flight to one set, so that a set which is down leaves room for the others. */
+  /** Operations in flight to one set. As many again may wait for its unavailable owners. */
   readonly callsMax: number;
   /** Operations of one set that wait for that room. */
   readonly waitingCallsMax: number;
-  /** Operations of large batches in flight. Small calls queue behind them on the way to an owner. */
+  /** Operations of large batches in flight to one set. Small calls queue behind them on the way to an owner. */
   readonly batchedCallsMax: number;
-  /** Each advance is a call of its own, and an owner takes 100 of those on a connection. */
+  /** Advances in flight to one owner. Each is a call of its own, and an owner takes 100 of those on a connection. */
   readonly advancesMax: number;
 }
 
@@ -77,6 +78,16 @@ export interface BackendOptions extends BudgetHost {
 /** One caller's call. Its signal says that the caller has left. */
 export interface GatewayCall extends OperationTerms {
   readonly holder: Holder;
+  /** Called whenever an operation begins to wait for an unavailable owner, so that the port can free its own room. */
+  readonly onOutage?: (() => void) | undefined;
+}
+
+/** Each set has budgets of its own, so that one which is down leaves room for the others. */
+interface SetBudgets {
+  /** `undefined` for the counters that no known set has. */
+  readonly set: SetConnection | undefined;
+  readonly calls: Budget;
+  readonly slices: Budget;
 }
 
 /**
@@ -103,10 +114,9 @@ export class Backend {
   readonly watches: Watches;
   readonly #host: BudgetHost;
   readonly #limits: BackendLimits;
-  /** By the connection to each set. Counters that no known set has are under `undefined`. */
-  readonly #calls = new Map<object | undefined, Budget>();
-  readonly #advances: Budget;
-  readonly #slices: Budget;
+  readonly #budgets = new Map<SetConnection | undefined, SetBudgets>();
+  /** By the address of each owner. */
+  readonly #advances = new Map<string | undefined, Budget>();
   readonly #turns: FairQueue;
   /** The batches that wait for a turn, by the name of their caller and then by connection. */
   readonly #waitingForTurns = new Map<string, RoundRobin<() => void>>();
@@ -121,14 +131,18 @@ export class Backend {
     this.watches = new Watches(options.core.subscriptions, limits, options);
     this.#host = options;
     this.#limits = limits;
-    this.#slices = new Budget('batches', { max: limits.batchedCallsMax, waitingMax: limits.waitingCallsMax }, options);
     this.#turns = new FairQueue(options.clock, { tasksPerTurn: 1 });
-    this.#advances = new Budget('advances', { max: limits.advancesMax, waitingMax: 2 * limits.callsMax }, options);
   }
 
   get underWay(): UnderWay {
-    const operations = [...this.#calls.values()].reduce((sum, { total }) => sum + total, 0);
-    return { operations, batched: this.#slices.total, advances: this.#advances.total, ...this.watches.underWay };
+    const sum = (budgets: Budget[]): number => budgets.reduce((all, { total }) => all + total, 0);
+    const sets = [...this.#budgets.values()];
+    return {
+      operations: sum(sets.map(({ calls }) => calls)),
+      batched: sum(sets.map(({ slices }) => slices)),
+      advances: sum([...this.#advances.values()]),
+      ...this.watches.underWay,
+    };
   }
 
   /**
@@ -144,14 +158,14 @@ export class Backend {
 
   /** Does perform() at the counter's owner. Concurrent calls take effect in any order. */
   forward<Type extends OperationType>(operation: OperationOf<Type, Target>, call: GatewayCall): Promise<Results[Type]> {
-    const budget = this.#budgetOf(operation.counter);
-    return this.#withRoom(budget, 1, call, (timed) => this.#send(operation, timed, budget));
+    const { set, calls: budget } = this.#budgetsOf(operation.counter);
+    return this.#withRoom(budget, 1, yielding(call, set, [budget]), (timed) => this.#send(operation, timed, budget));
   }
 
   /** Does forward() for a `next` of each of 1 to 1,000 keys, with one promise. Rejects if the caller gets no room. */
   forwardNext(keys: readonly string[], call: GatewayCall): Promise<Items> {
-    const budget = this.#budgetOf(keys[0]);
-    return this.#withRoom(budget, keys.length, call, async (timed) => {
+    const { set, calls: budget } = this.#budgetsOf(keys[0]);
+    return this.#withRoom(budget, keys.length, yielding(call, set, [budget]), async (timed) => {
       const items = await this.core.nextOfEach(keys, timed).finally(() => budget.release(call.holder, keys.length));
       return items.map((item) => (typeof item === 'bigint' ? item : forCaller(item)));
     });
@@ -169,11 +183,11 @@ export class Backend {
     const first = batch.at(0);
     if (first === undefined) return;
     // A batch waits for its room as a whole, and counts for the set of its first counter.
-    const budget = this.#budgetOf(first instanceof SeqError ? undefined : first.counter);
+    const { set, calls: budget, slices } = this.#budgetsOf(first instanceof SeqError ? undefined : first.counter);
     const { holder } = call;
     const isLarge = batch.length > SMALL_BATCH_MAX;
     const report = (index: number, outcome: Outcome<Type>): void => {
-      if (isLarge) this.#slices.release(holder, 1);
+      if (isLarge) slices.release(holder, 1);
       onOutcome(index, outcome);
     };
     const perform = (index: number, timed: GatewayCall): Promise<void> | undefined => {
@@ -197,11 +211,11 @@ export class Backend {
     for (let from = 0; from < batch.length; from += SLICE_OPERATIONS) {
       const indexes = Array.from({ length: Math.min(SLICE_OPERATIONS, batch.length - from) }, (_, at) => from + at);
       if (isLarge)
-        refusal ??= await this.#slices.acquire(holder, indexes.length, this.#until(deadlineMs, call))?.catch(refusalOf);
+        refusal ??= await slices.acquire(holder, indexes.length, this.#until(deadlineMs, call))?.catch(refusalOf);
       // A steady caller's frames grow after a stall. Queueing them behind every other connection would prolong it.
       if (batch.length > SLICE_OPERATIONS) await this.#takeTurn(holder);
       if (refusal === undefined) {
-        const timed = this.#until(deadlineMs, call);
+        const timed = yielding(this.#until(deadlineMs, call), set, isLarge ? [budget, slices] : [budget]);
         pending.push(...indexes.flatMap((index) => perform(index, timed) ?? []));
       } else {
         if (hasRoom) budget.release(holder, indexes.length);
@@ -225,9 +239,9 @@ export class Backend {
 
   /** Reserves a number for each of 1 to 1,000 counters, or for none, under an id that nobody can guess. */
   reserveAll(targets: readonly [Target, ...Target[]], call: GatewayCall): Promise<Reservations> {
-    const budget = this.#budgetOf(targets[0]);
+    const { set, calls: budget } = this.#budgetsOf(targets[0]);
     return this.#withRoom(budget, targets.length, call, async ({ timeoutMs, strict }) => {
-      const writer = this.core.newWriter();
+      const writer = this.core.newWriter(yielding(call, set, [budget]).onWait);
       try {
         return await writer.reserveMany(targets, { timeoutMs, strict });
       } catch (error) {
@@ -252,13 +266,27 @@ export class Backend {
     return strict ? undefined : this.local?.tryServe(operation);
   }
 
-  #budgetOf(target: Target | undefined): Budget {
+  #budgetsOf(target: Target | undefined): SetBudgets {
     const set = target === undefined ? undefined : this.core.sets.find(target);
-    let budget = this.#calls.get(set);
+    let budgets = this.#budgets.get(set);
+    if (budgets === undefined) {
+      const { callsMax, batchedCallsMax, waitingCallsMax: waitingMax } = this.#limits;
+      const calls = new Budget('calls', { max: callsMax, waitingMax, asideMax: callsMax }, this.#host);
+      const slices = new Budget('batches', { max: batchedCallsMax, waitingMax, asideMax: callsMax }, this.#host);
+      budgets = { set, calls, slices };
+      this.#budgets.set(set, budgets);
+    }
+    return budgets;
+  }
+
+  #advancesOf(target: Target): Budget {
+    const address = this.core.sets.find(target)?.cache.pick(target);
+    let budget = this.#advances.get(address);
     if (budget === undefined) {
-      const { callsMax: max, waitingCallsMax: waitingMax } = this.#limits;
-      budget = new Budget('calls', { max, waitingMax }, this.#host);
-      this.#calls.set(set, budget);
+      for (const [other, { total }] of this.#advances) if (total === 0) this.#advances.delete(other);
+      const { advancesMax: max, callsMax } = this.#limits;
+      budget = new Budget('advances', { max, waitingMax: 2 * callsMax }, this.#host);
+      this.#advances.set(address, budget);
     }
     return budget;
   }
@@ -311,25 +339,44 @@ export class Backend {
   }
 
   #start(operation: Operation<Target>, call: GatewayCall): Promise<Result> {
-    if (operation.type === 'advance')
-      return this.#withRoom(this.#advances, 1, call, (timed) => this.#advance(operation, timed));
+    if (operation.type === 'advance') return this.#advanceWithRoom(operation, call);
     // A caller that has left must not keep the readers of its record waiting.
     return this.core.perform(operation, operation.type === 'settle' ? { ...call, signal: undefined } : call);
+  }
+
+  async #advanceWithRoom(operation: OperationOf<'advance', Target>, call: GatewayCall): Promise<Result> {
+    const budget = this.#advancesOf(operation.counter);
+    return this.#withRoom(budget, 1, call, (timed) => this.#advance(operation, timed, budget));
   }
 
   /**
    * Neither the caller's signal nor its short deadline reaches the owner. Each would reset a stream of the connection
    * that all callers share, which an owner takes for an attack.
    */
-  async #advance(operation: OperationOf<'advance', Target>, call: GatewayCall): Promise<Result> {
-    const { holder, timeoutMs, signal } = call;
+  async #advance(operation: OperationOf<'advance', Target>, call: GatewayCall, budget: Budget): Promise<Result> {
+    const { holder, timeoutMs, signal, strict, requestedBy } = call;
     const advanced = this.core
-      .perform(operation, { ...call, signal: undefined, timeoutMs: Math.max(timeoutMs, ATTEMPT_MAX_MS) })
+      .perform(operation, { strict, requestedBy, signal: undefined, timeoutMs: Math.max(timeoutMs, ATTEMPT_MAX_MS) })
       .catch(refusalOf)
-      .finally(() => this.#advances.release(holder, 1));
+      .finally(() => budget.release(holder, 1));
     const scope = new CallScope({ clock: this.#host.clock, timeoutMs, signal });
     const outcome = (await scope.wait(advanced).finally(() => scope.end())) ?? scope.stopError;
     if (outcome === undefined || outcome instanceof SeqError) throw outcome;
     return outcome;
   }
+}
+
+/** Returns a call whose operations each free their room in the budgets of `set` while their owner is unavailable. */
+function yielding(call: GatewayCall, set: SetConnection | undefined, budgets: readonly Budget[]): GatewayCall {
+  const { holder, timeoutMs, signal, strict, requestedBy } = call;
+  const onWait = (): (() => void) | undefined => {
+    call.onOutage?.();
+    // No other owner needs the room, and further operations wait more cheaply before they have started.
+    if (set?.isUnreachable === true) return undefined;
+    const restores = budgets.map((budget) => budget.setAside(holder, 1));
+    return () => {
+      for (const restore of restores) restore?.();
+    };
+  };
+  return { holder, timeoutMs, signal, strict, requestedBy, onWait };
 }

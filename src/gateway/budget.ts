@@ -26,6 +26,15 @@ export interface BudgetHost {
   readonly onShareFull?: ((budget: BudgetName, holder: Holder) => void) | undefined;
 }
 
+/** Callers have shares of each of these. */
+interface BudgetLimits {
+  readonly max: number;
+  /** The amount that callers may be waiting for. Default 0. */
+  readonly waitingMax?: number;
+  /** The amount that may be set aside. Default 0. */
+  readonly asideMax?: number;
+}
+
 /** How long a caller waits for room. */
 interface Patience {
   readonly timeoutMs: number;
@@ -44,25 +53,23 @@ export class Budget {
   readonly #host: BudgetHost;
   readonly #held: Shares;
   readonly #waiting: Shares;
+  /** What calls have set aside while their owners are unavailable. */
+  readonly #aside: Shares;
   /** The waiters of each connection or name, oldest first. The queue that was served last is at the end. */
   readonly #queues = new Map<string, Set<BudgetWaiter>>();
   #isWakeDue = false;
 
-  /** `waitingMax` limits the amount that callers may be waiting for. It has shares too. */
-  constructor(
-    name: BudgetName,
-    { max, waitingMax = 0 }: { readonly max: number; readonly waitingMax?: number },
-    host: BudgetHost,
-  ) {
+  constructor(name: BudgetName, { max, waitingMax = 0, asideMax = 0 }: BudgetLimits, host: BudgetHost) {
     this.#name = name;
     this.#host = host;
     this.#held = new Shares(max);
     this.#waiting = new Shares(waitingMax);
+    this.#aside = new Shares(asideMax);
   }
 
-  /** The amount that is held or waited for. */
+  /** The amount that is held, set aside or waited for. */
   get total(): number {
-    return this.#held.total + this.#waiting.total;
+    return this.#held.total + this.#aside.total + this.#waiting.total;
   }
 
   /** Holds room until release(). Throws RESOURCE_EXHAUSTED if the holder's share has none. */
@@ -104,6 +111,20 @@ export class Budget {
   release(holder: Holder, amount: number): void {
     this.#held.add(holder, -amount);
     this.#wakeSoon();
+  }
+
+  /**
+   * Frees the room of a call that waits for an unavailable owner, and returns a function to call BEFORE its release().
+   * Returns `undefined`, and frees nothing, if the holder has set aside its share already.
+   */
+  setAside(holder: Holder, amount: number): (() => void) | undefined {
+    if (!this.#aside.allows(holder, amount)) return undefined;
+    this.#aside.add(holder, amount);
+    this.release(holder, amount);
+    return () => {
+      this.#aside.add(holder, -amount);
+      this.#held.add(holder, amount);
+    };
   }
 
   #tryTake(holder: Holder, amount: number): boolean {

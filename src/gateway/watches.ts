@@ -1,5 +1,6 @@
 import type { Clock, Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
+import { FairQueue } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import type { Target } from '../client/routing/table.js';
@@ -15,6 +16,10 @@ export const LINGER_MS = 5_000;
 /** Listeners learn of an outage after this time without the counter's owner. A takeover is much shorter. */
 export const OUTAGE_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
+/** How many counters report their outage in one turn of the event loop. All counters of an owner are due together. */
+const OUTAGES_PER_TURN = 1_024;
+
+const OUTAGE_ERROR = new SeqError('UNAVAILABLE', `the owner has not answered for ${OUTAGE_MS} ms`);
 
 export interface WatchLimits {
   /** Counters that are watched at their owners. */
@@ -61,10 +66,12 @@ export class Watches {
   readonly #watched = new Map<Target, SharedWatch>();
   /** The watches without a listener, oldest first, with the time at which they end. They count for nobody. */
   readonly #lingering = new Map<SharedWatch, number>();
+  readonly #outageReports: FairQueue;
   #cancelSweep: (() => void) | undefined;
 
   constructor(subscriptions: Pick<Subscriptions, 'subscribe'>, limits: WatchLimits, host: BudgetHost) {
     this.#source = { clock: host.clock, subscriptions };
+    this.#outageReports = new FairQueue(host.clock, { tasksPerTurn: OUTAGES_PER_TURN });
     this.#watchesMax = limits.watchesMax;
     this.#watches = new Budget('watches', { max: limits.watchesMax }, host);
     this.#subscriptions = new Budget('subscriptions', { max: limits.subscriptionsMax }, host);
@@ -148,13 +155,14 @@ export class Watches {
   }
 
   #noteOutage(watched: SharedWatch): void {
-    watched.outage ??= {
-      cancel: this.#source.clock.after(OUTAGE_MS, () => {
-        const error = new SeqError('UNAVAILABLE', `the owner has not answered for ${OUTAGE_MS} ms`);
-        watched.outage = { cancel: () => undefined, error };
-        for (const { onOutage } of watched.listeners) onOutage?.(error);
-      }),
+    if (watched.outage !== undefined) return;
+    const report = (): void => {
+      if (watched.outage !== outage) return;
+      watched.outage = { cancel: () => undefined, error: OUTAGE_ERROR };
+      for (const { onOutage } of watched.listeners) onOutage?.(OUTAGE_ERROR);
     };
+    const outage = { cancel: this.#source.clock.after(OUTAGE_MS, () => this.#outageReports.run(report)) };
+    watched.outage = outage;
   }
 
   #endOutage(watched: SharedWatch): void {

@@ -16,6 +16,27 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: '',
     test: ['client/client.test.ts', 'retries what failed, and shows a lost reply as a gap'],
   }),
+  mutant('every-waiting-call-retries', {
+    rule: 'calls for an unavailable owner wait behind one probe',
+    file: 'client/retry.ts',
+    from: 'group.probe !== scope',
+    to: 'false',
+    test: ['client/waiting-calls.test.ts', 'retries only one of many calls'],
+  }),
+  mutant('probe-is-never-replaced', {
+    rule: 'another call becomes the probe when the first one ends',
+    file: 'client/waiting-calls.ts',
+    from: 'group.suspended.get(group.probe)?.();',
+    to: '',
+    test: ['client/waiting-calls.test.ts', 'appoints another probe'],
+  }),
+  mutant('every-waiting-subscription-retries', {
+    rule: 'subscriptions of an unavailable owner wait behind a few probes',
+    file: 'client/transport/watch.ts',
+    from: 'firstOf(backlog.subscribers, PROBES_MAX)',
+    to: '[...backlog.subscribers]',
+    test: ['client/transport/watch.test.ts', 'retries only a few subscriptions'],
+  }),
   mutant('client-scope-kept-after-an-error', {
     rule: 'a call that failed does not count as one in flight',
     file: 'client/calls.ts',
@@ -214,8 +235,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('unreadable-error-loses-a-call', {
     rule: 'whoever waits is told, also when the answer is an error that cannot be read',
     file: 'client/transport/frame.ts',
-    from: 'const refusal = detail === undefined',
-    to: 'this.#waiters[index] = undefined; const refusal = detail === undefined',
+    from: 'const refusals = refusalsOf(',
+    to: 'if (reply.errors.length > 0) this.#waiters.fill(undefined); const refusals = refusalsOf(',
     test: [
       'client/transport/stream.test.ts',
       'gives a stream up with an error in it that cannot be read, and tells whoever waits',

@@ -1,17 +1,16 @@
 import { Canceller } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import type { Random } from '../../base/random.js';
 import type { ChannelCallOptions } from '../../rpc/client/channel.js';
 import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
 import { closedError } from '../errors.js';
 
-const WAITS = {
-  /** The timeout for fetching the table from one node. */
-  timeoutMs: 1_000,
-  /** The delay before another node is queried in parallel, so that the timeouts of dead seeds do not add up. */
-  hedgeMs: 100,
-};
+/** The timeout for fetching the table from one node. It grows only if no node responds. */
+const FETCH_TIMEOUT = { firstMs: 1_000, maxMs: 4_000, shortAttempts: 2 };
+/** The delay before another node is queried in parallel, so that the timeouts of dead seeds do not add up. */
+const HEDGE_MS = 100;
 /**
  * In a busy process the replies lie unread, and hedging or retrying would multiply the connections that keep it busy.
  */
@@ -39,6 +38,7 @@ export interface RouteRefreshOptions {
 export class RouteRefresh {
   readonly #options: RouteRefreshOptions;
   readonly #canceller = new Canceller();
+  readonly #timeout = new GrowingTimeout(FETCH_TIMEOUT);
   #running: Promise<SeqError | undefined> | undefined;
   #startedAtMs = Number.NEGATIVE_INFINITY;
   /** The number of fetches started. */
@@ -83,7 +83,11 @@ export class RouteRefresh {
     this.count += 1;
     const isBusyStart = this.#options.known().length === 0 && (await this.#isProcessBusy());
     if (this.#canceller.aborted) return closedError();
-    const error = await this.#fetch(isBusyStart ? BUSY_START_WAITS : WAITS);
+    const error = await this.#fetch(
+      isBusyStart ? BUSY_START_WAITS : { timeoutMs: this.#timeout.ms, hedgeMs: HEDGE_MS },
+    );
+    if (error === undefined) this.#timeout.onSuccess(clock.nowMs() - this.#startedAtMs);
+    else if (error.code === 'TIMEOUT') this.#timeout.onExpired();
     if (error !== undefined) this.#options.onFailure();
     return error;
   }
@@ -96,7 +100,7 @@ export class RouteRefresh {
     return timeoutFactorAt(clock.nowMs(), dueMs) > 1;
   }
 
-  #fetch({ hedgeMs, timeoutMs }: typeof WAITS): Promise<SeqError | undefined> {
+  #fetch({ hedgeMs, timeoutMs }: typeof BUSY_START_WAITS): Promise<SeqError | undefined> {
     const { clock, fetchFrom } = this.#options;
     const queue = this.#candidates();
     const canceller = this.#canceller;

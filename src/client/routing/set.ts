@@ -9,12 +9,13 @@ import { foundingOf, keySetOf, NO_SETS, type SetEntry, type SetMap, setOf } from
 import type { Version } from '../../model/version.js';
 import type { Channel } from '../../rpc/client/channel.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import { busyError, closedError } from '../errors.js';
+import { closedError } from '../errors.js';
 import { type ClientStats, InFlightCounter } from '../metrics.js';
-import { type ClientConfig, SET_CALLS_IN_FLIGHT_MAX } from '../options.js';
+import { type ClientConfig, SET_CALLS_IN_FLIGHT_MAX, SET_CALLS_WAITING_MAX } from '../options.js';
 import type { OrderChecker } from '../order-checker.js';
 import { type CallScope, ensureTable, retry, type CallDependencies } from '../retry.js';
 import { Attempts } from '../transport/attempt.js';
+import { WaitingCalls } from '../waiting-calls.js';
 import { AddressAdvice } from './address-advice.js';
 import { RouteRefresh, type RouteRefreshOptions } from './route-refresh.js';
 import { NodeHealth, RoutingCache, type Target } from './table.js';
@@ -207,6 +208,7 @@ export class SetConnections {
         this.home.seeds = [...this.#config.endpoints, ...seeds];
       this.#others.get(name)?.follow(entry);
     }
+    for (const { deps } of this.all) deps.waiting.onRoutesChanged();
   }
 }
 
@@ -220,6 +222,8 @@ export class SetConnection {
   readonly deps: CallDependencies;
   readonly health: NodeHealth;
   readonly calls: InFlightCounter;
+  /** The calls that have left `calls` to wait for an unavailable owner. */
+  readonly waitingCalls: InFlightCounter;
   readonly #events: SetEvents;
   readonly #pool: ChannelPool;
   readonly #route: RouteRefresh;
@@ -242,10 +246,16 @@ export class SetConnection {
   }) {
     const { clock, random, retry, wire, isShared } = options.config;
     this.calls = new InFlightCounter(isShared ? Number.POSITIVE_INFINITY : SET_CALLS_IN_FLIGHT_MAX);
+    this.waitingCalls = new InFlightCounter(isShared ? Number.POSITIVE_INFINITY : SET_CALLS_WAITING_MAX);
     this.#seeds = options.seeds;
     this.#events = options.events;
     this.cache = new RoutingCache(options.cluster);
-    this.health = new NodeHealth((address, error) => options.events.onEndpoint(address, error));
+    const isFailing = (address: string): boolean => this.health.isFailing(address);
+    const waiting = new WaitingCalls({ clock, isFailing, refresh: () => this.#route.refresh() });
+    this.health = new NodeHealth((address, error) => {
+      if (error === undefined) waiting.onRecovered(address);
+      options.events.onEndpoint(address, error);
+    });
     // Every pending call has a timer, which keeps the process alive. Idle connections must not.
     this.#pool = new ChannelPool({
       clock,
@@ -278,7 +288,7 @@ export class SetConnection {
       random,
       seeds: () => this.#seeds,
       known: () => this.cache.addresses(),
-      isFailing: (address) => this.health.isFailing(address),
+      isFailing,
       onFailure: options.onUnreachable,
     };
     this.#route = new RouteRefresh({
@@ -289,7 +299,7 @@ export class SetConnection {
       ...refreshOptions,
       fetchFrom: (address, callOptions) => this.attempts.getRoute(address, { ...callOptions, strict: true }),
     });
-    this.deps = { cache: this.cache, route: this.#route, retry, random, stats: options.observers.stats };
+    this.deps = { cache: this.cache, route: this.#route, retry, random, waiting, stats: options.observers.stats };
   }
 
   /** Replaces the seeds after the set map has changed. */
@@ -322,7 +332,11 @@ export class SetConnection {
 
   get underWay(): UnderWay {
     const routeFetches = Number(this.#route.isRunning) + Number(this.#strictRoute.isRunning);
-    const setUids = { setCalls: this.calls.count, routeFetches };
+    const setUids = {
+      setCalls: this.calls.count + this.waitingCalls.count,
+      waitingGroups: this.deps.waiting.groupCount,
+      routeFetches,
+    };
     return sumUnderWay([setUids, this.attempts.underWay, this.#pool.underWay]);
   }
 
@@ -331,16 +345,9 @@ export class SetConnection {
     return this.#pool.to(address);
   }
 
-  /** Runs a call within the set's in-flight limit. Throws RESOURCE_EXHAUSTED if the limit is reached. */
-  async withinLimit<Value>(run: () => Promise<Value>): Promise<Value> {
-    if (!this.calls.tryAcquire()) {
-      throw busyError(`${SET_CALLS_IN_FLIGHT_MAX} calls of this client to one set are in flight already`);
-    }
-    try {
-      return await run();
-    } finally {
-      this.calls.release();
-    }
+  /** Whether no AllocSvr of the set is known to respond. */
+  get isUnreachable(): boolean {
+    return this.cache.table?.allocs.every(({ address }) => this.health.isFailing(address)) ?? true;
   }
 
   close(): void {
@@ -355,6 +362,7 @@ export class SetConnection {
   #onTable(table: RoutingTable, previous: Version): void {
     if (this.#isClosed) return;
     this.#keepOnly(new Set([...this.#seeds, ...this.cache.addresses()]));
+    this.deps.waiting.onRoutesChanged();
     this.#events.onTable(table, previous);
   }
 

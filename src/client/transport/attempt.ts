@@ -102,6 +102,12 @@ export class Attempts {
     return this.#streamToAlloc(alloc, laneOf(typeof request.target === 'string', request.terms.strict));
   }
 
+  /** Whether a counter of the batch would be sent on a stream whose last frame has timed out. */
+  hasSilentOwner({ targets, indexesByAlloc }: ClientBatch, { strict }: CallTerms): boolean {
+    const lane = laneOf(typeof targets[0] === 'string', strict);
+    return indexesByAlloc.some((_indexes, alloc) => this.#streamToAlloc(alloc, lane)?.isSilent);
+  }
+
   /** Sends each counter of a new batch to its owner. All must have one. */
   sendToOwners(batch: ClientBatch, terms: CallTerms): void {
     batch.indexesByAlloc.forEach((indexes, alloc) => {
@@ -316,9 +322,11 @@ export class Attempts {
   /** Redirects queued operations whose section has a different owner in the new table. */
   #redirectQueued(): void {
     for (const [address, lanes] of this.#streams) {
-      for (const stream of lanes)
+      for (const stream of lanes) {
+        stream?.onTable();
         if (stream?.isWaiting)
           stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
+      }
     }
   }
 

@@ -383,7 +383,8 @@ export class SentFrame {
 
   #settleEach(reply: OpsReply, validator: AnswerValidator): void {
     const { opCount, places } = reply;
-    const errors = errorsOf(reply);
+    // Decode the errors BEFORE removing a waiter. If decoding throws, the stream must still be able to fail it.
+    const refusals = refusalsOf(reply, validator);
     const inexact = reply.inexact.length === 0 ? undefined : new Set(reply.inexact);
     for (let at = 0; at < opCount; at++) {
       const index = places === undefined ? at : places.low(at);
@@ -391,10 +392,7 @@ export class SentFrame {
       if (index >= this.opCount || waiter === undefined)
         throw protocolError(`an unexpected answer at index ${index} of a frame of ${this.opCount} operations`);
       const waiterIndex = this.#requests.waiterIndexes[index] ?? 0;
-      const detail = errors?.get(index);
-      // Decode the error BEFORE removing the waiter. If decoding throws, the stream must still be able to fail the
-      // waiter.
-      const refusal = detail === undefined ? undefined : validator.refusal(detail);
+      const refusal = refusals?.get(index);
       const answer = this.#read(reply, at, index);
       this.#waiters[index] = undefined;
       this.#pendingCount -= 1;
@@ -479,7 +477,10 @@ function readDetail(answer: AnswerFields, { details }: OpsReply, at: number, { i
   answer.isExact = false;
 }
 
-function errorsOf({ errors }: OpsReply): Map<number, OpsReply['errors'][number]['error']> | undefined {
+/** Returns the errors by operation. Equal refusals share one, because an error costs far more than an operation. */
+function refusalsOf({ errors }: OpsReply, validator: AnswerValidator): Map<number, SeqError | undefined> | undefined {
   if (errors.length === 0) return undefined;
-  return new Map(errors.map(({ place, error }) => [place, error]));
+  const details = [...new Set(errors.map(({ error }) => error))];
+  const refusals = new Map(details.map((detail) => [detail, validator.refusal(detail)]));
+  return new Map(errors.map(({ place, error }) => [place, refusals.get(error)]));
 }

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import { GrowingTimeout } from '../../base/growing-timeout.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
@@ -43,6 +44,8 @@ const SERVER_TIMEOUT_MS = 900;
 export const SLOW_SERVER_GRACE_MS = 1_500;
 /** Replaces ATTEMPT_MAX_MS until the first reply while this process is stalling. */
 const BUSY_CONNECT_MAX_MS = 3_000;
+/** A frame's timeout. It grows only after the time of a takeover, which a hung owner needs instead. */
+const FRAME_TIMEOUT = { firstMs: ATTEMPT_MAX_MS, maxMs: 4_000, shortAttempts: 4 };
 const FRAME_ID_MAX = 2 ** 32 - 1;
 
 /** Shared by all streams, which is safe because a frame is filled and encoded synchronously. */
@@ -102,6 +105,8 @@ export class OperationStream {
   readonly #freeFrames: SentFrame[] = [];
   /** Processes one reply per turn, so that its callers send their next frame first and keep the server busy. */
   readonly #replies: FairQueue;
+  readonly #timeout = new GrowingTimeout(FRAME_TIMEOUT);
+  #isSilent = false;
   #stream: OpenStream | undefined;
   #lastId = 0;
   #lastReplyAtMs = Number.NEGATIVE_INFINITY;
@@ -123,6 +128,11 @@ export class OperationStream {
 
   get hasKeys(): boolean {
     return this.#options.hasKeys === true;
+  }
+
+  /** Whether a frame has timed out, and there has been no reply since. */
+  get isSilent(): boolean {
+    return this.#isSilent;
   }
 
   /** Whether any operations are queued. */
@@ -161,6 +171,13 @@ export class OperationStream {
       }
       return errors;
     });
+  }
+
+  /** Withdraws the additional time of a silent server, because a newer routing table may name its successor. */
+  onTable(): void {
+    if (!this.#isSilent) return;
+    this.#timeout.reset();
+    if (this.#frames.size > 0) this.#armTimer(this.#options.clock.nowMs());
   }
 
   /** Closes the stream once its remaining operations are answered. No further operations may be sent. */
@@ -309,6 +326,8 @@ export class OperationStream {
     if (frame === undefined) return this.#fail(protocolError(`a reply to frame ${reply.id}, which was not sent`));
     const { handler, clock } = this.#options;
     this.#lastReplyAtMs = clock.nowMs();
+    this.#isSilent = false;
+    this.#timeout.onSuccess(this.#lastReplyAtMs - frame.sentAtMs);
     const refusal = handler.onReply(reply, this.#lastReplyAtMs);
     if (refusal !== undefined) return this.#fail(refusal);
     if (reply.routing !== undefined && this.#stream !== undefined) this.#stream.isChecked = true;
@@ -370,7 +389,8 @@ export class OperationStream {
   #expire(nowMs: number, dueMs: number): void {
     // A late timer shows that this process is too busy to finish connecting. Starting over would add to its load.
     const isConnecting = this.#lastReplyAtMs === Number.NEGATIVE_INFINITY;
-    let limitMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : ATTEMPT_MAX_MS;
+    const busyMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : 0;
+    let limitMs = Math.max(this.#timeout.ms, busyMs);
     this.#queue.advance(nowMs);
     const limitOf = ({ sentAtMs }: SentFrame): number =>
       limitMs + (sentAtMs < this.#lastReplyAtMs ? SLOW_SERVER_GRACE_MS : 0);
@@ -379,7 +399,9 @@ export class OperationStream {
       limitMs = nowMs - stalled.sentAtMs + BUSY_RECHECK_MS;
     else if (stalled !== undefined) {
       if (stalled.sentAtMs > this.#lastReplyAtMs)
-        this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
+        this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + this.#timeout.ms);
+      this.#isSilent = true;
+      this.#timeout.onExpired();
       return this.#fail(new SeqError('TIMEOUT', `no answer within ${limitOf(stalled)} ms`, { definite: false }));
     }
     for (const frame of this.#frames.values()) {

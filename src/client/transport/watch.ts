@@ -23,7 +23,6 @@ import {
 } from '../../rpc/limits.js';
 import { errorFromDetail } from '../../rpc/status.js';
 import { asRemote, busyError, closedError, protocolError } from '../errors.js';
-import { pushTo } from '../next-many.js';
 import type { ClientConfig } from '../options.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../retry.js';
 import type { SetConnection, SetConnections } from '../routing/set.js';
@@ -34,6 +33,10 @@ import { stabilityOp } from './operations.js';
 const WARN_EVERY_MS = 60_000;
 /** The backoff before subscriptions without an owner are routed again. A new routing table ends it early. */
 const REROUTE_BACKOFF = { baseMs: 20, maxMs: 500 };
+/** How many of the subscriptions that wait for one owner are retried until it answers. */
+export const PROBES_MAX = 16;
+/** How many subscriptions are moved in one turn of the event loop. */
+const MOVED_PER_TURN = WATCHES_PER_MESSAGE_MAX;
 /** The pause between polls of an owner that refuses Watch. One poll covers at most one frame of counters. */
 export const POLL_EVERY_MS = 100;
 /** Watch is tried again after this many polls, in case the owner has been upgraded. */
@@ -55,6 +58,17 @@ export interface Subscriber {
   readonly onRetry?: (error: SeqError) => void;
 }
 
+/** Where a subscription belongs. A field is `undefined` while the counter's set or owner is unknown. */
+interface Destination {
+  readonly connection: SetConnection | undefined;
+  readonly address: string | undefined;
+}
+
+/** The subscriptions that have failed at one destination, least recently tried first. Never empty. */
+interface Backlog extends Destination {
+  readonly subscribers: Set<Subscriber>;
+}
+
 /** Keeps every subscription of a client with the current owner of its counter, through any number of failures. */
 export class Subscriptions {
   readonly #sets: SetConnections;
@@ -67,7 +81,13 @@ export class Subscriptions {
   /** A subscriber is in exactly one of these three. */
   readonly #new = new Set<Subscriber>();
   readonly #routed = new Map<Subscriber, OwnerFeed>();
-  readonly #unrouted = new Set<Subscriber>();
+  readonly #unrouted = new Map<Subscriber, Backlog>();
+  readonly #backlogs = new Set<Backlog>();
+  /** The subscribers whose destination must be checked again. */
+  readonly #due = new Set<Subscriber>();
+  #isMoving = false;
+  /** The version of the set map when the last search for unknown counters began, if that search got no answer. */
+  #unansweredSearch: number | undefined;
   readonly #feeds = new Map<SetConnection, Map<string, OwnerFeed>>();
   /** The scope of the running #reroute() round. */
   #round: CallScope | undefined;
@@ -95,17 +115,23 @@ export class Subscriptions {
     if (this.#count >= this.#countMax) throw busyError(`this client watches ${this.#countMax} counters already`);
     if (this.#new.size === 0) inMicrotask(() => this.#route([...this.#new]));
     this.#new.add(subscriber);
-    return () => void this.#remove(subscriber);
+    return () => {
+      this.#due.delete(subscriber);
+      this.#remove(subscriber);
+    };
   }
 
   /** Moves subscriptions to their new owners, after the reply that brought the table has been processed. */
   onTable(): void {
-    if (this.#count > 0) inMicrotask(() => this.#route([...this.#routed.keys(), ...this.#unrouted]));
+    if (this.#count === 0) return;
+    this.#moveSoon([...this.#unrouted.keys(), ...this.#routed.keys()]);
+    inMicrotask(() => this.#retryBacklogs());
   }
 
   /** Drops all subscriptions without calling them. */
   close(): void {
-    for (const subscribers of [this.#new, this.#routed, this.#unrouted]) subscribers.clear();
+    for (const subscribers of [this.#new, this.#routed, this.#unrouted, this.#due]) subscribers.clear();
+    this.#backlogs.clear();
     this.#round?.stop(closedError());
     for (const feeds of this.#feeds.values()) for (const feed of feeds.values()) feed.close(closedError());
   }
@@ -113,15 +139,42 @@ export class Subscriptions {
   /** Returns false if the subscription had already ended. */
   #remove(subscriber: Subscriber): boolean {
     this.#routed.get(subscriber)?.remove(subscriber);
+    const backlog = this.#unrouted.get(subscriber);
+    backlog?.subscribers.delete(subscriber);
+    if (backlog?.subscribers.size === 0) this.#backlogs.delete(backlog);
     return this.#routed.delete(subscriber) || this.#new.delete(subscriber) || this.#unrouted.delete(subscriber);
   }
 
-  #route(subscribers: readonly Subscriber[]): void {
+  /** Routes subscriptions in slices, so that calls are served in between. */
+  #moveSoon(subscribers: Iterable<Subscriber>): void {
+    for (const subscriber of subscribers) this.#due.add(subscriber);
+    if (this.#isMoving) return;
+    this.#isMoving = true;
+    inMicrotask(() => this.#moveSlice());
+  }
+
+  #moveSlice(): void {
+    const slice = firstOf(this.#due, MOVED_PER_TURN);
+    for (const subscriber of slice) {
+      this.#due.delete(subscriber);
+      const failure = this.#routed.get(subscriber)?.failure;
+      if (failure !== undefined) this.#onFailure(subscriber, failure);
+    }
+    this.#route(slice);
+    this.#isMoving = this.#due.size > 0;
+    if (this.#isMoving) this.#clock.defer(() => this.#moveSlice());
+  }
+
+  /** Only probes are sent to an owner at which they have failed, and which has not answered since. */
+  #route(subscribers: readonly Subscriber[], { areProbes = false } = {}): void {
     for (const subscriber of subscribers) {
       try {
         const connection = this.#sets.find(subscriber.target);
         const address = connection?.cache.pick(subscriber.target);
-        if (connection === undefined || address === undefined) this.#retry(subscriber, NO_OWNER);
+        const backlog = areProbes ? undefined : this.#unrouted.get(subscriber);
+        if (backlog && isSameDestination(backlog, { connection, address }) && !this.#isAnswering(backlog)) continue;
+        if (connection === undefined || address === undefined)
+          this.#retry(subscriber, NO_OWNER, { connection, address });
         else if (this.#routed.get(subscriber)?.address !== address && this.#remove(subscriber)) {
           const feed = this.#feedOf(connection, address);
           this.#routed.set(subscriber, feed);
@@ -131,6 +184,15 @@ export class Subscriptions {
         this.#onFailure(subscriber, error);
       }
     }
+  }
+
+  #isAnswering({ connection, address = '' }: Destination): boolean {
+    return connection !== undefined && this.#feeds.get(connection)?.get(address)?.isAnswering === true;
+  }
+
+  #backlogAt(destination: Destination): Backlog | undefined {
+    for (const backlog of this.#backlogs) if (isSameDestination(backlog, destination)) return backlog;
+    return undefined;
   }
 
   #feedOf(connection: SetConnection, address: string): OwnerFeed {
@@ -143,7 +205,11 @@ export class Subscriptions {
         address,
         clock: this.#clock,
         onFailure: (subscriber, error) => this.#onFailure(subscriber, error),
-        onClosed: () => feeds.delete(address),
+        onFirstAnswer: () => this.#moveSoon(this.#backlogAt({ connection, address })?.subscribers ?? []),
+        onClosed: (subscribers) => {
+          feeds.delete(address);
+          if (this.#count > 0) this.#moveSoon(subscribers);
+        },
       });
     feeds.set(address, feed);
     return feed;
@@ -156,9 +222,14 @@ export class Subscriptions {
     else if (this.#remove(subscriber)) subscriber.onError(error);
   }
 
-  #retry(subscriber: Subscriber, error: SeqError): void {
+  /** `destination` defaults to the one that the subscriber has. */
+  #retry(subscriber: Subscriber, error: SeqError, destination?: Destination): void {
+    const { connection, address } = destination ?? this.#routed.get(subscriber) ?? this.#unrouted.get(subscriber) ?? {};
     if (!this.#remove(subscriber)) return;
-    this.#unrouted.add(subscriber);
+    const backlog = this.#backlogAt({ connection, address }) ?? { connection, address, subscribers: new Set() };
+    backlog.subscribers.add(subscriber);
+    this.#backlogs.add(backlog);
+    this.#unrouted.set(subscriber, backlog);
     if (this.#round === undefined) void this.#reroute();
     if (error.code === 'RESOURCE_EXHAUSTED') this.#warnOfRefusal(subscriber, error);
     subscriber.onRetry?.(error);
@@ -181,35 +252,53 @@ export class Subscriptions {
     this.#round = scope;
     await scope.sleep(waitMs);
     await Promise.all(
-      [...this.#unroutedBySet()].map(([connection, subscribers]) =>
+      [...this.#backlogs].map(({ connection, subscribers }) =>
         connection === undefined ? this.#findSets(subscribers, scope) : this.#refresh(connection, subscribers, scope),
       ),
     );
     scope.end();
     this.#round = undefined;
     this.#roundEndedAtMs = clock.nowMs();
-    this.#route([...this.#unrouted]);
+    this.#retryBacklogs();
+    if (this.#round === undefined && this.#backlogs.size > 0) void this.#reroute();
   }
 
-  #unroutedBySet(): Map<SetConnection | undefined, Subscriber[]> {
-    const groups = new Map<SetConnection | undefined, Subscriber[]>();
-    for (const subscriber of this.#unrouted) pushTo(groups, this.#sets.find(subscriber.target), subscriber);
-    return groups;
+  /** The work for an owner that does not answer is the same for any number of subscriptions. */
+  #retryBacklogs(): void {
+    for (const backlog of Array.from(this.#backlogs)) {
+      this.#route(firstOf(backlog.subscribers, PROBES_MAX), { areProbes: true });
+      if (this.#isAnswering(backlog)) this.#moveSoon(backlog.subscribers);
+    }
   }
 
   /** Looks for the sets of counters that no known set has, and ends the subscriptions that have none. */
-  async #findSets(subscribers: readonly Subscriber[], scope: CallScope): Promise<void> {
+  async #findSets(waiting: ReadonlySet<Subscriber>, scope: CallScope): Promise<void> {
+    const { version } = this.#sets.map;
+    const isProbing = this.#unansweredSearch === version || this.#sets.home.cache.table === undefined;
+    const subscribers = firstOf(waiting, isProbing ? PROBES_MAX : waiting.size);
+    this.#unansweredSearch = undefined;
     // The searches share their fetches, so many unknown uids delay the round no more than one.
     const search = (subscriber: Subscriber) =>
-      this.#sets.connectionFor(subscriber.target, scope).catch((error: unknown) => this.#onFailure(subscriber, error));
+      this.#sets.connectionFor(subscriber.target, scope).catch((error: unknown) => {
+        if (SeqError.is(error) && error.retryable) this.#unansweredSearch = version;
+        for (const failed of isDenial(error) ? waiting : [subscriber]) this.#onFailure(failed, error);
+      });
     await Promise.all(subscribers.map(search));
+    this.#moveSoon(subscribers);
   }
 
-  async #refresh({ deps }: SetConnection, subscribers: readonly Subscriber[], scope: CallScope): Promise<void> {
+  async #refresh({ deps }: SetConnection, subscribers: ReadonlySet<Subscriber>, scope: CallScope): Promise<void> {
     const error = await scope.wait(deps.route.refresh());
-    if (error?.code === 'UNAUTHENTICATED' || error?.code === 'PERMISSION_DENIED')
-      for (const subscriber of subscribers) this.#onFailure(subscriber, error);
+    if (isDenial(error)) for (const subscriber of subscribers) this.#onFailure(subscriber, error);
   }
+}
+
+function isSameDestination(one: Destination, other: Destination): boolean {
+  return one.connection === other.connection && one.address === other.address;
+}
+
+function isDenial(error: unknown): boolean {
+  return SeqError.is(error, 'UNAUTHENTICATED') || SeqError.is(error, 'PERMISSION_DENIED');
 }
 
 interface OwnerFeedOptions {
@@ -218,15 +307,22 @@ interface OwnerFeedOptions {
   readonly clock: Clock;
   /** Must remove the subscriber from the feed. */
   readonly onFailure: (subscriber: Subscriber, error: unknown) => void;
-  readonly onClosed: () => void;
+  readonly onFirstAnswer: () => void;
+  /** Receives the remaining subscribers, which have failed with the feed's `failure`. */
+  readonly onClosed: (subscribers: Iterable<Subscriber>) => void;
 }
 
 /**
  * The subscriptions at one AllocSvr. They share a Watch stream, or are polled if the server refuses it, as release
  * 0.1.0 does. An empty feed has no timer, and its stream stays until the next heartbeat, for long polls to reuse.
  */
-class OwnerFeed {
+class OwnerFeed implements Destination {
+  readonly connection: SetConnection;
   readonly address: string;
+  /** Whether the owner's last response had more than refusals. An owner without a lease refuses every counter. */
+  isAnswering = false;
+  /** Why the feed was closed, or `undefined` while it is open. */
+  failure: SeqError | undefined;
   readonly #options: OwnerFeedOptions;
   readonly #channel: Channel;
   readonly #ids = new Map<Subscriber, number>();
@@ -243,9 +339,10 @@ class OwnerFeed {
   #isFull = false;
   /** Whether the node has sent its routing table, which names its cluster. */
   #isChecked = false;
-  #isClosed = false;
+  #hasAnswered = false;
 
   constructor(options: OwnerFeedOptions) {
+    this.connection = options.connection;
     this.address = options.address;
     this.#options = options;
     this.#channel = options.connection.channelTo(options.address);
@@ -299,12 +396,11 @@ class OwnerFeed {
 
   /** Fails the remaining subscriptions, by default so that they are routed again. */
   close(error = new SeqError('UNAVAILABLE', 'the feed was closed')): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+    if (this.failure !== undefined) return;
+    this.failure = error;
     this.#cancelStream();
     this.#poll?.stop(error);
-    this.#options.onClosed();
-    for (const subscriber of this.#ids.keys()) this.#options.onFailure(subscriber, error);
+    this.#options.onClosed(this.#ids.keys());
   }
 
   /** Must be called BEFORE a change is queued. */
@@ -345,6 +441,7 @@ class OwnerFeed {
     this.#isChecked ||= response.routing !== undefined;
     if (this.#ids.size > 0) this.#expectResponse();
     else if (response.events.length === 0) this.close();
+    this.#setAnswering(response.events.length === 0 || response.events.some(({ error }) => error === undefined));
     for (const event of response.events) {
       const subscriber = this.#subscribers.get(event.watchId);
       if (subscriber === undefined) continue;
@@ -354,6 +451,12 @@ class OwnerFeed {
         this.#options.onFailure(subscriber, error);
       }
     }
+  }
+
+  #setAnswering(isAnswering: boolean): void {
+    this.isAnswering = isAnswering;
+    if (isAnswering && !this.#hasAnswered) this.#options.onFirstAnswer();
+    this.#hasAnswered ||= isAnswering;
   }
 
   /** Polls if the server refuses the stream. If it refuses the caller as such, the polls report that. */
@@ -373,7 +476,7 @@ class OwnerFeed {
   }
 
   async #pollAll(): Promise<void> {
-    for (let count = 0; count < POLLS_MAX && this.#ids.size > 0 && !this.#isClosed; count++) {
+    for (let count = 0; count < POLLS_MAX && this.#ids.size > 0 && this.failure === undefined; count++) {
       const scope = new CallScope({
         clock: this.#options.clock,
         timeoutMs: ATTEMPT_MAX_MS + POLL_EVERY_MS,
@@ -395,9 +498,11 @@ class OwnerFeed {
     const op = stabilityOp(() => cache.table ?? {});
     try {
       const stability = await attempts.run(this.address, { target: subscriber.target }, op, scope);
+      this.#setAnswering(true);
       if (this.#ids.has(subscriber)) subscriber.onStability(stability);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
+      this.#setAnswering(!error.retryable && error.code !== 'ABORTED');
       if (this.#ids.has(subscriber)) this.#options.onFailure(subscriber, error);
     }
   }
@@ -420,11 +525,13 @@ function stabilityOf({ stable, latest, latestStableInMs, token, epoch, error }: 
 
 /** Removes and returns the oldest entries of a map. */
 function takeFirst<Key, Value>(map: Map<Key, Value>, countMax: number): [Key, Value][] {
-  const taken: [Key, Value][] = [];
-  for (const entry of map) {
-    if (taken.length === countMax) break;
-    taken.push(entry);
-    map.delete(entry[0]);
-  }
+  const taken = firstOf(map, countMax);
+  for (const [key] of taken) map.delete(key);
+  return taken;
+}
+
+function firstOf<Item>(items: Iterable<Item>, countMax: number): Item[] {
+  const taken: Item[] = [];
+  for (const item of items) if (taken.push(item) === countMax) break;
   return taken;
 }

@@ -19,6 +19,8 @@ const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 /** What a request holds of a budget. */
 interface BudgetClaim {
   readonly budget: Budget;
+  /** Set while the claim is set aside. See Budget.setAside(). */
+  restore?: (() => void) | undefined;
   readonly holder: Holder;
   readonly amount: number;
 }
@@ -41,8 +43,12 @@ export class Connections {
     const { inFlightMax, bodyBytesMax, bodyBytesInFlightMax, longPollsMax } = limits;
     this.#limits = limits;
     this.#listener = listener;
-    this.#started = new Budget('http_requests', { max: inFlightMax }, host);
-    const bodyLimits = { max: bodyBytesInFlightMax, waitingMax: 2 * inFlightMax * bodyBytesMax };
+    this.#started = new Budget('http_requests', { max: inFlightMax, asideMax: limits.connectionsMax }, host);
+    const bodyLimits = {
+      max: bodyBytesInFlightMax,
+      waitingMax: 2 * inFlightMax * bodyBytesMax,
+      asideMax: bodyBytesInFlightMax,
+    };
     this.#bodies = new Budget('http_body_bytes', bodyLimits, host);
     this.#longPolls = new Budget('http_long_polls', { max: longPollsMax }, host);
   }
@@ -121,6 +127,11 @@ export class Connections {
     this.#leaveInFlight(httpRequest, earlier);
   }
 
+  /** Frees the room of a request that waits for an unavailable owner. Idempotent. */
+  setAside({ claims }: HttpRequest): void {
+    for (const claim of claims) claim.restore ??= claim.budget.setAside(claim.holder, claim.amount);
+  }
+
   /** Accounts for a request that Node parsed from data that it had read before the connection was closed. */
   discard(socket: Socket): void {
     const peer = this.#offenders.get(socket);
@@ -162,7 +173,10 @@ export class Connections {
   /** Releases the oldest `claimCount` claims of a request. */
   #leaveInFlight(httpRequest: HttpRequest, claimCount = httpRequest.claims.length): void {
     this.#inFlight.delete(httpRequest);
-    for (const { budget, holder, amount } of httpRequest.claims.splice(0, claimCount)) budget.release(holder, amount);
+    for (const { budget, holder, amount, restore } of httpRequest.claims.splice(0, claimCount)) {
+      restore?.();
+      budget.release(holder, amount);
+    }
   }
 }
 

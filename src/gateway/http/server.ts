@@ -182,12 +182,13 @@ export class HttpGateway implements Gateway {
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
     const body = parseBody(await this.#readBody(httpRequest, holder, timeoutMs), request.headers);
     const leftMs = endpoint.isCall ? this.#leftMsOf(httpRequest, timeoutMs) : timeoutMs;
+    const onOutage = (): void => this.#connections.setAside(httpRequest);
     return await endpoint.answer(
       { path, query, body },
       {
         backend: () => requireBackend(this.#backend),
         requireReady: () => this.#requireReady(),
-        terms: { holder, timeoutMs: leftMs, signal: httpRequest.signal, requestedBy: holder.name },
+        terms: { holder, timeoutMs: leftMs, signal: httpRequest.signal, requestedBy: holder.name, onOutage },
         park: () => {
           this.#connections.park(httpRequest, holder);
           return this.#stopping;

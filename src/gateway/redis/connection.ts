@@ -51,8 +51,8 @@ export interface ConnectionHost extends SessionHost, BudgetHost {
   readonly queue: FairQueue;
   readonly drain: GatewayDrain;
   readonly stats: CommandStats;
-  /** What counts towards `inFlightMax` and `bytesMax`. */
-  readonly usage: { readonly operations: Shares; readonly bytes: Shares };
+  /** What counts towards `inFlightMax` and `bytesMax`. Connections that wait for an owner are counted apart. */
+  readonly usage: { readonly operations: Shares; readonly stalledOperations: Shares; readonly bytes: Shares };
   readonly onBug: (error: unknown) => void;
 }
 
@@ -95,6 +95,9 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #chargedBytes = 0;
   /** Whose shares the connection uses. It changes only while the connection holds nothing. */
   #holder: Holder;
+  #operationCount = 0;
+  /** Where those operations are counted. */
+  #operations: Shares;
   /** Whether the client has sent nothing but PING and AUTH, as the health checks of some balancers do. */
   #isProbe = true;
   #lateCheckCount = 0;
@@ -111,6 +114,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.#socket = socket;
     this.#host = host;
     this.#onRequest = onRequest;
+    this.#operations = host.usage.operations;
     this.#session = new Session(
       host,
       {
@@ -118,6 +122,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
         pipeline: this.#pipeline,
         certificate: certificateOf(socket),
         peer: peerOf(socket),
+        onOutage: () => this.#onOutage(),
       },
       this,
     );
@@ -181,7 +186,18 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   }
 
   onInFlight(count: number): void {
-    this.#host.usage.operations.add(this.#holder, count);
+    this.#operations.add(this.#holder, count);
+    this.#operationCount += count;
+    if (this.#operationCount === 0) this.#operations = this.#host.usage.operations;
+  }
+
+  /** Replies keep their order, so an unavailable owner holds up the whole pipeline. Other connections get its room. */
+  #onOutage(): void {
+    const { stalledOperations } = this.#host.usage;
+    if (this.#operationCount === 0 || !stalledOperations.allows(this.#holder, this.#operationCount)) return;
+    this.#operations.add(this.#holder, -this.#operationCount);
+    this.#operations = stalledOperations;
+    this.#operations.add(this.#holder, this.#operationCount);
   }
 
   onChannels(count: number): void {
@@ -300,11 +316,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   }
 
   #mayRunCommand(): boolean {
-    const { limits, usage } = this.#host;
+    const { limits } = this.#host;
     const { depth, heldBytes, isBlocked } = this.#pipeline;
     if (this.#state === 'closing') return false;
     if (depth === 0 && this.#unsentBytes === 0) return true;
-    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || !usage.operations.allows(this.#holder, 1)))
+    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || !this.#operations.allows(this.#holder, 1)))
       return false;
     return this.#hasRoomFor(this.#unsentBytes + heldBytes);
   }

@@ -45,7 +45,11 @@ export class RedisGateway implements Gateway {
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
       drain: new GatewayDrain(clock, limits),
       stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
-      usage: { operations: new Shares(limits.inFlightMax), bytes: new Shares(limits.bytesMax) },
+      usage: {
+        operations: new Shares(limits.inFlightMax),
+        stalledOperations: new Shares(limits.inFlightMax),
+        bytes: new Shares(limits.bytesMax),
+      },
     };
     // A caller without a certificate may connect, so that it can send AUTH.
     this.#listener = new Listener(
@@ -75,7 +79,7 @@ export class RedisGateway implements Gateway {
   get underWay(): UnderWay {
     const { usage, queue, stats } = this.#host;
     return {
-      operations: usage.operations.total,
+      operations: usage.operations.total + usage.stalledOperations.total,
       heldBytes: usage.bytes.total,
       queuedConnections: queue.waitingCount,
       channels: stats.channelCount,

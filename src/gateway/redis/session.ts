@@ -62,6 +62,7 @@ export class Session {
   /** Aborted when the connection closes or drains. */
   readonly ending = new Canceller();
   readonly #peer: PeerAddress;
+  readonly #onOutage: GatewayCall['onOutage'];
   #credentials: CallerCredentials;
   /** `undefined` until the credentials are checked (again). */
   #caller: { readonly principal: Principal | undefined } | undefined;
@@ -69,6 +70,7 @@ export class Session {
   constructor(
     host: SessionHost,
     connection: Pick<Session, 'id' | 'pipeline'> &
+      Pick<GatewayCall, 'onOutage'> &
       Pick<CallerCredentials, 'certificate'> & { readonly peer: PeerAddress },
     channelHost: ChannelHost,
   ) {
@@ -77,6 +79,7 @@ export class Session {
     this.pipeline = connection.pipeline;
     this.channels = new Channels(this, channelHost);
     this.#peer = connection.peer;
+    this.#onOutage = connection.onOutage;
     this.call = this.#callOf(undefined);
     this.#credentials = { certificate: connection.certificate };
   }
@@ -154,6 +157,13 @@ export class Session {
 
   #callOf(principal: Principal | undefined): GatewayCall {
     const holder = holderOf(principal, this.#peer);
-    return { holder, timeoutMs: this.host.limits.holdMs, strict: false, signal: undefined, requestedBy: holder.name };
+    return {
+      holder,
+      timeoutMs: this.host.limits.holdMs,
+      strict: false,
+      signal: undefined,
+      requestedBy: holder.name,
+      onOutage: this.#onOutage,
+    };
   }
 }

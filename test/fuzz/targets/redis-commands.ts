@@ -134,7 +134,11 @@ async function converse(input: Uint8Array, chunkBytes: number) {
     queue: new FairQueue(clock, { tasksPerTurn: 16 }),
     drain: new GatewayDrain(clock),
     stats: { commandCount: 0, channelCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
-    usage: { operations: new Shares(REDIS_LIMITS.inFlightMax), bytes: new Shares(REDIS_LIMITS.bytesMax) },
+    usage: {
+      operations: new Shares(REDIS_LIMITS.inFlightMax),
+      stalledOperations: new Shares(REDIS_LIMITS.inFlightMax),
+      bytes: new Shares(REDIS_LIMITS.bytesMax),
+    },
     onBug: (error) => bugs.push(error),
   };
   const connection = new RedisConnection(socket as unknown as Socket, host, { id: 1, onRequest: () => undefined });

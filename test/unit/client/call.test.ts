@@ -3,6 +3,7 @@ import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/bas
 import { ClientStats } from '../../../src/client/metrics.js';
 import { ATTEMPT_MAX_MS, callOwner, CallScope, type CallDependencies } from '../../../src/client/retry.js';
 import { RoutingCache } from '../../../src/client/routing/table.js';
+import { WaitingCalls } from '../../../src/client/waiting-calls.js';
 import { parseUid } from '../../../src/model/ids.js';
 import type { ChannelCallOptions } from '../../../src/rpc/client/channel.js';
 import { expectIdle } from '../../harness/idle.js';
@@ -186,7 +187,15 @@ class Fixture {
       return undefined;
     };
     const retry = { maxAttempts: 32, baseMs: 10, maxMs: 500 };
-    this.deps = { cache: this.cache, route: { refresh }, retry, random: new SeededRandom(seed), stats: this.stats };
+    const waiting = new WaitingCalls({ clock: this.clock, refresh, isFailing: () => false });
+    this.deps = {
+      cache: this.cache,
+      route: { refresh },
+      retry,
+      waiting,
+      random: new SeededRandom(seed),
+      stats: this.stats,
+    };
   }
 
   scope(timeoutMs: number, signal?: AbortSignal): CallScope {

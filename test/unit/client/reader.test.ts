@@ -396,6 +396,9 @@ describe('client/reader', () => {
       expect(cluster.client.underWay).to.include({ calls: CURSOR_CHECKS_MAX });
       await cluster.clock.elapse(11_000);
       cluster.answer = () => known(9n);
+      // The owner has been silent, so it gets all counters back only after a heartbeat.
+      cluster.watch.emit('data', { events: [] });
+      await cluster.clock.settle();
       cluster.watch.tell({ stable: 9n });
       await cluster.clock.elapse(2_000);
       expect(reportedCount).to.equal(CURSOR_CHECKS_MAX + 10);

@@ -53,6 +53,8 @@ export class ScriptedCluster {
   routeCount = 0;
   isDown = false;
   hasWatch = true;
+  /** How long the reply to an operation takes. */
+  delayMs = 0;
   /** The results of the next operations. 'lost' gets no reply. */
   script: (Result | 'lost')[] = [];
   /** If true, a reply omits its places, which requires frames of one operation. */
@@ -106,6 +108,11 @@ export class ScriptedCluster {
     return watch;
   }
 
+  #later(reply: () => void): void {
+    if (this.delayMs === 0) this.clock.defer(reply);
+    else this.clock.after(this.delayMs, reply);
+  }
+
   #exchange(address: string): FakeStream {
     const stream = new FakeStream();
     stream.onFrame = (frame) => {
@@ -124,7 +131,7 @@ export class ScriptedCluster {
         const errors = result.error === undefined ? [] : [{ places: [at], error: result.error }];
         const details =
           kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable], tokens: [token] };
-        this.clock.defer(() =>
+        this.#later(() =>
           stream.reply({
             id: frame.id,
             places: this.answersWholeFrames ? [] : [at],

@@ -3,12 +3,14 @@ import { Canceller } from '../../../src/base/cancellation.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { OperationTerms } from '../../../src/client/core.js';
 import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
-import { type GatewayCall, SLICE_OPERATIONS } from '../../../src/gateway/backend.js';
+import { type GatewayCall, sharedCore, SLICE_OPERATIONS } from '../../../src/gateway/backend.js';
 import { parseUid } from '../../../src/model/ids.js';
 import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
 import { expectIdle } from '../../harness/idle.js';
 import { nextTurn } from '../../harness/until.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
+import { ScriptedCluster } from '../client/scripted-cluster.js';
+import { tableOf } from '../client/tables.js';
 import { SERVERS } from '../contract/servers.js';
 import { errorOf } from '../rpc/fixture.js';
 
@@ -140,6 +142,31 @@ describe("a gateway's backend", () => {
       expect([countOf('many'), countOf('few')]).to.deep.equal([59, 1]);
     });
   });
+
+  for (const size of [1, 100]) {
+    it(`serves a healthy owner at once while batches of ${size} fill the budgets for a hung one`, async () => {
+      const cluster = new ScriptedCluster();
+      const { clock } = cluster;
+      let seq = 0n;
+      cluster.table = tableOf(1, ['hung:1', 'a:1']);
+      cluster.answer = ({ address }) => (address === 'hung:1' ? 'lost' : { seq: ++seq });
+      const limits = { callsMax: 800, batchedCallsMax: 400 };
+      const backend = backendTo('a:1', { clock, limits, core: sharedCore(cluster.options) });
+      const send = (uid: number) =>
+        backend.performAll<'next'>(
+          Array.from({ length: size }, () => ({ ...next(''), counter: parseUid(uid) })),
+          callOf('ada'),
+        );
+      await cluster.after(send(100));
+      const waiting = Promise.all(Array.from({ length: 600 / size }, () => send(0)));
+      await clock.elapse(2_100);
+      expect(await cluster.after(send(100))).to.have.nested.property('0.type', 'allocation');
+      cluster.table = tableOf(2, ['a:1', 'a:1']);
+      await clock.elapse(2_000);
+      expect((await waiting).flat().filter((outcome) => outcome instanceof SeqError)).to.deep.equal([]);
+      await expectIdle(backend, backend.core, clock);
+    });
+  }
 
   it('ends a call whose floor a quorum has confirmed as too high, without a further retry', async () => {
     const server = await SERVERS['an AllocSvr']!();

@@ -628,6 +628,21 @@ describe('HttpGateway', () => {
       slow.socket.destroy();
     });
 
+    it('gives the room of a request that waits for an unavailable owner to another', async () => {
+      const small = await start({ limits: { inFlightMax: 1 } });
+      let callCount = 0;
+      small.serve(
+        fakeBackend({
+          perform: (_operation, { onWait }) =>
+            callCount++ === 0 ? new Promise(() => onWait?.()) : Promise.resolve({ type: 'current', seq: 1n }),
+        }),
+      );
+      const waiting = new RawConnection(small.address, `${NEXT}\r\n`);
+      await untilTrue(() => callCount > 0);
+      expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
+      waiting.socket.destroy();
+    });
+
     it('releases pipelined requests when their client disconnects', async () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 }, times: 3 });
       const connection = new RawConnection(

@@ -42,6 +42,8 @@ export interface Forwarded {
   /** Applies the request to its counter now, and answers it. */
   finish(): void;
   fail(error: unknown): void;
+  /** Reports that the request waits for an unavailable owner. */
+  readonly onWait: (() => unknown) | undefined;
 }
 
 /** A backend whose requests take effect in the order that the test chooses, as retries through a takeover do. */
@@ -51,7 +53,7 @@ export function manualBackend(options: Partial<BackendOptions> = {}): {
 } {
   const requests: Forwarded[] = [];
   const values = new Map<unknown, bigint>();
-  const perform: FakeOwners['perform'] = (operation, { timeoutMs }) =>
+  const perform: FakeOwners['perform'] = (operation, { timeoutMs, onWait }) =>
     new Promise((resolve, fail) => {
       const { type, counter } = operation;
       const amount = 'to' in operation ? operation.to : BigInt('count' in operation ? operation.count : 0);
@@ -61,7 +63,7 @@ export function manualBackend(options: Partial<BackendOptions> = {}): {
         values.set(counter, after);
         resolve({ last: after, seq: after });
       };
-      requests.push({ what: `${type} ${counter} ${amount}`, timeoutMs, finish, fail });
+      requests.push({ what: `${type} ${counter} ${amount}`, timeoutMs, finish, fail, onWait });
     });
   return { backend: fakeBackend({ perform }, options), requests };
 }

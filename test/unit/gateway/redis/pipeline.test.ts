@@ -130,6 +130,17 @@ describe('the pipeline of a Redis connection', () => {
     expect(await Promise.all([...replies, ...stuckReplies])).to.deep.equal([1n, 1n, 1n, 1n]);
   });
 
+  it('gives the room of a pipeline that waits for an unavailable owner to other connections', async () => {
+    const { gateway, client, connect, taken } = await startManual({}, { limits: { inFlightMax: 3 } });
+    const stuckReplies = client.pipeline(['INCR a', 'INCR b']);
+    const stuck = await taken(2);
+    stuck[0]?.onWait?.();
+    const replies = connect().pipeline(['INCR c', 'INCR d']);
+    for (const request of [...(await taken(2)), ...stuck]) request.finish();
+    expect(await Promise.all([...replies, ...stuckReplies])).to.deep.equal([1n, 1n, 1n, 1n]);
+    expect(gateway.underWay).to.include({ operations: 0 });
+  });
+
   it('answers the commands that have arrived when it stops, and runs no later one', async () => {
     const { gateway, client, taken, requests } = await startManual({}, { limits: { pipelineDepthMax: 1 } });
     const replies = client.pipeline(['INCR a', 'INCR b']);

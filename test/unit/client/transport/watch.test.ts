@@ -1,0 +1,79 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import { PROBES_MAX } from '../../../../src/client/transport/watch.js';
+import { sharedCore } from '../../../../src/gateway/backend.js';
+import { parseUid } from '../../../../src/model/ids.js';
+import { errorToDetail } from '../../../../src/rpc/status.js';
+import { expectIdle } from '../../../harness/idle.js';
+import { ScriptedCluster } from '../scripted-cluster.js';
+import { tableOf } from '../tables.js';
+
+const COUNT = 2_500;
+const OUTAGE = new SeqError('UNAVAILABLE', 'no lease');
+
+describe('Subscriptions during an outage', () => {
+  async function start({ isDown = false } = {}) {
+    const cluster = Object.assign(new ScriptedCluster(), { isDown });
+    const core = sharedCore({ ...cluster.options, onWarning: () => undefined });
+    const seen = { retryCount: 0 };
+    const stops = Array.from({ length: COUNT }, () =>
+      core.subscriptions.subscribe({
+        target: parseUid(1),
+        after: 0n,
+        onStability: () => undefined,
+        onError: ({ message }) => expect.fail(message),
+        onRetry: () => seen.retryCount++,
+      }),
+    );
+    await cluster.clock.elapse(100);
+    seen.retryCount = 0;
+    return { cluster, clock: cluster.clock, core, seen, stops };
+  }
+
+  for (const [what, fail] of [
+    ['breaks every stream', ({ watch }: ScriptedCluster) => watch.emit('error', OUTAGE)],
+    [
+      'refuses every counter',
+      ({ watch }: ScriptedCluster) => watch.watched.size > 0 && watch.tell({ error: errorToDetail(OUTAGE) }),
+    ],
+  ] as const) {
+    it(`retries only a few subscriptions while the owner ${what}, and all once it answers`, async () => {
+      const { cluster, clock, seen } = await start();
+      for (let count = 0; count < 50; count++) {
+        fail(cluster);
+        await clock.elapse(100);
+      }
+      expect(seen.retryCount).to.be.within(COUNT + PROBES_MAX, COUNT + 50 * PROBES_MAX);
+      await clock.elapse(600);
+      cluster.watch.tell({ stable: 1n });
+      await clock.settle();
+      expect(cluster.watch.watched.size).to.equal(COUNT);
+    });
+  }
+
+  it('moves all subscriptions to a successor without waiting for its answer', async () => {
+    const { cluster, clock } = await start();
+    cluster.watch.emit('error', OUTAGE);
+    await clock.elapse(1_000);
+    cluster.table = tableOf(2, ['b:1']);
+    await clock.elapse(600);
+    expect([cluster.watch.address, cluster.watch.watched.size]).to.deep.equal(['b:1', COUNT]);
+  });
+
+  it('retries only a few subscriptions until the first routing table arrives', async () => {
+    const { cluster, clock, seen } = await start({ isDown: true });
+    await clock.elapse(5_000);
+    expect(seen.retryCount).to.be.within(1, 20 * PROBES_MAX);
+    cluster.isDown = false;
+    await clock.elapse(700);
+    expect(cluster.watch.watched.size).to.equal(COUNT);
+  });
+
+  it('leaves nothing behind when the waiting subscriptions end', async () => {
+    const { cluster, clock, core, stops } = await start();
+    cluster.watch.emit('error', OUTAGE);
+    await clock.elapse(1_000);
+    for (const stop of stops) stop();
+    await expectIdle(core, clock);
+  });
+});

@@ -1,0 +1,149 @@
+import { expect } from 'chai';
+import { sleep } from '../../../src/base/clock.js';
+import { SeqError } from '../../../src/base/errors.js';
+import type { SeqClientOptions } from '../../../src/client/client.js';
+import { SET_CALLS_WAITING_MAX } from '../../../src/client/options.js';
+import { RESUMED_PER_TURN, ROUTE_POLL_MS, WaitingCalls } from '../../../src/client/waiting-calls.js';
+import { CallScope } from '../../../src/client/retry.js';
+import { RouteRefresh } from '../../../src/client/routing/route-refresh.js';
+import { errorToDetail } from '../../../src/rpc/status.js';
+import { expectIdle } from '../../harness/idle.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+import { type Result, ScriptedCluster } from './scripted-cluster.js';
+import { tableOf } from './tables.js';
+
+const refusal = (message: string): Result => ({
+  seq: 0n,
+  error: errorToDetail(new SeqError('UNAVAILABLE', message, { definite: true })),
+});
+const NO_LEASE = refusal('no lease');
+
+describe('calls that wait for an unavailable owner', () => {
+  /** Uids below 100 belong to a:1, which answers with `owner.fault` while that is set. The others belong to b:1. */
+  async function start(fault: Result | 'lost' | undefined, options: Partial<SeqClientOptions> = {}) {
+    const cluster = new ScriptedCluster(options);
+    const owner = { fault };
+    let seq = 0n;
+    cluster.table = tableOf(1, ['a:1', 'b:1']);
+    cluster.answer = ({ address }) => (address === 'a:1' ? owner.fault : undefined) ?? { seq: ++seq };
+    await cluster.after(cluster.client.next(100), 1);
+    const call = (count: number) => Promise.all(Array.from({ length: count }, () => cluster.client.next(1)));
+    return { cluster, client: cluster.client, clock: cluster.clock, owner, call };
+  }
+
+  it('retries only one of many calls, and resumes the others when it succeeds', async () => {
+    const { cluster, client, clock, owner, call } = await start(NO_LEASE);
+    const calls = Promise.all([call(300), client.nextMany([1, 2]), client.nextMany([3, 4])]);
+    await clock.elapse(3_000);
+    expect(cluster.ops.length).to.be.below(360);
+    expect(clock.timerCount, 'little more than the deadlines').to.be.below(310);
+    owner.fault = undefined;
+    expect(await cluster.after(calls, 600)).to.have.length(3);
+    await expectIdle(client, clock);
+  });
+
+  it('resumes all calls within one poll of a takeover', async () => {
+    const { cluster, client, clock, call } = await start(NO_LEASE);
+    const calls = call(300);
+    await clock.elapse(3_000);
+    cluster.table = tableOf(2, ['b:1', 'b:1']);
+    expect(await cluster.after(calls, ROUTE_POLL_MS)).to.have.length(300);
+    await expectIdle(client, clock);
+  });
+
+  it('appoints another probe when the first one times out', async () => {
+    const { cluster, client, owner, call } = await start(NO_LEASE);
+    const [first, calls] = [client.next(1, { timeoutMs: 200 }), call(10)];
+    expect(await cluster.after(first, 1_000)).to.include({ code: 'TIMEOUT' });
+    owner.fault = undefined;
+    expect(await cluster.after(calls, 600)).to.have.length(10);
+  });
+
+  it('does not hold back a call or an item of a batch that failed for another reason', async () => {
+    const { cluster, client } = await start(NO_LEASE);
+    await cluster.after(client.next(1), 100);
+    const counts = new Map<bigint, number>();
+    cluster.answer = ({ frame, at }) => {
+      const uid = frame.uids[at]!;
+      counts.set(uid, (counts.get(uid) ?? 0) + 1);
+      if (uid === 1n) return NO_LEASE;
+      return counts.get(uid) === 1 ? refusal('moving') : { seq: 9n };
+    };
+    expect(await cluster.after(client.next(2), 200)).to.equal(9n);
+    expect(await cluster.after(client.nextMany([1, 3], { timeoutMs: 500 }), 501)).to.have.property('1', 9n);
+  });
+
+  it('ends suspended calls about when their attempts would have run out', async () => {
+    const { cluster, client, clock } = await start(NO_LEASE, { retry: { maxAttempts: 3 } });
+    const calls = Array.from({ length: 50 }, () => client.next(1).catch(({ code }: SeqError) => code));
+    expect(await cluster.after(Promise.all(calls), 400)).to.deep.equal(Array(50).fill('UNAVAILABLE'));
+    await expectIdle(client, clock);
+  });
+
+  it('ends suspended calls when the client is closed', async () => {
+    const { cluster, client, clock } = await start(NO_LEASE);
+    const calls = Array.from({ length: 5 }, () => client.next(1).catch(({ code }: SeqError) => code));
+    await clock.elapse(500);
+    await client.close();
+    expect(await cluster.after(Promise.all(calls))).to.deep.equal(Array(5).fill('CLOSED'));
+    expect(clock.timerCount).to.equal(0);
+  });
+
+  it('serves another owner, and refuses only further waits, at the limit of waiting calls', async function () {
+    this.timeout(30_000);
+    const { cluster, client, call } = await start('lost');
+    await cluster.after(call(1), 1_200);
+    await cluster.after(call(SET_CALLS_WAITING_MAX - 1));
+    expect(await cluster.after(client.next(100))).to.be.a('bigint');
+    expect(await cluster.after(client.next(1))).to.include({ code: 'RESOURCE_EXHAUSTED', definite: true });
+  });
+
+  it('gets numbers from an owner whose replies take 3 s, and then needs no further retry', async () => {
+    const { cluster, client } = await start(undefined);
+    cluster.delayMs = 3_000;
+    expect(await cluster.after(client.next(1, { timeoutMs: 20_000 }), 12_000)).to.be.a('bigint');
+    expect(await cluster.after(client.next(1), 3_001)).to.be.a('bigint');
+  });
+
+  it('fetches its first routing table from a node whose replies take 3 s', async () => {
+    const clock = new VirtualClock();
+    const route = new RouteRefresh({
+      clock,
+      random: new SeededRandom(1),
+      fetchFrom: async (_address, { timeoutMs }) => {
+        await sleep(clock, Math.min(timeoutMs, 3_000));
+        if (timeoutMs < 3_000) throw new SeqError('TIMEOUT', 'no answer');
+      },
+      seeds: () => ['a:1'],
+      known: () => [],
+      isFailing: () => false,
+      onFailure: () => undefined,
+    });
+    const codes = [];
+    while (codes.length < 5) codes.push((await Promise.all([route.refresh(), clock.elapse(4_000)]))[0]?.code);
+    expect(codes).to.deep.equal(['TIMEOUT', 'TIMEOUT', 'TIMEOUT', undefined, undefined]);
+  });
+
+  it('leaves a hung owner soon after the takeover, however far the timeout has grown', async () => {
+    for (const hungMs of [10_000, 12_000]) {
+      const { cluster, client, clock } = await start('lost');
+      const call = client.next(1, { timeoutMs: 60_000 });
+      await clock.elapse(hungMs);
+      cluster.table = tableOf(2, ['b:1', 'b:1']);
+      expect(await cluster.after(call, 1_600)).to.be.a('bigint');
+    }
+  });
+
+  it('resumes calls in slices', () => {
+    const clock = new VirtualClock();
+    const waiting = new WaitingCalls({ clock, refresh: () => undefined, isFailing: () => true });
+    const scope = () => new CallScope({ clock, timeoutMs: 5_000, signal: undefined });
+    const group = waiting.join(scope(), [new SeqError('TIMEOUT', '', { endpoint: 'a:1' })], 0)!;
+    for (let count = 0; count < RESUMED_PER_TURN + 5; count++) void waiting.suspend(group, scope(), Infinity);
+    waiting.onRecovered('a:1');
+    expect(group.suspended.size).to.equal(5);
+    clock.flushDeferred();
+    expect(group.suspended.size).to.equal(0);
+  });
+});
