@@ -99,7 +99,9 @@ describe('the Redis port beside a real Redis', function () {
       // The gateway stays while its application goes on, although it tells the balancer to leave.
       await until('HAProxy has left', 5_000, async () => {
         expect(await application.say('INCR drained')).to.be.a('bigint');
-        return /page\/gateway failed/.test(readFileSync(cluster.path('checks.log'), 'utf8')) || undefined;
+        return (
+          /page\/gateway conditionally succeeded/.test(readFileSync(cluster.path('checks.log'), 'utf8')) || undefined
+        );
       });
       await stopped;
     } finally {

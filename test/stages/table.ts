@@ -3,7 +3,14 @@ import { files, script, type Stage } from './stage.js';
 
 /** The harness takes HAProxy's config and the steps of a rolling restart from these pages. */
 const CLUSTER_PAGES = ['docs/gateway.md', 'docs/operations/changes.md'];
-const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/', 'docs/migration.md', ...CLUSTER_PAGES];
+const JEPSEN_FILES = [
+  'test/jepsen/',
+  'examples/',
+  'clients/go/',
+  'docs/migration.md',
+  'docs/redis.md',
+  ...CLUSTER_PAGES,
+];
 
 const UNIT: Stage = {
   name: 'unit',
@@ -71,6 +78,7 @@ const LIVE: Stage = {
   serial: [
     'backup',
     'crowd',
+    'dead-set',
     'faulty-disk',
     'fence',
     'forgotten-connections',
@@ -81,6 +89,7 @@ const LIVE: Stage = {
     'inbox-sync',
     'key-slots',
     'live',
+    'name-servers',
     'operators',
     'planned-stop',
     'replaced-stores',

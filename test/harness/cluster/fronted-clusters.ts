@@ -136,21 +136,28 @@ export async function startBalancer(
   return { url: `redis://${address}`, stop: await runHaproxy(haproxy, cluster, { sections, redisAddress: address }) };
 }
 
-/** Starts HAProxy in front of all three ports of the gateways, as docs/gateway.md configures it. */
+/**
+ * Starts HAProxy in front of all three ports of the gateways, as docs/gateway.md configures it. With `hasRedisCheck`,
+ * the Redis port is checked as in docs/redis.md.
+ */
 export async function startBalancerOfAllPorts(
   haproxy: string,
   cluster: TestCluster,
+  { hasRedisCheck = false } = {},
 ): Promise<{ readonly addresses: Addresses; stop(): Promise<void> }> {
   const [grpc = '', http = '', redis = ''] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const addresses = { grpc, http, redis };
-  const sections = PROTOCOLS.flatMap((protocol) => [
-    `listen ${protocol}`,
-    `  bind ${addresses[protocol]}`,
-    ...cluster.gatewayNames.map((name) => {
+  const sections = PROTOCOLS.flatMap((protocol) => {
+    const isOwnCheck = protocol === 'redis' && hasRedisCheck;
+    const servers = cluster.gatewayNames.map((name) => {
       const address = cluster.addressOf(name, protocol === 'grpc' ? undefined : `${protocol}Listen`);
-      return `  server ${name} ${address} port ${portOf(cluster.addressOf(name, 'adminListen'))}`;
-    }),
-  ]);
+      return `  server ${name} ${address} port ${portOf(isOwnCheck ? address : cluster.addressOf(name, 'adminListen'))}`;
+    });
+    const head = [`listen ${protocol}`, `  bind ${addresses[protocol]}`];
+    if (!isOwnCheck) return [...head, ...servers];
+    const defaults = recipeOf('gateway.md', 'mode tcp').replace(/^.*(http|default-server).*$/gm, '');
+    return [defaults, ...head, recipeOf('redis.md', 'option tcp-check'), ...servers];
+  });
   return { addresses, stop: await runHaproxy(haproxy, cluster, { sections, redisAddress: redis }) };
 }
 
@@ -160,9 +167,7 @@ async function runHaproxy(
   cluster: TestCluster,
   { sections, redisAddress }: { readonly sections: readonly string[]; readonly redisAddress: string },
 ): Promise<() => Promise<void>> {
-  const page = blocksOf(readFileSync(join(projectRoot, 'docs', 'gateway.md'), 'utf8'));
-  const defaults = page.find(({ text }) => text.startsWith('defaults'))?.text.split('\n\n')[0];
-  if (defaults === undefined) throw new Error('docs/gateway.md has no defaults for HAProxy');
+  const defaults = recipeOf('gateway.md', 'mode tcp');
   const config = cluster.path('haproxy.cfg');
   writeFileSync(config, [defaults, ...sections, ''].join('\n'));
   const balancer = new GuardedProcess({
@@ -172,6 +177,14 @@ async function runHaproxy(
   });
   await untilReady(redisAddress).catch((cause: unknown) => Promise.reject(new Error(balancer.lastWords(), { cause })));
   return () => balancer.stop();
+}
+
+/** Returns the first section of the HAProxy config in a page of the manual that has the given setting. */
+function recipeOf(page: string, setting: string): string {
+  const blocks = blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8'));
+  const section = blocks.find(({ text }) => text.includes(setting))?.text.split('\n\n')[0];
+  if (section === undefined) throw new Error(`docs/${page} has no config for HAProxy`);
+  return section;
 }
 
 /** Returns a function that finds a key with the given prefix among those that an AllocSvr owns now. */

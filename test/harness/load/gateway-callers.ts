@@ -12,11 +12,15 @@ export type Protocol = (typeof PROTOCOLS)[number];
 export type Addresses = Readonly<Record<Protocol, string>>;
 
 const POLL_MS = 1_000;
+/** For callers without retries. A draining gateway closes its connections after a second without a new call. */
+const SHORT_POLL_MS = 200;
 const CALL_EVERY_MS = 10;
 /** It covers the write timeout, for which a neighbour in the same key slot may hold an inbox. */
 const CATCH_UP_LIMIT_MS = 30_000;
 /** How often a Redis command is sent on a new connection after the old one has closed, as most libraries do. */
 const RESENDS_MAX = 3;
+/** Longer than a balancer needs to mark a node as down, and shorter than a drain. */
+export const CONNECTION_AGE_MS = 5_000;
 
 /** What an application does in one protocol. Each method rejects for any error. */
 interface Caller {
@@ -24,7 +28,7 @@ interface Caller {
   /** Reserves a number, stores a record under it and settles it. */
   write(key: string, store: (seq: bigint) => void): Promise<void>;
   /** Waits briefly for a stable number above the cursor, and returns the new cursor. */
-  stable(key: string, after: bigint): Promise<bigint>;
+  stable(key: string, after: bigint, waitMs: number): Promise<bigint>;
   close(): unknown;
 }
 
@@ -48,11 +52,15 @@ export function keysOfCallers(prefix: string): { readonly counters: string[]; re
   return { counters: named('counter'), inboxes: named('inbox') };
 }
 
-/** Takes numbers, writes records and follows them in every protocol while `work` runs. */
+/**
+ * Takes numbers, writes records and follows them in every protocol while `work` runs. Without `mayRetry`, every call is
+ * sent once, and connections are replaced between calls after CONNECTION_AGE_MS, as a pool does.
+ */
 export async function callDuring(
   addresses: Addresses,
   prefix: string,
   work: () => Promise<unknown>,
+  { mayRetry = true } = {},
 ): Promise<CallerReport> {
   const report: CallerReport = {
     errors: [],
@@ -65,7 +73,8 @@ export async function callDuring(
   const { counters, inboxes } = keysOfCallers(prefix);
   const ending = new AbortController();
   const runs = PROTOCOLS.flatMap((protocol, at) => {
-    const run = { protocol, report, signal: ending.signal, open: () => OPENERS[protocol](addresses[protocol]) };
+    const open = () => OPENERS[protocol](addresses[protocol], mayRetry);
+    const run = { protocol, report, signal: ending.signal, open, mayRetry };
     return [takeNumbers(counters[at]!, run), writeAndFollow(inboxes[at]!, run)];
   });
   await Promise.all([work().finally(() => ending.abort()), ...runs]);
@@ -77,16 +86,20 @@ interface Run {
   readonly report: CallerReport;
   readonly signal: AbortSignal;
   readonly open: () => Caller;
+  readonly mayRetry: boolean;
 }
 
 /** Repeats a step with a caller of its own until `isOver`, and notes its errors. */
 async function repeat(run: Run, isOver: () => boolean, step: (caller: Caller) => Promise<unknown>): Promise<void> {
-  const caller = run.open();
+  const ageMaxMs = run.mayRetry ? Infinity : CONNECTION_AGE_MS;
   while (!isOver()) {
-    await step(caller).catch((error: unknown) => run.report.errors.push(`${run.protocol}: ${messageOf(error)}`));
-    await pause(CALL_EVERY_MS);
+    const caller = run.open();
+    for (const endMs = performance.now() + ageMaxMs; !isOver() && performance.now() < endMs; ) {
+      await step(caller).catch((error: unknown) => run.report.errors.push(`${run.protocol}: ${messageOf(error)}`));
+      await pause(CALL_EVERY_MS);
+    }
+    await caller.close();
   }
-  await caller.close();
 }
 
 function takeNumbers(key: string, run: Run): Promise<void> {
@@ -120,7 +133,7 @@ async function writeAndFollow(key: string, run: Run): Promise<void> {
     run,
     () => isOver,
     async (caller) => {
-      cursor = await caller.stable(key, cursor);
+      cursor = await caller.stable(key, cursor, run.mayRetry ? POLL_MS : SHORT_POLL_MS);
       for (const seq of unread) if (seq <= cursor) unread.delete(seq);
     },
   );
@@ -136,13 +149,14 @@ async function writeAndFollow(key: string, run: Run): Promise<void> {
   await reading;
 }
 
-const OPENERS: Readonly<Record<Protocol, (address: string) => Caller>> = {
-  grpc: (address) => {
-    const client = SeqClient.lazy({ endpoints: [address], onWarning: () => undefined });
+const OPENERS: Readonly<Record<Protocol, (address: string, mayRetry: boolean) => Caller>> = {
+  grpc: (address, mayRetry) => {
+    const retry = mayRetry ? {} : { maxAttempts: 1 };
+    const client = SeqClient.lazy({ endpoints: [address], retry, onWarning: () => undefined });
     return {
       next: (key) => client.key(key).next(),
       write: async (key, store) => void (await client.key(key).write((seq) => pause(1).then(() => store(seq)))),
-      stable: (key, after) => client.key(key).stable({ after, waitMs: POLL_MS }),
+      stable: (key, after, waitMs) => client.key(key).stable({ after, waitMs }),
       close: () => client.close(),
     };
   },
@@ -163,18 +177,18 @@ const OPENERS: Readonly<Record<Protocol, (address: string) => Caller>> = {
         const { outcome } = await call('settle', { key, id, seq });
         if (outcome === 'late') throw new Error(`${seq} was late`);
       },
-      stable: async (key, after) =>
-        BigInt((await call('stable', { key, after: String(after), waitMs: POLL_MS }))['stable'] ?? after),
+      stable: async (key, after, waitMs) =>
+        BigInt((await call('stable', { key, after: String(after), waitMs }))['stable'] ?? after),
       close: () => agent.destroy(),
     };
   },
-  redis: (address) => {
+  redis: (address, mayRetry) => {
     let connection = new RespClient(address);
     const call = async (...words: Word[]): Promise<Value> => {
       for (let resendCount = 0; ; resendCount++) {
         const reply = await connection.call(...words);
         if (!(reply instanceof ReplyError)) return reply;
-        if (reply.message !== 'closed' || resendCount === RESENDS_MAX) throw reply;
+        if (!mayRetry || reply.message !== 'closed' || resendCount === RESENDS_MAX) throw reply;
         connection = new RespClient(address);
       }
     };
@@ -188,8 +202,8 @@ const OPENERS: Readonly<Record<Protocol, (address: string) => Caller>> = {
         const late = (await call('SEQ.SETTLE', ticket, Math.ceil(performance.now() - fromMs))) as Value[];
         if (late.length > 0) throw new Error(`${seq} was late`);
       },
-      stable: async (key, after) => {
-        const [row] = (await call('SEQ.STABLE', 'BLOCK', POLL_MS, 'KEY', key, after)) as [string, Value][];
+      stable: async (key, after, waitMs) => {
+        const [row] = (await call('SEQ.STABLE', 'BLOCK', waitMs, 'KEY', key, after)) as [string, Value][];
         if (row?.[1] instanceof ReplyError) throw row[1];
         return BigInt((row?.[1] as string | undefined) ?? after);
       },

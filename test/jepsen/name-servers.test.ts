@@ -1,0 +1,80 @@
+import { renameSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { expect } from 'chai';
+import { SeqClient } from '../../src/client/client.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { type DnsState, fakeDns } from '../harness/network/fake-dns.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import { until } from '../harness/until.js';
+
+const PRELOAD = join(projectRoot, 'dist/test/harness/network/fake-dns.js');
+/** What a lookup takes while the first of two name servers is down. */
+const SLOW_LOOKUP_MS = 5_000;
+
+describe('a cluster whose nodes know each other by host name', function () {
+  this.timeout(120_000);
+  const env = { NODE_OPTIONS: `--import=${PRELOAD}`, FAKE_DNS_FILE: '' };
+  let state: DnsState = {};
+  let restoreDns: () => void;
+  let cluster: TestCluster;
+  let client: SeqClient;
+
+  function setDns(next: DnsState): void {
+    state = next;
+    writeFileSync(cluster.path('dns.new'), JSON.stringify(next));
+    renameSync(cluster.path('dns.new'), env.FAKE_DNS_FILE);
+  }
+
+  const untilServing = () => until('a STRICT call succeeds', 30_000, () => client.next(7, { strict: true }));
+
+  before(async () => {
+    restoreDns = fakeDns(() => state);
+    cluster = await TestCluster.prepare({
+      stores: 3,
+      allocs: 1,
+      placeOf: (name, dataDir) => {
+        env.FAKE_DNS_FILE = join(dirname(dataDir), 'dns.json');
+        return { host: `${name}.test`, env };
+      },
+    });
+    setDns({});
+    await cluster.startAll();
+    client = await SeqClient.connect({ endpoints: cluster.endpoints });
+    await untilServing();
+  });
+
+  after(async () => {
+    await client?.close();
+    await cluster?.dispose();
+    restoreDns();
+  });
+
+  it('moves to each store as its leader, and serves a new client, while every lookup fails', async () => {
+    setDns({ isFailing: true });
+    for (const name of cluster.storeNames) {
+      const endpoints = cluster.storeEndpoints;
+      writeFileSync(cluster.path('healthy.json'), '{}');
+      await run([process.execPath, PROGRAM, 'leader', 'transfer', name, '--endpoints', endpoints], {
+        env: { ...env, FAKE_DNS_FILE: cluster.path('healthy.json') },
+      });
+      await untilServing();
+    }
+    await using second = await SeqClient.connect({ endpoints: cluster.endpoints });
+    expect(await second.next(8)).to.equal(1n);
+  });
+
+  it('serves again after a restart of all stores while each lookup takes 5 s', async () => {
+    setDns({ delayMs: SLOW_LOOKUP_MS });
+    await Promise.all(cluster.storeNames.map((name) => cluster.kill(name)));
+    await Promise.all(cluster.storeNames.map((name) => cluster.start(name)));
+    await untilServing();
+  });
+
+  it('is healthy for a command whose timeout allows for the slow lookups', async () => {
+    setDns({ delayMs: SLOW_LOOKUP_MS });
+    const args = ['cluster', 'status', '--timeout', '30s', '--endpoints', cluster.storeEndpoints];
+    expect(await run([process.execPath, PROGRAM, ...args], { env })).to.include('healthy');
+  });
+});
