@@ -21,7 +21,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     file: 'gateway/http/connections.ts',
     from: 'this.#inFlight.size < this.#limits.inFlightMax',
     to: 'true',
-    also: [{ from: '{ max: inFlightMax }', to: '{ max: 1e9 }' }],
+    also: [{ from: '{ max: inFlightMax, asideMax: limits.connectionsMax }', to: '{ max: 1e9 }' }],
     test: ['gateway/http/server.test.ts', 'refuses requests beyond those in flight'],
   }),
   mutant('http-pipeline-unbounded', {
@@ -62,7 +62,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-started-unbounded', {
     rule: 'the number of requests being processed is bounded',
     file: 'gateway/http/connections.ts',
-    from: '{ max: inFlightMax }',
+    from: '{ max: inFlightMax, asideMax: limits.connectionsMax }',
     to: '{ max: 1e9 }',
     test: ['gateway/http/server.test.ts', 'refuses the only request of a connection'],
   }),

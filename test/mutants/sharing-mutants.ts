@@ -103,7 +103,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
   mutant('tickets-count-up', {
     rule: 'a ticket says nothing about another',
     file: 'gateway/backend.ts',
-    from: 'this.core.newWriter()',
+    from: 'this.core.newWriter(yielding(call, set, [budget]).onWait)',
     to: 'this.core.writer',
     test: ['gateway/redis/records.test.ts', 'say nothing about each other'],
   }),

@@ -246,8 +246,8 @@ export class SnapshotSender {
 
   #finish(transfer: Transfer, failure: string | undefined): void {
     if (transfer !== this.#transfer) return;
-    this.close();
     this.#stallTimeout.reset();
+    this.close();
     const { peerId, observe, clock, onSent } = this.#options;
     const { attemptCount, message, startedMs } = transfer;
     const about = { peerId, index: message.snapshot.index, totalBytes: message.snapshot.data.length, attemptCount };
