@@ -1,10 +1,10 @@
-import { connect, createServer, type Socket } from 'node:net';
+import { connect, createServer, isIP, type Socket } from 'node:net';
 import { type Clock, systemClock } from '../base/clock.js';
 import { systemRandom } from '../base/random.js';
-import { splitAddress } from '../model/address.js';
+import { bareHostOf, splitAddress } from '../model/address.js';
 
-/** How long the probe may take. */
-const PROBE_LIMIT_MS = 1_000;
+/** How long the probe may take after its lookup, which the system's resolver limits. */
+const PROBE_LIMIT_MS = 4_000;
 
 /**
  * Whether a connection to `address` arrives at `listen` on this machine, for example through a container port, load
@@ -20,9 +20,12 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
   };
   const server = createServer();
   const isReached = await new Promise<boolean>((resolve) => {
-    const cancel = clock.after(PROBE_LIMIT_MS, () => resolve(false));
+    let cancel: (() => void) | undefined;
+    const startTimer = (): void => {
+      cancel = clock.after(PROBE_LIMIT_MS, () => resolve(false));
+    };
     const settle = (found: boolean): void => {
-      cancel();
+      cancel?.();
       resolve(found);
     };
     server.once('error', () => settle(true));
@@ -36,6 +39,8 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
     });
     server.listen(socketOptions(listen), () => {
       const socket = track(connect(socketOptions(address), () => socket.write(nonce)));
+      if (isIP(bareHostOf(address)) === 0) socket.once('lookup', startTimer);
+      else startTimer();
       socket.once('close', () => settle(false));
     });
   });
@@ -46,5 +51,5 @@ export async function isForwardedTo(address: string, listen: string, clock: Cloc
 
 function socketOptions(address: string): { readonly host?: string; readonly port: number } {
   const { host, port } = splitAddress(address);
-  return host === '*' ? { port } : { host: host.replace(/^\[|\]$/g, ''), port };
+  return host === '*' ? { port } : { host: bareHostOf(address), port };
 }

@@ -42,6 +42,8 @@ const FOLDER = {
 export const DOCTOR_PARTS = ['config', 'tls', 'fsync', 'clock', 'network', 'machine'] as const;
 type DoctorPart = (typeof DOCTOR_PARTS)[number];
 
+/** Stands in for --timeout, half of which a command spends on slow lookups of host names. */
+const NETWORK_LIMIT_MS = 60_000;
 /** The timeout for reading the cluster's lease settings. */
 const LEASE_LIMIT_MS = 3 * ATTEMPT_LIMIT_MS;
 /** How many calls are timed for each node. */
@@ -329,7 +331,7 @@ async function examineNodes(
   quietGrpc();
   let wire: Transport;
   try {
-    wire = transportOf(optional('tls', targets.tls));
+    wire = transportOf({ ...optional('tls', targets.tls), timeoutMs: NETWORK_LIMIT_MS });
   } catch (error) {
     // The TLS check reports the details.
     return [

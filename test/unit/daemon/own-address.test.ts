@@ -1,7 +1,10 @@
+import dns from 'node:dns';
 import { expect } from 'chai';
 import { isForwardedTo } from '../../../src/daemon/own-address.js';
 import { FaultyProxy } from '../../harness/network/faulty-proxy.js';
 import { freePort } from '../../harness/ports.js';
+import { until } from '../../harness/until.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('isForwardedTo', () => {
   let door: FaultyProxy;
@@ -15,6 +18,27 @@ describe('isForwardedTo', () => {
   it('finds the way through what forwards, and leaves nothing behind', async () => {
     expect(await isForwardedTo(door.address, listen)).to.equal(true);
     expect(await isForwardedTo(door.address, listen)).to.equal(true);
+  });
+
+  it('succeeds although the lookup of the address takes 30 s', async () => {
+    const clock = new VirtualClock();
+    const { lookup } = dns;
+    let answer: (() => void) | undefined;
+    const delayed = (host: string, ...rest: unknown[]) => {
+      const resolve = () => Reflect.apply(lookup, dns, ['127.0.0.1', ...rest]);
+      if (host === 'store.test') answer = resolve;
+      else resolve();
+    };
+    Object.assign(dns, { lookup: delayed });
+    try {
+      const result = isForwardedTo(door.address.replace('127.0.0.1', 'store.test'), listen, clock);
+      const finishLookup = await until('the lookup has begun', 5_000, () => answer);
+      await clock.elapse(30_000);
+      finishLookup();
+      expect(await result).to.equal(true);
+    } finally {
+      Object.assign(dns, { lookup });
+    }
   });
 
   it('finds none where nobody listens, and none where somebody else does', async () => {
