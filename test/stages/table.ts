@@ -2,15 +2,8 @@ import { RELEASES } from '../harness/releases/released.js';
 import { files, script, type Stage } from './stage.js';
 
 /** The harness takes HAProxy's config and the steps of a rolling restart from these pages. */
-const CLUSTER_PAGES = ['docs/gateway.md', 'docs/operations/changes.md'];
-const JEPSEN_FILES = [
-  'test/jepsen/',
-  'examples/',
-  'clients/go/',
-  'docs/migration.md',
-  'docs/redis.md',
-  ...CLUSTER_PAGES,
-];
+const CLUSTER_PAGES = ['docs/gateway.md', 'docs/redis.md', 'docs/operations/changes.md'];
+const JEPSEN_FILES = ['test/jepsen/', 'examples/', 'clients/go/', 'docs/migration.md', ...CLUSTER_PAGES];
 
 const UNIT: Stage = {
   name: 'unit',
@@ -130,7 +123,6 @@ const RELEASE: readonly Stage[] = [
       'clients/',
       'deploy/',
       'tools/',
-      'docs/redis.md',
       'docs/runbooks.md',
       'docs/openapi.json',
       'docs/reference/',
@@ -140,7 +132,7 @@ const RELEASE: readonly Stage[] = [
   },
   {
     name: 'clients',
-    reads: ['test/clients/', 'clients/', 'examples/', 'docs/redis.md', 'docs/grpc.md', ...CLUSTER_PAGES],
+    reads: ['test/clients/', 'clients/', 'examples/', 'docs/grpc.md', ...CLUSTER_PAGES],
     serial: [script('test:clients', { suffix: '.suite.ts', limitMinutes: 60 })],
   },
   {

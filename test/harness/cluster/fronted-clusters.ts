@@ -151,7 +151,8 @@ export async function startBalancerOfAllPorts(
     const isOwnCheck = protocol === 'redis' && hasRedisCheck;
     const servers = cluster.gatewayNames.map((name) => {
       const address = cluster.addressOf(name, protocol === 'grpc' ? undefined : `${protocol}Listen`);
-      return `  server ${name} ${address} port ${portOf(isOwnCheck ? address : cluster.addressOf(name, 'adminListen'))}`;
+      const checked = isOwnCheck ? address : cluster.addressOf(name, 'adminListen');
+      return `  server ${name} ${address} port ${portOf(checked)}`;
     });
     const head = [`listen ${protocol}`, `  bind ${addresses[protocol]}`];
     if (!isOwnCheck) return [...head, ...servers];
