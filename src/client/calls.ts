@@ -54,7 +54,6 @@ export class Calls {
   readonly #scopes = new Set<CallScope>();
   /** Calls in flight that have no scope. */
   #unscopedCount = 0;
-  /** Calls in flight that wait for an unavailable owner. */
   #waitingCount = 0;
   #isClosed = false;
 
@@ -69,6 +68,11 @@ export class Calls {
 
   get inFlightCount(): number {
     return this.#scopes.size + this.#unscopedCount;
+  }
+
+  /** Calls in flight that wait for an unavailable owner. */
+  get waitingCount(): number {
+    return this.#waitingCount;
   }
 
   get #isFull(): boolean {

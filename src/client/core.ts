@@ -107,6 +107,7 @@ export class ClientCore implements CounterHost {
       random,
       closing: this.#closing,
       calls: onWait === undefined ? this.calls : this.calls.reportingTo(onWait),
+      waitingCount: () => this.calls.waitingCount,
       closingCalls: this.#closingCalls,
       termsOf: (target) => this.#writeTermsOf(target),
     });

@@ -64,6 +64,8 @@ const IDS_PER_PREFIX = 1_000;
 
 interface WriterOptions {
   readonly calls: Pick<Calls, 'one' | 'termsOf'>;
+  /** The number of calls that wait for an unavailable owner. They leave their room to other writes. */
+  readonly waitingCount: () => number;
   /** Carries settles and cancels from the start of close() to its end. */
   readonly closingCalls: Calls;
   readonly clock: Clock;
@@ -182,7 +184,7 @@ export class Writer {
     // Counters are merged by uid or key, never by slot: only the owner's hash decides which keys share one.
     const claims = new Map(targets.map((target) => [target, claimOf(target)]));
     // The client's limit of calls must neither admit half of the reserves nor refuse the settles.
-    if (this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX)
+    if (this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX + this.#options.waitingCount())
       throw busyError(
         `a client writes at most ${SET_CALLS_IN_FLIGHT_MAX} counters at once, ` +
           `and this one is writing ${this.#busyCount}`,

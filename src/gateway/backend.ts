@@ -346,7 +346,17 @@ export class Backend {
 
   async #advanceWithRoom(operation: OperationOf<'advance', Target>, call: GatewayCall): Promise<Result> {
     const budget = this.#advancesOf(operation.counter);
-    return this.#withRoom(budget, 1, call, (timed) => this.#advance(operation, timed, budget));
+    // Queued advances have made no attempt, so only their age shows that the owner is unavailable.
+    let endWait: (() => void) | undefined;
+    const cancelTimer = this.#host.clock.after(ATTEMPT_MAX_MS, () => {
+      endWait = call.onWait?.();
+    });
+    try {
+      return await this.#withRoom(budget, 1, call, (timed) => this.#advance(operation, timed, budget));
+    } finally {
+      cancelTimer();
+      endWait?.();
+    }
   }
 
   /**

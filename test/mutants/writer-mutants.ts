@@ -216,7 +216,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-many-unbounded', {
     rule: 'the limit of calls never refuses a settle',
     file: 'client/writer.ts',
-    from: 'this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX',
+    from: 'this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX + this.#options.waitingCount()',
     to: 'false',
     test: ['client/writer.test.ts', 'refuses a write as a whole'],
   }),

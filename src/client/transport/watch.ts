@@ -266,7 +266,9 @@ export class Subscriptions {
   /** The work for an owner that does not answer is the same for any number of subscriptions. */
   #retryBacklogs(): void {
     for (const backlog of Array.from(this.#backlogs)) {
-      this.#route(firstOf(backlog.subscribers, PROBES_MAX), { areProbes: true });
+      // Those that are due move with their slice.
+      const probes = firstOf(backlog.subscribers, PROBES_MAX).filter((subscriber) => !this.#due.has(subscriber));
+      this.#route(probes, { areProbes: true });
       if (this.#isAnswering(backlog)) this.#moveSoon(backlog.subscribers);
     }
   }

@@ -99,6 +99,16 @@ describe('calls that wait for an unavailable owner', () => {
     expect(await cluster.after(client.next(1))).to.include({ code: 'RESOURCE_EXHAUSTED', definite: true });
   });
 
+  it('admits a writeMany to a healthy owner while 20,000 counters of other writes wait', async () => {
+    const { cluster, client } = await start(NO_LEASE);
+    const members = Array.from({ length: 100 }, (_, uid) => client.uid(uid));
+    const writes = Array.from({ length: SET_CALLS_WAITING_MAX / 100 }, () =>
+      client.writeMany(members, () => undefined),
+    );
+    await cluster.after(Promise.all(writes), 50);
+    expect(await cluster.after(client.writeMany([client.uid(100)], () => undefined))).to.be.an('array');
+  }).timeout(30_000);
+
   it('gets numbers from an owner whose replies take 3 s, and then needs no further retry', async () => {
     const { cluster, client } = await start(undefined);
     cluster.delayMs = 3_000;

@@ -188,6 +188,7 @@ describe('client/writer', () => {
       const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
       const { clock } = cluster;
       const writer = new Writer({
+        waitingCount: () => 0,
         calls,
         closingCalls: calls,
         clock,

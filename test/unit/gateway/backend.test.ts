@@ -5,6 +5,7 @@ import type { OperationTerms } from '../../../src/client/core.js';
 import { ATTEMPT_MAX_MS } from '../../../src/client/retry.js';
 import { type GatewayCall, sharedCore, SLICE_OPERATIONS } from '../../../src/gateway/backend.js';
 import { parseUid } from '../../../src/model/ids.js';
+import type { Operation } from '../../../src/model/operation.js';
 import { backendTo, fakeBackend } from '../../harness/fixtures/backend.js';
 import { expectIdle } from '../../harness/idle.js';
 import { nextTurn } from '../../harness/until.js';
@@ -128,6 +129,20 @@ describe("a gateway's backend", () => {
         [undefined, ATTEMPT_MAX_MS],
       ]);
       for (const { answer } of sent) answer();
+      await expectIdle(backend, clock);
+    });
+
+    it('frees the room of advances after a second, so that other calls of their caller are sent', async () => {
+      const backend = start({ callsMax: 160 });
+      const send = (operation: Operation<string>) => backend.performAll(Array(60).fill(operation), callOf('ada'));
+      const batches = [send(advance('hung')), send(advance('hung')), send(next('healthy'))];
+      await clock.elapse(ATTEMPT_MAX_MS + 1);
+      expect(countOf('healthy')).to.equal(60);
+      while (sent.length > 0) {
+        for (const { answer } of sent.splice(0)) answer();
+        await clock.settle();
+      }
+      await Promise.all(batches);
       await expectIdle(backend, clock);
     });
 
