@@ -47,6 +47,8 @@ export interface ClusterView {
   readonly allocs: readonly Candidate[];
   /** AllocSvrs that are about to stop, in id order. */
   readonly draining: readonly Candidate[];
+  /** AllocSvrs whose supervisor reported their exit, and that have not returned yet. */
+  readonly exited?: readonly AllocId[];
   /** Incarnations whose exit was reported. The arbiter does not wait for their leases. */
   readonly dead: ReadonlySet<Incarnation>;
   /** Covers the whole set, in section order. */

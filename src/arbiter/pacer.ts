@@ -120,9 +120,7 @@ export class RebalancePacer {
   }
 }
 
-/** A key for the eligible targets that changes whenever one joins or leaves. */
+/** A key for the eligible targets that changes whenever one joins, leaves or changes its role. */
 function membersOf(input: PlannerInput): string {
-  return eligibleTargets(input)
-    .map(({ incarnation }) => incarnation)
-    .join();
+  return [...eligibleTargets(input).map(({ incarnation }) => incarnation), ...input.view.policy.standbys].join();
 }

@@ -94,3 +94,30 @@ export function primariesIn({ allocs, draining, ownedRanges, policy }: ClusterVi
   for (const id of policy.standbys) ids.delete(id);
   return [...ids].sort();
 }
+
+/** Whether one AllocSvr should own all sections, which is so under `primary-standby` with at most one primary. */
+export function keepsTogether(view: ClusterView): boolean {
+  const { policy, exited = [] } = view;
+  if (policy.placement !== 'primary-standby') return false;
+  return new Set([...primariesIn(view), ...exited.filter((id) => !policy.standbys.includes(id))]).size <= 1;
+}
+
+/**
+ * Chooses the AllocSvr on which the sections are kept together, or none if there is no eligible target. It prefers one
+ * that has sections, then the primary, then the one with the most. Sections count for the target of their move, or else
+ * for their last owner, so a decision that takes several entries or leaders keeps its direction.
+ */
+export function activeTarget(input: PlannerInput): readonly Candidate[] {
+  const { ownedRanges, policy } = input.view;
+  const targets = eligibleTargets(input);
+  const counts = new Map<AllocId | undefined, number>();
+  for (const { next, ownerId, counterHolder, sectionCount, isPinned } of ownedRanges) {
+    const id = targets.find(({ incarnation }) => incarnation === next)?.id ?? ownerId ?? counterHolder;
+    if (!isPinned) counts.set(id, (counts.get(id) ?? 0) + sectionCount);
+  }
+  const countOf = ({ id }: Candidate): number => counts.get(id) ?? 0;
+  const holders = targets.filter((target) => countOf(target) > 0).sort((one, other) => countOf(other) - countOf(one));
+  const choices = holders.length > 0 ? holders : targets;
+  const primary = choices.find(({ id }) => !policy.standbys.includes(id));
+  return primary === undefined ? choices.slice(0, 1) : [primary];
+}

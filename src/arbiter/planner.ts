@@ -14,8 +14,10 @@ import {
 import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type ViewRange } from './cluster-view.js';
 import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
 import {
+  activeTarget,
   hasMoves,
   isOrphan,
+  keepsTogether,
   primariesIn,
   type PlannerInput,
   PlacementIndex,
@@ -194,7 +196,8 @@ export function planRebalance(input: PlannerInput): MoveBatch {
   const { batch, hasMore } = batchOf(moves, input, {
     movingCount: pools.reduce((sum, { movingCount }) => sum + movingCount, 0),
   });
-  return { moves: batch, reason: batch.length === 0 ? '' : REASONS.spread, hasMore };
+  const reason = keepsTogether(input.view) ? `${REASONS.spread}: all on the active AllocSvr` : REASONS.spread;
+  return { moves: batch, reason: batch.length === 0 ? '' : reason, hasMore };
 }
 
 /** Plans a full rebalance for an operator. Small differences count, and standbys return what they took over. */
@@ -219,11 +222,11 @@ export function batchOf<Range extends ViewRange>(
 function rebalanceMoves(input: PlannerInput, index: PlacementIndex, isForced: boolean): readonly Move[] {
   const { view, live } = input;
   // There is no automatic failback from a standby, which would be a second switch (article, "Disaster 1.0").
-  if (view.policy.placement === 'primary-standby' && !isForced) return [];
+  if (view.policy.placement === 'primary-standby' && !isForced && !keepsTogether(view)) return [];
   const isServed = view.ownedRanges.every(
     ({ ownerIncarnation }) => ownerIncarnation !== undefined && live.has(ownerIncarnation),
   );
-  const targets = preferredTargets(input);
+  const targets = preferredTargets(input, { isFailback: isForced });
   if (targets.length === 0 || (!isForced && !isServed)) return [];
   const eligible = new Set(eligibleTargets(input).map(({ incarnation }) => incarnation));
   const ranges = index.ranges.filter(
@@ -377,13 +380,13 @@ function idsOf(assigned: readonly RangeAssignment[]): readonly AllocId[] {
  * Returns the AllocSvrs that may take over from `owner`, which is `undefined` for unassigned sections.
  *
  * With `balanced` (article, "Disaster 2.0") every eligible target may. For `primary-standby` ("Disaster 1.0") the
- * article has one primary and one cold standby. With several, one standby takes ALL sections of a lost primary, because
- * the other primaries are sized for their own load. They share the sections only if no standby is live. All other
+ * article has one primary and one cold standby. With several primaries, one standby takes ALL sections of a lost one,
+ * because the others are sized for their own load. They share the sections only if no standby is live. All other
  * sections go to the primaries while one is live.
  */
 function successorsOf(input: PlannerInput, owner: AllocId | undefined): readonly Candidate[] {
   const { policy } = input.view;
-  if (policy.placement === 'balanced') return eligibleTargets(input);
+  if (policy.placement === 'balanced' || keepsTogether(input.view)) return preferredTargets(input);
   const live = eligibleTargets(input);
   const isStandby = (id: AllocId): boolean => policy.standbys.includes(id);
   if (owner === undefined || isStandby(owner)) return preferredTargets(input);
@@ -396,12 +399,13 @@ function successorsOf(input: PlannerInput, owner: AllocId | undefined): readonly
   return standby === undefined ? live : [standby];
 }
 
-/** The targets for everything but a takeover. With `primary-standby`, standbys get nothing while a primary is live. */
-function preferredTargets(input: PlannerInput): readonly Candidate[] {
+/** The targets for everything but a standby's takeover from one of several primaries. */
+function preferredTargets(input: PlannerInput, { isFailback = false } = {}): readonly Candidate[] {
   const { placement, standbys } = input.view.policy;
   const live = eligibleTargets(input);
   if (placement === 'balanced') return live;
   const primaries = live.filter(({ id }) => !standbys.includes(id));
+  if (keepsTogether(input.view) && !(isFailback && primaries.length > 0)) return activeTarget(input);
   // Without a primary one standby takes everything, so there is only one switch.
   return primaries.length > 0 ? primaries : live.slice(0, 1);
 }

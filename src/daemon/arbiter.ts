@@ -3,7 +3,7 @@ import type { Candidate, ClusterView, OwnedRange, Move } from '../arbiter/cluste
 import type { ArbiterOptions, ArbiterPort, Decision } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
 import { sectionCountOf } from '../model/geometry.js';
-import type { Incarnation } from '../model/ids.js';
+import type { AllocId, Incarnation } from '../model/ids.js';
 import { stableAfterMsOf } from '../model/stable.js';
 import { isSame, type Version } from '../model/version.js';
 import type { PlacementPort, PlannedMove } from '../store/arbiter-port.js';
@@ -26,6 +26,7 @@ interface CachedView {
   readonly firstKeySection: number | undefined;
   readonly allocs: readonly Candidate[];
   readonly draining: readonly Candidate[];
+  readonly exited: readonly AllocId[];
   readonly dead: ReadonlySet<Incarnation>;
 }
 
@@ -93,6 +94,7 @@ function viewOf(state: StoreState): CachedView {
     firstKeySection: cluster?.keySlots && sectionCountOf(cluster.geometry),
     allocs: candidatesIn('joined'),
     draining: candidatesIn('draining'),
+    exited: allocs.filter(({ dead, incarnation }) => dead.includes(incarnation)).map(({ id }) => id),
     dead: new Set(allocs.flatMap(({ dead }) => dead)),
   };
 }
