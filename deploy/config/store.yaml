@@ -108,6 +108,10 @@ keepLogEntries: 10000
 # sections, and later ones receive their share gradually.
 awaitAllocs: 0
 
+# Starts a new cluster with the policy `primary-standby` and these AllocSvrs as standbys. If all are named, any one of
+# them is active. It has no effect once any policy was set. Default: none, which means the policy `balanced`.
+# standbys: [alloc-1, alloc-2, alloc-3]
+
 # The Raft heartbeat interval: at least 1ms, and at most a third of `election`. Default 100ms.
 heartbeat: 100ms
 

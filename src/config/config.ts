@@ -50,6 +50,8 @@ export interface StoreConfig extends ListenAddresses<'store'> {
   readonly keepLogEntries: number;
   /** How many AllocSvrs a new set waits for before it assigns sections. 0 means no particular number. */
   readonly awaitAllocs: number;
+  /** The standbys of a new cluster. Absent for the policy `balanced`. */
+  readonly standbys?: readonly string[];
   readonly heartbeatMs: number;
   /** An election timeout is drawn from [electionMinMs, electionMaxMs). */
   readonly electionMinMs: number;
@@ -237,6 +239,7 @@ function toStoreConfig(raw: StoreSettings): Omit<StoreConfig, 'leaseInFile'> {
     peerAdvertise: advertised.peerAddress,
     keepLogEntries: raw.keepLogEntries,
     awaitAllocs: raw.awaitAllocs,
+    ...optional('standbys', raw.standbys),
     heartbeatMs: raw.heartbeat,
     electionMinMs: raw.election,
     electionMaxMs: electionMaxOf(raw.election),

@@ -15,6 +15,7 @@ import {
   LEASE_MIN_MS,
   MARGIN_MAX_MS,
 } from '../model/lease.js';
+import { STANDBYS_MAX } from '../model/policy.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MAX_MS, WRITE_TIMEOUT_MIN_MS } from '../model/stable.js';
 import * as fields from './fields.js';
 import { type ListenAddresses, type NodeRole, PORTS } from './ports.js';
@@ -223,6 +224,15 @@ export const storeSchema = z.strictObject({
       'How many AllocSvrs a new cluster waits for before it assigns sections. ' +
         'It stops waiting 3s after the latest registration. With 0 it waits half a second.',
     ),
+  standbys: z
+    .array(fields.nameField, 'must be a list of names')
+    .min(1, 'must name at least one AllocSvr, got none')
+    .max(STANDBYS_MAX, `must name at most ${STANDBYS_MAX} AllocSvrs`)
+    .describe(
+      'Starts a new cluster with the policy `primary-standby` and these AllocSvrs as standbys. ' +
+        'It has no effect once any policy was set; use `seqctl policy set` then.',
+    )
+    .optional(),
   heartbeat: fields
     .durationOr(DEFAULT_HEARTBEAT_MS, { fromMs: 1 })
     .describe('The Raft heartbeat interval. At most a third of `election`.'),

@@ -29,7 +29,7 @@ export const DEFAULT_POLICY: Policy = {
   silentShareMaxPercent: 50,
 };
 
-const STANDBYS_MAX = 1_000;
+export const STANDBYS_MAX = 1_000;
 const MOVES_IN_FLIGHT_LIMIT = 20_000;
 
 /** Throws INVALID_ARGUMENT if the policy is invalid. */

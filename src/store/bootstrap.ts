@@ -5,11 +5,12 @@ import { KEYS_LEVEL } from '../model/cluster-level.js';
 import { type Geometry, isSameGeometry, showGeometry } from '../model/geometry.js';
 import type { KeySlots } from '../model/keys.js';
 import { checkElection, leaseMsForValidation, type LeaseTerms } from '../model/lease.js';
+import { DEFAULT_POLICY, parsePolicy } from '../model/policy.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
 import type { ConfState } from '../raft/types.js';
 import type { StoreEvent } from './events.js';
 import type { Command, Member } from './state/command.js';
-import type { StoreState } from './state/state.js';
+import { AUDIT_MAX, type StoreState } from './state/state.js';
 import type { Identity } from './storage/data-dir.js';
 import { CorruptionError } from './storage/errors.js';
 
@@ -35,6 +36,8 @@ export interface BootstrapperOptions {
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
   /** The number of key slots, if the config file sets it. */
   readonly keySlotsInFile?: number | undefined;
+  /** The standbys of the first policy, if the config file names any. */
+  readonly standbys?: readonly string[] | undefined;
   /** The longest election timeout configured, in ms. */
   readonly electionMaxMs: number;
   readonly clock: Clock;
@@ -78,6 +81,23 @@ export class Bootstrapper {
         if (!(error instanceof SeqError)) this.#options.onFatal(error);
       },
     );
+  }
+
+  /**
+   * Proposes the configured standbys if the audit trail proves that no policy was ever set. A leader calls this BEFORE
+   * it accepts requests, so an operator's choice is either applied already or later in the log. For that reason only
+   * the next leader retries a failure.
+   */
+  proposeFirstPolicy(): void {
+    const { standbys, state, clock, propose, onFatal } = this.#options;
+    const { cluster, audit } = state();
+    if (standbys === undefined || cluster === undefined) return;
+    if (cluster.auditCount > AUDIT_MAX || audit.some(({ kind }) => kind === 'setPolicy')) return;
+    const policy = parsePolicy({ ...DEFAULT_POLICY, placement: 'primary-standby', standbys });
+    const reason = 'primary-standby, with the standbys of the config file';
+    propose({ type: 'setPolicy', policy, reason, atMs: clock.wallMs() }).catch((error: unknown) => {
+      if (!(error instanceof SeqError)) onFatal(error);
+    });
   }
 
   /** Ends the process unless the committed cluster matches this node's configuration and data directory. */

@@ -71,6 +71,8 @@ export interface StoreNodeOptions {
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
   /** The number of key slots, if the config file sets it. */
   readonly keySlotsInFile?: number | undefined;
+  /** The standbys of the first policy, if the config file names any. */
+  readonly standbys?: readonly string[] | undefined;
   readonly heartbeatMs: number;
   /** Shortest election timeout, in ms; the longest is twice as long. */
   readonly electionMinMs: number;
@@ -148,6 +150,7 @@ export class StoreNode {
       bootstrap: options.bootstrap,
       leaseInFile: options.leaseInFile,
       keySlotsInFile: options.keySlotsInFile,
+      standbys: options.standbys,
       electionMaxMs: options.electionMinMs * 2,
       clock,
       state: () => this.state,
@@ -442,7 +445,7 @@ export class StoreNode {
   #onRaft(event: RaftEvent): void {
     this.#options.observe(event);
     if (event.type === 'leaderReady') {
-      if (this.isLeading) for (const listener of this.#listeners) listener.onLead();
+      if (this.isLeading) this.#lead();
       this.#reconcileMembers();
     } else if (event.type === 'roleChanged' && event.role !== 'leader') {
       for (const listener of this.#listeners) listener.onFollow();
@@ -471,8 +474,7 @@ export class StoreNode {
       this.#bootstrapper.check();
       this.#membersChanged();
     }
-    if (command.type === 'init' && result.type === 'done' && this.isLeading)
-      for (const listener of this.#listeners) listener.onLead();
+    if (command.type === 'init' && result.type === 'done' && this.isLeading) this.#lead();
     if (command.type !== 'raise' && result.type !== 'refused') this.#versionChanged();
   }
 
@@ -483,6 +485,11 @@ export class StoreNode {
     return own?.arbiterTerm === applied.command.arbiterTerm && isSame(own.basedOn, applied.command.basedOn)
       ? own.cause
       : undefined;
+  }
+
+  #lead(): void {
+    this.#bootstrapper.proposeFirstPolicy();
+    for (const listener of this.#listeners) listener.onLead();
   }
 
   #versionChanged(): void {

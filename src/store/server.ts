@@ -54,6 +54,8 @@ export interface StoreServerOptions {
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
   /** The number of key slots, if the config file sets it. */
   readonly keySlotsInFile?: number | undefined;
+  /** The standbys of the first policy, if the config file names any. */
+  readonly standbys?: readonly string[] | undefined;
   readonly heartbeatMs: number;
   readonly electionMinMs: number;
   readonly keepLogEntries: number;

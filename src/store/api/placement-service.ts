@@ -262,7 +262,8 @@ class PlacementHandlers {
   async setPolicy({ policy, reason }: wire.SetPolicyRequest): Promise<wire.SetPolicyResponse> {
     this.#parts.node.requireLeading();
     const parsed = policyFromWire(policy);
-    for (const id of parsed.standbys)
+    // A current standby that never started, or was deleted, must not block other changes such as a pause.
+    for (const id of parsed.standbys.filter((standby) => !this.#cluster.policy.standbys.includes(standby)))
       if (this.#parts.node.state.alloc(id) === undefined) throw invalid(`standby ${id} is not registered in this set`);
     await this.#propose({ type: 'setPolicy', policy: parsed, ...this.#auditInfo(reason) });
     return { policy: policyToWire(this.#cluster.policy) };
