@@ -1,6 +1,8 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
+import { DEFAULT_POLICY } from '../../../src/model/policy.js';
+import { AUDIT_MAX } from '../../../src/store/state/state.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
 import { Bootstrapper, type BootstrapperOptions } from '../../../src/store/bootstrap.js';
 import type { StoreEvent } from '../../../src/store/events.js';
@@ -73,6 +75,25 @@ describe('bootstrapper', () => {
     store = new TestReplica();
     bootstrapper({ bootstrap, knownLevelOf: () => 2 }).reconcile();
     expect(store.state.table()).to.deep.include(added);
+  });
+
+  it('proposes the configured standbys once, and nothing without them', () => {
+    store.run(INIT);
+    bootstrapper().proposeFirstPolicy();
+    for (const standby of ['a', 'b']) bootstrapper({ standbys: [standby] }).proposeFirstPolicy();
+    expect(proposed).to.have.length(1);
+    expect(store.state.cluster?.policy).to.deep.include({ placement: 'primary-standby', standbys: ['a'] });
+  });
+
+  it("keeps an operator's policy, even the default one, and after the audit trail has forgotten it", () => {
+    store.run(INIT);
+    store.run({ type: 'setPolicy', policy: DEFAULT_POLICY, reason: '', atMs: 0 });
+    bootstrapper({ standbys: ['a'] }).proposeFirstPolicy();
+    for (let atMs = 0; atMs < AUDIT_MAX; atMs += 1)
+      store.run({ type: 'setLease', lease: INIT.lease, reason: '', atMs });
+    expect(store.state.audit.map(({ kind }) => kind)).not.to.include('setPolicy');
+    bootstrapper({ standbys: ['a'] }).proposeFirstPolicy();
+    expect(proposed).to.deep.equal([]);
   });
 
   it('does not bootstrap until every member has been heard from', async () => {

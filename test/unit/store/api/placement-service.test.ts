@@ -282,6 +282,12 @@ describe('PlacementService', () => {
       expect(node.state.audit.at(-1)).to.deep.include({ kind: 'setPolicy', reason: 'why' });
     });
 
+    it('can be paused while it names a standby that is not registered', async () => {
+      const policy = { ...DEFAULT_POLICY, placement: 'primary-standby' as const, standbys: [parseAllocId('c3')] };
+      await node.propose({ type: 'setPolicy', policy, reason: '', atMs: 0 });
+      expect((await setPolicy({ ...policy, isPaused: true })).policy?.isPaused).to.equal(true);
+    });
+
     const wrong: readonly [string, object, string][] = [
       ['a placement that is none', { placement: 'random' }, "got 'random'"],
       [
