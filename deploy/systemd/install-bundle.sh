@@ -2,7 +2,7 @@
 # Installs and starts the nodes of one host: sudo ./install.sh [--no-start]. `seqctl init --release` copies this script
 # into each bundle, beside the release, the files for /etc/seqsvr (etc) and the units to enable (units).
 # It only adds files that are missing, so it is safe to run again. It exits with 5, and changes nothing, on a machine
-# that has the files or the data of another node.
+# that has the files or the data of another node. A bundle with the file `adopt` continues a `seqsvr serve` node.
 set -eu
 umask 022
 ETC=/etc/seqsvr
@@ -53,7 +53,16 @@ for config in "$ETC/store.yaml" "$ETC/alloc.yaml"; do
   fi
   is_installed=true
 done
-if ! $is_installed; then
+if [ -e adopt ]; then
+  # Without its data, this store would found the cluster anew, and numbers would repeat.
+  store=$(setting dataDir etc/store.yaml)
+  grep -qsF "$(cat adopt)" "$store/identity.json" ||
+    stop 5 "nothing was changed: $store holds no data of cluster $(cat adopt); move the data of 'seqsvr serve' to $DATA"
+  if ! $is_installed && ! systemctl is-active --quiet seqsvr-serve; then
+    [ -z "$(find -L /proc/[0-9]*/fd -maxdepth 1 -samefile "$store/db/LOCK" -print -quit 2>/dev/null)" ] ||
+      stop 5 "nothing was changed: a process uses $store; stop 'seqsvr serve' first"
+  fi
+elif ! $is_installed; then
   for path in "$DATA" "$ETC/tls" "$ETC/environment"; do
     [ -e "$path" ] || continue
     found=$(find -L "$path" -name lost+found -prune -o -type f -print -quit)
@@ -77,10 +86,25 @@ for config in etc/*.yaml; do add "$config" "$ETC/$(basename "$config")" -m 640 -
 [ ! -e etc/tls ] || (cd etc && find tls -type f) |
   while read -r file; do add "etc/$file" "$ETC/$file" -m 600 -o seqsvr -g seqsvr; done
 
+if [ -e adopt ]; then
+  # A container writes as another user. Starting seqsvr.service stops seqsvr-serve.service.
+  find "$DATA/" -name lost+found -prune -o ! -user seqsvr -exec chown -h seqsvr: {} +
+  systemctl disable --quiet seqsvr-serve
+fi
+
+cd units
+set -- *.service
+# A second run must not undo a split into two processes, or a join.
+if [ -e seqsvr.service ] && systemctl is-enabled --quiet seqsvr-store; then
+  set -- seqsvr-alloc.service seqsvr-backup.service seqsvr-store.service
+elif systemctl is-enabled --quiet seqsvr 2>/dev/null; then
+  set -- seqsvr-backup.service seqsvr.service
+fi
+
 # A unit whose data has a disk of its own waits for it, and starts whenever it is mounted, however late.
-for file in units/*.service; do
-  unit=$(basename "$file")
+for unit in "$@"; do
   role=$(basename "${unit#seqsvr-}" .service)
+  [ "$role" != seqsvr ] || role=store
   if [ "$role" = backup ]; then directory=$DATA/backup; else directory=$(setting dataDir "$ETC/$role.yaml"); fi
   mkdir -p "$UNITS/$unit.d"
   [ -e "$UNITS/$unit.d/data.conf" ] || printf '[Unit]\nRequiresMountsFor=%s\n' "$directory" >"$UNITS/$unit.d/data.conf"
@@ -94,6 +118,5 @@ for file in units/*.service; do
 done
 
 systemctl daemon-reload
-cd units
-systemctl enable --quiet ${now:+"$now"} -- *.service
-echo "enabled${now:+ and started}:" *.service
+systemctl enable --quiet ${now:+"$now"} -- "$@"
+echo "enabled${now:+ and started}:" "$@"

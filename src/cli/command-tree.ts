@@ -69,6 +69,13 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     withIds: ['history'],
     seeAlso: ['section list', 'set list'],
   },
+  host: {
+    summary: 'Add or replace a machine that runs a store and an AllocSvr',
+    load: async () => (await import('./commands/host.js')).hostCommand,
+    subcommands: ['bundle', 'add'],
+    lookAt: 'cluster status',
+    seeAlso: ['init', 'member list', 'alloc list'],
+  },
   member: {
     summary: 'Manage StoreSvr membership',
     load: async () => (await import('./commands/member.js')).memberCommand,

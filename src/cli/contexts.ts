@@ -179,6 +179,16 @@ export class Settings {
     return inContext === undefined ? { value: undefined, source: 'default' } : { value: inContext, source: 'context' };
   }
 
+  /** Saves new endpoints in the context in use, if it has exactly the old ones. Returns whether it did. */
+  replaceEndpoints({ from, to }: { readonly from: readonly string[]; readonly to: readonly string[] }): boolean {
+    const path = contextFile(this.#environment);
+    const { current, contexts } = readContexts(path);
+    const name = this.#named ?? current;
+    if (name === undefined || contexts[name]?.endpoints !== from.join()) return false;
+    writeContexts(path, { current, contexts: { ...contexts, [name]: { ...contexts[name], endpoints: to.join() } } });
+    return true;
+  }
+
   #inUse(): Context {
     this.#context ??= this.#read();
     return this.#context;

@@ -37,6 +37,15 @@ export interface HostBundle {
   readonly files: readonly NewFile[];
 }
 
+interface BundleOptions {
+  /** One service runs both nodes of a host. */
+  readonly isCombined?: boolean;
+  /** The cluster id of a `serve` node. The bundle then installs only over that node's data. */
+  readonly adopt?: string | undefined;
+  /** The stores of the cluster that the nodes join. */
+  readonly members?: readonly { readonly address: string }[];
+}
+
 /**
  * Groups the nodes by host, and gives each host the release, its configs, its units and the directories of
  * `certificates` that are named after its nodes. Throws INVALID_ARGUMENT if `releaseFile` is no release, or if a host
@@ -46,6 +55,7 @@ export async function hostBundles(
   releaseFile: string,
   nodes: readonly BundledNode[],
   certificates: readonly NewFile[],
+  { isCombined = false, adopt, members = [] }: BundleOptions,
 ): Promise<HostBundle[]> {
   const { archive, systemdFile } = await readRelease(releaseFile);
   const shared = [
@@ -56,21 +66,22 @@ export async function hostBundles(
       content: `${createHash('sha256').update(archive).digest('hex')}  release.tgz\n`,
       mode: 0o644,
     },
+    ...(adopt === undefined ? [] : [{ path: 'adopt', content: `${adopt}\n`, mode: 0o644 }]),
   ];
+  const stores = [...nodes.filter(({ role }) => role === 'store'), ...members].map(({ address }) => address);
   return [...new Set(nodes.map(hostOf))].map((host) => {
     const own = nodes.filter((node) => hostOf(node) === host);
     requireOnePerRole(host, own);
     const store = own.find(({ role }) => role === 'store');
-    const units = [...own.map(({ role }) => role), ...(store === undefined ? [] : ['backup'])].map(
-      (role) => `seqsvr-${role}.service`,
-    );
+    const units = isCombined ? ['seqsvr.service'] : own.map(({ role }) => `seqsvr-${role}.service`);
+    if (store !== undefined) units.push('seqsvr-backup.service');
     const ownCertificates = certificates.filter(({ path }) => own.some(({ name }) => path.startsWith(name + sep)));
     const files = [
       ...shared,
       ...own.map(({ role, text }) => ({ path: join('etc', `${role}.yaml`), content: text, mode: 0o640 })),
       ...(store === undefined
         ? []
-        : [{ path: join('etc', 'environment'), content: backupEnvironment(store, nodes), mode: 0o644 }]),
+        : [{ path: join('etc', 'environment'), content: backupEnvironment(store, stores), mode: 0o644 }]),
       ...ownCertificates.map((file) => ({ ...file, path: join('etc', 'tls', file.path) })),
       ...units.map((unit) => ({ path: join('units', unit), content: systemdFile(unit), mode: 0o644 })),
     ];
@@ -107,7 +118,8 @@ async function readRelease(
   return { archive, systemdFile: (name) => contentOf(SYSTEMD + name) };
 }
 
-function hostOf({ address }: BundledNode): string {
+/** The name of the bundle that holds a node. */
+export function hostOf({ address }: Pick<BundledNode, 'address'>): string {
   const { host } = splitAddress(address);
   return host.toLowerCase().replaceAll(/[[\]]/g, '').replaceAll(':', '_');
 }
@@ -123,13 +135,12 @@ function requireOnePerRole(host: string, nodes: readonly BundledNode[]): void {
 }
 
 /** The backups use the store's certificate, so that no machine holds an admin key. */
-function backupEnvironment({ tls }: BundledNode, nodes: readonly BundledNode[]): string {
-  const stores = nodes.filter(({ role }) => role === 'store').map(({ address }) => address);
+function backupEnvironment({ tls }: BundledNode, stores: readonly string[]): string {
   const credentials =
     tls === undefined ? [] : [`SEQSVR_CA=${tls.ca}`, `SEQSVR_CERT=${tls.cert}`, `SEQSVR_KEY=${tls.key}`];
   return [
     '# How seqsvr-backup.service reaches the stores.',
-    `SEQSVR_ENDPOINTS=${stores.join(',')}`,
+    `SEQSVR_ENDPOINTS=${[...new Set(stores)].join(',')}`,
     ...credentials,
     '',
   ].join('\n');

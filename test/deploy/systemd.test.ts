@@ -7,7 +7,9 @@ import { environmentOfUnit } from '../harness/cluster/unit-environment.js';
 import { projectRoot } from '../harness/project-root.js';
 import { need, run } from '../harness/processes/tools.js';
 
-const UNITS = ['store', 'alloc', 'gateway', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`);
+const UNITS = ['-store', '-alloc', '-gateway', '-backup', '-serve', ''].map(
+  (role) => `deploy/systemd/seqsvr${role}.service`,
+);
 /** Out of 10, as systemd counts: what a service could do beyond its task. */
 const EXPOSURE_MAX = 2;
 

@@ -196,7 +196,7 @@ export function drainProgress(
   return hasSuccessor ? word : `${word}, and no other AllocSvr is there to take them`;
 }
 
-async function setDraining(
+export async function setDraining(
   { finder }: StoreSession,
   { name, isOver, reason }: { name: AllocId; isOver: boolean; reason: string },
 ): Promise<void> {

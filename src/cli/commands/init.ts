@@ -12,12 +12,14 @@ import { contextFile, readContexts, writeContexts } from '../contexts.js';
 import type { HostBundle, NewFile } from '../host-bundle.js';
 import { ADMIN, initTls, ROOTS } from '../init/certificates.js';
 import {
+  allocAddressFor,
   DATA_ROOT,
   filesIn,
   type InitFile,
   initFiles,
   type InitOptions,
   type NamedAddress,
+  parseHost,
   TLS_ROOT,
 } from '../init/configs.js';
 import { type Format, type Output, print } from '../output.js';
@@ -31,9 +33,19 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)
+        .option('hosts', {
+          type: 'string',
+          describe:
+            'Comma-separated list of 1, 3 or 5 machines as HOST[:PORT]; each runs one process, and one is active',
+          requiresArg: true,
+        })
+        .option('adopt', {
+          type: 'string',
+          describe: "Cluster id of a 'serve' node, which becomes the only machine of --hosts and keeps its counters",
+          requiresArg: true,
+        })
         .option('peers', {
           type: 'string',
-          demandOption: true,
           describe: 'Comma-separated list of 1, 3 or 5 stores as NAME=HOST:PORT; the peer port is PORT+10',
           requiresArg: true,
         })
@@ -90,8 +102,7 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
         })
         .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
         .example(
-          '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 ' +
-            '--out nodes --tls --release seqsvr-server-0.5.0.tgz',
+          '$0 init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --out nodes --tls --release seqsvr-server-0.5.0.tgz',
           'Write bundles for three machines, each with a store and an AllocSvr',
         )
         .example(
@@ -101,8 +112,7 @@ export function initCommand({ output }: Streams, choose: Choose): CliCommand {
     (args) =>
       choose(async () => {
         const options = {
-          stores: parseNamed('--peers', args.peers),
-          allocs: args.allocs === undefined ? [] : parseNamed('--allocs', args.allocs),
+          ...parseLayout(args),
           dataRoot: args.data.replace(/\/+$/, ''),
           newSet: args['new-set'] === undefined ? undefined : parseUidRange(args['new-set']),
           insecure: args.insecure,
@@ -132,6 +142,8 @@ interface InitArgs extends Omit<InitOptions, 'clusterId' | 'tlsRoot'> {
   readonly release?: string | undefined;
   /** The name of the context to save. Absent: none. */
   readonly context?: string | undefined;
+  /** The cluster id of the `serve` node that the files are for. Absent: a new cluster. */
+  readonly adopt?: string | undefined;
   readonly isDryRun: boolean;
   readonly output: Format;
 }
@@ -144,7 +156,7 @@ export async function init(
   args: InitArgs,
   { output, random, clock }: { readonly output: Output; readonly random: Random; readonly clock: Clock },
 ): Promise<number> {
-  const clusterId = random.id128();
+  const clusterId = args.adopt ?? random.id128();
   const tlsRoot = tlsRootOf(args);
   const nodes = initFiles({ ...args, clusterId, tlsRoot });
   const pems = args.isTls ? await initTls(nodes, { random, nowMs: clock.wallMs() }) : [];
@@ -168,11 +180,7 @@ export async function init(
         `${existing.join(', ')} ${existing.length === 1 ? 'is' : 'are'} there already, and may be in use`,
     );
   const bundled = bundles.flatMap((bundle) => below(folderOfBundle(bundle), bundle.files));
-  for (const { path, content, mode } of args.isDryRun ? [] : [...configs, ...certificates, ...bundled]) {
-    mkdirSync(dirname(path), { recursive: true });
-    // 'wx' also protects a file that was created after the check above.
-    writeFileSync(path, content, { flag: 'wx', mode });
-  }
+  if (!args.isDryRun) writeNewFiles([...configs, ...certificates, ...bundled]);
 
   const lines = args.isDryRun
     ? configs.map(({ path, content }) => `--- ${path}\n${content}`)
@@ -209,7 +217,7 @@ async function bundlesOf(args: InitArgs, nodes: readonly InitFile[], pems: reado
   if (nodes.some(({ name }) => name === BACKUP))
     throw invalid(`with --release no node may be called ${BACKUP}: that is the directory of the snapshots`);
   // Loaded on demand, because only --release needs the tar library.
-  return (await import('../host-bundle.js')).hostBundles(args.release, nodes, pems);
+  return (await import('../host-bundle.js')).hostBundles(args.release, nodes, pems, args);
 }
 
 /** Returns a function that saves the operator's context. Throws RefusedError if the name is in use. */
@@ -234,7 +242,15 @@ function prepareContext(text: string, { stores, isTls, out }: InitArgs): (output
   };
 }
 
-function below(folder: string, files: readonly NewFile[]): NewFile[] {
+/** Creates the files and their directories. It fails rather than overwrite one. */
+export function writeNewFiles(files: readonly NewFile[]): void {
+  for (const { path, content, mode } of files) {
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, content, { flag: 'wx', mode });
+  }
+}
+
+export function below(folder: string, files: readonly NewFile[]): NewFile[] {
   return files.map((file) => ({ ...file, path: join(folder, file.path) }));
 }
 
@@ -253,12 +269,36 @@ function nextSteps(args: InitArgs, nodes: readonly InitFile[]): string[] {
     admin === undefined ? [] : [`${name} ${args.isTls ? 'https' : 'http'}://${admin}/`],
   );
   if (admins.length > 0) lines.push(`the console and /metrics will be at: ${admins.join(', ')}`);
+  const byHand = args.isCombined
+    ? "run 'seqsvr start --config store-N.yaml --config alloc-N.yaml' on ALL machines"
+    : "start ALL stores there with 'seqsvr start --config FILE', and the AllocSvrs after them";
   const start =
     args.release === undefined
-      ? 'put each file on its machine, then start ALL stores there ' +
-        "with 'seqsvr start --config FILE', and the AllocSvrs after them"
+      ? `put each file on its machine, then ${byHand}`
       : `copy each directory in ${join(args.out, 'hosts')} to its machine, and run its install.sh there as root`;
   return [...lines, start];
+}
+
+/** Parses the flags that say which nodes there are. Throws INVALID_ARGUMENT. */
+export function parseLayout(
+  flags: { readonly [Flag in 'hosts' | 'peers' | 'allocs' | 'adopt']?: string | undefined },
+): Pick<InitArgs, 'stores' | 'allocs' | 'isCombined' | 'adopt'> {
+  const { hosts, peers, allocs, adopt } = flags;
+  const addresses = hosts?.split(',').map((host) => parseHost(host.trim()));
+  if (adopt !== undefined && addresses?.length !== 1)
+    throw invalid("--adopt needs --hosts with one machine; add the others with 'seqctl host'");
+  if (addresses === undefined) {
+    if (peers === undefined) throw invalid('init needs --hosts or --peers, got neither');
+    return { stores: parseNamed('--peers', peers), allocs: allocs === undefined ? [] : parseNamed('--allocs', allocs) };
+  }
+  if ((peers ?? allocs) !== undefined) throw invalid('--hosts cannot be used with --peers or --allocs');
+  if (![1, 3, 5].includes(addresses.length)) throw invalid(`--hosts must name 1, 3 or 5 machines, got ${show(hosts)}`);
+  return {
+    stores: addresses.map((address, at) => ({ name: `store-${at + 1}`, address })),
+    allocs: addresses.map((address, at) => ({ name: `alloc-${at + 1}`, address: allocAddressFor(address) })),
+    isCombined: true,
+    adopt,
+  };
 }
 
 /** Parses `a=host:port,b=host:port`. Throws INVALID_ARGUMENT. */

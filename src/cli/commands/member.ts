@@ -294,7 +294,7 @@ function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
 }
 
 /** `seqctl member add NAME ADDR` waits until the member is a voter, unless it is added as a learner. */
-function memberAdd(
+export function memberAdd(
   args: MemberArgs & { readonly address: string; readonly isLearner: boolean; readonly waits: boolean },
   streams: Streams,
 ): Promise<number> {

@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
+import { readPemFile } from '../../daemon/tls-files.js';
 import { splitAddress } from '../../model/address.js';
 import type { KeyedCertificate } from '../cert/x509.js';
 import type { NewFile } from '../host-bundle.js';
@@ -13,6 +14,8 @@ export const ROOTS = 'roots';
 export const ADMIN = 'admin';
 /** The hosts that local hooks and probes use to reach a node. */
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
+
+type Roots = Readonly<Record<'callers' | 'peers', KeyedCertificate>>;
 
 /**
  * Creates a client CA, a peer CA, and a directory for each node and for one operator. Each directory holds only what
@@ -34,6 +37,26 @@ export async function initTls(
     makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, CA_DAYS), random });
   const [callers, peers] = [await rootOf('callers'), await rootOf('peers')];
   const files = [...pair(join(ROOTS, 'callers', 'ca'), callers), ...pair(join(ROOTS, 'peers', 'ca'), peers)];
+  files.push(...(await nodeCertificates(nodes, { callers, peers, random, nowMs })));
+  const principal = { role: 'admin', name: ADMIN } as const;
+  const admin = await issueLeaf({
+    ca: callers,
+    principal,
+    hosts: [],
+    isServer: false,
+    validity: validityFrom(nowMs, NODE_DAYS),
+    random,
+  });
+  return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
+}
+
+/** Creates a directory of certificates for each node. Throws INVALID_ARGUMENT if a root cannot sign them. */
+export async function nodeCertificates(
+  nodes: readonly Pick<InitFile, 'name' | 'role' | 'address'>[],
+  { callers, peers, random, nowMs }: Roots & { readonly random: Random; readonly nowMs: number },
+): Promise<NewFile[]> {
+  const { issueLeaf } = await import('../cert/x509.js');
+  const files: NewFile[] = [];
   for (const { name, role, address } of nodes) {
     const hosts = [...new Set([splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'), ...LOCAL_HOSTS])];
     const issue = (ca: KeyedCertificate): Promise<KeyedCertificate> =>
@@ -48,16 +71,16 @@ export async function initTls(
     files.push(...folderOf(name, name, callers, await issue(callers)));
     if (role === 'store') files.push(...folderOf(join(name, 'peers'), name, peers, await issue(peers)));
   }
-  const principal = { role: 'admin', name: ADMIN } as const;
-  const admin = await issueLeaf({
-    ca: callers,
-    principal,
-    hosts: [],
-    isServer: false,
-    validity: validityFrom(nowMs, NODE_DAYS),
-    random,
+  return files;
+}
+
+/** Reads the roots that initTls() created. Throws INVALID_ARGUMENT if a file is missing. */
+export function readRoots(folder: string): Roots {
+  const read = (name: string): KeyedCertificate => ({
+    cert: readPemFile(join(folder, name, 'ca.crt')),
+    key: readPemFile(join(folder, name, 'ca.key')),
   });
-  return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
+  return { callers: read('callers'), peers: read('peers') };
 }
 
 function folderOf(folder: string, name: string, root: KeyedCertificate, own: KeyedCertificate): NewFile[] {

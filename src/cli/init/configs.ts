@@ -1,4 +1,4 @@
-import { isIPv4 } from 'node:net';
+import { isIPv4, isIPv6 } from 'node:net';
 import { join } from 'node:path';
 import { stringify } from 'yaml';
 import { invalid } from '../../base/errors.js';
@@ -10,12 +10,17 @@ import type { TlsFiles } from '../../config/tls.js';
 import { isLoopback, splitAddress } from '../../model/address.js';
 import type { Geometry } from '../../model/geometry.js';
 import { parseName } from '../../model/ids.js';
+import { parseTarget } from '../member/target.js';
 
 /** The offsets from a store's client port match those in deploy/config. */
 const PEER_PORT_OFFSET = 10;
 const ALLOC_PORT_OFFSET = 20;
+/** With the default store port, callers find the ports of `serve` and `dev`. */
+const REDIS_PORT_OFFSET = 7;
+const HTTP_PORT_OFFSET = 9;
 /** The offset of any node's admin port. It leaves room for nodes and workers on consecutive ports. */
 const ADMIN_PORT_OFFSET = 100;
+const DEFAULT_STORE_PORT = 7071;
 const PORT_MAX = 65_535;
 /** Where deploy/ puts the data and the certificates of nodes. */
 export const DATA_ROOT = '/var/lib/seqsvr';
@@ -34,6 +39,8 @@ export interface InitOptions {
   readonly stores: readonly NamedAddress[];
   /** If empty, one AllocSvr is placed next to each store. */
   readonly allocs: readonly NamedAddress[];
+  /** The layout of --hosts: one process on each machine, ports for Redis and HTTP, and one active AllocSvr. */
+  readonly isCombined?: boolean;
   /** 32 hex digits. */
   readonly clusterId: string;
   /** The parent of the data directories, which are named after the nodes. */
@@ -63,7 +70,7 @@ export interface InitFile {
 
 /** Generates the config files of a new cluster and validates them as a node would. Throws INVALID_ARGUMENT. */
 export function initFiles(options: InitOptions): InitFile[] {
-  const { stores } = options;
+  const { stores, isCombined = false } = options;
   if (![1, 3, 5].includes(stores.length)) throw invalid(`--peers must name 1, 3 or 5 stores, got ${stores.length}`);
   const members = stores.map(({ name, address }, at) => ({
     id: at + 1,
@@ -73,7 +80,7 @@ export function initFiles(options: InitOptions): InitFile[] {
   }));
   const colocated = stores.map(({ name, address }) => ({
     name: parseName(`alloc-${name}`, 'the name of an AllocSvr'),
-    address: withPortOffset(address, ALLOC_PORT_OFFSET),
+    address: allocAddressFor(address),
   }));
   const allocs = options.allocs.length > 0 ? options.allocs : colocated;
   rejectDuplicates(
@@ -83,6 +90,7 @@ export function initFiles(options: InitOptions): InitFile[] {
   const addresses = [
     ...members.flatMap(({ address, peerAddress }) => [address, peerAddress]),
     ...allocs.map(({ address }) => address),
+    ...(isCombined ? allocs.flatMap(({ address }) => Object.values(callerPortsFor(address)).filter(isLoopback)) : []),
   ];
   rejectDuplicates('address', addresses);
   requireProtection(addresses, options);
@@ -92,6 +100,8 @@ export function initFiles(options: InitOptions): InitFile[] {
     geometry: { firstUid: String(newSet.firstUid), lastUid: String(newSet.lastUid) },
     keySlots: 0,
   };
+  // Without a primary, a machine that has registered but is no standby yet cannot become a second one.
+  const shared = { members, ...joining, standbys: isCombined ? allocs.map(({ name }) => name) : undefined };
   const taken = new Set(addresses);
   const fileOf = (role: InitFile['role'], { name, address }: NamedAddress, settings: object): InitFile => {
     const admin = hasAdminPorts ? claimAdminAddress(address, taken) : undefined;
@@ -112,12 +122,31 @@ export function initFiles(options: InitOptions): InitFile[] {
   };
   return [
     ...members.map((member) =>
-      fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members, ...joining }),
+      fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), ...shared }),
     ),
     ...allocs.map((alloc) =>
-      fileOf('alloc', alloc, { advertise: alloc.address, stores: stores.map(({ address }) => address) }),
+      fileOf('alloc', alloc, {
+        advertise: alloc.address,
+        stores: stores.map(({ address }) => address),
+        ...(isCombined ? callerPortsFor(alloc.address) : {}),
+      }),
     ),
   ];
+}
+
+/** Parses a machine's HOST or HOST:PORT, and returns the address of its store. Throws INVALID_ARGUMENT. */
+export function parseHost(text: string): string {
+  const host = isIPv6(text) ? `[${text}]` : text;
+  return parseTarget(/:\d+$/.test(host) ? host : `${host}:${DEFAULT_STORE_PORT}`, 'a machine');
+}
+
+export function allocAddressFor(storeAddress: string): string {
+  return withPortOffset(storeAddress, ALLOC_PORT_OFFSET);
+}
+
+export function callerPortsFor(allocAddress: string): Readonly<Record<'redisListen' | 'httpListen', string>> {
+  const listenAt = (offset: number): string => listenFor(withPortOffset(allocAddress, offset - ALLOC_PORT_OFFSET));
+  return { redisListen: listenAt(REDIS_PORT_OFFSET), httpListen: listenAt(HTTP_PORT_OFFSET) };
 }
 
 /** Throws INVALID_ARGUMENT if `seqsvr config check` would reject the file. */

@@ -8,9 +8,11 @@ import type { Geometry } from '../../model/geometry.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import {
   annotated,
+  callerPortsFor,
   claimAdminAddress,
   DATA_ROOT,
   listenFor,
+  type NamedAddress,
   peerAddressFor,
   requireValid,
   TLS_ROOT,
@@ -71,6 +73,30 @@ export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): stri
         peerAddress: member.peerAddress,
         address: member.address,
       })),
+  });
+  requireValid({ name, text });
+  return text;
+}
+
+/** Renders the config of a joining machine's AllocSvr from that of another. Throws INVALID_ARGUMENT. */
+export function joiningAllocConfig(
+  { name, address, template }: NamedAddress & { readonly template: { readonly text: string } },
+  { members, hasTls }: JoinedCluster,
+): string {
+  const model = parse(template.text, { intAsBigInt: true }) as { readonly tls?: object; readonly adminListen?: string };
+  const text = annotated('alloc', {
+    ...model,
+    // Machines can all use the same ports, but nodes on loopback addresses need their own.
+    ...(isLoopback(address) ? callerPortsFor(address) : {}),
+    name,
+    dataDir: `${DATA_ROOT}/${name}`,
+    listen: listenFor(address),
+    adminListen: model.adminListen && listenFor(claimAdminAddress(address, new Set())),
+    advertise: address,
+    stores: members.map((member) => member.address),
+    // A process with both roles has no workers.
+    workers: undefined,
+    tls: hasTls ? { ...model.tls, ...tlsFilesOf({ name, role: 'alloc' }, TLS_ROOT) } : undefined,
   });
   requireValid({ name, text });
   return text;

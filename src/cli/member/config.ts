@@ -4,10 +4,10 @@ import { SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import type { ConnectionArgs } from '../connection.js';
-import type { JoiningStore } from '../init/joining-config.js';
+import type { JoinedCluster, JoiningStore } from '../init/joining-config.js';
 import { print } from '../output.js';
 import { withSession } from '../session.js';
-import { bestOf } from '../store-finder.js';
+import { bestOf, type StoreFinder } from '../store-finder.js';
 import { printDryRun, type Streams } from '../terminal.js';
 
 /** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
@@ -26,12 +26,9 @@ export async function memberConfig(
   const { output } = streams;
   const template = from === undefined ? undefined : { file: from, text: readTextFile(from, 'config file') };
   return withSession(args, streams, async ({ finder }) => {
-    const best = bestOf(await finder.search());
-    if (best?.store.geometry === undefined)
-      throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
-    const { members, geometry } = best.store;
-    const { clusterId } = best.status;
-    const text = joiningConfig({ ...args, template }, { clusterId, geometry, members, hasTls: args.tls !== undefined });
+    const cluster = await fetchJoinedCluster(finder, args);
+    const { clusterId, members } = cluster;
+    const text = joiningConfig({ ...args, template }, cluster);
     const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
     if (lstatSync(out, { throwIfNoEntry: false }) !== undefined)
       throw new RefusedError(`nothing was written: ${out} is there already, and may be in use`);
@@ -56,4 +53,13 @@ export async function memberConfig(
       );
     return EXIT.ok;
   });
+}
+
+/** Throws UNAVAILABLE if no member answers. */
+export async function fetchJoinedCluster(finder: StoreFinder, { tls }: ConnectionArgs): Promise<JoinedCluster> {
+  const best = bestOf(await finder.search());
+  if (best?.store.geometry === undefined)
+    throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
+  const { members, geometry } = best.store;
+  return { clusterId: best.status.clusterId, geometry, members, hasTls: tls !== undefined };
 }

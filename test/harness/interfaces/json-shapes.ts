@@ -355,6 +355,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     maxSeq: 'uint64',
     owners: [{ alloc: 'text', sections: 'number' }],
   },
+  HostBundle: { bundle: 'text', names: ['text'] },
   MemberConfig: { clusterId: 'text', name: 'text', file: 'text' },
   MemberList: { clusterId: 'text', leader: 'text', term: 'uint64', appliedIndex: 'uint64', members: [MEMBER] },
   MemberAdded: { member: MEMBER },

@@ -7,13 +7,19 @@ import { packTar } from 'modern-tar';
 import { systemClock } from '../../../src/base/clock.js';
 import { messageOf } from '../../../src/base/errors.js';
 import { systemRandom } from '../../../src/base/random.js';
-import { init, parseNamed } from '../../../src/cli/commands/init.js';
+import { init, parseLayout, parseNamed } from '../../../src/cli/commands/init.js';
 import { contextFile, readContexts } from '../../../src/cli/contexts.js';
 import { loadConfig } from '../../../src/config/config.js';
 
 type InitArgs = Parameters<typeof init>[0];
 
-const SYSTEMD_FILES = ['install-bundle.sh', 'seqsvr-store.service', 'seqsvr-alloc.service', 'seqsvr-backup.service'];
+const SYSTEMD_FILES = [
+  'install-bundle.sh',
+  'seqsvr.service',
+  'seqsvr-store.service',
+  'seqsvr-alloc.service',
+  'seqsvr-backup.service',
+];
 
 describe('init --release', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-bundles-'));
@@ -50,6 +56,36 @@ describe('init --release', () => {
     };
     const output = { out: () => undefined, talk: () => undefined };
     return init({ ...args, output: 'json', ...change }, { output, random: systemRandom, clock: systemClock });
+  }
+
+  it('gives each of --hosts one service, the ports for callers and the standbys', async () => {
+    await run(parseLayout({ hosts: '10.0.0.1, two.example:8071,fd00::3' }));
+    const configOf = (host: string, role: string) => loadConfig(join(out, 'hosts', host, 'etc', `${role}.yaml`));
+    expect(readdirSync(join(out, 'hosts/10.0.0.1/units'))).to.have.members(['seqsvr.service', 'seqsvr-backup.service']);
+    expect(configOf('10.0.0.1', 'alloc')).to.include({ redisListen: '0.0.0.0:7078', httpListen: '0.0.0.0:7080' });
+    expect(configOf('two.example', 'alloc')).to.include({ advertise: 'two.example:8091', redisListen: '*:8078' });
+    expect(configOf('fd00__3', 'store')).to.deep.include({
+      advertise: '[fd00::3]:7071',
+      standbys: ['alloc-1', 'alloc-2', 'alloc-3'],
+    });
+  });
+
+  for (const [flags, words] of [
+    [{}, 'needs --hosts or --peers'],
+    [{ hosts: 'a,b' }, '1, 3 or 5 machines'],
+    [{ hosts: 'a,b,a' }, 'a:7071 twice'],
+    [{ hosts: 'a,,b' }, ':7071'],
+    [{ hosts: '0.0.0.0' }, 'that others can dial'],
+    [{ hosts: '127.0.0.1:7071,127.0.0.1:7072,127.0.0.1:7073' }, 'twice'],
+    [{ hosts: 'a', peers: 'a=a:1' }, 'cannot be used with'],
+    [{ hosts: 'a,b,c', adopt: 'c'.repeat(32) }, 'with one machine'],
+    [{ hosts: 'a', adopt: 'prod' }, '32 hex digits'],
+  ] as const) {
+    it(`writes nothing for ${JSON.stringify(flags)}`, async () => {
+      const attempt = async (): Promise<number> => run(parseLayout(flags));
+      expect(await attempt().catch(messageOf)).to.include(words);
+      expect(existsSync(out)).to.equal(false);
+    });
   }
 
   it('gives each host its own configs, keys and units', async () => {

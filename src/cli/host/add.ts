@@ -1,0 +1,92 @@
+import { invalid, SeqError } from '../../base/errors.js';
+import { EXIT } from '../../daemon/exit.js';
+import { reasonFor } from '../../model/audit-reason.js';
+import { type AllocId, parseAllocId } from '../../model/ids.js';
+import { policyFromWire } from '../../rpc/codec/model.js';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { drainProgress, setDraining } from '../commands/alloc.js';
+import { memberAdd } from '../commands/member.js';
+import type { ConnectionArgs } from '../connection.js';
+import { Settings } from '../contexts.js';
+import { allocAddressFor, parseHost } from '../init/configs.js';
+import { memberReplace } from '../member/replace.js';
+import { storeOf } from '../member/target.js';
+import { fetchArbiter, setPolicy, type StoreSession, withSession } from '../session.js';
+import { confirm, type Streams } from '../terminal.js';
+
+interface AddArgs extends ConnectionArgs {
+  readonly host: string;
+  /** The machine that leaves. A new store at a member's address replaces that member without it. */
+  readonly replaces: string | undefined;
+  /** The value of --context. */
+  readonly context: string | undefined;
+  readonly isConfirmed: boolean;
+  readonly isDryRun: boolean;
+}
+
+/** `seqctl host add HOST` adds both nodes of a machine. A repeated command resumes where the previous one stopped. */
+export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
+  const address = parseHost(args.host);
+  const oldAddress = parseHost(args.replaces ?? args.host);
+  return withSession(args, streams, async (session) => {
+    const notRunning = (why: string): string => `${args.host} does not answer (${why}): install its bundle first`;
+    const { members } = await session.list();
+    const status = await session.awaitStatus(address, notRunning);
+    const { nodeUuid } = storeOf(status, address);
+    const old = members.find((member) => member.address === oldAddress && member.nodeUuid !== nodeUuid);
+    if (args.replaces !== undefined && old === undefined && members.every((member) => member.nodeUuid !== nodeUuid))
+      throw invalid(`--replaces must be one of ${members.map((one) => one.address).join(', ')}, got ${oldAddress}`);
+    const by = { name: status.name, address };
+    const changeVoters = (isDryRun: boolean, to: Streams): Promise<number> =>
+      old === undefined
+        ? memberAdd({ ...args, ...by, isLearner: false, waits: true, isDryRun }, to)
+        : memberReplace({ ...args, name: old.name, by, isConfirmed: true, waits: true, isDryRun }, to);
+    const joining = parseAllocId((await session.awaitStatus(allocAddressFor(address), notRunning)).name);
+    if (args.isDryRun) return changeVoters(true, streams);
+    // The checks of a dry run come first, so that a refused store leaves the AllocSvrs as they are.
+    await changeVoters(true, { ...streams, output: { ...streams.output, out: () => undefined } });
+    if (old !== undefined) {
+      const consequence = `this replaces ${old.name} and its AllocSvr for good: their data cannot be used again`;
+      await confirm({ consequence, word: old.name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+    }
+
+    const reason = reasonFor(`add host ${args.host}`, '');
+    const allocs = await awaitRegistration(session, joining);
+    const oldAlloc = allocs.find((alloc) => alloc.address === allocAddressFor(oldAddress) && alloc.id !== joining);
+    const leaving = oldAlloc && parseAllocId(oldAlloc.id);
+    await updateStandbys(session, { joining, reason });
+    if (leaving !== undefined) {
+      await setDraining(session, { name: leaving, isOver: false, reason });
+      await session.pollUntil('the drain', async () => drainProgress(await fetchArbiter(session.finder), leaving));
+    }
+    await changeVoters(false, streams);
+    if (leaving !== undefined) {
+      const request = { allocId: leaving, reason };
+      await session.finder.callLeader((channel, options) => channel.call(Placement.removeAlloc, request, options));
+      await updateStandbys(session, { joining, leaving, reason });
+    }
+    const endpoints = new Set([...args.endpoints.filter((endpoint) => endpoint !== oldAddress), address]);
+    if (new Settings(args.context).replaceEndpoints({ from: args.endpoints, to: [...endpoints] }))
+      streams.output.talk(`your context now names ${[...endpoints].join(', ')}`);
+    return EXIT.ok;
+  });
+}
+
+/** Returns the current AllocSvrs once `name` is among them. Throws UNAVAILABLE at the timeout. */
+function awaitRegistration({ finder }: StoreSession, name: AllocId) {
+  return finder.callLeader(async (channel, options) => {
+    const allocs = (await channel.call(Placement.getArbiter, {}, options)).allocs.filter((one) => one.state !== 'gone');
+    if (allocs.some(({ id }) => id === name)) return allocs;
+    throw new SeqError('UNAVAILABLE', `${name} has not registered with the stores: see its log`, { definite: true });
+  });
+}
+
+/** Changes nothing under the policy `balanced`. */
+async function updateStandbys(
+  { finder }: StoreSession,
+  { joining, leaving, reason }: { readonly joining: AllocId; readonly leaving?: AllocId; readonly reason: string },
+): Promise<void> {
+  const policy = policyFromWire((await fetchArbiter(finder)).policy);
+  const standbys = [...new Set([...policy.standbys, joining])].filter((id) => id !== leaving);
+  if (policy.placement === 'primary-standby') await setPolicy(finder, { ...policy, standbys }, reason);
+}
