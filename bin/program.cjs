@@ -8,7 +8,7 @@ const path = require('node:path');
 /**
  * Services run from modules, so that updated dependencies reach them. The stack traces of `--debug` must name modules.
  */
-const NEEDS_MODULES = /^(?:start|dev|schedule|--debug(?:=.*)?)$/;
+const NEEDS_MODULES = /^(?:start|serve|dev|schedule|--debug(?:=.*)?)$/;
 /** A preloaded module, such as a tracing agent, may hook into the loading of packages. */
 const PRELOADS = /(?:^|[\s"])(?:-r|--require|--import|--(?:experimental[-_])?loader)\b/;
 

@@ -1,4 +1,4 @@
-# The image of a StoreSvr, an AllocSvr or a gateway: docker build -f deploy/docker/Dockerfile -t seqsvr .
+# The image of a single node or any role of a cluster: docker build -f deploy/docker/Dockerfile -t seqsvr .
 # NODE_IMAGE is the base of both stages. It needs npm and Node 20 (from 20.19), 22 (from 22.12) or 24.
 ARG NODE_IMAGE=node:24-bookworm-slim
 
@@ -33,12 +33,13 @@ COPY --from=build --chown=65532:65532 /data/ /var/lib/seqsvr/
 # The user is numeric because Kubernetes cannot verify runAsNonRoot for a name.
 USER 65532:65532
 # A StoreSvr has client and peer ports, an AllocSvr gRPC and HTTP ports. Both have an admin port.
-EXPOSE 7071 7081 7072 7091 7080
+# `serve` has gRPC on 7070, Redis' protocol on 7078, its admin port on 7079 and HTTP on 7080.
+EXPOSE 7071 7081 7072 7091 7080 7070 7078 7079
 VOLUME ["/var/lib/seqsvr"]
 # Node can be process 1: it handles SIGTERM, and its only children are its own `workers`.
 ENTRYPOINT ["node", "/opt/seqsvr/dist/src/cli/main.js"]
 CMD ["start", "--config", "/etc/seqsvr/config.yaml"]
 # Checks only this process, not its peers, because an orchestrator kills unhealthy containers.
-# Requires `adminListen` on port 7072 or on SEQSVR_ADMIN_PORT.
+# It follows the --host and --port of `serve`. `start` requires `adminListen` on port 7072 or on SEQSVR_ADMIN_PORT.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
     CMD ["node", "/opt/seqsvr/deploy/healthcheck.mjs"]

@@ -1,11 +1,15 @@
 // Exits with 0 if the node in this container answers /livez on its admin port, and with 1 otherwise.
 // Like a kubelet, it does not verify the certificate, because it only probes a process in its own container.
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import * as http from 'node:http';
 import * as https from 'node:https';
+import { parseArgs } from 'node:util';
 
-const port = process.env['SEQSVR_ADMIN_PORT'] ?? '7072';
 const path = process.argv[2] ?? '/livez';
 const ANSWER_LIMIT_MS = 2_000;
+/** How far the admin port of `serve` lies above its --port. */
+const ADMIN_OFFSET = 9;
+const { host = '127.0.0.1', port } = adminAddress(process.env);
 
 try {
   // A TLS port closes plaintext connections.
@@ -15,14 +19,45 @@ try {
   console.log(text.trim());
   process.exitCode = statusCode === 200 ? 0 : 1;
 } catch (error) {
-  console.error(`127.0.0.1:${port}${path}: ${error.message}`);
+  console.error(`${host}:${port}${path}: ${error.message}`);
   process.exitCode = 1;
+}
+
+function adminAddress(env) {
+  if (env['SEQSVR_ADMIN_PORT'] !== undefined) return { port: env['SEQSVR_ADMIN_PORT'] };
+  const args = serverArguments();
+  if (!args.includes('serve')) return { port: 7072 };
+  const options = { host: { type: 'string' }, port: { type: 'string' } };
+  const { values } = parseArgs({ args, options, strict: false });
+  const given = (values.host ?? env['SEQSVR_HOST'] ?? '').replace(/^\[|\]$/g, '');
+  return {
+    host: ['', '0.0.0.0', '::', '*'].includes(given) ? undefined : given,
+    port: Number(values.port ?? (env['SEQSVR_PORT'] || 7070)) + ADMIN_OFFSET,
+  };
+}
+
+/** A health check is not told the container's command. Under an init or a shell, the server is not process 1. */
+function serverArguments() {
+  const pids = existsSync('/proc') ? readdirSync('/proc').filter((name) => /^\d+$/.test(name)) : [];
+  const isServer = (args) =>
+    args.some((arg) => /(?:cli\/main\.js|seqsvr)$/.test(arg)) && (args.includes('serve') || args.includes('start'));
+  return pids.map(argumentsOf).find(isServer) ?? [];
+}
+
+function argumentsOf(pid) {
+  try {
+    return readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0');
+  } catch (error) {
+    // The process has just ended, or is hidden from this user.
+    if (['ENOENT', 'ESRCH', 'EACCES', 'EPERM'].includes(error.code)) return [];
+    throw error;
+  }
 }
 
 function ask({ get }) {
   return new Promise((resolve, reject) => {
     const options = {
-      host: '127.0.0.1',
+      host,
       port,
       path,
       agent: false,

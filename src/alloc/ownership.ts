@@ -55,7 +55,7 @@ export interface OwnershipOptions {
   readonly saved?: SavedCounters;
   /** Chosen by the supervisor that spawned this process. Defaults to a random one. */
   readonly incarnation?: Incarnation;
-  /** Called at most once, when this incarnation must not continue. The process must then exit. */
+  /** Called at most once, when this incarnation must not continue. Only a new one may serve again. */
   readonly onFatal: (error: SeqError) => void;
 }
 

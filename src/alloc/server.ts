@@ -71,6 +71,8 @@ export interface AllocServerOptions {
   readonly observe: Observer<AllocEvent>;
   /** Called when the process must exit because its incarnation was superseded or it hit a bug. */
   readonly onFatal: (error: unknown) => void;
+  /** Replaces `onFatal` when only the incarnation must end. It no longer serves, and the caller must cut() it. */
+  readonly onEnded?: ((error: SeqError) => void) | undefined;
   /** The program's version, for GetStatus. */
   readonly version?: string;
   /** The alarms that GetStatus reports. The daemon sets them. Defaults to an empty board. */
@@ -266,7 +268,7 @@ function createNode(
     clock,
     random,
     observe,
-    onFatal,
+    onFatal: options.onEnded ?? onFatal,
     stabilityLimits: options.stabilityLimits,
     pull: pullOver(peers, { allocId: id, incarnation }),
     ...optional('saved', saved),

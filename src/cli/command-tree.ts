@@ -22,8 +22,13 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     load: async () => (await import('./commands/dev.js')).devCommand,
     seeAlso: ['cluster status', 'seq next'],
   },
+  serve: {
+    summary: 'Run a durable single node, without a config file',
+    load: async () => (await import('./commands/serve.js')).serveCommand,
+    seeAlso: ['seq next', 'start'],
+  },
   start: {
-    summary: 'Run a StoreSvr, an AllocSvr or a gateway',
+    summary: 'Run a StoreSvr, an AllocSvr, both, or a gateway',
     load: async () => (await import('./commands/start.js')).startCommand,
     seeAlso: ['dev', 'cluster status'],
   },

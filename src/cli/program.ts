@@ -38,7 +38,7 @@ export async function runAndExit(args: readonly string[]): Promise<void> {
   const name = basename(process.argv[1] ?? '').startsWith('seqctl') ? 'seqctl' : 'seqsvr';
 
   // A service only prints logs, so a full disk or a closed terminal must not stop it.
-  const isService = ['start', 'dev'].includes(pathOf(args)[0] ?? '') && !args.includes('--help');
+  const isService = ['start', 'serve', 'dev'].includes(pathOf(args)[0] ?? '') && !args.includes('--help');
 
   /** Fails the command if its result cannot be written. */
   function onLostOutput(error: Error & { readonly code?: string }): void {

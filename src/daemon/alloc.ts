@@ -1,8 +1,10 @@
 import type { AllocEvent } from '../alloc/events.js';
-import { AllocServer } from '../alloc/server.js';
+import { AllocServer, type AllocServerOptions } from '../alloc/server.js';
+import { assert } from '../base/assert.js';
 import { optional } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { AllocConfig } from '../config/config.js';
+import type { Backend, Local } from '../gateway/backend.js';
 import type { Cost } from '../model/operation.js';
 import { processHosts } from '../rpc/client/host-cache.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
@@ -10,6 +12,7 @@ import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
 import { outlastDnsCaches } from './dns-caches.js';
 import { gatewayBackend, gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import { Incarnations } from './incarnations.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
@@ -47,13 +50,21 @@ export const ALLOC_LEVELS = {
   fatal: 'fatal',
 } as const satisfies { readonly [Type in AllocEvent['type']]?: LogLevel };
 
+export interface AllocContext extends ProcessContext {
+  /**
+   * Present if the process also runs a store, so that it must outlive an incarnation. A stop calls `onDrained` once the
+   * sections have left, before the gateways close.
+   */
+  readonly besideStore?: { readonly onDrained: () => void };
+}
+
 /** The composition root of an AllocSvr: wires it to the clock, randomness and log of the process. */
-export function serveAlloc(config: AllocConfig, context: ProcessContext): Promise<Running> {
+export function serveAlloc(config: AllocConfig, context: AllocContext): Promise<Running> {
   const security = nodeSecurity(config, context);
   return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 
-function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
+function serveWithAdmin(config: AllocConfig, context: AllocContext, security: NodeSecurity): Promise<Running> {
   const { adminListen } = config;
   if (adminListen === undefined) return startWithGateways(config, context, security);
   const telemetry = allocTelemetry({
@@ -76,34 +87,45 @@ function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: 
 
 function startWithGateways(
   config: AllocConfig,
-  context: ProcessContext,
+  context: AllocContext,
   security: NodeSecurity,
   telemetry?: AllocTelemetry,
 ): Promise<Running> {
-  const host = { context, security, telemetry };
-  const ports = gatewayPortsOf(config, host);
+  const ports = gatewayPortsOf(config, { context, security, telemetry });
   if (ports.length === 0) return startAlloc(config, context, security, telemetry);
-  return withGateways({ ports, context }, async () => {
-    const running = await startAlloc(config, context, security, telemetry);
-    const { address, server } = running;
-    const options = {
-      core: gatewayClient({ endpoints: [address] }, host),
-      local: server.local,
-      table: () => server.node.table,
-      charge: (quotaKey: string, cost: Cost) => server.charge(quotaKey, cost),
-      isCutOff: () => server.node.hasLeaseExpired,
-    };
-    return { ...running, backend: gatewayBackend(options, host) };
-  });
+  return withGateways({ ports, context }, () => startBehindGateways(config, context, security, telemetry));
+}
+
+/** Starts an AllocSvr and the backend of its gateways. The backend always uses the newest incarnation. */
+export async function startBehindGateways(
+  config: AllocConfig,
+  context: AllocContext,
+  security: NodeSecurity,
+  telemetry?: AllocTelemetry,
+): Promise<Running & { readonly backend: Backend }> {
+  const host = { context, security, telemetry };
+  const { address, server, stop } = await startAlloc(config, context, security, telemetry);
+  const local: Local = {
+    tryServe: (operation, now) => server().local.tryServe(operation, now),
+    takeKey: (key, count, now) => server().local.takeKey(key, count, now),
+  };
+  const options = {
+    core: gatewayClient({ endpoints: [address] }, host),
+    local,
+    table: () => server().node.table,
+    charge: (quotaKey: string, cost: Cost) => server().charge(quotaKey, cost),
+    isCutOff: () => server().node.hasLeaseExpired,
+  };
+  return { address, stop, backend: gatewayBackend(options, host) };
 }
 
 /** `telemetry` is `undefined` without an admin port, because the metrics could not be read anyway. */
 async function startAlloc(
   config: AllocConfig,
-  context: ProcessContext,
+  context: AllocContext,
   { transport, alarms }: NodeSecurity,
   telemetry?: AllocTelemetry,
-): Promise<Running & { readonly server: AllocServer }> {
+): Promise<Running & { readonly server: () => AllocServer }> {
   const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
   const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
   const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
@@ -115,7 +137,7 @@ async function startAlloc(
     ...(telemetry === undefined ? [] : [telemetry.observe]),
   ];
   const hostAddresses = await outlastDnsCaches(config, context);
-  const server = await AllocServer.start({
+  const options: AllocServerOptions = {
     hostAddresses,
     alarms,
     adminStatus: () => telemetry?.adminStatus(),
@@ -130,22 +152,33 @@ async function startAlloc(
     limits: config.limits,
     ...optional('dataDir', config.dataDir),
     clusterId: config.cluster,
-    ...optional('incarnation', context.incarnation),
     wire: transport,
     clock: context.clock,
     random: context.random,
     observe: observeAll(...observers),
     onFatal: (error) => context.fail(error),
     version: programVersion(),
-  });
-  started = server;
-  preloadHosts(server);
-  telemetry?.watch(server);
-  return {
-    address: server.address,
-    server,
-    stop: () => server.drainAndStop(stopLimitsOf(context.stopLimitMs).drainMs),
   };
+  const { besideStore } = context;
+  const incarnations = new Incarnations({
+    ...context,
+    start: async (onEnded) => {
+      const own = besideStore === undefined ? optional('incarnation', context.incarnation) : { onEnded };
+      // The gateways know the first address, so a port that was picked then must stay.
+      const listen = config.advertise === undefined ? (started?.address ?? config.listen) : config.listen;
+      started = await AllocServer.start({ ...options, ...own, listen });
+      preloadHosts(started);
+      telemetry?.watch(started);
+      return started;
+    },
+  });
+  await incarnations.start();
+  const server = (): AllocServer => {
+    assert(started !== undefined, 'an incarnation has started');
+    return started;
+  };
+  const stop = () => incarnations.stop(stopLimitsOf(context.stopLimitMs).drainMs).then(besideStore?.onDrained);
+  return { address: server().address, server, stop };
 }
 
 /** Looks up the other nodes before they are needed, because the leader or an owner may change during a DNS outage. */

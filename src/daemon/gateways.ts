@@ -35,6 +35,12 @@ export interface GatewayPort {
   readonly open: () => Promise<Gateway>;
 }
 
+interface GatewaysOptions extends Pick<GatewayHost, 'context'> {
+  readonly ports: readonly GatewayPort[];
+  /** No other node can serve the callers, so a stop waits for neither a load balancer nor a takeover. */
+  readonly isOnlyNode?: boolean;
+}
+
 const OPENERS: Readonly<Record<GatewayKey, Opener>> = {
   httpListen: async (address, host) => {
     const { telemetry } = host;
@@ -80,7 +86,7 @@ export function gatewayPortsOf(config: GatewaysConfig, host: GatewayHost): Gatew
  * own the node's uids. The backend is closed last.
  */
 export async function withGateways(
-  { ports, context: { clock, log } }: { readonly ports: readonly GatewayPort[] } & Pick<GatewayHost, 'context'>,
+  { ports, context: { clock, log }, isOnlyNode = false }: GatewaysOptions,
   start: (gateways: readonly Gateway[]) => Promise<Running & { readonly backend: Backend }>,
 ): Promise<Running> {
   const gateways: Gateway[] = [];
@@ -98,8 +104,8 @@ export async function withGateways(
       stop: async () => {
         for (const gateway of gateways) gateway.drain();
         await running.stop();
-        await Promise.all(gateways.map((gateway) => gateway.untilQuiet()));
-        const cancel = clock.after(LAST_CALLS_MS, () => void running.backend.close());
+        if (!isOnlyNode) await Promise.all(gateways.map((gateway) => gateway.untilQuiet()));
+        const cancel = clock.after(isOnlyNode ? 0 : LAST_CALLS_MS, () => void running.backend.close());
         await stopAll();
         cancel();
         await running.backend.close();

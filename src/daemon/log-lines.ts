@@ -90,6 +90,17 @@ export const LINE_DOCS = {
     },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },
     processStopping: { level: 'info', when: 'A signal or the supervisor asked the node to stop.', fields: ['signal'] },
+    allocRestarting: {
+      level: 'warn',
+      when: 'The AllocSvr of a combined process has ended or could not start again. The store keeps running.',
+      fields: ['error', 'restartInMs'],
+    },
+    leadershipHandedOver: { level: 'info', when: 'A stopping combined process no longer leads.', fields: ['to'] },
+    leadershipNotHandedOver: {
+      level: 'warn',
+      when: 'No store took the leadership from a stopping combined process. The remaining stores hold an election.',
+      fields: ['error'],
+    },
     processStopped: { level: 'info', when: 'The node stopped cleanly.', fields: [] },
     processFailed: {
       level: 'fatal',

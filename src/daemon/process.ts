@@ -41,6 +41,8 @@ export interface ProcessContext {
 export interface Running {
   /** `host:port` that clients or AllocSvrs dial. */
   readonly address: string;
+  /** Present if the node can be stopped before it serves. Resolves with the address for clients once it does. */
+  readonly ready?: Promise<string>;
   /** Drains and closes. Called at most once. */
   stop(): Promise<void>;
 }
@@ -97,7 +99,7 @@ export interface ProcessHost {
  * A supervised process stops on its supervisor's IPC message or the first SIGTERM, ignores SIGINT and SIGHUP, and exits
  * immediately if the supervisor dies.
  *
- * Rejects if `serve` rejects. Nothing is running at that point, so the command reports the error.
+ * Rejects if the node fails before it serves. The command then reports the error and exits.
  */
 export async function runProcess({
   clock,
@@ -144,8 +146,9 @@ export async function runProcess({
 
   const started = await serve({ clock, random, log, logThreshold, fail, stopLimitMs, incarnation: host.incarnation });
   running = started;
-  log.write('info', 'processReady', { address: started.address, pid: process.pid });
-  host.send({ type: 'ready', address: started.address });
+  const address = started.ready === undefined ? started.address : await started.ready;
+  log.write('info', 'processReady', { address, pid: process.pid });
+  host.send({ type: 'ready', address });
   return new Promise(() => undefined);
 }
 

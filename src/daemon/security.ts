@@ -122,7 +122,7 @@ export async function withSecurity(security: NodeSecurity, start: () => Promise<
   try {
     const running = await start();
     return {
-      address: running.address,
+      ...running,
       stop: async () => {
         try {
           await running.stop();

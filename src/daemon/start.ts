@@ -1,5 +1,5 @@
 import { systemClock } from '../base/clock.js';
-import { omitStackTraces, SeqError } from '../base/errors.js';
+import { invalid, omitStackTraces, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { readTextFile } from '../base/text-file.js';
 import { onTracingFailure } from '../base/tracing.js';
@@ -14,66 +14,112 @@ import { dependencyFindings, requireDependencies } from './dependency-floors.js'
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo } from './own-address.js';
-import { runProcess, systemProcess } from './process.js';
+import { type ProcessContext, type Running, runProcess, systemProcess } from './process.js';
+import type { SingleNodeConfig } from './single-node.js';
 import { requireTls } from './tls-files.js';
 import { stopLimitsOf } from './stop-limits.js';
 
-/** Runs `seqsvr start --config FILE`: one production process. Never resolves, because a signal ends the process. */
-export async function start(options: {
-  readonly config: string;
+interface RunOptions {
   readonly logLevel: LogLevel;
   readonly stopLimitMs: number;
-  readonly worker: number | undefined;
-}): Promise<never> {
-  quietGrpc();
+}
+
+interface LoadedConfig {
+  readonly config: NodeConfig;
+  /** Absent for `serve`, which has no files. */
+  readonly file?: string;
+  readonly warnings?: readonly ConfigWarning[];
+}
+
+/** Runs `seqsvr start`: one production process. Never resolves, because a signal ends the process. */
+export async function start(
+  options: RunOptions & { readonly files: readonly string[]; readonly worker: number | undefined },
+): Promise<never> {
   requireDependencies();
-  const { config, warnings } = await loadStartConfig(options);
-  const logThreshold = new LogThreshold({ level: options.logLevel, clock: systemClock });
-  const recentLog = new RecentLog();
-  const log: NodeLog = createLog({
-    node: config.name,
-    threshold: logThreshold,
-    recent: recentLog,
-    onLost: (count) => log.write('warn', 'logLinesLost', { count }),
+  const nodes = await Promise.all(options.files.map((file) => loadStartConfig(file, options.worker)));
+  const [first] = nodes;
+  if (first === undefined || nodes.length > 1) return startCombined(nodes, options);
+  const { config, file } = first;
+  // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
+  return run([first], options, async (context) => {
+    if (isSupervisor(config))
+      return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
+    if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
+    if (config.role === 'gateway') return (await import('./gateway.js')).serveGateway(config, context);
+    return (await import('./store.js')).serveStore(config, context);
   });
+}
+
+/** Runs `seqsvr serve`. Never resolves, because a signal ends the process. */
+export function serve(config: SingleNodeConfig, options: RunOptions): Promise<never> {
+  requireDependencies();
+  return run([{ config: config.store }, { config: config.alloc }], options, async (context) =>
+    (await import('./single-node.js')).serveSingleNode(config, context),
+  );
+}
+
+function startCombined(nodes: readonly LoadedConfig[], options: RunOptions): Promise<never> {
+  const [alloc, store] = nodes.toSorted((one, other) => one.config.role.localeCompare(other.config.role));
+  if (nodes.length !== 2 || store?.config.role !== 'store' || alloc?.config.role !== 'alloc') {
+    const given = nodes.map(({ file, config }) => `${file} (${config.role})`).join(', ');
+    throw invalid(`--config may be given twice, for one store and one AllocSvr, got ${given}`);
+  }
+  const [storeConfig, allocConfig] = [store.config, alloc.config];
+  if (allocConfig.workers !== undefined)
+    throw invalid(`${alloc.file}: workers cannot share a process with a store; remove the key, or start each alone`);
+  return run([store, alloc], options, async (context, logOf) => {
+    const [{ serveCombined }, { serveStore }, { serveAlloc }] = await Promise.all([
+      import('./combined.js'),
+      import('./store.js'),
+      import('./alloc.js'),
+    ]);
+    const log = logOf(allocConfig);
+    return serveCombined(
+      { store: (own) => serveStore(storeConfig, own), alloc: (own) => serveAlloc(allocConfig, { ...own, log }) },
+      context,
+    );
+  });
+}
+
+/** Sets up the process for its nodes. Lines about the process itself carry the name of the first. */
+function run(
+  nodes: readonly [LoadedConfig, ...LoadedConfig[]],
+  { logLevel, stopLimitMs }: RunOptions,
+  serveNodes: (context: ProcessContext, logOf: (config: NodeConfig) => NodeLog) => Promise<Running>,
+): Promise<never> {
+  quietGrpc();
+  const [{ config: first }] = nodes;
+  const logThreshold = new LogThreshold({ level: logLevel, clock: systemClock });
+  const recentLog = new RecentLog();
+  const onLost = (count: number): void => log.write('warn', 'logLinesLost', { count });
+  const logOf = ({ name }: NodeConfig): NodeLog =>
+    createLog({ node: name, threshold: logThreshold, recent: recentLog, onLost });
+  const log = logOf(first);
   onTracingFailure((error) => log.write('warn', 'tracingFailed', { error }));
   collectWhenIdle({ clock: systemClock });
-  log.write('info', 'processStarting', { role: config.role, config: options.config, pid: process.pid });
-  for (const warning of warnings)
-    log.write('warn', 'settingDoubted', {
-      at: `${warning.file}:${warning.line}`,
-      key: warning.key,
-      rule: warning.rule,
-    });
+  for (const { config, file, warnings = [] } of nodes) {
+    log.write('info', 'processStarting', { role: config.role, config: file, pid: process.pid });
+    for (const { line, key, rule } of warnings)
+      log.write('warn', 'settingDoubted', { at: `${file}:${line}`, key, rule });
+  }
+  if (!isSupervisor(first)) {
+    omitStackTraces();
+    if (!hasInternals()) warnOfUntestedGrpc(log);
+  }
   return runProcess({
     clock: systemClock,
     random: systemRandom,
     log,
     logThreshold,
     host: systemProcess,
-    isNeededByOthers: config.role === 'store',
-    stopLimitMs: isSupervisor(config) ? stopLimitsOf(options.stopLimitMs).supervisorMs : options.stopLimitMs,
-    serve: async (context) => {
-      // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
-      if (isSupervisor(config)) return (await import('./workers.js')).serveWorkers(config, options, context);
-      omitStackTraces();
-      if (!hasInternals()) warnOfUntestedGrpc(log);
-      if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, { ...context, recentLog });
-      if (config.role === 'gateway')
-        return (await import('./gateway.js')).serveGateway(config, { ...context, recentLog });
-      return (await import('./store.js')).serveStore(config, { ...context, recentLog });
-    },
+    isNeededByOthers: nodes.every(({ config }) => config.role === 'store'),
+    stopLimitMs: isSupervisor(first) ? stopLimitsOf(stopLimitMs).supervisorMs : stopLimitMs,
+    serve: (context) => serveNodes({ ...context, recentLog }, logOf),
   });
 }
 
 /** Loads the config. A store without data rejects unusable addresses, because it would commit them to a new cluster. */
-async function loadStartConfig({
-  config: file,
-  worker,
-}: {
-  readonly config: string;
-  readonly worker: number | undefined;
-}): Promise<{ readonly config: NodeConfig; readonly warnings: readonly ConfigWarning[] }> {
+async function loadStartConfig(file: string, worker: number | undefined): Promise<Required<LoadedConfig>> {
   const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
   if (config === undefined) throw configError(problems);
   if (config.role === 'store') {
@@ -84,10 +130,10 @@ async function loadStartConfig({
       requireTls(config.tls);
     }
   }
-  if (worker === undefined) return { config, warnings };
+  if (worker === undefined) return { config, file, warnings };
   if (config.role !== 'alloc') throw new SeqError('INVALID_ARGUMENT', `${file}: only an AllocSvr has workers`);
   // The supervisor has already logged the warnings.
-  return { config: workerConfig(config, worker), warnings: [] };
+  return { config: workerConfig(config, worker), file, warnings: [] };
 }
 
 /** Drops the address warnings that a probe disproves: a container port or proxy may forward to the listen address. */

@@ -8,6 +8,10 @@ const STOP_LIMIT_MIN_MS = 15_000;
 const STOP_LIMIT_MAX_MS = 3_600_000;
 /** What an AllocSvr keeps of its stop limit to close its ports. */
 const CLOSE_MS = 5_000;
+/** How much of CLOSE_MS a store in the same process may use to hand over its leadership. */
+export const HAND_OVER_MS = 2_000;
+/** How long a stop waits for an AllocSvr that is starting beside a store, because it may already own sections. */
+export const STARTING_GRACE_MS = 1_000;
 /** The time between the limits of a child, of its kill and of its supervisor, so that they expire in this order. */
 const SUPERVISOR_STEP_MS = 2_000;
 

@@ -5,6 +5,7 @@ import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots } from '../model/keys.js';
 import type { Transport } from '../rpc/transport.js';
 import { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
+import type { StoreNode } from '../store/node.js';
 import { StoreServer } from '../store/server.js';
 import { findIdentity, type Identity, readQuarantine, setAside, writeQuarantine } from '../store/storage/data-dir.js';
 import { CorruptionError } from '../store/storage/errors.js';
@@ -42,13 +43,20 @@ export const STORE_LEVELS = {
   settingIgnored: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
+export interface StoreContext extends ProcessContext {
+  /** Called once the data is loaded, BEFORE the store listens or dials. It may throw to refuse the start. */
+  readonly onOpened?: (node: StoreNode) => void;
+  /** Called when the cluster has removed the store. It must end the process, and defaults to `fail`. */
+  readonly onRemoved?: (refusal: RefusedError) => void;
+}
+
 /** The composition root of a StoreSvr: wires it and its arbiter to the clock, randomness and log of the process. */
-export function serveStore(config: StoreConfig, context: ProcessContext): Promise<Running> {
+export function serveStore(config: StoreConfig, context: StoreContext): Promise<Running> {
   const security = nodeSecurity(config, context);
   return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 
-function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
+function serveWithAdmin(config: StoreConfig, context: StoreContext, security: NodeSecurity): Promise<Running> {
   const { adminListen } = config;
   if (adminListen === undefined) return serveDataDir(config, context, security);
   const telemetry = storeTelemetry({
@@ -73,9 +81,9 @@ function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: 
  * Starts a StoreSvr, or a quarantine server if the data is corrupt. `telemetry` is `undefined` without an admin port,
  * because the metrics could not be read anyway.
  */
-function serveDataDir(
+export function serveDataDir(
   config: StoreConfig,
-  context: ProcessContext,
+  context: StoreContext,
   security: NodeSecurity,
   telemetry?: StoreTelemetry,
 ): Promise<Running> {
@@ -106,10 +114,10 @@ interface StartOptions {
 
 async function startStore(
   config: StoreConfig,
-  context: ProcessContext,
+  context: StoreContext,
   { join, onFatal, security, telemetry }: StartOptions,
 ): Promise<Running> {
-  const { clock, random, log, fail } = context;
+  const { clock, random, log, fail, onOpened, onRemoved = fail } = context;
   const { cluster, geometry, lease, raiseBy, writeTimeoutMs, keySlots = DEFAULT_KEY_SLOT_COUNT } = config;
   const logEvent = eventLogger<StoreEvent>(log.component('store'), STORE_LEVELS);
   const arbiterLog = log.component('arbiter');
@@ -142,8 +150,9 @@ async function startStore(
     },
     keySlotsInFile: config.keySlots,
     build: { version: programVersion(), pid: process.pid },
-    makeArbiter: (node) =>
-      arbiterRole(node, {
+    makeArbiter: (node) => {
+      onOpened?.(node);
+      return arbiterRole(node, {
         clock,
         allocsAwaited: config.awaitAllocs,
         onFatal: fail,
@@ -152,11 +161,12 @@ async function startStore(
           telemetry?.arbiterBlocked(why !== undefined);
         },
         onTakenOver: (takeover) => telemetry?.takenOver(takeover),
-      }),
+      });
+    },
     observe,
     onFatal,
     onRemoved: () =>
-      fail(
+      onRemoved(
         new RefusedError(
           `${config.name} was removed from its cluster: its data directory is no longer valid, ` +
             'so do not start it again; to use this machine again, ' +

@@ -85,6 +85,8 @@ export function allocTelemetry(options: {
   readonly clock: Clock;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
   readonly alarms?: ActiveAlarms;
+  /** The stats of the gRPC port that callers use, if that is not the AllocSvr's own. */
+  readonly grpcStats?: () => AllocServer['serverStats'] | undefined;
 }): AllocTelemetry {
   const { version, clock, certificatesLeft = () => ({}) } = options;
   let server: WatchedAlloc | undefined;
@@ -93,8 +95,9 @@ export function allocTelemetry(options: {
   const metrics = new Metrics({ version });
   const alloc = new AllocMetrics(metrics, () => (server === undefined ? undefined : readAlloc(server, clock)));
   addCertificateMetrics(metrics, certificatesLeft);
-  addLimiterMetrics(metrics, () => server?.serverStats);
-  addCallMetrics(metrics, () => server?.serverStats.methods ?? []);
+  const { grpcStats = () => server?.serverStats } = options;
+  addLimiterMetrics(metrics, grpcStats);
+  addCallMetrics(metrics, () => grpcStats()?.methods ?? []);
   addRoutingMetrics(metrics, () => server?.node.table);
   addRequestMetrics(
     metrics,

@@ -86,6 +86,14 @@ export class Metrics {
     return `${rendered.join('\n\n')}\n`;
   }
 
+  /** Adds the metrics of another role in the same process, except those whose names are taken. */
+  include(other: Metrics): void {
+    for (const { name } of other.#registry.getMetricsAsArray()) {
+      const metric = this.#registry.getSingleMetric(name) ?? other.#registry.getSingleMetric(name);
+      if (metric !== undefined) this.#registry.registerMetric(metric);
+    }
+  }
+
   /** Adds a gauge. `read` is called synchronously on each scrape. */
   gauge(name: string, help: string, read: () => number): void {
     const gauge: Gauge = new Gauge({ name, help, registers: [this.#registry], collect: () => gauge.set(read()) });

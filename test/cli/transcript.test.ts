@@ -12,7 +12,7 @@ import { mismatches } from '../harness/interfaces/shape.js';
 import { eventually, pause } from '../harness/until.js';
 
 /** Groups that have live tests of their own: they make or change what one running cluster cannot be used for. */
-const ELSEWHERE = ['dev', 'start', 'start-over'];
+const ELSEWHERE = ['dev', 'serve', 'start', 'start-over'];
 /** Groups of which each command has a step here. */
 const WALKED = [
   'seq',

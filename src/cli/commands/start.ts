@@ -2,7 +2,7 @@ import { formatDuration } from '../../base/duration.js';
 import { setUpHeap } from '../../daemon/heap.js';
 import { parseStopLimitMs, STOP_LIMIT_MS } from '../../daemon/stop-limits.js';
 import { LOG_LEVELS } from '../../telemetry/log-level.js';
-import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import { fromEnv, parseInteger } from '../connection.js';
 import type { Streams } from '../terminal.js';
 
@@ -11,23 +11,18 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
   return defineCommand(
     (command) =>
       asLeaf(command)
+        .parserConfiguration({ 'duplicate-arguments-array': true })
+        .middleware((args) => keepLastValues(args, new Set(['config'])), true)
         .option(
           'config',
-          fromEnv('config', { type: 'string', demandOption: true, describe: 'Config file (YAML)', requiresArg: true }),
-        )
-        .option(
-          'log-level',
-          fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'Minimum log level' }),
-        )
-        .option(
-          'stop-timeout',
-          fromEnv('stop-timeout', {
+          fromEnv('config', {
             type: 'string',
-            default: formatDuration(STOP_LIMIT_MS),
-            describe: 'Time limit of a graceful stop, 15s to 1h; the service manager must allow 5s more',
+            demandOption: true,
+            describe: 'Config file (YAML); give two to run a store and an AllocSvr in one process',
             requiresArg: true,
           }),
         )
+        .options(processOptions())
         .option('worker', {
           type: 'string',
           describe: 'AllocSvr worker number, starting at 1 (set by the supervisor)',
@@ -37,7 +32,8 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
         .example(
           '$0 start --config /etc/seqsvr/store.yaml',
           'Run a store until SIGTERM (see deploy/config for annotated files)',
-        ),
+        )
+        .example('$0 start --config store.yaml --config alloc.yaml', 'Run a store and an AllocSvr in one process'),
     (args) =>
       choose(async () => {
         const worker = args.worker === undefined ? undefined : parseInteger('--worker', args.worker);
@@ -45,7 +41,21 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
         // Set the V8 flags BEFORE the modules of the node are loaded.
         setUpHeap();
         const { start } = await import('../../daemon/start.js');
-        return start({ config: args.config, logLevel: args.logLevel, stopLimitMs, worker });
+        // yargs returns an array for a repeated flag, despite its declared type.
+        return start({ files: [...new Set([args.config].flat())], logLevel: args.logLevel, stopLimitMs, worker });
       }),
   );
+}
+
+/** The flags that `start` and `serve` share. */
+export function processOptions() {
+  return {
+    'log-level': fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'Minimum log level' }),
+    'stop-timeout': fromEnv('stop-timeout', {
+      type: 'string',
+      default: formatDuration(STOP_LIMIT_MS),
+      describe: 'Time limit of a graceful stop, 15s to 1h; the service manager must allow 5s more',
+      requiresArg: true,
+    }),
+  };
 }

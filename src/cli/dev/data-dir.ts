@@ -8,6 +8,9 @@ import type { PidFile } from './pid-file.js';
 
 /** Files left by a start that was interrupted before it wrote cluster.json. No number was served from them. */
 const LEFTOVER = /^pid(\.|$)|^cluster\.json\.new$/;
+/** The entries by which each command recognises a directory of its own. */
+const MARKERS = { dev: ['cluster.json'], serve: ['store-1', 'alloc-1'] } as const;
+type DataCommand = keyof typeof MARKERS;
 /** How many file names an error lists. */
 const NAMES_LISTED_MAX = 3;
 
@@ -28,31 +31,31 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Returns the absolute path of a dev cluster's data directory. Creates nothing, so that a rejected start leaves no
- * files. Throws INVALID_ARGUMENT unless the path is writable and is missing, is empty or contains a cluster.json.
+ * Returns the absolute path of a command's data directory. Creates nothing, so that a rejected start leaves no
+ * files. Throws INVALID_ARGUMENT unless the path is writable and is missing, is empty or was made by `command`.
  */
-export function checkDataDir(data: string): string {
+export function checkDataDir(data: string, command: DataCommand = 'dev'): string {
+  const refusal = (why: string): SeqError => invalidDataDir({ data, command }, why);
   // resolve('') would silently select the current directory.
-  if (data === '') throw invalidDataDir(data, 'the path is empty');
-  return withPathErrors(data, () => {
+  if (data === '') throw refusal('the path is empty');
+  const check = (): string => {
     const folder = resolve(data);
     const stat = statSync(folder, { throwIfNoEntry: false });
     if (stat === undefined) {
-      checkCreatable(data, folder);
+      checkCreatable(folder, refusal);
       return folder;
     }
-    if (!stat.isDirectory()) throw invalidDataDir(data, 'it is not a folder (ENOTDIR)');
+    if (!stat.isDirectory()) throw refusal('it is not a folder (ENOTDIR)');
     accessSync(folder, constants.R_OK | constants.W_OK | constants.X_OK);
     const names = readdirSync(folder);
-    const unexpected = names.includes('cluster.json')
+    const unexpected = MARKERS[command].some((marker) => names.includes(marker))
       ? []
       : names.filter((name) => !LEFTOVER.test(name) && !isVolumeEntry(name));
     if (unexpected.length === 0) return folder;
-    throw invalidDataDir(
-      data,
-      `it is not empty and has no cluster.json (it holds ${unexpected.slice(0, NAMES_LISTED_MAX).join(', ')})`,
-    );
-  });
+    const listed = unexpected.slice(0, NAMES_LISTED_MAX).join(', ');
+    throw refusal(`it is not empty and has no ${MARKERS[command][0]} (it holds ${listed})`);
+  };
+  return withPathErrors(data, check, command);
 }
 
 /**
@@ -73,13 +76,13 @@ export function makeFolder(folder: string): void {
 }
 
 /** Runs `use`, and converts file system errors caused by a wrong path into INVALID_ARGUMENT. */
-export function withPathErrors<Value>(data: string, use: () => Value): Value {
+export function withPathErrors<Value>(data: string, use: () => Value, command: DataCommand = 'dev'): Value {
   try {
     return use();
   } catch (cause) {
     const why = cause instanceof Error && 'code' in cause ? REASONS[String(cause.code)] : undefined;
     if (why === undefined) throw cause;
-    throw invalidDataDir(data, why, cause);
+    throw invalidDataDir({ data, command }, why, cause);
   }
 }
 
@@ -109,10 +112,10 @@ export function watchDataDir(options: {
  * Throws unless the nearest existing ancestor is a writable directory. Node 22 reports a path below a regular file as
  * missing, so the ancestor may be a file.
  */
-function checkCreatable(data: string, folder: string): void {
+function checkCreatable(folder: string, refusal: (why: string) => SeqError): void {
   const [outermost = folder] = missingDirectories(folder);
   const parent = dirname(outermost);
-  if (!statSync(parent).isDirectory()) throw invalidDataDir(data, 'a part of it is not a folder (ENOTDIR)');
+  if (!statSync(parent).isDirectory()) throw refusal('a part of it is not a folder (ENOTDIR)');
   accessSync(parent, constants.W_OK | constants.X_OK);
 }
 
@@ -124,7 +127,7 @@ function missingDirectories(folder: string): string[] {
   return missing;
 }
 
-function invalidDataDir(data: string, why: string, cause?: unknown): SeqError {
-  const message = `--data must name a new or empty folder, or one that seqsvr dev made, got '${data}': ${why}`;
+function invalidDataDir({ data, command }: Record<'data' | 'command', string>, why: string, cause?: unknown): SeqError {
+  const message = `--data must name a new or empty folder, or one that seqsvr ${command} made, got '${data}': ${why}`;
   return new SeqError('INVALID_ARGUMENT', message, { cause });
 }

@@ -9,7 +9,7 @@ export const HTTP_PROXY = 'http';
 export const HTTP_PROXY_OFFSET = 10;
 /** The listener name of the supervisor's console. */
 export const CONSOLE = 'console';
-const CONSOLE_OFFSET = 9;
+export const CONSOLE_OFFSET = 9;
 /** The listener name of the supervisor's gateway for Redis' protocol. */
 export const REDIS = 'redis';
 /** How far the Redis port lies above the cluster's port. */

@@ -1,0 +1,54 @@
+import { invalid, show } from '../../base/errors.js';
+import { setUpHeap } from '../../daemon/heap.js';
+import { parseStopLimitMs } from '../../daemon/stop-limits.js';
+import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
+import { DEFAULT_PORT, fromEnv, parseInteger } from '../connection.js';
+import type { Streams } from '../terminal.js';
+import { processOptions } from './start.js';
+
+const TEXT = { type: 'string', requiresArg: true } as const;
+
+/** `seqsvr serve` */
+export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
+  return defineCommand(
+    (command) =>
+      asLeaf(command)
+        .options({
+          data: fromEnv('data', { ...TEXT, demandOption: true, describe: 'Directory for the data' }),
+          port: fromEnv('port', {
+            ...TEXT,
+            default: String(DEFAULT_PORT),
+            describe:
+              'gRPC port; Redis is at +8, console and metrics at +9, HTTP at +10 (0 picks and prints free ones)',
+          }),
+          host: fromEnv('host', { ...TEXT, default: '127.0.0.1', describe: 'Address to listen on, such as 0.0.0.0' }),
+          insecure: fromEnv('insecure', { type: 'boolean', describe: 'Allow a --host beyond loopback without TLS' }),
+          'tls-ca': fromEnv('tls-ca', { ...TEXT, describe: 'CA certificates that verify callers (PEM)' }),
+          'tls-cert': fromEnv('tls-cert', { ...TEXT, describe: 'Server certificate (PEM)' }),
+          'tls-key': fromEnv('tls-key', { ...TEXT, describe: 'Private key of the server certificate (PEM)' }),
+          'tls-tokens': fromEnv('tls-tokens', { ...TEXT, describe: 'Token file for callers without certificates' }),
+          ...processOptions(),
+        })
+        .example('$0 serve --data ./data', `Serve this machine at 127.0.0.1:${DEFAULT_PORT}`)
+        .example('$0 serve --data /var/lib/seqsvr --host 0.0.0.0 --insecure', 'Serve a trusted network without TLS'),
+    (args) =>
+      choose(async () => {
+        const stopLimitMs = parseStopLimitMs(args.stopTimeout);
+        const tls = { ca: args.tlsCa, cert: args.tlsCert, key: args.tlsKey, tokens: args.tlsTokens };
+        const flags = { ...args, port: parseInteger('--port', args.port), insecure: parseInsecure(args.insecure), tls };
+        // Set the V8 flags BEFORE the modules of the node are loaded.
+        setUpHeap();
+        const config = await (await import('../serve-config.js')).singleNodeConfig(flags);
+        const onReady = flags.port === 0 ? (bound: object) => output.out(`${JSON.stringify(bound)}\n`) : undefined;
+        const { serve } = await import('../../daemon/start.js');
+        return serve({ ...config, onReady }, { logLevel: args.logLevel, stopLimitMs });
+      }),
+  );
+}
+
+/** The variable arrives as text, in which 'false' must not count as true. */
+function parseInsecure(value: boolean | string = false): boolean {
+  if (!/^(?:true|false|1|0)$/.test(String(value)))
+    throw invalid(`SEQSVR_INSECURE must be true or false, got ${show(value)}`);
+  return ['true', '1'].includes(String(value));
+}

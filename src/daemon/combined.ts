@@ -1,0 +1,93 @@
+import { DrainDeadline } from '../alloc/drain-deadline.js';
+import { sleep } from '../base/clock.js';
+import { refusalOf } from '../base/errors.js';
+import type { StoreNode } from '../store/node.js';
+import type { AllocContext } from './alloc.js';
+import type { ProcessContext, Running } from './process.js';
+import { HAND_OVER_MS, STARTING_GRACE_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
+import type { StoreContext } from './store.js';
+
+/** Processes that are told to stop within this time of each other count as stopping together. */
+const STOP_SKEW_MS = 1_000;
+const DRAIN_POLL_EVERY_MS = 100;
+
+/** Starts each role with the given context. */
+interface CombinedRoles {
+  readonly store: (context: StoreContext) => Promise<Running>;
+  readonly alloc: (context: AllocContext) => Promise<Running>;
+}
+
+/**
+ * Runs a store and an AllocSvr in one process. They talk through their services, as separate processes do. Resolves as
+ * soon as the store listens, because the AllocSvr may wait for a quorum for ever, and a stop must work meanwhile.
+ */
+export async function serveCombined(roles: CombinedRoles, context: ProcessContext): Promise<Running> {
+  const { clock, fail, stopLimitMs = STOP_LIMIT_MS } = context;
+  /** `undefined` while the store is quarantined. */
+  let node: StoreNode | undefined;
+  let stopBeganMs = 0;
+
+  const stopStore = once(async () => {
+    if (node !== undefined && node.state.members.length > 1) {
+      await outlastDrains(node, stopBeganMs, context);
+      await Promise.race([handOver(node, context), sleep(clock, HAND_OVER_MS)]);
+    }
+    await store.stop();
+  });
+  const stop = once(async () => {
+    stopBeganMs = clock.nowMs();
+    const started = await Promise.race([alloc, sleep(clock, STARTING_GRACE_MS)]);
+    await started?.stop();
+    await stopStore();
+  });
+
+  const store = await roles.store({
+    ...context,
+    onOpened: (opened) => {
+      node = opened;
+    },
+    onRemoved: (refusal) => {
+      clock.after(stopLimitMs, () => fail(refusal));
+      stop().then(() => fail(refusal), fail);
+    },
+  });
+  // The store stops while the gateways close, so that callers who stay long cannot use up its time.
+  const alloc = roles.alloc({ ...context, besideStore: { onDrained: () => void stopStore().catch(fail) } });
+  return { address: store.address, ready: alloc.then(({ address }) => address), stop };
+}
+
+/**
+ * Keeps a store running while AllocSvrs are draining. When a whole cluster stops, the idle machines would otherwise
+ * take the quorum away before the busy one has released its sections, and its counters would jump.
+ */
+async function outlastDrains(node: StoreNode, beganMs: number, { clock, stopLimitMs }: ProcessContext): Promise<void> {
+  await sleep(clock, Math.max(0, beganMs + STOP_SKEW_MS - clock.nowMs()));
+  const sections = { count: drainingSectionCountOf(node) };
+  const withinMs = beganMs + stopLimitsOf(stopLimitMs).drainMs - clock.nowMs();
+  const deadline = new DrainDeadline({ clock, withinMs, sections });
+  while (sections.count > 0 && node.raft.leaderId !== undefined && clock.nowMs() < deadline.update()) {
+    await sleep(clock, DRAIN_POLL_EVERY_MS);
+    sections.count = drainingSectionCountOf(node);
+  }
+}
+
+function drainingSectionCountOf({ state }: StoreNode): number {
+  const { allocs = [], runs = [] } = state.table() ?? {};
+  const isDraining = allocs.map(({ id }) => state.alloc(id)?.state === 'draining');
+  return runs.reduce((sum, { alloc, sectionCount }) => sum + (isDraining[alloc ?? -1] ? sectionCount : 0), 0);
+}
+
+/** A failed transfer costs only an election. */
+async function handOver(node: StoreNode, { log }: ProcessContext): Promise<void> {
+  if (!node.isLeading) return;
+  try {
+    log.write('info', 'leadershipHandedOver', { to: (await node.transferLeader(undefined)).name });
+  } catch (error) {
+    log.write('warn', 'leadershipNotHandedOver', { error: refusalOf(error) });
+  }
+}
+
+function once(run: () => Promise<void>): () => Promise<void> {
+  let result: Promise<void> | undefined;
+  return () => (result ??= run());
+}

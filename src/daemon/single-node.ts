@@ -1,0 +1,69 @@
+import type { AllocConfig, GatewayConfig, StoreConfig } from '../config/config.js';
+import { GrpcGateway } from '../gateway/grpc/server.js';
+import type { StoreNode } from '../store/node.js';
+import { withAdmin } from './admin.js';
+import { type AllocContext, startBehindGateways } from './alloc.js';
+import { serveCombined } from './combined.js';
+import { RefusedError } from './exit.js';
+import { gatewayPortsOf, withGateways } from './gateways.js';
+import type { ProcessContext, Running } from './process.js';
+import { nodeSecurity, withSecurity } from './security.js';
+import { serveDataDir, type StoreContext } from './store.js';
+import { allocTelemetry, storeTelemetry } from './telemetry.js';
+import { programVersion } from './version.js';
+
+export interface SingleNodeConfig {
+  /** These two listen on loopback without TLS, so the data holds no address that a new container would lack. */
+  readonly store: StoreConfig;
+  readonly alloc: AllocConfig;
+  /** The ports and certificates that callers see. */
+  readonly gateway: GatewayConfig & { readonly listen: string; readonly adminListen: string };
+  /** Receives the bound `host:port` of each protocol, the admin port and the store, once the node serves. */
+  readonly onReady?: ((addresses: Readonly<Record<string, string | undefined>>) => void) | undefined;
+}
+
+/** The composition root of `seqsvr serve`: a combined process behind a gateway's ports, with one admin port. */
+export function serveSingleNode(config: SingleNodeConfig, context: ProcessContext): Promise<Running> {
+  const { clock, fail: onBug } = context;
+  const { gateway } = config;
+  const outer = nodeSecurity(gateway, context);
+  const { transport, peerTransport } = nodeSecurity(config.store, context);
+  const security = { ...outer, transport, peerTransport };
+
+  let grpc: GrpcGateway | undefined;
+  const shared = { version: programVersion(), clock, alarms: outer.alarms, certificatesLeft: outer.certificatesLeft };
+  const store = storeTelemetry({ ...shared, dataDir: config.store.dataDir });
+  const alloc = allocTelemetry({ ...shared, name: config.alloc.name, grpcStats: () => grpc?.stats });
+  alloc.metrics.include(store.metrics);
+  const telemetry = { ...alloc, sample: store.sample, pages: { ...store.pages, ...alloc.pages } };
+
+  const host = { context, security, telemetry: alloc };
+  const openGrpc = async () =>
+    (grpc = await GrpcGateway.start({ address: gateway.listen, clock, wire: outer.transport, onBug }));
+  const ports = [{ protocol: 'grpc', open: openGrpc }, ...gatewayPortsOf(gateway, host)];
+
+  const startAlloc = (own: AllocContext) =>
+    withGateways({ ports, context, isOnlyNode: true }, async (opened) => {
+      const running = await startBehindGateways(config.alloc, own, security, alloc);
+      const addresses = Object.fromEntries(ports.map(({ protocol }, index) => [protocol, opened[index]?.address]));
+      config.onReady?.({ ...addresses, admin: alloc.adminStatus().adminAddress, store: config.store.listen });
+      return { ...running, address: grpc?.address ?? '' };
+    });
+
+  // The store starts first, so that a second process fails on the directory's lock, whatever its ports.
+  const admin = { address: gateway.adminListen, config: gateway, telemetry, context, security: outer.callers };
+  const roles = {
+    store: (own: StoreContext) => serveDataDir(config.store, { ...own, onOpened: leadAlone }, security, store),
+    alloc: (own: AllocContext) => withAdmin({ ...admin, start: () => startAlloc(own) }),
+  };
+  return withSecurity(outer, () => serveCombined(roles, context));
+}
+
+/** A sole member need not wait for an election timeout. One that has peers would give them its loopback address. */
+function leadAlone({ raft, state: { members } }: StoreNode): void {
+  if (members.length <= 1) return raft.campaign();
+  throw new RefusedError(
+    `this data belongs to a cluster of ${members.length} stores, and serve runs only a single node; ` +
+      "use 'seqsvr start --config STORE --config ALLOC'",
+  );
+}

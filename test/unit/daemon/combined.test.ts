@@ -1,0 +1,94 @@
+import { expect } from 'chai';
+import { sleep } from '../../../src/base/clock.js';
+import { serveCombined } from '../../../src/daemon/combined.js';
+import { RefusedError } from '../../../src/daemon/exit.js';
+import { STOP_LIMIT_MS, stopLimitsOf } from '../../../src/daemon/stop-limits.js';
+import type { StoreContext } from '../../../src/daemon/store.js';
+import type { StoreNode } from '../../../src/store/node.js';
+import { LogThreshold } from '../../../src/telemetry/log-level.js';
+import { createLog } from '../../../src/telemetry/log.js';
+import { SeededRandom } from '../../harness/seeded-random.js';
+import { VirtualClock } from '../../harness/virtual-clock.js';
+
+const NEVER_MS = 3_600_000;
+const ALL_STEPS = ['drained', 'transfer', 'store stopped'];
+
+describe('serveCombined', () => {
+  /** Starts fake roles, whose steps take the given times. The store leads three members. */
+  async function start({ startMs = 0, drainMs = 2_000, closeMs = 0, transferMs = 0, otherDrainMs = 0 } = {}) {
+    const clock = new VirtualClock();
+    const steps: string[] = [];
+    const drainedAtMs = clock.nowMs() + otherDrainMs;
+    const node = {
+      isLeading: true,
+      raft: { leaderId: 1 },
+      state: {
+        members: [1, 2, 3],
+        table: () => ({ allocs: [{ id: 'other' }], runs: [{ alloc: 0, sectionCount: 5 }] }),
+        alloc: () => ({ state: clock.nowMs() < drainedAtMs ? 'draining' : 'joined' }),
+      },
+      transferLeader: async () => {
+        steps.push('transfer');
+        await sleep(clock, transferMs);
+        return { name: 'other' };
+      },
+    };
+    let onRemoved: StoreContext['onRemoved'];
+    const running = await serveCombined(
+      {
+        store: async (context) => {
+          context.onOpened?.(node as unknown as StoreNode);
+          onRemoved = context.onRemoved;
+          return { address: 'store', stop: async () => void steps.push('store stopped') };
+        },
+        alloc: async ({ besideStore }) => {
+          await sleep(clock, startMs);
+          const stop = async (): Promise<void> => {
+            await sleep(clock, drainMs);
+            steps.push('drained');
+            besideStore?.onDrained();
+            await sleep(clock, closeMs);
+          };
+          return { address: 'alloc', stop };
+        },
+      },
+      {
+        clock,
+        random: new SeededRandom(1),
+        log: createLog({ node: 'a', threshold: { isWritten: () => false } }),
+        logThreshold: new LogThreshold({ level: 'info', clock }),
+        fail: () => steps.push('exit') as never,
+      },
+    );
+    const stopFor = async (durationMs: number): Promise<string[]> => {
+      void running.stop();
+      await clock.elapse(durationMs);
+      return steps;
+    };
+    return { clock, steps, stopFor, remove: () => onRemoved?.(new RefusedError('removed')) };
+  }
+
+  it('stops the store within the limit although every step uses all of its time', async () => {
+    const slowest = { closeMs: NEVER_MS, transferMs: NEVER_MS, otherDrainMs: NEVER_MS };
+    const { stopFor } = await start({ ...slowest, drainMs: stopLimitsOf().drainMs });
+    expect(await stopFor(STOP_LIMIT_MS - 1_000)).to.deep.equal(ALL_STEPS);
+  });
+
+  it('keeps the store running while another AllocSvr drains', async () => {
+    const { stopFor } = await start({ otherDrainMs: 10_000 });
+    expect(await stopFor(9_000)).to.deep.equal(['drained']);
+    expect(await stopFor(2_000)).to.deep.equal(ALL_STEPS);
+  });
+
+  it('stops the store although the AllocSvr never starts', async () => {
+    const { stopFor } = await start({ startMs: NEVER_MS });
+    expect(await stopFor(2_000)).to.deep.equal(['transfer', 'store stopped']);
+  });
+
+  it('drains the AllocSvr before it exits for a removed store', async () => {
+    const { clock, steps, remove } = await start();
+    remove();
+    await clock.elapse(5_000);
+    expect(steps).to.deep.equal([...ALL_STEPS, 'exit']);
+  });
+});
