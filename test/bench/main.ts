@@ -7,6 +7,7 @@ import { closingLineOf } from '../harness/counts.js';
 import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureGrowth } from './growth.js';
 import { checkGuards, isGuarded } from './guards.js';
+import { measureLayouts } from './layouts.js';
 import { measureLoads, plainLoads, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
@@ -24,6 +25,7 @@ const TURNS_LENGTH_FACTOR = 3;
 /** Each step has servers of its own, and runs if one of its parts is selected. */
 const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void>])[] = [
   [['rest'], measureRest],
+  [['layouts'], measureLayouts],
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['wire'], measureWire],

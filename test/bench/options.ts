@@ -2,6 +2,7 @@ import { parseArgs } from 'node:util';
 
 export const PARTS = [
   'rest',
+  'layouts',
   '1x1',
   '50x1',
   '50x8',
@@ -41,11 +42,12 @@ const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
 const SECONDS_MAX = 10;
 const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
-const UNGUARDED: readonly Part[] = ['50x8', 'tls', 'wire', 'turns'];
+const UNGUARDED: readonly Part[] = ['layouts', '50x8', 'tls', 'wire', 'turns'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
                      rest: a cluster without callers, beside etcd
+                     layouts: serve beside dev, and combined processes beside separate ones
                      write: write() beside next()
                      redis, http: those ports, at the owner and through a gateway
                      tls: the Node client and both ports with TLS

@@ -23,6 +23,7 @@ interface Table {
 export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
     ['At rest', restTable(results)],
+    ['Small layouts', layoutTable(results)],
     ['The Node client beside Redis', fleetTable(results)],
     ['The cost of a lone call', floorTable(results)],
     ['Messages and operations', costTable(results)],
@@ -59,6 +60,27 @@ function restTable(results: Results): Table {
       row('Three stores and three AllocSvrs', three),
       ...Object.values(ROLES).map((role) => row(`Of that, ${role}`, role)),
       row('Three members of etcd', etcd),
+    ],
+  };
+}
+
+function layoutTable(results: Results): Table {
+  const row = (label: string, figure: Figure, unit: number, [system, baseline] = ['serve', 'dev']): string[] => {
+    const load = figure === 'startMs' ? 'start' : 'rest';
+    const both = [system, baseline].map((name) => showRounded(results.median(figure, [load, name]) / unit));
+    return [label, ...both, showTimes(results.ratio(figure, [load, system], [load, baseline]))];
+  };
+  return {
+    columns: ['measure', 'result', 'baseline', 'ratio'],
+    labelCount: 1,
+    rows: [
+      row('`serve` beside `dev`: ms from the command to the first number', 'startMs', 1),
+      row('`serve` beside `dev`, idle: memory, MB', 'bytes', 1e6),
+      row('`serve` beside `dev`, idle: CPU, % of a core', 'corePercent', 1),
+      row('Three combined processes beside six separate ones, idle: memory, MB', 'bytes', 1e6, [
+        'combined',
+        'separate',
+      ]),
     ],
   };
 }

@@ -15,17 +15,22 @@ export const ROLES = { leader: 'the leading store', follower: 'another store', a
 
 /** Measures a default cluster without callers, and three members of etcd in the same seconds. */
 export async function measureRest(stage: Stage): Promise<void> {
-  const { rounds, seconds } = stage.options;
   const etcd = await etcdMembers(stage);
   const cluster = await startCluster(stage, { allocs: 3 });
   const leader = await cluster.leader();
-  const groups = Object.entries({
+  await recordRest(stage, {
     [SYSTEMS.three]: [...cluster.pids.keys()],
     [ROLES.leader]: [cluster.pidOf(leader)],
     [ROLES.follower]: [cluster.pidOf(cluster.storeNames.find((name) => name !== leader) ?? leader)],
     [ROLES.alloc]: [cluster.pidOf('alloc-1')],
     [SYSTEMS.etcd]: etcd,
   });
+}
+
+/** Lets groups of processes settle, and records what each uses in the same seconds. */
+export async function recordRest(stage: Stage, systems: Readonly<Record<string, readonly number[]>>): Promise<void> {
+  const { rounds, seconds } = stage.options;
+  const groups = Object.entries(systems);
   const read = (pids: readonly number[]) => ({ us: cpuMicrosOfAll(pids), wakeups: wakeupsOf(pids.flatMap(familyOf)) });
   await pause(SETTLING_FACTOR * seconds * 1_000);
   for (let round = 0; round < rounds; round += 1) {

@@ -12,6 +12,8 @@ export type Figure =
   | 'p99Ms'
   | 'p999Ms'
   | 'longestMs'
+  /** From a server's command to its first number. */
+  | 'startMs'
   | 'cpuMs'
   /** CPU time as a share of one core. */
   | 'corePercent'

@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
@@ -8,6 +8,7 @@ import { portOf } from '../harness/ports.js';
 import { findProgram } from '../harness/processes/find-program.js';
 import { startPostgresServer } from '../harness/processes/postgres.js';
 import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
 import { skip } from '../harness/skip.js';
 import { Database } from './applications/database.js';
 import { HERE, installOnce, LIBRARIES, WORK } from './languages/language.js';
@@ -55,6 +56,7 @@ describe('the Python library', function () {
       const micromamba = findProgram('micromamba') ?? skip(this, 'micromamba is not installed');
       const interpreter = await installVersions(micromamba, versions);
       await run([interpreter, '-B', '-m', 'pytest', '--quiet'], { cwd: SOURCE });
+      await runReadmeFixture(interpreter);
       const firstUid = String(2 * index);
       await run([interpreter, '-B', join(HERE, 'python/operations.py'), port, firstUid], {
         env: { PYTHONPATH: SOURCE },
@@ -62,6 +64,15 @@ describe('the Python library', function () {
     });
   }
 });
+
+/** Runs a test with the README's fixture, which starts `seqsvr serve`. */
+async function runReadmeFixture(interpreter: string): Promise<void> {
+  const [fixture] = /^import json\n[^`]+/m.exec(readFileSync(join(SOURCE, 'README.md'), 'utf8'))!;
+  const cwd = mkdtempSync(join(tmpdir(), 'seqsvr-python-'));
+  writeFileSync(join(cwd, 'test_it.py'), `${fixture}\ndef test_next(seq_client): assert seq_client.next("a") == 1\n`);
+  const env = { PYTHONPATH: SOURCE, PATH: `${join(projectRoot, 'bin')}:${process.env['PATH']}` };
+  await run([interpreter, '-B', '-m', 'pytest'], { cwd, env }).finally(() => rmSync(cwd, { recursive: true }));
+}
 
 /** Returns an interpreter with the pinned packages. The first line of their file names its version. */
 async function installVersions(micromamba: string, versions: string): Promise<string> {

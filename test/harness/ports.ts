@@ -33,6 +33,19 @@ export async function freePort(): Promise<number> {
   return port!;
 }
 
+/** A free port whose neighbours at these offsets are free too. */
+export async function freeBasePort(offsets: readonly number[]): Promise<number> {
+  for (let tries = 0; tries < TRIES_MAX; tries++) {
+    const base = await freePort();
+    const ports = offsets.map((offset) => base + offset);
+    const servers = await Promise.all(ports.map((port) => (given.has(port) ? undefined : listen(port))));
+    await Promise.all(servers.map((server) => server && new Promise((resolve) => server.close(resolve))));
+    for (const port of ports) given.add(port);
+    if (!servers.includes(undefined)) return base;
+  }
+  throw new Error(`no free port with free neighbours at ${offsets.join(', ')}`);
+}
+
 /** The port of `host:port`. */
 export function portOf(address: string): number {
   return Number(address.slice(address.lastIndexOf(':') + 1));

@@ -11,6 +11,7 @@ describe('live runs', function () {
   const whyNot = machineLimits();
   const scenarios = [
     { name: 'processes are killed and paused', nemeses: ['kill', 'pause'], seed: 11, isOnLoopback: false },
+    { name: 'combined processes are killed and paused', nemeses: ['kill', 'pause'], seed: 15, combined: true },
     { name: 'everything loses power at once', nemeses: ['power-loss'], seed: 12, isOnLoopback: false },
     { name: 'all disks are slow, or one hangs', nemeses: ['slow-disks', 'hung-disk'], seed: 13, isOnLoopback: false },
     {
@@ -21,7 +22,7 @@ describe('live runs', function () {
     },
   ];
 
-  for (const { name, nemeses: names, seed, isOnLoopback } of scenarios) {
+  for (const { name, nemeses: names, seed, isOnLoopback, combined = false } of scenarios) {
     it(`returned unique, ordered numbers while ${name}`, async function () {
       const nemeses = NEMESES.filter((nemesis) => names.includes(nemesis.name));
       const missing = nemeses.flatMap(({ needs }) => needs.flatMap((need) => whyNot(need) ?? []));
@@ -33,6 +34,7 @@ describe('live runs', function () {
         nemeses,
         stores: 3,
         allocs: 2,
+        combined,
         inNamespaces,
         out: undefined,
       });

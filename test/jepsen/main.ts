@@ -8,13 +8,14 @@ import type { Nemesis } from './nemesis/nemesis.js';
 import { runOnce, type RunReport } from './run.js';
 
 const USAGE = `npm run jepsen -- [--seed S] [--seconds T] [--nemesis LIST] [--campaign N] [--stores 3|5] [--allocs N] \
-[--loopback] [--out DIR]
+[--combined] [--loopback] [--out DIR]
 
 One run, or with --campaign N runs over the nemeses of the list in turn. A run that fails, or proves nothing, \
 makes the exit code 1.
   --seed       of all choices; a campaign takes the N seeds from here on. Default: from the clock, and printed
   --seconds    how long faults go on in each run. Default 30
   --nemesis    names with commas between, or 'all': ${NEMESES.map(({ name }) => name).join(', ')}. Default all
+  --combined   store-N and alloc-N share a process
   --loopback   no network namespaces, but proxies on loopback
   --help       this
   --out        folder for histories and reports, one folder for each run. Default: kept only of runs that fail`;
@@ -58,6 +59,7 @@ async function main(args: readonly string[]): Promise<number> {
       nemeses,
       stores,
       allocs,
+      combined: options.isCombined,
       inNamespaces,
       out,
       signal: interruption.signal,
@@ -83,6 +85,7 @@ function parse(args: readonly string[]) {
       campaign: { type: 'string' },
       stores: { type: 'string' },
       allocs: { type: 'string' },
+      combined: { type: 'boolean', default: false },
       loopback: { type: 'boolean', default: false },
       out: { type: 'string' },
       help: { type: 'boolean', default: false },
@@ -114,6 +117,7 @@ function parse(args: readonly string[]) {
     runs: whole('campaign', values.campaign ?? '1', [1, 100_000]),
     stores: optional('stores', [1, 5]),
     allocs: optional('allocs', [1, 8]),
+    isCombined: values.combined,
     isLoopback: values.loopback,
     out: values.out,
     isHelpWanted: values.help,
@@ -140,7 +144,8 @@ function lineOf(report: RunReport): string {
   const proven = strikes.filter(({ proof }) => proof !== undefined).length;
   return (
     `${verdict === 'valid' ? 'ok' : verdict.toUpperCase()} seed ${seed} ` +
-    `${nemeses.length > 3 ? 'mixed' : nemeses.join(',')} ${stores}S+${allocs}A: ` +
+    `${nemeses.length > 3 ? 'mixed' : nemeses.join(',')} ${stores}S+${allocs}A` +
+    `${report.combined ? ' combined' : ''}: ` +
     `${operations} operations (${answered} answered, ` +
     `${redisAnswered} of them in Redis' protocol and ${gatewayAnswered} by the gateway; ` +
     `${unknown} unknown), ${setMapCalls} compare-and-set calls, ` +

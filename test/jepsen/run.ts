@@ -33,6 +33,8 @@ export interface RunOptions {
   readonly nemeses: readonly Nemesis[];
   readonly stores: number;
   readonly allocs: number;
+  /** Whether store-N and alloc-N share a process. */
+  readonly combined: boolean;
   readonly inNamespaces: boolean;
   /** Where the history and the report go. Undefined: nowhere, unless the run fails; then to a folder that it names. */
   readonly out: string | undefined;
@@ -52,6 +54,7 @@ export interface RunReport {
   readonly nemeses: readonly string[];
   readonly stores: number;
   readonly allocs: number;
+  readonly combined: boolean;
   readonly wires: 'namespaces' | 'loopback';
   readonly operations: number;
   readonly answered: number;
@@ -119,7 +122,7 @@ class Run {
   }
 
   report(): RunReport {
-    const { seed, nemeses, stores, allocs } = this.#options;
+    const { seed, nemeses, stores, allocs, combined } = this.#options;
     const bugs = this.#world.endings
       .filter(({ isBug }) => isBug)
       .map(({ name, lastLine }) => `${name} broke: ${lastLine}`);
@@ -135,6 +138,7 @@ class Run {
       nemeses: nemeses.map(({ name }) => name),
       stores,
       allocs,
+      combined,
       wires: this.#world.wires.kind,
       operations: outcomes.length,
       answered: answered.length,

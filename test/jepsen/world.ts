@@ -36,6 +36,7 @@ export interface Ending {
 export interface WorldOptions {
   readonly stores: number;
   readonly allocs: number;
+  readonly combined?: boolean;
   readonly needs: ReadonlySet<Need>;
   readonly inNamespaces: boolean;
 }
@@ -71,7 +72,7 @@ export class World {
   }
 
   /** Resolves once the whole cluster serves. */
-  static async start({ stores, allocs, needs, inNamespaces }: WorldOptions): Promise<World> {
+  static async start({ stores, allocs, combined = false, needs, inNamespaces }: WorldOptions): Promise<World> {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-test-'));
     const library = needs.has('shim') ? buildShim(folder) : undefined;
     const disks = new Map<string, FaultyDisk>();
@@ -83,6 +84,7 @@ export class World {
       const cluster = await TestCluster.start({
         stores,
         allocs,
+        combined,
         gateways: 1,
         extraPorts: ['redisListen'],
         placeOf: (name, dataDir) => {
@@ -125,8 +127,18 @@ export class World {
     return this.cluster.gatewayNames;
   }
 
+  /** One name for each process. */
   get nodes(): readonly string[] {
-    return [...this.stores, ...this.allocs, ...this.gateways];
+    return this.processesOf([...this.stores, ...this.allocs, ...this.gateways]);
+  }
+
+  processesOf(names: readonly string[]): readonly string[] {
+    return [...new Set(names.map((name) => this.cluster.processOf(name)))];
+  }
+
+  /** The places that the wires connect. */
+  get machines(): readonly string[] {
+    return this.nodes.map((name) => this.cluster.machineOf(name));
   }
 
   /** Throws when this world has no faulty disks. */
@@ -167,7 +179,7 @@ export class World {
 
   /** The wall clock of a node is off by so many seconds from now on. */
   setClock(name: string, seconds: number): void {
-    writeFileSync(join(this.#folder, `clock-${name}`), offset(seconds));
+    writeFileSync(join(this.#folder, `clock-${this.cluster.machineOf(name)}`), offset(seconds));
   }
 
   /** Starts a node that may not want to: its first start can end with a storage error or a note of damage. */

@@ -67,9 +67,10 @@ const GUARANTEES: Stage = {
 
 const LIVE: Stage = {
   name: 'live',
-  reads: JEPSEN_FILES,
+  reads: [...JEPSEN_FILES, 'deploy/docker/', 'docs/operations/one-node.md'],
   serial: [
     'backup',
+    'combined',
     'crowd',
     'dead-set',
     'faulty-disk',
@@ -86,6 +87,7 @@ const LIVE: Stage = {
     'operators',
     'planned-stop',
     'replaced-stores',
+    'serve',
     'set-life-cycle',
     'sets',
     'slow-disks',
@@ -156,7 +158,13 @@ const RELEASE: readonly Stage[] = [
     reads: ['test/', 'deploy/', 'examples/', 'docs/runbooks.md', 'docs/openapi.json'],
     serial: [script('mutants', { limitMinutes: 120 })],
   },
-  { name: 'jepsen', reads: JEPSEN_FILES, serial: [script('jepsen --campaign 21', { limitMinutes: 60 })] },
+  {
+    name: 'jepsen',
+    reads: JEPSEN_FILES,
+    serial: ['', ' --combined --seconds 10'].map((flags) =>
+      script(`jepsen --campaign 21${flags}`, { limitMinutes: 60 }),
+    ),
+  },
   {
     name: 'readers',
     reads: JEPSEN_FILES,

@@ -25,7 +25,8 @@ engine = create_engine("postgresql+psycopg://")
 Base.metadata.create_all(engine)
 page = {"Message": Message, "Session": sessionmaker(engine)}
 for block in re.findall(r"```python\n(.*?)```", Path(readme).read_text(), re.DOTALL):
-    exec(block.replace("7078", port), page)
+    if "import pytest" not in block:
+        exec(block.replace("7078", port), page)
 asyncio.run(page["main"]())
 for message_id in "m2", "m1":
     page["send"](message_id, "hello")

@@ -48,6 +48,8 @@ export interface ClusterOptions {
   readonly front?: (name: string, route: ProxyRoute) => Promise<void>;
   readonly stores?: number;
   readonly allocs?: number;
+  /** Runs store-N and alloc-N in one process, which both names then address. */
+  readonly combined?: boolean;
   /** The number of nodes with the role `gateway`. Default 0. */
   readonly gateways?: number;
   /** The ports that every AllocSvr and gateway opens beside `listen`. */
@@ -65,6 +67,8 @@ export interface ClusterOptions {
 export class TestCluster {
   readonly #folder: string;
   readonly #nodes = new Map<string, NodeProcess>();
+  /** The store on whose machine an AllocSvr runs, in a combined cluster. */
+  readonly #machines = new Map<string, string>();
   readonly #addresses = new Map<string, string>();
   readonly #extraAddresses = new Map<string, string>();
   readonly #pool = new ChannelPool({ clock: systemClock });
@@ -85,14 +89,17 @@ export class TestCluster {
     this.#program = options.program ?? PROGRAM;
     const { placeOf = () => ({ host: '127.0.0.1' }), front = () => Promise.resolve() } = options;
     const places = new Map<string, Place>();
-    this.#placeOf = (name) => {
+    this.#placeOf = (node) => {
+      const name = this.machineOf(node);
       const place = places.get(name) ?? placeOf(name, this.dataDirOf(name));
       places.set(name, place);
       return place;
     };
-    this.#front = front;
+    this.#front = (name, route) => front(this.machineOf(name), route);
     this.allocNames = namesOf('alloc', options.allocs ?? 3);
     this.gatewayNames = namesOf('gateway', options.gateways ?? 0);
+    for (const [at, store] of options.combined ? this.#storeNames.entries() : [])
+      this.#machines.set(`alloc-${at + 1}`, store);
   }
 
   /**
@@ -153,6 +160,29 @@ export class TestCluster {
     return api.address;
   }
 
+  /** The name of the place where a node runs. It stays the same when its process is split. */
+  machineOf(name: string): string {
+    return this.#machines.get(name) ?? name;
+  }
+
+  /** The name of the process that runs a node. A combined process has the name of its store. */
+  processOf(name: string): string {
+    return this.#nodes.has(name) ? name : this.machineOf(name);
+  }
+
+  /** From the next start on, a store's process also runs this AllocSvr. */
+  combine(store: string, alloc: string): void {
+    this.#machines.set(alloc, store);
+    this.#node(store).configFiles = [this.configOf(store), this.configOf(alloc)];
+    this.#nodes.delete(alloc);
+  }
+
+  /** From the next start on, the AllocSvr of a combined process has a process of its own. */
+  split(alloc: string): void {
+    this.#node(alloc).configFiles = [this.configOf(this.processOf(alloc))];
+    this.#addProcess(alloc);
+  }
+
   /** It is out of the cluster for good. */
   forget(name: string): void {
     if (this.isRunning(name)) throw new Error(`${name} still runs`);
@@ -162,7 +192,9 @@ export class TestCluster {
 
   /** Of every node that runs: its process, and its name. */
   get pids(): ReadonlyMap<number, string> {
-    return new Map(this.#running().map(({ pid, name }) => [pid ?? fail(`${name} has no process`), name]));
+    return new Map(
+      this.#running().map(({ pid, name }) => [pid ?? fail(`${name} has no process`), this.machineOf(name)]),
+    );
   }
 
   pidOf(name: string): number {
@@ -254,7 +286,8 @@ export class TestCluster {
   async stopAll(): Promise<ReadonlyMap<string, number | string | null>> {
     const ends = new Map<string, number | string | null>();
     for (const names of [this.gatewayNames, this.allocNames, this.storeNames]) {
-      await Promise.all(names.map(async (name) => void ends.set(name, await this.#node(name).stop('SIGTERM'))));
+      const processes = names.filter((name) => this.#nodes.has(name));
+      await Promise.all(processes.map(async (name) => void ends.set(name, await this.#node(name).stop('SIGTERM'))));
     }
     return ends;
   }
@@ -445,6 +478,7 @@ export class TestCluster {
         ...(await this.#openExtraPorts(name, extraPorts)),
         ...allocConfig,
       });
+      if (this.#machines.has(name)) this.combine(this.machineOf(name), name);
     }
     for (const name of this.gatewayNames) {
       const { address, listen } = await doorOf(name);
@@ -485,7 +519,11 @@ export class TestCluster {
     // JSON is YAML. Nodes in network namespaces listen where others reach them.
     writeFileSync(configFile, JSON.stringify({ insecure: true, ...config }, undefined, 2));
     this.#addresses.set(name, address);
-    const logFolder = join(this.#folder, 'logs');
+    this.#addProcess(name);
+  }
+
+  #addProcess(name: string): void {
+    const [configFile, logFolder] = [this.configOf(name), join(this.#folder, 'logs')];
     this.#nodes.set(
       name,
       new NodeProcess({ name, configFile, logFolder, program: this.#program, ...this.#placeOf(name) }),
@@ -501,7 +539,7 @@ export class TestCluster {
   }
 
   #node(name: string): NodeProcess {
-    return this.#nodes.get(name) ?? fail(`no node is called ${name}`);
+    return this.#nodes.get(this.processOf(name)) ?? fail(`no node is called ${name}`);
   }
 }
 

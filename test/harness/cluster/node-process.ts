@@ -17,7 +17,8 @@ export class NodeProcess {
   readonly name: string;
   /** The main.js that its next run is: this build's, or that of another version. */
   program: string;
-  readonly #configFile: string;
+  /** The files of its next run: two for a combined process. */
+  configFiles: readonly string[];
   readonly #logFolder: string;
   readonly #prefix: readonly string[];
   readonly #env: Readonly<Record<string, string>>;
@@ -37,7 +38,7 @@ export class NodeProcess {
   }) {
     this.name = options.name;
     this.program = options.program ?? PROGRAM;
-    this.#configFile = options.configFile;
+    this.configFiles = [options.configFile];
     this.#logFolder = options.logFolder;
     this.#prefix = options.prefix ?? [];
     this.#env = options.env ?? {};
@@ -49,8 +50,9 @@ export class NodeProcess {
     if (!existsSync(this.program)) throw new Error(`${this.program} is not there; build first: npm run build`);
     this.#runCount++;
     const log = openSync(this.#logFile, 'w');
+    const flags = this.configFiles.flatMap((file) => ['--config', file]);
     // A process with a supervisor ends when that one is gone, so that nothing outlives a test run that was killed.
-    const [command, ...args] = [...this.#prefix, process.execPath, this.program, 'start', '--config', this.#configFile];
+    const [command = '', ...args] = [...this.#prefix, process.execPath, this.program, 'start', ...flags];
     const child = spawn(command, args, {
       stdio: ['ignore', log, log, 'ipc'],
       env: { ...process.env, ...this.#env, SEQSVR_SUPERVISED: '1' },

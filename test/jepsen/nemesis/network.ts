@@ -13,7 +13,10 @@ export const partition: Nemesis = {
   needs: ['proxy'],
   async strike(world, random) {
     const shape = random.pick(SHAPES);
-    const pairs = shape.pairs(world, random);
+    const pairs = shape
+      .pairs(world, random)
+      .map(([one, other]): Pair => [world.cluster.machineOf(one), world.cluster.machineOf(other)])
+      .filter(([one, other]) => one !== other);
     // A ring of three is one only when it is cut one way: else all would be cut from all.
     const isOneWay = shape.isOneWay?.(world) ?? random.chance(0.5);
     const isTurned = random.chance(0.5);
@@ -39,7 +42,7 @@ export const loss: Nemesis = {
   name: 'loss',
   needs: ['namespaces'],
   async strike(world, random) {
-    const names = some(world.nodes, random);
+    const names = some(world.machines, random);
     const percent = 1 + random.below(30);
     const durationMs = lasting(random);
     return during(world, {
@@ -56,7 +59,7 @@ export const delay: Nemesis = {
   name: 'delay',
   needs: ['proxy'],
   async strike(world, random) {
-    const names = some(world.nodes, random);
+    const names = some(world.machines, random);
     const min = random.below(100);
     const max = min + random.below(random.chance(0.3) ? 2_000 : 200);
     const durationMs = lasting(random);
@@ -75,7 +78,7 @@ export const cutConnections: Nemesis = {
   name: 'cut',
   needs: ['proxy'],
   async strike(world, random) {
-    const names = some(world.nodes, random);
+    const names = some(world.machines, random);
     const cutAfterBytes = 100 + random.below(4_000);
     const isReset = random.chance(0.5);
     const durationMs = lasting(random);

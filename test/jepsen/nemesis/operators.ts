@@ -82,14 +82,17 @@ async function replaceOne(world: World, random: SeededRandom): Promise<string> {
   return `${victim} replaced by ${name}`;
 }
 
-/** Whoever is removed is told, and ends by itself. */
+/** Whoever is removed is told, and ends by itself. An AllocSvr that shared its process then runs alone. */
 async function leave(world: World, victim: string, act: () => Promise<string>): Promise<void> {
-  await world.holding([victim], async () => {
+  const allocs = world.allocs.filter((name) => world.cluster.processOf(name) === victim);
+  await world.holding([victim, ...allocs], async () => {
     await act();
     await until(`${victim} ends by itself`, REMOVED_WITHIN_MS, () =>
       world.cluster.isRunning(victim) ? undefined : true,
     );
+    for (const name of allocs) world.cluster.split(name);
     world.cluster.forget(victim);
+    for (const name of allocs) await world.revive(name);
   });
 }
 

@@ -10,7 +10,7 @@ export const kill: Nemesis = {
   name: 'kill',
   needs: [],
   async strike(world, random) {
-    const victims = await victimsOf(world, random);
+    const victims = world.processesOf(await victimsOf(world, random));
     const downMs = random.below(LEASE_MS * 2);
     return world.holding(victims, async () => {
       const pids = victims.map((name) => world.cluster.pidOf(name));
@@ -57,7 +57,7 @@ export const rollingRestart: Nemesis = {
   name: 'rolling-restart',
   needs: [],
   async strike(world, random) {
-    const names = random.chance(0.5) ? [...world.allocs, ...world.gateways] : world.stores;
+    const names = world.processesOf(random.chance(0.5) ? [...world.allocs, ...world.gateways] : world.stores);
     const ends: (number | string | null)[] = [];
     for (const name of names) {
       await world.holding([name], async () => {

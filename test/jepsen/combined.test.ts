@@ -1,0 +1,161 @@
+import { readFileSync } from 'node:fs';
+import { expect } from 'chai';
+import { SeqClient } from '../../src/client/client.js';
+import { writeQuarantine } from '../../src/store/storage/data-dir.js';
+import { checkHistory } from '../../src/verify/check-history.js';
+import { TestCluster } from '../harness/cluster/cluster.js';
+import { ServedNode } from '../harness/cluster/served-node.js';
+import { History } from '../harness/history/history.js';
+import { RespClient } from '../harness/interfaces/resp.js';
+import { CallLoad, ONE_CALLER_EACH } from '../harness/load/call-load.js';
+import { eventually, pause } from '../harness/until.js';
+import { markViolations, violation } from '../harness/violation.js';
+
+/** Spread over the whole range, so that every AllocSvr owns some. */
+const BUSY_UIDS = Array.from({ length: 6 }, (_, at) => BigInt(at) * 800_000_000n);
+/** These stay far below their busy neighbours, so they jump whenever exact counters are lost. */
+const QUIET_UIDS = BUSY_UIDS.map((uid) => uid + 1n);
+
+describe('three processes that each run a store and an AllocSvr', function () {
+  this.timeout(120_000);
+  let cluster: TestCluster;
+  let client: SeqClient;
+
+  before(async () => {
+    cluster = await TestCluster.start({ combined: true, extraPorts: ['redisListen'], storeConfig: { awaitAllocs: 3 } });
+    client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 30_000 });
+  });
+  afterEach(function () {
+    if (this.currentTest?.state === 'failed') console.error(cluster.lastWords());
+  });
+  after(async () => {
+    await client?.close();
+    await cluster?.dispose();
+  });
+
+  const allocOf = (store: string): string => store.replace('store', 'alloc');
+  const flagsOf = (...names: string[]): string[] => names.flatMap((name) => ['--config', cluster.configOf(name)]);
+  const takeQuiet = (): Promise<bigint[]> => Promise.all(QUIET_UIDS.map((uid) => client.next(uid)));
+
+  async function seqctl(...args: string[]): Promise<void> {
+    const { code, stderr } = await cluster.run(...args, '--yes', '--endpoints', cluster.storeEndpoints);
+    expect(code, stderr).to.equal(0);
+  }
+
+  async function expectExactAfter(act: () => Promise<void>): Promise<void> {
+    const before = await takeQuiet();
+    await Promise.all(BUSY_UIDS.map((uid) => client.nextRange(uid, 50)));
+    await act();
+    expect(await takeQuiet()).to.deep.equal(before.map((seq) => seq + 1n));
+  }
+
+  async function expectNoFailedCallDuring(act: () => Promise<void>): Promise<void> {
+    const history = new History();
+    const { endpoints } = cluster;
+    const load = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints, uids: BUSY_UIDS, history });
+    await act().finally(() => load.close());
+    expect(markViolations(checkHistory(history.all).violations)).to.equal('');
+    expect(history.all.filter(({ outcome }) => outcome.type !== 'numbers')).to.deep.equal([]);
+  }
+
+  const expectSeamless = (act: () => Promise<void>) => expectExactAfter(() => expectNoFailedCallDuring(act));
+
+  it('hand off the sections and then the leadership when the leader stops', async () => {
+    const leader = await cluster.leader();
+    await expectSeamless(async () => {
+      expect(await cluster.stop(leader)).to.equal(0);
+      const log = readFileSync(cluster.logOf(leader), 'utf8');
+      expect(log.lastIndexOf('"sectionsReleased"')).to.be.within(0, log.indexOf('"leadershipHandedOver"'));
+      await cluster.startAll();
+    });
+  });
+
+  it('can be split and joined again with a restart each', async () => {
+    await expectSeamless(async () => {
+      await cluster.stop('store-1');
+      cluster.split('alloc-1');
+      await cluster.startAll();
+      expect(cluster.pids.size).to.equal(4);
+      for (const name of ['alloc-1', 'store-1']) await cluster.stop(name);
+      cluster.combine('store-1', 'alloc-1');
+      await cluster.startAll();
+    });
+  });
+
+  it('replace an ended incarnation, and keep the leader and the Redis connections', async () => {
+    const leader = await cluster.leader();
+    const alloc = allocOf(leader);
+    const [{ term }, { incarnation }] = [await cluster.storeStatus(leader), await cluster.allocStatus(alloc)];
+    const redis = new RespClient(cluster.addressOf(alloc, 'redisListen'));
+    const before = await takeQuiet();
+    await expectNoFailedCallDuring(async () => {
+      await seqctl('alloc', 'remove', alloc);
+      await eventually('a new incarnation runs', async () =>
+        expect((await cluster.allocStatus(alloc)).incarnation).to.not.deep.equal(incarnation),
+      );
+      await cluster.untilServing();
+    });
+    const hasGrown = (await takeQuiet()).every((seq, at) => seq > before[at]!);
+    expect(hasGrown, violation('a number was repeated')).to.equal(true);
+    expect(await cluster.storeStatus(leader)).to.include({ term, raftRole: 'leader' });
+    expect(await redis.send('PING\r\n')).to.equal('PONG');
+    expect(await redis.say('INCR orders')).to.be.a('bigint');
+    redis.socket.destroy();
+  });
+
+  it('keep exact counters when all stop together and the idle ones are first', async () => {
+    for (const name of ['alloc-2', 'alloc-3']) await seqctl('alloc', 'drain', name);
+    await expectExactAfter(async () => {
+      const last = pause(300).then(() => cluster.stop('store-1'));
+      expect(await Promise.all([cluster.stop('store-2'), cluster.stop('store-3'), last])).to.deep.equal([0, 0, 0]);
+      await cluster.startAll();
+    });
+  });
+
+  it('keep a quarantined store reachable beside a serving AllocSvr, stop it cleanly and let it rejoin', async () => {
+    await cluster.stop('store-2');
+    writeQuarantine(cluster.dataDirOf('store-2'), { reason: 'a flipped bit', sinceUnixMs: 1 });
+    await cluster.startAll();
+    expect((await cluster.storeStatus('store-2')).quarantine?.reason).to.equal('a flipped bit');
+    await expectSeamless(async () => {
+      expect(await cluster.stop('store-2')).to.equal(0);
+      await cluster.startAll();
+      await seqctl('member', 'replace', 'store-2');
+    });
+  });
+
+  it('drain the AllocSvr of a removed store, and then exit with 5', async () => {
+    await expectSeamless(async () => {
+      await seqctl('member', 'remove', 'store-3');
+      expect(await cluster.ended('store-3', 30_000)).to.equal(5);
+      expect(cluster.logHas('store-3', 'sectionsReleased')).to.equal(true);
+    });
+  });
+
+  it('keep a joining store reachable while the AllocSvr finds no leader, and stop cleanly', async () => {
+    await cluster.startJoiner('store-4');
+    await cluster.killAll();
+    const node = new ServedNode(['start', ...flagsOf('alloc-3', 'store-4')]);
+    try {
+      await node.logged('gatewayListening');
+      expect((await cluster.storeStatus('store-4')).members).to.deep.equal([]);
+      expect(await node.stop()).to.equal(0);
+      await node.logged('processStopped');
+    } finally {
+      await node.stop('SIGKILL');
+    }
+  });
+
+  it('refuse workers, and any files but one of each role', async () => {
+    cluster.editConfig('alloc-3', (config) => ({ ...config, workers: 1 }));
+    for (const [names, message] of [
+      [['store-3', 'alloc-3'], 'workers cannot share a process'],
+      [['store-1', 'store-2'], 'one store and one AllocSvr'],
+      [['store-1', 'store-2', 'alloc-1'], 'one store and one AllocSvr'],
+    ] as const) {
+      const { code, stderr } = await cluster.run('start', ...flagsOf(...names));
+      expect(stderr).to.include(message);
+      expect(code).to.equal(2);
+    }
+  });
+});

@@ -1,0 +1,223 @@
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { connect } from 'node:tls';
+import { expect } from 'chai';
+import { SeqClient } from '../../src/client/client.js';
+import { runProgram, TestCluster } from '../harness/cluster/cluster.js';
+import { PROGRAM } from '../harness/cluster/node-process.js';
+import { freeServePort, SERVE_OFFSETS, ServedNode, type ServedOptions } from '../harness/cluster/served-node.js';
+import { ca, leaf } from '../harness/fixtures/certificates.js';
+import { RespClient } from '../harness/interfaces/resp.js';
+import { FaultyProxy } from '../harness/network/faulty-proxy.js';
+import { Network } from '../harness/network/network.js';
+import { familyOf } from '../harness/processes/process-figures.js';
+import { run } from '../harness/processes/run.js';
+import { projectRoot } from '../harness/project-root.js';
+import { skip } from '../harness/skip.js';
+import { untilTrue } from '../harness/until.js';
+import { violation } from '../harness/violation.js';
+
+const { store, redis, admin, http } = SERVE_OFFSETS;
+/** What `docker stop` allows by default. */
+const CONTAINER_STOP_MS = 10_000;
+
+describe('seqsvr serve', function () {
+  this.timeout(120_000);
+  let folder: string;
+  let data: string;
+  let port: number;
+  const cleanups: (() => unknown)[] = [];
+
+  beforeEach(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-serve-'));
+    data = join(folder, 'data');
+    port = await freeServePort();
+  });
+  afterEach(async () => {
+    for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+    rmSync(folder, { recursive: true });
+  });
+
+  const at = (offset: number): string => `127.0.0.1:${port + offset}`;
+
+  function launch(flags: readonly string[] = [], { env, prefix = [] }: ServedOptions = {}): ServedNode {
+    const variables = { SEQSVR_DATA: data, SEQSVR_PORT: String(port), ...env };
+    const node = new ServedNode(['serve', ...flags], { prefix, env: variables });
+    cleanups.push(() => node.stop('SIGKILL'));
+    return node;
+  }
+
+  async function serve(...args: Parameters<typeof launch>): Promise<ServedNode> {
+    const node = launch(...args);
+    await node.logged('processReady');
+    return node;
+  }
+
+  async function expectRefusal(node: ServedNode, code: number, message: string): Promise<void> {
+    expect(await node.ended(), node.stderr).to.equal(code);
+    expect(node.stderr).to.include(message);
+  }
+
+  async function clientOf(address: string): Promise<SeqClient> {
+    const client = await SeqClient.connect({ endpoints: [address], timeoutMs: 20_000 });
+    cleanups.push(() => client.close());
+    return client;
+  }
+
+  async function seqctl(...args: string[]): Promise<string> {
+    const { code, stdout, stderr } = await runProgram(PROGRAM, args);
+    expect(code, stdout + stderr).to.equal(0);
+    return stdout.trim();
+  }
+
+  it('continues exactly after a stop under load, and repeats no number after kill -9', async () => {
+    const seqs: bigint[] = [];
+    for (const signal of ['SIGTERM', 'SIGKILL', 'SIGTERM'] as const) {
+      const node = await serve();
+      const caller = new RespClient(at(redis));
+      const calling = (async () => {
+        while (!caller.socket.destroyed) {
+          const seq = await caller.say('INCR orders');
+          if (typeof seq === 'bigint') seqs.push(seq);
+        }
+      })();
+      const count = seqs.length + 500;
+      await untilTrue(() => seqs.length > count);
+      const beganMs = performance.now();
+      expect(await node.stop(signal)).to.equal(signal === 'SIGKILL' ? signal : 0);
+      expect(performance.now() - beganMs).to.be.below(CONTAINER_STOP_MS / 2);
+      await calling;
+      if (signal === 'SIGKILL') expect(seqs.at(-1), 'the clean restart left no gap').to.equal(BigInt(seqs.length));
+    }
+    const repeated = seqs.filter((seq, index) => seq <= (seqs[index - 1] ?? 0n));
+    expect(repeated, violation('numbers were repeated')).to.deep.equal([]);
+  });
+
+  it('shows both roles in its metrics and console, and is healthy for operators', async () => {
+    await serve();
+    await (await clientOf(at(0))).next(42n);
+    const get = async (path: string) => (await fetch(`http://${at(admin)}${path}`)).text();
+    expect(await get('/readyz')).to.equal('ok\n');
+    expect(await get('/metrics'))
+      .to.include('seqsvr_raft_members 1')
+      .and.include('seqsvr_share_refusals_total');
+    expect(await get('/console/api/overview'))
+      .to.include('store-1')
+      .and.include('alloc-1');
+    await seqctl('cluster', 'status', '--endpoints', at(store));
+  });
+
+  it('refuses a second process on its directory, and moves to any free port with --port 0', async () => {
+    const first = await serve();
+    for (const flags of [[], ['--port', '0']]) await expectRefusal(launch(flags), 2, 'in use by another seqsvr');
+    expect(await (await clientOf(at(0))).next(42n)).to.equal(1n);
+    await first.stop();
+    const second = await serve(['--port', '0']);
+    await untilTrue(() => second.stdout !== '');
+    const addresses = JSON.parse(second.stdout) as { grpc: string };
+    expect(addresses).to.have.keys('grpc', 'redis', 'http', 'admin', 'store');
+    expect(await (await clientOf(addresses.grpc)).next(42n)).to.equal(2n);
+  });
+
+  it('refuses unsafe or invalid flags before it creates anything', async () => {
+    const open = ['--host', '0.0.0.0'];
+    await expectRefusal(launch(open), 2, 'or --insecure');
+    await expectRefusal(launch(open, { env: { SEQSVR_INSECURE: 'false' } }), 2, 'or --insecure');
+    await expectRefusal(launch(['--tls-cert', 'node.crt']), 2, 'TLS needs all of');
+    await expectRefusal(launch(['--port', '65530']), 2, '--port must be');
+    expect(existsSync(data)).to.equal(false);
+  });
+
+  it('refuses a directory with other files, one whose store is lost, and one of a larger cluster', async () => {
+    mkdirSync(join(data, 'store-2'), { recursive: true });
+    await expectRefusal(launch(), 2, 'it is not empty');
+    mkdirSync(join(data, 'alloc-1'));
+    await expectRefusal(launch(), 5, 'has lost its data');
+    const cluster = await TestCluster.start({ allocs: 1, combined: true });
+    cleanups.push(() => cluster.dispose());
+    await cluster.stopAll();
+    await expectRefusal(launch(['--data', cluster.path('')]), 5, 'a cluster of 3 stores');
+  });
+
+  it('with TLS, serves only callers that have a certificate', async () => {
+    const files = { ca: ca.cert, ...(await leaf({ role: 'gateway', name: 'node' })) };
+    for (const [name, pem] of Object.entries(files)) writeFileSync(join(folder, name), pem);
+    await serve(Object.keys(files).flatMap((name) => [`--tls-${name}`, join(folder, name)]));
+    const tls = { ca: ca.cert, ...(await leaf({ role: 'client', name: 'orders' })) };
+    await using client = await SeqClient.connect({ endpoints: [at(0)], tls });
+    expect(await client.key('orders').next({ strict: true })).to.equal(1n);
+    const incr = (options: object) =>
+      new RespClient(connect({ host: '127.0.0.1', port: port + redis, ...options })).say('INCR orders');
+    expect(await incr({ ca: ca.cert })).to.match(/^-NOAUTH/);
+    expect(await incr(tls)).to.equal(2n);
+    for (const offset of [admin, http])
+      expect(await fetch(`http://${at(offset)}/`).catch(() => 'closed')).to.equal('closed');
+    expect((await runProgram(PROGRAM, ['seq', 'next', '1', '--endpoints', at(0), '--timeout', '1s'])).code).to.equal(3);
+  });
+
+  it("continues above every number after a restore with the manual's config", async () => {
+    const node = await serve();
+    const [snapshot, config, restored] = [join(folder, 'backup'), join(folder, 'store.yaml'), join(folder, 'new')];
+    await seqctl('snapshot', 'save', snapshot, '--endpoints', at(store));
+    const last = await (await clientOf(at(0))).next(42n);
+    await node.stop('SIGKILL');
+    const page = readFileSync(join(projectRoot, 'docs/operations/one-node.md'), 'utf8');
+    const id = 'c'.repeat(32);
+    const text = /```yaml\n(role: store[^`]+)/.exec(page)![1]!.replace('NEW_ID', id);
+    writeFileSync(
+      config,
+      text.replaceAll(/:(70\d\d)/g, (_, own) => `:${port + Number(own) - 7070}`),
+    );
+    const flags = ['--config', config, '--data-dir', restored, '--bump', 'auto', '--confirm', id];
+    await seqctl('snapshot', 'restore', snapshot, ...flags);
+    await serve(['--data', restored]);
+    expect((await (await clientOf(at(0))).next(42n)) > last, violation('a number was repeated')).to.equal(true);
+  });
+
+  // No container engine runs here. Namespaces stand for containers, and proxies for their published ports.
+  it('serves every protocol through forwarded ports, also from a new address', async function () {
+    const whyNot = Network.whyNot();
+    if (whyNot !== undefined) skip(this, whyNot);
+    const containers = [
+      { name: 'default', base: 7070, flags: [], variable: '' },
+      { name: 'flag', base: 9000, flags: ['--port', '9000'], variable: '9500' },
+      { name: 'variable', base: 9500, flags: [], variable: '9500' },
+    ];
+    const network = Network.create(containers.map(({ name }) => name));
+    cleanups.push(() => network.dispose());
+    const forwards = new Map<number, FaultyProxy>();
+    for (const offset of [0, redis, admin, http]) forwards.set(offset, await FaultyProxy.open({ swallowed: 0 }));
+    cleanups.push(...[...forwards.values()].map((forward) => () => forward.close()));
+    const published = (offset: number): string => forwards.get(offset)!.address;
+    let client: SeqClient | undefined;
+    const seqs: unknown[] = [];
+    for (const { name, base, flags, variable } of containers) {
+      const env = { SEQSVR_PORT: variable, SEQSVR_HOST: '0.0.0.0', SEQSVR_INSECURE: 'true' };
+      const prefix = [...network.prefixOf(name), 'unshare', '--pid', '--mount-proc', '--kill-child'];
+      const node = await serve(flags, { prefix, env });
+      for (const [offset, forward] of forwards) forward.target = `${network.hostOf(name)}:${base + offset}`;
+      client ??= await clientOf(published(0));
+      seqs.push(await client.key('orders').next());
+      seqs.push(await seqctl('seq', 'next', '--key', 'orders', '--endpoints', published(0)));
+      seqs.push(await new RespClient(published(redis)).say('INCR orders'));
+      const response = await fetch(`http://${published(http)}/v1/keys:next`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: '{"key":"orders"}',
+      });
+      seqs.push(((await response.json()) as { seq: string }).seq);
+      expect(await (await fetch(`http://${published(admin)}/console/api/overview`)).text()).to.include('alloc-1');
+
+      const pid = familyOf(node.pid)[1]!;
+      const inside = ['nsenter', '--target', String(pid), '--net', '--pid', '--mount'] as const;
+      const check = join(projectRoot, 'deploy/docker/healthcheck.mjs');
+      expect(await run([...inside, process.execPath, check], { env })).to.equal('ok\n');
+      const open = (await run([...inside, 'ss', '-Hltn'])).match(/(?<=0\.0\.0\.0:)\d+/g)?.map(Number);
+      expect(open).to.have.members([...forwards.keys()].map((offset) => base + offset));
+      process.kill(pid, 'SIGTERM');
+      expect(await node.ended()).to.equal(0);
+    }
+    expect(seqs.map(Number)).to.deep.equal(seqs.map((_, index) => index + 1));
+  });
+});
