@@ -104,19 +104,19 @@ export async function startBehindGateways(
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly backend: Backend }> {
   const host = { context, security, telemetry };
-  const { address, server, stop } = await startAlloc(config, context, security, telemetry);
+  const { server, ...running } = await startAlloc(config, context, security, telemetry);
   const local: Local = {
     tryServe: (operation, now) => server().local.tryServe(operation, now),
     takeKey: (key, count, now) => server().local.takeKey(key, count, now),
   };
   const options = {
-    core: gatewayClient({ endpoints: [address] }, host),
+    core: gatewayClient({ endpoints: [running.address] }, host),
     local,
     table: () => server().node.table,
     charge: (quotaKey: string, cost: Cost) => server().charge(quotaKey, cost),
     isCutOff: () => server().node.hasLeaseExpired,
   };
-  return { address, stop, backend: gatewayBackend(options, host) };
+  return { ...running, backend: gatewayBackend(options, host) };
 }
 
 /** `telemetry` is `undefined` without an admin port, because the metrics could not be read anyway. */

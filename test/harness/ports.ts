@@ -38,8 +38,8 @@ export async function freeBasePort(offsets: readonly number[]): Promise<number> 
   for (let tries = 0; tries < TRIES_MAX; tries++) {
     const base = await freePort();
     const ports = offsets.map((offset) => base + offset);
-    const servers = await Promise.all(ports.map((port) => (given.has(port) ? undefined : listen(port))));
-    await Promise.all(servers.map((server) => server && new Promise((resolve) => server.close(resolve))));
+    const servers = await Promise.all(ports.map(async (port) => (given.has(port) ? undefined : listen(port))));
+    await Promise.all(servers.map(async (server) => server && new Promise((resolve) => server.close(resolve))));
     for (const port of ports) given.add(port);
     if (!servers.includes(undefined)) return base;
   }

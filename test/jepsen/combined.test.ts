@@ -53,7 +53,11 @@ describe('three processes that each run a store and an AllocSvr', function () {
     const history = new History();
     const { endpoints } = cluster;
     const load = await CallLoad.start({ pattern: ONE_CALLER_EACH, endpoints, uids: BUSY_UIDS, history });
-    await act().finally(() => load.close());
+    try {
+      await act();
+    } finally {
+      await load.close();
+    }
     expect(markViolations(checkHistory(history.all).violations)).to.equal('');
     expect(history.all.filter(({ outcome }) => outcome.type !== 'numbers')).to.deep.equal([]);
   }
