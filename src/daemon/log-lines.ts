@@ -453,7 +453,10 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   },
   drainFailed: { when: 'The AllocSvr could not notify the stores that it is draining.', fields: ['error'] },
   releaseFailed: { when: 'Sections could not be released. The AllocSvr retries.', fields: ['error', 'leftOutCount'] },
-  fatal: { when: 'This incarnation cannot continue safely. The process exits.', fields: ['error'] },
+  fatal: {
+    when: 'This incarnation cannot continue safely. The process exits, or a combined one starts another incarnation.',
+    fields: ['error'],
+  },
 };
 
 /** The record of administrative actions (component `audit`). */

@@ -6,7 +6,7 @@ import type { LogThreshold } from '../telemetry/log-level.js';
 import type { RecentLog } from '../telemetry/log.js';
 import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
 import type { NodeLog } from './log-lines.js';
-import { hasTerminal } from './signals.js';
+import { hasTerminal, SAME_PRESS_MS } from './signals.js';
 import { STOP_LIMIT_MS } from './stop-limits.js';
 
 /** The variable that a supervisor sets in its children. */
@@ -92,7 +92,8 @@ export interface ProcessHost {
 
 /**
  * Runs one node until the process exits, so the promise never resolves.
- * - SIGTERM or SIGINT stops the node within `stopLimitMs` and exits with 0. A second signal exits immediately.
+ * - SIGTERM or SIGINT stops the node within `stopLimitMs` and exits with 0. A second signal exits immediately,
+ *   unless it comes within SAME_PRESS_MS, as the copy does that npm or `timeout` forwards.
  * - SIGHUP does the same if the process has a terminal. Otherwise it is ignored, as under nohup.
  * - An uncaught error exits immediately with 1.
  *
@@ -112,7 +113,7 @@ export async function runProcess({
   stopLimitMs = STOP_LIMIT_MS,
 }: ProcessOptions): Promise<never> {
   let running: Running | undefined;
-  let isStopping = false;
+  let stoppingSinceMs: number | undefined;
 
   const fail = (error: unknown): never => {
     log.write('fatal', 'processFailed', { error });
@@ -127,8 +128,9 @@ export async function runProcess({
     );
   };
   const stop = (signal: string): void => {
-    if (isStopping) return host.exit(EXIT.interrupted);
-    isStopping = true;
+    if (stoppingSinceMs !== undefined)
+      return clock.nowMs() - stoppingSinceMs > SAME_PRESS_MS ? host.exit(EXIT.interrupted) : undefined;
+    stoppingSinceMs = clock.nowMs();
     log.write('info', 'processStopping', { signal });
     if (running === undefined) return host.exit(EXIT.ok);
     clock.after(stopLimitMs, () => fail(new Error(`stopping took longer than ${stopLimitMs}ms`)));
@@ -141,7 +143,7 @@ export async function runProcess({
   host.on('uncaughtException', fail);
   host.on('unhandledRejection', fail);
   // A supervised process ignores repeated stop requests, which come from a signal to the whole process group.
-  const stopOnce = (reason: string): void => (isStopping ? undefined : stop(reason));
+  const stopOnce = (reason: string): void => (stoppingSinceMs === undefined ? stop(reason) : undefined);
   listenForStop({ host, clock, log, isNeededByOthers }, { stop, stopOnce });
 
   const started = await serve({ clock, random, log, logThreshold, fail, stopLimitMs, incarnation: host.incarnation });

@@ -8,7 +8,7 @@ import { type Clock, every } from '../base/clock.js';
  * npm forwards Ctrl-C to a child that has already received it from the terminal. A signal this soon after the first
  * counts as the same key press.
  */
-const SAME_PRESS_MS = 500;
+export const SAME_PRESS_MS = 500;
 /** How often to check that the parent process is alive. */
 const PARENT_CHECK_EVERY_MS = 500;
 

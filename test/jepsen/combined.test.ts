@@ -129,6 +129,7 @@ describe('three processes that each run a store and an AllocSvr', function () {
   });
 
   it('drain the AllocSvr of a removed store, and then exit with 5', async () => {
+    if ((await cluster.leader()) !== 'store-3') await seqctl('leader', 'transfer', 'store-3');
     await expectSeamless(async () => {
       await seqctl('member', 'remove', 'store-3');
       expect(await cluster.ended('store-3', 30_000)).to.equal(5);

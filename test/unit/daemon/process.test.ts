@@ -127,9 +127,12 @@ describe('process life cycle', () => {
     }
   });
 
-  it('cuts on a second signal', async () => {
+  it('cuts on a second signal, but not on a forwarded copy of the first', async () => {
     const node = await running();
     node.raise('SIGINT');
+    node.raise('SIGINT');
+    expect([node.stops(), node.exits]).to.deep.equal([1, []]);
+    node.clock.advance(1_000);
     node.raise('SIGINT');
     expect(node.exits).to.deep.equal([130]);
   });
@@ -158,6 +161,7 @@ describe('process life cycle', () => {
   it('supervised, takes a SIGTERM to the whole group for one: a second one does not cut', async () => {
     const node = await running(true);
     node.raise('SIGTERM');
+    node.clock.advance(1_000);
     node.raise('SIGTERM');
     node.raise('message', { type: 'stop' });
     expect([node.stops(), node.exits]).to.deep.equal([1, []]);
