@@ -16,9 +16,7 @@
 # Mount the admin folder in the seqctl service, and set SEQSVR_CA, SEQSVR_CERT and SEQSVR_KEY.
 x-node: &node
   image: seqsvr:local
-  build:
-    context: ../..
-    dockerfile: deploy/docker/Dockerfile
+  pull_policy: never
   restart: unless-stopped
   # An AllocSvr drains for at most 20 s and then exits.
   stop_grace_period: 30s
@@ -35,6 +33,8 @@ x-stores: &stores [store-1, store-2, store-3]
 services:
   store-1:
     <<: *node
+    # Only one service builds the image, because parallel builds of one tag can fail.
+    build: { context: ../.., dockerfile: deploy/docker/Dockerfile }
     hostname: store-1
     volumes:
       - ./config/store-1.yaml:/etc/seqsvr/config.yaml:ro
@@ -84,6 +84,7 @@ services:
   # Runs commands, for example: docker compose run --rm seqctl cluster status
   seqctl:
     image: seqsvr:local
+    pull_policy: never
     profiles: [tools]
     environment: { SEQSVR_ENDPOINTS: 'alloc-1:7091,alloc-2:7092,alloc-3:7093' }
     # This container runs no node to check.

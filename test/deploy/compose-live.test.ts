@@ -1,4 +1,7 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import { expect } from 'chai';
+import { readComposeFile } from './compose-file.js';
 import { clusterIn, portOf } from './configs.js';
 import { Machines, missingForMachines } from './machines.js';
 import { eventually } from '../harness/until.js';
@@ -16,7 +19,7 @@ describe('the configuration files of the compose file, on six machines that are 
     const missing = missingForMachines();
     if (missing !== undefined) skip(this, `network namespaces need ${missing}`);
     machines = new Machines(nodes.map(([name]) => name));
-    for (const [name] of nodes) machines.start(name, `${FOLDER}/${name}.yaml`);
+    for (const [name] of nodes) machines.start(name, ['start', '--config', `${FOLDER}/${name}.yaml`]);
     for (const [name, { adminListen }] of nodes)
       await untilReady(`http://${machines.addressOf(name)}:${portOf(adminListen!)}/readyz`);
   });
@@ -42,6 +45,39 @@ describe('the configuration files of the compose file, on six machines that are 
     expect(leader()).not.to.equal(before);
   });
 });
+
+for (const folder of ['deploy/compose/single', 'deploy/compose/small']) {
+  describe(`the commands of ${folder}, on machines that are namespaces`, function () {
+    this.timeout(150_000);
+    const { services } = readComposeFile(`${folder}/docker-compose.yml`);
+    let machines: Machines;
+
+    before(function () {
+      const missing = missingForMachines();
+      if (missing !== undefined) skip(this, `network namespaces need ${missing}`);
+      machines = new Machines(Object.keys(services));
+      for (const [name, { command, volumes }] of Object.entries(services)) {
+        const mounted = (word: string): string =>
+          volumes.find((volume) => volume.endsWith(`:${word}:ro`))?.replace(/^\.(.*?):.*/, `${folder}$1`) ?? word;
+        machines.start(name, command.map(mounted));
+      }
+    });
+    after(() => machines?.close());
+
+    it('listen on every published port, and count together through every node', async () => {
+      for (const [at, [name, { ports }]] of Object.entries(services).entries()) {
+        const url = `http://${machines.addressOf(name)}:7080/v1/uids/42`;
+        await untilReady(url);
+        expect(await (await fetch(`${url}:next`, { method: 'POST' })).json()).to.include({ seq: String(at + 1) });
+        for (const port of ports) {
+          const socket = connect(Number(portOf(port)), machines.addressOf(name));
+          await once(socket, 'connect');
+          socket.destroy();
+        }
+      }
+    });
+  });
+}
 
 /** Each node is ready by itself before all of them have heard of each other: until then the exit code says so. */
 function untilHealthy(status: () => string): Promise<unknown> {

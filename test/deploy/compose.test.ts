@@ -1,49 +1,60 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { z } from 'zod';
 import { projectRoot } from '../harness/project-root.js';
+import { readComposeFile } from './compose-file.js';
 import { clusterIn, discordIn, portOf } from './configs.js';
 import { need, run } from '../harness/processes/tools.js';
 
 const FILE = 'deploy/compose/docker-compose.yml';
 const CONFIG_IN_IMAGE = '/etc/seqsvr/config.yaml';
 
-const service = z.object({
-  image: z.string(),
-  hostname: z.string().optional(),
-  ports: z.array(z.string()).default([]),
-  volumes: z.array(z.string()).default([]),
-  stop_grace_period: z.string().optional(),
-  depends_on: z.array(z.string()).default([]),
-});
-const compose = z.object({ services: z.record(z.string(), service), volumes: z.record(z.string(), z.null()) });
 const prometheus = z.object({
   scrape_configs: z.array(
     z.object({ job_name: z.string(), static_configs: z.array(z.object({ targets: z.array(z.string()) })) }),
   ),
 });
 
+for (const path of [FILE, ...['single', 'small'].map((name) => `deploy/compose/${name}/docker-compose.yml`)]) {
+  describe(path, () => {
+    const file = readComposeFile(path);
+
+    it('is one that docker-compose takes, with every profile', function () {
+      need(this, 'docker-compose');
+      const { code, text } = run('docker-compose', [
+        '-f',
+        path,
+        '--profile',
+        'tools',
+        '--profile',
+        'observability',
+        'config',
+        '--quiet',
+      ]);
+      expect(code, text).to.equal(0);
+    });
+
+    it('publishes nothing beyond this machine', () => {
+      for (const [name, { ports }] of Object.entries(file.services))
+        for (const port of ports) expect(port, name).to.match(/^127\.0\.0\.1:/);
+    });
+
+    it('builds the image in one service, and never pulls it', () => {
+      const ours = Object.values(file.services).filter(({ image }) => image === 'seqsvr:local');
+      const builds = ours.flatMap(({ build }) => build ?? []);
+      expect(builds).to.have.length(1);
+      expect(existsSync(join(projectRoot, dirname(path), builds[0]!.context, builds[0]!.dockerfile))).to.equal(true);
+      for (const service of ours) expect(service.pull_policy).to.equal('never');
+    });
+  });
+}
+
 describe('the compose file', () => {
-  const file = compose.parse(parse(readFileSync(join(projectRoot, FILE), 'utf8'), { merge: true }));
+  const file = readComposeFile(FILE);
   const cluster = clusterIn('deploy/compose/config');
   const nodes = [...cluster.stores, ...cluster.allocs];
-
-  it('is one that docker-compose takes, with every profile', function () {
-    need(this, 'docker-compose');
-    const { code, text } = run('docker-compose', [
-      '-f',
-      FILE,
-      '--profile',
-      'tools',
-      '--profile',
-      'observability',
-      'config',
-      '--quiet',
-    ]);
-    expect(code, text).to.equal(0);
-  });
 
   it('has three stores and three AllocSvrs, whose files make one cluster', () => {
     expect([cluster.stores.size, cluster.allocs.size]).to.deep.equal([3, 3]);
@@ -70,11 +81,6 @@ describe('the compose file', () => {
   it('stops AllocSvrs before the stores, which have to commit what these hand back', () => {
     for (const [name, { role }] of nodes)
       expect(file.services[name]?.depends_on, name).to.deep.equal(role === 'alloc' ? [...cluster.stores.keys()] : []);
-  });
-
-  it('publishes nothing beyond this machine', () => {
-    for (const [name, { ports }] of Object.entries(file.services))
-      for (const port of ports) expect(port, name).to.match(/^127\.0\.0\.1:/);
   });
 
   it('has Prometheus scrape the admin port of every node, under the jobs that rules and dashboard ask for', () => {

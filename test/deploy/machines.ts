@@ -67,9 +67,9 @@ export class Machines {
     return `${SUBNET}.${this.#names.indexOf(name) + 1}`;
   }
 
-  /** A node on its machine. */
-  start(name: string, config: string): void {
-    const { command, args } = this.#on(name, [process.execPath, MAIN, 'start', '--config', config]);
+  /** Starts the program with these arguments on a machine. */
+  start(name: string, words: readonly string[]): void {
+    const { command, args } = this.#on(name, [process.execPath, MAIN, ...words]);
     this.#children.push(spawn(command, args, { stdio: 'ignore' }));
   }
 
