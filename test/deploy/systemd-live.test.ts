@@ -1,19 +1,16 @@
 import { execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { blocksOf } from '../harness/blocks.js';
 import { projectRoot } from '../harness/project-root.js';
 import { eventually } from '../harness/until.js';
 import { violation } from '../harness/violation.js';
 import { skip } from '../harness/skip.js';
 import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
+import { commandsOf, RELEASE } from './manual.js';
 import { Site, UNTIL_LIMIT_MS } from './site.js';
 
-const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
-const RELEASE = `seqsvr-server-${version}`;
-const SETUP = commandsOf('## Create a cluster');
+const SETUP = commandsOf('## Create a fleet');
 const COMMANDS_MAX = 15;
 
 describe('the setup in the manual', () => {
@@ -39,11 +36,11 @@ describe('three empty machines without a registry', function () {
     const missing = missingForSystemd();
     if (missing !== undefined) skip(this, `booting systemd needs ${missing}`);
     site = new Site();
-    [first, second, third] = site.machines;
     await Promise.all([
       site.connect(),
       promisify(execFile)(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home]),
     ]);
+    [first, second, third] = [site.machines[0]!, site.machines[1]!, site.machines[2]!];
     first.run(`mkdir -p /srv/disk /var/lib/seqsvr; echo '/srv/disk /var/lib/seqsvr none bind,nofail' >/etc/fstab`);
     first.run('systemctl daemon-reload; mount /var/lib/seqsvr');
   });
@@ -192,10 +189,3 @@ describe('three empty machines without a registry', function () {
     for (const unit of units) await eventually(`${unit} runs`, () => first.run(`systemctl is-active ${unit}`));
   });
 });
-
-/** The commands of the first block below a heading of the manual, each on one line. */
-function commandsOf(heading: string): string[] {
-  const [, below = ''] = readFileSync(join(projectRoot, 'docs/operations/setup.md'), 'utf8').split(`\n${heading}\n`);
-  const text = blocksOf(below)[0]!.text.replaceAll('\\\n', '').replaceAll('VERSION', version);
-  return text.split('\n').filter((line) => line !== '');
-}

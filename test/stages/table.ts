@@ -104,7 +104,9 @@ const USAGE: Stage = {
 const DEPLOY: Stage = {
   name: 'deploy',
   serial: [
-    ...['backup', 'compose-live', 'procedures', 'runbooks-live', 'systemd-live'].map((name) => files(`deploy/${name}`)),
+    ...['backup', 'compose-live', 'hosts-live', 'procedures', 'runbooks-live', 'systemd-live'].map((name) =>
+      files(`deploy/${name}`),
+    ),
     script('check:image', { needs: 'buildah' }),
   ],
 };
