@@ -59,8 +59,11 @@ if [ -e adopt ]; then
   grep -qsF "$(cat adopt)" "$store/identity.json" ||
     stop 5 "nothing was changed: $store holds no data of cluster $(cat adopt); move the data of 'seqsvr serve' to $DATA"
   if ! $is_installed && ! systemctl is-active --quiet seqsvr-serve; then
-    [ -z "$(find -L /proc/[0-9]*/fd -maxdepth 1 -samefile "$store/db/LOCK" -print -quit 2>/dev/null)" ] ||
+    # Inodes are compared because a container has other paths.
+    lock=$(stat -c %d:%i "$store/db/LOCK")
+    if find -L /proc/[0-9]*/fd -maxdepth 1 -printf '%D:%i\n' 2>/dev/null | grep -qx "$lock"; then
       stop 5 "nothing was changed: a process uses $store; stop 'seqsvr serve' first"
+    fi
   fi
 elif ! $is_installed; then
   for path in "$DATA" "$ETC/tls" "$ETC/environment"; do

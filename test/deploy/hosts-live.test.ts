@@ -145,6 +145,24 @@ describe('three machines from init --hosts', function () {
   });
 });
 
+describe('a node that another user started by hand', function () {
+  useSite(this);
+
+  it('is adopted only once it has stopped, and grows without TLS from bundles written in advance', async () => {
+    run(`tar -xzf ${RELEASE}.tgz; scp -r ${RELEASE} 10.0.0.1:`);
+    machine(1).run(`systemd-run --unit by-hand "$PWD/${RELEASE}/bin/seqsvr" serve --data /var/lib/seqsvr`);
+    expect(machine(1).run(`${RELEASE}/bin/seqctl seq next 42 --timeout 1m`)).to.equal('1');
+    const [readId, init, copy, install] = commandsOf(GROW);
+    run(`${init!.replace('CLUSTER', JSON.parse(run(readId!)).clusterId).replace('--tls', '--insecure')}; ${copy}`);
+    expect(() => run(install!)).to.throw("stop 'seqsvr serve' first");
+    machine(1).run('systemctl stop by-hand');
+    run(install!);
+    for (const command of commandsOf(ADD)) for (const number of [2, 3]) run(forMachine(number, command));
+    await expectCluster([1, 2, 3]);
+    expect(run('seqctl seq next 42')).to.equal('2');
+  });
+});
+
 /** Gives a suite three empty machines and the release. Its tests build on each other. */
 function useSite(suite: Mocha.Suite): void {
   suite.timeout(5 * UNTIL_LIMIT_MS).bail(true);

@@ -31,7 +31,7 @@ function addBundle(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
       choose(async () => {
         const { host, out, release, roots, 'dry-run': isDryRun } = args;
         const { hostBundle } = await import('../host/bundle.js');
-        return hostBundle({ ...parseConnection(args), host, out, release, roots, isDryRun }, streams);
+        return hostBundle({ ...parseConnection(args, WAIT_DEFAULT), host, out, release, roots, isDryRun }, streams);
       }),
   );
 }

@@ -33,7 +33,11 @@ export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<numb
   const address = parseHost(args.host);
   const [hosts, allocAddress] = [join(args.out, 'hosts'), allocAddressFor(address)];
   const [stores, allocs] = [bundledConfigs(hosts, 'store'), bundledConfigs(hosts, 'alloc')];
-  return withSession(args, streams, async ({ finder }) => {
+  return withSession(args, streams, async (session) => {
+    const { finder } = session;
+    // A single node has just restarted when it begins to grow.
+    const [first, ...others] = args.endpoints;
+    if (first !== undefined && others.length === 0) await session.awaitStatus(first, (why) => why);
     const cluster = await fetchJoinedCluster(finder, args);
     const [store, alloc] = [stores, allocs].map((all) => all.find((one) => one.cluster === cluster.clusterId));
     if (store === undefined || alloc === undefined)
