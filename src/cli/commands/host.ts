@@ -3,6 +3,8 @@ import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.
 import { type ConnectionFlags, DRY_RUN, parseConnection, WAIT_DEFAULT, WAITING_OPTIONS, YES } from '../connection.js';
 import type { Streams } from '../terminal.js';
 
+/** Leaves time for a single node to finish its restart. */
+const BUNDLE_TIMEOUT = '30s';
 const HOST = { type: 'string', demandOption: true, describe: 'The new machine, as HOST or HOST:PORT' } as const;
 const PATH = { type: 'string', demandOption: true, requiresArg: true } as const;
 
@@ -31,7 +33,7 @@ function addBundle(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
       choose(async () => {
         const { host, out, release, roots, 'dry-run': isDryRun } = args;
         const { hostBundle } = await import('../host/bundle.js');
-        return hostBundle({ ...parseConnection(args, WAIT_DEFAULT), host, out, release, roots, isDryRun }, streams);
+        return hostBundle({ ...parseConnection(args, BUNDLE_TIMEOUT), host, out, release, roots, isDryRun }, streams);
       }),
   );
 }

@@ -29,7 +29,8 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
   const address = parseHost(args.host);
   const oldAddress = parseHost(args.replaces ?? args.host);
   return withSession(args, streams, async (session) => {
-    const notRunning = (why: string): string => `${args.host} does not answer (${why}): install its bundle first`;
+    const notRunning = (why: string): string =>
+      `${args.host} does not answer (${why}): install its bundle first, and read its log`;
     const { members } = await session.list();
     const status = await session.awaitStatus(address, notRunning);
     const { nodeUuid } = storeOf(status, address);

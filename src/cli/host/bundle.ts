@@ -1,11 +1,13 @@
 import { existsSync, readdirSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { systemClock } from '../../base/clock.js';
-import { invalid } from '../../base/errors.js';
+import { invalid, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { readTextFile } from '../../base/text-file.js';
 import { parseConfig } from '../../config/config.js';
 import { EXIT } from '../../daemon/exit.js';
+import { isLoopback } from '../../model/address.js';
+import { AdminServiceService as Admin } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { below, writeNewFiles } from '../commands/init.js';
 import type { ConnectionArgs } from '../connection.js';
 import { hostBundles, hostOf } from '../host-bundle.js';
@@ -14,7 +16,7 @@ import { allocAddressFor, parseHost } from '../init/configs.js';
 import { joiningAllocConfig, joiningConfig } from '../init/joining-config.js';
 import { fetchJoinedCluster } from '../member/config.js';
 import { print } from '../output.js';
-import { fetchArbiter, withSession } from '../session.js';
+import { fetchArbiter, type StoreSession, withSession } from '../session.js';
 import { printDryRun, type Streams } from '../terminal.js';
 
 interface HostBundleArgs extends ConnectionArgs {
@@ -35,9 +37,7 @@ export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<numb
   const [stores, allocs] = [bundledConfigs(hosts, 'store'), bundledConfigs(hosts, 'alloc')];
   return withSession(args, streams, async (session) => {
     const { finder } = session;
-    // A single node has just restarted when it begins to grow.
-    const [first, ...others] = args.endpoints;
-    if (first !== undefined && others.length === 0) await session.awaitStatus(first, (why) => why);
+    await awaitReachableMembers(session, args.endpoints, address);
     const cluster = await fetchJoinedCluster(finder, args);
     const [store, alloc] = [stores, allocs].map((all) => all.find((one) => one.cluster === cluster.clusterId));
     if (store === undefined || alloc === undefined)
@@ -63,6 +63,17 @@ export function hostBundle(args: HostBundleArgs, streams: Streams): Promise<numb
     print(streams.output, args.output, { kind: 'HostBundle', body: { bundle: folder, names }, table: `${folder}\n` });
     streams.output.talk(`copy it to its machine, run its install.sh as root, and then: seqctl host add ${args.host}`);
     return EXIT.ok;
+  });
+}
+
+/** A single node that begins to grow has just restarted, and commits its new address only once it leads again. */
+async function awaitReachableMembers(session: StoreSession, endpoints: readonly string[], from: string): Promise<void> {
+  if (endpoints.length === 1) await session.awaitStatus(endpoints.join(), (why) => why);
+  await session.finder.callLeader(async (channel, options) => {
+    const { members } = await channel.call(Admin.listMembers, { confirm: true }, options);
+    if (isLoopback(from) || !members.some(({ address }) => isLoopback(address))) return;
+    const why = `${from} cannot reach a store on loopback: install the bundle of 'init --adopt' first`;
+    throw new SeqError('UNAVAILABLE', why, { definite: true });
   });
 }
 
