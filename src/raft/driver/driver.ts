@@ -163,7 +163,7 @@ export class RaftDriver<Result> {
     return this.#read({ mustLead: false });
   }
 
-  /** Tries to transfer leadership for TRANSFER_MAX_ELECTIONS election timeouts, or for one if `to` is unreachable. */
+  /** Tries to transfer leadership while `to` makes progress, or for one election timeout if it is unreachable. */
   transferLeader(to: NodeId): void {
     this.#guard(() => this.core.transferLeader(to));
     this.#handover?.prolongTransfer();

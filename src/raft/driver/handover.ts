@@ -4,7 +4,7 @@ import { mostCaughtUp } from '../leader.js';
 import { jointCommittedIndex } from '../quorum.js';
 import type { Index, NodeId } from '../types.js';
 
-/** How long a requested transfer to a live target may last, in election timeouts. The target needs up to four syncs. */
+/** How long a requested transfer waits for each write of a live target, in election timeouts: over four syncs. */
 export const TRANSFER_MAX_ELECTIONS = 10;
 /** How many times faster than the leader a quorum must be. On equal disks, one write can take twice another's syncs. */
 const FASTER_BY = 3;
@@ -26,7 +26,7 @@ export class Handover {
   #sample: { readonly index: Index; sinceMs: number | undefined } = { index: 0, sinceMs: undefined };
   /** The longest recent time that the other voters took for an entry. One lucky write must not make them look fast. */
   #peak = { latencyMs: 0, atMs: 0 };
-  #requested: { readonly to: NodeId; readonly untilMs: number } | undefined;
+  #requested: { readonly to: NodeId; readonly match: Index; readonly untilMs: number } | undefined;
   /** When the transfer that a stalled write has started counts as failed. */
   #stepDownAtMs: number | undefined;
 
@@ -43,8 +43,8 @@ export class Handover {
   prolongTransfer(): void {
     const to = this.#core.transferee;
     if (to === this.#requested?.to) return;
-    const untilMs = this.#clock.nowMs() + TRANSFER_MAX_ELECTIONS * this.#electionMs;
-    this.#requested = to !== undefined && this.#core.progressOf(to).wasActiveLately ? { to, untilMs } : undefined;
+    this.#requested = undefined;
+    if (to !== undefined && this.#core.progressOf(to).wasActiveLately) this.#extendOnProgress(to);
   }
 
   /** Stops prolonging a transfer to this peer, because the leader accepts no proposal meanwhile. */
@@ -74,6 +74,7 @@ export class Handover {
   tick(stalledMs: number): void {
     const core = this.#core;
     const nowMs = this.#clock.nowMs();
+    if (this.#requested !== undefined) this.#extendOnProgress(this.#requested.to);
     if (this.#requested !== undefined && nowMs >= this.#requested.untilMs) this.#requested = undefined;
     const successor = this.#isOutpaced(stalledMs) ? mostCaughtUp(core) : undefined;
     if (successor === undefined) {
@@ -84,6 +85,13 @@ export class Handover {
     this.#stepDownAtMs ??= nowMs + this.#electionMs;
     if (nowMs >= this.#stepDownAtMs) core.stepDown();
     else core.transferLeader(successor);
+  }
+
+  /** Restarts the transfer's time when its target stores entries. That ends, because the leader appends none. */
+  #extendOnProgress(to: NodeId): void {
+    const match = this.#core.progress.get(to)?.match ?? 0;
+    if (this.#requested !== undefined && match <= this.#requested.match) return;
+    this.#requested = { to, match, untilMs: this.#clock.nowMs() + TRANSFER_MAX_ELECTIONS * this.#electionMs };
   }
 
   #isOutpaced(stalledMs: number): boolean {
