@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import { Canceller } from '../../base/cancellation.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
@@ -15,6 +16,9 @@ const REQUEST_TIMEOUT_MS = 1_000;
 const REQUEST_TIMEOUT_MAX_MS = 8_000;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 500;
+/** A further batch is sent after this time without an answer, so that slow disks commit several with one sync. */
+export const OVERLAP_AFTER_MS = 150;
+export const RELEASES_IN_FLIGHT_MAX = 8;
 
 interface ReleaserOptions {
   readonly clock: Clock;
@@ -39,8 +43,8 @@ export interface ReleaseBatch {
 }
 
 /**
- * Releases sections in sequential requests of at most BATCH_SECTIONS_MAX ranges, and retries each until the store
- * answers.
+ * Releases sections in requests of at most BATCH_SECTIONS_MAX ranges, and retries each until the store answers. The
+ * requests are sequential unless commits are slow. They share no section, so their order does not matter.
  */
 export class Releaser {
   readonly #options: ReleaserOptions;
@@ -49,6 +53,8 @@ export class Releaser {
   #waiting: SectionAllocator[] = [];
   #idle: IdleRange[] = [];
   #running: Promise<void> | undefined;
+  /** Resolves when the next request may be sent. */
+  #pause: Promise<unknown> | undefined;
   /** Whether the present run of requests includes unused ranges. */
   #hasIdle = false;
 
@@ -83,7 +89,7 @@ export class Releaser {
    * no unused ranges are, which may take many commits.
    */
   async room(): Promise<void> {
-    if (this.#hasIdle || this.#waiting.length >= BATCH_SECTIONS_MAX) await this.#running;
+    while (this.isRunning && (this.#hasIdle || this.#waiting.length >= BATCH_SECTIONS_MAX)) await this.#pause;
   }
 
   get isRunning(): boolean {
@@ -97,31 +103,48 @@ export class Releaser {
   async #run(): Promise<void> {
     // Let all releases of this turn join one request.
     await Promise.resolve();
-    while (this.#waiting.length + this.#idle.length > 0 && !this.#abort.signal.aborted) {
-      const batch = this.#nextBatch();
-      const { isPastGrant } = this.#options;
-      const idle = batch.idle.map(({ base, ...range }) => ({
-        ...range,
-        trueMax: base,
-        ...optional('isQuiet', isPastGrant?.(range) || undefined),
-      }));
-      const releases = [...idle, ...toRanges(batch.sealed, isPastGrant)].sort(bySection);
-      // Stop retrying once the table no longer assigns us any of these sections.
-      const isOver = (): boolean =>
-        batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
-      const outcome = await this.#retry((call) => this.#options.release(releases, call), isOver);
-      if (outcome === undefined) continue;
-      this.#options.observe({ type: 'sectionsReleased', ...outcome });
-      if (outcome.refusedCount === 0) {
-        this.#options.onReleased();
-        continue;
+    const inFlight = new Set<Promise<unknown>>();
+    let sentCount = 0;
+    while (this.#queuedCount + inFlight.size > 0 && !this.#abort.signal.aborted) {
+      const hasBacklog = this.#idle.length > 0 || this.#waiting.length >= BATCH_SECTIONS_MAX;
+      // Before the first answer, the stores may be stuck instead of slow, and more sections would only pause.
+      const mayOverlap = hasBacklog && sentCount > inFlight.size && inFlight.size < RELEASES_IN_FLIGHT_MAX;
+      if (inFlight.size === 0 || mayOverlap) {
+        sentCount += 1;
+        const request: Promise<unknown> = this.#send(this.#nextBatch()).then(() => inFlight.delete(request));
+        inFlight.add(request);
       }
-      // The store also refuses the retry of a successful release, so only the table shows the outcome.
-      const assignment = await this.#retry((call) => this.#options.load(call), isOver);
-      if (assignment !== undefined) this.#options.onRefused(assignment, batch);
+      const timer = new Canceller();
+      this.#pause = Promise.race([Promise.all(inFlight), sleep(this.#options.clock, OVERLAP_AFTER_MS, timer)]);
+      await this.#pause;
+      timer.abort(undefined);
     }
     this.#running = undefined;
     this.#hasIdle = false;
+  }
+
+  get #queuedCount(): number {
+    return this.#waiting.length + this.#idle.length;
+  }
+
+  async #send(batch: ReleaseBatch): Promise<void> {
+    const { isPastGrant } = this.#options;
+    const idle = batch.idle.map(({ base, ...range }) => ({
+      ...range,
+      trueMax: base,
+      ...optional('isQuiet', isPastGrant?.(range) || undefined),
+    }));
+    const releases = [...idle, ...toRanges(batch.sealed, isPastGrant)].sort(bySection);
+    // Stop retrying once the table no longer assigns us any of these sections.
+    const isOver = (): boolean =>
+      batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
+    const outcome = await this.#retry((call) => this.#options.release(releases, call), isOver);
+    if (outcome === undefined) return;
+    this.#options.observe({ type: 'sectionsReleased', ...outcome });
+    if (outcome.refusedCount === 0) return this.#options.onReleased();
+    // The store also refuses the retry of a successful release, so only the table shows the outcome.
+    const assignment = await this.#retry((call) => this.#options.load(call), isOver);
+    if (assignment !== undefined) this.#options.onRefused(assignment, batch);
   }
 
   /**

@@ -2,7 +2,13 @@ import { expect } from 'chai';
 import type { IdleRange } from '../../../../src/alloc/counters/owned-sections.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from '../../../../src/alloc/handoff/limits.js';
-import { Releaser, toRanges } from '../../../../src/alloc/handoff/releaser.js';
+import {
+  OVERLAP_AFTER_MS,
+  Releaser,
+  RELEASES_IN_FLIGHT_MAX,
+  toRanges,
+} from '../../../../src/alloc/handoff/releaser.js';
+import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import type { Assignment, ReleasedRun, ReleaseOutcome } from '../../../../src/store/client/client.js';
@@ -12,7 +18,7 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 describe('Releaser', () => {
   let clock: VirtualClock;
   let asked: (readonly ReleasedRun[])[];
-  let answers: (ReleaseOutcome | SeqError)[];
+  let answers: (ReleaseOutcome | Promise<ReleaseOutcome> | SeqError)[];
   let timeoutsMs: number[];
   let log: string[];
   let releaser: Releaser;
@@ -72,6 +78,18 @@ describe('Releaser', () => {
     releaser.release([sealed(0)]);
     await clock.elapse(5_000);
     expect(timeoutsMs).to.deep.equal([1_000, 2_000, 4_000, 8_000, 8_000]);
+  });
+
+  it('overlaps a limited number of full requests while the answers are slow, and then waits for all', async () => {
+    const answerAt = (atMs: number) => sleep(clock, atMs).then(() => ({ releasedCount: 1, refusedCount: 0 }));
+    answers = [answerAt(1_000), ...Array(19).fill(answerAt(6_000))];
+    releaser.releaseIdle(idleRanges(20, BATCH_IDLE_SECTIONS));
+    await clock.elapse(1_000 + OVERLAP_AFTER_MS - 1);
+    expect(asked).to.have.length(2);
+    await clock.elapse(4_000);
+    expect([asked.length, releaser.isRunning]).to.deep.equal([1 + RELEASES_IN_FLIGHT_MAX, true]);
+    await clock.elapse(1_000);
+    expect([asked.length, releaser.isRunning, clock.timerCount]).to.deep.equal([20, false, 0]);
   });
 
   it('spreads many unused sections over several requests, and splits no range', async () => {
