@@ -59,6 +59,11 @@ export const LINE_DOCS = {
       when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
       fields: ['at', 'key', 'rule'],
     },
+    configIgnored: {
+      level: 'warn',
+      when: 'Several config files are not one store and one AllocSvr, so only the last is used.',
+      fields: ['file'],
+    },
     grpcServedPlainly: {
       level: 'warn',
       when:

@@ -6,7 +6,7 @@ import type { LogThreshold } from '../telemetry/log-level.js';
 import type { RecentLog } from '../telemetry/log.js';
 import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
 import type { NodeLog } from './log-lines.js';
-import { hasTerminal, SAME_PRESS_MS } from './signals.js';
+import { hasTerminal } from './signals.js';
 import { STOP_LIMIT_MS } from './stop-limits.js';
 
 /** The variable that a supervisor sets in its children. */
@@ -68,6 +68,8 @@ interface ProcessOptions {
   readonly serve: (context: ProcessContext) => Promise<Running>;
   /** Other nodes need this node for their own graceful stop, as AllocSvrs need a store to release their sections. */
   readonly isNeededByOthers?: boolean;
+  /** A second signal within this time is ignored, as a copy that npm or `timeout` forwarded. Default 0. */
+  readonly sameSignalMs?: number;
   /** How long a graceful stop may take. Defaults to STOP_LIMIT_MS. */
   readonly stopLimitMs?: number;
 }
@@ -92,8 +94,7 @@ export interface ProcessHost {
 
 /**
  * Runs one node until the process exits, so the promise never resolves.
- * - SIGTERM or SIGINT stops the node within `stopLimitMs` and exits with 0. A second signal exits immediately,
- *   unless it comes within SAME_PRESS_MS, as the copy does that npm or `timeout` forwards.
+ * - SIGTERM or SIGINT stops the node within `stopLimitMs` and exits with 0. A second signal exits immediately.
  * - SIGHUP does the same if the process has a terminal. Otherwise it is ignored, as under nohup.
  * - An uncaught error exits immediately with 1.
  *
@@ -110,6 +111,7 @@ export async function runProcess({
   host,
   serve,
   isNeededByOthers = false,
+  sameSignalMs = 0,
   stopLimitMs = STOP_LIMIT_MS,
 }: ProcessOptions): Promise<never> {
   let running: Running | undefined;
@@ -129,7 +131,7 @@ export async function runProcess({
   };
   const stop = (signal: string): void => {
     if (stoppingSinceMs !== undefined)
-      return clock.nowMs() - stoppingSinceMs > SAME_PRESS_MS ? host.exit(EXIT.interrupted) : undefined;
+      return clock.nowMs() - stoppingSinceMs >= sameSignalMs ? host.exit(EXIT.interrupted) : undefined;
     stoppingSinceMs = clock.nowMs();
     log.write('info', 'processStopping', { signal });
     if (running === undefined) return host.exit(EXIT.ok);

@@ -1,9 +1,17 @@
+import { assert } from '../base/assert.js';
 import { systemClock } from '../base/clock.js';
 import { invalid, omitStackTraces, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { readTextFile } from '../base/text-file.js';
 import { onTracingFailure } from '../base/tracing.js';
-import { examineConfig, isSupervisor, type NodeConfig, configError } from '../config/config.js';
+import {
+  configError,
+  examineConfig,
+  isSupervisor,
+  type AllocConfig,
+  type NodeConfig,
+  type StoreConfig,
+} from '../config/config.js';
 import { type ConfigWarning, unusableAddresses } from '../config/warnings.js';
 import { workerConfig } from '../config/workers.js';
 import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
@@ -15,6 +23,7 @@ import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
 import { isForwardedTo } from './own-address.js';
 import { type ProcessContext, type Running, runProcess, systemProcess } from './process.js';
+import { SAME_PRESS_MS } from './signals.js';
 import type { SingleNodeConfig } from './single-node.js';
 import { requireTls } from './tls-files.js';
 import { stopLimitsOf } from './stop-limits.js';
@@ -24,8 +33,8 @@ interface RunOptions {
   readonly stopLimitMs: number;
 }
 
-interface LoadedConfig {
-  readonly config: NodeConfig;
+interface LoadedConfig<Config extends NodeConfig = NodeConfig> {
+  readonly config: Config;
   /** Absent for `serve`, which has no files. */
   readonly file?: string;
   readonly warnings?: readonly ConfigWarning[];
@@ -37,11 +46,16 @@ export async function start(
 ): Promise<never> {
   requireDependencies();
   const nodes = await Promise.all(options.files.map((file) => loadStartConfig(file, options.worker)));
-  const [first] = nodes;
-  if (first === undefined || nodes.length > 1) return startCombined(nodes, options);
-  const { config, file } = first;
+  const [alloc, store] = nodes.toSorted((one, other) => one.config.role.localeCompare(other.config.role));
+  if (nodes.length === 2 && store?.config.role === 'store' && alloc?.config.role === 'alloc')
+    return startCombined({ ...store, config: store.config }, { ...alloc, config: alloc.config }, options);
+  // Any other repeated --config overrides the earlier ones, as all flags do.
+  const last = nodes.at(-1);
+  assert(last !== undefined, '--config is required');
+  const { config, file } = last;
   // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
-  return run([first], options, async (context) => {
+  return run([last], options, async (context) => {
+    for (const ignored of options.files.slice(0, -1)) context.log.write('warn', 'configIgnored', { file: ignored });
     if (isSupervisor(config))
       return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
     if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
@@ -58,12 +72,11 @@ export function serve(config: SingleNodeConfig, options: RunOptions): Promise<ne
   );
 }
 
-function startCombined(nodes: readonly LoadedConfig[], options: RunOptions): Promise<never> {
-  const [alloc, store] = nodes.toSorted((one, other) => one.config.role.localeCompare(other.config.role));
-  if (nodes.length !== 2 || store?.config.role !== 'store' || alloc?.config.role !== 'alloc') {
-    const given = nodes.map(({ file, config }) => `${file} (${config.role})`).join(', ');
-    throw invalid(`--config may be given twice, for one store and one AllocSvr, got ${given}`);
-  }
+function startCombined(
+  store: LoadedConfig<StoreConfig>,
+  alloc: LoadedConfig<AllocConfig>,
+  options: RunOptions,
+): Promise<never> {
   const [storeConfig, allocConfig] = [store.config, alloc.config];
   if (allocConfig.workers !== undefined)
     throw invalid(`${alloc.file}: workers cannot share a process with a store; remove the key, or start each alone`);
@@ -113,6 +126,8 @@ function run(
     logThreshold,
     host: systemProcess,
     isNeededByOthers: nodes.every(({ config }) => config.role === 'store'),
+    // Scripts for a single role may rely on two signals in a row.
+    sameSignalMs: nodes.length > 1 ? SAME_PRESS_MS : 0,
     stopLimitMs: isSupervisor(first) ? stopLimitsOf(stopLimitMs).supervisorMs : stopLimitMs,
     serve: (context) => serveNodes({ ...context, recentLog }, logOf),
   });

@@ -151,16 +151,21 @@ describe('three processes that each run a store and an AllocSvr', function () {
     }
   });
 
-  it('refuse workers, and any files but one of each role', async () => {
+  it('refuse workers', async () => {
     cluster.editConfig('alloc-3', (config) => ({ ...config, workers: 1 }));
-    for (const [names, message] of [
-      [['store-3', 'alloc-3'], 'workers cannot share a process'],
-      [['store-1', 'store-2'], 'one store and one AllocSvr'],
-      [['store-1', 'store-2', 'alloc-1'], 'one store and one AllocSvr'],
-    ] as const) {
-      const { code, stderr } = await cluster.run('start', ...flagsOf(...names));
-      expect(stderr).to.include(message);
-      expect(code).to.equal(2);
+    const { code, stderr } = await cluster.run('start', ...flagsOf('store-3', 'alloc-3'));
+    expect(stderr).to.include('workers cannot share a process');
+    expect(code).to.equal(2);
+  });
+
+  it('use only the last of two files with the same role, and warn of the other', async () => {
+    const node = new ServedNode(['start', ...flagsOf('store-1', 'store-4')]);
+    try {
+      await node.logged('configIgnored');
+      await node.logged('processReady');
+      expect((await cluster.storeStatus('store-4')).members).to.deep.equal([]);
+    } finally {
+      await node.stop('SIGKILL');
     }
   });
 });

@@ -42,7 +42,7 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
         setUpHeap();
         const { start } = await import('../../daemon/start.js');
         // yargs returns an array for a repeated flag, despite its declared type.
-        return start({ files: [...new Set([args.config].flat())], logLevel: args.logLevel, stopLimitMs, worker });
+        return start({ files: [args.config].flat(), logLevel: args.logLevel, stopLimitMs, worker });
       }),
   );
 }

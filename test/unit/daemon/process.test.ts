@@ -50,7 +50,7 @@ const silent: Log = { write: () => undefined, component: () => silent };
 const logThreshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
 
 describe('process life cycle', () => {
-  async function running(isSupervised = false, isNeededByOthers = false, hasTerminal = true) {
+  async function running(isSupervised = false, isNeededByOthers = false, hasTerminal = true, sameSignalMs = 0) {
     const clock = new VirtualClock();
     const fake = fakeHost(isSupervised, hasTerminal);
     let stops = 0;
@@ -70,6 +70,7 @@ describe('process life cycle', () => {
       return node;
     };
     runProcess({
+      sameSignalMs,
       clock,
       random: new SeededRandom(1),
       log: silent,
@@ -127,8 +128,15 @@ describe('process life cycle', () => {
     }
   });
 
-  it('cuts on a second signal, but not on a forwarded copy of the first', async () => {
+  it('cuts on a second signal', async () => {
     const node = await running();
+    node.raise('SIGINT');
+    node.raise('SIGINT');
+    expect(node.exits).to.deep.equal([130]);
+  });
+
+  it('ignores a second signal within sameSignalMs, and exits on a later one', async () => {
+    const node = await running(false, false, true, 500);
     node.raise('SIGINT');
     node.raise('SIGINT');
     expect([node.stops(), node.exits]).to.deep.equal([1, []]);
