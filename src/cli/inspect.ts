@@ -28,6 +28,8 @@ import { transportOf } from './dial.js';
 export const ATTEMPT_LIMIT_MS = 1_000;
 /** That timeout grows while no endpoint answers in time, because the network may only be slow. */
 export const ATTEMPT_TIMEOUT = { firstMs: ATTEMPT_LIMIT_MS, maxMs: 8_000 };
+/** Ends the error of an operator's command that has reached a port for callers. */
+export const SERVE_HINT = "; the store of 'seqsvr serve' listens on 127.0.0.1, one port above its --port";
 /** The pause between two rounds over all endpoints. */
 const ROUND_PAUSE_MS = 100;
 /** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
@@ -78,7 +80,8 @@ export async function fetchTable(
         if (gatewayAddressOf(table) === undefined) return table;
         last = new SeqError(
           'INVALID_ARGUMENT',
-          `${endpoint} is a gateway, which serves only counters: this command needs a store or an AllocSvr`,
+          `${endpoint} is a gateway, which serves only counters: ` +
+            `this command needs a store or an AllocSvr${SERVE_HINT}`,
         );
       } catch (error) {
         if (!SeqError.is(error)) throw error;

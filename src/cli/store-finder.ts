@@ -10,7 +10,7 @@ import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
 import { fetchStatuses, type NodeAnswer, withProgress } from '../telemetry/cluster-health.js';
-import { ATTEMPT_TIMEOUT } from './inspect.js';
+import { ATTEMPT_TIMEOUT, SERVE_HINT } from './inspect.js';
 
 /** The longest attempt at a change: the server's own limit plus time for the network. */
 const CALL_LIMIT_MS = 31_000;
@@ -89,7 +89,8 @@ export class StoreFinder {
         this.#probeTimeout.onExpired();
         return this.search();
       }
-      throw new SeqError('UNAVAILABLE', `no endpoint answers: ${why}`, {
+      const hint = first.some((answer) => answer.code === 'PROTOCOL') ? SERVE_HINT : '';
+      throw new SeqError('UNAVAILABLE', `no endpoint answers: ${why}${hint}`, {
         definite: true,
         ...optional('connectionFault', mainFaultOf(first)),
       });
