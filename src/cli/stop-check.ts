@@ -167,10 +167,11 @@ function allocNode(
   const isOut = state === 'gone' || isDrained || alloc.waitLeftMs === 0 || (own === undefined && isSilent);
   const unavailable = (obstacle?: Obstacle): Node => ({ name, isOut, isAvailable: false, obstacle });
   if (isRemoved) return unavailable();
+  if (answer === undefined && state === 'joined') return unavailable(absence(name, 'has only just registered'));
   if (own?.allocId !== name) {
     const why =
       state === 'joined' && own === undefined
-        ? `does not answer: ${answer?.error ?? 'it was not asked'}`
+        ? `does not answer: ${answer?.error ?? 'another node is there'}`
         : 'has not come back';
     return unavailable(absence(name, `${why} (if it is gone for good: 'seqctl alloc remove ${name}')`));
   }

@@ -36,7 +36,7 @@ export function stopLimitsOf(stopLimitMs = STOP_LIMIT_MS): StopLimits {
 /** Parses `--stop-timeout`. Throws INVALID_ARGUMENT unless it is a duration of 15s to 1h. */
 export function parseStopLimitMs(text: string): number {
   const range = `${formatDuration(STOP_LIMIT_MIN_MS)} to ${formatDuration(STOP_LIMIT_MAX_MS)}`;
-  const message = `--stop-timeout must be a duration of ${range}, got '${text}'`;
+  const message = `--stop-timeout must be a duration of ${range} with its unit, got '${text}'`;
   let limitMs: number;
   try {
     limitMs = parseDurationMs(text);

@@ -126,7 +126,8 @@ describe('three machines from init --hosts', function () {
     const add = commands.at(-1)!;
     expect(() => run('seqctl host add 10.0.0.4 --replaces 10.0.0.8')).to.throw('--replaces must be one of');
     expect(() => run(add.replace('--yes', ''))).to.throw('give --yes');
-    expect(run(`${add} --dry-run; seqctl policy show`)).not.to.include('alloc-4');
+    expect(run(`${add} --dry-run`)).to.include('alloc-4 as a standby');
+    expect(run('seqctl policy show')).not.to.include('alloc-4');
     await undisturbed(() => run(add));
     await eventually('it has exited', () => expect(machine(active).show('seqsvr', 'ExecMainStatus')).to.equal('5'));
     numbers = [...numbers.filter((number) => number !== active), 4];
@@ -160,6 +161,13 @@ describe('a node that another user started by hand', function () {
     for (const command of commandsOf(ADD)) for (const number of [2, 3]) run(forMachine(number, command));
     await expectCluster([1, 2, 3]);
     expect(run('seqctl seq next 42')).to.equal('2');
+  });
+
+  it('removes the active machine, and keeps its counters', async () => {
+    expect(await expectCluster([1, 2, 3])).to.equal(1);
+    run(scriptOf('### Remove a machine'));
+    await eventually('the cluster is healthy', () => run('seqctl cluster status'));
+    expect(run('seqctl seq next 42')).to.equal('3');
   });
 });
 

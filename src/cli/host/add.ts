@@ -12,7 +12,7 @@ import { allocAddressFor, parseHost } from '../init/configs.js';
 import { memberReplace } from '../member/replace.js';
 import { storeOf } from '../member/target.js';
 import { fetchArbiter, setPolicy, type StoreSession, withSession } from '../session.js';
-import { confirm, type Streams } from '../terminal.js';
+import { confirm, printDryRun, type Streams } from '../terminal.js';
 
 interface AddArgs extends ConnectionArgs {
   readonly host: string;
@@ -43,9 +43,13 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
         ? memberAdd({ ...args, ...by, isLearner: false, waits: true, isDryRun }, to)
         : memberReplace({ ...args, name: old.name, by, isConfirmed: true, waits: true, isDryRun }, to);
     const joining = parseAllocId((await session.awaitStatus(allocAddressFor(address), notRunning)).name);
-    if (args.isDryRun) return changeVoters(true, streams);
     // The checks of a dry run come first, so that a refused store leaves the AllocSvrs as they are.
     await changeVoters(true, { ...streams, output: { ...streams.output, out: () => undefined } });
+    if (args.isDryRun) {
+      const removal = args.replaces === undefined && old === undefined ? '' : `; the old nodes at ${oldAddress} leave`;
+      const change = `${by.name} ends up as a voter and, under primary-standby, ${joining} as a standby${removal}`;
+      return printDryRun(streams, args, { command: 'host add', change });
+    }
     if (old !== undefined) {
       const consequence = `this replaces ${old.name} and its AllocSvr for good: their data cannot be used again`;
       await confirm({ consequence, word: old.name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);

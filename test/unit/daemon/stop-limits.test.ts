@@ -12,7 +12,9 @@ describe('stop limits', () => {
 
   for (const text of ['14s', '61m', '30', 'never']) {
     it(`parseStopLimitMs rejects '${text}', and names the flag and its range`, () => {
-      expect(() => parseStopLimitMs(text)).to.throw(`--stop-timeout must be a duration of 15s to 1h, got '${text}'`);
+      expect(() => parseStopLimitMs(text)).to.throw(
+        `--stop-timeout must be a duration of 15s to 1h with its unit, got '${text}'`,
+      );
     });
   }
 });
