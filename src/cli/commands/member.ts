@@ -355,7 +355,7 @@ function memberRemove(
       return members;
     });
     const { id, nodeUuid, address } = memberNamed(before, name);
-    const effect = 'its data directory never counts again, and its process ends, with any AllocSvr in it';
+    const effect = 'its data directory never counts again, and its process ends';
     const consequence = `this removes ${name} (id ${id}) for good: ${effect}`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
