@@ -12,6 +12,7 @@ import { SetMapLoad } from './set-map-load.js';
 import { pause, until } from '../harness/until.js';
 import { CallLoad, CONTENDED, gatewayWorkerOf } from '../harness/load/call-load.js';
 import { violation } from '../harness/violation.js';
+import { withLostAttempts } from '../harness/history/lost-attempts.js';
 import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
 /** Load must flow before the first fault: so many answered operations. */
@@ -301,7 +302,7 @@ class Run {
   }
 
   #checkHistories(): void {
-    const { violations } = checkHistory(this.#history.all);
+    const { violations } = checkHistory(withLostAttempts(this.#history.all));
     if (violations.length > 0) this.#violations.push(`${violations.length} violations:\n${showViolations(violations)}`);
     this.#violations.push(...(this.#redisLoad?.violations.slice(0, VIOLATIONS_SHOWN) ?? []));
     if (this.#history.openCount > 0) this.#invalid.push(`${this.#history.openCount} operations never ended`);

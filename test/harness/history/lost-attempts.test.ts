@@ -1,0 +1,23 @@
+import { expect } from 'chai';
+import { checkHistory } from '../../../src/verify/check-history.js';
+import { withLostAttempts } from './lost-attempts.js';
+
+describe('withLostAttempts', () => {
+  /** An exact `current` returns 1 during the only `next`, which returns 2. */
+  function violationsOf(nextTookMs: number) {
+    const shared = { client: 'a', uid: 1n, invokedNs: 0, returnedNs: nextTookMs * 1e6 };
+    const operations = withLostAttempts([
+      { ...shared, id: 0, call: 'next', count: 1, outcome: { type: 'numbers', first: 2n, last: 2n } },
+      { ...shared, id: 1, call: 'current', count: 0, outcome: { type: 'value', seq: 1n, exact: true } },
+    ]);
+    return checkHistory(operations).violations;
+  }
+
+  it('explains an exact current by a next that outlasted the timeout of an attempt', () => {
+    expect(violationsOf(1_800)).to.deep.equal([]);
+  });
+
+  it('leaves that current unexplained if the next was too quick for a timeout', () => {
+    expect(violationsOf(900)).to.have.length(1);
+  });
+});
