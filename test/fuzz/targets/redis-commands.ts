@@ -89,7 +89,9 @@ export const redisCommands: Target = {
     const whole = await converse(input, input.length);
     const cut = await converse(input, 1 + Math.floor(input.length / 50) + ((input[1] ?? 0) % 7));
     const replies = repliesOf(whole.output);
-    mustHold(isDeepStrictEqual(replies, repliesOf(cut.output)), 'the replies do not depend on how the input is cut');
+    const hasEndedChannel = [whole, cut].some(({ output }) => output.includes('\r\nerror '));
+    const [one, other] = [replies, repliesOf(cut.output)].map((all) => (hasEndedChannel ? withoutCounts(all) : all));
+    mustHold(isDeepStrictEqual(one, other), 'the replies do not depend on how the input is cut');
     const plainCount = replies.filter((reply) => !isPush(reply, 'subscribe') && !isPush(reply, 'unsubscribe')).length;
     mustHold(plainCount <= whole.stats.commandCount + whole.stats.brokenCount, 'no command gets two replies');
     mustHold(
@@ -110,6 +112,15 @@ function repliesOf(output: Buffer): Value[] {
     at = reply[1];
   }
   return replies;
+}
+
+/** A failed channel ends with its error message, so which channels are left then depends on time too. */
+function withoutCounts(replies: readonly Value[]): Value[] {
+  return replies
+    .filter((reply) => !isPush(reply, 'unsubscribe'))
+    .map((reply) =>
+      isPush(reply, 'subscribe') || isPush(reply, 'punsubscribe') ? (reply as Value[]).slice(0, 2) : reply,
+    );
 }
 
 function isPush(reply: Value, kind: string): boolean {
