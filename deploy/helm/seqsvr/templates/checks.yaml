@@ -7,6 +7,7 @@
   $id) }}
 {{- end }}
 {{- $examples := list "0123456789abcdef0123456789abcdef" "00112233445566778899aabbccddeeff"
+  "83b1c47a09e24b7e9c2f8a1b4d6e7f90"
   "b1f4a7c09d2e4f6185c3d7e9a0b2c4d6" "5f0e8c1d7a3b4e6f9c2d1a0b8e7f6c5d" "5e95f6c0d3a14b7e9c2f8a1b4d6e7f90" }}
 {{- if or (has $id $examples) (eq $id (repeat 32 (trunc 1 $id))) }}
 {{- fail (printf "clusterId must be your own, got the example %s: generate it with `openssl rand -hex 16`" $id) }}
