@@ -3,15 +3,16 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { parse as parseYaml } from 'yaml';
 import { systemClock } from '../../../src/base/clock.js';
 import type { SectionId } from '../../../src/model/ids.js';
-import { RoutingIndex } from '../../../src/model/routing.js';
+import { RoutingIndex, type RoutingTable } from '../../../src/model/routing.js';
 import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { tableFromWire } from '../../../src/rpc/codec/model.js';
 import { AdminServiceService, type AllocStatus, type StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { NodeProcess, PROGRAM } from './node-process.js';
-import { freePorts } from '../ports.js';
+import { freeBasePort, freePorts } from '../ports.js';
 import type { ProxyRoute } from '../network/proxy.js';
 import { pause, until } from '../until.js';
 
@@ -21,6 +22,9 @@ const SERVING_LIMIT_MS = 60_000;
 const LOG_LINES_SHOWN = 40;
 /** One command of the program, waits of its own included. */
 const RUN_LIMIT_MS = 60_000;
+/** The ports that `init --hosts` uses above the port of a host. */
+const HOST_OFFSETS = [7, 9, 10, 20, 100, 120];
+const EXTRA_PORTS = ['redisListen', 'httpListen', 'adminListen'] as const;
 
 /** What a command of the program ended with. */
 export interface Ran {
@@ -39,7 +43,7 @@ export interface Place {
 }
 
 /** The config keys of the ports that AllocSvrs and gateways may have beside `listen`. */
-export type ExtraPort = 'redisListen' | 'httpListen' | 'adminListen';
+export type ExtraPort = (typeof EXTRA_PORTS)[number];
 
 export interface ClusterOptions {
   /** `dataDir`: where the node will have its data. */
@@ -50,6 +54,11 @@ export interface ClusterOptions {
   readonly allocs?: number;
   /** Runs store-N and alloc-N in one process, which both names then address. */
   readonly combined?: boolean;
+  /**
+   * Uses the configs that `init --hosts` writes: combined processes with all ports, of which one is active. It excludes
+   * `combined`, `allocs`, `gateways`, `extraPorts` and `front`.
+   */
+  readonly small?: boolean;
   /** The number of nodes with the role `gateway`. Default 0. */
   readonly gateways?: number;
   /** The ports that every AllocSvr and gateway opens beside `listen`. */
@@ -80,6 +89,7 @@ export class TestCluster {
   readonly clusterId = randomBytes(16).toString('hex');
   readonly allocNames: readonly string[];
   readonly gatewayNames: readonly string[];
+  readonly #isSmall: boolean;
   #founders: readonly object[] = [];
 
   private constructor(options: ClusterOptions) {
@@ -96,9 +106,10 @@ export class TestCluster {
       return place;
     };
     this.#front = (name, route) => front(this.machineOf(name), route);
-    this.allocNames = namesOf('alloc', options.allocs ?? 3);
+    this.#isSmall = options.small ?? false;
+    this.allocNames = namesOf('alloc', (this.#isSmall ? options.stores : options.allocs) ?? 3);
     this.gatewayNames = namesOf('gateway', options.gateways ?? 0);
-    for (const [at, store] of options.combined ? this.#storeNames.entries() : [])
+    for (const [at, store] of options.combined || this.#isSmall ? this.#storeNames.entries() : [])
       this.#machines.set(`alloc-${at + 1}`, store);
   }
 
@@ -331,24 +342,33 @@ export class TestCluster {
 
   /** The sections that a node owns, by the table that `teller` has. */
   async sectionsOf(owner: string, teller: string): Promise<SectionId[]> {
-    const { routing } = await this.#pool
-      .to(this.addressOf(teller))
-      .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: ASK_LIMIT_MS });
-    const index = new RoutingIndex(tableFromWire(routing ?? fail(`${teller} has no table`)));
-    const count = index.table.runs.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
+    const index = new RoutingIndex(await this.#tableAt(teller));
+    const count = sectionCountIn(index.table);
     return Array.from({ length: count }, (_, section) => section as SectionId).filter(
       (section) => index.ownerOf(section).alloc?.id === owner,
     );
   }
 
-  /** Waits until every section has an owner and every running AllocSvr serves a share of them. */
+  /** Waits until one AllocSvr serves all sections, and returns its name. A paused process is passed over. */
+  active(): Promise<string> {
+    return until('one AllocSvr serves all sections', SERVING_LIMIT_MS, async () => {
+      for (const name of this.allocNames.filter((alloc) => this.isRunning(alloc))) {
+        const status = await this.allocStatus(name).catch(() => undefined);
+        if (status?.isServing && status.sectionCount === sectionCountIn(await this.#tableAt(name))) return name;
+      }
+      return undefined;
+    });
+  }
+
+  /** Waits until every section has an owner and every running AllocSvr serves a share of them, or is a standby. */
   async untilServing(): Promise<void> {
     await until('every section has an owner and every AllocSvr has a share', SERVING_LIMIT_MS, async () => {
       const { unassignedCount } = await this.storeStatus(await this.leader());
       const running = this.allocNames.filter((name) => this.#node(name).isRunning);
       const statuses = await Promise.all(running.map((name) => this.allocStatus(name)));
       return (
-        (unassignedCount === 0 && statuses.every(({ isServing, sectionCount }) => isServing && sectionCount > 0)) ||
+        (unassignedCount === 0 &&
+          statuses.every(({ isServing, sectionCount }) => isServing && (this.#isSmall || sectionCount > 0))) ||
         undefined
       );
     });
@@ -438,7 +458,26 @@ export class TestCluster {
     }
   }
 
-  async #layOut({ storeConfig, allocConfig, extraPorts = [] }: ClusterOptions): Promise<void> {
+  async #layOutSmall({ storeConfig, allocConfig }: Pick<ClusterOptions, 'storeConfig' | 'allocConfig'>): Promise<void> {
+    const hosts: string[] = [];
+    for (const name of this.storeNames) hosts.push(`${this.#placeOf(name).host}:${await freeBasePort(HOST_OFFSETS)}`);
+    const folders = ['--out', this.#folder, '--data', this.#folder];
+    const { code, stderr } = await this.run('init', '--hosts', hosts.join(), '--insecure', ...folders);
+    if (code !== 0) fail(`init --hosts failed: ${stderr}`);
+    for (const name of [...this.storeNames, ...this.allocNames]) {
+      const config = parseYaml(readFileSync(this.configOf(name), 'utf8'));
+      const isStore = config.role === 'store';
+      this.#add(name, config.listen, { ...config, cluster: this.clusterId, ...(isStore ? storeConfig : allocConfig) });
+      for (const port of EXTRA_PORTS) this.#extraAddresses.set(`${name} ${port}`, config[port]);
+      if (isStore) this.#founders = config.members;
+      else this.combine(this.machineOf(name), name);
+    }
+  }
+
+  async #layOut(options: ClusterOptions): Promise<void> {
+    mkdirSync(join(this.#folder, 'logs'));
+    if (this.#isSmall) return this.#layOutSmall(options);
+    const { storeConfig, allocConfig, extraPorts = [] } = options;
     const ports = await freePorts(this.storeNames.length * 4 + (this.allocNames.length + this.gatewayNames.length) * 2);
     const doorOf = (name: string): Promise<Door> => this.#doorOf(name, ports.splice(0, 2));
     const cluster = this.clusterId;
@@ -452,7 +491,6 @@ export class TestCluster {
       peerAddress: peer.address,
     }));
     this.#founders = members;
-    mkdirSync(join(this.#folder, 'logs'));
     for (const [at, { name, api, peer }] of doors.entries()) {
       const own = {
         role: 'store',
@@ -530,6 +568,13 @@ export class TestCluster {
     );
   }
 
+  async #tableAt(name: string): Promise<RoutingTable> {
+    const { routing } = await this.#pool
+      .to(this.addressOf(name))
+      .call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: ASK_LIMIT_MS });
+    return tableFromWire(routing ?? fail(`${name} has no table`));
+  }
+
   #status(name: string) {
     return this.#pool.to(this.addressOf(name)).call(AdminServiceService.getStatus, {}, { timeoutMs: ASK_LIMIT_MS });
   }
@@ -547,6 +592,10 @@ export class TestCluster {
 interface Door {
   readonly address: string;
   readonly listen: string;
+}
+
+function sectionCountIn({ runs }: RoutingTable): number {
+  return runs.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
 }
 
 function namesOf(role: string, count: number): string[] {
