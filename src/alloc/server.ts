@@ -11,6 +11,8 @@ import type { Cost } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.js';
+import type { CallerEnd } from '../rpc/local-stream.js';
 import type { CallTarget } from '../rpc/misdirected.js';
 import { GrpcHealth } from '../rpc/server/health.js';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
@@ -87,6 +89,7 @@ export class AllocServer {
   readonly address: string;
   readonly #server: RpcServer;
   readonly #service: AllocService;
+  readonly #handlers: Handlers;
   readonly #node: AllocNode;
   readonly #store: StoreClient;
   readonly #peers: ChannelPool;
@@ -96,6 +99,7 @@ export class AllocServer {
     readonly address: string;
     readonly server: RpcServer;
     readonly service: AllocService;
+    readonly handlers: Handlers;
     readonly node: AllocNode;
     readonly store: StoreClient;
     readonly peers: ChannelPool;
@@ -104,6 +108,7 @@ export class AllocServer {
     this.address = parts.address;
     this.#server = parts.server;
     this.#service = parts.service;
+    this.#handlers = parts.handlers;
     this.#node = parts.node;
     this.#store = parts.store;
     this.#peers = parts.peers;
@@ -146,7 +151,7 @@ export class AllocServer {
       () => closeAll(node, store, peers),
     );
     const address = options.advertise ?? server.address;
-    const alloc = new AllocServer({ address, server, service, node, store, peers, health });
+    const alloc = new AllocServer({ address, server, service, handlers, node, store, peers, health });
     try {
       if (isWildcard(address)) {
         throw new SeqError(
@@ -169,6 +174,11 @@ export class AllocServer {
 
   get local(): LocalOwner {
     return this.#service.local;
+  }
+
+  /** Opens a Watch stream within the process if this AllocSvr is serving at `address`. */
+  watchLocally(address: string): CallerEnd<WatchCountersRequest> | undefined {
+    return address === this.address ? this.#service.watchLocally(this.#handlers) : undefined;
   }
 
   /** Charges a call that arrived on another listener. See AllocService.charge(). */
@@ -212,6 +222,7 @@ export class AllocServer {
   cut(): void {
     this.#health.close();
     closeAll(this.#node, this.#store, this.#peers);
+    this.#service.closeLocalStreams();
     this.#server.cut();
   }
 }

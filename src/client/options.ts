@@ -9,6 +9,8 @@ import { parseKey } from '../model/keys.js';
 import { BATCH_ITEMS_MAX, RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.js';
+import type { WatchCountersRequest } from '../rpc/gen/seqsvr/v1/seq.js';
+import type { CallerEnd } from '../rpc/local-stream.js';
 import type { Transport } from '../rpc/transport.js';
 
 export interface RetryOptions {
@@ -153,7 +155,11 @@ export interface ClientConfig {
    * it does not keep retrying a floor that a quorum has confirmed as too high.
    */
   readonly isShared?: boolean;
+  readonly watchLocally?: LocalWatchOpener | undefined;
 }
+
+/** Opens a Watch stream without gRPC, or returns `undefined` unless the AllocSvr at `address` is in this process. */
+export type LocalWatchOpener = (address: string) => CallerEnd<WatchCountersRequest> | undefined;
 
 /** The conditions of a call or of one of its attempts: UidCallOptions after validation, with defaults filled in. */
 export interface CallTerms {

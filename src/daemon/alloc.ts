@@ -110,7 +110,7 @@ export async function startBehindGateways(
     takeKey: (key, count, now) => server().local.takeKey(key, count, now),
   };
   const options = {
-    core: gatewayClient({ endpoints: [running.address] }, host),
+    core: gatewayClient({ endpoints: [running.address] }, host, (address) => server().watchLocally(address)),
     local,
     table: () => server().node.table,
     charge: (quotaKey: string, cost: Cost) => server().charge(quotaKey, cost),

@@ -1,7 +1,7 @@
 import { EventThrottle } from '../base/observer.js';
 import type { Holder } from '../base/shares.js';
 import type { ClientCore } from '../client/core.js';
-import { type SeqClientOptions } from '../client/options.js';
+import type { LocalWatchOpener, SeqClientOptions } from '../client/options.js';
 import type { GATEWAY_PORTS } from '../config/ports.js';
 import { Backend, type BackendOptions, sharedCore } from '../gateway/backend.js';
 import type { BudgetHost, BudgetName } from '../gateway/budget.js';
@@ -121,9 +121,13 @@ export async function withGateways(
  * Creates the client through which the gateways reach other processes. A gateway authorizes and charges its own caller
  * first. The client then uses the node's certificate, whose role may take numbers and is exempt from quotas.
  */
-export function gatewayClient(options: Pick<SeqClientOptions, 'endpoints' | 'cluster'>, host: GatewayHost): ClientCore {
+export function gatewayClient(
+  options: Pick<SeqClientOptions, 'endpoints' | 'cluster'>,
+  host: GatewayHost,
+  watchLocally?: LocalWatchOpener,
+): ClientCore {
   const { clock, random, log } = host.context;
-  const client = sharedCore({ ...options, clock, random, wire: withoutQuota(host.security.transport) });
+  const client = sharedCore({ ...options, clock, random, wire: withoutQuota(host.security.transport) }, watchLocally);
   const violations = new EventThrottle({ clock });
   client.events.on('monotonicityViolation', (violation) =>
     violations.emit((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),

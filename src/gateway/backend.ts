@@ -4,7 +4,7 @@ import { FairQueue, RoundRobin } from '../base/scheduler.js';
 import type { Holder } from '../base/shares.js';
 import type { UnderWay } from '../base/under-way.js';
 import { ClientCore, type OperationTerms } from '../client/core.js';
-import { parseClientOptions, type SeqClientOptions } from '../client/options.js';
+import { type LocalWatchOpener, parseClientOptions, type SeqClientOptions } from '../client/options.js';
 import type { SetConnection } from '../client/routing/set.js';
 import type { Target } from '../client/routing/table.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../client/retry.js';
@@ -100,8 +100,8 @@ export interface OperationBatch<Type extends OperationType> {
 }
 
 /** Creates the client through which a gateway reaches the owners. Throws INVALID_ARGUMENT for invalid options. */
-export function sharedCore(options: SeqClientOptions): ClientCore {
-  return new ClientCore({ ...parseClientOptions(options), isShared: true });
+export function sharedCore(options: SeqClientOptions, watchLocally?: LocalWatchOpener): ClientCore {
+  return new ClientCore({ ...parseClientOptions(options), isShared: true, watchLocally });
 }
 
 /** The one way from the ports of a process to the counters. It keeps each caller within its shares. */

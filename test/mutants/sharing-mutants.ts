@@ -23,6 +23,13 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     to: 'watched.payer ??= holder; watched.tracker.observe({ stable: listener.after, latest: 0n }, {});',
     test: ['gateway/polls.test.ts', "tells none another's cursor"],
   }),
+  mutant('local-watch-outlives-its-owner', {
+    rule: 'a follower is never left in silence',
+    file: 'alloc/server.ts',
+    from: 'this.#service.closeLocalStreams();',
+    to: '',
+    test: ['alloc/server.test.ts', 'fails its streams with UNAVAILABLE at cut()'],
+  }),
   mutant('abandoned-advance-is-reset', {
     rule: 'a caller that leaves ends only its own wait',
     file: 'gateway/backend.ts',

@@ -83,6 +83,7 @@ const LIVE: Stage = {
     'inbox-sync',
     'key-slots',
     'live',
+    'local-subscribers',
     'name-servers',
     'operators',
     'planned-stop',

@@ -17,7 +17,7 @@ import {
   versionFromWire,
   versionToWire,
 } from '../../rpc/codec/model.js';
-import { type WatchServerStream, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import { withRoutingTable } from '../../rpc/codec/seq-service.js';
 import {
   AdminServiceService,
   type AllocStatus,
@@ -27,8 +27,15 @@ import {
   type GetStatusResponse,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
-import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
+import {
+  type GetRouteRequest,
+  type GetRouteResponse,
+  RouteServiceService,
+  type WatchCountersRequest,
+  type WatchCountersResponse,
+} from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCHES_PER_GATEWAY_MAX } from '../../rpc/limits.js';
+import { type CallerEnd, LocalStream, type StreamEnd } from '../../rpc/local-stream.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { andThen, type BatchItems, type SeqCall, type SeqServer, seqService } from '../../service/handlers.js';
 import { largestSections } from '../counters/section-stats.js';
@@ -90,9 +97,11 @@ export class AllocService {
   readonly #unaryQueue: FairQueue;
   readonly #streams = new Set<ExchangeStream>();
   readonly #watchStreams = new Set<WatchStream>();
+  readonly #localStreams = new Set<WatchStream>();
   readonly #watchers: Watchers;
   readonly #stats: ExchangeStats;
   #tableWaiterCount = 0;
+  #isClosed = false;
 
   constructor(options: ServiceOptions) {
     this.#node = options.node;
@@ -175,10 +184,24 @@ export class AllocService {
     };
   }
 
+  /** Opens a Watch stream for the ports of this process, which charge their callers. `undefined` once it is closed. */
+  watchLocally(handlers: Handlers): CallerEnd<WatchCountersRequest> | undefined {
+    if (this.#isClosed) return undefined;
+    const stream = new LocalStream<WatchCountersRequest, WatchCountersResponse>();
+    this.#watch(stream.peer, handlers, undefined);
+    return stream;
+  }
+
   /** Ends every stream, so that clients retry on another AllocSvr. */
   closeStreams(): void {
-    for (const stream of [...this.#streams, ...this.#watchStreams])
-      stream.refuse(new SeqError('UNAVAILABLE', 'this AllocSvr is closing', { definite: false }));
+    for (const stream of [...this.#streams, ...this.#watchStreams]) stream.refuse(closing());
+    this.closeLocalStreams();
+  }
+
+  /** Ends the streams that do not end with the listener's connections. */
+  closeLocalStreams(): void {
+    this.#isClosed = true;
+    for (const stream of this.#localStreams) stream.refuse(closing());
   }
 
   /** Includes the counts of the node. */
@@ -217,12 +240,12 @@ export class AllocService {
         return andThen(this.#watchers.longPoll(polls, call.context), () => this.#serveBatch(items, call));
       },
       exchange: (stream) => this.#exchange(stream, handlers),
-      watch: (stream) => this.#watch(stream, handlers),
+      watch: (stream) => this.#watch(stream, handlers, quotaKeyOf(stream)),
     };
   }
 
-  #watch(stream: WatchServerStream, handlers: Handlers): void {
-    const quotaKey = quotaKeyOf(stream);
+  #watch(stream: StreamEnd<WatchCountersResponse>, handlers: Handlers, quotaKey: string | undefined): void {
+    const streams = stream instanceof LocalStream ? this.#localStreams : this.#watchStreams;
     const watch = new WatchStream(stream, {
       node: this.#node,
       watchers: this.#watchers,
@@ -234,11 +257,11 @@ export class AllocService {
         return locateName(counter?.value, known, this.#node);
       },
       routingUpdateFor: (known) => routingUpdateFor(this.#node.routing, known),
-      onClosed: (closed) => this.#watchStreams.delete(closed),
+      onClosed: (closed) => streams.delete(closed),
       // Only a gateway has no quota here.
       watchesMax: quotaKey === undefined ? WATCHES_PER_GATEWAY_MAX : undefined,
     });
-    this.#watchStreams.add(watch);
+    streams.add(watch);
   }
 
   #exchange(stream: OpsServerStream, handlers: Handlers): void {
@@ -360,6 +383,10 @@ export class AllocService {
   #routingUpdateFor(version: common.Version | undefined): RoutingUpdate {
     return routingUpdateFor(this.#node.routing, callerVersionFromWire(version)) ?? NO_ROUTING_UPDATE;
   }
+}
+
+function closing(): SeqError {
+  return new SeqError('UNAVAILABLE', 'this AllocSvr is closing', { definite: false });
 }
 
 function originOf({ request, context: { caller = '' } }: SeqCall): AdvanceOrigin {

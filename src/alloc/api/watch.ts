@@ -5,9 +5,14 @@ import type { FairQueue } from '../../base/scheduler.js';
 import { parseAfter, type StabilityResult } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
-import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
-import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
+import type {
+  WatchCountersRequest,
+  WatchCountersResponse,
+  WatchedCounter,
+  WatchEvent,
+} from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
+import type { StreamEnd } from '../../rpc/local-stream.js';
 import type { Handlers } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import { endsPoll, longPoll, type Follow, type Poll, pollsOf } from '../../service/long-poll.js';
@@ -270,7 +275,7 @@ interface StreamWatch extends Watcher {
  * does not read costs no memory and gets the newest state when it reads again.
  */
 export class WatchStream {
-  readonly #stream: WatchServerStream;
+  readonly #stream: StreamEnd<WatchCountersResponse>;
   readonly #options: WatchStreamOptions;
   readonly #watches = new Map<number, StreamWatch>();
   readonly #stopHeartbeats: () => void;
@@ -282,7 +287,7 @@ export class WatchStream {
   #isFull = false;
   #isClosed = false;
 
-  constructor(stream: WatchServerStream, options: WatchStreamOptions) {
+  constructor(stream: StreamEnd<WatchCountersResponse>, options: WatchStreamOptions) {
     this.#stream = stream;
     this.#options = options;
     this.#stopHeartbeats = every(options.clock, WATCH_HEARTBEAT_EVERY_MS, () => {

@@ -4,7 +4,7 @@ import { backoffMs, type Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { type Epoch, SEQ_MAX } from '../../model/ids.js';
 import type { StabilityResult } from '../../model/operation.js';
-import type { Channel, DuplexStream, StreamError } from '../../rpc/client/channel.js';
+import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { versionToWire } from '../../rpc/codec/model.js';
 import {
@@ -21,6 +21,7 @@ import {
   WATCHES_PER_MESSAGE_MAX,
   WATCHES_PER_STREAM_MAX,
 } from '../../rpc/limits.js';
+import type { CallerEnd } from '../../rpc/local-stream.js';
 import { errorFromDetail } from '../../rpc/status.js';
 import { asRemote, busyError, closedError, protocolError } from '../errors.js';
 import type { ClientConfig } from '../options.js';
@@ -75,6 +76,7 @@ export class Subscriptions {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #warn: ClientConfig['onWarning'];
+  readonly #watchLocally: ClientConfig['watchLocally'];
   /** Further subscriptions are rejected. One AllocSvr can take them all. */
   readonly #countMax: number;
   #warnedAtMs = Number.NEGATIVE_INFINITY;
@@ -94,11 +96,12 @@ export class Subscriptions {
   #roundCount = 0;
   #roundEndedAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor(sets: SetConnections, { clock, random, onWarning, isShared }: ClientConfig) {
+  constructor(sets: SetConnections, { clock, random, onWarning, isShared, watchLocally }: ClientConfig) {
     this.#sets = sets;
     this.#clock = clock;
     this.#random = random;
     this.#warn = onWarning;
+    this.#watchLocally = watchLocally;
     this.#countMax = isShared ? WATCHES_PER_GATEWAY_MAX : WATCHES_PER_STREAM_MAX;
   }
 
@@ -204,6 +207,7 @@ export class Subscriptions {
         connection,
         address,
         clock: this.#clock,
+        localStream: this.#watchLocally?.(address),
         onFailure: (subscriber, error) => this.#onFailure(subscriber, error),
         onFirstAnswer: () => this.#moveSoon(this.#backlogAt({ connection, address })?.subscribers ?? []),
         onClosed: (subscribers) => {
@@ -307,6 +311,8 @@ interface OwnerFeedOptions {
   readonly connection: SetConnection;
   readonly address: string;
   readonly clock: Clock;
+  /** Replaces the gRPC stream if the owner is in this process. */
+  readonly localStream: CallerEnd<WatchCountersRequest> | undefined;
   /** Must remove the subscriber from the feed. */
   readonly onFailure: (subscriber: Subscriber, error: unknown) => void;
   readonly onFirstAnswer: () => void;
@@ -333,7 +339,7 @@ class OwnerFeed implements Destination {
   readonly #added = new Map<number, WatchedCounter>();
   readonly #removed: number[] = [];
   /** `undefined` while polling and once closed. */
-  #stream: DuplexStream<WatchCountersRequest, WatchCountersResponse> | undefined;
+  #stream: CallerEnd<WatchCountersRequest> | undefined;
   /** The scope of the running poll. */
   #poll: CallScope | undefined;
   #cancelTimer: (() => void) | undefined;
@@ -348,7 +354,7 @@ class OwnerFeed implements Destination {
     this.address = options.address;
     this.#options = options;
     this.#channel = options.connection.channelTo(options.address);
-    const stream = this.#channel.duplexStream(SeqService.watch);
+    const stream: CallerEnd<WatchCountersRequest> = options.localStream ?? this.#channel.duplexStream(SeqService.watch);
     const isInUse = (): boolean => this.#stream === stream;
     this.#stream = stream;
     stream.on('data', (response: WatchCountersResponse) => isInUse() && this.#onResponse(response));

@@ -4,11 +4,15 @@ import { AllocServer, type AllocServerOptions } from '../../../src/alloc/server.
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom } from '../../../src/base/random.js';
-import { type Channel, GrpcChannel } from '../../../src/rpc/client/channel.js';
+import { sharedCore } from '../../../src/gateway/backend.js';
+import { parseUid } from '../../../src/model/ids.js';
+import { type Channel, GrpcChannel, type StreamError } from '../../../src/rpc/client/channel.js';
 import { HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { GrpcServer } from '../../../src/rpc/server/server.js';
+import { grpcTransport, type Transport } from '../../../src/rpc/transport.js';
+import { until } from '../../harness/until.js';
 import { expectIdle } from '../../harness/idle.js';
 import { FakeStore } from '../../harness/fixtures/fake-store.js';
 import { serveStore } from './store-over-wire.js';
@@ -65,6 +69,51 @@ describe('AllocServer', () => {
     channel.close();
     for (const cleanup of cleanups.splice(0)) cleanup();
     storeServer.cut();
+  });
+
+  describe('watchLocally()', () => {
+    /** Subscribes through a client whose channels cannot open streams. */
+    function subscribe(target: bigint): (bigint | string)[] {
+      const heard: (bigint | string)[] = [];
+      const wire: Transport = {
+        ...grpcTransport,
+        channel: (options) =>
+          Object.assign(new GrpcChannel(options), { duplexStream: () => expect.fail('it used gRPC') }),
+      };
+      const core = sharedCore({ endpoints: [alloc.address], wire }, (address) => alloc.watchLocally(address));
+      cleanups.unshift(() => void core.close());
+      core.subscriptions.subscribe({
+        target: parseUid(target),
+        after: 0n,
+        onStability: ({ latest }) => heard.push(latest),
+        onError: ({ code }) => heard.push(code),
+      });
+      return heard;
+    }
+
+    it('reports new numbers to a client of the same process without a gRPC stream', async () => {
+      store.addresses.set('a', alloc.address);
+      store.version += 1;
+      store.push();
+      const heard = subscribe(5n);
+      await until('the first state', WAIT.timeoutMs, () => heard[0]);
+      await next(5n);
+      await until('the new number', WAIT.timeoutMs, () => heard[1]);
+      expect(heard).to.deep.equal([0n, 1n]);
+    });
+
+    it('returns undefined for the address of another node', () => {
+      expect(alloc.watchLocally('127.0.0.1:1')).to.equal(undefined);
+    });
+
+    for (const stop of ['cut', 'drainAndStop'] as const)
+      it(`fails its streams with UNAVAILABLE at ${stop}(), and opens no more`, async () => {
+        const codes: string[] = [];
+        alloc.watchLocally(alloc.address)!.on('error', (error: StreamError) => codes.push(channel.errorOf(error).code));
+        await alloc[stop](100);
+        expect(codes).to.deep.equal(['UNAVAILABLE']);
+        expect(alloc.watchLocally(alloc.address)).to.equal(undefined);
+      });
   });
 
   it('hands out numbers and ranges over the wire', async () => {
