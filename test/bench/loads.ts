@@ -1,9 +1,17 @@
 import { TlsCluster } from '../harness/cluster/fronted-clusters.js';
 import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.js';
+import { notifiedWrites } from './clients/notified-writes.js';
 import type { Part } from './options.js';
 import type { Cell, Figures } from './results.js';
 import { echoServer, redisServer, replicatedRedisServer } from './servers/baselines.js';
-import { metricOf, type OurProtocol, serverOf, startCluster, untilKeysSpread } from './servers/seqsvr.js';
+import {
+  metricOf,
+  type OurProtocol,
+  serverOf,
+  startCluster,
+  startSmallCluster,
+  untilKeysSpread,
+} from './servers/seqsvr.js';
 import { cpuMicrosOfAll, type Server } from './servers/server.js';
 import type { Stage } from './stage.js';
 
@@ -27,6 +35,7 @@ const PIPELINES = [1, 16] as const;
 export const SYSTEMS = {
   one: 'one AllocSvr',
   three: 'three AllocSvrs',
+  small: 'the small cluster',
   gateway: 'gateway and three',
   redis: 'one Redis',
   replicated: 'Redis with two replicas',
@@ -75,16 +84,21 @@ export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<
 /** The selected loads without TLS. */
 export function plainLoads(stage: Stage): Row[] {
   const fleet = new Fleet(stage);
-  const clusters = { one: lazy(() => start(1)), three: lazy(() => start(3)) };
+  const clusters = {
+    one: lazy(() => start(1)),
+    three: lazy(() => start(3)),
+    small: lazy(() => startSmallCluster(stage)),
+  };
   const start = async (allocs: number) => {
-    const cluster = await startCluster(stage, { allocs, gateways: allocs === 1 ? 0 : 1 });
+    const cluster = await startCluster(stage, { allocs, gateways: allocs === 1 || stage.options.isSmallRun ? 0 : 1 });
     await untilKeysSpread(cluster);
     return cluster;
   };
-  const ours = (system: 'one' | 'three' | 'gateway', protocol: OurProtocol) => async (): Promise<Server> => {
-    const cluster = await clusters[system === 'one' ? 'one' : 'three']();
-    const server = serverOf(cluster, system === 'gateway' ? 'gateway-1' : 'alloc-1', protocol);
-    return system === 'one' && protocol !== 'seqsvr'
+  const ours = (system: keyof typeof clusters | 'gateway', protocol: OurProtocol) => async (): Promise<Server> => {
+    const cluster = await clusters[system === 'gateway' ? 'three' : system]();
+    const alloc = system === 'small' ? await cluster.active() : 'alloc-1';
+    const server = serverOf(cluster, system === 'gateway' ? 'gateway-1' : alloc, protocol);
+    return (system === 'one' || system === 'small') && protocol !== 'seqsvr'
       ? server
       : { ...server, frameCount: () => metricOf(cluster, 'seqsvr_alloc_frames_total') };
   };
@@ -106,7 +120,9 @@ export function plainLoads(stage: Stage): Row[] {
     systems.map((system) => ({
       cell: [load, SYSTEMS[system]],
       server:
-        system === 'one' || system === 'three' || system === 'gateway' ? ours(system, protocol) : baselines[system],
+        system === 'one' || system === 'three' || system === 'small' || system === 'gateway'
+          ? ours(system, protocol)
+          : baselines[system],
       generator,
     }));
   const byNode = (shape: Shape) => (server: Server) => fleet.generator(server, shape);
@@ -121,7 +137,16 @@ export function plainLoads(stage: Stage): Row[] {
     rows.push(
       ...rowsOf(
         name,
-        [...floors, 'waiting', ...on(1, 'one'), 'redis', ...on(3, 'three'), 'replicated', ...gateway],
+        [
+          ...floors,
+          'waiting',
+          ...on(1, 'one'),
+          'redis',
+          ...on(3, 'three'),
+          'replicated',
+          ...on(3, 'small'),
+          ...gateway,
+        ],
         'seqsvr',
         byNode(shape),
       ),
@@ -137,7 +162,7 @@ export function plainLoads(stage: Stage): Row[] {
     rows.push(
       ...rowsOf(
         `INCR -P ${pipeline}`,
-        [...on(1, 'one'), 'redis', ...on(3, 'gateway'), 'replicated'],
+        [...on(1, 'one'), 'redis', ...on(3, 'three', 'gateway'), 'replicated', ...on(3, 'small')],
         'redis',
         (server) => redisBenchmark(stage, server, pipeline),
       ),
@@ -148,6 +173,24 @@ export function plainLoads(stage: Stage): Row[] {
       ...rowsOf('HTTP', [...on(1, 'one'), 'http', ...on(3, 'gateway')], 'http', (server) => wrk(stage, server)),
     );
   return rows;
+}
+
+/** These loads have clusters to themselves, because the plain numbers of other loads would delay their subscriber. */
+export function notifyLoads(stage: Stage): Row[] {
+  const generator = (server: Server) => notifiedWrites(stage, server);
+  const small = lazy(async () => {
+    const cluster = await startSmallCluster(stage);
+    return serverOf(cluster, await cluster.active(), 'redis');
+  });
+  const spread = lazy(async () => {
+    const cluster = await startCluster(stage, { allocs: 3 });
+    await untilKeysSpread(cluster);
+    return serverOf(cluster, 'alloc-1', 'redis');
+  });
+  return [
+    { cell: ['notified write', SYSTEMS.small], server: small, generator },
+    { cell: ['notified write', SYSTEMS.three], server: spread, generator },
+  ];
 }
 
 /** The loads with TLS and a token, on one AllocSvr. The baselines use its certificate. */

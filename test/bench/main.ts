@@ -8,7 +8,7 @@ import { measureTurns } from '../harness/load/turn-costs.js';
 import { measureGrowth } from './growth.js';
 import { checkGuards, isGuarded } from './guards.js';
 import { measureLayouts } from './layouts.js';
-import { measureLoads, plainLoads, tlsLoads } from './loads.js';
+import { measureLoads, notifyLoads, plainLoads, SYSTEMS, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
 import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
 import { report } from './report.js';
@@ -27,6 +27,7 @@ const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void
   [['rest'], measureRest],
   [['layouts'], measureLayouts],
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], measurePlainLoads],
+  [['notify'], (stage) => measureLoads(stage, notifyLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['wire'], measureWire],
   [['turns'], recordTurns],
@@ -105,7 +106,11 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
 }
 
 function measurePlainLoads(stage: Stage): Promise<void> {
-  const rows = plainLoads(stage).filter(({ cell }) => !stage.options.isGuardRun || isGuarded(cell));
+  const { isGuardRun, isSmallRun } = stage.options;
+  const compared: readonly string[] = [SYSTEMS.small, SYSTEMS.three, SYSTEMS.replicated];
+  const rows = plainLoads(stage).filter(({ cell }) =>
+    isGuardRun ? isGuarded(cell) : !isSmallRun || compared.includes(cell[1]),
+  );
   return measureLoads(stage, rows);
 }
 

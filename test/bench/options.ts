@@ -8,6 +8,7 @@ export const PARTS = [
   '50x8',
   '1x256',
   'write',
+  'notify',
   'redis',
   'http',
   'tls',
@@ -25,6 +26,8 @@ export interface BenchOptions {
   readonly isGuardRun: boolean;
   /** The sizes of cluster that the loads run on. */
   readonly allocs: readonly number[];
+  /** Measures only the table that compares the small cluster with a spread one. */
+  readonly isSmallRun: boolean;
   readonly rounds: number;
   /** The rounds of the loads whose rates and CPU times are compared with a baseline, and those of growth. */
   readonly loadRounds: number;
@@ -42,19 +45,22 @@ const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
 const SECONDS_MAX = 10;
 const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
-const UNGUARDED: readonly Part[] = ['layouts', '50x8', 'tls', 'wire', 'turns'];
+const SMALL: readonly Part[] = [...SHAPES, 'redis', 'notify'];
+const UNGUARDED: readonly Part[] = ['layouts', '50x8', 'notify', 'tls', 'wire', 'turns'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
                      rest: a cluster without callers, beside etcd
                      layouts: serve beside dev, and combined processes beside separate ones
                      write: write() beside next()
+                     notify: a write and its notification, on the small cluster and on a spread one
                      redis, http: those ports, at the owner and through a gateway
                      tls: the Node client and both ports with TLS
                      wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
                      turns: the longest turn of an AllocSvr's event loop
                      connections, memory, growth: idle connections, a counter, ten times the size
   --guards           all guards, and only the measurements that they need
+  --small            only the table of the small cluster, as init --hosts writes it, after a failover
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each part is measured (default ${LOAD_ROUNDS} for loads and growth, else ${ROUNDS})
   --seconds S        the length of one measurement (default ${SECONDS})
@@ -74,6 +80,7 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
       seconds: text,
       json: text,
       guards: flag,
+      small: flag,
       quick: flag,
       help: flag,
     },
@@ -87,13 +94,22 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
   const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
   if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
-  if (values.guards && (values.only ?? values.allocs) !== undefined)
-    throw new Error('--guards must not be combined with --only or --allocs');
+  if (values.guards && (values.small || (values.only ?? values.allocs) !== undefined))
+    throw new Error('--guards must not be combined with --only, --allocs or --small');
   const parts = values.guards
     ? PARTS.filter((part) => !UNGUARDED.includes(part))
-    : (values.only?.split(',').map(parsePart) ?? (values.quick ? SHAPES : PARTS));
+    : (values.only?.split(',').map(parsePart) ?? (values.small ? SMALL : values.quick ? SHAPES : PARTS));
   const loadRounds = values.rounds === undefined && !values.quick ? LOAD_ROUNDS : rounds;
-  return { parts, isGuardRun: values.guards, allocs, rounds, loadRounds, seconds, json: values.json };
+  return {
+    parts,
+    isGuardRun: values.guards,
+    isSmallRun: values.small,
+    allocs,
+    rounds,
+    loadRounds,
+    seconds,
+    json: values.json,
+  };
 }
 
 function parsePart(name: string): Part {

@@ -6,7 +6,7 @@ import { ROLES } from './rest.js';
 import type { Figure, Results } from './results.js';
 import { WIRE_RATES } from './wire/latency.js';
 
-const { one, three, gateway, redis, replicated, waiting, etcd, http2, socket, http } = SYSTEMS;
+const { one, three, small, gateway, redis, replicated, waiting, etcd, http2, socket, http } = SYSTEMS;
 const NOT_MEASURED = '-';
 
 interface Table {
@@ -24,6 +24,7 @@ export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
     ['At rest', restTable(results)],
     ['Small layouts', layoutTable(results)],
+    ['One active node compared with spread sections', directTable(results)],
     ['The Node client beside Redis', fleetTable(results)],
     ['The cost of a lone call', floorTable(results)],
     ['Messages and operations', costTable(results)],
@@ -81,6 +82,33 @@ function layoutTable(results: Results): Table {
         'combined',
         'separate',
       ]),
+    ],
+  };
+}
+
+function directTable(results: Results): Table {
+  const row = (label: string, load: string, baseline: string = replicated): string[] => [
+    label,
+    ...[small, three, replicated].map((system) => showRounded(results.median('callsPerSecond', [load, system]))),
+    showRounded(results.median('serverUs', [load, small])),
+    ...[small, three].map((system) => showTimes(results.ratio('serverUs', [load, system], [load, baseline]))),
+  ];
+  return {
+    columns: [
+      'load',
+      'one active, calls/s',
+      'spread, calls/s',
+      'Redis, calls/s',
+      'one active, CPU in µs',
+      'one active, relative CPU',
+      'spread, relative CPU',
+    ],
+    labelCount: 1,
+    rows: [
+      ...SHAPES.map(({ name }) => row(`Node, ${name}`, name)),
+      row('`INCR`', 'INCR -P 1'),
+      row('`INCR`, `-P 16`', 'INCR -P 16'),
+      row('A write and its notification, relative to spread', 'notified write', three),
     ],
   };
 }

@@ -38,6 +38,16 @@ export async function startCluster(
   return cluster;
 }
 
+/** Starts the cluster that `init --hosts` writes, and puts it through one failover. */
+export async function startSmallCluster(stage: Stage): Promise<TestCluster> {
+  const cluster = await TestCluster.prepare({ small: true, parentFolder: stage.folder });
+  await stage.keep({ stop: () => cluster.dispose() });
+  await cluster.startAll();
+  await cluster.failOver();
+  console.log(`the small cluster: ${await cluster.active()} is active, and ${await cluster.leader()} leads`);
+  return cluster;
+}
+
 /** The config of stores whose uids fill just so many sections. */
 export function withSections(sectionCount: number): Record<string, unknown> {
   return { geometry: { firstUid: 0, lastUid: sectionCount * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION } };
@@ -50,7 +60,7 @@ export function serverOf(cluster: TestCluster, node: string, protocol: OurProtoc
   return {
     protocol,
     addresses: [cluster.addressOf(node, PORTS[protocol])],
-    pids: names.map((name) => cluster.pidOf(name)),
+    pids: [...new Set(names.map((name) => cluster.pidOf(name)))],
     ...(isGateway && { gatewayPid: cluster.pidOf(node) }),
   };
 }
@@ -77,7 +87,15 @@ export function untilKeysSpread(cluster: TestCluster): Promise<void> {
  */
 export async function pinSections(cluster: TestCluster, sectionCount: number): Promise<void> {
   await untilSpread(cluster, (section) => section < sectionCount);
-  const request = { firstSection: 0, sectionCount, isOver: false, reason: 'benchmark' };
+  await pin(cluster, { firstSection: 0, sectionCount });
+}
+
+/** Keeps the arbiter from moving these sections. */
+export async function pin(
+  cluster: TestCluster,
+  range: { readonly firstSection: number; readonly sectionCount: number },
+): Promise<void> {
+  const request = { ...range, isOver: false, reason: 'benchmark' };
   await withLeader(cluster, (leader) =>
     leader.call(PlacementServiceService.pinSections, request, { timeoutMs: ADMIN_LIMIT_MS }),
   );

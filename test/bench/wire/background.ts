@@ -2,9 +2,10 @@ import { every, systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
 import type { TestCluster } from '../../harness/cluster/cluster.js';
 import { pause } from '../../harness/until.js';
-import { metricOf, moveSection, pinSections, scrape, sectionsOf, UIDS_PER_SECTION } from '../servers/seqsvr.js';
+import { metricOf, moveSection, pin, scrape, UIDS_PER_SECTION } from '../servers/seqsvr.js';
 
-export const SECTION_COUNT = 10_000;
+/** Each round causes a raise in another of these. */
+const UNUSED_SECTION_COUNT = 100;
 export const LOADED_SECTIONS = Array.from({ length: 10 }, (_, section) => section);
 const MOVED_SECTION = 0;
 /** Each loaded section uses 1,000 numbers of its window a second. A million random uids alone would hardly use any. */
@@ -13,7 +14,7 @@ const RANGE_EVERY_MS = 100;
 /** This range nearly empties a section's first window of 10,000, so that a raise follows at once. */
 const RAISING_RANGE = 9_000;
 
-/** What a cluster of two AllocSvrs does besides answering. The load's sections are on `home`; one moves to `away`. */
+/** What the small cluster does besides answering. The load's sections are on `home`; one moves to `away`. */
 export class Background {
   readonly home: string;
   readonly away: string;
@@ -42,11 +43,9 @@ export class Background {
   }
 
   static async start(cluster: TestCluster): Promise<Background> {
-    await pinSections(cluster, SECTION_COUNT);
-    const home = (await sectionsOf(cluster, 'alloc-1')).includes(MOVED_SECTION) ? 'alloc-1' : 'alloc-2';
-    const owned = await sectionsOf(cluster, home);
-    for (const section of LOADED_SECTIONS) if (!owned.includes(section)) await moveSection(cluster, section, home);
-    const unused = owned.filter((section) => section >= LOADED_SECTIONS.length && section < SECTION_COUNT);
+    const home = await cluster.active();
+    await pin(cluster, { firstSection: MOVED_SECTION, sectionCount: 1 });
+    const unused = Array.from({ length: UNUSED_SECTION_COUNT }, (_, at) => LOADED_SECTIONS.length + at);
     return new Background(cluster, { client: await SeqClient.connect({ endpoints: cluster.endpoints }), home, unused });
   }
 

@@ -360,6 +360,13 @@ export class TestCluster {
     });
   }
 
+  /** Kills the active node, waits for its successor, and starts it again as a standby. */
+  async failOver(): Promise<void> {
+    await this.kill(await this.active());
+    await this.active();
+    await this.startAll();
+  }
+
   /** Waits until every section has an owner and every running AllocSvr serves a share of them, or is a standby. */
   async untilServing(): Promise<void> {
     await until('every section has an owner and every AllocSvr has a share', SERVING_LIMIT_MS, async () => {
