@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { chmodSync, chownSync, mkdirSync, readFileSync } from 'node:fs';
+import { chmodSync, chownSync, mkdtempSync, readFileSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -29,8 +29,7 @@ export interface PostgresServer {
 /** One that answers on loopback and has no tables, with its data below `folder`. */
 export async function startPostgresServer(program: string, folder: string): Promise<PostgresServer> {
   const owner = userInfo().uid === 0 ? accountOf(ACCOUNTS) : undefined;
-  const home = join(folder, 'postgres');
-  mkdirSync(home);
+  const home = mkdtempSync(join(folder, 'postgres-'));
   if (owner !== undefined) chownSync(home, owner.uid, owner.gid);
   // It has to get there as well; what it does not own it can still only pass through.
   if (owner !== undefined) chmodSync(folder, 0o711);

@@ -37,7 +37,7 @@ interface Backends {
   readonly stop: () => Promise<unknown>;
 }
 
-/** Runs examples/chat on seqsvr and on a counter row. Returns false if a message is missed or costs too much. */
+/** Runs examples/chat on a counter row and two layouts. Returns false if a message is missed or costs too much. */
 export async function compareChats(settings: Settings): Promise<boolean> {
   const [postgres, haproxy, go] = ['postgres', 'haproxy', 'go'].map((name) => findProgram(name));
   if (postgres === undefined || haproxy === undefined || go === undefined) {
@@ -48,11 +48,12 @@ export async function compareChats(settings: Settings): Promise<boolean> {
   const stops: (() => Promise<unknown>)[] = [() => cluster.dispose()];
   try {
     await run([go, 'build', '-buildvcs=false', '-o', cluster.path('chat'), '.'], { cwd: EXAMPLE });
-    const database = await startPostgresServer(postgres, cluster.path(''));
-    stops.push(database.stop);
-    const urlOf = (name: string): string => `postgres://${database.user}@127.0.0.1:${database.port}/${name}`;
+    // Each side gets a new database server.
     const withUsers = async (args: string[], env: Record<string, string>, play: Play): Promise<boolean> => {
-      const backends = await startBackends(cluster, args, env);
+      const database = await startPostgresServer(postgres, cluster.path(''));
+      stops.push(database.stop);
+      const url = `postgres://${database.user}@127.0.0.1:${database.port}/postgres`;
+      const backends = await startBackends(cluster, args, { ...env, DATABASE_URL: url });
       const users = new ChatUsers(backends.ports, settings.seed);
       try {
         await users.arrive();
@@ -63,26 +64,36 @@ export async function compareChats(settings: Settings): Promise<boolean> {
       } finally {
         users.close();
         await backends.stop();
+        await stops.pop()?.();
       }
+    };
+    const onSeqsvr = async (layout: string, nodes: TestCluster, addresses: readonly string[]): Promise<boolean> => {
+      // The nodes' start must be over before they count as idle.
+      await pause(PHASE_FACTOR * settings.measureMs);
+      const [idleShare] = await cpuShareOf(nodes, () => pause(PHASE_FACTOR * settings.measureMs));
+      console.log(`on ${layout}, in ${linesOf('seqsvr.go')} lines; idle, it uses ${percent(idleShare)} of a core:`);
+      const env = { SEQSVR_URL: addresses.map((address) => `redis://${address}`).join() };
+      return withUsers([], env, playOnSeqsvr(nodes, { ...settings, idleShare }));
     };
     console.log(`chat: ${ONLINE_COUNT} users online at two backends, ${JOINS_PER_SECOND} joins and leaves a second`);
     console.log(`on a counter row, in ${linesOf('row.go')} lines:`);
-    // Each side gets one of the two empty databases of a new server.
-    const isRowGood = await withUsers(['-row'], { DATABASE_URL: urlOf('template1') }, async (users) => {
+    const isRowGood = await withUsers(['-row'], {}, async (users) => {
       for (const rate of RATES) console.log(`  ${await measureDelays(users, rate, settings)}`);
       return true;
     });
+
+    const small = await TestCluster.start({ small: true });
+    stops.push(() => small.dispose());
+    await small.failOver();
+    const ports = small.allocNames.map((name) => small.addressOf(name, 'redisListen'));
+    const isSmallGood = await onSeqsvr('the small cluster after a failover', small, ports);
+    await small.killAll();
+
     await cluster.startAll();
     const balancer = await startBalancerOfAllPorts(haproxy, cluster);
     stops.push(() => balancer.stop());
-    // The nodes' start must be over before they count as idle.
-    await pause(PHASE_FACTOR * settings.measureMs);
-    const [idleShare] = await cpuShareOf(cluster, () => pause(PHASE_FACTOR * settings.measureMs));
-    console.log(
-      `on seqsvr, in ${linesOf('seqsvr.go')} lines; its eight idle nodes use ${percent(idleShare)} of a core:`,
-    );
-    const env = { DATABASE_URL: urlOf('postgres'), SEQSVR_URL: `redis://${balancer.addresses.redis}` };
-    return (await withUsers([], env, playOnSeqsvr(cluster, { ...settings, idleShare }))) && isRowGood;
+    const isSpreadGood = await onSeqsvr('a spread cluster with two gateways', cluster, [balancer.addresses.redis]);
+    return isRowGood && isSmallGood && isSpreadGood;
   } finally {
     for (const stop of stops.toReversed()) await stop();
   }
@@ -106,16 +117,18 @@ function playOnSeqsvr(cluster: TestCluster, settings: Settings & { readonly idle
       await cluster.start(name);
     };
     let roundCount = 0;
+    const crashOneOf = (names: readonly string[]) => () => crash(names[roundCount % names.length]!);
+    const strikes = {
+      'a backend': backends.crashOne,
+      ...(cluster.gatewayNames.length === 0
+        ? { 'the active node': async () => crash(await cluster.active()) }
+        : { 'a gateway': crashOneOf(cluster.gatewayNames), 'an owner': crashOneOf(cluster.allocNames) }),
+    };
     let isOver = false;
     const living = users.live(RATES[1], () => isOver);
     try {
       for (; roundCount === 0 || users.owedCount < Math.min(settings.recordCount, DELIVERIES_MAX); roundCount++) {
-        const { gatewayNames, allocNames } = cluster;
-        for (const strike of [
-          backends.crashOne,
-          () => crash(gatewayNames[roundCount % gatewayNames.length]!),
-          () => crash(allocNames[roundCount % allocNames.length]!),
-        ]) {
+        for (const strike of Object.values(strikes)) {
           await strike();
           await pause(DOWN_MS);
         }
@@ -124,7 +137,7 @@ function playOnSeqsvr(cluster: TestCluster, settings: Settings & { readonly idle
       isOver = true;
       await living;
     }
-    console.log(`  ${roundCount} times kill -9 of a backend, a gateway and an owner`);
+    console.log(`  ${roundCount} times kill -9 of ${Object.keys(strikes).join(', ')}`);
     return operationCount <= OPERATIONS_PER_SEND_MAX;
   };
 }

@@ -22,7 +22,7 @@ Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, 
       load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, \
 drains and pauses; the same with plain next
       sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
-      chat                    examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
+      chat                examples/chat beside the same on a counter row; it needs PostgreSQL, HAProxy and Go
       trail, cost         the delay of readers beside that of current(); the memory and rate of writes
   --load light|full       runs the table at only one of its loads. The goals for waits apply to the light one,
                           ${LIGHT_LOAD.writesPerSecond} writes a second, and all other checks also to the full one, \
