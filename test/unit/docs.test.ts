@@ -2,6 +2,8 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
+import { hasCommit, isAtLeast, RELEASES } from '../harness/releases/released.js';
+import { skip } from '../harness/skip.js';
 
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
 const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;
@@ -9,6 +11,7 @@ const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;
 const PROOF = /`(test\/[\w/.-]+\.ts)`\s+"([^"]+)"/g;
 /** Further names in the file named last. */
 const MORE = /^,\s+"([^"]+)"/;
+const CODE_BLOCK = /^ *```[\s\S]*?^ *```/gm;
 
 const MANUAL = ['.', 'docs', ...foldersIn('docs')].flatMap((folder) => pagesIn(folder));
 const BESIDE_CODE = ['deploy', 'clients', 'test', ...['examples', 'src', 'test'].flatMap((top) => foldersIn(top))];
@@ -119,6 +122,22 @@ describe('documents', () => {
     expect(RELEASED_ANCHORS.filter((anchor) => !anchors.includes(anchor))).to.deep.equal([]);
   });
 
+  // Release 0.4.0 reorganized the manual. The previous test covers the links that earlier releases print.
+  for (const { version, commit } of RELEASES.filter((release) => isAtLeast(release, '0.4.0')))
+    it(`keeps every page and anchor of release ${version}`, async function () {
+      this.timeout(60_000);
+      if (!(await hasCommit('.', commit))) skip(this, `this clone lacks the history of ${version}`);
+      const pages = git('ls-tree', '-r', '--name-only', commit).match(/^.+\.md$/gm) ?? [];
+      expect(pages).to.include.members(RELEASED_PATHS);
+      const missing = pages.flatMap((page) => {
+        if (!existsSync(page)) return [page];
+        const current = headingsOf(page);
+        const released = anchorsIn(git('show', `${commit}:${page}`));
+        return released.filter((anchor) => !current.includes(anchor)).map((anchor) => `${page}#${anchor}`);
+      });
+      expect(missing, 'keep the anchor of a renamed heading with <a id="..."></a>').to.deep.equal([]);
+    });
+
   it('has every page in the index', () => {
     const links = [...textOf('docs/README.md').matchAll(/\]\(([^)#]+)/g)].map(([, path]) => join('docs', path!));
     // docs/services.md only points to its successor.
@@ -140,6 +159,10 @@ describe('documents', () => {
   });
 });
 
+function git(...args: string[]): string {
+  return execFileSync('git', args, { encoding: 'utf8' });
+}
+
 function foldersIn(folder: string): string[] {
   return readdirSync(folder, { withFileTypes: true })
     .filter((entry) => entry.isDirectory())
@@ -154,12 +177,16 @@ function pagesIn(folder: string): string[] {
 
 /** Without blocks of code, in which brackets mean other things. */
 function textOf(page: string): string {
-  return readFileSync(page, 'utf8').replaceAll(/^ *```[\s\S]*?^ *```/gm, '');
+  return readFileSync(page, 'utf8').replaceAll(CODE_BLOCK, '');
 }
 
 /** What a link may say after its `#`: headings as GitHub spells them, and anchors. */
 function headingsOf(page: string): string[] {
-  const text = textOf(page);
+  return anchorsIn(readFileSync(page, 'utf8'));
+}
+
+function anchorsIn(markdown: string): string[] {
+  const text = markdown.replaceAll(CODE_BLOCK, '');
   const headings = [...text.matchAll(/^#+ (.+)$/gm)].map(([, words = '']) =>
     words
       .toLowerCase()

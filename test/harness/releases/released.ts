@@ -186,7 +186,8 @@ export async function releasedOrSkip(context: Mocha.Context, release: Release): 
   );
 }
 
-async function hasCommit(repository: string, commit: string): Promise<boolean> {
+/** Whether the clone contains the commit. A shallow clone or an unpacked archive may not. */
+export async function hasCommit(repository: string, commit: string): Promise<boolean> {
   try {
     await run('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: repository });
     return true;
