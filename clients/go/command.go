@@ -57,22 +57,29 @@ func (c *Client) do(ctx context.Context, cmd command) *redis.Cmd {
 // attempt waits beside go-redis, which does not interrupt a handshake or a read when its context is cancelled, and by
 // default ignores a deadline there too. An abandoned attempt ends with its current read.
 func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
-	replies := make(chan *redis.Cmd)
+	route, err := c.nodes.current(ctx)
+	if err != nil {
+		return redis.NewCmdResult(nil, err)
+	}
+	replies := make(chan *redis.Cmd, 1)
 	go func() {
 		reply := redis.NewCmd(ctx, cmd.args...)
-		reply.SetErr(c.redis.Process(ctx, sentOnce{reply}))
-		select {
-		case replies <- reply:
-		case <-ctx.Done():
-			if reply.Err() == nil && cmd.onAbandoned != nil {
-				cmd.onAbandoned(reply)
-			}
-		}
+		reply.SetErr(route.node.redis.Process(ctx, sentOnce{reply}))
+		replies <- reply
 	}()
 	select {
 	case reply := <-replies:
+		c.nodes.noteError(route.node, reply.Err())
 		return reply
+	case <-route.usable.Done():
+		// A late reply must NOT reach onAbandoned, which would cancel the reservation that the resend holds.
+		return redis.NewCmdResult(nil, errAbandoned)
 	case <-ctx.Done():
+		go func() {
+			if reply := <-replies; reply.Err() == nil && cmd.onAbandoned != nil {
+				cmd.onAbandoned(reply)
+			}
+		}()
 		return redis.NewCmdResult(nil, ctx.Err())
 	}
 }

@@ -2,6 +2,7 @@ package seqsvr
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -88,6 +89,12 @@ func isTransient(err error) bool {
 		return redis.HasErrorPrefix(err, "LOADING ") || redis.HasErrorPrefix(err, "TRYAGAIN ")
 	}
 	return err != nil && !errors.Is(err, redis.ErrClosed) && Code(err) != "PROTOCOL"
+}
+
+// isRefusal reports whether a new connection would fail in the same way, as with a wrong token or certificate.
+func isRefusal(err error) bool {
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return isUntrusted || !isTransient(err)
 }
 
 func warn(what string, cause any) { slog.Warn("seqsvr: "+what, "cause", cause) }

@@ -2,7 +2,6 @@ package seqsvr
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"slices"
@@ -116,17 +115,16 @@ type follower struct {
 	warnedAt time.Time
 }
 
-func newFollower(rdb *redis.Client) *follower {
+func newFollower(nodes *nodes) *follower {
 	f := &follower{wake: make(chan struct{}, 1), channels: map[string]*channel{}, changed: map[string]bool{}}
 	f.ctx, f.stop = context.WithCancel(context.Background())
-	// Without a timeout of its own, a handshake with a frozen gateway could last for ever.
-	f.start = sync.OnceFunc(func() { go f.run(rdb.WithTimeout(silenceMax)) })
+	f.start = sync.OnceFunc(func() { go f.run(nodes) })
 	return f
 }
 
 // run replaces the connection after EVERY error. go-redis reconnects by itself, but drops the errors of doing so, and
 // subscribes again in one command that may exceed the gateway's limit.
-func (f *follower) run(rdb *redis.Client) {
+func (f *follower) run(nodes *nodes) {
 	for f.ctx.Err() == nil {
 		if !f.noteAllChanged() {
 			select {
@@ -135,7 +133,14 @@ func (f *follower) run(rdb *redis.Client) {
 			}
 			continue
 		}
-		err := f.serve(rdb.Subscribe(f.ctx))
+		route, err := nodes.current(f.ctx)
+		if err != nil {
+			return
+		}
+		if err = f.serve(route); err == errMoved {
+			continue
+		}
+		nodes.noteError(route.node, err)
 		if f.ctx.Err() == nil && f.isFinal(err) {
 			f.endAll(fmt.Errorf("seqsvr: the follower cannot continue: %w", err))
 		}
@@ -146,7 +151,7 @@ func (f *follower) run(rdb *redis.Client) {
 }
 
 func (f *follower) isFinal(err error) bool {
-	if _, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err); isTransient(err) && !isUntrusted {
+	if !isRefusal(err) {
 		return false
 	}
 	if f.refusedSince.IsZero() {
@@ -210,20 +215,31 @@ func (f *follower) noteChange(name string) {
 	}
 }
 
-// serve uses one connection until it fails or falls silent.
-func (f *follower) serve(pubsub *redis.PubSub) error {
-	defer pubsub.Close()
-	// This connects once. Otherwise the sender and the receiver would each wait for a frozen gateway in turn.
-	if err := pubsub.Ping(f.ctx); err != nil {
-		return err
-	}
+// serve uses one connection until it fails or falls silent, or until the client chooses another node.
+func (f *follower) serve(route route) error {
 	ctx, fail := context.WithCancelCause(f.ctx)
+	defer fail(nil)
+	defer context.AfterFunc(route.chosen, func() { fail(errMoved) })()
+	// Without a timeout of its own, a handshake with a frozen node could last forever.
+	pubsub := route.node.redis.WithTimeout(silenceMax).Subscribe(ctx)
+	// This connects once. Otherwise the sender and the receiver would each wait for a frozen node in turn.
+	connected := make(chan error, 1)
+	go func() {
+		connected <- pubsub.Ping(ctx)
+		<-ctx.Done()
+		pubsub.Close() // This ends a read, but could not have ended the handshake.
+	}()
+	select {
+	case err := <-connected:
+		if err != nil {
+			return err
+		}
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	var sender sync.WaitGroup
 	defer sender.Wait()
-	sender.Go(func() {
-		fail(f.send(ctx, pubsub))
-		pubsub.Close()
-	})
+	sender.Go(func() { fail(f.send(ctx, pubsub)) })
 	for ctx.Err() == nil {
 		reply, err := pubsub.ReceiveTimeout(ctx, silenceMax)
 		if err != nil {
@@ -233,7 +249,6 @@ func (f *follower) serve(pubsub *redis.PubSub) error {
 			f.receive(message.Channel, message.Payload)
 		}
 	}
-	fail(nil)
 	return context.Cause(ctx)
 }
 

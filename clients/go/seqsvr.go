@@ -34,18 +34,29 @@ func (c Counter) check() error {
 // Client is safe for concurrent use. It resends a command for up to 30 s while no gateway answers. A call returns when
 // its context ends, whatever the options of the Redis client are. [Code] classifies its errors.
 type Client struct {
-	redis    *redis.Client
+	nodes    *nodes
 	follower *follower
 	limiter  *limiter
+	// owned has the Redis clients that NewFailover has created.
+	owned []*redis.Client
 }
 
 // New returns a Client on top of rdb. All its Follow and WaitStable calls share one further connection.
-func New(rdb *redis.Client) *Client {
-	return &Client{redis: rdb, follower: newFollower(rdb), limiter: &limiter{}}
+// For several nodes without a load balancer, use [NewFailover].
+func New(rdb *redis.Client) *Client { return newClient(newNodes(rdb)) }
+
+func newClient(nodes *nodes) *Client {
+	return &Client{nodes: nodes, follower: newFollower(nodes), limiter: &limiter{}}
 }
 
-// Close ends all Follow calls, and the waits of WaitStable, with ErrClosed. It leaves the Redis client open.
-func (c *Client) Close() { c.follower.stop() }
+// Close ends all Follow calls, and the waits of WaitStable, with ErrClosed. It leaves the Redis client of New open.
+// After NewFailover, it also ends the health checks and closes all connections, so that calls fail with CLOSED.
+func (c *Client) Close() {
+	c.follower.stop()
+	for _, rdb := range c.owned {
+		rdb.Close()
+	}
+}
 
 // Next returns a number above all earlier ones of the counter. Numbers have gaps. Use Write if the counter has readers.
 func (c *Client) Next(ctx context.Context, counter Counter) (int64, error) {

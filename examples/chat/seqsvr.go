@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -20,12 +22,19 @@ type seqsvrInboxes struct {
 	db     *pgxpool.Pool
 }
 
-func newSeqsvrInboxes(url string, db *pgxpool.Pool) (inboxes, error) {
-	options, err := redis.ParseURL(url)
-	if err != nil {
-		return nil, err
+// newSeqsvrInboxes takes the comma-separated URLs of the nodes. The first one's token and TLS mode apply to all.
+func newSeqsvrInboxes(urls string, db *pgxpool.Pool) (inboxes, error) {
+	var first *redis.Options
+	var addresses []string
+	for url := range strings.SplitSeq(urls, ",") {
+		options, err := redis.ParseURL(strings.TrimSpace(url))
+		if err != nil {
+			return nil, err
+		}
+		first, addresses = cmp.Or(first, options), append(addresses, options.Addr)
 	}
-	return seqsvrInboxes{seqsvr.New(redis.NewClient(options)), db}, nil
+	client, err := seqsvr.NewFailover(first, addresses...)
+	return seqsvrInboxes{client, db}, err
 }
 
 func (s seqsvrInboxes) send(ctx context.Context, users []int64, message draft) error {

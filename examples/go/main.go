@@ -18,7 +18,8 @@ import (
 
 func main() {
 	ctx, inbox := context.Background(), seqsvr.Key(cmp.Or(os.Getenv("INBOX"), "inbox/rob"))
-	client := seqsvr.New(redis.NewClient(must(redis.ParseURL(cmp.Or(os.Getenv("SEQSVR_URL"), "redis://127.0.0.1:7078")))))
+	options := must(redis.ParseURL(cmp.Or(os.Getenv("SEQSVR_URL"), "redis://127.0.0.1:7078")))
+	client := must(seqsvr.NewFailover(options, cmp.Or(os.Getenv("SEQSVR_NODES"), options.Addr)))
 	fmt.Println("next", must(client.Next(ctx, seqsvr.Key("tickets"))))
 
 	var db database

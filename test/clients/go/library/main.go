@@ -29,6 +29,11 @@ func main() {
 		log.Fatal(err)
 	}
 	client, calls := seqsvr.New(redis.NewClient(options)), map[string]call{}
+	if nodes := os.Getenv("SEQSVR_NODES"); nodes != "" {
+		if client, err = seqsvr.NewFailover(options, nodes); err != nil {
+			log.Fatal(err)
+		}
+	}
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, lineBytesMax)
 	for lines.Scan() {

@@ -1,0 +1,151 @@
+package seqsvr
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	nodesMax   = 32
+	checkEvery = 500 * time.Millisecond
+	// A health check may take twice as long as the previous one, within these limits, so a slow node stays usable.
+	checkLimitMin = 2 * time.Second
+	checkLimitMax = 6 * time.Second
+)
+
+var hostAndPort = regexp.MustCompile(`^(?:[\w.-]+|\[[\da-fA-F.]*:[\da-fA-F:.]+(?:%[\w.-]+)?\]):([1-9]\d{0,4})$`)
+
+// NewFailover returns a Client for 1 to 32 nodes of one cluster. It prefers the active node, and fails over when a
+// node stops, crashes or freezes. It checks every node twice a second until Close, and needs none to be up yet.
+//
+// Each address is the HOST:PORT of a Redis port, or a comma-separated list of them. options has the token, TLS and pool
+// settings for every node, and may be nil. Its Addr is not used. An invalid list gives the code INVALID_ARGUMENT.
+func NewFailover(options *redis.Options, addresses ...string) (*Client, error) {
+	addresses, err := parseAddresses(addresses)
+	if err != nil {
+		return nil, err
+	}
+	options = cmp.Or(options, &redis.Options{})
+	var clients []*redis.Client
+	for _, address := range addresses {
+		clients = append(clients, redis.NewClient(optionsFor(address, *options)))
+	}
+	c := newClient(newNodes(clients...))
+	for at, it := range c.nodes.listed {
+		checker := newChecker(c.follower.ctx, optionsFor(addresses[at], *options))
+		c.owned = append(c.owned, it.redis, checker)
+		go monitor(c.follower.ctx, checker, func(now health) { c.nodes.noteHealth(it, now) })
+	}
+	return c, nil
+}
+
+func parseAddresses(lists []string) (addresses []string, err error) {
+	for address := range strings.SplitSeq(strings.Join(lists, ","), ",") {
+		address = strings.TrimSpace(address)
+		if address == "" || slices.Contains(addresses, address) {
+			continue
+		}
+		match := hostAndPort.FindStringSubmatch(address)
+		if match != nil {
+			_, err = strconv.ParseUint(match[1], 10, 16)
+		}
+		if match == nil || err != nil {
+			if at := strings.LastIndex(address, "@"); at >= 0 {
+				address = "..." + address[at:] // A URL may contain a token.
+			}
+			return nil, invalid("a node's address must be HOST:PORT or [IPv6]:PORT, got %q", address)
+		}
+		addresses = append(addresses, address)
+	}
+	if len(addresses) == 0 || len(addresses) > nodesMax {
+		return nil, invalid("a client must have 1 to %d nodes, got %d", nodesMax, len(addresses))
+	}
+	return addresses, nil
+}
+
+func optionsFor(address string, options redis.Options) *redis.Options {
+	// redis.ParseURL expects the URL's host in the certificate, but each node has a certificate for its own.
+	if host, _, _ := net.SplitHostPort(options.Addr); options.TLSConfig != nil && options.TLSConfig.ServerName == host {
+		options.TLSConfig = options.TLSConfig.Clone()
+		options.TLSConfig.ServerName, _, _ = net.SplitHostPort(address)
+	}
+	options.Addr = address
+	options.DialerRetries = cmp.Or(options.DialerRetries, 1) // The next attempt may go to another node.
+	return &options
+}
+
+// newChecker gives health checks a connection of their own, so that a busy pool does not look like a frozen node.
+func newChecker(lifetime context.Context, options *redis.Options) *redis.Client {
+	options.PoolSize, options.MinIdleConns, options.MaxRetries, options.Limiter = 1, 0, -1, nil
+	options.ContextTimeoutEnabled, options.ReadTimeout, options.WriteTimeout = true, checkLimitMax, checkLimitMax
+	options.DialTimeout = checkLimitMax
+	dial := options.Dialer
+	if dial == nil {
+		dial = options.NewDialer()
+	}
+	// go-redis 9.20 leaves the socket of a failed handshake open, so a wrong token would leak one with each check.
+	var closePrevious atomic.Pointer[context.CancelFunc]
+	options.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+		socket, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		inUse, end := context.WithCancel(lifetime)
+		context.AfterFunc(inUse, func() { socket.Close() })
+		if previous := closePrevious.Swap(&end); previous != nil {
+			(*previous)()
+		}
+		return socket, nil
+	}
+	return redis.NewClient(options)
+}
+
+// monitor reports at least once, so that no call waits for the first route of a closed client.
+func monitor(ctx context.Context, checker *redis.Client, report func(health)) {
+	for limit, hasWarned := checkLimitMax, false; ; {
+		start := time.Now()
+		limited, stop := context.WithTimeout(ctx, limit)
+		info, err := checker.Info(limited).Result()
+		stop()
+		limit = min(max(2*time.Since(start), checkLimitMin), checkLimitMax)
+		if err != nil && !hasWarned && ctx.Err() == nil {
+			warn(checker.Options().Addr+" failed its health check", err)
+		}
+		hasWarned = err != nil
+		report(healthOf(info, err))
+		if !sleep(ctx, checkEvery) {
+			return
+		}
+	}
+}
+
+func healthOf(info string, err error) health {
+	fields := map[string]string{}
+	for line := range strings.Lines(info) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+		fields[name] = value
+	}
+	now := health{rankReady, fields["seqsvr_cluster"]}
+	switch {
+	case err != nil && isRefusal(err):
+		now.rank = rankRefusing
+	case err != nil, fields["server_name"] != "seqsvr":
+		now.rank = rankDown
+	case fields["seqsvr_ready"] == "0", fields["loading"] == "1":
+		now.rank = rankUnready
+	case fields["seqsvr_ready"] == "":
+		now.rank = rankLegacy
+	case fields["seqsvr_primary"] == "1":
+		now.rank = rankPrimary
+	}
+	return now
+}
