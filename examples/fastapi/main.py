@@ -24,7 +24,8 @@ client = seqsvr.asyncio.Client(
     redis.asyncio.Redis(
         host=os.environ.get("SEQSVR_HOST", "127.0.0.1"),
         port=int(os.environ.get("SEQSVR_PORT", "7078")),
-    )
+    ),
+    nodes=os.environ.get("SEQSVR_NODES"),
 )
 
 

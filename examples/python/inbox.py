@@ -10,7 +10,7 @@ import redis
 import seqsvr
 
 url = os.environ.get("SEQSVR_URL", "redis://127.0.0.1:7078")
-client = seqsvr.Client(redis.Redis.from_url(url))
+client = seqsvr.Client(redis.Redis.from_url(url), nodes=os.environ.get("SEQSVR_NODES"))
 inbox = os.environ.get("INBOX", "inbox/guido")
 rows: dict[uuid.UUID, tuple[int, str]] = {}  # Stands for your database.
 

@@ -4,13 +4,25 @@ import asyncio
 import concurrent.futures
 import contextlib
 import sys
+import time
 from collections.abc import AsyncIterator, Callable
 from typing import Any, cast
 
 import redis
 
 from ._callbacks import finish_async
-from ._io import Link, Pool, Reply, T, Words, Work, answer_limit_s, connection_options
+from ._io import (
+    Link,
+    Pool,
+    Reply,
+    T,
+    Target,
+    Words,
+    Work,
+    answer_limit_s,
+    connection_options,
+    waits_until,
+)
 
 CONNECTIONS_MAX = 128
 """Further commands wait, within their timeout. Long polls do not count, so they delay no write."""
@@ -19,7 +31,8 @@ Connection = Any
 
 
 class AsyncIo:
-    def __init__(self, pool: Pool) -> None:
+    def __init__(self, pool: Pool, target: Target | None = None) -> None:
+        self._target = target
         self._pool = pool
         self._tasks: set[asyncio.Task[Any]] = set()
         self._loops: dict[asyncio.AbstractEventLoop, _LoopState] = {}
@@ -32,7 +45,7 @@ class AsyncIo:
                 return await _within(answer_limit_s(self._pool) + block_s, self._send(state, words))
 
         try:
-            return await _within(limit_s, queue_and_send())
+            return await _within(limit_s, queue_and_send(), self._target)
         except redis.RedisError as error:
             if type(error) in (redis.ConnectionError, redis.TimeoutError):
                 await state.disconnect()  # The idle connections may lead to the same dead gateway.
@@ -57,7 +70,9 @@ class AsyncIo:
                 await connection.disconnect(nowait=True)
 
     async def _connect(self) -> Connection:
-        connection = self._pool.connection_class(**connection_options(self._pool, None))
+        connection = self._pool.connection_class(
+            **connection_options(self._pool, self._target, None)
+        )
         try:
             await connection.connect()
         except BaseException:
@@ -80,7 +95,7 @@ class AsyncIo:
         await (await self._state()).disconnect()
 
     async def open_link(self, limit_s: float) -> Link:
-        return _AsyncLink(await _within(limit_s, self._connect()), limit_s)
+        return _AsyncLink(await _within(limit_s, self._connect(), self._target), limit_s)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -179,12 +194,15 @@ class _AsyncLink:
         await self._connection.disconnect(nowait=True)
 
 
-async def _within(limit_s: float, work: Work[T]) -> T:
+async def _within(limit_s: float, work: Work[T], target: Target | None = None) -> T:
     """Replaces asyncio.wait_for, which can swallow a cancellation before Python 3.12."""
     task = asyncio.create_task(work)
     try:
-        await asyncio.wait([task], timeout=limit_s)
-        if not task.done():
+        for wait_s in waits_until(time.monotonic() + limit_s, target):
+            await asyncio.wait([task], timeout=wait_s)
+            if task.done():
+                break
+        else:
             raise redis.TimeoutError(f"no answer within {limit_s:.3g} s")
     except BaseException:
         _abandon(task)

@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import copy
+import functools
 import socket
 import threading
 import time
@@ -14,7 +15,19 @@ from weakref import WeakKeyDictionary
 import redis
 
 from ._callbacks import finish_blocking
-from ._io import Link, PerProcess, Pool, Reply, T, Words, Work, answer_limit_s, connection_options
+from ._io import (
+    Link,
+    PerProcess,
+    Pool,
+    Reply,
+    T,
+    Target,
+    Words,
+    Work,
+    answer_limit_s,
+    connection_options,
+    waits_until,
+)
 
 IDLE_CONNECTIONS_MAX = 128
 POLL_S = 0.02
@@ -24,7 +37,7 @@ Connection = Any
 
 
 class _Connections:
-    """Holds our connections for one pool of the application, within that pool's limit."""
+    """Holds our connections to one address, within the limit of the application's pool."""
 
     def __init__(self, pool: Pool) -> None:
         self.idle: deque[Connection] = deque()
@@ -41,7 +54,7 @@ class _Connections:
 
 
 # Clients of one pool share their connections, so a client for each request stays cheap.
-_by_pool: PerProcess[WeakKeyDictionary[Pool, _Connections]] = PerProcess(WeakKeyDictionary)
+_by_pool: PerProcess[WeakKeyDictionary[Pool | Target, _Connections]] = PerProcess(WeakKeyDictionary)
 
 
 def run(work: Work[T]) -> T:
@@ -59,7 +72,8 @@ def run(work: Work[T]) -> T:
 
 
 class BlockingIo:
-    def __init__(self, get_redis: Callable[[], redis.Redis]) -> None:
+    def __init__(self, get_redis: Callable[[], redis.Redis], target: Target | None = None) -> None:
+        self._target = target
         self._get_redis = get_redis
 
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
@@ -71,15 +85,19 @@ class BlockingIo:
         pool = client.connection_pool
         end = time.monotonic() + limit_s
         # Long polls do not count, so they delay no write.
-        with contextlib.nullcontext() if block_s else _connections_of(pool).slot(limit_s):
+        with (
+            contextlib.nullcontext()
+            if block_s
+            else _connections_of(pool, self._target).slot(limit_s)
+        ):
             left_s = max(0, end - time.monotonic())
             return self._send(client, words, min(left_s, answer_limit_s(pool) + block_s))
 
     def _send(self, client: redis.Redis, words: Words, limit_s: float) -> Reply:
         pool = client.connection_pool
         end = time.monotonic() + limit_s
-        idle = _connections_of(pool).idle
-        connection = _take(idle) or _connect(pool, limit_s, end=end)
+        idle = _connections_of(pool, self._target).idle
+        connection = _take(idle) or _connect(pool, self._target, limit_s, end=end)
         is_usable = False
         try:
             reply = _execute(client, connection, words, end)
@@ -97,12 +115,12 @@ class BlockingIo:
                 connection.disconnect()
 
     def close(self) -> None:
-        idle = _connections_of(self._get_redis().connection_pool).idle
+        idle = _connections_of(self._get_redis().connection_pool, self._target).idle
         while connection := _take(idle):
             connection.disconnect()
 
     async def open_link(self, limit_s: float) -> Link:
-        return _BlockingLink(_connect(self._get_redis().connection_pool, limit_s))
+        return _BlockingLink(_connect(self._get_redis().connection_pool, self._target, limit_s))
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -151,22 +169,32 @@ class _BlockingLink:
 class _DeadlineSocket:
     """Limits a whole command. The timeout of redis-py begins again with each part of a reply."""
 
-    def __init__(self, inner: socket.socket, end: float) -> None:
+    def __init__(self, inner: socket.socket, end: float, target: Target | None) -> None:
         self._inner = inner
+        self._target = target
         self.end = end
 
     def __getattr__(self, name: str) -> object:
-        if name in ("recv", "recv_into", "sendall"):
+        if name in ("recv", "recv_into"):
+            return functools.partial(self._receive, getattr(self._inner, name))
+        if name == "sendall":
             left_s = self.end - time.monotonic()
             if left_s <= 0:
                 raise TimeoutError
             self._inner.settimeout(left_s)
         return getattr(self._inner, name)
 
+    def _receive(self, receive: Callable[..., T], *args: object) -> T:
+        for wait_s in waits_until(self.end, self._target):
+            self._inner.settimeout(wait_s)
+            with contextlib.suppress(TimeoutError):
+                return receive(*args)
+        raise TimeoutError
 
-def _connections_of(pool: Pool) -> _Connections:
-    by_pool = _by_pool.get()
-    return by_pool.get(pool) or by_pool.setdefault(pool, _Connections(pool))
+
+def _connections_of(pool: Pool, target: Target | None) -> _Connections:
+    by_pool, key = _by_pool.get(), target or pool
+    return by_pool.get(key) or by_pool.setdefault(key, _Connections(pool))
 
 
 def _take(idle: deque[Connection]) -> Connection:
@@ -175,12 +203,14 @@ def _take(idle: deque[Connection]) -> Connection:
     return None
 
 
-def _connect(pool: Pool, limit_s: float, *, end: float | None = None) -> Connection:
+def _connect(
+    pool: Pool, target: Target | None, limit_s: float, *, end: float | None = None
+) -> Connection:
     """Connects in a thread, because no socket timeout covers DNS or the sum of the handshakes."""
-    connection = pool.connection_class(**connection_options(pool, limit_s))
+    connection = pool.connection_class(**connection_options(pool, target, limit_s))
     if end is not None:
         open_socket = connection._connect
-        connection._connect = lambda: _DeadlineSocket(open_socket(), end)
+        connection._connect = lambda: _DeadlineSocket(open_socket(), end, target)
     connected: concurrent.futures.Future[None] = concurrent.futures.Future()
 
     def connect() -> None:
@@ -193,9 +223,13 @@ def _connect(pool: Pool, limit_s: float, *, end: float | None = None) -> Connect
         threading.Thread(target=connect, name="seqsvr-connect", daemon=True).start()
     except RuntimeError:  # Python starts no thread while it exits.
         connect()
-    if concurrent.futures.wait([connected], limit_s).not_done:
+    try:
+        waits = waits_until(time.monotonic() + limit_s, target)
+        if not any(concurrent.futures.wait([connected], wait_s).done for wait_s in waits):
+            raise redis.TimeoutError(f"no connection within {limit_s:.3g} s")
+    except redis.RedisError:
         connected.add_done_callback(lambda _: connection.disconnect())
-        raise redis.TimeoutError(f"no connection within {limit_s:.3g} s")
+        raise
     connected.result()
     return connection
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import redis.asyncio
@@ -12,6 +12,7 @@ from ._blocking_io import BlockingIo, run
 from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError
+from ._failover import Failover
 from ._io import PerProcess
 from ._limiter import Limiter
 from ._writer import BaseReservation, Write, reserve
@@ -23,14 +24,27 @@ class Client:
     It opens connections of its own, with the address, TLS and token of the Redis client.
     `timeout_s` (above 0, at most 86,400) limits each command, with connecting and all resends.
     Every method can override it. It does not limit `store`.
+
+    `nodes` replaces that address with 1 to 32 nodes of one cluster: a list of "HOST:PORT", or a
+    comma-separated string. The client then prefers the active node, and fails over when a node
+    stops, crashes or freezes. An invalid list raises ValueError.
     """
 
-    def __init__(self, connection: Redis, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> None:
+    def __init__(
+        self,
+        connection: Redis,
+        *,
+        nodes: str | Iterable[str] | None = None,
+        timeout_s: float = DEFAULT_TIMEOUT_S,
+    ) -> None:
         if issubclass(type(connection), redis.asyncio.Redis):
             raise UsageError("a redis.asyncio.Redis must be given to seqsvr.asyncio.Client")
         self.redis = connection
         self._io = BlockingIo(lambda: self.redis)
-        self._commands = Commands(self._io, timeout_s)
+        self._failover = None
+        if nodes is not None:
+            self._failover = Failover(nodes, lambda target: BlockingIo(lambda: self.redis, target))
+        self._commands = Commands(self._io, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
 
     def next(self, counter: Counter, *, timeout_s: float | None = None) -> int:
@@ -108,8 +122,9 @@ class Client:
         return Reservation(run(reserve(self._commands.within(timeout_s), counters)))
 
     def close(self) -> None:
-        """Closes the idle connections. A later call opens new ones."""
-        self._io.close()
+        """Closes the idle connections and ends the health checks. A later call starts again."""
+        for io in run(self._failover.stop()) if self._failover else [self._io]:
+            io.close()
 
     def __enter__(self) -> Client:
         return self

@@ -16,7 +16,7 @@ from ._errors import (
     UnreachableError,
     with_code,
 )
-from ._io import Io, Reply, T, Words
+from ._io import Io, Reply, T, Transport, Words
 
 Counter = str | int
 """A key with 1 to 512 bytes of UTF-8, or a uid. "42" and 42 are different counters."""
@@ -31,16 +31,17 @@ _RETRY_AFTER = re.compile(r"\(retry in (\d+) ms\)$")
 class Commands:
     """Every command of seqsvr is safe to repeat."""
 
-    def __init__(self, io: Io, timeout_s: float) -> None:
+    def __init__(self, io: Io, timeout_s: float, transport: Transport | None = None) -> None:
         if not isinstance(timeout_s, int | float) or not 0 < timeout_s <= TIMEOUT_MAX_S:
             raise ArgumentError(
                 f"timeout_s must be above 0 and at most {TIMEOUT_MAX_S}, got {timeout_s!r}"
             )
         self.io = io
+        self.transport = transport or io
         self.timeout_s = timeout_s
 
     def within(self, timeout_s: float | None) -> "Commands":
-        return self if timeout_s is None else Commands(self.io, timeout_s)
+        return self if timeout_s is None else Commands(self.io, timeout_s, self.transport)
 
     async def next(self, counter: Counter) -> int:
         return int(await self.send("SEQ.NEXT", kind_of(counter), counter))
@@ -74,7 +75,7 @@ class Commands:
 
     async def request(self, words: Words, *, limit_s: float, block_s: float = 0) -> Reply:
         try:
-            return await self.io.request(words, limit_s=limit_s, block_s=block_s)
+            return await self.transport.request(words, limit_s=limit_s, block_s=block_s)
         except redis.RedisError as error:
             raise with_code(error) from error
 

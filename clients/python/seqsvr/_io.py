@@ -5,9 +5,13 @@ suspends, so the blocking client runs the same coroutines without an event loop.
 """
 
 import os
-from collections.abc import Callable, Coroutine, Sequence
+import time
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future
+from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
+
+import redis
 
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
@@ -18,10 +22,29 @@ Pool = Any
 
 ANSWER_MAX_S = 6
 """Replaces a missing `socket_timeout`. A gateway holds a command for 4.5 s at most."""
+ABANDON_POLL_S = 0.25
+"""How often a waiting command checks whether its node has been abandoned."""
+
+
+@dataclass(eq=False)
+class Target:
+    """An address that replaces that of the application's Redis client."""
+
+    host: str
+    port: int
+    is_abandoned: bool = False
+    """Ends all waits for this address."""
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class Moved(Exception):
+    """Ends a link because the client has chosen another node."""
 
 
 class Link(Protocol):
-    """A connection for subscriptions. It must be closed after its first error."""
+    """A connection for subscriptions or health checks. It must be closed after its first error."""
 
     async def send(self, words: Words) -> None: ...
 
@@ -34,12 +57,14 @@ class Link(Protocol):
     async def close(self) -> None: ...
 
 
-class Io(Protocol):
+class Transport(Protocol):
     async def request(self, words: Words, *, limit_s: float, block_s: float) -> Reply:
         """Sends a command once. `limit_s` includes connecting and the `block_s` of a long poll."""
 
     async def open_link(self, limit_s: float) -> Link: ...
 
+
+class Io(Transport, Protocol):
     async def sleep(self, seconds: float) -> None: ...
 
     async def wait(self, future: Future[Any], limit_s: float) -> None:
@@ -61,7 +86,17 @@ class Io(Protocol):
         """Runs work to its end from a commit hook of Django."""
 
 
-def connection_options(pool: Pool, socket_timeout_s: float | None) -> dict[str, Any]:
+def waits_until(end: float, target: Target | None) -> Iterator[float]:
+    """Yields the seconds of each wait. Raises ConnectionError once the target is abandoned."""
+    while (left_s := end - time.monotonic()) > 0:
+        if target and target.is_abandoned:
+            raise redis.ConnectionError(f"{target} failed its health check")
+        yield min(left_s, ABANDON_POLL_S) if target else left_s
+
+
+def connection_options(
+    pool: Pool, target: Target | None, socket_timeout_s: float | None
+) -> dict[str, Any]:
     """Returns the application's address, TLS and token, without redis-py's retries.
 
     Those retries would outlast our deadlines, and replace a subscribed connection unnoticed.
@@ -69,6 +104,7 @@ def connection_options(pool: Pool, socket_timeout_s: float | None) -> dict[str, 
     dropped = ("retry", "health_check", "maint", "orig_", "encoding")
     return {
         **{key: it for key, it in pool.connection_kwargs.items() if not key.startswith(dropped)},
+        **({"host": target.host, "port": target.port} if target else {}),
         # Each version of redis-py handles the pushes of RESP3 differently.
         "protocol": 2,
         "socket_timeout": socket_timeout_s,

@@ -20,7 +20,7 @@ from ._errors import (
     log,
     with_code,
 )
-from ._io import Link
+from ._io import Link, Moved
 
 PING_EVERY_S = 1
 SILENCE_MAX_S = 5
@@ -151,6 +151,8 @@ class Subscriptions:
             while self._keeps_running():
                 try:
                     await self._connect_and_serve()
+                except Moved:
+                    continue
                 except Exception as cause:
                     error = with_code(cause)
                     if error.code not in RETRYABLE_CODES:
@@ -171,7 +173,7 @@ class Subscriptions:
 
     async def _connect_and_serve(self) -> None:
         self._retry()
-        link = await self._io.open_link(SILENCE_MAX_S)
+        link = await self._commands.transport.open_link(SILENCE_MAX_S)
         try:
             with self.lock:
                 self._link, self._changed = link, set(self._channels)

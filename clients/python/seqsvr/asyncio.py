@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import redis.asyncio
 
@@ -12,6 +12,7 @@ from ._async_io import AsyncIo, forget_closed_loops
 from ._callbacks import check_callback
 from ._commands import DEFAULT_TIMEOUT_S, Commands, Counter
 from ._errors import UsageError
+from ._failover import Failover
 from ._io import PerProcess
 from ._limiter import Limiter
 from ._subscriptions import Range, Subscriber, Subscriptions
@@ -21,19 +22,28 @@ __all__ = ["Client", "Reader", "Reservation"]
 
 
 class Client:
-    """Has the methods, limits and errors of `seqsvr.Client`, and `follow`.
+    """Has the arguments, methods, limits and errors of `seqsvr.Client`, and `follow`.
 
     It may be made before an event loop runs, and be used by several loops.
     """
 
     def __init__(
-        self, connection: redis.asyncio.Redis, *, timeout_s: float = DEFAULT_TIMEOUT_S
+        self,
+        connection: redis.asyncio.Redis,
+        *,
+        nodes: str | Iterable[str] | None = None,
+        timeout_s: float = DEFAULT_TIMEOUT_S,
     ) -> None:
         pool = getattr(connection, "connection_pool", None)
         if not isinstance(pool, redis.asyncio.ConnectionPool):
             raise UsageError(f"connection must be a redis.asyncio.Redis, got {type(connection)}")
         self._io = AsyncIo(pool)
-        self._commands = Commands(self._io, timeout_s)
+        self._failover = None
+        if nodes is not None:
+            self._failover = Failover(
+                nodes, lambda target: AsyncIo(pool, target), asyncio.get_running_loop
+            )
+        self._commands = Commands(self._io, timeout_s, self._failover)
         self._limiter = PerProcess(Limiter)
         self._subscriptions: dict[asyncio.AbstractEventLoop, Subscriptions] = {}
 
@@ -120,6 +130,9 @@ class Client:
         if subscriptions := self._subscriptions.pop(asyncio.get_running_loop(), None):
             subscriptions.end_all()
         await self._io.close(self._commands.timeout_s)
+        if self._failover:
+            for io in await self._failover.stop():
+                await io.close(self._commands.timeout_s)
 
     async def __aenter__(self) -> Client:
         return self

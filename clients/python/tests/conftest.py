@@ -1,4 +1,5 @@
 import asyncio
+import contextlib
 import inspect
 import threading
 import time
@@ -20,12 +21,21 @@ def pytest_pyfunc_call(pyfuncitem):
 
 
 @pytest.fixture
-def gateway():
-    with Gateway() as server:
+def start_gateway():
+    def start():
+        server = stack.enter_context(Gateway())
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-        yield server
-        server.shutdown()
-        server.hang_up()
+        stack.callback(server.hang_up)
+        stack.callback(server.shutdown)
+        return server
+
+    with contextlib.ExitStack() as stack:
+        yield start
+
+
+@pytest.fixture
+def gateway(start_gateway):
+    return start_gateway()
 
 
 @pytest.fixture

@@ -45,6 +45,7 @@ class Gateway(socketserver.ThreadingTCPServer):
         self.is_frozen = False
         self.state = "1 1"
         self.last = 0
+        self.info = ""
 
     def answer(self, command, words):
         self.got[command].append(words)
@@ -57,6 +58,8 @@ class Gateway(socketserver.ThreadingTCPServer):
             self.last += 1
             ticket = f"{words[1]}.{LASTS_S * 1000}:{self.last}"
             return self.last if command == "SEQ.NEXT" else [ticket, *[self.last] * len(words[3:])]
+        if command == "INFO":
+            return self.info.encode()
         if command == "SEQ.SETTLE":
             return ["a"] if int(words[1]) >= LASTS_S * 1000 else []
         return [] if command == "SEQ.STABLE" else "OK"
@@ -100,6 +103,8 @@ class _Session(socketserver.StreamRequestHandler):
 
 
 def _encode(reply):
+    if isinstance(reply, bytes):
+        return f"${len(reply)}\r\n{reply.decode()}\r\n"
     if isinstance(reply, list):
         return f"*{len(reply)}\r\n" + "".join(map(_encode, reply))
     return f"-{reply}\r\n" if isinstance(reply, Exception) else f"+{reply}\r\n"

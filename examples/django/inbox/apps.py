@@ -4,7 +4,9 @@ from django.conf import settings
 
 import seqsvr
 
-client = seqsvr.Client(redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT))
+client = seqsvr.Client(
+    redis.Redis(host=settings.SEQSVR_HOST, port=settings.SEQSVR_PORT), nodes=settings.SEQSVR_NODES
+)
 follower = seqsvr.Follower(client)
 
 

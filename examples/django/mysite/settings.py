@@ -24,3 +24,4 @@ LOGGING = {
 
 SEQSVR_HOST = os.environ.get("SEQSVR_HOST", "127.0.0.1")
 SEQSVR_PORT = int(os.environ.get("SEQSVR_PORT", "7078"))
+SEQSVR_NODES = os.environ.get("SEQSVR_NODES")

@@ -1,0 +1,133 @@
+"""Checks the health of every node in the background, with a thread or a task for each."""
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+
+import redis
+
+from ._commands import text_of
+from ._errors import RETRYABLE_CODES, log, with_code
+from ._io import ABANDON_POLL_S, Io, Link, Target
+from ._nodes import Health, Node, Nodes, Rank, health_of
+
+CHECK_EVERY_S = 0.5
+CHECK_LIMIT_MIN_S = 2
+CHECK_LIMIT_MAX_S = 6
+"""A check may take twice as long as the previous one, up to this, so a slow node stays usable."""
+IDLE_MAX_S = 120
+"""Ends the checks of a client that is neither used nor closed. It outlasts the longest poll."""
+
+
+class Monitor:
+    """Runs once, from the first use of a client until it is closed or idle."""
+
+    def __init__(
+        self, nodes: Nodes, lock: "threading.RLock", io_of: Callable[[Target], Io]
+    ) -> None:
+        self.started: Future[None] = Future()
+        """Done once `nodes.current` may be used."""
+        self.used_at = time.monotonic()
+        self.is_stopped = False
+        self._nodes = nodes
+        self._lock = lock
+        self._unchecked = set(nodes.listed)
+        self._checkers: list[_Checker] = []
+        try:
+            for node in nodes.listed:
+                checker = _Checker(Target(node.host, node.port), io_of)
+                checker.io.spawn(self._run(node, checker))
+                self._checkers.append(checker)
+        except RuntimeError as error:  # Python starts no thread while it exits.
+            log.warning("the nodes are tried without health checks: %s", error)
+            for node in nodes.listed:
+                node.note_health(Health(Rank.DOWN))
+            self._stop()
+
+    async def close(self) -> None:
+        self._stop()
+        for checker in self._checkers:
+            await checker.io.wait(checker.ended, CHECK_LIMIT_MAX_S)
+
+    def _stop(self) -> None:
+        with self._lock:
+            self.is_stopped = True
+            _resolve(self.started)
+            for checker in self._checkers:
+                checker.target.is_abandoned = True
+                _resolve(checker.woken)
+
+    async def _run(self, node: Node, checker: "_Checker") -> None:
+        try:
+            while not self.is_stopped and time.monotonic() - self.used_at < IDLE_MAX_S:
+                health = await checker.check()
+                with self._lock:
+                    if self.is_stopped:
+                        return
+                    self._note(node, health)
+                    checker.woken = Future()  # Under asyncio, each wait leaves a callback on it.
+                await checker.io.wait(checker.woken, CHECK_EVERY_S)
+        finally:
+            self._stop()
+            await checker.disconnect()
+            _resolve(checker.ended)
+
+    def _note(self, node: Node, health: Health) -> None:
+        has_answered_twice = node not in self._unchecked and min(node.rank, health.rank) > Rank.DOWN
+        self._unchecked.discard(node)
+        node.note_health(health)
+        # The first choice waits for all nodes, but a frozen one delays it by only one check.
+        if has_answered_twice or not self._unchecked:
+            while self._unchecked:
+                self._unchecked.pop().note_health(Health(Rank.DOWN))
+            self._nodes.choose()
+            _resolve(self.started)
+
+
+class _Checker:
+    """Has a connection of its own, so that a busy pool does not look like a frozen node."""
+
+    def __init__(self, target: Target, io_of: Callable[[Target], Io]) -> None:
+        self.target = target
+        self.io = io_of(target)
+        self.woken: Future[None] = Future()
+        self.ended: Future[None] = Future()
+        self._link: Link | None = None
+        self._limit_s: float = CHECK_LIMIT_MAX_S
+        self._has_warned = False
+
+    async def check(self) -> Health:
+        started_at = time.monotonic()
+        try:
+            health = health_of(await self._read_info(started_at + self._limit_s))
+            self._has_warned = False
+        except Exception as error:
+            await self.disconnect()
+            if not self._has_warned and not self.target.is_abandoned:
+                log.warning("%s failed its health check: %s", self.target, error)
+            self._has_warned = True
+            health = Health(
+                Rank.DOWN if with_code(error).code in RETRYABLE_CODES else Rank.REFUSING
+            )
+        took_s = time.monotonic() - started_at
+        self._limit_s = min(max(2 * took_s, CHECK_LIMIT_MIN_S), CHECK_LIMIT_MAX_S)
+        return health
+
+    async def _read_info(self, end: float) -> str:
+        self._link = self._link or await self.io.open_link(self._limit_s)
+        await self._link.send(["INFO"])
+        while (reply := await self._link.receive(ABANDON_POLL_S)) is None:
+            if self.target.is_abandoned or time.monotonic() >= end:
+                raise redis.TimeoutError(f"no answer within {self._limit_s:.3g} s")
+        return text_of(reply)
+
+    async def disconnect(self) -> None:
+        link, self._link = self._link, None
+        if link:
+            await link.close()
+
+
+def _resolve(future: Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

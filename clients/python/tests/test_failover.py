@@ -1,0 +1,191 @@
+import asyncio
+import os
+import threading
+
+import pytest
+import redis.asyncio
+from support import SILENCE, eventually, until
+
+import seqsvr.asyncio
+from seqsvr._nodes import Nodes, health_of, parse_addresses
+
+LEGACY = "server_name:seqsvr\r\n"
+STANDBY = LEGACY + "seqsvr_ready:1\r\nseqsvr_cluster:ours\r\nseqsvr_primary:0\r\n"
+PRIMARY = STANDBY.replace("primary:0", "primary:1")
+UNREADY = STANDBY.replace("ready:1", "ready:0")
+FOREIGN = PRIMARY.replace("ours", "theirs")
+DOWN = ""
+# Only a health check can end a call to a frozen node before the test fails.
+PATIENT = {"host": "127.0.0.1", "port": 0, "socket_timeout": 1000, "password": "token"}
+
+
+@pytest.fixture
+def pair(start_gateway, monkeypatch):
+    """Returns a primary that counts from 1, and a standby that counts from 1,000,001."""
+    monkeypatch.setattr("seqsvr._subscriptions.SILENCE_MAX_S", 1000)
+    first, second = start_gateway(), start_gateway()
+    first.info, second.info = PRIMARY, STANDBY
+    second.last, second.state = 1_000_000, "2 2"
+    return first, second
+
+
+@pytest.fixture
+def addresses(pair):
+    return [f"127.0.0.1:{node.address['port']}" for node in pair]
+
+
+@pytest.fixture
+def client(addresses):
+    with seqsvr.Client(redis.Redis(**PATIENT), nodes=addresses) as client:
+        yield client
+
+
+def report(nodes, *infos):
+    for node, info in zip(nodes.listed, infos, strict=True):
+        node.note_health(health_of(info))
+    nodes.choose()
+    return nodes.listed.index(nodes.current)
+
+
+def three_nodes():
+    return Nodes(parse_addresses("a:1,b:1,c:1"))
+
+
+def library_threads():
+    return {thread for thread in threading.enumerate() if thread.name.startswith("seqsvr")}
+
+
+def test_parse_addresses_accepts_commas_spaces_duplicates_and_ipv6():
+    assert parse_addresses([" a:1, [::1]:2,", "a:1"]) == [("a", 1), ("::1", 2)]
+
+
+@pytest.mark.parametrize(
+    "nodes", ["", [], 7, [("a", 1)], "a", "a:0", "a:65536", "::1:7", "redis://:secret@a:1"]
+)
+def test_client_rejects_invalid_nodes_without_showing_a_token(nodes):
+    with pytest.raises(ValueError, match="must") as caught:
+        seqsvr.Client(redis.Redis(**PATIENT), nodes=nodes)
+    assert "secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "infos",
+    [
+        (STANDBY, PRIMARY, STANDBY),
+        (LEGACY, STANDBY, UNREADY),
+        (LEGACY + "loading:1", LEGACY, DOWN),
+        (FOREIGN, STANDBY, UNREADY),
+    ],
+)
+def test_choose_takes_the_best_node(infos):
+    assert {report(three_nodes(), *infos) for _ in range(50)} == {1}
+
+
+def test_choose_spreads_clients_over_several_primaries_and_keeps_them_there():
+    clients = [three_nodes() for _ in range(100)]
+    first, second = ([report(it, *[PRIMARY] * 3) for it in clients] for _ in range(2))
+    assert first == second and set(first) == {0, 1, 2}
+
+
+def test_choose_avoids_a_foreign_node_until_most_nodes_have_its_cluster():
+    nodes = three_nodes()
+    report(nodes, PRIMARY, STANDBY, FOREIGN)
+    assert report(nodes, DOWN, DOWN, FOREIGN) != 2
+    assert not nodes.current.is_abandoned
+    assert report(nodes, DOWN, UNREADY.replace("ours", "theirs"), FOREIGN) == 2
+
+
+def test_choose_abandons_an_unready_node_only_at_its_second_check():
+    nodes = three_nodes()
+    for info, is_abandoned in (STANDBY, False), (UNREADY, False), (UNREADY, True), (STANDBY, False):
+        report(nodes, info, PRIMARY, STANDBY)
+        assert nodes.listed[0].is_abandoned == is_abandoned
+
+
+def test_calls_and_followers_follow_a_planned_move(pair, client):
+    seen = []
+    with seqsvr.Follower(client) as follower:
+        follower.add("a", 0, lambda new: seen.append(new.up_to))
+        until(lambda: seen == [1])
+        pair[0].info, pair[1].info = STANDBY, PRIMARY
+        until(lambda: seen == [1, 2])
+    assert client.next("a") == 1_000_001
+    assert pair[1].got["AUTH"][0] == ["token"]
+
+
+def test_write_resends_the_same_reserve_when_its_node_freezes(pair, client):
+    assert client.next("a") == 1
+    pair[0].is_frozen = True
+    assert client.write("a", lambda _: None) == 1_000_001
+    assert pair[0].got["SEQ.RESERVE"] == pair[1].got["SEQ.RESERVE"]
+
+
+def test_next_leaves_a_node_that_is_cut_off_during_the_handshake(pair, client):
+    def cut_off():
+        pair[0].info = UNREADY
+        return SILENCE
+
+    pair[0].script["AUTH"] = ["OK", cut_off]
+    assert client.next("a") == 1_000_001
+
+
+def test_next_leaves_a_legacy_node_that_answers_loading(pair, client):
+    pair[0].info = pair[1].info = LEGACY
+    used = client.next("a") // 1_000_000
+    pair[used].script["SEQ.NEXT"] = [Exception("LOADING UNAVAILABLE: cut off")]
+    assert client.next("a") // 1_000_000 != used
+
+
+def test_next_reports_a_wrong_token_while_another_node_is_frozen(pair, client):
+    pair[0].is_frozen = True
+    pair[1].script["AUTH"] = [Exception("WRONGPASS UNAUTHENTICATED: no")] * 100
+    with pytest.raises(seqsvr.SeqError, match="UNAUTHENTICATED"):
+        client.next("a")
+
+
+def test_next_times_out_while_all_nodes_are_frozen(pair, client):
+    pair[0].is_frozen = pair[1].is_frozen = True
+    with pytest.raises(redis.TimeoutError):
+        client.next("a", timeout_s=0.1)
+
+
+@pytest.mark.parametrize("end", ["close", "idle"])
+def test_health_checks_end_and_restart_with_the_next_call(pair, client, monkeypatch, end):
+    before = library_threads()
+    assert client.next("a") == 1
+    with monkeypatch.context() as patch:
+        client.close() if end == "close" else patch.setattr("seqsvr._monitor.IDLE_MAX_S", 0)
+        until(lambda: library_threads() <= before)
+    pair[0].is_frozen = True
+    assert client.next("a") == 1_000_001
+    assert len(pair[0].got["SEQ.NEXT"]) == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_forked_child_runs_its_own_health_checks(pair, client):
+    assert client.next("a") == 1
+    pair[0].is_frozen = True
+    if (pid := os.fork()) == 0:
+        try:
+            os._exit(client.next("a") - 1_000_001)
+        finally:
+            os._exit(1)
+    assert os.waitpid(pid, 0)[1] == 0
+
+
+async def test_asyncio_client_leaves_a_frozen_node_and_leaks_no_task(pair, addresses):
+    before = asyncio.all_tasks()
+    async with seqsvr.asyncio.Client(redis.asyncio.Redis(**PATIENT), nodes=addresses) as client:
+        reader = client.follow("a", 0)
+        assert (await client.next("a"), (await anext(reader)).up_to) == (1, 1)
+        pair[0].is_frozen = True
+        assert (await client.next("a"), (await anext(reader)).up_to) == (1_000_001, 2)
+    left = asyncio.all_tasks() - before
+    await eventually(lambda: all(task.done() for task in left))
+
+
+def test_asyncio_client_checks_the_nodes_again_in_each_loop(pair, addresses):
+    client = seqsvr.asyncio.Client(redis.asyncio.Redis(**PATIENT), nodes=addresses)
+    assert asyncio.run(client.next("a")) == 1
+    pair[0].info, pair[1].info = STANDBY, PRIMARY
+    assert asyncio.run(client.next("a")) == 1_000_001
