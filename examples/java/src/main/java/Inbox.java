@@ -1,6 +1,7 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisURI;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.Comparator;
@@ -25,7 +26,10 @@ public final class Inbox {
 
   public static void main(String[] args) throws Exception {
     String url = System.getenv().getOrDefault("SEQSVR_URL", "redis://127.0.0.1:7078");
-    SeqClient client = new SeqClient(RedisClient.create(url));
+    String nodes = System.getenv("SEQSVR_NODES");
+    RedisClient redis = RedisClient.create(url);
+    SeqClient client =
+        nodes == null ? new SeqClient(redis) : new SeqClient(redis, RedisURI.create(url), nodes);
     Counter inbox = Counter.key(System.getenv().getOrDefault("INBOX", "inbox/james"));
     System.out.println("next " + client.next(Counter.key("tickets")));
 

@@ -31,6 +31,11 @@ record Deadline(long atNs) {
     return future.copy().orTimeout(leftNs(), NANOSECONDS).join();
   }
 
+  /** Does {@link #sleep}, but returns as soon as the future has succeeded or failed. */
+  void sleepUnlessDone(CompletableFuture<?> future) {
+    future.handle((value, error) -> null).completeOnTimeout(null, leftNs(), NANOSECONDS).join();
+  }
+
   /** Waits until the deadline, also through an interrupt. */
   void sleep() {
     new CompletableFuture<>().completeOnTimeout(null, leftNs(), NANOSECONDS).join();

@@ -82,6 +82,9 @@ public final class Follower implements AutoCloseable {
   private final Map<String, Channel> channels = new HashMap<>();
   private Connection<StatefulRedisPubSubConnection<String, String>> connection;
 
+  /** The node of the connection, or of the attempt to connect. */
+  private Node node;
+
   /** Until then, an attempt to connect that has not ended is the only one. */
   private Deadline nextConnect = Deadline.inMs(0);
 
@@ -148,23 +151,37 @@ public final class Follower implements AutoCloseable {
     if (connection != null && silenceEnd.hasPassed())
       drop("no answer for " + SILENCE_MAX_MS + " ms");
     if (connection != null) expect(connection.redis.async().ping());
-    else if (nextConnect.hasPassed()) connect();
+    chooseNode();
   }
 
-  private void connect() {
+  /** The lock keeps a last tick from restarting the health checks of a closed client. */
+  private synchronized void chooseNode() {
+    if (isFollowerClosed) return;
+    client.gateway.chosenNode().thenAcceptAsync(chosen -> guard(() -> moveTo(chosen)), loop);
+  }
+
+  private void moveTo(Node chosen) {
+    if (chosen == node && (connection != null || !nextConnect.hasPassed())) return;
+    if (connection != null) connection.close();
+    connection = null;
+    node = chosen;
+    connect(chosen);
+  }
+
+  private void connect(Node asked) {
     nextConnect = Deadline.inMs(SILENCE_MAX_MS);
     client
         .gateway
-        .connectPubSub()
+        .connectPubSub(asked)
         .whenComplete(
             (opened, error) -> {
-              if (error != null) post(() -> onConnectFailed(error));
-              else if (!post(() -> adopt(opened))) opened.close();
+              if (error != null) post(() -> onConnectFailed(asked, error));
+              else if (!post(() -> adopt(asked, opened))) opened.close();
             });
   }
 
-  private void onConnectFailed(Throwable error) {
-    if (connection != null) return;
+  private void onConnectFailed(Node asked, Throwable error) {
+    if (connection != null || asked != node) return;
     nextConnect = Deadline.inMs(0);
     LOG.log(WARNING, "the follower cannot connect: " + error);
     if (error.getCause() instanceof IllegalStateException cause)
@@ -172,8 +189,8 @@ public final class Follower implements AutoCloseable {
     else failAllIfDenied(error);
   }
 
-  private void adopt(Connection<StatefulRedisPubSubConnection<String, String>> opened) {
-    if (connection != null) {
+  private void adopt(Node asked, Connection<StatefulRedisPubSubConnection<String, String>> opened) {
+    if (connection != null || asked != node) {
       opened.close();
       return;
     }
@@ -220,6 +237,7 @@ public final class Follower implements AutoCloseable {
 
   private void drop(Object cause) {
     LOG.log(WARNING, "the follower connects again: " + cause);
+    client.gateway.nodes.noteUnavailable(node);
     if (connection != null) connection.close();
     connection = null;
   }

@@ -6,11 +6,9 @@ import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisException;
 import io.lettuce.core.pubsub.StatefulRedisPubSubConnection;
 import java.util.List;
-import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
@@ -18,21 +16,19 @@ import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 import seqsvr.Connection.Command;
 
-/** Connects to the Redis port and sends commands, each within its deadline. */
+/** Connects to the Redis port of the chosen node and sends commands, each within its deadline. */
 final class Gateway {
   /** A gateway holds a command for up to 4.5 s through a takeover. */
   private static final long REPLY_MAX_MS = 6_000;
 
   private static final long CONNECT_MAX_MS = 5_000;
   private static final long RESEND_EVERY_MS = 200;
-  private static final int IDLE_CONNECTIONS_MAX = 64;
   private static final int BACKGROUND_THREADS_MAX = 1_024;
   private static final long THREAD_IDLE_SECONDS = 5;
 
+  final Nodes nodes;
   private final RedisClient redis;
-
-  /** Each call has a connection to itself, because a slow reply would delay those behind it. */
-  private final BlockingQueue<Connection<?>> idle = new LinkedBlockingQueue<>(IDLE_CONNECTIONS_MAX);
+  private Monitor monitor;
 
   /** Lettuce can connect to its client's own address only by blocking, by default for 60 s. */
   private final Executor background =
@@ -48,7 +44,8 @@ final class Gateway {
             return thread;
           });
 
-  Gateway(RedisClient redis) {
+  Gateway(RedisClient redis, List<Node> nodes) {
+    this.nodes = new Nodes(nodes);
     this.redis = redis;
   }
 
@@ -71,22 +68,40 @@ final class Gateway {
 
   /** Makes one attempt. {@code blockMs} is how long the command asks the gateway to wait. */
   List<?> sendOnce(Command command, List<String> words, Deadline deadline, long blockMs) {
-    Connection<?> connection = take(deadline);
+    CompletableFuture<Node> chosen = chosenNode();
+    if (!chosen.isDone()) deadline.sleepUnlessDone(chosen);
+    if (!chosen.isDone())
+      throw new Errors.NotConnected("TIMEOUT", "no node was found in time", null);
+    Node node = chosen.join();
+    Connection<?> connection = take(node, deadline);
     try {
       List<?> reply =
-          deadline.atMostMs(blockMs + REPLY_MAX_MS).await(connection.send(command, words));
-      keep(connection);
+          node.await(connection.send(command, words), deadline.atMostMs(blockMs + REPLY_MAX_MS));
+      node.keep(connection);
       return reply;
     } catch (CompletionException | RedisException error) {
       connection.close();
-      // The other connections probably lead to the same silent gateway.
-      if (error.getCause() instanceof TimeoutException) closeIdle();
-      throw Errors.of(error);
+      // The other connections probably lead to the same silent node.
+      if (node.isAbandoned || error.getCause() instanceof TimeoutException) node.closeIdle();
+      throw noteError(node, error);
     }
   }
 
-  CompletableFuture<Connection<StatefulRedisPubSubConnection<String, String>>> connectPubSub() {
-    return inBackground(() -> new Connection<>(redis.connectPubSub()));
+  /** Keeps the health checks of several nodes running. Only their first results are waited for. */
+  CompletableFuture<Node> chosenNode() {
+    if (nodes.listed.size() == 1) return CompletableFuture.completedFuture(nodes.current());
+    synchronized (this) {
+      if (monitor == null || !monitor.noteUse()) monitor = new Monitor(redis, nodes);
+      return monitor.started.thenApply(started -> nodes.current());
+    }
+  }
+
+  CompletableFuture<Connection<StatefulRedisPubSubConnection<String, String>>> connectPubSub(
+      Node node) {
+    return inBackground(
+        () ->
+            new Connection<>(
+                node.uri == null ? redis.connectPubSub() : redis.connectPubSub(node.uri)));
   }
 
   /** Runs blocking work on another thread. The future fails if all threads are taken. */
@@ -99,29 +114,33 @@ final class Gateway {
     }
   }
 
-  void closeIdle() {
-    for (var connection = idle.poll(); connection != null; connection = idle.poll())
-      connection.close();
+  synchronized void close() {
+    if (monitor != null) monitor.stop();
+    nodes.listed.forEach(Node::closeIdle);
   }
 
-  private Connection<?> take(Deadline deadline) {
-    for (var connection = idle.poll(); connection != null; connection = idle.poll())
-      if (!connection.isClosed()) return connection;
-    var connecting = inBackground(() -> new Connection<>(redis.connect()));
+  private Connection<?> take(Node node, Deadline deadline) {
+    Connection<?> idle = node.takeIdle();
+    if (idle != null) return idle;
+    var connecting =
+        inBackground(
+            () -> new Connection<>(node.uri == null ? redis.connect() : redis.connect(node.uri)));
     try {
-      return deadline.atMostMs(CONNECT_MAX_MS).await(connecting);
+      return node.await(connecting, deadline.atMostMs(CONNECT_MAX_MS));
     } catch (CompletionException error) {
       // A connection that comes too late serves the next attempt.
-      connecting.thenAccept(this::keep);
+      connecting.thenAccept(node::keep);
       if (error.getCause() instanceof TimeoutException cause)
         throw new Errors.NotConnected("TIMEOUT", "no gateway accepted a connection in time", cause);
       // The Redis client has been shut down, or has no address.
       if (error.getCause() instanceof IllegalStateException cause) throw cause;
-      throw Errors.of(error);
+      throw noteError(node, error);
     }
   }
 
-  private void keep(Connection<?> connection) {
-    if (!idle.offer(connection)) connection.close();
+  private RedisException noteError(Node node, Throwable cause) {
+    RedisException error = Errors.of(cause);
+    if ("UNAVAILABLE".equals(SeqError.codeOf(error))) nodes.noteUnavailable(node);
+    return error;
   }
 }

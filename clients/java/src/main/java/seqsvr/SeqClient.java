@@ -3,6 +3,7 @@ package seqsvr;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisURI;
 import java.io.Serializable;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -70,8 +71,25 @@ public final class SeqClient implements AutoCloseable {
     this(redis, Clock.SYSTEM);
   }
 
+  /**
+   * Creates a client for 1 to 32 nodes of one cluster. It prefers the active node, and fails over
+   * when a node stops, crashes or freezes. No node needs to be up yet.
+   *
+   * @param redis supplies the threads and the ClientOptions, and needs no address
+   * @param settings has the token and the TLS mode for every node. Its host and port are not used.
+   * @param nodes each is the HOST:PORT of a Redis port, or a comma-separated list of them
+   * @throws IllegalArgumentException if the list is empty or too long, or an address is invalid
+   */
+  public SeqClient(RedisClient redis, RedisURI settings, String... nodes) {
+    this(new Gateway(redis, Node.parseAll(settings, nodes)), Clock.SYSTEM);
+  }
+
   SeqClient(RedisClient redis, Clock clock) {
-    this.gateway = new Gateway(redis);
+    this(new Gateway(redis, List.of(new Node(null))), clock);
+  }
+
+  private SeqClient(Gateway gateway, Clock clock) {
+    this.gateway = gateway;
     this.clock = clock;
     this.limiter = new WriteLimiter(clock);
     this.isIndependent = false;
@@ -185,10 +203,10 @@ public final class SeqClient implements AutoCloseable {
     return new ReserveCall(this, groupOf(counters), deadline()).run();
   }
 
-  /** Closes the idle connections, and leaves the Redis client open. */
+  /** Closes the idle connections, ends the health checks, and leaves the Redis client open. */
   @Override
   public void close() {
-    gateway.closeIdle();
+    gateway.close();
   }
 
   Deadline deadline() {

@@ -27,6 +27,9 @@ final class FakeGateway {
   static final String SILENCE = "";
   static final String HANG_UP = "hang up";
 
+  volatile String info = "";
+  volatile boolean isFrozen;
+
   private final ServerSocket server = new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"));
   private final List<Socket> sockets = new CopyOnWriteArrayList<>();
   private final Queue<List<String>> commands = new ConcurrentLinkedQueue<>();
@@ -40,7 +43,11 @@ final class FakeGateway {
   }
 
   String url() {
-    return "redis://127.0.0.1:" + server.getLocalPort();
+    return "redis://" + address();
+  }
+
+  String address() {
+    return "127.0.0.1:" + server.getLocalPort();
   }
 
   /** Sets the next replies to a command. The normal replies follow them. */
@@ -99,19 +106,19 @@ final class FakeGateway {
   private void serve(Socket socket) {
     try (socket) {
       var lines = new BufferedReader(new InputStreamReader(socket.getInputStream(), UTF_8));
-      boolean isFrozen = false;
+      boolean isSilent = false;
       for (String head; (head = lines.readLine()) != null; ) {
         List<String> words = new ArrayList<>();
         for (int count = Integer.parseInt(head.substring(1)); count > 0; count--) {
           lines.readLine(); // The length.
           words.add(lines.readLine());
         }
-        if (isFrozen) continue;
+        if (isSilent || isFrozen) continue;
         synchronized (this) {
           commands.add(words);
           String reply = replyTo(words, socket);
           if (reply.equals(HANG_UP)) return;
-          isFrozen = reply.equals(SILENCE);
+          isSilent = reply.equals(SILENCE);
           socket.getOutputStream().write(reply.getBytes(UTF_8));
         }
       }
@@ -128,6 +135,7 @@ final class FakeGateway {
           "%4\r\n"
               + bulks("version", "7.2.0", "mode", "standalone", "role", "master", "id")
               + ":1\r\n";
+      case "INFO" -> bulks(info);
       case "SEQ.NEXT" -> bulks(Long.toString(++lastSeq));
       case "SEQ.RESERVE" -> reserve(words);
       case "SEQ.SETTLE", "SEQ.STABLE" -> array();

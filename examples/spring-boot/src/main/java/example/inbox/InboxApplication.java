@@ -1,6 +1,7 @@
 package example.inbox;
 
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisURI;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
@@ -21,8 +22,13 @@ public class InboxApplication {
   }
 
   @Bean
-  SeqClient seqClient(RedisClient redis) {
-    return new SeqClient(redis);
+  SeqClient seqClient(
+      RedisClient redis,
+      @Value("${seqsvr.url}") String url,
+      @Value("${seqsvr.nodes}") String nodes) {
+    return nodes.isEmpty()
+        ? new SeqClient(redis)
+        : new SeqClient(redis, RedisURI.create(url), nodes);
   }
 
   @Bean
