@@ -788,6 +788,46 @@ tests:
                 says which.
               runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
+  # From the 20th minute on, alloc-1 is 80 % busy in three sets. Only set s has a standby, with one pinned section.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_eventloop_active_seconds_total{set="s", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '0+30x20 648+48x30'
+      - series: 'seqsvr_alloc_sections_owned{set="s", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '99x50'
+      - series: 'seqsvr_alloc_serving{set="s", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x50'
+      - series: 'seqsvr_alloc_sections_owned{set="s", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '1x50'
+      - series: 'seqsvr_alloc_serving{set="s", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '1x50'
+      - series: 'seqsvr_eventloop_active_seconds_total{set="balanced", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '0+30x20 648+48x30'
+      - series: 'seqsvr_alloc_sections_owned{set="balanced", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '50x50'
+      - series: 'seqsvr_alloc_serving{set="balanced", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x50'
+      - series: 'seqsvr_alloc_sections_owned{set="balanced", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '50x50'
+      - series: 'seqsvr_alloc_serving{set="balanced", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '1x50'
+      - series: 'seqsvr_eventloop_active_seconds_total{set="single", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '0+30x20 648+48x30'
+      - series: 'seqsvr_alloc_sections_owned{set="single", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '100x50'
+      - series: 'seqsvr_alloc_serving{set="single", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x50'
+    alert_rule_test:
+      - { alertname: SeqsvrActiveNodeBusy, eval_time: 28m, exp_alerts: [] }
+      - alertname: SeqsvrActiveNodeBusy
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
+            exp_annotations:
+              summary: The active AllocSvr alloc-1 uses 80% of its core
+              description: Its standbys can share the load. Run 'seqctl policy set --placement balanced'.
+              runbook_url: docs/runbooks.md#seqsvractivenodebusy
+
   # From the 10th minute on it is busy for 57 of 60 seconds.
   - interval: 1m
     input_series:

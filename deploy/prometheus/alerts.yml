@@ -566,6 +566,18 @@ groups:
           description: That caller is then locked out. If it is Prometheus, every node will appear to be down.
           runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
 
+      - alert: SeqsvrActiveNodeBusy
+        expr: |
+          rate(seqsvr_eventloop_active_seconds_total[5m]) > 0.7
+            and seqsvr_alloc_sections_owned > on (set) group_left 0.9 * sum by (set) (seqsvr_alloc_sections_owned)
+            and on (set) sum by (set) (seqsvr_alloc_serving) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The active AllocSvr {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its core
+          description: Its standbys can share the load. Run 'seqctl policy set --placement balanced'.
+          runbook_url: docs/runbooks.md#seqsvractivenodebusy
+
       - alert: SeqsvrEventLoopFull
         expr: rate(seqsvr_eventloop_active_seconds_total[5m]) > 0.9
         for: 10m
