@@ -199,6 +199,11 @@ export class AllocNode implements Locator<CounterLocation> {
     return this.#ownership.lease.hasExpiredAt(this.#clock.now());
   }
 
+  /** Whether callers should prefer this node. After a restart, the table may still name it for its predecessor. */
+  get isActive(): boolean {
+    return this.sectionCount > 0 && !this.hasLeaseExpired && this.routing.activeAllocs.includes(this.id);
+  }
+
   get sectionCount(): number {
     return this.sections.count;
   }

@@ -365,7 +365,8 @@ export class Ownership {
           call,
         );
       },
-      adopt: ({ assignment }) => {
+      adopt: ({ assignment, keepsTogether = false }) => {
+        this.routing.setKeepsTogether(keepsTogether);
         if (assignment !== undefined) this.adopt(assignment);
       },
       onRenewed: ({ marginMs }) => {

@@ -1,7 +1,8 @@
 import { assert } from '../base/assert.js';
 import { Canceller, type CancelSignal } from '../base/cancellation.js';
 import { type Clock, sleep } from '../base/clock.js';
-import type { SectionId } from '../model/ids.js';
+import { activeAllocsOf } from '../model/active.js';
+import type { AllocId, SectionId } from '../model/ids.js';
 import { type RoutingDelta, TableHistory } from '../model/routing-delta.js';
 import type { Owner, RoutingIndex, RoutingTable } from '../model/routing.js';
 import { NO_SETS, type SetMap } from '../model/sets.js';
@@ -22,6 +23,9 @@ export class RoutingState {
   readonly #waiters = new Set<() => void>();
   #index: RoutingIndex | undefined;
   #sets: SetMap = NO_SETS;
+  #keepsTogether = false;
+  /** Computed on demand, because a table may have thousands of ranges and every client may poll. */
+  #activeAllocs: readonly AllocId[] | undefined;
 
   constructor(options: { readonly clock: Clock; readonly stopped: CancelSignal }) {
     this.#clock = options.clock;
@@ -37,11 +41,23 @@ export class RoutingState {
     return this.#waiters.size;
   }
 
+  get activeAllocs(): readonly AllocId[] {
+    this.#activeAllocs ??= this.table === undefined ? [] : activeAllocsOf(this.table, this.#keepsTogether);
+    return this.#activeAllocs;
+  }
+
+  /** The policy is not part of the table, so each renewal reports it. */
+  setKeepsTogether(keepsTogether: boolean): void {
+    this.#keepsTogether = keepsTogether;
+    this.#activeAllocs = undefined;
+  }
+
   /** Replaces the table. Call wakeWaiters() once the sections match it. */
   update(index: RoutingIndex, sets: SetMap): void {
     this.table = index.table;
     this.#index = index;
     this.#sets = sets;
+    this.#activeAllocs = undefined;
     this.#history.add(index.table);
   }
 

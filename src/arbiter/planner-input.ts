@@ -1,3 +1,4 @@
+import { wantsOneActive } from '../model/active.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { type WeightedRange, weightedRangesOf, type WeightedCandidate, weightsOf } from './balancer.js';
 import { type Candidate, clipRanges, type ClusterView, type OwnedRange, type LoadMap } from './cluster-view.js';
@@ -98,8 +99,7 @@ export function primariesIn({ allocs, draining, ownedRanges, policy }: ClusterVi
 /** Whether one AllocSvr should own all sections, which is so under `primary-standby` with at most one primary. */
 export function keepsTogether(view: ClusterView): boolean {
   const { policy, exited = [] } = view;
-  if (policy.placement !== 'primary-standby') return false;
-  return new Set([...primariesIn(view), ...exited.filter((id) => !policy.standbys.includes(id))]).size <= 1;
+  return policy.placement !== 'balanced' && wantsOneActive(policy, [...primariesIn(view), ...exited]);
 }
 
 /**

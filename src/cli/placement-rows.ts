@@ -1,5 +1,5 @@
 import { formatAge, formatDuration } from '../base/duration.js';
-import { SeqError, show } from '../base/errors.js';
+import { optional, SeqError, show } from '../base/errors.js';
 import { SEQ_MAX } from '../model/ids.js';
 import type { LeaseTerms } from '../model/lease.js';
 import type { Policy } from '../model/policy.js';
@@ -153,6 +153,8 @@ export interface AllocRow {
   /** 'joined', 'draining', or 'gone' (dead or removed). */
   readonly state: string;
   readonly sections: number;
+  /** Whether callers should prefer it. A leader older than 0.5.0 does not report it. */
+  readonly isActive?: boolean;
   readonly callsPerSecond: number;
   /** The time since the AllocSvr last contacted the leader. */
   readonly heardMsAgo: number | undefined;
@@ -166,10 +168,16 @@ export interface AllocRow {
 /** This many digits distinguish the incarnations of one AllocSvr. */
 const INCARNATION_SHOWN = 8;
 
+export const ACTIVE_COLUMN: TableColumn<{ readonly isActive?: boolean | undefined }> = {
+  title: 'ACTIVE',
+  cell: ({ isActive }) => (isActive === undefined ? '' : isActive ? 'yes' : 'no'),
+};
+
 export const ALLOC_COLUMNS: readonly TableColumn<AllocRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'STATE', cell: ({ state }) => state },
   { title: 'SECTIONS', cell: ({ sections }) => String(sections) },
+  ACTIVE_COLUMN,
   { title: 'CALLS/S', cell: ({ callsPerSecond }) => String(callsPerSecond) },
   { title: 'HEARD', cell: ({ heardMsAgo }) => (heardMsAgo === undefined ? 'never' : `${ageText(heardMsAgo)} ago`) },
   { title: 'LEASE-OVER', cell: ({ waitLeftMs }) => (waitLeftMs === 0 ? 'yes' : `in ${ageText(waitLeftMs)}`) },
@@ -186,6 +194,7 @@ export function allocRow({
   state,
   incarnation,
   sectionCount,
+  isActive,
   heardMsAgo,
   waitLeftMs,
   callsPerSecond,
@@ -194,6 +203,7 @@ export function allocRow({
     name: id,
     state,
     sections: sectionCount,
+    ...optional('isActive', isActive),
     callsPerSecond,
     heardMsAgo: heardMsAgo < 0n ? undefined : Number(heardMsAgo),
     waitLeftMs,

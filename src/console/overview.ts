@@ -234,8 +234,7 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
     summary: isCluster
       ? `${serviceText(service, view)} · ${quorum.value}`
       : `AllocSvr ${statuses[0]?.name} only. The console of a store shows the whole cluster.`,
-    // gRPC's own description of a timeout helps nobody here. The node's row still has it.
-    problems: view.problems.map((problem) => problem.replace(/Deadline exceeded after .*/, 'timed out')),
+    problems: view.problems,
     warnings: [...view.warnings, ...gateways.flatMap(gatewayWarningOf)],
     next: nextStepOf(view, rows),
     routingVersion: BigInt(table.version.value),

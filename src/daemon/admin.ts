@@ -8,7 +8,7 @@ import type { AuditEvent } from '../rpc/auth/audit.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import type { Transport } from '../rpc/transport.js';
-import { AdminServer, type ReadinessCheck } from '../telemetry/admin-server.js';
+import { AdminServer, type PrimaryCheck, type ReadinessCheck } from '../telemetry/admin-server.js';
 import { type DebugOptions, Profiler } from '../telemetry/debug-handler.js';
 import { eventLogger } from '../telemetry/log.js';
 import type { Metrics } from '../telemetry/metrics.js';
@@ -20,6 +20,7 @@ import type { ProcessContext, Running } from './process.js';
 export interface Telemetry<Event, Node> {
   readonly metrics: Metrics;
   readonly checks: readonly ReadinessCheck[];
+  readonly primary?: PrimaryCheck;
   /** The pages under /debug. */
   readonly pages: Pages;
   readonly observe: Observer<Event>;
@@ -42,7 +43,7 @@ export async function withAdmin(options: {
   readonly address: string;
   readonly config: NodeConfig;
   /** Without `sample` there is no console. */
-  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages'> &
+  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'primary' | 'pages'> &
     Partial<Pick<Telemetry<never, never>, 'listening' | 'sample'>>;
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
   /** `undefined` if TLS is disabled. */
@@ -76,6 +77,7 @@ export async function withAdmin(options: {
     security,
     metrics: telemetry.metrics,
     checks,
+    primary: telemetry.primary,
     debug,
     ...page,
     onBug,

@@ -115,6 +115,8 @@ export async function startBehindGateways(
     table: () => server().node.table,
     charge: (quotaKey: string, cost: Cost) => server().charge(quotaKey, cost),
     isCutOff: () => server().node.hasLeaseExpired,
+    isActive: () => server().node.isActive,
+    balancers: telemetry?.primary.balancers,
   };
   return { ...running, backend: gatewayBackend(options, host) };
 }

@@ -6,6 +6,7 @@ import type { Clock } from '../base/clock.js';
 import { observeAll, type Observer, observeTypes } from '../base/observer.js';
 import type { SeqClient } from '../client/client.js';
 import { ALARM_TEXT_MAX, consoleService, GatewayList } from '../console/gateways.js';
+import { Balancers } from '../gateway/balancers.js';
 import { type BudgetName, BUDGETS } from '../gateway/budget.js';
 import type { GatewayEvent, HttpGateway } from '../gateway/http/server.js';
 import type { ActiveAlarms } from '../model/alarms.js';
@@ -62,7 +63,8 @@ const REFUSALS: ReadonlySet<string> = new Set(['UNAVAILABLE', 'TIMEOUT', 'RESOUR
 /** The parts of an AllocSvr that telemetry reads. */
 type WatchedAlloc = Pick<AllocServer, 'node' | 'exchangeStats' | 'serverStats' | 'status'>;
 
-export type AllocTelemetry = Telemetry<AllocEvent, WatchedAlloc> & GatewayTelemetry;
+export type AllocTelemetry = Telemetry<AllocEvent, WatchedAlloc> &
+  GatewayTelemetry & { readonly primary: { readonly balancers: Balancers } };
 
 /** Connects the gateways of a process to its metrics. */
 export interface GatewayTelemetry {
@@ -113,6 +115,7 @@ export function allocTelemetry(options: {
       { name: 'table known', isPassed: () => server?.node.table !== undefined },
       { name: 'serving', isPassed: () => server?.node.isServingAt(clock.now()) === true },
     ],
+    primary: { isActive: () => server?.node.isActive === true, balancers: new Balancers(clock) },
     adminStatus: () => ({
       adminAddress,
       vitals: {

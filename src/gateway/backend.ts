@@ -13,6 +13,7 @@ import type { Reservations } from '../client/writer.js';
 import type { Cost, Operation, OperationOf, OperationType, Outcome, Result, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { WATCHES_PER_GATEWAY_MAX } from '../rpc/limits.js';
+import type { Balancers } from './balancers.js';
 import { Budget, type BudgetHost } from './budget.js';
 import { forCaller } from './errors.js';
 import { Watches, type WatchLimits } from './watches.js';
@@ -71,6 +72,10 @@ export interface BackendOptions extends BudgetHost {
   readonly charge: (quotaKey: string, cost: Cost) => void;
   /** Whether the process has lost its cluster. */
   readonly isCutOff: () => boolean;
+  /** Whether the process is an active AllocSvr. Default: it is not. */
+  readonly isActive?: () => boolean;
+  /** Absent unless the process is an AllocSvr with an admin port. */
+  readonly balancers?: Balancers | undefined;
   /** For tests. Default: BACKEND_LIMITS. */
   readonly limits?: Partial<BackendLimits>;
 }
@@ -111,6 +116,8 @@ export class Backend {
   readonly table: BackendOptions['table'];
   readonly charge: BackendOptions['charge'];
   readonly isCutOff: BackendOptions['isCutOff'];
+  readonly isActive: () => boolean;
+  readonly balancers: Balancers | undefined;
   readonly watches: Watches;
   readonly #host: BudgetHost;
   readonly #limits: BackendLimits;
@@ -128,6 +135,8 @@ export class Backend {
     this.table = options.table;
     this.charge = options.charge;
     this.isCutOff = options.isCutOff;
+    this.isActive = options.isActive ?? (() => false);
+    this.balancers = options.balancers;
     this.watches = new Watches(options.core.subscriptions, limits, options);
     this.#host = options;
     this.#limits = limits;

@@ -31,6 +31,13 @@ export interface ReadinessCheck {
   isPassed(): boolean | Promise<boolean>;
 }
 
+/** What /primary needs from an AllocSvr. */
+export interface PrimaryCheck {
+  isActive(): boolean;
+  /** Told whether the load balancer at an IP address sends its new connections to another node. */
+  readonly balancers: { report(address: string | undefined, prefersAnother: boolean): void };
+}
+
 /** Authenticates the sender of a request. Returns `undefined` for an anonymous one, or throws a SeqError. */
 export type Identify = () => Principal | undefined;
 
@@ -43,6 +50,8 @@ export interface AdminServerOptions extends PortOptions {
   /** Rendered for each scrape. Concurrent scrapes share one rendering. */
   readonly metrics: { readonly contentType: string; render(): Promise<string> };
   readonly checks: readonly ReadinessCheck[];
+  /** Absent on the port of a store or a gateway, where /primary always fails. */
+  readonly primary?: PrimaryCheck | undefined;
   /** The /debug endpoints. They are restricted to admins or, without TLS, to callers on this machine. */
   readonly debug: DebugOptions;
   readonly console?: ConsolePort;
@@ -69,7 +78,7 @@ export interface AdminResponse {
 
 /**
  * The HTTP server for operators' tools. It serves /metrics, /livez (the event loop responds), /readyz (all checks pass;
- * ?verbose lists them), the console and the /debug endpoints of DebugHandler.
+ * ?verbose lists them), /primary (ready and active), the console and the /debug endpoints of DebugHandler.
  */
 export class AdminServer {
   readonly #listener: Listener;
@@ -157,6 +166,8 @@ class RequestHandler {
     if (page !== undefined && /^\/(console(\/.*)?)?$/.test(path))
       return page.answer(request, security && (() => callerOf(security, request)));
     switch (path) {
+      case '/primary':
+        return this.#primary(request, new URLSearchParams(query));
       case '/metrics':
       case '/livez':
       case '/readyz':
@@ -174,7 +185,7 @@ class RequestHandler {
         return {
           status: 404,
           body:
-            'not found; try /console/, /metrics, /livez, /readyz, ' +
+            'not found; try /console/, /metrics, /livez, /primary, /readyz, ' +
             '/readyz?verbose, and for admins /debug/status and others\n',
         };
     }
@@ -209,6 +220,21 @@ class RequestHandler {
       this.#rendering = undefined;
     });
     return this.#rendering;
+  }
+
+  /** Answers as Patroni does. A load balancer may pass the number of nodes that it sees as primary in `primaries`. */
+  async #primary(request: IncomingMessage, query: URLSearchParams): Promise<AdminResponse> {
+    if (!['GET', 'OPTIONS'].includes(methodOf(request)))
+      return { status: 405, body: '/primary is read-only: use GET, HEAD or OPTIONS\n', allow: 'GET, HEAD, OPTIONS' };
+    const { primary } = this.#options;
+    if (primary === undefined) return { status: 503, body: "not primary: this is not an AllocSvr's admin port\n" };
+    const ready = await this.#ready(query);
+    const isActive = primary.isActive();
+    if (query.has('primaries'))
+      primary.balancers.report(request.socket.remoteAddress, !isActive && query.get('primaries') === '1');
+    return isActive || ready.status !== 200
+      ? ready
+      : { status: 503, body: 'not primary: this AllocSvr is a standby\n' };
   }
 
   async #ready(query: URLSearchParams): Promise<AdminResponse> {

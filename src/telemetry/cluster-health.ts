@@ -75,6 +75,8 @@ export interface NodeView {
   readonly lag?: bigint | undefined;
   /** How many sections an AllocSvr owns. */
   readonly sections?: number | undefined;
+  /** Whether callers should prefer an AllocSvr. Releases before 0.5.0 do not report it. */
+  readonly isActive?: boolean | undefined;
   readonly version: string | undefined;
   readonly pid: number | undefined;
   readonly uptimeMs: number | undefined;
@@ -129,7 +131,8 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
         return { address, status, error: '' };
       } catch (error) {
         if (!SeqError.is(error)) throw error;
-        const { message, code, connectionFault } = error;
+        const { code, connectionFault } = error;
+        const message = code === 'TIMEOUT' ? `${address}: timed out (frozen, overloaded or cut off)` : error.message;
         return { address, status: undefined, error: message, code, ...optional('connectionFault', connectionFault) };
       }
     }),
@@ -451,6 +454,7 @@ function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
     state: alloc === undefined ? absent : alloc.isServing ? 'serving' : 'noLease',
     condition: conditionOf(member, alloc?.allocId === member.id && alloc.isServing),
     sections: alloc?.sectionCount,
+    ...optional('isActive', alloc?.isActive),
   };
 }
 

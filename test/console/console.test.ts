@@ -117,7 +117,7 @@ describe('the console in a browser', function () {
       const kill = page.locator('[aria-label="kill -9 alloc-1"]');
       await kill.press('Enter');
       await sees('#decisions', 'reported dead: alloc-1');
-      await sees('#allocs tr', 'alloc-1serving');
+      await sees('#allocs tr', 'alloc-1active');
       expect(await kill.and(page.locator(':focus')).count(), 'the focus survives refreshes').to.equal(1);
       await press('pause alloc-2');
       await sees('#legend', 'not served');
@@ -208,7 +208,7 @@ describe('the console in a browser', function () {
       await signIn('token-of-client');
       await sees('#notice', 'it takes the role admin or monitor');
       await signIn('token-of-monitor');
-      await sees('#allocs', 'a1serving');
+      await sees('#allocs', 'a1active');
       await page.reload();
       await sees('#checks', 'a1 listen: 29 days left');
       await sees('#gateways tr', /g1up.*http/);

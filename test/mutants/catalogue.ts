@@ -1,3 +1,4 @@
+import { ACTIVE_MUTANTS } from './active-mutants.js';
 import { ALLOC_MUTANTS } from './alloc-mutants.js';
 import { ARBITER_MUTANTS } from './arbiter-mutants.js';
 import { BASE_MUTANTS } from './base-mutants.js';
@@ -26,6 +27,7 @@ import type { Mutant } from './mutant.js';
 
 /** Every seeded bug, in the order in which they are tried. Names are unique. */
 export const MUTANTS: readonly Mutant[] = [
+  ...ACTIVE_MUTANTS,
   ...ALLOC_MUTANTS,
   ...ARBITER_MUTANTS,
   ...BASE_MUTANTS,

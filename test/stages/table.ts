@@ -86,6 +86,7 @@ const LIVE: Stage = {
     'local-subscribers',
     'name-servers',
     'operators',
+    'primary',
     'planned-stop',
     'replaced-stores',
     'serve',

@@ -350,6 +350,7 @@ export class AllocService {
       allocId: node.id,
       incarnation: node.incarnation,
       isServing: node.isServingAt(now),
+      isActive: node.isActive,
       leaseLeftMs: BigInt(Math.floor(node.leaseLeftMsAt(now))),
       sectionCount: node.sectionCount,
       routingVersion: node.table === undefined ? undefined : versionToWire(node.table.version),

@@ -26,6 +26,7 @@ import {
 } from '../connection.js';
 import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type TableColumn, type Format, numberText, type Output, print, renderTable } from '../output.js';
+import { ACTIVE_COLUMN } from '../placement-rows.js';
 import { withSession } from '../session.js';
 import { findSetProblems, type SetProblem } from '../sets/plan.js';
 import { fetchSetReport, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
@@ -130,6 +131,7 @@ const COLUMNS: readonly TableColumn<NodeView>[] = [
   },
   { title: 'LAG', cell: ({ lag }) => numberText(lag) },
   { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
+  ACTIVE_COLUMN,
   { title: 'PID', cell: ({ pid }) => numberText(pid) },
   { title: 'UPTIME', cell: ({ uptimeMs }) => (uptimeMs === undefined ? '' : formatAge(uptimeMs)) },
   { title: 'VERSION', isWide: true, cell: ({ version }) => version ?? '' },

@@ -12,6 +12,8 @@ const TONES = {
   healthy: 'ok',
   leader: 'ok',
   serving: 'ok',
+  active: 'ok',
+  standby: 'none',
   follower: 'none',
   learner: 'none',
   gone: 'none',
@@ -74,7 +76,10 @@ function showStores({ scope, stores, playground }) {
   showTable('#stores', nodeColumns(name, figures, playground), stores);
 }
 
-export function showAllocs({ allocs, playground }) {
+export function showAllocs({ allocs: nodes, playground }) {
+  const dutyOf = ({ state, isActive }) =>
+    state === 'serving' && isActive !== undefined ? (isActive ? 'active' : 'standby') : undefined;
+  const allocs = nodes.map((node) => ({ ...node, duty: dutyOf(node) }));
   const name = { title: 'Name', cell: (node) => [swatchOf(node.name), linkTo(node)] };
   const figures = [
     { title: 'Share', cell: ({ share }) => percentText(share) },
@@ -86,7 +91,8 @@ export function showAllocs({ allocs, playground }) {
   const filter = find('#filter');
   filter.hidden = allocs.length <= SHORT_TABLE_MAX;
   const rank = ({ state }) => ['serving', 'gone'].indexOf(state);
-  const matches = (node) => `${node.name} ${node.state}`.toLowerCase().includes(filter.value.toLowerCase());
+  const matches = (node) =>
+    `${node.name} ${node.state} ${node.duty ?? ''}`.toLowerCase().includes(filter.value.toLowerCase());
   const rows = filter.hidden ? allocs : allocs.filter(matches).sort((one, other) => rank(one) - rank(other));
   showTable('#allocs', nodeColumns(name, figures, playground), rows);
 }
@@ -135,9 +141,9 @@ export function linkTo({ name, address, adminAddress }) {
 }
 
 /** The supervisor of a dev cluster knows why a node does not respond. */
-function stateOf({ state, condition, isRenewing, error, fault }, processState = 'running') {
+function stateOf({ state, duty, condition, isRenewing, error, fault }, processState = 'running') {
   // A condition says more than 'serving' or 'gone', but must not hide a fault.
-  const reported = toneOf(state) === 'bad' ? state : (fault?.kind ?? condition ?? state);
+  const reported = toneOf(state) === 'bad' ? state : (fault?.kind ?? condition ?? duty ?? state);
   const seen = isRenewing ? 'out of reach' : reported;
   const word = processState === 'running' ? seen : processState;
   const text = word.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);

@@ -154,7 +154,8 @@ export class HttpGateway implements Gateway {
     if (isQueued && !this.#queue.tryStart())
       await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
     const answer = isQueued ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
-    httpRequest.answer(answer, this.#drain.isDraining || !isQueued);
+    const shouldMove = this.#backend?.balancers?.prefersAnother(request.socket.remoteAddress) === true;
+    httpRequest.answer(answer, this.#drain.isDraining || !isQueued || shouldMove);
     this.#options.observe({
       type: 'requestAnswered',
       status: answer.status,

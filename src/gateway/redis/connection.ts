@@ -9,7 +9,6 @@ import type { Allocation } from '../../model/operation.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
 import { peerOf, type Served } from '../../rpc/server/listener.js';
 import { type BudgetHost, BUDGETS } from '../budget.js';
-import type { GatewayDrain } from '../drain.js';
 import { requireBackend, type Unreadiness, unreadinessOf, unreadyError } from '../port.js';
 import type { ChannelHost } from './channels.js';
 import { COMMANDS } from './commands.js';
@@ -49,7 +48,6 @@ export interface CommandStats {
 export interface ConnectionHost extends SessionHost, BudgetHost {
   readonly limits: RedisLimits;
   readonly queue: FairQueue;
-  readonly drain: GatewayDrain;
   readonly stats: CommandStats;
   /** What counts towards `inFlightMax` and `bytesMax`. Connections that wait for an owner are counted apart. */
   readonly usage: { readonly operations: Shares; readonly stalledOperations: Shares; readonly bytes: Shares };
@@ -102,6 +100,8 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   #isProbe = true;
   #lateCheckCount = 0;
   #checkCount = 0;
+  /** The consecutive checks at which this connection's balancer preferred another node. */
+  #detourCheckCount = 0;
   /** Whether the last check of the token found it revoked. */
   #wasRevoked = false;
   #cancelLinger: (() => void) | undefined;
@@ -160,6 +160,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     if ((++this.#checkCount + this.#session.id) % this.#host.limits.checksPerTokenCheck === 0) this.#checkToken();
     const { isSubscribed } = this.#session.channels;
     if (isSubscribed && !this.#canTellNews()) this.drain();
+    this.#checkDetour();
     // A slow subscriber only gets fewer messages.
     const isUnread = this.#socket.writableLength > 0 && !(isSubscribed && this.#state === 'open');
     const isIncomplete =
@@ -276,6 +277,19 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     const { isRevoked } = this.#session;
     if (isRevoked && this.#wasRevoked) this.drain();
     this.#wasRevoked = isRevoked;
+  }
+
+  /**
+   * Sends a client back to its balancer, which will connect it to the active AllocSvr. Redis' protocol cannot announce
+   * a close, so clients that would report it as an error stay, and their calls are forwarded.
+   */
+  #checkDetour(): void {
+    const { backend, limits } = this.#host;
+    const { resendsCommands, callCount, channels } = this.#session;
+    const isDetour = backend?.balancers?.prefersAnother(this.#socket.remoteAddress) === true;
+    this.#detourCheckCount = isDetour ? this.#detourCheckCount + 1 : 0;
+    if (this.#detourCheckCount <= limits.checksBeforeMove || this.#batch !== undefined) return;
+    if (callCount > 0 ? resendsCommands : channels.isSubscribed) this.drain();
   }
 
   /** A follower must never be left in silence, so its connection closes otherwise. */

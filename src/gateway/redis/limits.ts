@@ -24,6 +24,8 @@ export interface RedisLimits extends ListenerLimits, DrainLimits {
   readonly lateChecksMax: number;
   /** The token of a connection that sends no commands is looked up at every so many checks. */
   readonly checksPerTokenCheck: number;
+  /** A connection stays for this many checks after its balancer has chosen another node: as long as in a drain. */
+  readonly checksBeforeMove: number;
   /** The time for commands per turn of the event loop, which also has to serve gRPC and renew leases. */
   readonly msPerTurn: number;
 }
@@ -45,5 +47,6 @@ export const REDIS_LIMITS: RedisLimits = {
   lateCheckEveryMs: 1_000,
   lateChecksMax: 30,
   checksPerTokenCheck: 2,
+  checksBeforeMove: 8,
   msPerTurn: 5,
 };

@@ -6,6 +6,7 @@ import { authorize, type Principal } from '../../rpc/auth/access.js';
 import { type Authenticator, type CallerCredentials, holderOf } from '../../rpc/auth/authenticator.js';
 import type { PeerAddress } from '../../rpc/server/listener.js';
 import type { Backend, GatewayCall } from '../backend.js';
+import type { GatewayDrain } from '../drain.js';
 import { requireBackend } from '../port.js';
 import { type ChannelHost, Channels } from './channels.js';
 import type { RedisLimits } from './limits.js';
@@ -34,6 +35,7 @@ export interface RedisCommand {
 export interface SessionHost {
   /** `undefined` while the node is starting. */
   readonly backend: Backend | undefined;
+  readonly drain: GatewayDrain;
   /** `undefined` without TLS, where access is unrestricted. */
   readonly authenticator: Authenticator | undefined;
   readonly limits: Pick<RedisLimits, 'holdMs'>;
@@ -53,6 +55,8 @@ export class Session {
   name = '';
   /** Set if the client's library would round a large integer, so that it looks like a repeated number. */
   roundsIntegers = false;
+  /** Set if the client's library, by default, reconnects and resends its commands when the connection closes. */
+  resendsCommands = false;
   /** Counts the commands that have asked for a counter. Health checks never do. */
   callCount = 0;
   /** The terms of the caller that admit() last let in. They hold a command through a takeover. */

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { invalid, optional, SeqError, show } from '../../base/errors.js';
+import { activeAllocsOf } from '../../model/active.js';
 import { highestOf } from '../../model/ceilings.js';
 import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { sectionCountOf } from '../../model/geometry.js';
@@ -29,6 +30,7 @@ import { refuseKeySlots } from '../state/state-machine.js';
 import type { Cluster, Section } from '../state/state.js';
 import { expiredCountOf, ownedCounts } from './admin-service.js';
 import { changesOf, type RouteHistory, stepsOf } from './route-history.js';
+import { keepsTogether } from './store-service.js';
 
 const HISTORY_DEFAULT = 50;
 const HISTORY_MAX = 500;
@@ -118,6 +120,8 @@ class PlacementHandlers {
     const { lease, waitMs, policy, writeTimeoutMs, grantMs = 0 } = this.#cluster;
     const { sections, allocs } = node.state;
     const owned = ownedCounts(node);
+    const table = node.state.table();
+    const active = table === undefined ? [] : activeAllocsOf(table, keepsTogether(node.state));
     return {
       term: BigInt(node.raft.term),
       policy: policyToWire(policy),
@@ -137,6 +141,7 @@ class PlacementHandlers {
         state,
         incarnation,
         sectionCount: owned.get(incarnation) ?? 0,
+        isActive: active.includes(id) && owned.has(incarnation) && placement.waitLeftMs(incarnation) > 0,
         heardMsAgo: BigInt(Math.round(authority.heardMsAgo(incarnation) ?? -1)),
         waitLeftMs: Math.round(placement.waitLeftMs(incarnation)),
         callsPerSecond: Math.round(placement.callsPerSecond(incarnation)),

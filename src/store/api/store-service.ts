@@ -1,6 +1,7 @@
 import { unreachable } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
+import { wantsOneActive } from '../../model/active.js';
 import { splitAddress } from '../../model/address.js';
 import { CEILINGS_LEVEL } from '../../model/ceilings.js';
 import { QUIET_LEVEL } from '../../model/cluster-level.js';
@@ -238,8 +239,16 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   const { lease, waitMs } = clusterOf(node);
   return {
     lease: leaseTermsToWire(lease, waitMs),
+    keepsTogether: keepsTogether(node.state) || undefined,
     assignment: isStale ? assignmentOf(node, caller, request.windowQuery) : undefined,
   };
+}
+
+/** Whether the arbiter keeps all sections on one AllocSvr. A worker that has exited counts, because it will return. */
+export function keepsTogether({ cluster, allocs }: StoreState): boolean {
+  const members = allocs.filter(({ state, dead, incarnation }) => state !== 'gone' || dead.includes(incarnation));
+  const ids = members.map(({ id }) => id);
+  return cluster !== undefined && wantsOneActive(cluster.policy, ids);
 }
 
 async function raise(node: StoreNode, request: RaiseRequest): Promise<RaiseResponse> {

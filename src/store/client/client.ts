@@ -222,7 +222,8 @@ export class StoreClient {
       // The leader has answered, however long the remaining pages take.
       cancelMoveOn();
       const lease = leaseTermsFromWire(response.lease);
-      return { lease, assignment: response.assignment && this.#learnStores(await cache.complete(response.assignment)) };
+      const assignment = response.assignment && this.#learnStores(await cache.complete(response.assignment));
+      return { lease, assignment, ...optional('keepsTogether', response.keepsTogether) };
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       // The timer has already recorded the silence, and another call may have reached this StoreSvr since.

@@ -45,6 +45,8 @@ export interface Renewal {
   readonly lease: LeaseTerms;
   /** `undefined` if the caller's routing table is up to date. */
   readonly assignment: Assignment | undefined;
+  /** True if the policy keeps all sections on one AllocSvr. */
+  readonly keepsTogether?: boolean;
 }
 
 export type RaiseAnswer =

@@ -162,6 +162,23 @@ export async function startBalancerOfAllPorts(
   return { addresses, stop: await runHaproxy(haproxy, cluster, { sections, redisAddress: redis }) };
 }
 
+/** Starts HAProxy in front of three AllocSvrs with the recipe of docs/gateway.md. Only its addresses are replaced. */
+export async function startPrimaryBalancer(
+  haproxy: string,
+  cluster: TestCluster,
+): Promise<{ readonly http: string; readonly redis: string; stop(): Promise<void> }> {
+  const [http = '', redis = ''] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const ports = { 7078: 'redisListen', 7080: 'httpListen', 7191: 'adminListen' } as const;
+  const config = configOf('gateway.md', 'backend primary')
+    .replace('bind :7078', `bind ${redis}`)
+    .replace('bind :7080', `bind ${http}`)
+    .replace(/server (alloc-\d) [\d.]+:(\d+)/g, (_, name: string, port: keyof typeof ports) => {
+      const checked = portOf(cluster.addressOf(name, 'adminListen'));
+      return `server ${name} ${cluster.addressOf(name, ports[port])} port ${checked}`;
+    });
+  return { http, redis, stop: await runHaproxy(haproxy, cluster, { sections: [config], redisAddress: redis }) };
+}
+
 /** Resolves with a function that stops it, once a gateway answers through it. */
 async function runHaproxy(
   haproxy: string,
@@ -182,8 +199,12 @@ async function runHaproxy(
 
 /** Returns the first section of the HAProxy config in a page of the manual that has the given setting. */
 function recipeOf(page: string, setting: string): string {
+  return configOf(page, setting).split('\n\n')[0]!;
+}
+
+function configOf(page: string, setting: string): string {
   const blocks = blocksOf(readFileSync(join(projectRoot, 'docs', page), 'utf8'));
-  const section = blocks.find(({ text }) => text.includes(setting))?.text.split('\n\n')[0];
+  const section = blocks.find(({ text }) => text.includes(setting))?.text;
   if (section === undefined) throw new Error(`docs/${page} has no config for HAProxy`);
   return section;
 }

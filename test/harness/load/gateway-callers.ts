@@ -60,7 +60,7 @@ export async function callDuring(
   addresses: Addresses,
   prefix: string,
   work: () => Promise<unknown>,
-  { mayRetry = true } = {},
+  { mayRetry = true, protocols = PROTOCOLS as readonly Protocol[] } = {},
 ): Promise<CallerReport> {
   const report: CallerReport = {
     errors: [],
@@ -73,6 +73,7 @@ export async function callDuring(
   const { counters, inboxes } = keysOfCallers(prefix);
   const ending = new AbortController();
   const runs = PROTOCOLS.flatMap((protocol, at) => {
+    if (!protocols.includes(protocol)) return [];
     const open = () => OPENERS[protocol](addresses[protocol], mayRetry);
     const run = { protocol, report, signal: ending.signal, open, mayRetry };
     return [takeNumbers(counters[at]!, run), writeAndFollow(inboxes[at]!, run)];

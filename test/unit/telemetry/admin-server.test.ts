@@ -57,6 +57,30 @@ describe('AdminServer', () => {
     expect(await ask(server, '/readyz')).to.include({ status: 503, text: 'not ready: table\n' });
   });
 
+  it('answers /primary with 200 only if the node is ready and active', async () => {
+    let isActive = true;
+    const server = await start({ primary: { isActive: () => isActive, balancers: { report: () => undefined } } });
+    const statuses = () =>
+      Promise.all(['GET', 'HEAD', 'OPTIONS', 'POST'].map(async (verb) => (await ask(server, '/primary', verb)).status));
+    expect(await statuses()).to.deep.equal([200, 200, 200, 405]);
+    failing = ['lease'];
+    expect(await statuses()).to.deep.equal([503, 503, 503, 405]);
+    [failing, isActive] = [[], false];
+    expect(await statuses()).to.deep.equal([503, 503, 503, 405]);
+    expect((await ask(await start(), '/primary')).status, 'a store or a gateway').to.equal(503);
+  });
+
+  it('reports that a balancer prefers another node only if it sees one primary and this is a standby', async () => {
+    let isActive = false;
+    const reports: boolean[] = [];
+    const balancers = { report: (_: unknown, prefersAnother: boolean) => reports.push(prefersAnother) };
+    const server = await start({ primary: { isActive: () => isActive, balancers } });
+    for (const query of ['', '?primaries=0', '?primaries=1', '?primaries=2']) await ask(server, `/primary${query}`);
+    isActive = true;
+    await ask(server, '/primary?primaries=1');
+    expect(reports).to.deep.equal([false, true, false, false]);
+  });
+
   it('shows each check to whoever asks for more', async () => {
     failing = ['lease'];
     const { text } = await ask(await start(), '/readyz?verbose');

@@ -267,6 +267,26 @@ describe('the commands of the Redis port', () => {
     expect([...gateway.stats.failedCounts]).to.deep.equal([['UNAVAILABLE', 1]]);
   });
 
+  it('reports seqsvr_primary:1 in INFO only while it is ready and active', async () => {
+    let [isActive, isCutOff] = [false, false];
+    const { gateway, connect } = await start(undefined);
+    const redis = connect();
+    const expectInfo = async (ready: number, primary: number) =>
+      expect(await redis.say('INFO'))
+        .to.include(`seqsvr_ready:${ready}\r\nseqsvr_primary:${primary}\r\n`)
+        .and.to.include('role:master');
+    await expectInfo(0, 0);
+    gateway.serve(fakeBackend({}, { isActive: () => isActive, isCutOff: () => isCutOff }));
+    await expectInfo(1, 0);
+    isActive = true;
+    await expectInfo(1, 1);
+    isCutOff = true;
+    await expectInfo(0, 0);
+    isCutOff = false;
+    gateway.drain();
+    await expectInfo(0, 0);
+  });
+
   it('fails the PING of a health check, and of no working client, while it is cut off', async () => {
     let isCutOff = false;
     const { gateway, connect } = await start(fakeBackend({}, { isCutOff: () => isCutOff }));

@@ -163,8 +163,24 @@ describe('PlacementService', () => {
     ]);
     const common = { zone: '', state: 'joined', waitLeftMs: 1234, callsPerSecond: 7 };
     expect(answer.allocs).to.deep.equal([
-      { id: 'a1', address: 'a1:7000', incarnation: A.incarnation, sectionCount: 5, heardMsAgo: 12n, ...common },
-      { id: 'b2', address: 'b2:7000', incarnation: B.incarnation, sectionCount: 0, heardMsAgo: -1n, ...common },
+      {
+        id: 'a1',
+        address: 'a1:7000',
+        incarnation: A.incarnation,
+        sectionCount: 5,
+        isActive: true,
+        heardMsAgo: 12n,
+        ...common,
+      },
+      {
+        id: 'b2',
+        address: 'b2:7000',
+        incarnation: B.incarnation,
+        sectionCount: 0,
+        isActive: false,
+        heardMsAgo: -1n,
+        ...common,
+      },
     ]);
   });
 

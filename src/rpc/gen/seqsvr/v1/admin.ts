@@ -512,6 +512,8 @@ export interface AllocStatus {
   sections: SectionUse[];
   /** The part of `handed_out_count` that had no reservation. 0 before release 0.3.0. */
   plainCount: bigint;
+  /** Whether callers should prefer this AllocSvr, because it serves the sections. Absent before release 0.5.0. */
+  isActive?: boolean | undefined;
 }
 
 /** The in-memory state of a section on its owner. */
@@ -3589,6 +3591,7 @@ function createBaseAllocStatus(): AllocStatus {
     residentUidCount: 0n,
     sections: [],
     plainCount: 0n,
+    isActive: undefined,
   };
 }
 
@@ -3635,6 +3638,9 @@ export const AllocStatus: MessageFns<AllocStatus> = {
         throw new globalThis.Error("value provided for field message.plainCount of type uint64 too large");
       }
       writer.uint32(80).uint64(message.plainCount);
+    }
+    if (message.isActive !== undefined) {
+      writer.uint32(88).bool(message.isActive);
     }
     return writer;
   },
@@ -3730,6 +3736,14 @@ export const AllocStatus: MessageFns<AllocStatus> = {
             }
 
             message.plainCount = reader.uint64() as bigint;
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.isActive = reader.bool();
             continue;
           }
         }

@@ -82,6 +82,8 @@ export interface AllocView {
   waitLeftMs: number;
   /** The call rate that the AllocSvr reported. */
   callsPerSecond: number;
+  /** Whether callers should prefer this AllocSvr, because it serves the sections. Absent before release 0.5.0. */
+  isActive?: boolean | undefined;
 }
 
 export interface PlannedMove {
@@ -638,6 +640,7 @@ function createBaseAllocView(): AllocView {
     heardMsAgo: 0n,
     waitLeftMs: 0,
     callsPerSecond: 0,
+    isActive: undefined,
   };
 }
 
@@ -672,6 +675,9 @@ export const AllocView: MessageFns<AllocView> = {
     }
     if (message.callsPerSecond !== 0) {
       writer.uint32(72).uint32(message.callsPerSecond);
+    }
+    if (message.isActive !== undefined) {
+      writer.uint32(80).bool(message.isActive);
     }
     return writer;
   },
@@ -759,6 +765,14 @@ export const AllocView: MessageFns<AllocView> = {
             }
 
             message.callsPerSecond = reader.uint32();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.isActive = reader.bool();
             continue;
           }
         }

@@ -99,7 +99,11 @@ export interface RenewResponse {
     | LeaseTerms
     | undefined;
   /** The newest routing table with the caller's windows. Absent if the caller's table is up to date. */
-  assignment?: Assignment | undefined;
+  assignment?:
+    | Assignment
+    | undefined;
+  /** Whether the policy keeps all sections on one AllocSvr. Absent: it does not, or the store is older than 0.5.0. */
+  keepsTogether?: boolean | undefined;
 }
 
 /** A routing table and the sections that it assigns to one incarnation. */
@@ -807,7 +811,7 @@ export const SectionLoad: MessageFns<SectionLoad> = {
 };
 
 function createBaseRenewResponse(): RenewResponse {
-  return { lease: undefined, assignment: undefined };
+  return { lease: undefined, assignment: undefined, keepsTogether: undefined };
 }
 
 export const RenewResponse: MessageFns<RenewResponse> = {
@@ -817,6 +821,9 @@ export const RenewResponse: MessageFns<RenewResponse> = {
     }
     if (message.assignment !== undefined) {
       Assignment.encode(message.assignment, writer.uint32(18).fork()).join();
+    }
+    if (message.keepsTogether !== undefined) {
+      writer.uint32(24).bool(message.keepsTogether);
     }
     return writer;
   },
@@ -848,6 +855,14 @@ export const RenewResponse: MessageFns<RenewResponse> = {
             }
 
             message.assignment = Assignment.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.keepsTogether = reader.bool();
             continue;
           }
         }
