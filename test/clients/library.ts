@@ -11,7 +11,7 @@ type Word = string | number | bigint;
 
 /**
  * One of the libraries in `clients`, in a process of its own language. Each line of its input and output begins with
- * the id of a call, and calls run concurrently. A name of digits is a uid.
+ * the id of a call, and calls run concurrently. A name of digits is a uid. `SEQSVR_NODES` replaces the URL's address.
  *
  * - `next NAME`, `write NAME...` and `follow|followEarly NAME CURSOR` begin a call. `hangUp` makes its caller leave.
  * - A callback prints `store SEQ...` or `read AFTER UPTO SHOWUPTO`, and waits for `reply ok|rollBack|fail`.

@@ -1,6 +1,7 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisURI;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.HashMap;
@@ -15,8 +16,7 @@ import seqsvr.SeqClient;
 
 /** Runs the requests of library.ts with the library in clients/java. */
 public final class LibraryDriver {
-  private static final SeqClient CLIENT =
-      new SeqClient(RedisClient.create(System.getenv("SEQSVR_URL")));
+  private static final SeqClient CLIENT = connect();
   private static final Follower FOLLOWER = new Follower(CLIENT, Executors.newFixedThreadPool(8));
 
   private final String id;
@@ -55,6 +55,13 @@ public final class LibraryDriver {
       }
     }
     System.exit(0);
+  }
+
+  private static SeqClient connect() {
+    RedisURI uri = RedisURI.create(System.getenv("SEQSVR_URL"));
+    String nodes = System.getenv("SEQSVR_NODES");
+    if (nodes == null) return new SeqClient(RedisClient.create(uri));
+    return new SeqClient(RedisClient.create(), uri, nodes);
   }
 
   private void run(String verb, List<Counter> counters) {

@@ -22,6 +22,8 @@ export interface Language {
   readonly drivers: Readonly<Record<string, Command>>;
   /** The command of the driver of our own library. */
   readonly library?: Command;
+  /** The same for its asynchronous client. That driver has only `next`, `write` and `followEarly`, on keys. */
+  readonly asyncLibrary?: Command;
   /** Returns the command that runs lines of docs/redis.md. See patterns.suite.ts. */
   readonly patterns?: (url: string, key: string, lines: readonly string[]) => Command;
   readonly example?: Command;

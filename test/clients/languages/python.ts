@@ -38,6 +38,7 @@ export function python(): Language {
     drivers: { 'redis-py': script(join(HERE, 'python/driver.py')) },
     patterns: (url, key, lines) => script(join(HERE, 'python/patterns.py'), url, key, ...lines),
     library: script(join(HERE, 'python/library.py')),
+    asyncLibrary: script(join(HERE, 'python/library_asyncio.py')),
     example: script(join(EXAMPLES, 'python/inbox.py')),
     applications: [fastApi(), django()],
   };

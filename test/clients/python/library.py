@@ -20,7 +20,10 @@ url = urlparse(os.environ["SEQSVR_URL"])
 assert url.hostname and url.port
 # Unlike from_url(), the constructor turns on redis-py's own retries and reconnects.
 client = seqsvr.Client(
-    redis.Redis(host=url.hostname, port=url.port, password=url.password, ssl=url.scheme == "rediss")
+    redis.Redis(
+        host=url.hostname, port=url.port, password=url.password, ssl=url.scheme == "rediss"
+    ),
+    nodes=os.environ.get("SEQSVR_NODES"),
 )
 follower = seqsvr.Follower(client)
 printing = threading.Lock()
