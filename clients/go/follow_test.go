@@ -35,7 +35,7 @@ func follow(t *testing.T, g *gateway, counter seqsvr.Counter) func() string {
 	}
 }
 
-func TestFollowRejectsABadCounterWithoutHarmToOtherReaders(t *testing.T) {
+func TestFollowRejectsAnInvalidCounterWithoutAffectingOtherReaders(t *testing.T) {
 	for _, counter := range []seqsvr.Counter{{}, seqsvr.Key(strings.Repeat("k", 2*commandBytesMax))} {
 		test(t, func(t *testing.T, g *gateway) {
 			good, bad := follow(t, g, inbox), follow(t, g, counter)
@@ -60,7 +60,7 @@ func TestFollowResubscribesToMoreChannelsThanOneCommandHolds(t *testing.T) {
 	})
 }
 
-func TestFollowLeavesAFrozenGatewayEvenWithoutAReadTimeout(t *testing.T) {
+func TestFollowReconnectsAfterAFreezeEvenWithoutAReadTimeout(t *testing.T) {
 	for _, verb := range []string{"HELLO", "SUBSCRIBE"} {
 		testWith(t, redis.Options{ReadTimeout: -1}, func(t *testing.T, g *gateway) {
 			g.stable = 3
@@ -73,7 +73,7 @@ func TestFollowLeavesAFrozenGatewayEvenWithoutAReadTimeout(t *testing.T) {
 	}
 }
 
-func TestFollowFailsAtOnceWithAWrongTokenAndWorksOnceItIsRight(t *testing.T) {
+func TestFollowFailsImmediatelyWithAWrongTokenAndWorksOnceItIsAccepted(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.stable = 3
 		g.on("SUBSCRIBE", wrongToken)
@@ -84,7 +84,7 @@ func TestFollowFailsAtOnceWithAWrongTokenAndWorksOnceItIsRight(t *testing.T) {
 	})
 }
 
-func TestFollowOutlastsAShortRefusalAndReportsALongOne(t *testing.T) {
+func TestFollowRetriesARejectedTokenFor30SecondsAndThenFails(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		events := follow(t, g, inbox)
 		for _, duration := range []time.Duration{20 * time.Second, 20 * time.Second, 40 * time.Second} {
@@ -98,7 +98,7 @@ func TestFollowOutlastsAShortRefusalAndReportsALongOne(t *testing.T) {
 	})
 }
 
-func TestFollowTellsEveryReaderOfAClosedClient(t *testing.T) {
+func TestFollowReturnsClosedToEveryReaderWhenTheClientCloses(t *testing.T) {
 	for _, end := range []func(*gateway){func(g *gateway) { g.rdb.Close() }, func(g *gateway) { g.client.Close() }} {
 		test(t, func(t *testing.T, g *gateway) {
 			one, two := follow(t, g, inbox), follow(t, g, other)
@@ -109,7 +109,7 @@ func TestFollowTellsEveryReaderOfAClosedClient(t *testing.T) {
 	}
 }
 
-func TestFollowRetriesOrReportsTheErrorOfAChannel(t *testing.T) {
+func TestFollowRetriesATransientChannelErrorAndReturnsAPermanentOne(t *testing.T) {
 	for code, want := range map[string]string{"RESOURCE_EXHAUSTED": "[3]", "INVALID_ARGUMENT": "[INVALID_ARGUMENT]"} {
 		test(t, func(t *testing.T, g *gateway) {
 			g.stable = 3
@@ -140,7 +140,7 @@ func TestFollowReportsARefusedCursorCheck(t *testing.T) {
 	})
 }
 
-func TestFollowRepeatsAFailedReadAndKeepsAPanicWithItsCaller(t *testing.T) {
+func TestFollowRetriesAFailedReadAndPropagatesAPanicOnlyToItsCaller(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.stable = 3
 		events, hasFailed := follow(t, g, inbox), false

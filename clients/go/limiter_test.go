@@ -40,7 +40,7 @@ func TestWritersRecoverFromADatabaseStall(t *testing.T) {
 	})
 }
 
-func TestAFewLateWritesStartNoLimit(t *testing.T) {
+func TestLimiterStaysOffAfterAFewLateWrites(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		is(t, errorOf(g.client.Write(t.Context(), inbox, taking(writeTimeout))), seqsvr.ErrLate)
 		startWrites(t, g, 100, taking(time.Second))
@@ -59,7 +59,7 @@ func TestALimitedWriteIsRefusedBeforeItReserves(t *testing.T) {
 	})
 }
 
-func TestHungStoresLoseTheirPermits(t *testing.T) {
+func TestLimiterReclaimsThePermitsOfHungStoreFunctions(t *testing.T) {
 	testLimited(t, func(t *testing.T, g *gateway) {
 		startWrites(t, g, 4, taking(time.Minute))
 		time.Sleep(writeTimeout - time.Second)
@@ -67,7 +67,7 @@ func TestHungStoresLoseTheirPermits(t *testing.T) {
 	})
 }
 
-func TestANestedWriteNeverWaits(t *testing.T) {
+func TestWriteInsideAStoreFunctionDoesNotWaitForTheLimiter(t *testing.T) {
 	testLimited(t, func(t *testing.T, g *gateway) {
 		startWrites(t, g, 3, taking(time.Minute))
 		outer := func(int64) error { return errorOf(g.client.Write(t.Context(), other, taking(0))) }

@@ -64,7 +64,7 @@ func TestNextWithoutAnyTimeoutEndsAfter30Seconds(t *testing.T) {
 	})
 }
 
-func TestNextOutlastsAnOutage(t *testing.T) {
+func TestNextSucceedsAfterA20SecondOutage(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		g.on("SEQ.NEXT", frozen)
 		time.AfterFunc(20*time.Second, func() { g.on("SEQ.NEXT", rule{}) })
@@ -94,7 +94,7 @@ func TestNextRangeIncludesBothEnds(t *testing.T) {
 	})
 }
 
-func TestStableTellsACursorAheadFromOtherErrors(t *testing.T) {
+func TestStableReturnsErrCursorAheadOnlyForOutOfRange(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		for _, code := range []string{"OUT_OF_RANGE", "INVALID_ARGUMENT"} {
 			g.on("SEQ.STABLE", rule{reply: "*1\r\n*2\r\n+inbox\r\n-REFUSED " + code + ": text\r\n"})
@@ -105,7 +105,7 @@ func TestStableTellsACursorAheadFromOtherErrors(t *testing.T) {
 	})
 }
 
-func TestWaitStableReturnsNewsOrElseTheCursor(t *testing.T) {
+func TestWaitStableReturnsAHigherNumberOrTheCursorAfterItsWait(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		start := time.Now()
 		time.AfterFunc(20*time.Second, g.hangUp)

@@ -27,7 +27,7 @@ func TestWriteManyCancelsAFailedReserveAndReturnsItsError(t *testing.T) {
 	})
 }
 
-func TestWriteManyFreesTheGroupEvery5SecondsWhileAnOwnerIsAway(t *testing.T) {
+func TestWriteManyCancelsItsReserveEvery5SecondsWhileAnOwnerIsUnavailable(t *testing.T) {
 	testWith(t, redis.Options{ReadTimeout: 5 * time.Second}, func(t *testing.T, g *gateway) {
 		g.on("SEQ.RESERVE", rule{4500 * time.Millisecond, loading})
 		_, err := g.client.WriteMany(t.Context(), group, nil)
@@ -95,7 +95,7 @@ func TestWriteManyRenumbersOnlyLateCountersAndGivesUpAfterFiveRounds(t *testing.
 	})
 }
 
-func TestReservationEndsOnlyOnce(t *testing.T) {
+func TestReservationSendsOnlyItsFirstSettleOrCancel(t *testing.T) {
 	test(t, func(t *testing.T, g *gateway) {
 		ctx := t.Context()
 		settled, _ := g.client.Reserve(ctx, inbox)

@@ -21,7 +21,7 @@ import (
 
 const patience = time.Minute
 
-func TestRangesAdvanceAndStableAgreeWithAGateway(t *testing.T) {
+func TestNextRangeAdvanceAndStableWorkThroughARealGateway(t *testing.T) {
 	ctx, client, key := t.Context(), newClient(t), seqsvr.Key(rand.Text())
 	expect(t, "500 <nil>")(client.Advance(ctx, key, 500))
 	expect(t, "501 510 <nil>")(client.NextRange(ctx, key, 10))
@@ -44,7 +44,7 @@ func TestSettleIsLateOnceReadersHavePassed(t *testing.T) {
 	expect(t, "true")(errors.Is(reservation.Settle(ctx), seqsvr.ErrLate))
 }
 
-func TestEveryReaderOfManyLongKeysHearsFromTheGateway(t *testing.T) {
+func TestFollowServesEveryReaderOfManyLongKeys(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	client, prefix := newClient(t), strings.Repeat("k", 470)
