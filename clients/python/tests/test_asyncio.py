@@ -25,14 +25,14 @@ def test_client_works_in_successive_loops(client):
     assert [asyncio.run(client.next("a")) for _ in range(2)] == [1, 2]
 
 
-def test_each_client_rejects_the_other_kind_of_redis(gateway):
+def test_blocking_and_asyncio_clients_reject_each_others_redis_client(gateway):
     with pytest.raises(TypeError):
         seqsvr.Client(redis.asyncio.Redis(**gateway.address))
     with pytest.raises(TypeError):
         seqsvr.asyncio.Client(redis.Redis(**gateway.address))
 
 
-async def test_next_times_out_at_a_frozen_gateway(gateway, client):
+async def test_next_times_out_at_a_frozen_node(gateway, client):
     gateway.is_frozen = True
     with pytest.raises(redis.TimeoutError):
         await client.next("a", timeout_s=0.1)
@@ -84,7 +84,7 @@ async def test_write_cancelled_after_store_settles(gateway, client):
     assert len(gateway.got["SEQ.SETTLE"]) == 1
 
 
-async def test_follow_survives_a_cancelled_wait_and_a_hang_up(gateway, client):
+async def test_follow_survives_a_cancelled_wait_and_a_disconnect(gateway, client):
     reader = client.follow("a", 0)
     assert await anext(reader) == (0, 1, 1)
     await cancel_when(anext(reader), lambda: True)

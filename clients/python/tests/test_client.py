@@ -40,7 +40,7 @@ def test_next_resends_after_retryable_errors(gateway, client):
 
 
 @pytest.mark.parametrize("is_connected", [False, True])
-def test_next_times_out_at_a_frozen_gateway_without_retries_of_redis_py(gateway, is_connected):
+def test_next_times_out_at_a_frozen_node_without_retries_of_redis_py(gateway, is_connected):
     client = seqsvr.Client(redis.Redis(**gateway.address, socket_timeout=None))
     if is_connected:
         client.next("a")
@@ -196,7 +196,7 @@ def test_cancelled_reservation_cannot_be_settled(client):
         reservation.settle()
 
 
-def test_write_without_an_answer_to_its_settle_is_judged_by_its_clock(gateway, client, expire):
+def test_write_decides_lateness_by_its_own_clock_if_settle_fails(gateway, client, expire):
     gateway.script["SEQ.SETTLE"] = [LOADING] * 100
     assert client.write("a", str, timeout_s=2) == 1
     with pytest.raises(redis.BusyLoadingError):

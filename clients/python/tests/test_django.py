@@ -40,7 +40,7 @@ def test_asyncio_write_under_async_to_sync_settles_after_the_commit(gateway, set
     assert len(settles) == 1
 
 
-def test_independent_write_settles_at_once(client, settles):
+def test_independent_write_settles_immediately(client, settles):
     with atomic():
         client.write("a", str, independent=True)
         assert len(settles) == 1
@@ -116,7 +116,7 @@ class TestInsideTestCase(TestCase):
     def _fixtures(self, client, settles):
         self.seqsvr, self.settles = client, settles
 
-    def test_write_settles_at_once(self):
+    def test_write_settles_immediately(self):
         with atomic():
             self.seqsvr.write("a", str)
         assert len(self.settles) == 1

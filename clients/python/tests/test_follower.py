@@ -23,7 +23,7 @@ def listen(follower, counter="a", cursor=0, read=None):
     return lambda: news.get(timeout=LIMIT_S)
 
 
-def test_follower_subscribes_again_after_a_hang_up(gateway, follower):
+def test_follower_subscribes_again_after_a_disconnect(gateway, follower):
     take = listen(follower)
     assert take() == (0, 1, 1)
     gateway.state = "2 2"

@@ -23,14 +23,14 @@ def take_all_permits(limiter):
     return [acquire(limiter) for _ in range(FIRST_LIMIT)]
 
 
-def test_occasional_late_rounds_start_no_limit():
+def test_limiter_stays_off_after_occasional_late_writes():
     limiter = Limiter()
     for outcome in [LATE, PROMPT] * 100:
         limiter.release(None, outcome)
         assert not limiter.is_limiting
 
 
-def test_repeat_goes_before_a_new_write_that_already_waits():
+def test_limiter_admits_a_late_record_before_a_waiting_new_write():
     limiter = Limiter()
     permits = take_all_permits(limiter)
 
@@ -42,7 +42,7 @@ def test_repeat_goes_before_a_new_write_that_already_waits():
     assert len(permits) == FIRST_LIMIT - 1
 
 
-def test_stores_that_hang_lose_their_permits(expire):
+def test_limiter_reclaims_the_permits_of_hung_stores(expire):
     limiter = Limiter()
     permits = take_all_permits(limiter)
     assert acquire(limiter, expire, is_repeat=True) not in permits
