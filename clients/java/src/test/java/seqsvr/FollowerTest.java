@@ -63,7 +63,7 @@ class FollowerTest extends ClientFixture {
   }
 
   @Test
-  void rangeComesAgainAfterAnError() throws Exception {
+  void followerRetriesARangeAfterItsReadThrows() throws Exception {
     follower = new Follower(client, pool);
     follower.add(
         A,

@@ -82,7 +82,7 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
-  void stableReturnsTheNewsOrTheCursorAndRejectsACursorAhead() {
+  void stableReturnsAHigherNumberOrTheCursorAndRejectsACursorAhead() {
     gateway.script(
         "SEQ.STABLE",
         "*1\r\n" + array("a", "9"),
@@ -134,7 +134,7 @@ class SeqClientTest extends ClientFixture {
   }
 
   @Test
-  void writeDoesNotStoreUnderNumbersWithoutTimeLeft() throws Exception {
+  void writeDoesNotStoreUnderAnExpiredReservation() throws Exception {
     gateway.script("SEQ.RESERVE", array("id.0:", "77"));
     client.write(A, stored::add);
     assertEquals(List.of(1L), stored);

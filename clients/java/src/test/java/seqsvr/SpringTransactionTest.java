@@ -90,7 +90,7 @@ class SpringTransactionTest extends ClientFixture {
   }
 
   @Test
-  void independentWriteSettlesAtOnceAndDoesNotWaitForAPermit() throws Exception {
+  void independentWriteSettlesImmediatelyWithoutAPermit() throws Exception {
     saturateLimiter();
     var transaction = begin(PROPAGATION_REQUIRED);
     client.independent().write(A, stored::add);
@@ -108,7 +108,7 @@ class SpringTransactionTest extends ClientFixture {
   }
 
   @Test
-  void latenessBeforeTheCommitRollsBack() throws Exception {
+  void transactionRollsBackIfTheReservationExpiresFirst() throws Exception {
     var transaction = beginAndWrite();
     nowMs.set(LASTS_MS);
     assertThrows(LateException.class, () -> manager.commit(transaction));

@@ -16,14 +16,14 @@ class WriteLimiterTest {
   private final WriteLimiter limiter = new WriteLimiter(() -> new Clock.Time(nowMs, 0));
 
   @Test
-  void occasionalLateStoresCauseNoLimit() {
+  void limiterStaysOffAfterOccasionalLateStores() {
     for (int at = 0; at < 500; at++)
       finish(limiter.request(false, false), at % 10 == 0 ? LASTS_MS : 1);
     assertEquals(100, admitted(request(100)));
   }
 
   @Test
-  void repeatsGoBeforeNewWrites() {
+  void limiterAdmitsLateRecordsBeforeNewWrites() {
     stall();
     var fresh = request(10);
     var repeat = limiter.request(true, false);
@@ -34,7 +34,7 @@ class WriteLimiterTest {
   }
 
   @Test
-  void promptStoresRaiseTheLimitAndThenEndIt() {
+  void limiterRaisesAndThenRemovesItsLimitAfterFastStores() {
     stall();
     var permits = request(20);
     finish(permits.get(0), 1);
@@ -46,7 +46,7 @@ class WriteLimiterTest {
   }
 
   @Test
-  void storesThatHangLoseTheirPermits() {
+  void limiterReclaimsThePermitsOfHungStores() {
     stall();
     request(4);
     nowMs += LASTS_MS;
