@@ -84,7 +84,7 @@ func (c *Client) attempt(ctx context.Context, cmd command) *redis.Cmd {
 	}
 }
 
-// sentOnce turns the retries of go-redis off. They would hide the gateway's error from a caller whose time runs out.
+// sentOnce turns the retries of go-redis off. They would hide the node's error from a caller whose time runs out.
 type sentOnce struct{ *redis.Cmd }
 
 func (sentOnce) NoRetry() bool { return true }

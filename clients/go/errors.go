@@ -73,7 +73,7 @@ type codedError struct {
 func withCode(code string, err error) error { return &codedError{err, code} }
 func (e *codedError) Unwrap() error         { return e.error }
 
-// invalidError has the form of a gateway's reply, so that a caller need not know which side found its mistake.
+// invalidError has the form of a node's reply, so that a caller need not know which side found its mistake.
 type invalidError string
 
 func invalid(format string, args ...any) error { return invalidError(fmt.Sprintf(format, args...)) }

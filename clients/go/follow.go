@@ -19,7 +19,7 @@ const (
 	rereadAfter = time.Second
 	// refusedFor is how long a follower that has worked outlasts refusals, such as those of a token's rotation.
 	refusedFor = 30 * time.Second
-	// channelsPerCommand keeps a SUBSCRIBE of the longest keys below the gateway's limit of 1 MiB.
+	// channelsPerCommand keeps a SUBSCRIBE of the longest keys below the node's limit of 1 MiB.
 	channelsPerCommand = 500
 )
 
@@ -31,7 +31,7 @@ type Range struct{ After, UpTo, ShowUpTo int64 }
 // at 0. If read fails, its range comes again after a second. Each device of a user makes a call of its own.
 //
 // Follow outlasts any outage. It returns the cause of ctx, ErrClosed, ErrCursorAhead, or why it cannot continue: the
-// counter is invalid, the Redis client is closed, or the token or the gateway's certificate is refused.
+// counter is invalid, the Redis client is closed, or the token or the node's certificate is refused.
 func (c *Client) Follow(ctx context.Context, counter Counter, cursor int64, read func(Range) error) error {
 	return c.follow(ctx, counter, cursor, false, read)
 }
@@ -57,7 +57,7 @@ func (c *Client) follow(ctx context.Context, counter Counter, cursor int64, earl
 		}
 		var err error
 		if now.isKnown && !isChecked && cursor > now.showUpTo {
-			// The gateway may lag, so only the owner can reject the cursor.
+			// The node may lag, so only the owner can reject the cursor.
 			if _, err = c.Stable(ctx, counter, cursor); err != nil && !isTransient(err) {
 				return err
 			}
@@ -123,7 +123,7 @@ func newFollower(nodes *nodes) *follower {
 }
 
 // run replaces the connection after EVERY error. go-redis reconnects by itself, but drops the errors of doing so, and
-// subscribes again in one command that may exceed the gateway's limit.
+// subscribes again in one command that may exceed the node's limit.
 func (f *follower) run(nodes *nodes) {
 	for f.ctx.Err() == nil {
 		if !f.noteAllChanged() {

@@ -71,7 +71,7 @@ func (r *Reservation) Deadline() time.Time { return r.start.Add(r.lasts) }
 // Settle frees the readers. Call it only AFTER the outermost commit has succeeded. It returns nil if readers will get
 // the record, and otherwise a [*LateError], as it does after Cancel.
 //
-// If no gateway has answered 100 ms after the end of ctx, the settle goes on in the background and Deadline decides.
+// If no node has answered 100 ms after the end of ctx, the settle goes on in the background and Deadline decides.
 func (r *Reservation) Settle(ctx context.Context) error {
 	if late := r.settle(ctx); len(late) > 0 {
 		return &LateError{slices.Clone(late)}
@@ -135,7 +135,7 @@ func (c *Client) reserveOnce(ctx context.Context, counters []Counter, limit time
 	withdraw := func(what ...any) {
 		c.deliver(ctx, command{args: append([]any{"SEQ.CANCEL"}, what...), limit: withdrawFor}, 0)
 	}
-	// Gateways before 0.5.0 cancel only by ticket.
+	// Nodes before 0.5.0 cancel only by ticket.
 	onAbandoned := func(cmd *redis.Cmd) {
 		if reply, _ := cmd.StringSlice(); len(reply) > 0 {
 			withdraw(reply[0])

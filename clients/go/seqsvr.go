@@ -23,7 +23,7 @@ func Key(name string) Counter { return Counter{"key", name} }
 // UID returns the counter of a number in the range of the cluster.
 func UID(uid uint64) Counter { return Counter{"uid", strconv.FormatUint(uid, 10)} }
 
-// check keeps a bad name off the connections that other callers share. A gateway may close them for it.
+// check keeps a bad name off the connections that other callers share. A node may close them for it.
 func (c Counter) check() error {
 	if c.name == "" || len(c.name) > keyBytesMax || !utf8.ValidString(c.name) {
 		return invalid("a key must have 1 to %d bytes of UTF-8, got %.40q (%d bytes)", keyBytesMax, c.name, len(c.name))
@@ -31,7 +31,7 @@ func (c Counter) check() error {
 	return nil
 }
 
-// Client is safe for concurrent use. It resends a command for up to 30 s while no gateway answers. A call returns when
+// Client is safe for concurrent use. It resends a command for up to 30 s while no node answers. A call returns when
 // its context ends, whatever the options of the Redis client are. [Code] classifies its errors.
 type Client struct {
 	nodes    *nodes

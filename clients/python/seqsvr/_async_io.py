@@ -48,7 +48,7 @@ class AsyncIo:
             return await _within(limit_s, queue_and_send(), self._target)
         except redis.RedisError as error:
             if type(error) in (redis.ConnectionError, redis.TimeoutError):
-                await state.disconnect()  # The idle connections may lead to the same dead gateway.
+                await state.disconnect()  # The idle connections may lead to the same dead node.
             raise
 
     async def _send(self, state: "_LoopState", words: Words) -> Reply:

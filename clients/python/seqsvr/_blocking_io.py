@@ -106,7 +106,7 @@ class BlockingIo:
         except redis.RedisError as error:
             is_usable = isinstance(error, redis.ResponseError)
             if type(error) in (redis.ConnectionError, redis.TimeoutError):
-                self.close()  # The idle connections may lead to the same dead gateway.
+                self.close()  # The idle connections may lead to the same dead node.
             raise
         finally:
             if is_usable and connection._sock and len(idle) < IDLE_CONNECTIONS_MAX:

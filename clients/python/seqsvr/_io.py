@@ -21,7 +21,7 @@ Pool = Any
 """A blocking or asyncio connection pool of redis-py."""
 
 ANSWER_MAX_S = 6
-"""Replaces a missing `socket_timeout`. A gateway holds a command for 4.5 s at most."""
+"""Replaces a missing `socket_timeout`. A node holds a command for 4.5 s at most."""
 ABANDON_POLL_S = 0.25
 """How often a waiting command checks whether its node has been abandoned."""
 
@@ -112,7 +112,7 @@ def connection_options(
 
 
 def answer_limit_s(pool: Pool) -> float:
-    """Returns after how long a silent gateway counts as frozen."""
+    """Returns after how long a silent node counts as frozen."""
     return float(pool.connection_kwargs.get("socket_timeout") or ANSWER_MAX_S)
 
 

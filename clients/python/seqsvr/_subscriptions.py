@@ -126,7 +126,7 @@ class Subscriptions:
             return None
         up_to, show_up_to = state
         if not subscriber.is_checked and cursor > show_up_to:
-            # The gateway may lag, so only the owner can reject the cursor.
+            # The node may lag, so only the owner can reject the cursor.
             try:
                 await self._commands.stable(subscriber.counter, int(cursor))
             except SeqError as error:
@@ -186,7 +186,7 @@ class Subscriptions:
     async def _serve(self, link: Link) -> None:
         """Uses one connection until it fails, falls silent or is no longer needed."""
         tick_at = time.monotonic() + PING_EVERY_S
-        # Counting pings keeps a pause of this process from looking like a silent gateway.
+        # Counting pings keeps a pause of this process from looking like a silent node.
         unanswered_count = 0
         while not self._is_closing:
             if time.monotonic() >= tick_at:

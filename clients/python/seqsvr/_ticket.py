@@ -10,7 +10,7 @@ from ._errors import RETRYABLE_CODES, ArgumentError, BusyLoadingError, SeqError,
 from ._io import Words
 
 ABANDON_MAX_S = 2
-"""Limits the cancel of a failed reserve. A gateway answers it within 1 s."""
+"""Limits the cancel of a failed reserve. A node answers it within 1 s."""
 _LASTS_MS = re.compile(r"[\w-]+\.(\d+):")
 
 
@@ -18,7 +18,7 @@ def names_of(counters: Sequence[Counter]) -> tuple[str, list[str]]:
     """Returns the kind and the names of a record's counters."""
     kinds = {kind_of(counter) for counter in counters}
     if len(kinds) != 1 or isinstance(counters, str):
-        raise ArgumentError(f"a write needs a list of only keys or only uids, got {counters!r}")
+        raise ArgumentError(f"a write must have a list of only keys or only uids, got {counters!r}")
     return kinds.pop(), [str(counter) for counter in counters]
 
 
@@ -70,12 +70,12 @@ class Ticket:
         self.lasts_s = int(match[1]) / 1000 if match else float("inf")
 
     async def _abandon(self) -> None:
-        """Cancels by the id, and takes a new one unless the gateway certainly did nothing."""
+        """Cancels by the id, and takes a new one unless the node certainly did nothing."""
         try:
             await self.commands.request(("SEQ.CANCEL", *self._words), limit_s=ABANDON_MAX_S)
         except SeqError as error:
             log.info("a failed reserve is left to expire: %s", error)
-            if error.code == "INVALID_ARGUMENT":  # A gateway of 0.4.0 does not know this form.
+            if error.code == "INVALID_ARGUMENT":  # A node of 0.4.0 does not know this form.
                 return
         self._begin()
 

@@ -24,7 +24,7 @@ final class Errors {
     if (error instanceof Error fatal) throw fatal;
     if (error instanceof SeqError && error instanceof RedisException coded) return coded;
     if (error instanceof TimeoutException || error instanceof RedisCommandTimeoutException)
-      return new Failed("TIMEOUT", "the gateway did not reply in time", error);
+      return new Failed("TIMEOUT", "the node did not reply in time", error);
     String code = codeOfReplyIn(error);
     if (error instanceof RedisLoadingException) return new Loading(code, error.getMessage(), error);
     if (error instanceof RedisCommandExecutionException)

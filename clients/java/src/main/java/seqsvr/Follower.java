@@ -27,7 +27,7 @@ public final class Follower implements AutoCloseable {
   private static final long SILENCE_MAX_MS = 5_000;
   private static final int NAME_MAX_BYTES = 512;
 
-  /** Keeps a SUBSCRIBE below the gateway's limit of 1 MiB for a command. */
+  /** Keeps a SUBSCRIBE below the node's limit of 1 MiB for a command. */
   private static final int CHANNELS_PER_COMMAND_MAX = 1_000;
 
   /** No reconnect cures these errors. */
@@ -380,7 +380,7 @@ public final class Follower implements AutoCloseable {
       else if (hasMore) wake();
     }
 
-    /** The gateway may lag, so only the owner can reject the cursor. */
+    /** The node may lag, so only the owner can reject the cursor. */
     private boolean isCursorValid(Range state) {
       try {
         if (cursor > state.showUpTo()) client.askStable(counter, cursor, client.deadline(), 0);

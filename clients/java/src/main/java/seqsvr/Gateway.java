@@ -18,7 +18,7 @@ import seqsvr.Connection.Command;
 
 /** Connects to the Redis port of the chosen node and sends commands, each within its deadline. */
 final class Gateway {
-  /** A gateway holds a command for up to 4.5 s through a takeover. */
+  /** A node holds a command for up to 4.5 s through a takeover. */
   private static final long REPLY_MAX_MS = 6_000;
 
   private static final long CONNECT_MAX_MS = 5_000;
@@ -66,7 +66,7 @@ final class Gateway {
     return retry(deadline, () -> sendOnce(command, words, deadline, 0));
   }
 
-  /** Makes one attempt. {@code blockMs} is how long the command asks the gateway to wait. */
+  /** Makes one attempt. {@code blockMs} is how long the command asks the node to wait. */
   List<?> sendOnce(Command command, List<String> words, Deadline deadline, long blockMs) {
     CompletableFuture<Node> chosen = chosenNode();
     if (!chosen.isDone()) deadline.sleepUnlessDone(chosen);
@@ -109,7 +109,7 @@ final class Gateway {
     try {
       return CompletableFuture.supplyAsync(work, background);
     } catch (RejectedExecutionException error) {
-      String message = BACKGROUND_THREADS_MAX + " attempts to reach a gateway are still waiting";
+      String message = BACKGROUND_THREADS_MAX + " attempts to reach a node are still waiting";
       return CompletableFuture.failedFuture(new Errors.NotConnected("UNAVAILABLE", message, error));
     }
   }
@@ -131,7 +131,7 @@ final class Gateway {
       // A connection that comes too late serves the next attempt.
       connecting.thenAccept(node::keep);
       if (error.getCause() instanceof TimeoutException cause)
-        throw new Errors.NotConnected("TIMEOUT", "no gateway accepted a connection in time", cause);
+        throw new Errors.NotConnected("TIMEOUT", "no node accepted a connection in time", cause);
       // The Redis client has been shut down, or has no address.
       if (error.getCause() instanceof IllegalStateException cause) throw cause;
       throw noteError(node, error);

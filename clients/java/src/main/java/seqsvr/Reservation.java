@@ -57,7 +57,7 @@ public final class Reservation {
    *
    * @throws SeqClient.LateException if readers may have passed the record. Reserve again, and store
    *     it under the new numbers.
-   * @throws RedisException if no gateway answered within the timeout. The call may be repeated.
+   * @throws RedisException if no node answered within the timeout. The call may be repeated.
    */
   public void settle() {
     List<Counter> late = settle(elapsedMs());
@@ -86,7 +86,7 @@ public final class Reservation {
     var words = List.of(ticket, Long.toString(elapsedMs));
     List<?> names = client.gateway.send(Command.SETTLE, words, client.deadline());
     var late = counters.stream().distinct().filter(it -> names.contains(it.name())).toList();
-    // The gateway may spell a name differently, such as a uid with leading zeros.
+    // The node may spell a name differently, such as a uid with leading zeros.
     return late.size() == names.size() ? late : counters;
   }
 

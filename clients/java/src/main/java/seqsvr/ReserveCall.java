@@ -69,7 +69,7 @@ final class ReserveCall {
       deadline.await(
           gateway.inBackground(() -> gateway.sendOnce(Command.CANCEL, cancelled, end, 0)));
     } catch (CompletionException error) {
-      // A gateway of 0.4.0 refuses this form, so the id still holds its numbers.
+      // A node of 0.4.0 refuses this form, so the id still holds its numbers.
       if (error.getCause() instanceof Errors.Refused refusal
           && refusal.code().equals("INVALID_ARGUMENT")) words = cancelled;
       LOG.log(DEBUG, "the cancel of a failed reserve was not confirmed", error);

@@ -12,7 +12,7 @@ import seqsvr.Connection.Command;
 
 /**
  * Takes numbers and writes records through seqsvr's Redis port. It is safe for many threads, and
- * resends a command until its timeout while no gateway answers. A failed command throws a
+ * resends a command until its timeout while no node answers. A failed command throws a
  * RedisException, whose code {@link SeqError#codeOf} returns.
  */
 public final class SeqClient implements AutoCloseable {
@@ -234,7 +234,7 @@ public final class SeqClient implements AutoCloseable {
 
   private static List<Counter> groupOf(List<Counter> counters) {
     if (counters.stream().map(Counter::kind).distinct().count() != 1)
-      throw Errors.invalid("a write needs only keys or only uids, got " + counters);
+      throw Errors.invalid("a write must have only keys or only uids, got " + counters);
     return List.copyOf(counters);
   }
 
