@@ -177,6 +177,13 @@ export function examineConfig(text: string, file: string): ConfigReport {
   return { config: problems.length === 0 ? report?.config : undefined, document, problems, warnings };
 }
 
+/** The role that a possibly invalid file declares, or else the one that its keys suggest. */
+export function intendedRoleOf(text: string): string | undefined {
+  const document = new ConfigDocument(text, '');
+  // A file with a syntax error has no parsed keys.
+  return findRole(document.read().raw, document, CONFIG_SCHEMAS).role ?? /^[^#\n]*?\brole\W+(\w+)/m.exec(text)?.[1];
+}
+
 export function isSupervisor(config: NodeConfig): config is SupervisorConfig {
   return config.role === 'alloc' && config.workers !== undefined;
 }

@@ -61,7 +61,7 @@ export const LINE_DOCS = {
     },
     configIgnored: {
       level: 'warn',
-      when: 'Several config files are not one store and one AllocSvr, so only the last is used.',
+      when: 'Only the last `--config` is used: this earlier file is unreadable or forms no store and AllocSvr pair.',
       fields: ['file'],
     },
     grpcServedPlainly: {

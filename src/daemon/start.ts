@@ -7,6 +7,7 @@ import { onTracingFailure } from '../base/tracing.js';
 import {
   configError,
   examineConfig,
+  intendedRoleOf,
   isSupervisor,
   type AllocConfig,
   type NodeConfig,
@@ -33,6 +34,13 @@ interface RunOptions {
   readonly stopLimitMs: number;
 }
 
+interface StartFlags extends RunOptions {
+  readonly files: readonly string[];
+  /** Fail instead of running a single role. */
+  readonly isCombined: boolean;
+  readonly worker: number | undefined;
+}
+
 interface LoadedConfig<Config extends NodeConfig = NodeConfig> {
   readonly config: Config;
   /** Absent for `serve`, which has no files. */
@@ -41,21 +49,21 @@ interface LoadedConfig<Config extends NodeConfig = NodeConfig> {
 }
 
 /** Runs `seqsvr start`: one production process. Never resolves, because a signal ends the process. */
-export async function start(
-  options: RunOptions & { readonly files: readonly string[]; readonly worker: number | undefined },
-): Promise<never> {
+export async function start(options: StartFlags): Promise<never> {
   requireDependencies();
-  const nodes = await Promise.all(options.files.map((file) => loadStartConfig(file, options.worker)));
-  const [alloc, store] = nodes.toSorted((one, other) => one.config.role.localeCompare(other.config.role));
-  if (nodes.length === 2 && store?.config.role === 'store' && alloc?.config.role === 'alloc')
+  const [file, earlier] = [options.files.at(-1), options.files.slice(0, -1)];
+  assert(file !== undefined, '--config is required');
+  const last = await loadStartConfig(file, readTextFile(file, 'config file'), options.worker);
+  const partner = await loadPartner(last.config, options);
+  const [store, alloc] = last.config.role === 'store' ? [last, partner] : [partner, last];
+  if (store?.config.role === 'store' && alloc?.config.role === 'alloc')
     return startCombined({ ...store, config: store.config }, { ...alloc, config: alloc.config }, options);
+  if (options.isCombined) throw invalid('with --combined, --config must name one store file and one AllocSvr file');
   // Any other repeated --config overrides the earlier ones, as all flags do.
-  const last = nodes.at(-1);
-  assert(last !== undefined, '--config is required');
-  const { config, file } = last;
+  const { config } = last;
   // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
   return run([last], options, async (context) => {
-    for (const ignored of options.files.slice(0, -1)) context.log.write('warn', 'configIgnored', { file: ignored });
+    for (const ignored of earlier) context.log.write('warn', 'configIgnored', { file: ignored });
     if (isSupervisor(config))
       return (await import('./workers.js')).serveWorkers(config, { ...options, config: file }, context);
     if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
@@ -133,9 +141,27 @@ function run(
   });
 }
 
+/**
+ * Loads the first of two files if it is meant for the other role of a combined process, so that a mistake in it fails
+ * the start. An overridden file may be missing or invalid, as in release 0.4.0.
+ */
+async function loadPartner(last: NodeConfig, options: StartFlags): Promise<LoadedConfig | undefined> {
+  const [file] = options.files;
+  if (file === undefined || options.files.length !== 2 || last.role === 'gateway') return undefined;
+  let text: string;
+  try {
+    text = readTextFile(file, 'config file');
+  } catch (error) {
+    if (options.isCombined) throw error;
+    return undefined;
+  }
+  const isPartner = intendedRoleOf(text) === (last.role === 'store' ? 'alloc' : 'store');
+  return isPartner || options.isCombined ? loadStartConfig(file, text, options.worker) : undefined;
+}
+
 /** Loads the config. A store without data rejects unusable addresses, because it would commit them to a new cluster. */
-async function loadStartConfig(file: string, worker: number | undefined): Promise<Required<LoadedConfig>> {
-  const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
+async function loadStartConfig(file: string, text: string, worker: number | undefined): Promise<LoadedConfig> {
+  const { config, problems, warnings } = examineConfig(text, file);
   if (config === undefined) throw configError(problems);
   if (config.role === 'store') {
     const { wasUsed } = await import('../store/storage/data-dir.js');

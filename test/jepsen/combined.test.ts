@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { writeQuarantine } from '../../src/store/storage/data-dir.js';
@@ -167,5 +167,52 @@ describe('three processes that each run a store and an AllocSvr', function () {
     } finally {
       await node.stop('SIGKILL');
     }
+  });
+
+  /** Starts store-4 with an earlier --config, which is missing if `text` is `undefined`. */
+  function startAfter(text: string | undefined, ...flags: string[]): ServedNode {
+    const file = cluster.path(text === undefined ? 'missing.yaml' : 'earlier.yaml');
+    if (text !== undefined) writeFileSync(file, text);
+    return new ServedNode(['start', '--config', file, ...flagsOf('store-4'), ...flags]);
+  }
+
+  for (const [what, text] of [
+    ['missing', undefined],
+    ['not YAML', '# role: alloc\n{ ['],
+    ['an invalid file of the same role', 'role: store\nlisen: x\n'],
+  ] as const) {
+    it(`start the last --config with a warning if the earlier one is ${what}`, async () => {
+      const node = startAfter(text);
+      try {
+        await node.logged('configIgnored');
+        await node.logged('processReady');
+      } finally {
+        await node.stop('SIGKILL');
+      }
+    });
+  }
+
+  for (const [what, text, flags, message] of [
+    ['has the other role and an unknown key', 'role: alloc\nlisen: x\n', [], "unknown key 'lisen'"],
+    ['has the other role and a syntax error', 'role: alloc\nstores: [a\nname: a\n', [], 'is not YAML'],
+    ['misspells the other role', 'role: aloc\nstores: [a:1]\n', [], "got 'aloc'"],
+    ['is missing under --combined', undefined, ['--combined'], "missing.yaml' cannot be read"],
+    ['is empty under --combined', '', ['--combined'], 'earlier.yaml'],
+  ] as const) {
+    it(`exit with 2 if the earlier --config ${what}`, async () => {
+      const node = startAfter(text, ...flags);
+      try {
+        expect(await node.ended()).to.equal(2);
+        expect(node.stderr).to.include(message);
+      } finally {
+        await node.stop('SIGKILL');
+      }
+    });
+  }
+
+  it('exit with 2 if --combined gets two stores', async () => {
+    const { code, stderr } = await cluster.run('start', ...flagsOf('store-1', 'store-4'), '--combined');
+    expect(stderr).to.include('must name one store file and one AllocSvr file');
+    expect(code).to.equal(2);
   });
 });

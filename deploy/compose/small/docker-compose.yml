@@ -19,7 +19,7 @@ x-node: &node
   security_opt: ['no-new-privileges:true']
   ulimits: { nofile: 65536 }
   logging: { driver: json-file, options: { max-size: 10m, max-file: '5' } }
-  command: [start, --config, /etc/seqsvr/store.yaml, --config, /etc/seqsvr/alloc.yaml]
+  command: [start, --config, /etc/seqsvr/store.yaml, --config, /etc/seqsvr/alloc.yaml, --combined]
   environment: { SEQSVR_ENDPOINTS: 'node-1:7071,node-2:7071,node-3:7071' }
 
 services:

@@ -22,6 +22,7 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
             requiresArg: true,
           }),
         )
+        .option('combined', { type: 'boolean', describe: 'Fail unless --config names both a store and an AllocSvr' })
         .options(processOptions())
         .option('worker', {
           type: 'string',
@@ -42,7 +43,8 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
         setUpHeap();
         const { start } = await import('../../daemon/start.js');
         // yargs returns an array for a repeated flag, despite its declared type.
-        return start({ files: [args.config].flat(), logLevel: args.logLevel, stopLimitMs, worker });
+        const files = [args.config].flat();
+        return start({ files, isCombined: args.combined === true, logLevel: args.logLevel, stopLimitMs, worker });
       }),
   );
 }
