@@ -44,6 +44,8 @@ export interface BootstrapperOptions {
   readonly state: () => StoreState;
   /** A member's description from its hello, or `undefined` before one. For this node, its configuration. */
   readonly identityOf: (id: number) => Member | undefined;
+  /** Whether a member currently replies to this leader. */
+  readonly isActive: (id: number) => boolean;
   /** The highest cluster level that a member supports. Called only for members that have sent a hello. */
   readonly knownLevelOf: (id: number) => number;
   /** Raft's current configuration. */
@@ -119,7 +121,8 @@ export class Bootstrapper {
         known.address === reported.address &&
         known.peerAddress === reported.peerAddress &&
         known.name === reported.name;
-      if (!isCurrent) return { type: 'member', ...reported };
+      // The last hello of a silent member may be older than an operator's update.
+      if (!isCurrent && this.#options.isActive(known.id)) return { type: 'member', ...reported };
     }
     return undefined;
   }

@@ -155,6 +155,7 @@ export class StoreNode {
       clock,
       state: () => this.state,
       identityOf: (id) => this.#identityOf(id),
+      isActive: (id) => this.members.list().some((member) => member.id === id && member.isActive),
       knownLevelOf: (id) =>
         id === identity.nodeId ? this.#knownLevel : (this.transport.identityOf(id)?.knownLevel ?? 0),
       confState: () => this.#driver.core.confState,

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import type { StoreStatus } from '../../src/rpc/gen/seqsvr/v1/admin.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
+import { freePorts } from '../harness/ports.js';
 import { StoreLoad } from './store-load.js';
 import { pause, until } from '../harness/until.js';
 
@@ -277,6 +278,73 @@ describe('a real group of StoreSvr whose members change under load', function ()
       return true;
     });
   }
+});
+
+describe('seqctl member update', function () {
+  this.timeout(60_000);
+  /** The leader compares the member table with the announcements once a second. */
+  const TWO_CHECKS_MS = 2_500;
+  let cluster: TestCluster;
+
+  before(async () => {
+    cluster = await TestCluster.startStores({});
+  });
+  after(() => cluster?.dispose());
+
+  const update = (...args: string[]) => cluster.run('member', 'update', ...args, '--endpoints', cluster.storeEndpoints);
+  const follower = async () => ((await cluster.leader()) === 'store-3' ? 'store-2' : 'store-3');
+  const member = async (name: string) =>
+    (await cluster.storeStatus(await cluster.leader())).members.find((one) => one.name === name);
+
+  async function expectRefusal(args: string[], message: string): Promise<void> {
+    for (const flags of [['--dry-run'], []]) {
+      const { code, stderr } = await update(...args, ...flags);
+      expect(code, stderr).to.equal(2);
+      expect(stderr).to.include(message);
+    }
+  }
+
+  /** Starts a stopped store on another peer port, and waits until the leader reaches it there. */
+  async function startAt(name: string, peerAddress: string): Promise<void> {
+    cluster.editConfig(name, (config) => ({
+      ...config,
+      peerListen: peerAddress,
+      peerAdvertise: peerAddress,
+      members: (config['members'] as { name: string }[]).map((one) =>
+        one.name === name ? { ...one, peerAddress } : one,
+      ),
+    }));
+    await cluster.start(name);
+    await until('the leader reaches the moved store', SETTLE_LIMIT_MS, async () => {
+      const moved = await member(name);
+      return (moved?.isActive && moved.peerAddress === peerAddress) || undefined;
+    });
+  }
+
+  it("exits with 2 for another member's address, also with --dry-run", async () => {
+    await expectRefusal(['store-2', '--address', cluster.addressOf('store-1')], 'member store-1 already uses');
+  });
+
+  it('exits with 2 for a running leader or follower, unless the address is unchanged', async () => {
+    for (const name of [await cluster.leader(), await follower()]) {
+      const address = cluster.addressOf(name);
+      await expectRefusal([name, '--address', address.replace('127.0.0.1', 'localhost')], `${name} is running`);
+      expect((await update(name, '--address', address)).code).to.equal(0);
+    }
+  });
+
+  it('keeps the new address of a stopped store until that store announces another', async () => {
+    const name = await follower();
+    const [updated = '', announced = ''] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    await cluster.stop(name);
+    const { code, stderr } = await update(name, '--peer-address', updated);
+    expect(code, stderr).to.equal(0);
+    await pause(TWO_CHECKS_MS);
+    expect(await member(name)).to.include({ peerAddress: updated });
+    await startAt(name, updated);
+    await cluster.stop(name);
+    await startAt(name, announced);
+  });
 });
 
 /**

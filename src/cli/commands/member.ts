@@ -2,7 +2,7 @@ import type { Argv } from 'yargs';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
-import { memberNamed, requirePromotable, requireRemovable } from '../../model/member-checks.js';
+import { memberNamed, requirePromotable, requireRemovable, requireUnusedAddresses } from '../../model/member-checks.js';
 import { AdminServiceService as Admin, type StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
@@ -15,7 +15,7 @@ import {
   WAITING_OPTIONS,
   YES,
 } from '../connection.js';
-import { checkAdd, checkChange } from '../member/checks.js';
+import { checkAdd, checkChange, checkGroup } from '../member/checks.js';
 import { memberConfig } from '../member/config.js';
 import { memberReplace } from '../member/replace.js';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from '../member/rows.js';
@@ -181,7 +181,7 @@ function addReplace(group: Argv<ConnectionFlags>, streams: Streams, choose: Choo
 function addUpdate(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'update <name>',
-    'Update the advertised addresses of a StoreSvr (does not change where it listens)',
+    'Update the advertised addresses of a stopped StoreSvr (does not change where it listens)',
     (leaf) =>
       asLeaf(leaf)
         .positional('name', NAME)
@@ -390,11 +390,15 @@ function memberUpdate(
     const isTarget = (member: StoreMember): boolean => member.name === name;
     const isUpdated = (member: StoreMember | undefined): boolean =>
       (peerAddress === '' || member?.peerAddress === peerAddress) && (address === '' || member?.address === address);
-    if (args.isDryRun)
-      return printDryRun(streams, args, {
-        command: 'member update',
-        change: updateText(await session.member(name), { peerAddress, address }),
-      });
+    const change = await checkGroup(session, ({ members }) => {
+      const member = memberNamed(members, name);
+      requireUnusedAddresses({ id: member.id, peerAddress, address }, members);
+      if (!member.isActive || isUpdated(member)) return updateText(member, { peerAddress, address });
+      const why = `${name} is running and would undo the update: change its config file and restart it instead`;
+      // The leader needs a moment to notice that a store has stopped, so retry unless the store itself answers.
+      throw new SeqError(member.answers ? 'INVALID_ARGUMENT' : 'UNAVAILABLE', why, { definite: true });
+    });
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member update', change });
     await session.change(
       (channel, options) => channel.call(Admin.updateMember, { name, peerAddress, address }, options),
       (members) => isUpdated(members.find(isTarget)),

@@ -11,7 +11,7 @@ import type { JoiningMember } from './target.js';
 /** The leader's member list, with the health of each member. */
 export interface CheckedGroup {
   readonly leaderId: number;
-  readonly members: readonly (StoreMember & CheckedMember)[];
+  readonly members: readonly (StoreMember & CheckedMember & { readonly answers: boolean })[];
 }
 
 /** Runs the check that precedes a membership change, with or without --dry-run, once earlier changes are complete. */
@@ -40,7 +40,7 @@ export function checkGroup<Result>({ finder }: StoreSession, check: (group: Chec
     const stores = await finder.inspect(followers.map((member) => member.address));
     const members = leader.members.map((member) => {
       const own = member.id === leader.nodeId ? leader : stores.find((one) => one.address === member.address)?.store;
-      return { ...member, fault: storeFaultOf({ own, member, leader, progress: member }) };
+      return { ...member, answers: own !== undefined, fault: storeFaultOf({ own, member, leader, progress: member }) };
     });
     return check({ leaderId: leader.nodeId, members });
   });

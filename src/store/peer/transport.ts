@@ -204,8 +204,8 @@ export class PeerTransport implements RaftTransport {
     const streams = this.#peers.get(id)?.streams;
     streams?.control.onPeerSeen();
     streams?.append.onPeerSeen();
-    // A joining node dials back every peer that it accepts.
-    if (this.#options.isJoining()) this.#redial();
+    // A joining node dials back every peer that it accepts, and any node follows a peer to its new address.
+    this.#redial();
     this.#options.onHello();
   }
 

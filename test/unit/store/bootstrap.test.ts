@@ -39,6 +39,7 @@ describe('bootstrapper', () => {
       clock: new VirtualClock(),
       state: () => store.state,
       identityOf: (id) => (id === 1 || heard.has(id) ? { ...memberOf(id), nodeUuid: uuidOf(id) } : undefined),
+      isActive: () => true,
       knownLevelOf: () => 1,
       confState: () => ({ ...EMPTY_CONF_STATE, voters: [1, 2, 3] }),
       propose: async (command) => {
@@ -135,6 +136,16 @@ describe('bootstrapper', () => {
     members.reconcile();
     expect(proposed).to.deep.equal([{ type: 'member', ...moved }]);
     expect(fatal).to.deep.equal([]);
+  });
+
+  it('keeps an updated address while the member is silent, and commits its announcement once it replies', () => {
+    store.run(founded);
+    heard.add(2);
+    store.run({ type: 'member', ...memberOf(2), nodeUuid: uuidOf(2), address: 'new:7100' });
+    bootstrapper({ isActive: (id) => id !== 2 }).reconcile();
+    expect(proposed).to.deep.equal([]);
+    bootstrapper().reconcile();
+    expect(store.state.member(2)).to.include(memberOf(2));
   });
 
   const founded = { ...INIT, members: MEMBERS.map((member) => ({ ...member, nodeUuid: uuidOf(member.id) })) };

@@ -11,6 +11,7 @@ function member(id: number, change: Partial<Member> = {}): Member {
     address: '',
     nodeUuid: 'u',
     isActive: true,
+    answers: true,
     role: 'voter',
     lag: 0n,
     fault: undefined,
