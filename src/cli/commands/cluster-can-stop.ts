@@ -105,5 +105,6 @@ export function wasRemoved(
 function verdictText({ names, canStop, isLeader, obstacles }: StopVerdict): string {
   if (!canStop)
     return `${names.join(', ')} must not stop now:\n${obstacles.map(({ message }) => `  ${message}\n`).join('')}`;
-  return `${names.join(', ')} can stop${isLeader ? "; run 'seqctl leader transfer' first to avoid an election" : ''}\n`;
+  const hint = "; if the leader runs in a separate process, run 'seqctl leader transfer' first to avoid an election";
+  return `${names.join(', ')} can stop${isLeader ? hint : ''}\n`;
 }

@@ -43,6 +43,7 @@ export async function memberConfig(
     if (tls !== undefined)
       output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
     output.talk(`on the machine of ${name}, make sure that ${dataDir} is empty, and run: seqsvr start --config ${out}`);
+    output.talk("if it shares a process with an AllocSvr, use the file as that service's store config instead");
     const old = members.find((member) => member.name === name);
     if (old !== undefined)
       output.talk(`then: seqctl member replace ${name}${old.address === advertise ? '' : ` ${name} ${advertise}`}`);

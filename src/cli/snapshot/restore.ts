@@ -100,9 +100,10 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     table,
   });
   voices.output.talk(
-    'move each folder to the dataDir of its store, then start all stores; ' +
-      'then start the AllocSvrs, which get their sections from the stores',
+    'move each folder to the dataDir of its store, then start all stores, and any AllocSvrs that run separately',
   );
+  if (config.members.length === 1 && config.name === 'store-1')
+    voices.output.talk(`for a 'serve' node, move nothing and run: seqsvr serve --data ${args.dataDir}`);
   for (const notice of noticesOf(replica.state, args)) voices.output.talk(notice);
   return EXIT.ok;
 }
