@@ -184,7 +184,7 @@ function targetIn({ view, live }: PlannerInput, id: AllocId): Candidate {
     if (view.draining.some((candidate) => candidate.id === id))
       throw invalid(`AllocSvr ${id} is draining: it gets no sections`);
     const names = view.allocs.map((candidate) => candidate.id).join(', ');
-    throw invalid(`no AllocSvr ${id} may have sections; there are ${names === '' ? 'none' : names}`);
+    throw invalid(`no AllocSvr ${id} can take sections (available: ${names === '' ? 'none' : names})`);
   }
   if (!live.has(to.incarnation))
     throw unavailable(`AllocSvr ${id} has not renewed its lease, so it cannot serve the sections`);

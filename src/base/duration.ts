@@ -14,7 +14,7 @@ export function parseDurationMs(value: unknown): number {
   if (!Number.isSafeInteger(rounded) || Math.abs(ms - rounded) > 1e-6) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a duration is a number with a unit, such as '500ms', '2s' or '5m', got ${show(value)}`,
+      `a duration must be a number with a unit, such as '500ms', '2s' or '5m', got ${show(value)}`,
     );
   }
   return rounded;

@@ -33,7 +33,7 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     seeAlso: ['dev', 'cluster status'],
   },
   'start-over': {
-    summary: 'Let an AllocSvr join a cluster that was founded anew on empty directories',
+    summary: 'Let an AllocSvr join a cluster that was bootstrapped again on empty directories',
     load: async () => (await import('./commands/start-over.js')).startOverCommand,
     seeAlso: ['snapshot restore', 'start'],
   },

@@ -146,7 +146,7 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
   }
   for (const endpoint of endpoints) {
     if (splitAddress(endpoint).port === 0)
-      throw new SeqError('INVALID_ARGUMENT', `an endpoint needs a port in [1, 65535], got '${endpoint}'`);
+      throw new SeqError('INVALID_ARGUMENT', `an endpoint must have a port in [1, 65535], got '${endpoint}'`);
   }
   const timeout = settings.valueOf('timeout', flags.timeout).value;
   const timeoutMs = parseDurationMs(timeout ?? timeoutDefault);

@@ -76,7 +76,7 @@ export function parseContexts(text: string, path: string): Contexts {
   if (text.length > FILE_BYTES_MAX)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `${path}: contexts take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`,
+      `${path}: contexts must take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`,
     );
   if (text.length > OTHER_BYTES_MAX && !/\bcontexts["']? *:/.test(text))
     throw new SeqError(

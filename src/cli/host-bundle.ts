@@ -129,7 +129,7 @@ function requireOnePerRole(host: string, nodes: readonly BundledNode[]): void {
   const names = nodes.map(({ name }) => name).join(', ');
   throw new SeqError(
     'INVALID_ARGUMENT',
-    'with --release a host runs at most one store and one AllocSvr, ' +
+    'with --release a host must run at most one store and one AllocSvr, ' +
       `but ${host} has ${names}; an AllocSvr uses more cores with 'workers'`,
   );
 }

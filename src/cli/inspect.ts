@@ -150,7 +150,7 @@ export async function probe(
   const endMs = clock.nowMs() + REFUSED_LIMIT_MS;
   while (!(await isAnyListening(endpoints, clock))) {
     if (clock.nowMs() >= endMs) {
-      throw new SeqError('UNAVAILABLE', `nobody listens at ${endpoints.join(', ')} (connection refused)`, {
+      throw new SeqError('UNAVAILABLE', `nothing is listening at ${endpoints.join(', ')} (connection refused)`, {
         connectionFault: 'refused',
         definite: true,
       });

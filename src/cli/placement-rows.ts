@@ -113,7 +113,10 @@ export function parseSectionRange(text: string): { readonly firstSection: number
   const first = Number(match?.[1]);
   const last = Number(match?.[2] ?? match?.[1]);
   if (match === null || last < first)
-    throw new SeqError('INVALID_ARGUMENT', `sections are ID or FIRST..LAST, whole numbers from 0, got ${show(text)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `sections must be ID or FIRST..LAST, whole numbers from 0, got ${show(text)}`,
+    );
   return { firstSection: first, sectionCount: last - first + 1 };
 }
 

@@ -203,7 +203,7 @@ function resolveNames(
     if (meant.length > 0) return meant.map((alloc) => alloc.name);
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `no store or AllocSvr is called ${show(name)}; there are ${known.join(', ')}. ` +
+      `unknown store or AllocSvr ${show(name)} (nodes: ${known.join(', ')}). ` +
         'A gateway is not a member: it can stop while /readyz of the other gateways passes',
     );
   });

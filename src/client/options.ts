@@ -291,7 +291,7 @@ export function parseLooseUid(value: unknown): Uid | number {
 export function parseUids(values: readonly unknown[]): (Uid | number)[] {
   if (!Array.isArray(values)) throw invalid(`uids must be an array, got ${show(values)}`);
   if (values.length > NEXT_MANY_UIDS_MAX)
-    throw invalid(`nextMany takes at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
+    throw invalid(`nextMany must be given at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
   const uids = values.slice();
   for (let index = 0; index < uids.length; index++) uids[index] = parseLooseUid(uids[index]);
   return uids;
@@ -301,7 +301,7 @@ export function parseUids(values: readonly unknown[]): (Uid | number)[] {
 export function parseKeys(values: readonly unknown[]): string[] {
   if (!Array.isArray(values)) throw invalid(`keys must be an array, got ${show(values)}`);
   if (values.length > NEXT_MANY_UIDS_MAX)
-    throw invalid(`nextManyKeys takes at most ${NEXT_MANY_UIDS_MAX} keys, got ${values.length}`);
+    throw invalid(`nextManyKeys must be given at most ${NEXT_MANY_UIDS_MAX} keys, got ${values.length}`);
   return Array.from(values, parseKey);
 }
 
@@ -363,7 +363,7 @@ export function checkStabilityQueries(queries: readonly object[], options: objec
   checkObject(options, 'options of stabilityMany', WAIT_KEYS);
   if (!Array.isArray(queries)) throw invalid(`queries must be an array, got ${show(queries)}`);
   if (queries.length < 1 || queries.length > BATCH_ITEMS_MAX)
-    throw invalid(`stabilityMany takes 1 to ${BATCH_ITEMS_MAX} queries, got ${queries.length}`);
+    throw invalid(`stabilityMany must be given 1 to ${BATCH_ITEMS_MAX} queries, got ${queries.length}`);
   for (const query of queries) checkObject(query, 'a query of stabilityMany', QUERY_KEYS);
 }
 
@@ -442,7 +442,7 @@ function parseEndpoints(endpoints: unknown): string[] {
   for (const endpoint of endpoints as unknown[]) {
     if (typeof endpoint !== 'string') throw invalid(`an endpoint must be a string, host:port, got ${show(endpoint)}`);
     if (splitAddress(endpoint).port === 0)
-      throw invalid(`an endpoint needs a port in [1, 65535], got ${show(endpoint)}`);
+      throw invalid(`an endpoint must have a port in [1, 65535], got ${show(endpoint)}`);
   }
   return [...new Set(endpoints as string[])];
 }

@@ -186,7 +186,7 @@ export class Writer {
     // The client's limit of calls must neither admit half of the reserves nor refuse the settles.
     if (this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX + this.#options.waitingCount())
       throw busyError(
-        `a client writes at most ${SET_CALLS_IN_FLIGHT_MAX} counters at once, ` +
+        `a client must write at most ${SET_CALLS_IN_FLIGHT_MAX} counters concurrently, ` +
           `and this one is writing ${this.#busyCount}`,
       );
     return { claims: [...claims.values()], seqsOf: () => targets.map((target) => claims.get(target)?.seq ?? 0n) };

@@ -47,7 +47,7 @@ const HINTS: Partial<Readonly<Record<ErrorCode, string>>> = {
   BAD_DQ_ESCAPE: 'put the value in single quotes',
   BAD_SCALAR_START: 'put the value in quotes',
   BLOCK_AS_IMPLICIT_KEY: "correct the indentation, or put a value that has ': ' in quotes",
-  MULTIPLE_DOCS: 'a file configures exactly one process',
+  MULTIPLE_DOCS: 'a file must configure exactly one process',
   TAB_AS_INDENT: 'indent with spaces',
 };
 /** Matches an unquoted `[::1]:7091` at the start of a value, which YAML would read as a list. */

@@ -16,7 +16,7 @@ export const GATEWAY_PORTS = {
   redisListen: {
     isOptional: true,
     description:
-      "The listen address for Redis' protocol, which serves every counter. " +
+      'The listen address for the Redis protocol, which serves every counter. ' +
       'With `tls` it accepts the same callers as `listen`.',
   },
 } as const;

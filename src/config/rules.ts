@@ -38,7 +38,7 @@ export const STORE_RULES: readonly ConfigRule<StoreSettings>[] = [
   storeRule(['join', 'members'], ({ join, members: { length } }) => {
     if (join && (length < 1 || length > SEED_STORES_MAX))
       throw invalid(`members: with join: true, list 1 to ${SEED_STORES_MAX} stores of the cluster, got ${length}`);
-    if (!join && ![1, 3, 5].includes(length)) throw invalid(`members: a set has 1, 3 or 5 voters, got ${length}`);
+    if (!join && ![1, 3, 5].includes(length)) throw invalid(`members: a set must have 1, 3 or 5 voters, got ${length}`);
   }),
   ...(['id', 'name', 'peerAddress', 'address'] as const).map((key) =>
     storeRule(['members'], ({ members }) => {
@@ -51,7 +51,7 @@ export const STORE_RULES: readonly ConfigRule<StoreSettings>[] = [
     const large = join ? undefined : members.find(({ id }) => id > INITIAL_MEMBER_ID_MAX);
     if (large !== undefined)
       throw invalid(
-        `members: the id of an initial member is at most ${INITIAL_MEMBER_ID_MAX}, got ${large.id}; ` +
+        `members: the id of an initial member must be at most ${INITIAL_MEMBER_ID_MAX}, got ${large.id}; ` +
           'larger ones belong to stores that join',
       );
   }),

@@ -86,7 +86,7 @@ const redisIgnoreExpire = fields
   .booleanOr(false)
   .describe(
     'Makes `EXPIRE` and its family succeed and do nothing on the Redis port, for keys that expire only to clean up. ' +
-      'A rate limiter on that port would then stay locked for good.',
+      'A rate limiter on that port would then stay locked permanently.',
   );
 
 /** The `limits` block of an AllocSvr's config file. */

@@ -40,7 +40,7 @@ export class GatewayList {
     const [oldest] = this.#reports.values();
     if (oldest !== undefined && this.#reports.size >= GATEWAYS_MAX) {
       if (atMs - oldest.atMs < SILENT_AFTER_MS)
-        throw new SeqError('RESOURCE_EXHAUSTED', `a store lists at most ${GATEWAYS_MAX} gateways`);
+        throw new SeqError('RESOURCE_EXHAUSTED', `a store must list at most ${GATEWAYS_MAX} gateways`);
       this.forget(oldest.status);
     }
     this.#reports.set(gatewayIdOf(status), { atMs, status });
@@ -88,13 +88,13 @@ function checkStatus({ name, host, version, protocols, calls, alarms }: GatewayS
   if (text.length > TEXT_MAX)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `host, version and protocols take at most ${TEXT_MAX} characters, got ${show(text)}`,
+      `host, version and protocols must have at most ${TEXT_MAX} characters, got ${show(text)}`,
     );
   if (alarms.map(({ kind, what }) => `${kind} ${what}`).join(' ').length > ALARMS_TEXT_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `the alarms of a gateway take at most ${ALARMS_TEXT_MAX} characters`);
+    throw new SeqError('INVALID_ARGUMENT', `the alarms of a gateway must have at most ${ALARMS_TEXT_MAX} characters`);
   if (alarms.some(({ sinceUnixMs, lastUnixMs }) => sinceUnixMs > UNIX_MS_MAX || lastUnixMs > UNIX_MS_MAX))
-    throw new SeqError('INVALID_ARGUMENT', `the time of an alarm is at most ${UNIX_MS_MAX} ms`);
+    throw new SeqError('INVALID_ARGUMENT', `the time of an alarm must be at most ${UNIX_MS_MAX} ms`);
   for (const count of [calls?.servedCount ?? 0, calls?.refusedCount ?? 0])
     if (!Number.isSafeInteger(count) || count < 0)
-      throw new SeqError('INVALID_ARGUMENT', `a count of calls is a whole number from 0, got ${count}`);
+      throw new SeqError('INVALID_ARGUMENT', `a count of calls must be a whole number from 0, got ${count}`);
 }

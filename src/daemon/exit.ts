@@ -53,7 +53,7 @@ const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
   RESOURCE_EXHAUSTED: 'try again in a moment',
   WOULD_LOSE_QUORUM:
     "bring other stores up first; 'seqctl member list' shows them, " +
-    "and when they are lost for good: 'seqsvr store recover --help'",
+    "and when they are permanently lost: 'seqsvr store recover --help'",
   PROTOCOL: 'is the server at that address a seqsvr of the same version?',
 };
 
@@ -115,7 +115,7 @@ export function explain(
     );
   else if (advice !== undefined) lines.push(advice);
   if (error instanceof SeqError && error.maybeAllocated)
-    lines.push(options.changes ?? 'a number may have been handed out and lost: a gap, never a repeat');
+    lines.push(options.changes ?? 'a number may have been allocated and lost: a gap, never a repeat');
   if (options.debug && error instanceof Error) lines.push(withCauses(error));
   return lines.join('\n');
 }

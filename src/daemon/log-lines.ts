@@ -149,7 +149,7 @@ export const LINE_DOCS = {
     arbiterHeld: {
       level: 'warn',
       when:
-        'The arbiter stopped reassigning sections because too many AllocSvrs went silent at once. ' +
+        'The arbiter stopped reassigning sections because too many AllocSvrs went silent together. ' +
         'Repeated while this lasts.',
       fields: ['why'],
     },
@@ -389,7 +389,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   },
   floorAboveCurrent: {
     when:
-      'A caller reported a higher number than this owner has handed out. ' +
+      'A caller reported a higher number than this owner has allocated. ' +
       'Either the caller is wrong or the section has a second owner. Investigate immediately.',
     fields: ['section', 'epoch', 'floor', 'current', 'leftOutCount'],
   },
@@ -400,7 +400,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   handoffFellBack: {
     when:
       "A section's counters were unavailable. " +
-      'Each of its uids continues above the highest number handed out in the section.',
+      'Each of its uids continues above the highest number allocated in the section.',
     fields: ['section', 'epoch', `from`, 'tookMs'],
   },
   handoffUnfinished: {
@@ -445,7 +445,7 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     fields: ['callCount', 'error', 'leftOutCount'],
   },
   sectionsSealed: {
-    when: 'Sections were sealed. No more numbers are handed out in their current epochs.',
+    when: 'Sections were sealed. No more numbers are allocated in their current epochs.',
     fields: ['sectionCount'],
   },
   sectionsReleased: {

@@ -62,7 +62,10 @@ export function parseTokens(text: string, file: string): TokenLine[] {
   const lines = text.split('\n').map((line, at) => ({ words: withoutComment(line).split(/[\s,;]+/), at: at + 1 }));
   const found = lines.filter(({ words }) => words[0] !== '');
   if (found.length > TOKENS_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `${file}: a file has at most ${TOKENS_MAX} tokens, got ${found.length}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${file}: a file must have at most ${TOKENS_MAX} tokens, got ${found.length}`,
+    );
   return found.map(({ words: [hash = '', role = '', name = '', ...others], at }) => {
     // Quote only text that cannot be a token, because an operator may have pasted the token itself into any column.
     const refused = (rule: string): SeqError => new SeqError('INVALID_ARGUMENT', `${file}:${at}: ${rule}`);
@@ -91,7 +94,7 @@ export function readToken(file: string): string {
     new SeqError('INVALID_ARGUMENT', `the token file '${file}' must hold one token and nothing else: ${why}`);
   if (lines.length !== 1) throw refused(lines.length === 0 ? 'it holds none' : `${lines.length} lines have content`);
   const token = /^(?:authorization: *)?(?:bearer +)?(["']?)([A-Za-z0-9._~+/-]{1,256}=*)\1$/i.exec(lines[0] ?? '')?.[2];
-  if (token === undefined) throw refused('a token is 1 to 256 of [A-Za-z0-9._~+/-], and may end with =');
+  if (token === undefined) throw refused('a token must be 1 to 256 of [A-Za-z0-9._~+/-], and may end with =');
   return token;
 }
 

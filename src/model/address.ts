@@ -11,7 +11,10 @@ export function splitAddress(address: string): { readonly host: string; readonly
   const match = /^(\[[0-9A-Fa-f:.]{2,45}\]|[^:\s[\]]{1,253}):(\d{1,5})$/.exec(address);
   const port = Number(match?.[2]);
   if (match?.[1] === undefined || port > 65_535) {
-    throw new SeqError('INVALID_ARGUMENT', `an address is host:port with a port in [0, 65535], got ${show(address)}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `an address must be host:port with a port in [0, 65535], got ${show(address)}`,
+    );
   }
   return { host: match[1], port };
 }

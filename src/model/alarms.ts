@@ -47,6 +47,6 @@ export class ActiveAlarms {
 export function parseAlarmKind(text: string): AlarmKind | undefined {
   const kind = ALARM_KINDS.find((known) => known === text);
   if (kind === undefined && text !== '')
-    throw new SeqError('INVALID_ARGUMENT', `an alarm is one of ${ALARM_KINDS.join(', ')}, got ${show(text)}`);
+    throw new SeqError('INVALID_ARGUMENT', `an alarm must be one of ${ALARM_KINDS.join(', ')}, got ${show(text)}`);
   return kind;
 }

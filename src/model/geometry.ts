@@ -25,7 +25,7 @@ export function checkGeometry({ firstUid, lastUid, uidsPerSection }: Geometry): 
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a set needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`,
+      `a set must have 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`,
     );
   }
   if (!Number.isInteger(uidsPerSection) || uidsPerSection < 1 || uidsPerSection > UIDS_PER_SECTION_MAX) {
@@ -38,7 +38,8 @@ export function checkGeometry({ firstUid, lastUid, uidsPerSection }: Geometry): 
   if (sections > BigInt(SECTIONS_MAX)) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a set has at most ${SECTIONS_MAX} sections, ${firstUid}..${lastUid} by ${uidsPerSection} makes ${sections}`,
+      `a set must have at most ${SECTIONS_MAX} sections, ` +
+        `${firstUid}..${lastUid} by ${uidsPerSection} makes ${sections}`,
     );
   }
 }

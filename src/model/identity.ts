@@ -36,7 +36,7 @@ export function foundingMismatch(known: Founding, found: ClusterIdentity): strin
   // An older seqctl drops the founding id when it restores a snapshot.
   if (found.foundingId === undefined && found.clusterId !== known.clusterId) return undefined;
   return (
-    `cluster ${known.clusterId} was founded anew on empty data directories, so its numbers would repeat. ` +
+    `cluster ${known.clusterId} was bootstrapped again on empty data directories, so its numbers would repeat. ` +
     "Start the stores on their former directories, or run 'seqctl snapshot restore' with a snapshot from before. " +
     "To let numbers start at 1 again, run 'seqsvr start-over --config FILE' for each AllocSvr and restart the clients"
   );

@@ -59,7 +59,7 @@ export function parseFloor(floor: bigint): bigint {
   if (floor > SEQ_MAX)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a floor is a number that was handed out, at most ${SEQ_MAX} (2^63-1), got ${floor}`,
+      `a floor must be an allocated number, at most ${SEQ_MAX} (2^63-1), got ${floor}`,
     );
   return floor;
 }

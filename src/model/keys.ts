@@ -58,9 +58,9 @@ export function checkKeySlots(slots: KeySlots): void {
   if (!Number.isInteger(slotsPerSection) || slotsPerSection < 1 || slotsPerSection > UIDS_PER_SECTION_MAX)
     throw invalid(`slotsPerSection must be a whole number in [1, ${UIDS_PER_SECTION_MAX}], got ${slotsPerSection}`);
   if (keySectionCountOf(slots) > KEY_SECTIONS_MAX)
-    throw invalid(`a set has at most ${KEY_SECTIONS_MAX} key sections, got ${showKeySlots(slots)}`);
+    throw invalid(`a set must have at most ${KEY_SECTIONS_MAX} key sections, got ${showKeySlots(slots)}`);
   if (secret.length !== KEY_SECRET_BYTES)
-    throw invalid(`the secret of the key hash has ${KEY_SECRET_BYTES} bytes, got ${secret.length}`);
+    throw invalid(`the secret of the key hash must have ${KEY_SECRET_BYTES} bytes, got ${secret.length}`);
 }
 
 /** Throws INVALID_ARGUMENT unless the count is an integer in [1, 2^31]. */

@@ -23,12 +23,13 @@ export function memberNamed<Member extends Pick<CheckedMember, 'name' | 'replace
   const found = called.find(({ replacesId }) => !replacesId) ?? called[0];
   if (found !== undefined) return found;
   const names = members.map((member) => member.name).join(', ');
-  throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}; there are ${names}`);
+  throw new SeqError('INVALID_ARGUMENT', `unknown member ${name} (members: ${names})`);
 }
 
 /** Throws INVALID_ARGUMENT unless the member is a learner, and UNAVAILABLE while it is unhealthy. */
 export function requirePromotable({ name, role, fault }: CheckedMember): void {
-  if (role !== 'learner') throw new SeqError('INVALID_ARGUMENT', `${name} is a ${role}: only a learner is promoted`);
+  if (role !== 'learner')
+    throw new SeqError('INVALID_ARGUMENT', `${name} is a ${role}: only a learner can be promoted`);
   if (fault !== undefined) throw new SeqError('UNAVAILABLE', `${name} ${fault.text}`, CATCH_UP_RETRY);
 }
 

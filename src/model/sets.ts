@@ -54,7 +54,7 @@ export function parseSetMap({ version, home, sets }: SetMap): SetMap {
   if (!Number.isSafeInteger(version) || version < 1)
     throw invalid(`the version of a set map must be at least 1, got ${version}`);
   if (sets.length < 1 || sets.length > SETS_MAX)
-    throw invalid(`a set map has 1 to ${SETS_MAX} sets, got ${sets.length}`);
+    throw invalid(`a set map must have 1 to ${SETS_MAX} sets, got ${sets.length}`);
   for (const set of sets) checkEntry(set);
   const sorted = [...sets].sort((one, other) => (one.firstUid < other.firstUid ? -1 : 1));
   for (const [index, set] of sorted.entries()) {
@@ -63,7 +63,7 @@ export function parseSetMap({ version, home, sets }: SetMap): SetMap {
       throw invalid(`the ranges of ${before.name} and ${set.name} overlap at uid ${set.firstUid}`);
   }
   for (const key of ['name', 'clusterId'] as const) {
-    if (new Set(sets.map((set) => set[key])).size !== sets.length) throw invalid(`every ${key} must be there once`);
+    if (new Set(sets.map((set) => set[key])).size !== sets.length) throw invalid(`every ${key} must be unique`);
   }
   if (!sets.some(({ name }) => name === home)) throw invalid(`home must be one of the sets, got ${show(home)}`);
   return { version, home, sets: sorted };
@@ -132,7 +132,7 @@ function checkEntry({
   for (const seed of seeds)
     if (!isDialable(seed)) throw invalid(`a seed of set ${name} must be host:port, got ${show(seed)}`);
   if (formerClusterIds.length > LINEAGE_MAX)
-    throw invalid(`set ${name} has at most ${LINEAGE_MAX} former cluster ids, got ${formerClusterIds.length}`);
+    throw invalid(`set ${name} must have at most ${LINEAGE_MAX} former cluster ids, got ${formerClusterIds.length}`);
   for (const id of [clusterId, foundingId, ...formerClusterIds]) {
     if (!/^[0-9a-f]{32}$/.test(id))
       throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(id)}`);

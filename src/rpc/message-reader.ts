@@ -140,7 +140,8 @@ export class MessageReader {
   #lengthAt(bytes: Buffer, at: number): number {
     const length = bytes.readUInt32BE(at + 1);
     const { messageBytesMax } = this.#budget;
-    if (length > messageBytesMax) throw new Error(`a message has at most ${messageBytesMax} bytes here, got ${length}`);
+    if (length > messageBytesMax)
+      throw new Error(`a message must have at most ${messageBytesMax} bytes here, got ${length}`);
     return PREFIX_BYTES + length;
   }
 }

@@ -34,7 +34,7 @@ export function nodeTransport(options: {
   const { dial, serve, audit, onBlocked } = options;
   assert(
     (dial === undefined) === (serve === undefined),
-    'a node uses TLS for both dialing and serving, or for neither',
+    'a node must use TLS for both dialing and serving, or for neither',
   );
   return {
     channel: (given) => new GrpcChannel({ ...given, security: dial }),

@@ -138,7 +138,7 @@ export function decodeMany<Counter>(
 ): (OperationOf<ManyType, Counter> | SeqError)[] {
   const { items, routingVersion } = request;
   if (items.length > BATCH_ITEMS_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${BATCH_ITEMS_MAX} items, got ${items.length}`);
+    throw new SeqError('INVALID_ARGUMENT', `a batch must have at most ${BATCH_ITEMS_MAX} items, got ${items.length}`);
   const waitMs = 'waitMs' in request ? request.waitMs : 0;
   return items.map((item) => {
     try {
@@ -261,11 +261,11 @@ export function decodeBatch<Counter>(request: NextBatchRequest, node: Locator<Co
   const { length } = names;
   const noun = 'keys' in request ? 'key' : 'uid';
   if (length > UIDS_PER_REQUEST_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
+    throw new SeqError('INVALID_ARGUMENT', `a batch must have at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
   if (floors.length !== 0 && floors.length !== length)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`,
+      `a batch must have a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`,
     );
   const known = callerVersionFromWire(request.routingVersion);
   return (from: number, to: number): (OperationOf<'next', Counter> | SeqError)[] =>

@@ -150,7 +150,7 @@ export class Bootstrapper {
     const { cluster } = state;
     if (cluster === undefined) return;
     if (cluster.clusterId !== identity.clusterId)
-      throw invalid(`the log is of cluster ${cluster.clusterId}, this node is of ${identity.clusterId}`);
+      throw invalid(`the log belongs to cluster ${cluster.clusterId}, but this node to ${identity.clusterId}`);
     if (!isSameGeometry(cluster.geometry, bootstrap.geometry)) {
       throw invalid(
         'geometry is fixed at bootstrap: ' +

@@ -308,17 +308,17 @@ export class StoreNode {
   #transferee(name: string | undefined): { readonly id: NodeId; readonly name: string } {
     const [voters] = this.raft.voters;
     if (name === undefined && voters.length === 1)
-      throw new SeqError('INVALID_ARGUMENT', `nobody else can lead: ${this.#options.name} is the only voter`);
+      throw new SeqError('INVALID_ARGUMENT', `no other member can lead: ${this.#options.name} is the only voter`);
     const found = this.state.members.find((member) =>
       name === undefined ? member.id === mostCaughtUp(this.raft) : member.name === name,
     );
     if (found === undefined && name === undefined)
       throw new SeqError('UNAVAILABLE', 'no other voter answers', { definite: true });
-    if (found === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
+    if (found === undefined) throw new SeqError('INVALID_ARGUMENT', `unknown member ${name}`);
     if (!voters.includes(found.id) || found.id === this.identity.nodeId)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `${found.name} ${found.id === this.identity.nodeId ? 'leads already' : 'is no voter'}`,
+        `${found.name} ${found.id === this.identity.nodeId ? 'is already the leader' : 'is not a voter'}`,
       );
     return found;
   }

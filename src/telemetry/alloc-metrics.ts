@@ -118,7 +118,7 @@ export class AllocMetrics {
     );
     this.#floorAlarms = metrics.counter(
       'seqsvr_alloc_floor_alarms_total',
-      'Calls that reported a higher number than this owner has handed out. ' +
+      'Calls that reported a higher number than this owner has allocated. ' +
         'Either the caller is wrong or there is a second owner.',
     );
     this.#released = metrics.counter(
@@ -229,7 +229,7 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
     metrics.counterOf(name, help, zeroOr(of));
   counter(
     'seqsvr_alloc_sequences_total',
-    'Numbers handed out since the process started.',
+    'Numbers allocated since the process started.',
     ({ handedOutCount }) => handedOutCount,
   );
   counter(
@@ -266,7 +266,7 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
     'Time until the lease expires, or 0 without a lease.',
     ({ leaseLeftMs }) => leaseLeftMs / 1000,
   );
-  gauge('seqsvr_alloc_serving', 'Whether this AllocSvr may hand out numbers (1) or not (0).', ({ isServing }) =>
+  gauge('seqsvr_alloc_serving', 'Whether this AllocSvr may allocate numbers (1) or not (0).', ({ isServing }) =>
     bit(isServing),
   );
   metrics.gaugesTogether(
@@ -537,24 +537,21 @@ export interface RedisReading extends Omit<GatewayReading, 'unreadCount'> {
 export function addRedisMetrics(metrics: Metrics, read: () => RedisReading | undefined): void {
   metrics.counterOf(
     'seqsvr_redis_commands_total',
-    "Commands received in Redis' protocol.",
+    'Commands received over the Redis protocol.',
     () => read()?.commandCount ?? 0,
   );
-  metrics.countersBy(
-    'seqsvr_redis_errors_total',
-    "Commands in Redis' protocol that failed, by error code.",
-    ['code'],
-    () => [...(read()?.failedCounts ?? [])].map(([code, count]) => ({ labels: { code }, count })),
+  metrics.countersBy('seqsvr_redis_errors_total', 'Redis commands that failed, by error code.', ['code'], () =>
+    [...(read()?.failedCounts ?? [])].map(([code, count]) => ({ labels: { code }, count })),
   );
   metrics.gauge(
     'seqsvr_redis_channels_open',
     'Subscribed channels of all connections.',
     () => read()?.channelCount ?? 0,
   );
-  metrics.gauge('seqsvr_redis_connections_open', "Open connections in Redis' protocol.", () => read()?.openCount ?? 0);
+  metrics.gauge('seqsvr_redis_connections_open', 'Open connections to the Redis port.', () => read()?.openCount ?? 0);
   metrics.countersOf(
     'seqsvr_redis_connections_cut_total',
-    "Connections in Redis' protocol that were rejected or closed, by reason.",
+    'Connections to the Redis port that were rejected or closed, by reason.',
     'reason',
     () => ({
       refused: (read()?.refusedCount ?? 0) + (read()?.faultyCount ?? 0),

@@ -54,7 +54,7 @@ export class LogThreshold {
   /** Sets the log level, reverting after `forMs` if given. Throws INVALID_ARGUMENT if `forMs` is out of range. */
   set(level: LogLevel, forMs?: number): void {
     if (forMs !== undefined && !(forMs >= 1 && forMs <= OVERRIDE_MAX_MS))
-      throw new SeqError('INVALID_ARGUMENT', `a log level can be set for 1 to ${OVERRIDE_MAX_MS} ms, got ${forMs}`);
+      throw new SeqError('INVALID_ARGUMENT', `a log level must be set for 1 to ${OVERRIDE_MAX_MS} ms, got ${forMs}`);
     this.#cancelRevert();
     this.#untilMs = forMs === undefined ? undefined : this.#clock.nowMs() + forMs;
     this.#cancelRevert = forMs === undefined ? () => undefined : this.#clock.after(forMs, () => this.set(this.#usual));

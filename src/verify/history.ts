@@ -163,7 +163,8 @@ function parseJson(text: string): unknown {
     return JSON.parse(text);
   } catch (error) {
     throw invalid(
-      `a line is one JSON object, got ${show(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}...` : text)}: ` +
+      `a line must be one JSON object, ` +
+        `got ${show(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}...` : text)}: ` +
         messageOf(error),
     );
   }

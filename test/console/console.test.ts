@@ -206,7 +206,7 @@ describe('the console in a browser', function () {
       await signIn('mistyped');
       await sees('#notice', 'does not know that token');
       await signIn('token-of-client');
-      await sees('#notice', 'it takes the role admin or monitor');
+      await sees('#notice', 'it requires the role admin or monitor');
       await signIn('token-of-monitor');
       await sees('#allocs', 'a1active');
       await page.reload();

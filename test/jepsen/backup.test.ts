@@ -70,7 +70,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
 
   it('never writes over a file, and needs a leader', async () => {
     const again = await seqctl('snapshot', 'save', cluster.path('a.snap'), '--endpoints', cluster.storeEndpoints);
-    expect([again.code, again.stderr.includes('is there already')], again.stderr).to.deep.equal([5, true]);
+    expect([again.code, again.stderr.includes('already exists')], again.stderr).to.deep.equal([5, true]);
     const nobody = await seqctl(
       'snapshot',
       'save',
@@ -90,7 +90,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
     for (const [bytes, code, why] of [
       [whole.subarray(0, -1), 1, 'SnapshotDamageError'],
       [flipped, 1, 'SnapshotDamageError'],
-      [Buffer.alloc(200), 2, 'is no snapshot'],
+      [Buffer.alloc(200), 2, 'is not a seqsvr snapshot'],
     ] as const) {
       writeFileSync(cluster.path('bad.snap'), bytes);
       for (const command of ['status', 'verify']) {
@@ -193,12 +193,12 @@ describe('a cluster that is backed up, destroyed and restored', function () {
       second.path('restored'),
     ];
     const unasked = await second.run(...restore, '--confirm', second.clusterId);
-    expect([unasked.code, unasked.stderr.includes('would be handed out again')], unasked.stderr).to.deep.equal([
+    expect([unasked.code, unasked.stderr.includes('would be repeated')], unasked.stderr).to.deep.equal([5, true]);
+    const living = await second.run(...restore, '--bump', 'auto', '--confirm', second.clusterId);
+    expect([living.code, living.stderr.includes('the old cluster is still running')], living.stderr).to.deep.equal([
       5,
       true,
     ]);
-    const living = await second.run(...restore, '--bump', 'auto', '--confirm', second.clusterId);
-    expect([living.code, living.stderr.includes('the old cluster lives')], living.stderr).to.deep.equal([5, true]);
     await first.killAll();
     const unconfirmed = await second.run(...restore, '--bump', 'auto');
     expect(

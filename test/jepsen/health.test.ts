@@ -85,8 +85,8 @@ describe('health and membership commands on a real cluster', function () {
     await cluster.start('twin');
     await expectRefusal(`member add twin ${address}`, 2, 'member store-2 is reached at');
     await expectRefusal(`member replace store-3 twin ${address} --yes`, 2, 'member store-2 is reached at');
-    await expectRefusal('member promote store-2', 2, 'only a learner is promoted');
-    await expectRefusal(`member config store-2 --out ${cluster.configOf('store-2')}`, 5, 'is there already');
-    await expectRefusal(`leader transfer ${await cluster.leader()}`, 2, 'leads already');
+    await expectRefusal('member promote store-2', 2, 'only a learner can be promoted');
+    await expectRefusal(`member config store-2 --out ${cluster.configOf('store-2')}`, 5, 'already exists');
+    await expectRefusal(`leader transfer ${await cluster.leader()}`, 2, 'is already the leader');
   });
 });

@@ -56,7 +56,8 @@ describe('a real cluster whose stores lose their directories', function () {
       'the AllocSvr names the cure',
       LIMIT_MS,
       () =>
-        /founded anew.*snapshot restore.*start-over/.test(readFileSync(cluster.logOf('alloc-1'), 'utf8')) || undefined,
+        /bootstrapped again.*snapshot restore.*start-over/.test(readFileSync(cluster.logOf('alloc-1'), 'utf8')) ||
+        undefined,
     );
     expect(await nextOfNewClient(1_000)).to.be.instanceOf(Error);
     await restartStores((dataDir) => {
@@ -86,6 +87,6 @@ describe('a real cluster whose stores lose their directories', function () {
     await cluster.start('alloc-1');
     expect(await nextOfNewClient(LIMIT_MS)).to.equal(1n);
     const error = await running.next(9).catch((thrown: unknown) => thrown);
-    expect(error).to.have.property('message').that.includes('founded anew');
+    expect(error).to.have.property('message').that.includes('bootstrapped again');
   });
 });

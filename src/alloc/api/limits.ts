@@ -62,7 +62,7 @@ export class Quota {
   }
 
   #exhausted(what: string, waitMs: number): SeqError {
-    const message = `${this.#caller} may take ${what} a second, and has taken more`;
+    const message = `${this.#caller} must not exceed ${what} a second`;
     return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: Math.min(waitMs, RETRY_AFTER_MAX_MS) });
   }
 }
@@ -151,8 +151,7 @@ export class AdvanceLimiter {
     if (count > rangeMax) {
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `this AllocSvr hands out at most ${rangeMax} numbers at once (limits.rangeMax), got ${count}: ` +
-          'split the request',
+        `a range must have at most ${rangeMax} numbers (limits.rangeMax), got ${count}: split the request`,
       );
     }
     return this.#limited(allocator, slot, () => allocator.take(slot, count));
@@ -166,7 +165,7 @@ export class AdvanceLimiter {
     if (to <= seq) return allocator.advance(slot, to);
     // Above SEQ_MAX the allocator throws a more precise error.
     if (to <= SEQ_MAX && to - seq > BigInt(advanceMax)) {
-      const rule = `this AllocSvr advances a counter by at most ${advanceMax} at a time (limits.advanceMax)`;
+      const rule = `a counter must advance by at most ${advanceMax} at a time (limits.advanceMax)`;
       const cure =
         advanceMax < ADVANCE_MAX ? 'advance in smaller steps, or raise the limit' : 'advance in smaller steps';
       throw new SeqError('INVALID_ARGUMENT', `${rule}: it stands at ${seq}, got ${to}; ${cure}`);

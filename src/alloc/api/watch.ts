@@ -327,7 +327,7 @@ export class WatchStream {
 
   #apply({ add, remove, routingVersion }: WatchCountersRequest): void {
     if (Math.max(add.length, remove.length) > WATCHES_PER_MESSAGE_MAX) {
-      const rule = `a message adds and removes at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
+      const rule = `a message must add and remove at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
       throw new SeqError('INVALID_ARGUMENT', `${rule}, got ${add.length} and ${remove.length}`);
     }
     const version = callerVersionFromWire(routingVersion);
@@ -479,7 +479,7 @@ function hasNews(watch: StreamWatch, { stable = 0n, latest, token }: StabilityRe
 }
 
 function tooManyWatches(holder: string, max: number): SeqError {
-  return new SeqError('RESOURCE_EXHAUSTED', `${holder} has at most ${max} watches`, {
+  return new SeqError('RESOURCE_EXHAUSTED', `${holder} must have at most ${max} watches`, {
     retryAfterMs: FULL_RETRY_AFTER_MS,
   });
 }

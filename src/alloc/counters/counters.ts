@@ -216,7 +216,7 @@ export class SectionCounters {
     if (needed > SEQ_MAX) {
       throw new SeqError(
         'OUT_OF_RANGE',
-        `a counter ends at ${SEQ_MAX} (2^63-1): it stands at ${cur} and ${count} more were asked for`,
+        `a counter must not exceed ${SEQ_MAX} (2^63-1): it stands at ${cur} and ${count} more were asked for`,
       );
     }
     return needed as Seq;
@@ -243,11 +243,11 @@ export class SectionCounters {
   /** Returns the counter's value after advance(slot, to), and throws the same errors. */
   neededForAdvance(slot: Slot, to: bigint): Seq {
     const cur = this.#curSeqAt(slot);
-    if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `a counter ends at ${SEQ_MAX} (2^63-1), got ${to}`);
+    if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `a counter must not exceed ${SEQ_MAX} (2^63-1), got ${to}`);
     if (to - cur > ADVANCE_MAX)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `a counter advances by at most ${ADVANCE_MAX} at a time: it stands at ${cur}, got ${to}`,
+        `a counter must advance by at most ${ADVANCE_MAX} at a time: it stands at ${cur}, got ${to}`,
       );
     return (to > cur ? to : cur) as Seq;
   }

@@ -249,7 +249,7 @@ class VarintReader {
       value += (byte & 0x7f) * scale;
     }
     if (this.#at - from > 1 && this.#bytes[this.#at - 1] === 0)
-      throw protocolError('a page with a counter that is longer than it need be');
+      throw protocolError('a page with a counter whose encoding is too long');
     return Number.isSafeInteger(value) ? value : this.#wide(from);
   }
 

@@ -115,7 +115,8 @@ function pullFromWire({ allocId, sections }: PullRequest): Pull {
   if (sections.length > SECTIONS_MAX || hashCount > HASHES_MAX)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a pull names at most ${SECTIONS_MAX} sections and ${HASHES_MAX} pages, got ${sections.length} and ${hashCount}`,
+      `a pull must name at most ${SECTIONS_MAX} sections and ${HASHES_MAX} pages, ` +
+        `got ${sections.length} and ${hashCount}`,
     );
   return {
     allocId: parseAllocId(allocId),

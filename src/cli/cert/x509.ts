@@ -210,5 +210,5 @@ function faultOf(host: string): string {
     );
   if (/[:/[]/.test(host)) return 'give the host alone, without a port, a scheme or brackets';
   if (/\P{ASCII}/u.test(host)) return 'write an international name in its ASCII form, which begins with xn--';
-  return "a name has 1 to 253 letters, digits, '-' and '.', and begins and ends with a letter or a digit";
+  return "a name must have 1 to 253 letters, digits, '-' and '.', and begin and end with a letter or a digit";
 }

@@ -225,7 +225,7 @@ function requireAlloc({ allocs }: Pick<GetArbiterResponse, 'allocs'>, name: Allo
     const names = allocs.map(({ id }) => id);
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `no AllocSvr is called ${name}; there are ${names.length === 0 ? 'none' : names.join(', ')}`,
+      `unknown AllocSvr ${name} (AllocSvrs: ${names.length === 0 ? 'none' : names.join(', ')})`,
     );
   }
   return alloc;

@@ -173,7 +173,7 @@ function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> 
       streams.output.talk("'seqctl arbiter resume' ends the pause; 'seqctl cluster status' shows its reason");
     else if (heldBackBy !== '')
       streams.output.talk(
-        "start the silent AllocSvrs, or run 'seqctl alloc remove NAME' for each that is gone for good",
+        "start the silent AllocSvrs, or run 'seqctl alloc remove NAME' for each that is permanently gone",
       );
     return EXIT.ok;
   });

@@ -110,7 +110,7 @@ export function benchCommand(streams: Streams, choose: Choose): CliCommand {
         .example('$0 bench --yes', 'Run 256 callers for 10 seconds')
         .example(
           '$0 bench --clients 50 --callers 8 --keys 100000 --yes',
-          'Play a fleet of 50 clients that count by key',
+          'Simulate a fleet of 50 clients that count by key',
         )
         .example('$0 bench --rate 20000 --duration 1m --yes -o json', 'Run at a fixed rate and print JSON'),
     (args) =>

@@ -12,7 +12,13 @@ import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { type ClusterReport, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
+import {
+  type ClusterReport,
+  type Inspection,
+  type NodeView,
+  START_COMMAND,
+  viewOf,
+} from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import {
   budgetOf,
@@ -227,7 +233,8 @@ function tableOf(view: StatusView, format: Format): string {
   const problems = [...view.problems, ...view.warnings.map((warning) => `warning: ${warning}`), ...notices, ...alarms]
     .map((problem) => `  ${problem}\n`)
     .join('');
-  const next = view.next === undefined ? '' : `\nnext, ${view.next.why}:\n  ${view.next.command}\n`;
+  const note = view.next?.command === START_COMMAND ? '   # or start its service, which may run two nodes' : '';
+  const next = view.next === undefined ? '' : `\nnext, ${view.next.why}:\n  ${view.next.command}${note}\n`;
   return `${head}${problems}\n${renderTable(COLUMNS, view.nodes, format)}${next}`;
 }
 
@@ -442,7 +449,7 @@ function levelText(view: ClusterLevelView): string {
       );
     else if (hold === undefined)
       lines.push(
-        `it rises by itself${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, ` +
+        `it rises automatically${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, ` +
           `or with 'seqctl cluster level raise'`,
       );
   }

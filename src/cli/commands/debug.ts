@@ -193,7 +193,7 @@ function addBundle(group: Argv, { output }: Streams, choose: Choose): void {
         if (admins.length + configs.length > BUNDLE_SOURCES_MAX)
           throw new SeqError(
             'INVALID_ARGUMENT',
-            `--admin and --config accept at most ${BUNDLE_SOURCES_MAX} values in total, ` +
+            `--admin and --config must have at most ${BUNDLE_SOURCES_MAX} values in total, ` +
               `got ${admins.length + configs.length}`,
           );
         const probes = realProbes({ clock: systemClock, random: systemRandom });
@@ -287,7 +287,7 @@ export async function debugRecord(
 ): Promise<number> {
   const [admin = '', ...others] = args.admins;
   if (others.length > 0)
-    throw new SeqError('INVALID_ARGUMENT', `--admin names one node here, got ${args.admins.length}`);
+    throw new SeqError('INVALID_ARGUMENT', `--admin must name one node here, got ${args.admins.length}`);
   const request = requestOf({ ...args, timeoutMs: args.timeoutMs + args.extraMs }, admin, args.path, 'POST');
   // Open the file BEFORE the node does any work.
   const file = await openNew(args.out);

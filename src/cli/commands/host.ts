@@ -45,7 +45,7 @@ function addAdd(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose):
     (leaf) =>
       asLeaf(leaf)
         .positional('host', HOST)
-        .option('replaces', { type: 'string', describe: 'The machine that leaves for good', requiresArg: true })
+        .option('replaces', { type: 'string', describe: 'The machine to remove permanently', requiresArg: true })
         .options({ yes: YES, 'dry-run': DRY_RUN })
         .example('$0 host add 10.0.0.4 --replaces 10.0.0.1', 'Replace a machine, whether it runs or not'),
     (args) =>

@@ -94,7 +94,7 @@ export function importCommand(streams: Streams, choose: Choose): CliCommand {
         .option('margin', {
           type: 'string',
           default: '0',
-          describe: 'Extra headroom for numbers that the old system hands out while the import runs',
+          describe: 'Extra headroom for numbers that the old system allocates while the import runs',
           requiresArg: true,
         })
         .option('shadow', {

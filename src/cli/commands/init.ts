@@ -177,7 +177,7 @@ export async function init(
   if (existing.length > 0)
     throw new RefusedError(
       'nothing was written: ' +
-        `${existing.join(', ')} ${existing.length === 1 ? 'is' : 'are'} there already, and may be in use`,
+        `${existing.join(', ')} already ${existing.length === 1 ? 'exists' : 'exist'}, and may be in use`,
     );
   const bundled = bundles.flatMap((bundle) => below(folderOfBundle(bundle), bundle.files));
   if (!args.isDryRun) writeNewFiles([...configs, ...certificates, ...bundled]);
@@ -215,7 +215,7 @@ async function bundlesOf(args: InitArgs, nodes: readonly InitFile[], pems: reado
   if ((tlsRootOf(args) ?? TLS_ROOT) !== TLS_ROOT)
     throw invalid(`with --release, --tls-dir must be ${TLS_ROOT}, got ${args.tlsDir}`);
   if (nodes.some(({ name }) => name === BACKUP))
-    throw invalid(`with --release no node may be called ${BACKUP}: that is the directory of the snapshots`);
+    throw invalid(`with --release a node must not be named ${BACKUP}: that is the directory of the snapshots`);
   // Loaded on demand, because only --release needs the tar library.
   return (await import('../host-bundle.js')).hostBundles(args.release, nodes, pems, args);
 }

@@ -122,9 +122,9 @@ export function planTransfer(
   const asked = name === '' ? members : [memberNamed(members, name)];
   const voters = asked.filter(({ id, role }) => id !== leaderId && role === 'voter');
   if (voters.length === 0 && name === '')
-    throw new SeqError('INVALID_ARGUMENT', `nobody else can lead: ${from} is the only voter`);
+    throw new SeqError('INVALID_ARGUMENT', `no other member can lead: ${from} is the only voter`);
   if (voters.length === 0)
-    throw new SeqError('INVALID_ARGUMENT', `${name} ${name === from ? 'leads already' : 'is no voter'}`);
+    throw new SeqError('INVALID_ARGUMENT', `${name} ${name === from ? 'is already the leader' : 'is not a voter'}`);
   const [to] = voters.filter(({ fault }) => !fault).sort((one, other) => Number(other.matchIndex - one.matchIndex));
   if (to !== undefined) return { from, to: to.name };
   const faults = voters.map((voter) => `${voter.name} ${voter.fault?.text}`).join(', and ');

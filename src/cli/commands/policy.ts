@@ -221,7 +221,7 @@ function policySet(args: ChangeArgs & PolicyFlags, streams: Streams): Promise<nu
     const wanted = changedPolicy(before, args);
     if (args.isDryRun) return printPolicy(streams, args, wanted);
     const change = `  from  ${policyText(before)}\n  to    ${policyText(wanted)}`;
-    const consequence = `this changes where sections go, at once:\n${change}`;
+    const consequence = `this changes where sections go, immediately:\n${change}`;
     await confirm({ consequence, word: 'policy', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     return printPolicy(streams, args, await setPolicy(finder, wanted, reasonFor(policyText(wanted), args.reason)));
   });

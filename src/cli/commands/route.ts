@@ -300,7 +300,7 @@ function leaderLines(
   const { base, maxSeq, headroom, next } = section;
   const lines = [
     `its numbers of this epoch lie above ${base}; ` +
-      `up to ${maxSeq} may be handed out before the next raise, ${headroom} are left after that`,
+      `up to ${maxSeq} may be allocated before the next raise, ${headroom} are left after that`,
     `a crash now would make it continue above ${maxSeq}, ` +
       `${hasOwnCeiling ? 'its own ceiling' : 'the ceiling of its section'}: ` +
       (jump === undefined ? 'its owner did not tell how far that is' : `a jump of ${jump}`),
@@ -472,7 +472,7 @@ function versionFrom(text: string): { readonly generation: bigint; readonly valu
   if (match === null)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `a version is GENERATION.NUMBER or NUMBER, as route history shows it, got ${show(text)}`,
+      `a version must be GENERATION.NUMBER or NUMBER, as route history shows it, got ${show(text)}`,
     );
   return { generation: BigInt(match[1] ?? 0), value: BigInt(match[2] ?? 0) };
 }

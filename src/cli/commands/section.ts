@@ -199,7 +199,8 @@ function sectionList(args: ConnectionArgs & { readonly alloc: string | undefined
 /** `seqctl section show ID`. */
 function sectionShow(args: ConnectionArgs & { readonly section: string }, streams: Streams): Promise<number> {
   const { firstSection: id, sectionCount } = parseSectionRange(args.section);
-  if (sectionCount !== 1) throw new SeqError('INVALID_ARGUMENT', `section show takes one section, got ${args.section}`);
+  if (sectionCount !== 1)
+    throw new SeqError('INVALID_ARGUMENT', `section show must be given one section, got ${args.section}`);
   return withSession(args, streams, async ({ finder }) => {
     const { geometry, rows, sections } = decodeSections(await fetchSections(finder));
     const at = rows.findIndex(({ firstSection, lastSection }) => firstSection <= id && id <= lastSection);

@@ -292,7 +292,7 @@ async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
   if (!exact && isHumanReadable(args.output)) {
     const why =
       counter.key === undefined
-        ? 'nothing was handed out for this uid since its section changed owner'
+        ? 'nothing was allocated for this uid since its section changed owner'
         : 'keys may share a counter';
     output.talk(`an upper bound: ${why}`);
   }

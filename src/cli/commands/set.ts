@@ -200,7 +200,7 @@ function parseSeeds(text: string): readonly string[] {
   const seeds = text.split(',').map((seed) => seed.trim());
   for (const seed of seeds) {
     if (splitAddress(seed).port === 0)
-      throw new SeqError('INVALID_ARGUMENT', `a seed is host:port that clients can dial, got '${seed}'`);
+      throw new SeqError('INVALID_ARGUMENT', `a seed must be host:port that clients can dial, got '${seed}'`);
   }
   return [...new Set(seeds)];
 }

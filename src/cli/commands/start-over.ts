@@ -39,8 +39,8 @@ async function startOver(
   const config = loadConfig(path);
   if (config.role !== 'alloc')
     throw new SeqError('INVALID_ARGUMENT', `${path} must be the config of an AllocSvr, got that of a ${config.role}`);
-  const risk = 'repeat the numbers that it has handed out';
-  const consequence = `${config.name} will accept a cluster that was founded anew, and ${risk}`;
+  const risk = 'repeat the numbers that it has allocated';
+  const consequence = `${config.name} will accept a cluster that was bootstrapped again, and ${risk}`;
   await confirm({ consequence, word: config.name, isConfirmed, flag: '--yes' }, streams);
   const workers = Array.from({ length: config.workers ?? 0 }, (_, at) => workerConfig(config, at + 1));
   for (const { dataDir } of [config, ...workers])

@@ -147,11 +147,11 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
   return [
     `FORCED RECOVERY of cluster ${cluster} from the data of ${name} alone (${dataDir}).`,
     `  What ${name} does not have is LOST: every raise and every move that the other stores committed without it.`,
-    '  Numbers that were handed out under such a raise would be handed out AGAIN, ' +
+    '  Numbers that were allocated under such a raise would be REPEATED, ' +
       'unless the bump (--bump N) lifts every section above them.',
-    '  Every store and every AllocSvr of the old cluster must have ENDED FOR GOOD, ' +
+    '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY, ' +
       'and none may ever be started on its old data:',
-    '  two clusters would hand out the same numbers. Do it only when the majority is lost and cannot be brought back',
+    '  two clusters would allocate the same numbers. Do it only when the majority is lost and cannot be brought back',
   ].join('\n');
 }
 
@@ -166,8 +166,8 @@ async function requireOthersStopped({ cluster, members, advertise, tls }: StoreC
   });
   if (alive.length === 0) return;
   throw new RefusedError(
-    `nothing was done: other stores of the cluster live (${alive.join(', ')}); ` +
-      'when a majority is lost for good, stop them for good as well',
+    `nothing was done: other stores of the cluster are running (${alive.join(', ')}); ` +
+      'stop them permanently before you force a recovery',
   );
 }
 

@@ -432,8 +432,8 @@ function readyText(state: {
   const seqctl = `${seqctlCommand()}${flags}`;
   const victim = state.supervisor.serving('alloc')[0];
   const after = state.restart
-    ? 'others serve its uids at once, and it is started again'
-    : 'others serve its uids at once';
+    ? 'others serve its uids immediately, and it is started again'
+    : 'others serve its uids immediately';
   const lines = [
     '',
     table.trimEnd(),

@@ -51,7 +51,7 @@ export function hostAdd(args: AddArgs, streams: Streams): Promise<number> {
       return printDryRun(streams, args, { command: 'host add', change });
     }
     if (old !== undefined) {
-      const consequence = `this replaces ${old.name} and its AllocSvr for good: their data cannot be used again`;
+      const consequence = `this permanently replaces ${old.name} and its AllocSvr: their data cannot be used again`;
       await confirm({ consequence, word: old.name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     }
 

@@ -109,7 +109,7 @@ export function columnsByName(header: readonly string[], where: string, kind: Co
   if (length !== undefined) {
     const end = `${sqlNames.seq} + ${length}`;
     throw invalid(
-      `${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`,
+      `${where}: numbers up to ${end} may be allocated: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`,
     );
   }
   return { uid: found.uid, seq: found.seq, names: sqlNames, step: undefined, ...sizeOf(header) };

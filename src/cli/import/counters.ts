@@ -128,7 +128,7 @@ export function parseSourceKey(key: string, where: string): string {
 }
 
 function parseNumber(text: string, where: string): bigint {
-  return parseInteger(text, SEQ_MAX, `${where}: a number handed out must be a whole number in [0, 2^63)`);
+  return parseInteger(text, SEQ_MAX, `${where}: an allocated number must be a whole number in [0, 2^63)`);
 }
 
 /** True if the text is a name, rather than a NULL or a number in some notation. */

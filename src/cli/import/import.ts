@@ -357,7 +357,7 @@ async function check(
     );
   const current = await currentOf(client, counter, tables);
   if (to - current <= TOTAL_ADVANCE_MAX) return;
-  const rule = `an import advances by at most ${TOTAL_ADVANCE_MAX}, got ${to}: is it a counter?`;
+  const rule = `an import must advance by at most ${TOTAL_ADVANCE_MAX}, got ${to}: is it a counter?`;
   throw new SeqError('INVALID_ARGUMENT', `${where}: ${showCounter(counter)} is at ${current}, and ${rule}`);
 }
 

@@ -75,7 +75,7 @@ export function redisName({ host, port }: RedisAddress): string {
 function parseUrl(text: string): URL {
   // The error from `new URL()` would contain the password.
   if (!URL.canParse(text))
-    throw invalid('--redis is host:port, or a URL such as rediss://USER@HOST:PORT, and this is neither');
+    throw invalid('--redis must be host:port, or a URL such as rediss://USER@HOST:PORT, and this is neither');
   return new URL(text);
 }
 

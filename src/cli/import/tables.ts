@@ -165,7 +165,7 @@ class RowCount {
     if (pair.key !== undefined && (TOTAL.test(pair.key) || (count > 3 && sum > 0n && sum === 2n * pair.seq)))
       this.#onWarning(
         `${where}: ${show(pair.key)} looks like a row of totals, ` +
-          'but is read as a key: remove the row if it is no counter',
+          'but is read as a key: remove the row if it is not a counter',
       );
   }
 }

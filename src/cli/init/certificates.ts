@@ -29,7 +29,7 @@ export async function initTls(
   if (taken !== undefined)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `with --tls no node may be called ${ROOTS} or ${ADMIN}: these are folders of certificates; got ${taken.name}`,
+      `with --tls a node must not be named ${ROOTS} or ${ADMIN}: these are folders of certificates; got ${taken.name}`,
     );
   // Loaded on demand, because only --tls needs the X.509 library.
   const { makeCa, issueLeaf } = await import('../cert/x509.js');

@@ -240,7 +240,9 @@ function withPortOffset(address: string, by: number): string {
 function rejectDuplicates(what: string, values: readonly string[]): void {
   const duplicate = values.find((value, at) => values.indexOf(value) !== at);
   if (duplicate !== undefined)
-    throw invalid(`every node needs ${what === 'name' ? 'a name' : 'addresses'} of its own, got ${duplicate} twice`);
+    throw invalid(
+      `every node must have ${what === 'name' ? 'a unique name' : 'unique addresses'}, got ${duplicate} twice`,
+    );
 }
 
 /** Returns the paths of a node's TLS files under `folder`. */

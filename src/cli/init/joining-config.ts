@@ -122,10 +122,7 @@ function addressesOf(store: JoiningStore, { members }: JoinedCluster, own: Store
     (own && { address: own.advertise, peerAddress: own.peerAdvertise });
   const advertise = store.address ?? before?.address;
   if (advertise === undefined)
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `no member is called ${store.name}, so give the new store's ADDR as host:port`,
-    );
+    throw new SeqError('INVALID_ARGUMENT', `unknown member ${store.name}, so give the new store's ADDR as host:port`);
   const peerAdvertise =
     store.peerAddress ?? (before?.address === advertise ? before.peerAddress : peerAddressFor(advertise));
   if (own?.advertise === advertise && own.peerAdvertise === peerAdvertise)

@@ -31,7 +31,7 @@ export async function memberConfig(
     const text = joiningConfig({ ...args, template }, cluster);
     const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
     if (lstatSync(out, { throwIfNoEntry: false }) !== undefined)
-      throw new RefusedError(`nothing was written: ${out} is there already, and may be in use`);
+      throw new RefusedError(`nothing was written: ${out} already exists, and may be in use`);
     accessSync(dirname(out), constants.W_OK);
     if (args.isDryRun)
       return printDryRun(streams, args, {

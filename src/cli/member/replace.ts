@@ -50,7 +50,7 @@ export function memberReplace(args: ReplaceArgs, streams: Streams): Promise<numb
     );
     const old =
       inProgress === undefined ? await session.member(name) : members.find(({ id }) => id === inProgress.replacesId);
-    if (old === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
+    if (old === undefined) throw new SeqError('INVALID_ARGUMENT', `unknown member ${name}`);
     const { consequence, prepare } = await planReplacement(session, { old, by, clusterId, inProgress });
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member replace', change: consequence });
     if (inProgress === undefined)

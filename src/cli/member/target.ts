@@ -9,7 +9,7 @@ export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDr
 /** Validates a dialable `host:port`. Throws INVALID_ARGUMENT. */
 export function parseTarget(text: string, what: string): string {
   if (splitAddress(text).port === 0 || isWildcard(text)) {
-    throw new SeqError('INVALID_ARGUMENT', `${what} is host:port that others can dial, got '${text}'`);
+    throw new SeqError('INVALID_ARGUMENT', `${what} must be host:port that others can dial, got '${text}'`);
   }
   return text;
 }
@@ -69,7 +69,7 @@ export function requireSameCluster(
   if (status.clusterId === clusterId) return;
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `${status.name} at ${address} is of cluster ${status.clusterId}, this one is ${clusterId}: ` +
+    `${status.name} at ${address} belongs to cluster ${status.clusterId}, this one is ${clusterId}: ` +
       `set 'cluster' in its config and give it an empty dataDir`,
   );
 }

@@ -144,7 +144,7 @@ function requireSuccessor(
   const fact = `set ${entry.name} is ${entry.firstUid}..${entry.lastUid} of cluster ${entry.clusterId}`;
   const advice = `if its counters are above every number of that cluster, give --replaces ${entry.clusterId}`;
   if (isFoundedAnew(report, entry) && input.replaces !== entry.clusterId)
-    throw invalid(`${fact}, which was founded anew on empty data directories: restore a snapshot, or, ${advice}`);
+    throw invalid(`${fact}, which was bootstrapped again on empty data directories: restore a snapshot, or, ${advice}`);
   if (entry.clusterId === report.clusterId) return;
   if (!isSameRange(entry, report))
     throw invalid(
@@ -160,7 +160,7 @@ function requireSuccessor(
     );
   if (input.answers.some((answer) => answer.report?.clusterId === entry.clusterId))
     throw invalid(
-      `${fact}, which still runs: stop it permanently, because two clusters would hand out the same numbers`,
+      `${fact}, which still runs: stop it permanently, because two clusters would allocate the same numbers`,
     );
 }
 

@@ -43,7 +43,7 @@ export interface RestoreArgs {
 export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promise<number> {
   if (args.bump === undefined) {
     throw new RefusedError(
-      'nothing was done: numbers that were handed out since the snapshot would be handed out again; ' +
+      'nothing was done: numbers that were allocated since the snapshot would be repeated; ' +
         'use --bump auto to raise every section above them, or --bump N to choose the amount',
     );
   }
@@ -182,7 +182,7 @@ function checkCluster(
   if (config.cluster === header.clusterId) {
     throw new RefusedError(
       `nothing was done: the config has the cluster id of the snapshot, ${header.clusterId}; ` +
-        'a restored cluster has an id of its own, so that no node of the old cluster can join it',
+        'a restored cluster must have a new id, so that no node of the old cluster can join it',
     );
   }
   const geometry = state.cluster?.geometry;
@@ -236,8 +236,8 @@ function warningOf(restore: {
   const { header, config, bump, isRehearsal } = restore;
   if (isRehearsal)
     return (
-      `A REHEARSAL: cluster ${config.cluster} will hand out numbers ` +
-      `that cluster ${header.clusterId} hands out too; do not use them`
+      `A REHEARSAL: cluster ${config.cluster} will allocate numbers ` +
+      `that cluster ${header.clusterId} allocates too; do not use them`
     );
   return [
     `RESTORE of cluster ${header.clusterId}, as it was at index ${header.index}, as the new cluster ${config.cluster}.`,
@@ -245,7 +245,7 @@ function warningOf(restore: {
       'no section of the old cluster may have grown by that much since the snapshot.',
     '  The estimate excludes imports and advances since the snapshot: add them to the bump (--bump N)',
     '  Every store and every AllocSvr of the old cluster must be STOPPED PERMANENTLY: ' +
-      'two clusters would hand out the same numbers',
+      'two clusters would allocate the same numbers',
   ].join('\n');
 }
 
@@ -264,7 +264,7 @@ async function requireOldClusterStopped(
   });
   if (alive.length === 0) return;
   throw new RefusedError(
-    `nothing was done: the old cluster lives (${alive.join(', ')}); ` +
+    `nothing was done: the old cluster is still running (${alive.join(', ')}); ` +
       'stop it permanently, or pass --rehearsal for a practice restore',
   );
 }

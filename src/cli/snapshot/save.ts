@@ -87,7 +87,7 @@ export function snapshotTable({ growth, members, ...fields }: ReturnType<typeof 
 function targetPath(given: string): string {
   const file = resolve(given);
   if (existsSync(file))
-    throw new RefusedError(`nothing was done: ${file} is there already; choose another name, or remove it`);
+    throw new RefusedError(`nothing was done: ${file} already exists; choose another name, or remove it`);
   if (!statSync(dirname(file), { throwIfNoEntry: false })?.isDirectory())
     throw new SeqError('INVALID_ARGUMENT', `there is no folder ${dirname(file)}`);
   return file;

@@ -520,7 +520,7 @@ class OwnerFeed implements Destination {
 function stabilityOf({ stable, latest, latestStableInMs, token, epoch, error }: WatchEvent): StabilityResult {
   if (error !== undefined) throw asRemote(errorFromDetail(error));
   if (latest > SEQ_MAX || (stable ?? 0n) > latest)
-    throw protocolError(`a watch needs stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
+    throw protocolError(`a watch must have stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
   return {
     type: 'stability',
     stable,

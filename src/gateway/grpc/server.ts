@@ -289,7 +289,7 @@ export function withTextId<Type extends OperationType>(
   if (operation instanceof SeqError || !('id' in operation)) return operation;
   const bytes = Buffer.from(operation.id, 'latin1');
   if (isUtf8(bytes)) return { ...operation, id: bytes.toString() };
-  return new SeqError('INVALID_ARGUMENT', 'a gateway takes only reservation ids that are well-formed UTF-8');
+  return new SeqError('INVALID_ARGUMENT', 'at a gateway, a reservation id must be well-formed UTF-8');
 }
 
 function closingError(): SeqError {

@@ -67,7 +67,7 @@ export class WatchRelay {
     if (request instanceof SeqError) return this.refuse(request);
     const { add, remove } = request;
     if (Math.max(add.length, remove.length) > WATCHES_PER_MESSAGE_MAX) {
-      const rule = `a message adds and removes at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
+      const rule = `a message must add and remove at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
       return this.refuse(new SeqError('INVALID_ARGUMENT', `${rule}, got ${add.length} and ${remove.length}`));
     }
     for (const id of remove) this.#remove(id);

@@ -191,7 +191,7 @@ export const uidsField: Field<readonly Uid[]> = {
 };
 
 export const keysField: Field<readonly string[]> = {
-  doc: `The keys; duplicates are allowed. The whole body has at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
+  doc: `The keys; duplicates are allowed. The whole body must have at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
   schema: { type: 'array', minItems: 1, maxItems: UIDS_PER_BODY_MAX, items: KEY_SCHEMA },
   isRequired: true,
   parse: (raw) => {
@@ -213,7 +213,7 @@ export function itemsField(fields: Fields): Field<readonly object[]> {
     return { counter: uid ?? key, ...values };
   };
   return {
-    doc: `One item for each counter. The whole body has at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
+    doc: `One item for each counter. The whole body must have at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
     schema: {
       type: 'array',
       minItems: 1,

@@ -45,7 +45,7 @@ export function checkHead(
 ): void {
   const count = request.rawHeaders.length / 2;
   if (count > headerCountMax)
-    throw httpError(431, `a request may have at most ${headerCountMax} headers, got ${count}`);
+    throw httpError(431, `a request must have at most ${headerCountMax} headers, got ${count}`);
   if (request.httpVersion === '1.1' && targetOf(request).host === undefined)
     throw httpError(400, 'an HTTP/1.1 request requires a host header');
   const { expect } = request.headers;

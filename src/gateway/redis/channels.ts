@@ -76,7 +76,9 @@ export class Channels {
     const wanted = names.filter((name) => name !== SILENT_CHANNEL);
     const wrong = wanted.find((name) => !CHANNEL.test(name));
     if (wrong !== undefined)
-      throw invalid(`a channel is stable:key:NAME, stable:uid:N, early:key:NAME or early:uid:N, got ${show(wrong)}`);
+      throw invalid(
+        `a channel must be stable:key:NAME, stable:uid:N, early:key:NAME or early:uid:N, got ${show(wrong)}`,
+      );
     if (wanted.length > 0) this.#caller.authorize('stable');
     const confirm = (name: string): Reply => {
       this.#end(name);

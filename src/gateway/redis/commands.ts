@@ -138,7 +138,10 @@ function subcommandOf(words: Words): string {
 function nameAt(words: Words, index: number): string {
   const name = words.text(index);
   if (name.length > NAME_BYTES_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `a client's name has at most ${NAME_BYTES_MAX} bytes, got ${name.length}`);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `a client's name must have at most ${NAME_BYTES_MAX} bytes, got ${name.length}`,
+    );
   return name;
 }
 

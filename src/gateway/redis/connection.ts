@@ -492,7 +492,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.#host.onShareFull?.('redis_bytes', this.#holder);
     return new SeqError(
       'RESOURCE_EXHAUSTED',
-      `${what} may take ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`,
+      `${what} must take at most ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`,
       { retryAfterMs: BUDGETS.redis_bytes.retryAfterMs },
     );
   }

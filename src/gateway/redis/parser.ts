@@ -157,7 +157,7 @@ export class CommandParser implements Words {
       this.#nextPart = `*${this.#wantedCount - CHANNELS_PER_PART}\r\n$${name.length}\r\n${name}\r\n`;
       this.#wantedCount = 1 + CHANNELS_PER_PART;
     } else if (this.#wantedCount > WORDS_MAX)
-      throw malformed(`a command has at most ${WORDS_MAX} words, got ${this.#wantedCount}`);
+      throw malformed(`a command must have at most ${WORDS_MAX} words, got ${this.#wantedCount}`);
   }
 
   #readWord(): boolean {
@@ -169,7 +169,7 @@ export class CommandParser implements Words {
     if (length === INCOMPLETE) return false;
     const to = this.#at + length;
     if (to - this.#start > COMMAND_BYTES_MAX)
-      throw malformed(`a command has at most ${COMMAND_BYTES_MAX} bytes, got ${to - this.#start} or more`);
+      throw malformed(`a command must have at most ${COMMAND_BYTES_MAX} bytes, got ${to - this.#start} or more`);
     if (to + 2 > this.#end) {
       this.#at = headerAt;
       return false;
@@ -217,11 +217,11 @@ export class CommandParser implements Words {
     const isAllowed = INLINE_NAMES.some((known) => (isNameOpen ? known.startsWith(name) : known === name));
     if ((name !== '' && !isAllowed) || line.includes(' HTTP/'))
       throw malformed(
-        "this port speaks Redis' protocol, without inline commands other than PING and those that change nothing; " +
+        'this port speaks the Redis protocol, without inline commands other than PING and those that change nothing; ' +
           "for HTTP, use the node's httpListen address",
       );
     if (lineEnd < 0 && rest.length < INLINE_BYTES_MAX) return false;
-    if (lineEnd < 0) throw malformed(`an inline command has at most ${INLINE_BYTES_MAX} bytes`);
+    if (lineEnd < 0) throw malformed(`an inline command must have at most ${INLINE_BYTES_MAX} bytes`);
     this.#bounds = words.flatMap(({ 0: word, 1: double, 2: single, index }) => {
       const quoteBytes = Number((double ?? single) !== undefined);
       return [index + quoteBytes, index + word.length - quoteBytes];

@@ -32,7 +32,7 @@ const REFUSALS: ReadonlyMap<string, string> = new Map(
 
 const EXPIRY_ADVICE =
   '. If keys expire only to clean up, set redisIgnoreExpire: true on this node; ' +
-  'it is off because it would lock a rate limiter for good';
+  'it is off because it would lock a rate limiter permanently';
 
 /** How the names of Redis' other commands on data begin. */
 const DATA_COMMANDS = [

@@ -40,9 +40,9 @@ export function parseTicket(text: string): Ticket {
 /** Throws INVALID_ARGUMENT unless a ticket can hold the id. */
 export function parseId(text: string): string {
   if (ID.test(text)) return text;
-  throw invalid(`a reservation's id has 1 to 128 letters, digits, '_' and '-', got ${show(text)}`);
+  throw invalid(`a reservation's id must have 1 to 128 letters, digits, '_' and '-', got ${show(text)}`);
 }
 
 function notATicket(text: string): Error {
-  return invalid(`a ticket is the first item of a reply to SEQ.RESERVE, got ${show(text)}`);
+  return invalid(`a ticket must be the first item of a reply to SEQ.RESERVE, got ${show(text)}`);
 }

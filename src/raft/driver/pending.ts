@@ -75,7 +75,10 @@ export class PendingProposals<Result> {
         return reject(new SeqError('INVALID_ARGUMENT', 'a command must have at least 1 byte, got 0'));
       if (data.length > COMMAND_BYTES_MAX)
         return reject(
-          new SeqError('INVALID_ARGUMENT', `a command has at most ${COMMAND_BYTES_MAX} bytes, got ${data.length}`),
+          new SeqError(
+            'INVALID_ARGUMENT',
+            `a command must have at most ${COMMAND_BYTES_MAX} bytes, got ${data.length}`,
+          ),
         );
       if (this.count >= PENDING_MAX)
         return reject(

@@ -162,7 +162,7 @@ function enforce(rule: Rule | undefined, method: string, principal: Principal | 
   if (rule.roles.includes(principal.role)) return;
   throw new SeqError(
     'PERMISSION_DENIED',
-    `${nameOf(principal)} may not call ${method}: it takes the role ${rule.roles.join(' or ')}`,
+    `${nameOf(principal)} may not call ${method}: it requires the role ${rule.roles.join(' or ')}`,
   );
 }
 

@@ -265,17 +265,19 @@ export function encodeOpsFrame(frame: OutgoingFrame, scratch?: Buffer): Buffer {
 /** Throws PROTOCOL for malformed bytes, and INVALID_ARGUMENT for a frame that breaks a rule of seq.proto. */
 export function decodeOpsFrame(bytes: Buffer): OpsFrame {
   if (bytes.length > FRAME_BYTES_MAX)
-    throw invalid(`a frame has at most ${FRAME_BYTES_MAX} bytes, got ${bytes.length}`);
+    throw invalid(`a frame must have at most ${FRAME_BYTES_MAX} bytes, got ${bytes.length}`);
   const frame = decodeFrameFast(bytes) ?? decodeFrameSlow(bytes);
   const { opCount, counts, floors } = frame;
   if (opCount < 1 || opCount > OPS_PER_FRAME_MAX)
-    throw invalid(`a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got ${opCount}`);
+    throw invalid(`a frame must have 1 to ${OPS_PER_FRAME_MAX} operations, got ${opCount}`);
   if (counts !== undefined && counts.length !== opCount)
-    throw invalid(`a frame has a count for each uid or none at all: ${opCount} uids, got ${counts.length} counts`);
+    throw invalid(
+      `a frame must have a count for each uid or none at all: ${opCount} uids, got ${counts.length} counts`,
+    );
   if (floors !== undefined) checkFloors(floors, opCount);
   if ((frame.settleSeqs?.length ?? opCount) !== opCount || (frame.cancels?.length ?? opCount) !== opCount)
     throw invalid(
-      `settle_seqs and cancels have ${opCount} values or none, ` +
+      `settle_seqs and cancels must have ${opCount} values or none, ` +
         `got ${frame.settleSeqs?.length ?? 0} and ${frame.cancels?.length ?? 0}`,
     );
   if (frame.keys !== undefined || frame.kinds !== undefined || frame.reservationIds !== undefined)
@@ -311,7 +313,7 @@ export function decodeOpsReply(bytes: Buffer): OpsReply {
   const reply = decodeReplyFast(bytes) ?? decodeReplySlow(bytes);
   const { opCount, places, epochs, details } = reply;
   if (opCount > OPS_PER_FRAME_MAX)
-    throw protocolError(`a reply has at most ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
+    throw protocolError(`a reply must have at most ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
   if ((places ?? reply.seqs).length !== opCount || (epochs ?? reply.seqs).length !== opCount)
     throw protocolError(
       `a reply with ${opCount} answers, ${places?.length ?? 0} places and ${epochs?.length ?? 0} epochs`,
@@ -396,15 +398,15 @@ function checkFloors({ values, places }: SparseColumn, opCount: number): void {
   const { length } = values;
   if (places === undefined) {
     if (length !== opCount)
-      throw invalid(`a frame has a floor for each uid, or says for which: ${opCount} uids, got ${length} floors`);
+      throw invalid(`a frame must have a floor for each uid, or say for which: ${opCount} uids, got ${length} floors`);
     return;
   }
   if (places.length !== length)
-    throw invalid(`a frame has a place for each floor: ${length} floors, got ${places.length} places`);
+    throw invalid(`a frame must have a place for each floor: ${length} floors, got ${places.length} places`);
   for (let index = 0, last = -1; index < length; index++) {
     const opIndex = places.low(index);
     if (opIndex <= last || opIndex >= opCount)
-      throw invalid(`places of floors ascend, below ${opCount}: got ${opIndex} after ${last}`);
+      throw invalid(`places of floors must ascend, below ${opCount}: got ${opIndex} after ${last}`);
     last = opIndex;
   }
 }
@@ -412,15 +414,15 @@ function checkFloors({ values, places }: SparseColumn, opCount: number): void {
 /** Checks the shape of the columns. A bad key, id or kind fails only its own operation, when it is served. */
 function checkKeysAndKinds({ opCount, uids, keys, kinds, reservationIds }: OpsFrame): void {
   if (keys !== undefined && uids.length > 0)
-    throw invalid(`a frame has uids or keys, never both: got ${uids.length} uids and ${opCount} keys`);
+    throw invalid(`a frame must have uids or keys, never both: got ${uids.length} uids and ${opCount} keys`);
   if (kinds !== undefined && kinds.length !== opCount)
     throw invalid(
-      `a frame has a kind for each operation or none at all: ${opCount} operations, got ${kinds.length} kinds`,
+      `a frame must have a kind for each operation or none at all: ${opCount} operations, got ${kinds.length} kinds`,
     );
   const textBytes = (keys?.bytes.length ?? 0) + (reservationIds?.bytes.length ?? 0);
   if (textBytes > TEXT_BYTES_PER_FRAME_MAX)
     throw invalid(
-      `a frame has at most ${TEXT_BYTES_PER_FRAME_MAX} bytes of keys and reservation ids, got ${textBytes}`,
+      `a frame must have at most ${TEXT_BYTES_PER_FRAME_MAX} bytes of keys and reservation ids, got ${textBytes}`,
     );
   if (keys !== undefined) checkEnds('key_ends', keys, opCount);
   if (reservationIds !== undefined) checkEnds('reservation_id_ends', reservationIds, opCount);
@@ -428,14 +430,15 @@ function checkKeysAndKinds({ opCount, uids, keys, kinds, reservationIds }: OpsFr
 
 function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number): void {
   if (ends.length !== opCount)
-    throw invalid(`${field} has a value for each operation: ${opCount} operations, got ${ends.length}`);
+    throw invalid(`${field} must have a value for each operation: ${opCount} operations, got ${ends.length}`);
   let last = 0;
   for (let index = 0; index < opCount; index++) {
     const end = ends.low(index);
-    if (end < last) throw invalid(`${field} never decreases: got ${end} after ${last}`);
+    if (end < last) throw invalid(`${field} must not decrease: got ${end} after ${last}`);
     last = end;
   }
-  if (last !== bytes.length) throw invalid(`the last of ${field} is the number of bytes, ${bytes.length}: got ${last}`);
+  if (last !== bytes.length)
+    throw invalid(`the last of ${field} must be the number of bytes, ${bytes.length}: got ${last}`);
 }
 
 function checkDetails({ kinds, durationsMs, stables, tokens }: ResultDetails<Column>, opCount: number): void {
@@ -652,7 +655,7 @@ function decodeWhole<Message>(type: { decode(bytes: Uint8Array): Message }, byte
     checkTags(bytes);
     return type.decode(bytes);
   } catch (cause) {
-    throw new SeqError('PROTOCOL', 'bytes that are no message of this stream', { cause });
+    throw new SeqError('PROTOCOL', 'bytes that are not a message of this stream', { cause });
   }
 }
 

@@ -145,7 +145,8 @@ export function digestToWire(digest: string | undefined): Buffer {
 /** Throws PROTOCOL unless the digest has 32 bytes or is empty. */
 export function digestFromWire(bytes: Uint8Array): string | undefined {
   if (bytes.length === 0) return undefined;
-  if (bytes.length !== DIGEST_BYTES) throw protocolError(`a digest has ${DIGEST_BYTES} bytes, got ${bytes.length}`);
+  if (bytes.length !== DIGEST_BYTES)
+    throw protocolError(`a digest must have ${DIGEST_BYTES} bytes, got ${bytes.length}`);
   return Buffer.from(bytes).toString('hex');
 }
 

@@ -73,7 +73,7 @@ function frameCodec(generated: Generated<object>): FrameCodec<object> {
         return generated.decode(bytes);
       } catch (cause) {
         // The checksum matches, so the sender is faulty or is not a seqsvr node.
-        throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes that is no message`, { cause });
+        throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes that cannot be decoded`, { cause });
       }
     },
   };
@@ -176,7 +176,7 @@ function confStateFromWire(wire: wire.ConfState | undefined): ConfState {
   const next = learnersNext.find((id) => !votersOutgoing.includes(id));
   if (next !== undefined)
     throw protocolError(
-      `node ${next} becomes a learner when the joint configuration is left, and is no outgoing voter of it`,
+      `node ${next} becomes a learner when the joint configuration is left, and is not an outgoing voter of it`,
     );
   if (autoLeave && votersOutgoing.length === 0)
     throw protocolError('a configuration that has auto_leave set and is not joint');
@@ -185,7 +185,7 @@ function confStateFromWire(wire: wire.ConfState | undefined): ConfState {
 
 function checkAscending(ids: readonly NodeId[]): void {
   if (ids.length > MEMBERS_MAX)
-    throw protocolError(`a list of ${ids.length} members, at most ${MEMBERS_MAX} are allowed`);
+    throw protocolError(`a list must have at most ${MEMBERS_MAX} members, got ${ids.length}`);
   let last = 0;
   for (const id of ids) {
     if (id <= last) throw protocolError(`member ids must ascend from 1, got ${id} after ${last}`);

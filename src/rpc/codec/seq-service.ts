@@ -43,7 +43,7 @@ export function withExactText<Call, Request>(call: Call, type: { decode(reader: 
     if (bytes.length > KEYS_REQUEST_BYTES_MAX)
       return new SeqError(
         'INVALID_ARGUMENT',
-        `this request has at most ${KEYS_REQUEST_BYTES_MAX} bytes, got ${bytes.length}`,
+        `the request must not exceed ${KEYS_REQUEST_BYTES_MAX} bytes, got ${bytes.length}`,
       );
     try {
       const request = type.decode(new ExactReader(bytes));
@@ -103,7 +103,7 @@ class ExactReader extends BinaryReader {
     if (++this.#valueCount > BATCH_VARINTS_MAX)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `a batch has at most ${UIDS_PER_REQUEST_MAX} keys, and one of ${this.len} bytes has more`,
+        `a batch must have at most ${UIDS_PER_REQUEST_MAX} keys, and one of ${this.len} bytes has more`,
       );
   }
 }
@@ -122,7 +122,7 @@ function tooLong(bytes: Buffer): SeqError | undefined {
   if (bytes.length <= BATCH_BYTES_MAX && varintCount <= BATCH_VARINTS_MAX) return undefined;
   return new SeqError(
     'INVALID_ARGUMENT',
-    `a batch has at most ${UIDS_PER_REQUEST_MAX} uids, and one of ${bytes.length} bytes has more`,
+    `a batch must have at most ${UIDS_PER_REQUEST_MAX} uids, and one of ${bytes.length} bytes has more`,
   );
 }
 

@@ -222,7 +222,7 @@ class UnaryCall implements ServerInterceptingCallInterface {
       const [message, surplus] = this.decoder.write(chunk);
       if (message === undefined) return;
       if (surplus !== undefined || this.#message !== undefined)
-        return this.#refuse(status.UNIMPLEMENTED, 'a unary call needs exactly one request, got more');
+        return this.#refuse(status.UNIMPLEMENTED, 'a unary call must have exactly one request, got more');
       this.#message = message;
       if (message.length > UNCOUNTED_BYTES_MAX) this.decoder.keep(message);
     } catch (error) {
@@ -236,7 +236,7 @@ class UnaryCall implements ServerInterceptingCallInterface {
     this.decoder.close();
     const message = this.#message;
     if (message === undefined)
-      return this.#refuse(status.UNIMPLEMENTED, 'a unary call needs exactly one complete request, got none');
+      return this.#refuse(status.UNIMPLEMENTED, 'a unary call must have exactly one complete request, got none');
     if (message[0] !== 0)
       return this.#refuse(status.INTERNAL, 'the request says that it is compressed, and its headers do not say how');
     let request: unknown;
@@ -265,7 +265,7 @@ class UnaryCall implements ServerInterceptingCallInterface {
     if (body.length > responseBytesMax)
       return this.#refuse(
         status.RESOURCE_EXHAUSTED,
-        `a response has at most ${responseBytesMax} bytes, got ${body.length}`,
+        `a response must have at most ${responseBytesMax} bytes, got ${body.length}`,
       );
     this.#response = writeMessage(body, Buffer.allocUnsafe(PREFIX_BYTES + body.length));
     callback();

@@ -140,7 +140,7 @@ export function storeAdminService(parts: AdminParts): Service {
 /** Throws PERMISSION_DENIED if the caller names a different cluster. */
 export function requireCluster(expected: string, clusterId: string): void {
   if (expected === '' || expected === clusterId) return;
-  throw new SeqError('PERMISSION_DENIED', `this is cluster ${clusterId}, the caller means ${expected}`);
+  throw new SeqError('PERMISSION_DENIED', `this is cluster ${clusterId}, the caller expects ${expected}`);
 }
 
 function membersOf(node: AdministeredNode): ListMembersResponse {
@@ -156,7 +156,10 @@ function membersOf(node: AdministeredNode): ListMembersResponse {
 
 function parseReason(reason: string): string {
   if (reason.length <= HOLD_REASON_MAX) return reason;
-  throw new SeqError('INVALID_ARGUMENT', `a reason has at most ${HOLD_REASON_MAX} characters, got ${reason.length}`);
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `a reason must have at most ${HOLD_REASON_MAX} characters, got ${reason.length}`,
+  );
 }
 
 function parseMember(request: AddMemberRequest) {

@@ -377,7 +377,7 @@ class PlacementHandlers {
   async recordImport({ spans }: wire.RecordImportRequest): Promise<wire.RecordImportResponse> {
     const { node } = this.#parts;
     node.requireLeading();
-    if (spans.length > SPANS_MAX) throw invalid(`a request has at most ${SPANS_MAX} spans, got ${spans.length}`);
+    if (spans.length > SPANS_MAX) throw invalid(`a request must have at most ${SPANS_MAX} spans, got ${spans.length}`);
     node.level.requireLevel(IMPORTS_LEVEL, 'recording imports');
     await this.#propose({ type: 'recordImport', spans });
     return {};
@@ -399,7 +399,7 @@ class PlacementHandlers {
 
   #auditInfo(reason: string): AuditInfo {
     if (reason.length > REASON_MAX)
-      throw invalid(`a reason has at most ${REASON_MAX} characters, got ${reason.length}`);
+      throw invalid(`a reason must have at most ${REASON_MAX} characters, got ${reason.length}`);
     return { reason, atMs: this.#parts.clock.wallMs() };
   }
 

@@ -154,7 +154,7 @@ export class QuarantineServer {
       const what = own === '' ? 'one that cannot be read' : own;
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `the data directory here is ${what}, the caller means ${request.nodeUuid}`,
+        `the data directory here is ${what}, the caller expects ${request.nodeUuid}`,
       );
     }
     this.#movedTo ??= setAside();

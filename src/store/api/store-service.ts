@@ -425,5 +425,6 @@ function outcomeToWire(outcome: RaiseOutcome): WireOutcome {
 }
 
 function atMost(limit: number, count: number, what: string): void {
-  if (count > limit) throw new SeqError('INVALID_ARGUMENT', `a request carries at most ${limit} ${what}, got ${count}`);
+  if (count > limit)
+    throw new SeqError('INVALID_ARGUMENT', `a request must carry at most ${limit} ${what}, got ${count}`);
 }

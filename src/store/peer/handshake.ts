@@ -137,11 +137,11 @@ export class Handshake {
       );
     }
     if (clusterId !== identity.clusterId)
-      return denied('otherCluster', `this node is of cluster ${identity.clusterId}, the peer of ${clusterId}`);
+      return denied('otherCluster', `this node belongs to cluster ${identity.clusterId}, the peer to ${clusterId}`);
     if (toNodeId !== identity.nodeId)
-      return denied('otherNode', `this is node ${identity.nodeId}, the peer looks for node ${toNodeId}`);
+      return denied('otherNode', `this is node ${identity.nodeId}, the peer expects node ${toNodeId}`);
     if (toNodeUuid !== '' && toNodeUuid !== identity.nodeUuid)
-      return denied('otherNode', `this is data directory ${identity.nodeUuid}, the peer looks for ${toNodeUuid}`);
+      return denied('otherNode', `this is data directory ${identity.nodeUuid}, the peer expects ${toNodeUuid}`);
     const impostor = peerInfo && this.#validateName(hello, peerInfo);
     if (impostor !== undefined) return impostor;
     if (isRemoved(nodeUuid)) return { type: 'removed' };
@@ -234,7 +234,7 @@ export class Handshake {
     if (nodeId !== expected || nodeId === identity.nodeId)
       return denied('unknownMember', `node ${nodeId} is not the member that was expected`);
     if (this.#find(nodeId) === undefined) {
-      if (!isJoining() || !how.namesThisDirectory) return denied('unknownMember', `node ${nodeId} is no member`);
+      if (!isJoining() || !how.namesThisDirectory) return denied('unknownMember', `node ${nodeId} is not a member`);
       if (!this.#identities.has(nodeId) && this.#identities.size >= UNKNOWN_PEERS_MAX)
         return refused(
           'tooMany',

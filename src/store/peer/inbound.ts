@@ -226,7 +226,7 @@ class GrpcInboundStream<Body extends { readonly $case: string }> implements Inbo
     if (frame === undefined) throw new SeqError('PROTOCOL', 'a frame that this version does not know');
     const hello = isHello(frame) ? frame.value : undefined;
     if ((hello === undefined) === (this.#hello === undefined))
-      throw new SeqError('PROTOCOL', 'the first frame, and only the first, is a hello');
+      throw new SeqError('PROTOCOL', 'the first frame, and only the first, must be a hello');
     if (hello !== undefined) {
       if (!this.#method.streamTypes.includes(hello.lane))
         throw new SeqError('PROTOCOL', `lane ${hello.lane} belongs to the other method`);

@@ -101,7 +101,7 @@ export class MessageHandler {
         let isOffered = false;
         return (from, body) => {
           if ((body.$case === 'offer') === isOffered)
-            throw new SeqError('PROTOCOL', 'the second frame, and only the second, is an offer');
+            throw new SeqError('PROTOCOL', 'the second frame, and only the second, must be an offer');
           isOffered = true;
           return sealProgress(this.#handleSnapshot(from, body));
         };
@@ -188,7 +188,7 @@ export function levelNotesToWire({ number, hold, quietMs }: LevelNotes): LevelNo
 
 function levelNotesFromWire({ number, isHeld, reason, sinceUnixMs, quietMs }: LevelNote): LevelNotes {
   if (reason.length > HOLD_REASON_MAX)
-    throw new SeqError('PROTOCOL', `a reason to hold the level has at most ${HOLD_REASON_MAX} characters`);
+    throw new SeqError('PROTOCOL', `a reason to hold the level must have at most ${HOLD_REASON_MAX} characters`);
   const hold = isHeld ? { reason, sinceMs: numberFromWire(sinceUnixMs, 'time') } : undefined;
   return {
     number: numberFromWire(number, 'number of a level note'),

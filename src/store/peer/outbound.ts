@@ -301,7 +301,7 @@ export class PeerCall<Body> {
     this.#cancelTimer = options.clock.after(timeoutMs, () => {
       // The peer is paused or slow, or the connection is half open.
       options.helloTimeout.onExpired();
-      this.#down(new SeqError('UNAVAILABLE', `said nothing for ${timeoutMs} ms`));
+      this.#down(new SeqError('UNAVAILABLE', `no response for ${timeoutMs} ms`));
     });
     stream.write(options.hello);
   }

@@ -132,7 +132,7 @@ export class SnapshotReceiver {
   /** Evicts partial snapshots of earlier terms if necessary, because their senders no longer lead. */
   #makeRoom({ term, totalBytes }: Offer): void {
     const bytesMax = this.#options.bytesMax ?? SNAPSHOT_BYTES_MAX;
-    if (totalBytes > bytesMax) throw full(`a snapshot of ${totalBytes} bytes, at most ${bytesMax} are taken`);
+    if (totalBytes > bytesMax) throw full(`a snapshot must have at most ${bytesMax} bytes, got ${totalBytes}`);
     let { heldBytes } = this;
     for (const [from, { offer, bytes }] of this.#partials) {
       if (heldBytes + totalBytes <= bytesMax || offer.term >= term) continue;
@@ -140,9 +140,7 @@ export class SnapshotReceiver {
       heldBytes -= bytes.length;
     }
     if (heldBytes + totalBytes > bytesMax)
-      throw full(
-        `a snapshot of ${totalBytes} bytes beside ${heldBytes} that are coming in, at most ${bytesMax} are taken`,
-      );
+      throw full(`incoming snapshots must total at most ${bytesMax} bytes, got ${totalBytes} on top of ${heldBytes}`);
   }
 }
 

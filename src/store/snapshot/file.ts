@@ -58,7 +58,7 @@ export async function readSnapshotFile(path: string): Promise<SnapshotFile> {
   const corrupt = (what: string, cause?: unknown): SnapshotCorruptionError =>
     new SnapshotCorruptionError(`snapshot ${path} is damaged: ${what}`, { cause });
   if (!bytes.subarray(0, MAGIC.length).equals(MAGIC))
-    throw new SeqError('INVALID_ARGUMENT', `${path} is no snapshot of seqsvr`);
+    throw new SeqError('INVALID_ARGUMENT', `${path} is not a seqsvr snapshot`);
   if (bytes.length < START_BYTES + SHA256_BYTES) throw corrupt(`only ${bytes.length} bytes are there`);
   const bodyEnd = bytes.length - SHA256_BYTES;
   const sha256 = createHash('sha256').update(bytes.subarray(0, bodyEnd)).digest();
@@ -223,7 +223,7 @@ async function readWhole(path: string): Promise<Buffer> {
     if (stats.size > FILE_BYTES_MAX)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `${path} has ${stats.size} bytes, a snapshot has at most ${FILE_BYTES_MAX}`,
+        `${path} has ${stats.size} bytes, a snapshot must have at most ${FILE_BYTES_MAX}`,
       );
     return await file.readFile();
   } finally {

@@ -56,7 +56,7 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
   if (old.clusterId === clusterId)
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `cluster ${clusterId} is the one the snapshot was taken of: a restored cluster has an id of its own`,
+      `cluster ${clusterId} is the one the snapshot was taken of: a restored cluster must have a new id`,
     );
   await requireEmptyFolder(folder);
   const partial = join(dirname(folder), `.restore-${random.id128()}`);

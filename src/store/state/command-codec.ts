@@ -309,7 +309,7 @@ export function decodedFromLog<Message>(type: { decode(bytes: Uint8Array): Messa
   try {
     return type.decode(bytes);
   } catch (cause) {
-    throw new SeqError('PROTOCOL', `the log has an entry that is no message: ${messageOf(cause)}`, { cause });
+    throw new SeqError('PROTOCOL', `the log has an entry that cannot be decoded: ${messageOf(cause)}`, { cause });
   }
 }
 

@@ -113,7 +113,7 @@ export function refuseAdd(
       );
     // A replacement may reuse the name and addresses, as when a machine gets a new data directory.
     if (other === replaced) continue;
-    if (other.name === name) return refuse('INVALID_ARGUMENT', `a member is called ${name} already`);
+    if (other.name === name) return refuse('INVALID_ARGUMENT', `a member named ${name} already exists`);
     if (other.peerAddress === peerAddress || other.address === address)
       return refuse(
         'INVALID_ARGUMENT',

@@ -149,7 +149,7 @@ function applyMember(
 function applyRegister(state: StoreState, { allocId, incarnation, address, zone }: CommandOf<'register'>): ApplyResult {
   const known = state.alloc(allocId);
   if (known === undefined && state.allocs.length >= ALLOCS_MAX)
-    return refuse('RESOURCE_EXHAUSTED', `a set has at most ${ALLOCS_MAX} AllocSvrs`);
+    return refuse('RESOURCE_EXHAUSTED', `a set must have at most ${ALLOCS_MAX} AllocSvrs`);
   const isSameIncarnation = known?.incarnation === incarnation;
   // A delayed registration must not revive a superseded or dead incarnation.
   if (
@@ -561,7 +561,7 @@ function refuseRaise(
     if (to > SEQ_MAX) return refuse('OUT_OF_RANGE', `maxSeq must be at most ${SEQ_MAX}, got ${to}`);
     const delta = to - ceilingOf(section, slot);
     if (delta > RAISE_DELTA_MAX)
-      return refuse('INVALID_ARGUMENT', `a raise lifts by at most ${RAISE_DELTA_MAX}, got ${delta}`);
+      return refuse('INVALID_ARGUMENT', `a raise must lift by at most ${RAISE_DELTA_MAX}, got ${delta}`);
   }
   return undefined;
 }

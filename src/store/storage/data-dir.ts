@@ -205,7 +205,7 @@ export async function readIdentityFile(path: string): Promise<IdentityFile | und
     if (cause instanceof SeqError) throw cause;
     throw new CorruptionError(`${file} is not JSON`, { cause });
   }
-  throw new CorruptionError(`${file} does not say whose data this is`);
+  throw new CorruptionError(`${file} does not identify its cluster and node`);
 }
 
 export function replaceIdentityFile(path: string, identity: IdentityFile): Promise<void> {
@@ -328,7 +328,7 @@ function requireIdentity(path: string, found: Identity, expected: ExpectedIdenti
   if (found.clusterId !== expected.clusterId) {
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `data directory ${path} belongs to cluster ${found.clusterId}, this node is of cluster ${expected.clusterId}`,
+      `data directory ${path} belongs to cluster ${found.clusterId}, but this node to cluster ${expected.clusterId}`,
     );
   }
   // A node that rejoined keeps its drawn id, even if the config file still has the id of the initial member.

@@ -81,7 +81,7 @@ describe('operator: sections to one AllocSvr', () => {
     [
       moveRequest(run(0, 2), candidate('a9').id, ''),
       everybody,
-      'INVALID_ARGUMENT: no AllocSvr a9 may have sections; there are a1, a2, a3',
+      'INVALID_ARGUMENT: no AllocSvr a9 can take sections (available: a1, a2, a3)',
     ],
     [
       moveRequest(run(0, 2), C.id, ''),

@@ -32,7 +32,7 @@ describe('duration', () => {
     {},
   ]) {
     it(`refuses ${JSON.stringify(wrong)}`, () =>
-      expect(() => parseDurationMs(wrong)).to.throw(SeqError, 'a duration is a number with a unit'));
+      expect(() => parseDurationMs(wrong)).to.throw(SeqError, 'a duration must be a number with a unit'));
   }
 
   it('writes what it reads back as the same number', () => {

@@ -119,7 +119,7 @@ describe('init --release', () => {
     [
       'a node that would share the directory of the backups',
       { allocs: parseNamed('', 'backup=h:7091') },
-      'no node may be called backup',
+      'a node must not be named backup',
     ],
   ];
   for (const [what, change, words] of refusals) {

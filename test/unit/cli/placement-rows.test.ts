@@ -61,7 +61,7 @@ describe('lines of sections', () => {
 
   for (const text of ['', '-1', '1..', '..1', '2..1', '1-2', '1.5', '0x1', '12345678']) {
     it(`are not read as '${text}'`, () => {
-      expect(() => parseSectionRange(text)).to.throw('sections are ID or FIRST..LAST');
+      expect(() => parseSectionRange(text)).to.throw('sections must be ID or FIRST..LAST');
     });
   }
 });

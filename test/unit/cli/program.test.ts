@@ -121,8 +121,8 @@ describe('program', () => {
       ['member', 'add', 'd e', 'h:1'],
       "NAME must be 1 to 63 of [A-Za-z0-9._-], starting with a letter or digit, got 'd e'",
     ],
-    [['member', 'add', 'd', 'h'], "an address is host:port with a port in [0, 65535], got 'h'"],
-    [['member', 'add', 'd', '0.0.0.0:1'], "ADDR is host:port that others can dial, got '0.0.0.0:1'"],
+    [['member', 'add', 'd', 'h'], "an address must be host:port with a port in [0, 65535], got 'h'"],
+    [['member', 'add', 'd', '0.0.0.0:1'], "ADDR must be host:port that others can dial, got '0.0.0.0:1'"],
     [['member', 'add', 'd', 'h:0'], 'got '],
     [['member', 'remove'], 'Not enough'],
     [['member', 'update', 'd'], 'an update needs --peer-address or --address, got neither'],
@@ -132,8 +132,8 @@ describe('program', () => {
     [['seq', 'next', '1', '--_', 'x'], 'invalid flag name'],
     [['section', 'mvoe', '1', '--to', 'a'], "unknown command 'mvoe'; did you mean move?"],
     [['polcy', 'show'], "unknown command 'polcy'; did you mean policy?"],
-    [['section', 'show', '1..2'], 'section show takes one section, got 1..2'],
-    [['section', 'show', 'x'], "sections are ID or FIRST..LAST, whole numbers from 0, got 'x'"],
+    [['section', 'show', '1..2'], 'section show must be given one section, got 1..2'],
+    [['section', 'show', 'x'], "sections must be ID or FIRST..LAST, whole numbers from 0, got 'x'"],
     [['section', 'move', '5..3', '--to', 'a'], "got '5..3'"],
     [['section', 'move', '5'], 'Missing required argument: to'],
     [['section', 'move', '5', '--to', 'a b'], "got 'a b'"],
@@ -148,7 +148,7 @@ describe('program', () => {
     [['alloc', 'drain', 'a b'], "got 'a b'"],
     [['alloc', 'remove'], 'Not enough'],
     [['set', 'add', 'west'], 'Missing required argument: seeds'],
-    [['set', 'add', 'west', '--seeds', 'h:0'], "a seed is host:port that clients can dial, got 'h:0'"],
+    [['set', 'add', 'west', '--seeds', 'h:0'], "a seed must be host:port that clients can dial, got 'h:0'"],
     [['set', 'add', 'w t', '--seeds', 'h:1'], "got 'w t'"],
     [['set', 'add', 'west', '--seeds', 'h:1', '--home', '-'], "got '-'"],
     [['store', 'recover', '--config', 'x'], 'force-new-cluster'],
@@ -186,12 +186,15 @@ describe('program', () => {
     [['config', 'set-context', 'a', '--default-output', 'id'], 'only lists support it'],
     [['section', 'split', '5'], "unknown command 'section split': the section size is fixed"],
     [['store', 'quota'], "unknown command 'store quota': the state has a fixed size"],
-    [['route', 'diff', '1', 'now'], "a version is GENERATION.NUMBER or NUMBER, as route history shows it, got 'now'"],
+    [
+      ['route', 'diff', '1', 'now'],
+      "a version must be GENERATION.NUMBER or NUMBER, as route history shows it, got 'now'",
+    ],
     [['route', 'history', '--limit', '0'], '--limit must be at least 1, got 0'],
-    [['section', 'pin', 'all'], "sections are ID or FIRST..LAST, whole numbers from 0, got 'all'"],
+    [['section', 'pin', 'all'], "sections must be ID or FIRST..LAST, whole numbers from 0, got 'all'"],
     [
       ['alarm', 'disarm', '--alarm', 'FIRE'],
-      "an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
+      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
     ],
     [['seq', 'next', '42', '--timeout', '5'], "got '5'"],
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],
@@ -202,12 +205,12 @@ describe('program', () => {
     [['seq', 'next', '18446744073709551616'], "got '18446744073709551616'"],
     [['seq', 'next', '--', '-1'], "uid must be in [0, 18446744073709551615], got '-1'"],
     [['seq', 'next', '--', '--fast'], 'a uid or --key TEXT is required'],
-    [['seq', 'next', '42', '--endpoints', 'a:0'], "an endpoint needs a port in [1, 65535], got 'a:0'"],
+    [['seq', 'next', '42', '--endpoints', 'a:0'], "an endpoint must have a port in [1, 65535], got 'a:0'"],
     [['seq', 'next', '1.5'], "got '1.5'"],
     [['seq', 'next', '42', '-n', '0'], 'count must be a whole number in [1,'],
     [['seq', 'next', '42', '-n', 'many'], "count must be a whole number in [1, 1000000], got 'many'"],
     [['seq', 'current', '-5'], '-5'],
-    [['cluster', 'status', '--endpoints', 'x'], 'an address is host:port'],
+    [['cluster', 'status', '--endpoints', 'x'], 'an address must be host:port'],
     [['dev', '--port', 'abc'], "--port must be a whole number, got 'abc'"],
     [['dev', '--port', '65536'], '--port must be a whole number in [0, 65535], got 65536'],
     [['dev', '--stores', 'abc'], "--stores must be a whole number, got 'abc'"],
@@ -337,7 +340,7 @@ describe('program', () => {
       const startMs = systemClock.nowMs();
       const { code, talk } = await run(...command, '--endpoints', '127.0.0.1:1,127.0.0.1:2');
       expect(talk)
-        .to.include('error UNAVAILABLE: nobody listens at 127.0.0.1:1, 127.0.0.1:2')
+        .to.include('error UNAVAILABLE: nothing is listening at 127.0.0.1:1, 127.0.0.1:2')
         .and.to.include('is the cluster running?');
       expect(talk).not.to.match(/npm start|seqsvr dev/);
       expect([code, systemClock.nowMs() - startMs < 3_000]).to.deep.equal([3, true]);

@@ -305,7 +305,7 @@ describe('whether a node can stop', () => {
   it('rejects an unknown name, and says how to check a gateway', () => {
     expect(() => checkStop(['gateway-1'], factsOf({}))).to.throw(
       SeqError,
-      /'gateway-1'; there are s1, s2, s3, a1, a2, a3.*\/readyz/,
+      /'gateway-1' \(nodes: s1, s2, s3, a1, a2, a3.*\/readyz/,
     );
   });
 

@@ -38,7 +38,7 @@ describe('config document', () => {
     [
       'a wrong unit',
       `${STORE}lease: 3000\n`,
-      ["s.yaml:14: lease: a duration is a number with a unit, such as '500ms', '2s' or '5m', got 3000"],
+      ["s.yaml:14: lease: a duration must be a number with a unit, such as '500ms', '2s' or '5m', got 3000"],
     ],
     [
       'unknown keys, each with its line and the key that was meant',
@@ -73,7 +73,7 @@ describe('config document', () => {
     [
       'a range upside down',
       `${STORE}geometry: { firstUid: 2, lastUid: 1 }\n`,
-      ['s.yaml:14: geometry: a set needs 0 <= firstUid <= lastUid <= 18446744073709551615, got 2..1'],
+      ['s.yaml:14: geometry: a set must have 0 <= firstUid <= lastUid <= 18446744073709551615, got 2..1'],
     ],
     [
       'a name that is another’s',
@@ -99,7 +99,7 @@ describe('config document', () => {
         "s.yaml:7: is not YAML: YAML reads brackets as a list; put the address in quotes: '[::1]:1'",
         "s.yaml:8: is not YAML: Unresolved alias; put a value that begins with a star in quotes: '*:2'",
         's.yaml:8: peerListen: others can reach *:2 without authentication',
-        's.yaml:14: lease: a duration is a number with a unit',
+        's.yaml:14: lease: a duration must be a number with a unit',
       ],
     ],
     [
@@ -118,7 +118,7 @@ describe('config document', () => {
         's.yaml:16: tls: must have keys of its own, indented below it',
         's.yaml:17: drift: ',
         's.yaml:18: is not YAML: Invalid escape sequence \\d; put the value in single quotes',
-        's.yaml:18: adminListen: an address is host:port',
+        's.yaml:18: adminListen: an address must be host:port',
       ],
     ],
     [

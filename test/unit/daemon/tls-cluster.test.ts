@@ -245,7 +245,7 @@ describe('a cluster with TLS', function () {
     const many = { uids: Array.from({ length: 90 }, (_, uid) => String(uid)) };
     expect(await post(bob, '/v1/uids:nextMany', JSON.stringify(many))).to.match(/^200 .*"uid":"89","seq":"\d+"/);
     expect(await post(bob, '/v1/uids/42:next')).to.match(
-      /^429 .*client 'bob' may take 20 operations a second.*"retryAfterMs":\d+/,
+      /^429 .*client 'bob' must not exceed 20 operations a second.*"retryAfterMs":\d+/,
     );
     expect(await post(dora, '/v1/uids/42:next')).to.match(/^200 /);
     await using client = connect(bob);

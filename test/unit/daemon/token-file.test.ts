@@ -111,9 +111,9 @@ describe('the token of a caller', () => {
   for (const [why, text, rule] of [
     ['nothing', '\n# none\n', 'it holds none'],
     ['two tokens', `${TOKEN}\n${TOKEN}\n`, '2 lines have content'],
-    ['words beside it', `${TOKEN} of bob\n`, 'a token is 1 to 256 of'],
-    ['an assignment', `TOKEN="${TOKEN}"\n`, 'a token is 1 to 256 of'],
-    ['letters that no header carries', `${TOKEN}ü\n`, 'a token is 1 to 256 of'],
+    ['words beside it', `${TOKEN} of bob\n`, 'a token must be 1 to 256 of'],
+    ['an assignment', `TOKEN="${TOKEN}"\n`, 'a token must be 1 to 256 of'],
+    ['letters that no header carries', `${TOKEN}ü\n`, 'a token must be 1 to 256 of'],
   ] as const) {
     it(`is not taken from a file with ${why}, which is named, and its words are not`, () => {
       writeFileSync(file, text);

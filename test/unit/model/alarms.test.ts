@@ -27,7 +27,7 @@ describe('alarms', () => {
   it('have names that are checked', () => {
     expect([parseAlarmKind(''), parseAlarmKind('ORDER')]).to.deep.equal([undefined, 'ORDER']);
     expect(() => parseAlarmKind('FIRE')).to.throw(
-      "an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
+      "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",
     );
   });
 });

@@ -92,7 +92,7 @@ describe('MessageReader', () => {
 
   it('are refused by their prefix when they are too long', () => {
     expect(() => reader('one').write(message(0, 4 * MIB + 1))).to.throw(
-      'a message has at most 4194304 bytes here, got 4194305',
+      'a message must have at most 4194304 bytes here, got 4194305',
     );
   });
 });

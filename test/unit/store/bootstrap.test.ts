@@ -158,7 +158,7 @@ describe('bootstrapper', () => {
     [
       'a log of another cluster',
       { identity: { clusterId: 'd'.repeat(32), nodeId: 1, nodeUuid: uuidOf(1) } },
-      'the log is of cluster',
+      'the log belongs to cluster',
     ],
     [
       'Raft members that are not those of the table',

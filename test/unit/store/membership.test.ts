@@ -232,9 +232,7 @@ describe('group admin', () => {
   });
 
   it('names who there is when it does not know a name, and keeps a member reachable where it moved', async () => {
-    expect((await refusalOf(fixture.admin.remove('s9'))).message).to.equal(
-      'no member is called s9; there are s1, s2, s3',
-    );
+    expect((await refusalOf(fixture.admin.remove('s9'))).message).to.equal('unknown member s9 (members: s1, s2, s3)');
     await fixture.admin.update('s2', { address: 'new:2' });
     expect(fixture.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });
   });

@@ -259,9 +259,9 @@ describe('StoreServer', () => {
         channel.call(updateMember, { name: 's1', address: '', peerAddress: '' }, CALL),
         'got neither',
       );
-      await expectInvalid(channel.call(transferLeader, { name: '' }, CALL), 'nobody else can lead');
-      await expectInvalid(channel.call(transferLeader, { name: 's1' }, CALL), 's1 leads already');
-      await expectInvalid(channel.call(transferLeader, { name: 's9' }, CALL), 'no member is called s9');
+      await expectInvalid(channel.call(transferLeader, { name: '' }, CALL), 'no other member can lead');
+      await expectInvalid(channel.call(transferLeader, { name: 's1' }, CALL), 's1 is already the leader');
+      await expectInvalid(channel.call(transferLeader, { name: 's9' }, CALL), 'unknown member s9');
       await expectInvalid(channel.call(holdLevel, { reason: 'x'.repeat(301), isOver: false }, CALL), 'at most 300');
       await expectInvalid(channel.call(rejoin, { clusterId: '', nodeUuid: '' }, CALL), 's1 is not quarantined');
     });

@@ -35,7 +35,7 @@ describe('LogThreshold', () => {
     for (const forMs of [0, -1, Number.NaN, OVERRIDE_MAX_MS + 1])
       expect(() => threshold.set('debug', forMs), String(forMs)).to.throw(
         SeqError,
-        `a log level can be set for 1 to ${OVERRIDE_MAX_MS} ms, got ${forMs}`,
+        `a log level must be set for 1 to ${OVERRIDE_MAX_MS} ms, got ${forMs}`,
       );
     expect(threshold.level).to.equal('info');
   });

@@ -64,7 +64,7 @@ describe('parseHistory', () => {
       GOOD + GOOD,
       'done',
     ])
-      expect(errorOf(`${GOOD}\n${last}`), last).to.match(/^run\.jsonl:2: a line is one JSON object/);
+      expect(errorOf(`${GOOD}\n${last}`), last).to.match(/^run\.jsonl:2: a line must be one JSON object/);
   });
 
   it('reads times, ids and counts that are written as strings', () => {
@@ -77,7 +77,9 @@ describe('parseHistory', () => {
   });
 
   it('refuses any other line that is no JSON', () => {
-    expect(errorOf(`${GOOD}\n{"id":\n${GOOD}`)).to.match(/^run\.jsonl:2: a line is one JSON object, got '\{"id":': /);
+    expect(errorOf(`${GOOD}\n{"id":\n${GOOD}`)).to.match(
+      /^run\.jsonl:2: a line must be one JSON object, got '\{"id":': /,
+    );
   });
 
   const rows: readonly (readonly [Readonly<Record<string, unknown>>, string])[] = [

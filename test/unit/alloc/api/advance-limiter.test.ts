@@ -115,7 +115,7 @@ describe('AdvanceLimiter', () => {
     const range = refusalOf(() => guard.take(section, slot(0), 5_001));
     expect([range?.code, range?.message]).to.deep.equal([
       'INVALID_ARGUMENT',
-      'this AllocSvr hands out at most 5000 numbers at once (limits.rangeMax), got 5001: split the request',
+      'a range must have at most 5000 numbers (limits.rangeMax), got 5001: split the request',
     ]);
     expect(guard.advance(section, slot(0), 1_005_000n)).to.equal(1_005_000n);
     const advance = refusalOf(() => guard.advance(section, slot(0), 2_005_001n));

@@ -610,8 +610,8 @@ describe('ExchangeStream', () => {
         wireFrame({ uids: [5n, 6n], floors: [1n, 2n], floorPlaces: [1, 0] }),
         'got 0 after 1',
       ],
-      ['bytes that are cut off', whole.subarray(0, whole.length - 3), 'no message'],
-      ['bytes that are no message', Buffer.from('GET / HTTP/1.1\r\n'), 'no message'],
+      ['bytes that are cut off', whole.subarray(0, whole.length - 3), 'not a message'],
+      ['bytes that are no message', Buffer.from('GET / HTTP/1.1\r\n'), 'not a message'],
       [
         'more bytes than any frame needs',
         Buffer.concat([whole, Buffer.from([0x7a, 0x80, 0x80, 0x08]), Buffer.alloc(128 * 1024)]),
@@ -742,7 +742,7 @@ describe('ExchangeStream', () => {
       expect(request('alice', '10.0.0.2:1', 2)[0]).to.include({ 0: 'RESOURCE_EXHAUSTED' });
       expect(request('bob', '10.0.0.1:1', 3)).to.deep.equal([{ id: 3, 0: 6n, 1: 7n, 2: 8n, 3: 9n, 4: 10n }]);
       expect(() => fixture.service.charge("client 'alice'", { opCount: 1, numberCount: 1 })).to.throw(
-        "client 'alice' may take 4 operations a second",
+        "client 'alice' must not exceed 4 operations a second",
       );
       expect(() => fixture.service.charge("client 'carol'", { opCount: 1, numberCount: 1 })).to.not.throw();
     });

@@ -125,11 +125,11 @@ describe('Exchange over gRPC', () => {
   });
 
   for (const [what, bytes, rule] of [
-    ['no message at all', Buffer.from('GET / HTTP/1.1\r\n'), 'no message'],
-    ['a frame that is cut off', frameOf([{ uid: 5n }]).subarray(0, 5), 'no message'],
+    ['no message at all', Buffer.from('GET / HTTP/1.1\r\n'), 'not a message'],
+    ['a frame that is cut off', frameOf([{ uid: 5n }]).subarray(0, 5), 'not a message'],
     ['a frame without operations', Buffer.of(8, 1), 'got 0'],
     ['more than any frame takes', Buffer.alloc(1024 * 1024), '65536 bytes'],
-    ['more than gRPC takes', Buffer.alloc(5 * 1024 * 1024), 'a message has at most 4194304 bytes'],
+    ['more than gRPC takes', Buffer.alloc(5 * 1024 * 1024), 'a message must have at most 4194304 bytes'],
   ] as const) {
     it(`ends the stream of who sends ${what} with a typed error, and no other`, async () => {
       const [abuser, other] = [open().read(), open().read()];

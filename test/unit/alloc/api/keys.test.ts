@@ -82,7 +82,7 @@ describe('keys on an AllocSvr', () => {
         failureOf(fixture.call('nextManyKeys', { keys: Array.from({ length }, () => key) }));
       expect(await batch(10_001, '')).to.contain('at most 10000 keys, got 10001');
       expect(await batch(41_000, '')).to.contain('one of 82000 bytes has more');
-      expect(await batch(2_100, 'x'.repeat(500))).to.contain('at most 1048576 bytes');
+      expect(await batch(2_100, 'x'.repeat(500))).to.contain('must not exceed 1048576 bytes');
     });
 
     it('never have an exact current number', async () => {

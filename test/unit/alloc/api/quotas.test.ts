@@ -11,7 +11,7 @@ describe('Quotas', () => {
     const refusal = quotas.of('10.0.0.1', 0).refusal(1, 0);
     expect(refusal).to.be.instanceOf(SeqError);
     expect(refusal).to.include({ code: 'RESOURCE_EXHAUSTED', definite: true, retryAfterMs: 200 });
-    expect(refusal?.message).to.equal('10.0.0.1 may take 100 operations a second, and has taken more');
+    expect(refusal?.message).to.equal('10.0.0.1 must not exceed 100 operations a second');
     expect(quotas.of('10.0.0.2', 0).refusal(1, 0)).to.equal(undefined);
     expect(quotas.of('10.0.0.1', 201).refusal(1, 201)).to.equal(undefined);
   });
@@ -28,7 +28,7 @@ describe('Quotas', () => {
     quota.chargeNumbers(3_000);
     expect(quota.refusal(1, 0)).to.include({
       retryAfterMs: 2_000,
-      message: 'a may take 1000 numbers a second, and has taken more',
+      message: 'a must not exceed 1000 numbers a second',
     });
     quota.chargeNumbers(1_000_000_000);
     expect(quota.refusal(1, 0)?.retryAfterMs).to.equal(RETRY_AFTER_MAX_MS);

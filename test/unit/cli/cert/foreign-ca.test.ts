@@ -130,7 +130,7 @@ describe('certificates of another PKI', () => {
       store_1: 'underscore',
       's1:7071': 'without a port',
       'bücher.example': 'xn--',
-      's1.example.': 'ends with a letter',
+      's1.example.': 'end with a letter',
     };
     for (const [host, cause] of Object.entries(causes))
       expect((await errorOf(issue(['root'], { hosts: [host] }))).message).to.include(cause);

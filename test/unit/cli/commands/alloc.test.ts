@@ -61,7 +61,7 @@ describe('alloc drain waits', () => {
 
   it('for nobody who is not there, and names those who are', () => {
     expect(() => drainProgress({ allocs: [view('b2')], heldBackBy: '' }, NAME)).to.throw(
-      'no AllocSvr is called a1; there are b2',
+      'unknown AllocSvr a1 (AllocSvrs: b2)',
     );
   });
 });

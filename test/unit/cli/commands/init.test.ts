@@ -87,12 +87,8 @@ describe('init', () => {
 
   const rows: readonly [string, Partial<InitOptions>, string][] = [
     ['two stores', { stores: parseNamed('--peers', 'a=h:1,b=h:2') }, '--peers must name 1, 3 or 5 stores, got 2'],
-    ['a name twice', { stores: parseNamed('--peers', 'a=h:1,b=h:2,a=h:3') }, 'a name of its own, got a twice'],
-    [
-      'ports that meet',
-      { stores: parseNamed('--peers', 'a=h:1,b=h:11,c=h:30') },
-      'addresses of its own, got h:11 twice',
-    ],
+    ['a name twice', { stores: parseNamed('--peers', 'a=h:1,b=h:2,a=h:3') }, 'a unique name, got a twice'],
+    ['ports that meet', { stores: parseNamed('--peers', 'a=h:1,b=h:11,c=h:30') }, 'unique addresses, got h:11 twice'],
     ['a port past the last', { stores: parseNamed('--peers', 'a=h:65530') }, 'past 65535'],
     ['open ports that nobody asked for', { insecure: false }, 'others can reach 10.0.0.1:7071'],
   ];
@@ -180,7 +176,7 @@ describe('init', () => {
       const stores = parseNamed('--peers', 'admin=10.0.0.1:7071');
       expect(await failureOf(init({ ...args, out, isTls: true, insecure: false, stores }, to)))
         .to.have.property('message')
-        .that.includes('no node may be called roots or admin');
+        .that.includes('a node must not be named roots or admin');
       expect(readdirSync(folder)).not.to.include('none');
     });
   });

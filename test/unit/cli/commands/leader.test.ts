@@ -38,10 +38,10 @@ describe('planTransfer', () => {
   });
 
   for (const [name, code, message] of [
-    ['store-1', 'INVALID_ARGUMENT', 'store-1 leads already'],
-    ['store-4', 'INVALID_ARGUMENT', 'store-4 is no voter'],
+    ['store-1', 'INVALID_ARGUMENT', 'store-1 is already the leader'],
+    ['store-4', 'INVALID_ARGUMENT', 'store-4 is not a voter'],
     ['store-5', 'UNAVAILABLE', 'store-5 cannot persist'],
-    ['store-9', 'INVALID_ARGUMENT', 'no member is called store-9'],
+    ['store-9', 'INVALID_ARGUMENT', 'unknown member store-9'],
   ] as const) {
     it(`throws ${code} if ${message}`, () => {
       expect(() => plan(name))
@@ -51,6 +51,9 @@ describe('planTransfer', () => {
   }
 
   it('refuses if the leader is the only voter', () => {
-    expect(() => planTransfer({ members: [member(1)], leaderId: 1 }, '')).to.throw(SeqError, 'nobody else can lead');
+    expect(() => planTransfer({ members: [member(1)], leaderId: 1 }, '')).to.throw(
+      SeqError,
+      'no other member can lead',
+    );
   });
 });

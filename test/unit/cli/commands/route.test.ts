@@ -68,7 +68,7 @@ describe('route explain', () => {
         'uid 22 is slot 2 of section 2 (uids 20..24)',
         'alloc-1 at a:1 serves it in epoch 5, by routing version 7.3',
         'its numbers of this epoch lie above 90; ' +
-          'up to 190 may be handed out before the next raise, 7 are left after that',
+          'up to 190 may be allocated before the next raise, 7 are left after that',
         'a crash now would make it continue above 190, the ceiling of its section: a jump of 40',
         'alloc-1 is joined, heard 40ms ago; nobody else may serve the section for 3000ms from now',
         'no move is planned\n',

@@ -83,7 +83,7 @@ describe('store recover', () => {
     const alive = await node(CLUSTER);
     const error = await recover(alive).catch((thrown: unknown) => thrown);
     expect(error).to.be.instanceOf(RefusedError);
-    expect(String(error)).to.contain(`other stores of the cluster live (b at ${alive})`);
+    expect(String(error)).to.contain(`other stores of the cluster are running (b at ${alive})`);
     expect(said).to.deep.equal([]);
   });
 

@@ -37,7 +37,7 @@ const REJECTED: readonly (readonly [what: string, text: string, error: string])[
   [
     'a number too far above its counter',
     `uid,seq\n17,${2n ** 60n}\n`,
-    ':2: uid 17 is at 0, and an import advances by at most 70368744177664',
+    ':2: uid 17 is at 0, and an import must advance by at most 70368744177664',
   ],
   [
     'a uid outside the cluster',
@@ -122,7 +122,7 @@ describe('seqctl import', () => {
 
   it('lifts nothing when one row of thousands is refused, and says the same beforehand', async () => {
     const rows = Array.from({ length: 3_000 }, (_, at) => `${at},${at + 1}`);
-    await refused(['--file', fileOf(`${rows.join('\n')}\n7,x\n`)], ':3001: a number handed out must be');
+    await refused(['--file', fileOf(`${rows.join('\n')}\n7,x\n`)], ':3001: an allocated number must be');
     await refused(['--file', fileOf(`${rows.join('\n')}\n${LAST_UID + 1n},7\n`)], ':3001: uid must be in');
     await refused(
       ['--file', fileOf('1,9223372036854775807'), '--margin', '1'],

@@ -124,7 +124,7 @@ describe('a table of keys', () => {
   it('does not skip a first row without a number as if it were a header', async () => {
     for (const number of ['NULL', '', 'N/A', '#REF!', '500 pcs', '-'])
       expect((await read(`order,${number}\nrefund,5\n`, { columns: ['key', 'seq'] })).error, number).to.include(
-        'list:1: a number handed out',
+        'list:1: an allocated number',
       );
   });
 

@@ -59,8 +59,8 @@ describe('parseRedis', () => {
 
   it('is refused with the rule, and never with a password', () => {
     for (const [redis, flags, why] of [
-      ['db', {}, 'an address is host:port'],
-      ['redis://alice:sec#ret@db:1', {}, '--redis is host:port, or a URL'],
+      ['db', {}, 'an address must be host:port'],
+      ['redis://alice:sec#ret@db:1', {}, '--redis must be host:port, or a URL'],
       ['redis://db/x', {}, "the database in the URL of --redis must be a whole number, got 'x'"],
       ['redis://db/3', { 'redis-db': '2' }, '--redis-db is 2, but the URL of --redis selects 3'],
       ['db:1', { 'redis-db': 'x' }, "--redis-db must be a whole number, got 'x'"],

@@ -183,7 +183,7 @@ describe('an import from Redis', () => {
     for (const [change, why] of [
       [
         { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': 'x' },
-        "INVALID_ARGUMENT redis key 'seq:7': a number handed out must be",
+        "INVALID_ARGUMENT redis key 'seq:7': an allocated number must be",
       ],
       [
         { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('WRONGTYPE') },

@@ -42,7 +42,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     'Counters, 19" rack\nExported;2026-05-01\n\nuid;seq\n42;5000\n43;7000\n',
     TWO,
   ],
-  ['a bad row below a title', 'sep=;\nCounters\nuid;seq\n42;x\n', { refused: 'list:4: a number handed out' }],
+  ['a bad row below a title', 'sep=;\nCounters\nuid;seq\n42;x\n', { refused: 'list:4: an allocated number' }],
   ['a counter above the header', '42,5000\nuid,seq\n43,7000\n', { refused: 'list:2: a uid must be' }],
   ['an error message above the header', 'ERROR:  no such table\nuid,seq\n43,7000\n', { refused: `list:1: ${WHICH}` }],
   [
@@ -190,14 +190,14 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['whole numbers with a point', '42.0,5000.0\n43.0,7000.00\n', TWO],
   ['exponents with all digits', '4.2E+01,5.000e3\n43,7.000E+03\n', TWO],
   ['an exponent that was rounded', '42\t1,00E+18\n', { refused: "got '1,00E+18': a spreadsheet has rounded it" }],
-  ['a fraction', '42,1.5\n', { refused: 'list:1: a number handed out must be a whole number in [0, 2^63)' }],
+  ['a fraction', '42,1.5\n', { refused: 'list:1: an allocated number must be a whole number in [0, 2^63)' }],
   ['a negative uid', '-1,5\n', { refused: "list:1: a uid must be a whole number in [0, 2^64), got '-1'" }],
   ['a uid too large', '18446744073709551616,1\n', { refused: 'list:1: a uid must be' }],
-  ['a number too large', '1,9223372036854775808\n', { refused: 'list:1: a number handed out must be' }],
+  ['a number too large', '1,9223372036854775808\n', { refused: 'list:1: an allocated number must be' }],
   [
     'no number',
     '42,5000\n43\n',
-    { refused: "list:2: a number handed out must be a whole number in [0, 2^63), got ''" },
+    { refused: "list:2: an allocated number must be a whole number in [0, 2^63), got ''" },
   ],
   ['a row without end', `42,${'1'.repeat(2_000_000)}`, { refused: 'a row has more than 1048576 characters' }],
 
@@ -302,7 +302,7 @@ describe('pairs that a command prints', () => {
   });
 
   it('are not waited for when one of them is no pair', async () => {
-    expect(await drain(printed('echo 7,x; yes 8,80 2>/dev/null'))).to.contain('list:1: a number handed out');
+    expect(await drain(printed('echo 7,x; yes 8,80 2>/dev/null'))).to.contain('list:1: an allocated number');
   });
 });
 

@@ -183,7 +183,7 @@ describe('planSetAdd', () => {
   it('links a set that was founded anew under its old id only with --replaces', () => {
     const home = reportOf(HOME, mapOf(4, HOME, { ...WEST, foundingId: idOf('5') }));
     const added = reportOf(WEST, NO_SETS, { foundingId: idOf('6') });
-    expect(() => plan(WEST, { home, added })).to.throw('founded anew');
+    expect(() => plan(WEST, { home, added })).to.throw('bootstrapped again');
     expect(plan(HOME, { home, added: home, answers: [answerOf(home.map.sets[1]!, added)] }).type).to.equal('copyOnly');
     expect(plan(WEST, { home, added, replaces: WEST.clusterId }).map).to.deep.equal(
       mapOf(5, HOME, { ...WEST, foundingId: idOf('6') }),
@@ -211,7 +211,7 @@ describe('planSetAdd', () => {
       'a cluster that the map has under another name',
       { ...EAST, clusterId: WEST.clusterId },
       {},
-      'every clusterId must be there once',
+      'every clusterId must be unique',
     ],
     [
       'the home set as its own first member',

@@ -171,7 +171,7 @@ describe('a client with a set map', () => {
       ]);
       home.setSets({ ...map, sets: map.sets.map((set) => (set.clusterId === OTHER ? { ...set, foundingId } : set)) });
       const error = await (await connect(home)).next(1_005n).catch((thrown: unknown) => thrown);
-      expect(error).to.have.property('message').that.includes('founded anew');
+      expect(error).to.have.property('message').that.includes('bootstrapped again');
     });
 
   it('accepts any founding of a set that an older seqctl has added', async () => {

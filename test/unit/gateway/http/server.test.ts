@@ -314,7 +314,7 @@ describe('HttpGateway', () => {
       connection.socket.destroy();
       expect(connection.received)
         .to.include('HTTP/1.1 431')
-        .and.to.include('a request may have at most 64 headers, got 65');
+        .and.to.include('a request must have at most 64 headers, got 65');
       expect(memory.callCounts.next).to.equal(0);
     });
   });

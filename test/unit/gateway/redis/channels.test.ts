@@ -263,7 +263,7 @@ describe('subscriptions on the Redis port', () => {
   });
 
   for (const [command, error] of [
-    ['SUBSCRIBE stable:key:a news', /a channel is stable:key:NAME.* got 'news'/],
+    ['SUBSCRIBE stable:key:a news', /a channel must be stable:key:NAME.* got 'news'/],
     ['PSUBSCRIBE stable:*', /PSUBSCRIBE is not supported/],
     ['PUBLISH stable:key:a 5', /PUBLISH is not supported/],
   ] as const) {

@@ -43,14 +43,14 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['SEQ.STABLE KEY c 0 d', /1 to 1000 times 'name cursor', got 3 words/],
     ['SEQ.STABLE BLOCK 60001 KEY c 0', /BLOCK must be a whole number in \[0, 60000\]/],
     [`SEQ.RESERVE UID${' 1'.repeat(1_001)}`, /1 to 1000 times 'name', got 1001 words/],
-    ['SEQ.SETTLE 17 0', /a ticket is the first item of a reply to SEQ.RESERVE, got '17'/],
+    ['SEQ.SETTLE 17 0', /a ticket must be the first item of a reply to SEQ.RESERVE, got '17'/],
     ['INCR c', 1n],
   ],
   'refuses what a sequence cannot do, with the command to use': [
     ['GET e', /^-REFUSED GET is not supported: .*gaps.*SEQ\.CURRENT/],
     ['SET e 5', /^-REFUSED SET is not supported: .*SEQ\.ADVANCE/],
     ...['SET e 5 NX EX 10', 'EXPIRE e 1', 'TTL e'].map(
-      (line): Line => [line, /^-REFUSED \w+ is not supported: .*redisIgnoreExpire.*lock a rate limiter for good/],
+      (line): Line => [line, /^-REFUSED \w+ is not supported: .*redisIgnoreExpire.*lock a rate limiter permanently/],
     ),
     ...['DEL e', 'DECR e', 'EXPIRE e 1', 'EVAL x 0', 'WATCH e', 'EXISTS e', 'HINCRBY e f 1'].map(
       (line): Line => [line, /^-REFUSED \w+ is not supported: .*; use /],

@@ -212,7 +212,7 @@ describe('the pipeline of a Redis connection', () => {
       await untilTrue(() => gateway.underWay['heldBytes'] === 500 * KIB - REDIS_LIMITS.freeBytesPerConnection);
       const other = connect();
       expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 140 * KIB)))).to.match(
-        /^-TRYAGAIN RESOURCE_EXHAUSTED: a command may take/,
+        /^-TRYAGAIN RESOURCE_EXHAUSTED: a command must take at most/,
       );
       await other.closed;
       expect(await connect().say('ECHO small')).to.equal('small');

@@ -127,7 +127,7 @@ describe('access rules', () => {
 
   it('says who was denied what, and what it takes', () => {
     expect(() => authorize('/seqsvr.v1.SeqService/Next', { name: 'scraper', role: 'monitor' })).to.throw(
-      "monitor 'scraper' may not call /seqsvr.v1.SeqService/Next: it takes the role client or alloc or admin",
+      "monitor 'scraper' may not call /seqsvr.v1.SeqService/Next: it requires the role client or alloc or admin",
     );
   });
 });

@@ -82,57 +82,57 @@ describe('Exchange codec', () => {
   });
 
   const FRAMES: readonly [string, Partial<wire.OpsFrame>, string][] = [
-    ['no operation', { uids: [] }, `a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got 0`],
+    ['no operation', { uids: [] }, `a frame must have 1 to ${OPS_PER_FRAME_MAX} operations, got 0`],
     [
       'too many',
       { uids: ones(OPS_PER_FRAME_MAX + 1) },
-      `a frame has 1 to ${OPS_PER_FRAME_MAX} operations, got ${OPS_PER_FRAME_MAX + 1}`,
+      `a frame must have 1 to ${OPS_PER_FRAME_MAX} operations, got ${OPS_PER_FRAME_MAX + 1}`,
     ],
     [
       'too few counts',
       { uids: ones(3), counts: [1] },
-      'a frame has a count for each uid or none at all: 3 uids, got 1 counts',
+      'a frame must have a count for each uid or none at all: 3 uids, got 1 counts',
     ],
     [
       'too many floors',
       { uids: ones(1), floors: ones(2) },
-      'a frame has a floor for each uid, or says for which: 1 uids, got 2 floors',
+      'a frame must have a floor for each uid, or say for which: 1 uids, got 2 floors',
     ],
     [
       'a floor for no place',
       { uids: ones(2), floors: ones(2), floorPlaces: [1] },
-      'a frame has a place for each floor: 2 floors, got 1 places',
+      'a frame must have a place for each floor: 2 floors, got 1 places',
     ],
     [
       'places and no floor',
       { uids: ones(1), floorPlaces: [0] },
-      'a frame has a place for each floor: 0 floors, got 1 places',
+      'a frame must have a place for each floor: 0 floors, got 1 places',
     ],
     [
       'two floors for a place',
       { uids: ones(2), floors: ones(2), floorPlaces: [1, 1] },
-      'places of floors ascend, below 2: got 1 after 1',
+      'places of floors must ascend, below 2: got 1 after 1',
     ],
     [
       'a floor beyond its end',
       { uids: ones(2), floors: ones(1), floorPlaces: [2] },
-      'places of floors ascend, below 2: got 2 after -1',
+      'places of floors must ascend, below 2: got 2 after -1',
     ],
     [
       'uids beside keys',
       { uids: ones(1), keys: Buffer.from('a'), keyEnds: [1] },
-      'a frame has uids or keys, never both',
+      'a frame must have uids or keys, never both',
     ],
     ['keys without ends', { uids: ones(1), keys: Buffer.from('a') }, 'operations, got 0'],
     [
       'a key beyond its bytes',
       { keys: Buffer.from('a'), keyEnds: [2] },
-      'the last of key_ends is the number of bytes, 1: got 2',
+      'the last of key_ends must be the number of bytes, 1: got 2',
     ],
     [
       'a key that ends before it begins',
       { keys: Buffer.from('ab'), keyEnds: [3, 2] },
-      'key_ends never decreases: got 2 after 3',
+      'key_ends must not decrease: got 2 after 3',
     ],
     [
       'too much text',
@@ -143,7 +143,7 @@ describe('Exchange codec', () => {
     [
       'too few ids',
       { uids: ones(2), reservationIds: Buffer.from('a'), reservationIdEnds: [1] },
-      'reservation_id_ends has a value for each',
+      'reservation_id_ends must have a value for each',
     ],
   ];
   for (const [name, parts, message] of FRAMES) {

@@ -25,7 +25,7 @@ describe('peer frame', () => {
     // Field 2, a message of 100 bytes, of which none is there.
     const bytes = deliverRequest.encode({});
     const sealed = resealed(Buffer.concat([Buffer.from([0x12, 100]), bytes]));
-    refuses(sealed, /that is no message/);
+    refuses(sealed, /that cannot be decoded/);
   });
 });
 

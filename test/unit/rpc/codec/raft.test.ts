@@ -212,7 +212,11 @@ describe('snapshot codec', () => {
     ['with a member twice', { confState: { ...conf, voters: [1, 1] } }, 'must ascend from 1, got 1 after 1'],
     ['with member 0', { confState: { ...conf, learners: [0] } }, 'must ascend from 1, got 0'],
     ['with a learner that votes', { confState: { ...conf, learners: [2] } }, 'node 2 is a voter and a learner'],
-    ['with a next learner that does not leave', { confState: { ...conf, learnersNext: [1] } }, 'is no outgoing voter'],
+    [
+      'with a next learner that does not leave',
+      { confState: { ...conf, learnersNext: [1] } },
+      'is not an outgoing voter',
+    ],
     ['that leaves what is not joint', { confState: { ...conf, votersOutgoing: [], learnersNext: [] } }, 'is not joint'],
     [
       'with more members than there can be',

@@ -52,7 +52,7 @@ describe('peers that come and go', () => {
     const stream = fixture.rawStreamTo(await two.listen());
     stream.write(helloFrame());
     const [error] = (await once(stream, 'error')) as [Error];
-    expect(error.message).to.contain('node 1 is no member');
+    expect(error.message).to.contain('node 1 is not a member');
   });
 
   it('does not believe a stranger, or a peer of the wrong directory, that says removed', async () => {
@@ -168,7 +168,7 @@ describe('peers that come and go', () => {
       const stream = fixture.rawStreamTo(address);
       stream.write(helloFrame({ nodeId: 9, nodeUuid: uuidOf(9), toNodeId: JOINER }));
       const [error] = (await once(stream, 'error')) as [Error];
-      expect(error.message).to.contain('node 9 is no member');
+      expect(error.message).to.contain('node 9 is not a member');
     });
 
     it('takes who is in its file, whatever it knows of this directory', async () => {
@@ -213,7 +213,7 @@ describe('peers that come and go', () => {
       joiningMember.isJoining = false;
       joiningMember.transport.refresh();
       const [error] = (await once(stream, 'error')) as [Error];
-      expect(error.message).to.contain('node 9 is no member');
+      expect(error.message).to.contain('node 9 is not a member');
       expect(joiningMember.transport.uuidOf(9)).to.equal(undefined);
     });
   });

@@ -95,10 +95,10 @@ describe('SnapshotReceiver', () => {
   });
 
   it('has room for so many bytes: a later term takes the place of former ones, and nobody else does', () => {
-    refuses(() => receiver.open(1, offerOf({ totalBytes: 2_501 })), 'RESOURCE_EXHAUSTED', 'at most 2500 are taken');
+    refuses(() => receiver.open(1, offerOf({ totalBytes: 2_501 })), 'RESOURCE_EXHAUSTED', 'at most 2500 bytes');
     receiver.open(1, offerOf());
     receiver.open(3, offerOf({ term: 8 }));
-    refuses(() => receiver.open(4, offerOf({ term: 7 })), 'RESOURCE_EXHAUSTED', 'beside 2000 that are coming in');
+    refuses(() => receiver.open(4, offerOf({ term: 7 })), 'RESOURCE_EXHAUSTED', 'on top of 2000');
     receiver.open(4, offerOf({ term: 8 }));
     refuses(() => take(1, 0, 600), 'UNAVAILABLE', 'was discarded');
     take(3, 0, 600);

@@ -262,11 +262,15 @@ describe('snapshots between peers', function () {
         'a chunk at byte 0, the next one is at 262144',
       ],
       ['a chunk too early', [helloFrame, offerFrame(), chunkFrame(1)], 'a chunk at byte 262144, the next one is at 0'],
-      ['a chunk before the offer', [helloFrame, chunkFrame(0)], 'the second frame, and only the second, is an offer'],
+      [
+        'a chunk before the offer',
+        [helloFrame, chunkFrame(0)],
+        'the second frame, and only the second, must be an offer',
+      ],
       [
         'a second offer',
         [helloFrame, offerFrame(), offerFrame()],
-        'the second frame, and only the second, is an offer',
+        'the second frame, and only the second, must be an offer',
       ],
       ['an empty chunk', [helloFrame, offerFrame(), chunkFrame(0, Buffer.alloc(0))], '1 to 262144 bytes, got 0'],
       [
@@ -279,11 +283,7 @@ describe('snapshots between peers', function () {
         [helloFrame, offerFrame({ totalBytes: 10 }), chunkFrame(0)],
         'a chunk up to byte 262144 of a snapshot of 10',
       ],
-      [
-        'a snapshot too large',
-        [helloFrame, offerFrame({ totalBytes: 2 ** 40 })],
-        `at most ${512 * 1024 * 1024} are taken`,
-      ],
+      ['a snapshot too large', [helloFrame, offerFrame({ totalBytes: 2 ** 40 })], `at most ${512 * 1024 * 1024} bytes`],
     ];
     for (const [name, frames, why] of rows) {
       it(`refuses ${name}, counts it, and forgets what had come`, async () => {

@@ -65,15 +65,15 @@ describe('peer transport', () => {
     });
 
     const rows: readonly (readonly [string, Partial<Hello>, string, string])[] = [
-      ['another cluster', { clusterId: 'd'.repeat(32) }, 'otherCluster', `this node is of cluster ${CLUSTER_ID}`],
-      ['one who looks for another node', { toNodeId: 3 }, 'otherNode', 'this is node 2, the peer looks for node 3'],
+      ['another cluster', { clusterId: 'd'.repeat(32) }, 'otherCluster', `this node belongs to cluster ${CLUSTER_ID}`],
+      ['one who looks for another node', { toNodeId: 3 }, 'otherNode', 'this is node 2, the peer expects node 3'],
       [
         'one who looks for the directory that was here before',
         { toNodeUuid: 'e'.repeat(32) },
         'otherNode',
-        'the peer looks for eee',
+        'the peer expects eee',
       ],
-      ['one who is no member', { nodeId: 9 }, 'unknownMember', 'node 9 is no member'],
+      ['one who is no member', { nodeId: 9 }, 'unknownMember', 'node 9 is not a member'],
       ['one who says that it is this very node', { nodeId: 2 }, 'unknownMember', 'node 2 is not the member'],
       [
         'a version of the wire that is gone',
@@ -164,7 +164,7 @@ describe('peer transport', () => {
         for (const frame of frames) stream.write(frame);
         const [error] = (await once(stream, 'error')) as [Error];
         expect(error.message).to.match(
-          /the first frame, and only the first, is a hello|a frame that this version does not know/,
+          /the first frame, and only the first, must be a hello|a frame that this version does not know/,
         );
       }
       expect(two.received).to.deep.equal([]);
@@ -304,7 +304,7 @@ describe('peer transport', () => {
       one.dials(2, door.address);
       one.transport.start();
       await untilTrue(() => one.eventsOf('peerUp').length === 2);
-      expect(one.eventsOf('peerDown').map(({ why }) => why)[0]).to.contain('said nothing for 1000 ms');
+      expect(one.eventsOf('peerDown').map(({ why }) => why)[0]).to.contain('no response for 1000 ms');
       one.transport.send(heartbeat(1, 2));
       await untilTrue(() => two.received.length === 1);
     });

@@ -57,7 +57,7 @@ describe('a snapshot file', () => {
     expect(await failureOf(readSnapshotFile(file))).to.include(`there is no file ${file}`);
     writeFileSync(file, '');
     truncateSync(file, 2 ** 32);
-    expect(await failureOf(readSnapshotFile(file))).to.include('has 4294967296 bytes, a snapshot has at most');
+    expect(await failureOf(readSnapshotFile(file))).to.include('has 4294967296 bytes, a snapshot must have at most');
   });
 
   it('of another format is told from a damaged one', async () => {

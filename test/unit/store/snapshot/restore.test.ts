@@ -57,7 +57,7 @@ describe('restoreStores', () => {
   });
 
   it('is refused under the old cluster id, and where something is', async () => {
-    expect(await errorOf(restoreStores(options({ clusterId: 'c'.repeat(32) })))).to.match(/has an id of its own/);
+    expect(await errorOf(restoreStores(options({ clusterId: 'c'.repeat(32) })))).to.match(/must have a new id/);
     mkdirSync(folder.in('new'));
     writeFileSync(folder.in('new', 'x'), '');
     expect(await errorOf(restoreStores(options()))).to.match(/is not empty \(it holds x\)/);

@@ -140,7 +140,7 @@ describe('command', () => {
 
   it('halts as well, with the same code, at bytes that are no message', () => {
     expect(() => decodeCommand(Uint8Array.from([0x61, 0x31, 0x3a, 0x37])))
-      .to.throw(SeqError, 'no message')
+      .to.throw(SeqError, 'cannot be decoded')
       .that.satisfies((error: SeqError) => error.code === 'PROTOCOL');
   });
 
