@@ -33,19 +33,6 @@ export function requirePromotable({ name, role, fault }: CheckedMember): void {
   if (fault !== undefined) throw new SeqError('UNAVAILABLE', `${name} ${fault.text}`, CATCH_UP_RETRY);
 }
 
-/** Throws INVALID_ARGUMENT if another member has one of the addresses. Only a replacement may share them. */
-export function requireUnusedAddresses(
-  { id, address, peerAddress }: { readonly id: number; readonly address?: string; readonly peerAddress?: string },
-  members: readonly (CheckedMember & { readonly address: string; readonly peerAddress: string })[],
-): void {
-  const replacedId = members.find((member) => member.id === id)?.replacesId;
-  for (const other of members) {
-    if (other.id === id || other.id === replacedId || other.replacesId === id) continue;
-    const used = [other.address, other.peerAddress].find((one) => one === address || one === peerAddress);
-    if (used !== undefined) throw new SeqError('INVALID_ARGUMENT', `member ${other.name} already uses ${used}`);
-  }
-}
-
 /**
  * The remaining voters must have a healthy quorum, or no member could ever be added again. Throws WOULD_LOSE_QUORUM, or
  * UNAVAILABLE if voters that are catching up will complete the quorum.

@@ -1,6 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
-import { memberNamed, requirePromotable, requireRemovable, requireUnusedAddresses } from '../model/member-checks.js';
+import { memberNamed, requirePromotable, requireRemovable } from '../model/member-checks.js';
 import { REPLICATION_WAIT_MAX_MS, type StoreFault, storeFaultOf } from '../model/store-health.js';
 import type { ConfChange } from '../raft/conf-change.js';
 import type { RaftCore } from '../raft/core.js';
@@ -126,7 +126,6 @@ export class GroupAdmin implements MembershipAdmin {
 
   async update(name: string, to: { readonly peerAddress?: string; readonly address?: string }): Promise<void> {
     const { id, nodeUuid, peerAddress, address } = this.#memberNamed(name);
-    requireUnusedAddresses({ id, ...to }, this.list());
     const { result } = await this.#port.propose({ type: 'member', id, name, nodeUuid, peerAddress, address, ...to });
     throwRefusal(result);
   }

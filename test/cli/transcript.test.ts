@@ -120,7 +120,7 @@ const STEPS: readonly Step[] = [
   { line: 'member remove store-3', codes: [5], says: 'give --yes to proceed' },
   { line: 'member replace store-3 --dry-run', codes: [2], says: 'needs no new data' },
   { line: 'member replace store-3', codes: [2], says: 'needs no new data' },
-  { line: 'member update store-3 --address 127.0.0.1:9 --dry-run', codes: [2], says: 'store-3 is running' },
+  { line: 'member update store-3 --address 127.0.0.1:9 --dry-run', kind: 'DryRun', says: 'store-3 is running' },
   { line: 'member config store-4 127.0.0.1:7171 --out FOLDER/store-4.yaml', kind: 'MemberConfig' },
   { line: 'member config store-4 127.0.0.1:7171 --out FOLDER/store-4.yaml', codes: [5], says: 'nothing was written' },
   { line: 'host bundle 127.0.0.1:9 --out FOLDER --release none.tgz', codes: [2], says: "where 'init --release' wrote" },

@@ -92,7 +92,7 @@ describeEachRelease('data of the released program', function (release) {
     await startLoad(cluster);
     await countKeys(cluster, 'by one');
     await enlarge(LARGE_KEYS.released);
-    await operate({ cluster, seqctl: old, old, geometry: GEOMETRY });
+    await operate({ cluster, seqctl: old, geometry: GEOMETRY });
     const leader = await cluster.leader();
     const gone = cluster.storeNames.find((name) => name !== leader)!;
     const address = await cluster.startJoiner('store-4');
@@ -119,7 +119,7 @@ describeEachRelease('data of the released program', function (release) {
 
   it('rolls back to the released version, and no counter jumps', async function () {
     await enlarge(LARGE_KEYS.current);
-    await operate({ cluster, seqctl: current, old, geometry: GEOMETRY });
+    await operate({ cluster, seqctl: current, geometry: GEOMETRY });
     await current.ok(`snapshot save ${cluster.path('new.snap')}`, cluster.storeEndpoints);
     expect((await old.ok(`snapshot verify ${cluster.path('new.snap')}`))['verdict']).to.equal('OK');
     await remember(current);

@@ -86,7 +86,7 @@ describeEachRelease('a group of stores of both versions', function (release) {
 
   it('replicates with one released store among three, whichever leads', async function () {
     await leadBy('store-2');
-    await operate({ cluster, seqctl: old, old, geometry: GEOMETRY });
+    await operate({ cluster, seqctl: old, geometry: GEOMETRY });
     await raise(RAISES);
     await leadBy('store-1');
     await raise(RAISES);
@@ -98,7 +98,7 @@ describeEachRelease('a group of stores of both versions', function (release) {
     cluster.useProgram('store-2', released.main);
     await cluster.start('store-2');
     await leadBy('store-2');
-    await operate({ cluster, seqctl: current, old, geometry: GEOMETRY });
+    await operate({ cluster, seqctl: current, geometry: GEOMETRY });
     await raise(RAISES);
     await leadBy('store-3');
     await raise(RAISES);

@@ -26,8 +26,6 @@ const FAR = {
 export interface Operating {
   readonly cluster: TestCluster;
   readonly seqctl: Seqctl;
-  /** The released program, which still sends an update for a running store. */
-  readonly old: Seqctl;
   /** What `geometry` in the config of its stores says. */
   readonly geometry: { readonly firstUid: number; readonly lastUid: number };
 }
@@ -37,13 +35,11 @@ export interface Operating {
  * another one dead and removed, policy, lease and set map changed. With load and a founding its log then has every kind
  * of entry.
  */
-export async function operate({ cluster, seqctl, old, geometry }: Operating): Promise<void> {
+export async function operate({ cluster, seqctl, geometry }: Operating): Promise<void> {
   const ok = (line: string): Promise<Record<string, unknown>> => seqctl.ok(line, cluster.storeEndpoints);
   // By another name of the same place; the store itself says the first one again, and the leader believes it.
   const [store = ''] = cluster.storeNames;
-  const update = `member update ${store} --address ${cluster.addressOf(store)}`;
-  await ok(update);
-  await old.ok(update.replace('127.0.0.1', 'localhost'), cluster.storeEndpoints);
+  await ok(`member update ${store} --address ${cluster.addressOf(store).replace('127.0.0.1', 'localhost')}`);
   // Shorter again at once: the leader waits one former wait, and then says in an entry of its own that it is over.
   await ok('lease set --lease 3s --yes');
   await ok('lease set --lease 2600ms --yes');

@@ -296,11 +296,11 @@ describe('seqctl member update', function () {
   const member = async (name: string) =>
     (await cluster.storeStatus(await cluster.leader())).members.find((one) => one.name === name);
 
-  async function expectRefusal(args: string[], message: string): Promise<void> {
+  async function expectWarning(args: string[], message: string): Promise<void> {
     for (const flags of [['--dry-run'], []]) {
       const { code, stderr } = await update(...args, ...flags);
-      expect(code, stderr).to.equal(2);
-      expect(stderr).to.include(message);
+      expect(code, stderr).to.equal(0);
+      expect(stderr).to.include(`warning: ${message}`);
     }
   }
 
@@ -321,15 +321,12 @@ describe('seqctl member update', function () {
     });
   }
 
-  it("exits with 2 for another member's address, also with --dry-run", async () => {
-    await expectRefusal(['store-2', '--address', cluster.addressOf('store-1')], 'member store-1 already uses');
-  });
-
-  it('exits with 2 for a running leader or follower, unless the address is unchanged', async () => {
+  it('warns that a running leader or follower will undo the update, also with --dry-run', async () => {
     for (const name of [await cluster.leader(), await follower()]) {
       const address = cluster.addressOf(name);
-      await expectRefusal([name, '--address', address.replace('127.0.0.1', 'localhost')], `${name} is running`);
-      expect((await update(name, '--address', address)).code).to.equal(0);
+      expect(await update(name, '--address', address)).to.include({ code: 0, stderr: '' });
+      await expectWarning([name, '--address', address.replace('127.0.0.1', 'localhost')], `${name} is running`);
+      await until('it is undone', SETTLE_LIMIT_MS, async () => (await member(name))?.address === address || undefined);
     }
   });
 
@@ -337,13 +334,16 @@ describe('seqctl member update', function () {
     const name = await follower();
     const [updated = '', announced = ''] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
     await cluster.stop(name);
-    const { code, stderr } = await update(name, '--peer-address', updated);
-    expect(code, stderr).to.equal(0);
+    expect(await update(name, '--peer-address', updated)).to.include({ code: 0, stderr: '' });
     await pause(TWO_CHECKS_MS);
     expect(await member(name)).to.include({ peerAddress: updated });
     await startAt(name, updated);
     await cluster.stop(name);
     await startAt(name, announced);
+  });
+
+  it("warns of another member's address, also with --dry-run", async () => {
+    await expectWarning([await follower(), '--address', cluster.addressOf('store-1')], 'member store-1 already uses');
   });
 });
 

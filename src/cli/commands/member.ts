@@ -2,7 +2,7 @@ import type { Argv } from 'yargs';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
-import { memberNamed, requirePromotable, requireRemovable, requireUnusedAddresses } from '../../model/member-checks.js';
+import { memberNamed, requirePromotable, requireRemovable } from '../../model/member-checks.js';
 import { AdminServiceService as Admin, type StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand } from '../command.js';
 import {
@@ -15,7 +15,7 @@ import {
   WAITING_OPTIONS,
   YES,
 } from '../connection.js';
-import { checkAdd, checkChange, checkGroup } from '../member/checks.js';
+import { checkAdd, checkChange, checkUpdate } from '../member/checks.js';
 import { memberConfig } from '../member/config.js';
 import { memberReplace } from '../member/replace.js';
 import { MEMBER_COLUMNS, memberRow, printMember, promotionProgress } from '../member/rows.js';
@@ -390,14 +390,9 @@ function memberUpdate(
     const isTarget = (member: StoreMember): boolean => member.name === name;
     const isUpdated = (member: StoreMember | undefined): boolean =>
       (peerAddress === '' || member?.peerAddress === peerAddress) && (address === '' || member?.address === address);
-    const change = await checkGroup(session, ({ members }) => {
-      const member = memberNamed(members, name);
-      requireUnusedAddresses({ id: member.id, peerAddress, address }, members);
-      if (!member.isActive || isUpdated(member)) return updateText(member, { peerAddress, address });
-      const why = `${name} is running and would undo the update: change its config file and restart it instead`;
-      // The leader needs a moment to notice that a store has stopped, so retry unless the store itself answers.
-      throw new SeqError(member.answers ? 'INVALID_ARGUMENT' : 'UNAVAILABLE', why, { definite: true });
-    });
+    const { member, warnings } = await checkUpdate(session, { name, peerAddress, address });
+    for (const warning of warnings) streams.output.talk(`warning: ${warning}`);
+    const change = updateText(member, { peerAddress, address });
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member update', change });
     await session.change(
       (channel, options) => channel.call(Admin.updateMember, { name, peerAddress, address }, options),

@@ -1,5 +1,5 @@
 import { SeqError } from '../../base/errors.js';
-import type { CheckedMember } from '../../model/member-checks.js';
+import { type CheckedMember, memberNamed } from '../../model/member-checks.js';
 import { storeFaultOf } from '../../model/store-health.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { refuseAdd } from '../../store/state/membership-change.js';
@@ -7,6 +7,9 @@ import { refusalError } from '../../store/state/result.js';
 import type { StoreSession } from '../session.js';
 import { leaderOf } from '../store-finder.js';
 import type { JoiningMember } from './target.js';
+
+/** The longest wait for the leader to notice that a store has stopped. */
+const STOP_NOTICED_MS = 3_000;
 
 /** The leader's member list, with the health of each member. */
 export interface CheckedGroup {
@@ -51,5 +54,30 @@ export function checkAdd(session: StoreSession, member: JoiningMember, replacesI
   return checkChange(session, ({ members, removedIds }) => {
     const refusal = refuseAdd({ members, wasMember: () => removedIds.includes(member.id) }, { member, replacesId });
     if (refusal !== undefined) throw refusalError(refusal);
+  });
+}
+
+/**
+ * Finds the member to update; '' keeps an address. Problems are only warnings, because a script may restart the store
+ * afterwards or swap two addresses. Throws INVALID_ARGUMENT for an unknown name.
+ */
+export function checkUpdate(
+  session: StoreSession,
+  to: Pick<StoreMember, 'name' | 'address' | 'peerAddress'>,
+): Promise<{ readonly member: StoreMember; readonly warnings: readonly string[] }> {
+  const reservedMs = Math.max(session.finder.leftMs / 2, session.finder.leftMs - STOP_NOTICED_MS);
+  return checkGroup(session, ({ members }) => {
+    const member = memberNamed(members, to.name);
+    const changed = (['address', 'peerAddress'] as const).filter((key) => to[key] !== '' && to[key] !== member[key]);
+    const warnings = members
+      .filter(
+        (other) => other !== member && changed.some((key) => [other.address, other.peerAddress].includes(to[key])),
+      )
+      .map(({ name }) => `member ${name} already uses that address: move it too, or correct this update`);
+    if (!member.isActive || changed.length === 0) return { member, warnings };
+    if (!member.answers && session.finder.leftMs > reservedMs)
+      throw new SeqError('UNAVAILABLE', `the leader still counts ${to.name} as running`, { definite: true });
+    const running = `${to.name} is running and will undo this update: change its config file and restart it`;
+    return { member, warnings: [...warnings, running] };
   });
 }

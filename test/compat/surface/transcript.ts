@@ -13,9 +13,9 @@ const PROMISED = 'seqctl |ends with 130|has exit code 3|is healthy|is degraded';
 const TALK_CHECK = /^ +if \(says !== undefined\) .*\n/m;
 /** The check that rejects added fields in JSON. A later release may add fields. */
 const ADDED_FIELDS_CHECK = /^ +\.\.\.unknown\.map.*\n/m;
-/** Up to 0.4.0, these dry runs succeeded, although the leader refuses the first change and undoes the second. */
-const WRONG_VERDICTS = /('member (?:promote store-2|update store-3 --address \S+) --dry-run'), kind: 'DryRun'/g;
-const CORRECT_VERDICT = '$1, codes: [2]';
+/** Up to 0.4.0, this dry run succeeded although the real command exits with 2. */
+const WRONG_VERDICT = "'member promote store-2 --dry-run', kind: 'DryRun'";
+const CORRECT_VERDICT = "'member promote store-2 --dry-run', codes: [2]";
 /** Modules that the transcript runs. They come from this build. */
 const UNDER_TEST = ['cli/main.js', 'cli/program.js', 'client/client.js'];
 export interface TranscriptRun {
@@ -42,7 +42,7 @@ export function runTranscript(root: string, release: Release, folder: string): T
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
   const file = join(tests, release.transcript, 'transcript.test.ts');
   removeCheck(file, TALK_CHECK);
-  writeFileSync(file, readFileSync(file, 'utf8').replace(WRONG_VERDICTS, CORRECT_VERDICT));
+  writeFileSync(file, readFileSync(file, 'utf8').replace(WRONG_VERDICT, CORRECT_VERDICT));
   removeCheck(join(tests, release.shapeFolder ?? release.transcript, 'shape.ts'), ADDED_FIELDS_CHECK);
   const report = join(folder, 'report.json');
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');

@@ -236,23 +236,6 @@ describe('group admin', () => {
     await fixture.admin.update('s2', { address: 'new:2' });
     expect(fixture.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });
   });
-
-  it('rejects an update to either address of another member', async () => {
-    for (const to of [{ address: 's3:2' }, { peerAddress: 's3:1' }, { address: 's3:1' }, { peerAddress: 's3:2' }])
-      expect(await refusalOf(fixture.admin.update('s2', to))).to.include({
-        code: 'INVALID_ARGUMENT',
-        message: `member s3 already uses ${to.address ?? to.peerAddress}`,
-      });
-    expect(fixture.state.member(2)).to.include(initialMember(2));
-  });
-
-  it('accepts an update to an address that a member shares with its replacement', async () => {
-    await fixture.admin.add({ ...joiningMember, replacesId: 2 });
-    await fixture.admin.update('s4', { address: 's2:2' });
-    await fixture.admin.update('s2', { address: 's2:2', peerAddress: 's4:1' });
-    for (const id of [2, joiningMember.id])
-      expect(fixture.state.member(id)).to.include({ address: 's2:2', peerAddress: 's4:1' });
-  });
 });
 
 describe('membershipChangeFrom', () => {
