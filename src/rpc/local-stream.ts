@@ -5,8 +5,7 @@ import { inMicrotask } from '../base/clock.js';
 export const UNDELIVERED_MAX = 8;
 
 /** What both a gRPC stream and a LocalStream offer. */
-export interface StreamEnd<Sent> extends Pick<EventEmitter, 'emit'> {
-  on<Payload>(event: string, listener: (payload: Payload) => void): unknown;
+export interface StreamEnd<Sent> extends Pick<EventEmitter, 'on' | 'emit'> {
   write(message: Sent): boolean;
   pause(): unknown;
   resume(): unknown;
