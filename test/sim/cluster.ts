@@ -452,7 +452,10 @@ export class SimCluster implements Witness {
   #makeStore(nodeId: number): StoreHost {
     const { options, world, net } = this;
     const { storeCount } = options;
-    const settings = this.#settings();
+    // Even seeds have only standbys, as after `init --hosts`. Odd seeds have one primary.
+    const names = Array.from({ length: options.allocCount }, (_, place) => `a${place + 1}`);
+    const standbys = names.slice(names.length > 1 ? options.seed % 2 : 0);
+    const settings = { ...this.#settings(), standbys: options.isPrimaryStandby ? standbys : undefined };
     const members = Array.from({ length: storeCount }, (_, place) => ({
       id: place + 1,
       name: `s${place + 1}`,

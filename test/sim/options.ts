@@ -45,6 +45,7 @@ export interface SimOptions {
   readonly manyShare: number;
   /** The share of calls that lift a counter. Absent: none, as in runs that were saved before there were any. */
   readonly advanceShare?: number;
+  /** Starts with the policy `primary-standby`. After the faults, one AllocSvr must then own all sections. */
   readonly isPrimaryStandby: boolean;
   readonly net: {
     readonly minMs: number;

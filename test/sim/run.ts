@@ -1,4 +1,5 @@
 import { InvariantError } from '../../src/base/assert.js';
+import { totalSectionCountOf } from '../../src/model/keys.js';
 import { stableAfterMsOf } from '../../src/model/stable.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import type { AnyOperation } from '../../src/verify/history.js';
@@ -131,6 +132,7 @@ class Run {
     const { clients, apps } = this.#cluster;
     for (const client of clients) client.stop();
     await this.#untilRead(healedMs);
+    if (this.#options.isPrimaryStandby) await this.#untilTogether();
     await this.#go(QUIET_MS, () => clients.every(({ isCalling }) => !isCalling));
     // A stream that ends reports its unanswered operations to the history.
     for (const { process } of [...clients, ...apps]) process?.kill();
@@ -199,6 +201,19 @@ class Run {
       `${showCounter(counter)}: ${reader} stands at ${after}, ` +
         `below ${unread[0]?.seq}, after ${limitMs.toFixed(0)} ms of service`,
     );
+  }
+
+  /** Without an operator, the sections must gather on one AllocSvr, and only that one may report itself active. */
+  async #untilTogether(): Promise<void> {
+    const isTogether = (): boolean => {
+      const nodes = this.#cluster.allocs.flatMap(({ node }) => node ?? []);
+      const [active, ...others] = nodes.filter(({ isActive }) => isActive);
+      if (active?.table === undefined || others.length > 0) return false;
+      return active.sectionCount === totalSectionCountOf(active.table);
+    };
+    await this.#go(LIVENESS_LIMIT_MS, isTogether);
+    if (this.#violations.length === 0 && !isTogether())
+      this.#report('stuck', `the sections are not together on one active AllocSvr: ${this.#showNodes()}`);
   }
 
   #whatIsMissing(): string {

@@ -35,6 +35,8 @@ export interface StoreSettings {
   readonly keepLogEntries: number;
   readonly clusterId: string;
   readonly isFoundedByOlder: boolean;
+  /** The standbys of the first policy. Absent: the policy is `balanced`. */
+  readonly standbys?: readonly string[] | undefined;
 }
 
 /** What hosts tell the run that they belong to. */
@@ -168,6 +170,7 @@ export class StoreHost {
         advertise: this.address,
         peerAdvertise: this.peerAddress,
         members: this.members,
+        standbys: this.#settings.standbys,
         bootstrap: {
           geometry,
           lease,
