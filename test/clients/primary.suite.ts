@@ -39,7 +39,7 @@ describe('Redis libraries behind the HAProxy recipe for the active AllocSvr', fu
       const driver = new Driver(command, {});
       stops.push(() => driver.kill());
       await driver.connect(`redis://${balancer.redis}`);
-      clients.push({ name, caller: new Caller({ name, driver, keys: [name], history: new History() }) });
+      clients.push({ name, caller: new Caller({ name, driver, keys: ['orders'], history: new History() }) });
     }
     const callers = clients.map(({ caller }) => caller);
     const failures = await workThrough(callers, async () => {

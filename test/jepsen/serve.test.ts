@@ -99,6 +99,7 @@ describe('seqsvr serve', function () {
     await (await clientOf(at(0))).next(42n);
     const get = async (path: string) => (await fetch(`http://${at(admin)}${path}`)).text();
     expect(await get('/readyz')).to.equal('ok\n');
+    expect(await get('/primary')).to.equal('ok\n');
     expect(await get('/metrics'))
       .to.include('seqsvr_raft_members 1')
       .and.include('seqsvr_share_refusals_total');
