@@ -87,7 +87,7 @@ describe('the small cluster behind HAProxy', function () {
     };
     const calling = Object.entries(takers).map(async ([protocol, take]) => {
       for (let last = 0; !isOver; await pause(2)) {
-        const seq = await take().catch((error: unknown) => void errors.push(`${protocol}: ${error}`));
+        const seq = await take().catch((error: unknown) => void errors.push(`${protocol}: ${String(error)}`));
         if (seq !== undefined && seq <= last) errors.push(violation(`${seq} after ${last}`));
         last = seq ?? last;
       }

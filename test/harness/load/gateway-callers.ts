@@ -60,7 +60,7 @@ export async function callDuring(
   addresses: Addresses,
   prefix: string,
   work: () => Promise<unknown>,
-  { mayRetry = true, protocols = PROTOCOLS as readonly Protocol[] } = {},
+  { mayRetry = true, protocols = PROTOCOLS }: { mayRetry?: boolean; protocols?: readonly Protocol[] } = {},
 ): Promise<CallerReport> {
   const report: CallerReport = {
     errors: [],

@@ -4,7 +4,7 @@ import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
 import { DEFAULT_POLICY, parsePolicy } from '../../../src/model/policy.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 
-const idsOf = (letters: string) => [...letters].map(parseAllocId);
+const idsOf = (letters: string) => letters.split('').map(parseAllocId);
 
 /** Each letter is the owner of one section, and '-' is a section without an owner. */
 function tableOf(owners: string): RoutingTable {
