@@ -76,6 +76,11 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
     let cluster: TestCluster;
     let users: User[];
 
+    async function seqctl(...args: string[]): Promise<void> {
+      const { code, stderr } = await cluster.run(...args, '--endpoints', cluster.storeEndpoints);
+      expect(code, stderr).to.equal(0);
+    }
+
     /** Checks that all calls and subscriptions reach the active node in time. */
     async function followActive(): Promise<void> {
       const active = await cluster.active();
@@ -100,10 +105,6 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
 
     it('follows a move to another node while the former active node keeps running', async () => {
       const active = await cluster.active();
-      const seqctl = async (...args: string[]) => {
-        const { code, stderr } = await cluster.run(...args, '--endpoints', cluster.storeEndpoints);
-        expect(code, stderr).to.equal(0);
-      };
       await serveThrough(users, async () => {
         await seqctl('alloc', 'drain', active);
         await until('another node is active', PATIENT_MS, async () => (await cluster.active()) !== active || undefined);
@@ -115,7 +116,11 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
     for (const fault of NODE_FAULTS) {
       it(`resumes within 7 s without a failed call after a ${fault} of the active node`, () =>
         serveThrough(users, async () => {
-          const heal = await strikeNode(cluster, { fault, node: await cluster.active() });
+          const node = await cluster.active();
+          // The failover takes longest if the Raft leader is lost too.
+          const store = cluster.machineOf(node);
+          if ((await cluster.leader()) !== store) await seqctl('leader', 'transfer', store);
+          const heal = await strikeNode(cluster, { fault, node });
           try {
             await followActive();
           } finally {
@@ -128,6 +133,17 @@ describe('the libraries for Go, Python and Java, with a list of nodes', function
       await serveWithout(users, await cluster.active());
       await serveThrough(users, followActive);
     });
+
+    it('fails no call during a switch to the policy balanced', () =>
+      serveThrough(users, async () => {
+        await seqctl('policy', 'set', '--placement', 'balanced', '--yes');
+        for (const node of cluster.allocNames)
+          await until(
+            `${node} owns sections`,
+            PATIENT_MS,
+            async () => (await cluster.allocStatus(node)).sectionCount || undefined,
+          );
+      }));
 
     it('advances every cursor to the last record after these faults', () =>
       Promise.all(users.map((user) => user.untilStable())));
