@@ -76,7 +76,7 @@ describe('the small cluster behind HAProxy', function () {
     for (const client of [redis, subscriber]) client.on('error', () => undefined);
     const agent = new Agent({ keepAlive: true });
     const errors: string[] = [];
-    let isOver = false;
+    const ending = new AbortController();
     const takers = {
       redis: () => redis.incr('redis'),
       http: async () => {
@@ -86,7 +86,7 @@ describe('the small cluster behind HAProxy', function () {
       },
     };
     const calling = Object.entries(takers).map(async ([protocol, take]) => {
-      for (let last = 0; !isOver; await pause(2)) {
+      for (let last = 0; !ending.signal.aborted; await pause(2)) {
         const seq = await take().catch((error: unknown) => void errors.push(`${protocol}: ${String(error)}`));
         if (seq !== undefined && seq <= last) errors.push(violation(`${seq} after ${last}`));
         last = seq ?? last;
@@ -107,7 +107,7 @@ describe('the small cluster behind HAProxy', function () {
       expect(active).not.to.equal(former);
       await untilAt(active);
     } finally {
-      isOver = true;
+      ending.abort();
       await Promise.all(calling);
       for (const client of [redis, subscriber]) client.disconnect();
       agent.destroy();
