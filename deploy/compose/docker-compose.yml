@@ -18,8 +18,9 @@ x-node: &node
   image: seqsvr:local
   pull_policy: never
   restart: unless-stopped
-  # An AllocSvr drains for at most 20 s and then exits.
-  stop_grace_period: 30s
+  # A stop may take as long as SEQSVR_STOP_TIMEOUT. The grace period must be at least 5 s longer.
+  stop_grace_period: 120s
+  environment: { SEQSVR_STOP_TIMEOUT: 110s }
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

@@ -13,6 +13,7 @@ const service = z.object({
   ports: z.array(z.string()).default([]),
   volumes: z.array(z.string()).default([]),
   stop_grace_period: z.string().optional(),
+  environment: z.record(z.string(), z.string()).default({}),
   depends_on: z.array(z.string()).default([]),
 });
 const compose = z.object({ services: z.record(z.string(), service), volumes: z.record(z.string(), z.null()) });

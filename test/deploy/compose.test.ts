@@ -3,6 +3,8 @@ import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { parse } from 'yaml';
 import { z } from 'zod';
+import { parseDurationMs } from '../../src/base/duration.js';
+import { parseStopLimitMs } from '../../src/daemon/stop-limits.js';
 import { projectRoot } from '../harness/project-root.js';
 import { readComposeFile } from './compose-file.js';
 import { clusterIn, discordIn, portOf } from './configs.js';
@@ -41,6 +43,14 @@ for (const path of [FILE, ...['single', 'small'].map((name) => `deploy/compose/$
         for (const port of ports) expect(port, name).to.match(/^127\.0\.0\.1:/);
     });
 
+    it('sets the stop timeout of each node 5 to 10 s below its grace period', () => {
+      for (const [name, { image, environment, stop_grace_period: grace = '10s' }] of Object.entries(file.services)) {
+        if (image !== 'seqsvr:local' || name === 'seqctl') continue;
+        const limitMs = parseStopLimitMs(environment['SEQSVR_STOP_TIMEOUT'] ?? '');
+        expect(parseDurationMs(grace) - limitMs, name).to.be.within(5_000, 10_000);
+      }
+    });
+
     it('builds the image in one service, and never pulls it', () => {
       const ours = Object.values(file.services).filter(({ image }) => image === 'seqsvr:local');
       const builds = ours.flatMap(({ build }) => build ?? []);
@@ -63,13 +73,12 @@ describe('the compose file', () => {
 
   for (const [name, config] of nodes) {
     it(`gives ${name} its own file, a volume for its data, and the name by which it is dialled`, () => {
-      const { hostname, volumes, ports, stop_grace_period: grace } = file.services[name]!;
+      const { hostname, volumes, ports } = file.services[name]!;
       expect(volumes).to.include(`./config/${name}.yaml:${CONFIG_IN_IMAGE}:ro`);
       const [, inside = ''] = volumes.find((volume) => volume.startsWith(`${name}:`))?.split(':') ?? [];
       expect(file.volumes).to.have.property(name);
       expect(config.dataDir).to.match(new RegExp(`^${inside}/`));
       expect(config.advertise).to.equal(`${hostname}:${portOf(config.listen)}`);
-      expect(grace, 'a drain takes up to 20 s').to.equal('30s');
       // Only what clients dial leaves the network, under the same number, for the table names it. HTTP: one of them
       // answers for all.
       const dialled =

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { tlsSetupsOf } from '../../src/cli/doctor/tls.js';
 import type { NodeConfig } from '../../src/config/config.js';
 import { PORTS } from '../../src/config/ports.js';
-import { STOP_LIMIT_MS } from '../../src/daemon/stop-limits.js';
+import { parseStopLimitMs, STOP_LIMIT_MS } from '../../src/daemon/stop-limits.js';
 import { discordIn, portOf } from './configs.js';
 import {
   checkMountedTls,
@@ -133,6 +133,13 @@ export function describeDeployment(title: string, expected: Deployment): void {
     it('gives a node time for the hook and a clean stop', () => {
       for (const { template } of nodes)
         expect(template.spec.terminationGracePeriodSeconds * 1000).to.be.greaterThan(STOP_LIMIT_MS + HOOK_LIMIT_MS);
+    });
+
+    it("ends an AllocSvr's stop timeout 5 s before its grace period, counting the preStop hook", () => {
+      const template = rendered.templates.get('alloc')!;
+      const hookMs = 1000 * Number(template.spec.containers[0].lifecycle?.preStop.exec.command[1]);
+      const limitMs = parseStopLimitMs(variableOf(template, 'SEQSVR_STOP_TIMEOUT') ?? '');
+      expect(template.spec.terminationGracePeriodSeconds * 1000 - hookMs - limitMs).to.equal(5_000);
     });
 
     it('meets the restricted pod security level, with a read-only file system and no CPU limit', () => {

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
+import { STOP_LIMIT_MS, stopLimitsOf } from '../../src/daemon/stop-limits.js';
 import { checkHistory } from '../../src/verify/check-history.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import { History } from '../harness/history/history.js';
@@ -65,7 +66,7 @@ describe('AllocSvrs under a supervisor', function () {
         return owned.length > 0 ? owned : undefined;
       });
       const fromNs = history.nowNs();
-      process.kill(workerPid(victim), 'SIGKILL');
+      process.kill(workerPid(cluster, victim), 'SIGKILL');
       const answers = await Promise.all(
         sections.map((section) => workload.next(BigInt(section * UIDS_PER_SECTION + 50), 15_000)),
       );
@@ -83,7 +84,7 @@ describe('AllocSvrs under a supervisor', function () {
   });
 
   it('stops its workers when it is killed itself', async () => {
-    const pids = Array.from({ length: WORKERS }, (_, at) => workerPid(`alloc-1-${at + 1}`));
+    const pids = Array.from({ length: WORKERS }, (_, at) => workerPid(cluster, `alloc-1-${at + 1}`));
     await cluster.kill('alloc-1');
     await until('the workers are gone', 10_000, () => pids.every((pid) => !isAlive(pid)) || undefined);
     await cluster.start('alloc-1');
@@ -96,11 +97,52 @@ describe('AllocSvrs under a supervisor', function () {
     const { violations } = checkHistory(history.operations);
     expect(violations.length, markViolations(violations)).to.equal(0);
   });
-
-  /** As the log of the supervisor and its workers has it last. */
-  function workerPid(name: string): number {
-    const lines = readFileSync(cluster.logOf('alloc-1'), 'utf8').split('\n');
-    const starts = lines.filter((line) => line.includes('"processReady"') && line.includes(`"node":"${name}"`));
-    return (JSON.parse(starts.at(-1)!) as { pid: number }).pid;
-  }
 });
+
+describe('seqsvr start --stop-timeout with workers', function () {
+  this.timeout(60_000);
+  const limits = stopLimitsOf(15_000);
+  let cluster: TestCluster;
+
+  before(async () => {
+    // The workers would inherit an environment variable even if the supervisor passed nothing on.
+    const prefix = ['sh', '-c', 'exec "$@" --stop-timeout 15s', 'sh'];
+    cluster = await TestCluster.startWorkers({
+      workers: WORKERS,
+      storeConfig: { awaitAllocs: WORKERS },
+      placeOf: () => ({ host: '127.0.0.1', prefix }),
+    });
+  });
+
+  after(() => cluster?.dispose());
+
+  it("limits a worker's handoff that cannot finish", async () => {
+    const { code, stderr } = await cluster.run('arbiter', 'pause', '--yes', '--endpoints', cluster.storeEndpoints);
+    expect(code, stderr).to.equal(0);
+    const pid = workerPid(cluster, 'alloc-1-1');
+    const fromMs = performance.now();
+    process.kill(pid, 'SIGTERM');
+    await until('the worker exits', 30_000, () => !isAlive(pid) || undefined);
+    expect(performance.now() - fromMs).to.be.within(limits.drainMs / 2, 15_000);
+  });
+
+  it('sets the time at which the supervisor kills a frozen worker', async () => {
+    const pid = workerPid(cluster, 'alloc-1-2');
+    process.kill(pid, 'SIGSTOP');
+    try {
+      const fromMs = performance.now();
+      await cluster.stop('alloc-1');
+      expect(performance.now() - fromMs).to.be.within(limits.killAfterMs, STOP_LIMIT_MS);
+      expect(isAlive(pid)).to.equal(false);
+    } finally {
+      if (isAlive(pid)) process.kill(pid, 'SIGKILL');
+    }
+  });
+});
+
+/** Reads the pid of a worker's latest start from the supervisor's log. */
+function workerPid(cluster: TestCluster, name: string): number {
+  const lines = readFileSync(cluster.logOf('alloc-1'), 'utf8').split('\n');
+  const starts = lines.filter((line) => line.includes('"processReady"') && line.includes(`"node":"${name}"`));
+  return (JSON.parse(starts.at(-1)!) as { pid: number }).pid;
+}

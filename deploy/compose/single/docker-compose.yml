@@ -8,8 +8,9 @@ services:
     image: seqsvr:local
     pull_policy: never
     restart: unless-stopped
-    # A stop takes at most 25 s.
-    stop_grace_period: 30s
+    # A stop may take as long as SEQSVR_STOP_TIMEOUT. The grace period must be at least 5 s longer.
+    stop_grace_period: 120s
+    environment: { SEQSVR_STOP_TIMEOUT: 110s }
     read_only: true
     tmpfs: [/tmp]
     cap_drop: [ALL]

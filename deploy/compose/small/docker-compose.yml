@@ -11,8 +11,8 @@ x-node: &node
   image: seqsvr:local
   pull_policy: never
   restart: unless-stopped
-  # A stop takes at most 25 s.
-  stop_grace_period: 30s
+  # A stop may take as long as SEQSVR_STOP_TIMEOUT. The grace period must be at least 5 s longer.
+  stop_grace_period: 120s
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
@@ -20,7 +20,7 @@ x-node: &node
   ulimits: { nofile: 65536 }
   logging: { driver: json-file, options: { max-size: 10m, max-file: '5' } }
   command: [start, --config, /etc/seqsvr/store.yaml, --config, /etc/seqsvr/alloc.yaml, --combined]
-  environment: { SEQSVR_ENDPOINTS: 'node-1:7071,node-2:7071,node-3:7071' }
+  environment: { SEQSVR_ENDPOINTS: 'node-1:7071,node-2:7071,node-3:7071', SEQSVR_STOP_TIMEOUT: 110s }
 
 services:
   node-1:

@@ -57,6 +57,8 @@ spec:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: SEQSVR_CONFIG, value: /etc/seqsvr/$(POD_NAME).yaml }
+            # The grace period, less 5 s for the preStop hook and 5 s to exit.
+            - { name: SEQSVR_STOP_TIMEOUT, value: 50s }
           ports:
             - { name: client, containerPort: 7091 }
             - { name: http, containerPort: 7080 }

@@ -429,7 +429,7 @@ export class TestCluster {
 
   /** Three stores, and one supervisor 'alloc-1' with as many workers, each an AllocSvr: 'alloc-1-1' and so on. */
   static async startWorkers(
-    options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder'> & { readonly workers: number },
+    options: Pick<ClusterOptions, 'storeConfig' | 'parentFolder' | 'placeOf'> & { readonly workers: number },
   ): Promise<TestCluster> {
     const cluster = new TestCluster({ ...options, allocs: 1 });
     try {

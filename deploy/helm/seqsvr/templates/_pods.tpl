@@ -165,6 +165,9 @@ spec:
         {{- if $isStore }}
         - { name: SEQSVR_HOLD_STOP, value: 'true' }
         - { name: SEQSVR_GRACE_SECONDS, value: '{{ $graceSeconds }}' }
+        {{- else if not $isGateway }}
+        # The grace period, less 5 s for the preStop hook and 5 s to exit.
+        - { name: SEQSVR_STOP_TIMEOUT, value: 50s }
         {{- end }}
       ports:
         {{- if $isStore }}
