@@ -35,6 +35,13 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     to: 'page.nextBlock !== 0',
     test: [CACHE_TEST, 'loads the changes that lie between its own version and that of a pushed page'],
   }),
+  mutant('leaving-block-hides-a-change', {
+    rule: 'invariant 3: a store omits the windows of a block only if nothing but their successor changed',
+    file: 'store/state/section-table.ts',
+    from: 'if ((this.#changedAt[block] ?? 0) >= versionValue)',
+    to: 'if (false)',
+    test: [CACHE_TEST, 'receives the windows of a leaving block that also lost sections'],
+  }),
   mutant('loaded-state-has-no-changes', {
     rule: 'invariant 3: a store that loads its state counts every window as changed',
     file: 'store/state/records.ts',

@@ -187,15 +187,22 @@ function changedWindowsOf(
   const since = generation === state.version.generation ? query.since : undefined;
   const windows: WindowRange[] = [];
   const blocks: number[] = [];
+  const leaving: WindowPage['leaving'] = [];
   for (const block of state.blocksChangedSince(since === undefined ? 0 : value)) {
     if (block < query.firstBlock) continue;
-    if (windows.length >= WINDOWS_PER_PAGE) return { windows, page: { since, blocks, nextBlock: block } };
+    if (windows.length >= WINDOWS_PER_PAGE) return { windows, page: { since, blocks, leaving, nextBlock: block } };
+    // A drain changes every window, and the owner gets no new lease until it has read all changes.
+    const nextAllocId = since && query.acceptsLeaving ? state.plannedSuccessorOf(caller, block, value) : undefined;
+    if (nextAllocId !== undefined) {
+      leaving.push({ block, nextAllocId });
+      continue;
+    }
     const firstSection = block * SECTIONS_PER_WINDOW_BLOCK;
     const sectionCount = Math.min(SECTIONS_PER_WINDOW_BLOCK, state.sections.length - firstSection);
     windows.push(...state.windowsOf(caller, { firstSection, sectionCount }));
     blocks.push(block);
   }
-  return { windows, page: { since, blocks, nextBlock: 0 } };
+  return { windows, page: { since, blocks, leaving, nextBlock: 0 } };
 }
 
 async function register(node: StoreNode, request: RegisterRequest): Promise<RegisterResponse> {
@@ -271,8 +278,9 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
   node.requireLeading();
   const cluster = clusterOf(node);
   const releases = request.releases.map((range) => ({
-    ...sectionRangeFromWire(range, cluster),
     epoch: epochFromWire(range.epoch),
+    // With this spread first, V8 would create a hidden class for each range.
+    ...sectionRangeFromWire(range, cluster),
     trueMax: seqFromWire(range.trueMax),
     ...optional('digest', digestFromWire(range.digest)),
     ...optional('isQuiet', (range.isQuiet === true && node.state.level >= QUIET_LEVEL) || undefined),
@@ -299,7 +307,7 @@ async function drain(
   node.requireLeading();
   const isDraining = (): boolean =>
     node.state.isCurrent(caller) && node.state.alloc(caller.allocId)?.state === 'draining';
-  // The caller polls after every batch, and a read spares each poll a write to all disks.
+  // The caller polls repeatedly, and a read spares each poll a write to all disks.
   if (isDraining()) await node.confirmLeadership();
   if (!isDraining()) {
     const { result } = await node.propose({

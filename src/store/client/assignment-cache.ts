@@ -1,6 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
+import { parseAllocId } from '../../model/ids.js';
 import { totalSectionCountOf } from '../../model/keys.js';
 import { isNewer, isSame, type Version } from '../../model/version.js';
 import type { WindowRange } from '../../model/window.js';
@@ -120,7 +121,7 @@ function versionOf({ routing }: wire.Assignment): Version {
 }
 
 function queryOf(since: Version | undefined, firstBlock: number): wire.WindowQuery {
-  return { since: since && versionToWire(since), firstBlock, knownLevel: NEWEST_LEVEL };
+  return { since: since && versionToWire(since), firstBlock, knownLevel: NEWEST_LEVEL, acceptsLeaving: true };
 }
 
 /** Throws PROTOCOL unless the blocks lie within the set and each window lies within one of them. */
@@ -138,6 +139,11 @@ function replaceBlocks(blocks: Blocks, { table, windows }: Assignment, page: wir
         `the window of sections ${firstSection}+${sectionCount} is not within a block of its page`,
       );
     own.push(window);
+  }
+  for (const { block, nextAllocId } of page.leaving) {
+    const move = { leaving: true, next: parseAllocId(nextAllocId) };
+    // A leading spread that gains a field would make V8 create a hidden class for each window.
+    changed.set(block, blocks[block]?.map((window) => Object.assign({}, window, move)) ?? []);
   }
   for (const [block, own] of changed) {
     if (block >= blockCount)

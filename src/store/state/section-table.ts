@@ -61,6 +61,8 @@ export class SectionTable {
    * loads its state counts every block as changed, which only makes it send more.
    */
   readonly #changedAt: number[] = [];
+  /** Like `#changedAt`, for the changes that only named a successor, which `#changedAt` omits. It has holes. */
+  readonly #plannedAt: number[] = [];
 
   constructor(sectionCount: number) {
     this.growTo(sectionCount);
@@ -78,6 +80,7 @@ export class SectionTable {
     this.#valueBoundaries.grown(known);
     this.#placementBoundaries.grown(known);
     while (this.#changedAt.length * SECTIONS_PER_WINDOW_BLOCK < sectionCount) this.#changedAt.push(0);
+    this.#plannedAt.length = this.#changedAt.length;
   }
 
   get values(): readonly Section[] {
@@ -97,16 +100,18 @@ export class SectionTable {
     const end = firstSection + sectionCount;
     // The owner learns of a raise from its reply, so a raise does not count as a change of its window.
     const isRaise = sectionCount === 1 && isSameGrant(this.#values[firstSection] ?? UNTOUCHED, value);
+    const { next } = value;
+    const isPlan = next !== undefined && this.ranges(range).every((old) => isSameGrant({ ...old.value, next }, value));
     this.#values.fill(value, firstSection, end);
     this.#valueBoundaries.filled(firstSection, end);
     if (isRaise) return;
     this.#placementBoundaries.filled(firstSection, end);
-    this.#markChanged(range, versionValue);
+    this.#markChanged(range, versionValue, isPlan ? this.#plannedAt : this.#changedAt);
   }
 
-  #markChanged({ firstSection, sectionCount }: RangeBounds, versionValue: number): void {
+  #markChanged({ firstSection, sectionCount }: RangeBounds, versionValue: number, versions = this.#changedAt): void {
     const end = firstSection + sectionCount;
-    this.#changedAt.fill(
+    versions.fill(
       versionValue,
       Math.floor(firstSection / SECTIONS_PER_WINDOW_BLOCK),
       Math.ceil(end / SECTIONS_PER_WINDOW_BLOCK),
@@ -120,7 +125,17 @@ export class SectionTable {
 
   /** The window blocks that may differ from those of the given routing version, in order. 0 selects all. */
   blocksChangedSince(versionValue: number): number[] {
-    return [...this.#changedAt.keys()].filter((block) => (this.#changedAt[block] ?? 0) >= versionValue);
+    return [...this.#changedAt.keys()].filter(
+      (block) => Math.max(this.#changedAt[block] ?? 0, this.#plannedAt[block] ?? 0) >= versionValue,
+    );
+  }
+
+  /** The successor of all the caller's sections in a block, if only moves were planned there since that version. */
+  plannedSuccessorOf(caller: Caller, block: number, versionValue: number): AllocId | undefined {
+    if ((this.#changedAt[block] ?? 0) >= versionValue) return undefined;
+    const sections = this.#values.slice(block * SECTIONS_PER_WINDOW_BLOCK, (block + 1) * SECTIONS_PER_WINDOW_BLOCK);
+    const ids = sections.filter(({ owner }) => isSameCaller(owner, caller)).map(({ next }) => next?.allocId);
+    return ids.every((id) => id === ids[0]) ? ids[0] : undefined;
   }
 
   /** Splits a range, by default the whole set, at its boundaries. Returns nothing unless the set contains the range. */

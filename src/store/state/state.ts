@@ -338,6 +338,11 @@ export class StoreState {
     return this.#sections.blocksChangedSince(versionValue);
   }
 
+  /** See SectionTable.plannedSuccessorOf(). */
+  plannedSuccessorOf(caller: Caller, block: number, versionValue: number): AllocId | undefined {
+    return this.#sections.plannedSuccessorOf(caller, block, versionValue);
+  }
+
   /** The windows that one incarnation may serve, in section order and by default in the whole set. */
   windowsOf({ allocId, incarnation }: Caller, within?: RangeBounds): readonly WindowRange[] {
     const isOwn = ({ owner }: Section): boolean => owner?.incarnation === incarnation && owner.allocId === allocId;

@@ -27,6 +27,7 @@ const WORDS: Words = {
   uidsPerSection: [1000, 0],
   firstSection: [0, 1, 2, 3, 4, 4294967295],
   blocks: [0, 1, 4294967295],
+  block: [0, 1, 4294967295],
   nextBlock: [0, 1],
   sectionCount: [1, 4, 0, 4294967295],
   epoch: ['1', '2', '3', '0', '9007199254740992'],

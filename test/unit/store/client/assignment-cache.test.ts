@@ -25,10 +25,13 @@ describe('AssignmentCache', () => {
 
   const replyTo = (query?: wire.WindowQuery): wire.Assignment => assignmentOf(set, b, query)!;
   const refresh = async (): Promise<Assignment> => cache.complete(replyTo(cache.query));
-  /** Moves sections with a digest each, so that every one has its own window. */
-  function handOff(from: Caller, to: Caller, first: number, sectionCount: number): void {
+  function plan(to: Caller, first: number, sectionCount: number): void {
     const target = set.view().allocs.find(({ id }) => id === to.allocId)!;
     set.apply(set.planMove([{ firstSection: toSectionId(first), sectionCount, to: target }]));
+  }
+  /** Moves sections with a digest each, so that every one has its own window. */
+  function handOff(from: Caller, to: Caller, first: number, sectionCount: number): void {
+    plan(to, first, sectionCount);
     const releases = set.state.sections.slice(first, first + sectionCount).map(({ epoch, base }, at) => {
       const digest = (first + at).toString(16).padStart(64, '0');
       return { firstSection: toSectionId(first + at), sectionCount: 1, epoch, trueMax: base, digest };
@@ -81,6 +84,42 @@ describe('AssignmentCache', () => {
     expect(reply.page?.blocks).to.deep.equal([0]);
     const { removed, added } = diffWindows(before.windows, after.windows);
     expect([removed.length, added.length]).to.deep.equal([SECTIONS_PER_WINDOW_BLOCK, SECTIONS_PER_WINDOW_BLOCK - 5]);
+  });
+
+  it('learns of a planned move of whole blocks without receiving their windows again', async () => {
+    await refresh();
+    plan(a, 0, 4_500);
+    const reply = replyTo(cache.query);
+    expect(reply.windows).to.have.length(0);
+    expect((cache.complete(reply) as Assignment).windows).to.deep.equal(set.state.windowsOf(b));
+  });
+
+  for (const [what, change] of [
+    ['lost sections', () => handOff(b, a, 10, 5)],
+    ['had part of its move cancelled', () => plan(b, 10, 5)],
+  ] as const) {
+    it(`receives the windows of a leaving block that also ${what}`, async () => {
+      await refresh();
+      plan(a, 0, 4_500);
+      change();
+      expect(replyTo(cache.query).page?.blocks).to.deep.equal([0]);
+      expectCurrent(await refresh());
+    });
+  }
+
+  it('receives the windows of a block of which only a part is leaving', async () => {
+    await refresh();
+    plan(a, 0, SECTIONS_PER_WINDOW_BLOCK + 1);
+    expect(replyTo(cache.query).page?.blocks).to.deep.equal([1]);
+    expectCurrent(await refresh());
+  });
+
+  it('receives the windows of leaving blocks if the query lacks acceptsLeaving, as that of 0.4.0 does', async () => {
+    await refresh();
+    plan(a, 0, 2 * SECTIONS_PER_WINDOW_BLOCK);
+    const reply = replyTo({ ...cache.query, acceptsLeaving: undefined });
+    expect(reply.page).to.deep.include({ blocks: [0, 1], leaving: [] });
+    expectCurrent(await cache.complete(reply));
   });
 
   it('never combines pages of different versions into one table', async () => {

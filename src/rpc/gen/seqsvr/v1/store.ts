@@ -143,7 +143,11 @@ export interface WindowQuery {
   /** The first block to consider. Not 0 only in a Load that continues a page. */
   firstBlock: number;
   /** The highest cluster level that the caller supports. Below 3, it receives no window that has own ceilings. */
-  knownLevel?: number | undefined;
+  knownLevel?:
+    | number
+    | undefined;
+  /** The caller understands WindowPage.leaving. */
+  acceptsLeaving?: boolean | undefined;
 }
 
 /** Says which part of the caller's windows an Assignment replaces. */
@@ -156,6 +160,16 @@ export interface WindowPage {
   blocks: number[];
   /** The block at which a Load continues, because this page is full. 0: the page reaches the end of the set. */
   nextBlock: number;
+  /** Further changed blocks, whose windows are not sent again. Empty unless the query has accepts_leaving. */
+  leaving: LeavingBlock[];
+}
+
+/** A block in which the caller's windows are unchanged, except that all of them are now leaving to one successor. */
+export interface LeavingBlock {
+  /** The number of the block. */
+  block: number;
+  /** The successor. */
+  nextAllocId: string;
 }
 
 /** A range of sections that a planned move will bring from one owner. */
@@ -980,7 +994,7 @@ export const Assignment: MessageFns<Assignment> = {
 };
 
 function createBaseWindowQuery(): WindowQuery {
-  return { since: undefined, firstBlock: 0, knownLevel: undefined };
+  return { since: undefined, firstBlock: 0, knownLevel: undefined, acceptsLeaving: undefined };
 }
 
 export const WindowQuery: MessageFns<WindowQuery> = {
@@ -993,6 +1007,9 @@ export const WindowQuery: MessageFns<WindowQuery> = {
     }
     if (message.knownLevel !== undefined) {
       writer.uint32(24).uint32(message.knownLevel);
+    }
+    if (message.acceptsLeaving !== undefined) {
+      writer.uint32(32).bool(message.acceptsLeaving);
     }
     return writer;
   },
@@ -1034,6 +1051,14 @@ export const WindowQuery: MessageFns<WindowQuery> = {
             message.knownLevel = reader.uint32();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.acceptsLeaving = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1048,7 +1073,7 @@ export const WindowQuery: MessageFns<WindowQuery> = {
 };
 
 function createBaseWindowPage(): WindowPage {
-  return { since: undefined, blocks: [], nextBlock: 0 };
+  return { since: undefined, blocks: [], nextBlock: 0, leaving: [] };
 }
 
 export const WindowPage: MessageFns<WindowPage> = {
@@ -1065,6 +1090,9 @@ export const WindowPage: MessageFns<WindowPage> = {
     }
     if (message.nextBlock !== 0) {
       writer.uint32(24).uint32(message.nextBlock);
+    }
+    for (const v of message.leaving) {
+      LeavingBlock.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1114,6 +1142,71 @@ export const WindowPage: MessageFns<WindowPage> = {
             }
 
             message.nextBlock = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.leaving.push(LeavingBlock.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseLeavingBlock(): LeavingBlock {
+  return { block: 0, nextAllocId: "" };
+}
+
+export const LeavingBlock: MessageFns<LeavingBlock> = {
+  encode(message: LeavingBlock, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.block !== 0) {
+      writer.uint32(8).uint32(message.block);
+    }
+    if (message.nextAllocId !== "") {
+      writer.uint32(18).string(message.nextAllocId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LeavingBlock {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLeavingBlock();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.block = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.nextAllocId = reader.string();
             continue;
           }
         }
