@@ -13,7 +13,7 @@ import { WORK_PER_TURN } from './handoff/limits.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { RoutingState } from './routing-state.js';
 
-/** How often the store is polled for progress while no new table arrives. */
+/** How often the store is polled for progress and for successors. */
 const STORE_POLL_EVERY_MS = 200;
 /** Time reserved at the end of a drain to seal, save and release the remaining sections. */
 const FINAL_RELEASE_MS = 2_000;
@@ -141,8 +141,9 @@ export class Drain {
         // they move when the lease expires.
         if (successors === 'unknown') break;
       }
-      if (sections.count === 0) break;
-      await routing.waitForUpdate(Math.min(STORE_POLL_EVERY_MS, leftMs));
+      const pollAtMs = clock.nowMs() + Math.min(STORE_POLL_EVERY_MS, leftMs);
+      while (sections.count > 0 && clock.nowMs() < pollAtMs && !stopped.aborted)
+        await routing.waitForUpdate(Math.ceil(pollAtMs - clock.nowMs()));
       if (sections.count === 0) break;
     }
     return successors;

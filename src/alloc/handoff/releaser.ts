@@ -14,6 +14,8 @@ import { BATCH_IDLE_SECTIONS, BATCH_SECTIONS_MAX } from './limits.js';
 /** Total timeout of one request. The identical request is then retried, with twice the time after each failure. */
 const REQUEST_TIMEOUT_MS = 1_000;
 const REQUEST_TIMEOUT_MAX_MS = 8_000;
+/** A request is not sent again before this many times the duration of the last, because a batch is costly to resend. */
+const PATIENCE_FACTOR = 3;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 500;
 /** A further batch is sent after this time without an answer, so that slow disks commit several with one sync. */
@@ -26,6 +28,7 @@ interface ReleaserOptions {
   readonly observe: Observer<AllocEvent>;
   readonly release: (releases: readonly ReleasedRun[], call: StoreCall) => Promise<ReleaseOutcome>;
   readonly load: (call: StoreCall) => Promise<Assignment>;
+  /** Called after a release whose table has not arrived yet. The store usually pushes it before it answers. */
   readonly onReleased: () => void;
   /** Called with the newest table and the whole batch if the store refused part of that batch. */
   readonly onRefused: (assignment: Assignment, refused: ReleaseBatch) => void;
@@ -57,6 +60,8 @@ export class Releaser {
   #pause: Promise<unknown> | undefined;
   /** Whether the present run of requests includes unused ranges. */
   #hasIdle = false;
+  /** How long the last answered release of the present run took. */
+  #tookMs = 0;
 
   constructor(options: ReleaserOptions) {
     this.#options = options;
@@ -121,6 +126,7 @@ export class Releaser {
     }
     this.#running = undefined;
     this.#hasIdle = false;
+    this.#tookMs = 0;
   }
 
   get #queuedCount(): number {
@@ -128,7 +134,7 @@ export class Releaser {
   }
 
   async #send(batch: ReleaseBatch): Promise<void> {
-    const { isPastGrant } = this.#options;
+    const { clock, isPastGrant } = this.#options;
     const idle = batch.idle.map(({ base, ...range }) => ({
       ...range,
       trueMax: base,
@@ -138,9 +144,12 @@ export class Releaser {
     // Stop retrying once the table no longer assigns us any of these sections.
     const isOver = (): boolean =>
       batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
+    const sentAtMs = clock.nowMs();
     const outcome = await this.#retry((call) => this.#options.release(releases, call), isOver);
     if (outcome === undefined) return;
+    this.#tookMs = clock.nowMs() - sentAtMs;
     this.#options.observe({ type: 'sectionsReleased', ...outcome });
+    if (outcome.refusedCount === 0 && isOver()) return;
     if (outcome.refusedCount === 0) return this.#options.onReleased();
     // The store also refuses the retry of a successful release, so only the table shows the outcome.
     const assignment = await this.#retry((call) => this.#options.load(call), isOver);
@@ -173,8 +182,9 @@ export class Releaser {
     const { signal } = this.#abort;
     for (let attempt = 0; !signal.aborted && !isOver(); attempt++) {
       try {
-        const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MS * 2 ** attempt);
-        const answer = await request({ timeoutMs, signal });
+        const attemptMinMs = PATIENCE_FACTOR * this.#tookMs;
+        const timeoutMs = Math.min(REQUEST_TIMEOUT_MAX_MS, attemptMinMs + REQUEST_TIMEOUT_MS * 2 ** attempt);
+        const answer = await request({ timeoutMs, attemptMinMs, signal });
         this.#failures.reset();
         return answer;
       } catch (error) {

@@ -21,6 +21,8 @@ export type Send<Response> = (channel: Channel, options: ChannelCallOptions) => 
 export interface StoreCall {
   /** Must be above 0. */
   readonly timeoutMs: number;
+  /** Gives the first attempt at least this long, up to ATTEMPT_TIMEOUT_MAX_MS, if a slow reply is expected. */
+  readonly attemptMinMs?: number;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -107,7 +109,7 @@ export class CallBudget {
     this.clock = options.clock;
     this.#random = options.random;
     this.#call = options.call;
-    this.#attemptTimeoutMs = options.attemptTimeoutMs;
+    this.#attemptTimeoutMs = Math.max(options.attemptTimeoutMs, options.call.attemptMinMs ?? 0);
     this.#triesPerRound = options.triesPerRound;
     this.#deadlineMs = options.clock.nowMs() + options.call.timeoutMs;
   }

@@ -20,6 +20,7 @@ describe('Releaser', () => {
   let asked: (readonly ReleasedRun[])[];
   let answers: (ReleaseOutcome | Promise<ReleaseOutcome> | SeqError)[];
   let timeoutsMs: number[];
+  let attemptsMinMs: (number | undefined)[];
   let log: string[];
   let releaser: Releaser;
 
@@ -44,12 +45,14 @@ describe('Releaser', () => {
     asked = [];
     answers = [];
     timeoutsMs = [];
+    attemptsMinMs = [];
     log = [];
     releaser = new Releaser({
       clock,
       random: new SeededRandom(1),
       observe: ({ type }) => log.push(type),
-      release: (releases, { timeoutMs }) => {
+      release: (releases, { timeoutMs, attemptMinMs }) => {
+        attemptsMinMs.push(attemptMinMs);
         timeoutsMs.push(timeoutMs);
         asked.push(releases);
         const answer = answers.shift() ?? { releasedCount: releases.length, refusedCount: 0 };
@@ -72,6 +75,26 @@ describe('Releaser', () => {
       epoch: 1 as Epoch,
       base: 0n as Seq,
     }));
+
+  it('does not call onReleased if the new table arrived before the answer', async () => {
+    const allocator = sealed(0);
+    answers = [sleep(clock, 10).then(() => ({ releasedCount: 1, refusedCount: 0 }))];
+    releaser.release([allocator]);
+    await clock.elapse(5);
+    allocator.lose();
+    await clock.elapse(5);
+    expect(log).to.deep.equal(['sectionsReleased']);
+  });
+
+  it('gives a request more time after a slow answer, until the queue is empty', async () => {
+    answers = [sleep(clock, 800).then(() => ({ releasedCount: 1, refusedCount: 0 }))];
+    releaser.releaseIdle(idleRanges(2, BATCH_IDLE_SECTIONS));
+    await clock.elapse(800);
+    releaser.release([sealed(0)]);
+    await releaser.idle();
+    expect(attemptsMinMs).to.deep.equal([0, 2_400, 0]);
+    expect(timeoutsMs).to.deep.equal([1_000, 3_400, 1_000]);
+  });
 
   it('doubles the timeout of a request that expired, up to 8 s', async () => {
     answers = Array.from({ length: 4 }, () => new SeqError('TIMEOUT', 'no answer'));

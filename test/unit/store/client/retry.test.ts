@@ -22,6 +22,11 @@ describe('CallBudget', () => {
     clock = new VirtualClock();
   });
 
+  it('starts with attemptMinMs if that is longer than the default, up to 2 s', () => {
+    const timeoutsMs = [100, 900, 5_000].map((attemptMinMs) => budget({ timeoutMs: 8_000, attemptMinMs }).attemptMs);
+    expect(timeoutsMs).to.deep.equal([250, 900, 2_000]);
+  });
+
   it('gives an attempt 250 ms, or what is left', () => {
     const call = budget({ timeoutMs: 300 });
     expect(call.attemptMs).to.equal(250);
