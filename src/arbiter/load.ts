@@ -18,7 +18,6 @@ const IDLE_BELOW = 1;
 
 interface LoadEntry {
   readonly by: Incarnation;
-  readonly callsPerSecond: number;
   readonly atMs: number;
 }
 
@@ -28,46 +27,48 @@ interface LoadEntry {
  */
 export class LoadTracker {
   readonly #entries = new Map<SectionId, LoadEntry>();
+  /** Has the same keys as `#entries`. It is separate so that the planner needs no copy for each new table. */
+  readonly #rates = new Map<SectionId, number>();
   /** Sections by the incarnation that reported them last. */
   readonly #sectionsOf = new Map<Incarnation, Set<SectionId>>();
 
-  /** Calls per second of each section that is not idle. */
+  /** Calls per second of each section that is not idle. It is a live view. */
   get map(): LoadMap {
-    return new Map([...this.#entries].map(([section, { callsPerSecond }]) => [section, callsPerSecond]));
+    return this.#rates;
   }
 
   /** The total load of the sections that this incarnation reported. */
   callsPerSecond(incarnation: Incarnation): number {
     let sum = 0;
-    for (const section of this.#sectionsOf.get(incarnation) ?? [])
-      sum += this.#entries.get(section)?.callsPerSecond ?? 0;
+    for (const section of this.#sectionsOf.get(incarnation) ?? []) sum += this.#rates.get(section) ?? 0;
     return sum;
   }
 
   /** Records an incarnation's full report. The load of a section that it no longer lists decays. */
   record(by: Incarnation, report: readonly SectionLoad[], nowMs: number): void {
+    const entry = { by, atMs: nowMs };
     const named = new Map(
       report
         .slice(0, LOADS_PER_REPORT_MAX)
         .flatMap(({ section, callsPerSecond }) => (callsPerSecond > 0 ? [[section, callsPerSecond] as const] : [])),
     );
-    for (const section of this.#sectionsOf.get(by) ?? []) if (!named.has(section)) this.#decay(section, nowMs);
-    for (const [section, callsPerSecond] of named) this.#set(section, { by, callsPerSecond, atMs: nowMs });
+    for (const section of this.#sectionsOf.get(by) ?? []) if (!named.has(section)) this.#decay(section, entry);
+    for (const [section, callsPerSecond] of named) this.#set(section, callsPerSecond, entry);
   }
 
   /** Forgets the reports of all other incarnations. */
   keepOnly(incarnations: ReadonlySet<Incarnation>): void {
     for (const [incarnation, sections] of this.#sectionsOf) {
       if (incarnations.has(incarnation)) continue;
-      for (const section of sections) this.#entries.delete(section);
+      for (const section of sections) this.#forget(section, incarnation);
       this.#sectionsOf.delete(incarnation);
     }
   }
 
-  #set(section: SectionId, entry: LoadEntry): void {
+  #set(section: SectionId, callsPerSecond: number, entry: LoadEntry): void {
     const known = this.#entries.get(section);
     if (known === undefined && this.#entries.size >= LOADED_SECTIONS_MAX) return;
-    this.#entries.set(section, known === undefined ? entry : smoothed(known, entry));
+    this.#smooth(section, callsPerSecond, entry);
     // A section keeps its load when it changes owner.
     if (known !== undefined && known.by !== entry.by) this.#sectionsOf.get(known.by)?.delete(section);
     const own = this.#sectionsOf.get(entry.by);
@@ -75,20 +76,23 @@ export class LoadTracker {
     else own.add(section);
   }
 
-  #decay(section: SectionId, nowMs: number): void {
-    const known = this.#entries.get(section);
-    if (known === undefined) return;
-    const entry = smoothed(known, { by: known.by, callsPerSecond: 0, atMs: nowMs });
-    if (entry.callsPerSecond >= IDLE_BELOW) {
-      this.#entries.set(section, entry);
-      return;
-    }
-    this.#entries.delete(section);
-    this.#sectionsOf.get(known.by)?.delete(section);
+  #decay(section: SectionId, entry: LoadEntry): void {
+    if (this.#smooth(section, 0, entry) < IDLE_BELOW) this.#forget(section, entry.by);
   }
-}
 
-function smoothed(before: LoadEntry, now: LoadEntry): LoadEntry {
-  const kept = 2 ** (-Math.max(0, now.atMs - before.atMs) / HALF_LIFE_MS);
-  return { ...now, callsPerSecond: before.callsPerSecond * kept + now.callsPerSecond * (1 - kept) };
+  /** Blends a report into the section's load, and returns the result. */
+  #smooth(section: SectionId, callsPerSecond: number, entry: LoadEntry): number {
+    const known = this.#entries.get(section);
+    const kept = known === undefined ? 0 : 2 ** (-Math.max(0, entry.atMs - known.atMs) / HALF_LIFE_MS);
+    const rate = (this.#rates.get(section) ?? 0) * kept + callsPerSecond * (1 - kept);
+    this.#entries.set(section, entry);
+    this.#rates.set(section, rate);
+    return rate;
+  }
+
+  #forget(section: SectionId, by: Incarnation): void {
+    this.#entries.delete(section);
+    this.#rates.delete(section);
+    this.#sectionsOf.get(by)?.delete(section);
+  }
 }

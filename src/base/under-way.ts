@@ -7,7 +7,7 @@ export type UnderWay = Readonly<Record<string, number>>;
 /** Adds up the counts of several components, by kind. */
 export function sumUnderWay(parts: Iterable<UnderWay | undefined>): UnderWay {
   const sums: Record<string, number> = {};
-  for (const part of parts)
-    for (const [kind, count] of Object.entries(part ?? {})) sums[kind] = (sums[kind] ?? 0) + count;
+  // There is a part for each section in use, so the arrays of Object.entries() would stall a status request.
+  for (const part of parts) for (const kind in part) sums[kind] = (sums[kind] ?? 0) + (part[kind] ?? 0);
   return sums;
 }

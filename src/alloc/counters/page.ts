@@ -188,7 +188,11 @@ export function checkPage(bytes: Uint8Array, slotCount: number, format = UID_PAG
 }
 
 export function hashPage(bytes: Uint8Array): Uint8Array {
-  return hash('sha256', bytes, 'buffer');
+  // A Buffer would be allocated off the heap, which costs more than hashing a small page.
+  const text = hash('sha256', bytes, 'binary');
+  const result = new Uint8Array(HASH_BYTES);
+  for (let at = 0; at < HASH_BYTES; at++) result[at] = text.charCodeAt(at);
+  return result;
 }
 
 /**

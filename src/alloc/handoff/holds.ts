@@ -16,7 +16,8 @@ export interface SealedSection extends SealedCounters {
 }
 
 export function withHolds(counters: SealedCounters, holds: SectionHolds): SealedSection {
-  return sizeBytesOf(holds) > HOLDS_BYTES_MAX ? counters : { ...counters, holds };
+  // With the spread first, V8 would create a hidden class for each result.
+  return sizeBytesOf(holds) > HOLDS_BYTES_MAX ? counters : { holds, ...counters };
 }
 
 export function sizeBytesOf(holds: SectionHolds | undefined): number {

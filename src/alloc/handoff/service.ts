@@ -134,7 +134,8 @@ function chunkToWire({ pages, sealed, refused }: CounterChunk): PullResponse {
       section,
       page,
       isSparse: isSparse || undefined,
-      counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length),
+      // Copying is cheaper than reading `bytes.buffer`, which moves a small array off the heap.
+      counters: Buffer.from(bytes),
     })),
     sealed: sealed.map(({ section, epoch, defaultSeq, trueMax, digest, holds }) => ({
       section,

@@ -118,7 +118,7 @@ class PlacementHandlers {
     const { node, placement, authority } = this.#parts;
     await node.confirmLeadership();
     const { lease, waitMs, policy, writeTimeoutMs, grantMs = 0 } = this.#cluster;
-    const { sections, allocs } = node.state;
+    const { allocs } = node.state;
     const owned = ownedCounts(node);
     const table = node.state.table();
     const active = table === undefined ? [] : activeAllocsOf(table, keepsTogether(node.state));
@@ -132,7 +132,7 @@ class PlacementHandlers {
       loweringLeftMs: Math.ceil(placement.loweringLeftMs()),
       unassignedCount: node.state.unownedCount,
       expiredCount: expiredCountOf(node.state, placement),
-      movingCount: sections.filter(({ next }) => next !== undefined).length,
+      movingCount: node.state.ownedRanges().reduce((sum, { next, sectionCount }) => sum + (next ? sectionCount : 0), 0),
       plan: placement.plan().map((move) => this.#moveToWire(move)),
       allocs: allocs.map(({ id, address, zone, state, incarnation }) => ({
         id,

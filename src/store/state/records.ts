@@ -27,6 +27,7 @@ import {
   versionFromWire,
   versionToWire,
 } from '../../rpc/codec/model.js';
+import { nested, WireCursor } from '../../rpc/codec/protobuf.js';
 import {
   AllocRecord,
   AuditRecord,
@@ -42,16 +43,22 @@ import {
 import { CorruptionError } from '../storage/errors.js';
 import type { Caller } from './command.js';
 import { ceilingIdOf, type Imported, type ImportedSpan, spansOf } from './imports.js';
-import { isSameSection, type Section } from './section-table.js';
+import { isSameSection, type Section, UNTOUCHED } from './section-table.js';
 import { type Alloc, type AuditEntry, BLOCK_PREFIX, LEVEL_KEY, SECTIONS_PER_BLOCK, StoreState } from './state.js';
 
-/** The protobuf tags of field 1 of SectionBlock (a message) and field 1 of SectionRecord (a varint). */
-const RANGE_TAG = (1 << 3) | 2;
-const COUNT_TAG = 1 << 3;
-const VARINT_BYTES_MAX = 5;
+/** The protobuf tag of field 1 of SectionBlock, which is a message. */
+const RANGE_TAG = nested(1);
 
-/** Caches each section's encoded record without its count. Sections are immutable. */
-const encoded = new WeakMap<Section, Uint8Array>();
+/** The last encoding of a block. */
+export interface BlockCache {
+  bytes?: Uint8Array;
+  /** The ranges by the index of their first section, each with its place [from, to) in `bytes`. */
+  ranges?: { readonly section: Section; readonly count: number; readonly from: number; readonly to: number }[];
+}
+
+const blockCaches = new WeakMap<StoreState, BlockCache[]>();
+/** An empty writer for all blocks, because growing a new one costs more than encoding. finish() empties it again. */
+const writer = SectionBlock.encode({ runs: [] });
 /** Caches the record of a block that is filled with one value. Moving a long range writes thousands of these. */
 const uniformBlocks = new WeakMap<Section, Uint8Array>();
 
@@ -62,8 +69,12 @@ const uniformBlocks = new WeakMap<Section, Uint8Array>();
  */
 export function recordOf(state: StoreState, key: string): StateWrite {
   // Blocks come by the thousand, and splitting a key would cost more than encoding a uniform one.
-  if (key.startsWith(BLOCK_PREFIX))
-    return { key, value: encodeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) };
+  if (key.startsWith(BLOCK_PREFIX)) {
+    const number = Number(key.slice(BLOCK_PREFIX.length));
+    const caches = blockCaches.get(state) ?? [];
+    blockCaches.set(state, caches);
+    return { key, value: encodeBlock(state.block(number), (caches[number] ??= {})) };
+  }
   const [kind = '', name = ''] = key.split('/');
   switch (kind) {
     case 'cluster':
@@ -122,15 +133,15 @@ export function levelFrom(value: Uint8Array): number {
 }
 
 /**
- * Produces the same bytes as SectionBlock.encode, from cached section records. A batch of raises touches a few sections
- * in nearly every block, so encoding whole blocks again would dominate the cost of applying it.
+ * Produces the same bytes as SectionBlock.encode, and copies unchanged ranges from `cache`. A batch of raises touches a
+ * few sections in nearly every block, so encoding whole blocks again would dominate the cost of applying it.
  */
-export function encodeBlock(sections: readonly Section[]): Uint8Array {
+export function encodeBlock(sections: readonly Section[], cache: BlockCache = {}): Uint8Array {
   const [first] = sections;
   const isUniform =
     first !== undefined && sections.length === SECTIONS_PER_BLOCK && sections.every((section) => section === first);
-  if (!isUniform) return encodeRanges(sections);
-  const bytes = uniformBlocks.get(first) ?? encodeRanges(sections);
+  if (!isUniform) return encodeRanges(sections, cache);
+  const bytes = uniformBlocks.get(first) ?? encodeRanges(sections, cache);
   uniformBlocks.set(first, bytes);
   return bytes;
 }
@@ -168,35 +179,35 @@ function encodeAudit(entry: AuditEntry): Uint8Array {
   }).finish();
 }
 
-function encodeRanges(sections: readonly Section[]): Uint8Array {
+function encodeRanges(sections: readonly Section[], cache: BlockCache): Uint8Array {
   const ranges = collectRanges({
     count: sections.length,
     isAlike: (one, other) => isSameSection(sections[one], sections[other]),
-    make: (first, count) => ({ fields: encodeSection(sections[first]), count }),
+    make: (first, count) => ({ first, count, section: sections[first] ?? UNTOUCHED, from: 0, to: 0 }),
   });
-  const bytes = Buffer.allocUnsafe(
-    ranges.reduce((sum, { fields }) => sum + fields.length + 2 + 2 * VARINT_BYTES_MAX, 0),
-  );
-  let at = 0;
-  for (const { fields, count } of ranges) {
-    bytes[at++] = RANGE_TAG;
-    at = writeVarint(bytes, at, 1 + varintBytes(count) + fields.length);
-    bytes[at++] = COUNT_TAG;
-    at = writeVarint(bytes, at, count);
-    bytes.set(fields, at);
-    at += fields.length;
+  for (const { first, count, section } of ranges) {
+    const known = cache.ranges?.[first];
+    // Sections are immutable, so the same object has the same bytes.
+    if (cache.bytes !== undefined && known?.section === section && known.count === count)
+      writer.raw(cache.bytes.subarray(known.from, known.to));
+    else SectionRecord.encode(sectionToWire(section, count), writer.uint32(RANGE_TAG).fork()).join();
   }
-  return Uint8Array.prototype.slice.call(bytes, 0, at);
+  cache.bytes = writer.finish();
+  cache.ranges = [];
+  const cursor = new WireCursor(Buffer.from(cache.bytes), cache.bytes.length);
+  for (const range of ranges) {
+    range.from = cursor.at;
+    range.to = cursor.enter(RANGE_TAG);
+    cursor.leave(range.to);
+    cache.ranges[range.first] = range;
+  }
+  return cache.bytes;
 }
 
-function encodeSection(section: Section | undefined): Uint8Array {
-  if (section === undefined) return new Uint8Array();
-  const known = encoded.get(section);
-  if (known !== undefined) return known;
+function sectionToWire(section: Section, sectionCount: number): SectionRecord {
   const { owner, epoch, base, maxSeq, ceilings, next, handoff, isPinned } = section;
-  const fields = SectionRecord.encode({
-    // Protobuf omits a zero, which lets encodeRanges prepend the real count.
-    sectionCount: 0,
+  return {
+    sectionCount,
     allocId: owner?.allocId ?? '',
     incarnation: owner?.incarnation ?? '',
     epoch: BigInt(epoch),
@@ -210,23 +221,7 @@ function encodeSection(section: Section | undefined): Uint8Array {
     handoffAllocId: handoff?.from ?? '',
     isPinned,
     isQuiet: section.isQuiet,
-  }).finish();
-  encoded.set(section, fields);
-  return fields;
-}
-
-function varintBytes(value: number): number {
-  let bytes = 1;
-  for (let left = value >>> 7; left > 0; left >>>= 7) bytes += 1;
-  return bytes;
-}
-
-function writeVarint(bytes: Uint8Array, from: number, value: number): number {
-  let at = from;
-  let left = value;
-  for (; left >= 0x80; left >>>= 7) bytes[at++] = (left & 0x7f) | 0x80;
-  bytes[at++] = left;
-  return at;
+  };
 }
 
 function load(state: StoreState, key: string, value: Uint8Array): void {

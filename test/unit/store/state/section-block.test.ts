@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SEQ_MAX, toEpoch, toSeq } from '../../../../src/model/ids.js';
 import { collectRanges } from '../../../../src/model/window.js';
 import { SectionBlock } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
-import { encodeBlock } from '../../../../src/store/state/records.js';
+import { type BlockCache, encodeBlock } from '../../../../src/store/state/records.js';
 import type { Section } from '../../../../src/store/state/state.js';
 import { SeededRandom } from '../../../harness/seeded-random.js';
 import { run } from '../../../harness/fixtures/store.js';
@@ -59,9 +59,13 @@ describe('section block', () => {
       const shared = Array.from({ length: 3 }, () => randomSection(random));
       const length = random.below(65);
       const sections = Array.from({ length }, () => (random.chance(0.6) ? random.pick(shared) : randomSection(random)));
-      expect(Buffer.compare(encodeBlock(sections), plain(sections)), `round ${round}`).to.equal(0);
+      const cache: BlockCache = {};
+      expect(Buffer.compare(encodeBlock(sections, cache), plain(sections)), `round ${round}`).to.equal(0);
       // Once more, now from what is known.
-      expect(Buffer.compare(encodeBlock(sections), plain(sections)), `round ${round} again`).to.equal(0);
+      expect(Buffer.compare(encodeBlock(sections, cache), plain(sections)), `round ${round} again`).to.equal(0);
+      // Changes split, merge and shift the cached ranges.
+      const changed = sections.map((section) => (random.chance(0.1) ? random.pick(shared) : section));
+      expect(Buffer.compare(encodeBlock(changed, cache), plain(changed)), `round ${round} changed`).to.equal(0);
     }
   });
 });
