@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
+import { handOffActive, type Trigger } from '../harness/cluster/active-handoff.js';
 import { type Place, TestCluster } from '../harness/cluster/cluster.js';
 import { DEFAULT_SECTIONS, liveStop } from '../harness/cluster/planned-stop.js';
 import { makeScratch } from '../harness/scratch.js';
@@ -99,6 +100,23 @@ describe('a real cluster with default settings and slow disks', function () {
         `      stopped after ${Math.round(stop.stopMs)} ms, slowest call ${Math.round(stop.slowestCallMs)} ms`,
       );
       expect([stop.exitCode, stop.errors, stop.jumpedCount]).to.deep.equal([0, [], 0]);
+    });
+  }
+
+  // After a handoff, each section has a record and a window of its own, which makes the next handoff more expensive.
+  for (const [node, triggers] of [
+    ['the first active node', ['SIGTERM']],
+    ['an active node that took over', ['alloc drain', 'SIGTERM']],
+  ] as const) {
+    it(`stops ${node} exactly with syncs of 400 ms and all sections in use`, async () => {
+      const before = (trigger: Trigger): void => {
+        if (trigger === 'SIGTERM') slowDown(400);
+      };
+      for (const result of await handOffActive({ triggers, placeOf, before })) {
+        const { trigger, tookMs, slowestCallMs, exitCode, errors, jumpedCount } = result;
+        console.log(`      ${trigger} took ${Math.round(tookMs)} ms, slowest call ${Math.round(slowestCallMs)} ms`);
+        expect([exitCode, errors, jumpedCount], trigger).to.deep.equal([0, [], 0]);
+      }
     });
   }
 

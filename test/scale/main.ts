@@ -11,6 +11,7 @@ import { RoutingIndex, type RoutingTable } from '../../src/model/routing.js';
 import { deltaToWire, tableToWire } from '../../src/rpc/codec/model.js';
 import { RoutingDelta, RoutingTable as TableMessage } from '../../src/rpc/gen/seqsvr/v1/common.js';
 import { recordOf } from '../../src/store/state/records.js';
+import { type ActiveHandoff, handOffActive } from '../harness/cluster/active-handoff.js';
 import { TestCluster } from '../harness/cluster/cluster.js';
 import type { FirstNumber } from '../harness/load/crowd-client.js';
 import { runCrowd } from '../harness/load/crowd.js';
@@ -18,6 +19,7 @@ import { DEFAULT_SECTIONS, type LiveStop, liveStop, type StopOptions } from '../
 import { plannedStop } from './planned-stop.js';
 import { ScaledSet } from '../harness/fixtures/full-set.js';
 import { measureTurns, type Phase } from '../harness/load/turn-costs.js';
+import { isAtLeast, RELEASES, releasedProgram, sourceOf } from '../harness/releases/released.js';
 
 const ALLOCS = 300;
 const RUNS = 21;
@@ -318,6 +320,37 @@ async function tenfold(options: StopOptions): Promise<void> {
   }
 }
 
+/** Drains the small cluster's active node and then stops its successor. A release does the same for comparison. */
+async function drain(version: string | undefined): Promise<void> {
+  const release = RELEASES.find((each) => each.version === version);
+  const released = release && (await releasedProgram(sourceOf(release)));
+  if (release !== undefined && released === undefined) throw new Error(`this clone lacks the history of ${version}`);
+  const triggers = ['alloc drain', 'SIGTERM'] as const;
+  console.log(`one active node with ${DEFAULT_SECTIONS} sections in use is drained, and then its successor is stopped`);
+  const baseline = released === undefined ? [] : await handOffActive({ triggers, program: released.main });
+  for (const result of baseline) showHandoff(`${version}, separate processes`, result);
+  for (const [at, result] of (await handOffActive({ triggers })).entries()) {
+    const { trigger, tookMs, exitCode, errors, jumpedCount } = result;
+    showHandoff('this build, combined processes', result);
+    if (baseline[at] !== undefined) line(`time relative to ${version}`, (tookMs / baseline[at].tookMs).toFixed(2));
+    goal(
+      `${trigger} of the active node`,
+      exitCode === 0 && errors.length + jumpedCount === 0,
+      `exit code ${exitCode}, ${errors.length} failed calls, ${jumpedCount} uids jumped (goal: 0)`,
+    );
+  }
+}
+
+function showHandoff(title: string, result: ActiveHandoff): void {
+  const { trigger, tookMs, cpuMs, callCount, slowestCallMs, errors, jumpedCount } = result;
+  console.log(`\n${title}: ${trigger}`);
+  line('time', seconds(tookMs));
+  if (cpuMs !== undefined) line('CPU time of all nodes', seconds(cpuMs));
+  line('calls during the handoff, and the slowest', `${callCount}, ${ms(slowestCallMs)}`);
+  line('failed calls, and uids that jumped', `${errors.length}, ${jumpedCount}`);
+  if (errors[0] !== undefined) line('first error', errors[0]);
+}
+
 const flags = yargs(process.argv.slice(2))
   .usage('npm run scale -- [options]\n\nWithout options, measures the planner, codec and state machine in one process.')
   .options({
@@ -333,6 +366,17 @@ const flags = yargs(process.argv.slice(2))
       type: 'boolean',
       conflicts: ['clients', 'stop', 'restart'],
       describe: 'Measure the longest turns of real AllocSvrs under load',
+    },
+    drain: {
+      type: 'boolean',
+      conflicts: ['clients', 'stop', 'restart', 'turns', 'sections', 'used', 'uids'],
+      describe: "Drain the small cluster's active node under load, and then stop its successor",
+    },
+    release: {
+      type: 'string',
+      implies: 'drain',
+      choices: RELEASES.filter((release) => isAtLeast(release, '0.4.0')).map(({ version }) => version),
+      describe: 'With --drain: measure this release too',
     },
     seconds: {
       type: 'number',
@@ -359,6 +403,7 @@ const flags = yargs(process.argv.slice(2))
   .parseSync();
 const isTraced = flags.trace === true;
 if (flags.turns) await turns({ seconds: flags.seconds ?? 10, isTraced });
+else if (flags.drain) await drain(flags.release);
 else if (flags.clients !== undefined)
   await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
 else if (flags.stop || flags.restart) {

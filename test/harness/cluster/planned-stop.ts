@@ -99,7 +99,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
 }
 
 /** Distinct even uids in section order. The odd ones are spare, for calls whose numbers are not compared. */
-function uidsOf({ sectionCount, usedCount, uidsPerUsed }: StopOptions): Float64Array {
+export function uidsOf({ sectionCount, usedCount, uidsPerUsed }: Omit<StopOptions, 'allocCount'>): Float64Array {
   const random = new SeededRandom(1);
   return Float64Array.from({ length: usedCount * uidsPerUsed }, (_, at) => {
     const section = Math.floor((Math.floor(at / uidsPerUsed) * sectionCount) / usedCount);
@@ -110,12 +110,12 @@ function uidsOf({ sectionCount, usedCount, uidsPerUsed }: StopOptions): Float64A
   });
 }
 
-function spareBeside(uid: number): number {
+export function spareBeside(uid: number): number {
   return uid + 1;
 }
 
 /** Takes one number for each uid. */
-async function takeAll(client: SeqClient, uids: Float64Array): Promise<BigInt64Array> {
+export async function takeAll(client: SeqClient, uids: Float64Array): Promise<BigInt64Array> {
   const seqs = new BigInt64Array(uids.length);
   for (let at = 0; at < uids.length; at += UIDS_PER_CALL) {
     for (const [offset, seq] of (await client.nextMany([...uids.subarray(at, at + UIDS_PER_CALL)])).entries()) {
@@ -126,22 +126,27 @@ async function takeAll(client: SeqClient, uids: Float64Array): Promise<BigInt64A
   return seqs;
 }
 
-async function callUntil(
+/** Calls the spares of random uids until `end` resolves. */
+export async function callUntil(
   end: Promise<unknown>,
   client: SeqClient,
   uids: Float64Array,
+  callerCount = 1,
 ): Promise<Pick<LiveStop, 'callCount' | 'slowestCallMs' | 'errors'>> {
   const random = new SeededRandom(2);
   const calls = { callCount: 0, slowestCallMs: 0, errors: [] as string[] };
   const over = end.then(() => true);
-  while (!(await Promise.race([over, sleep(PACE_MS, false)]))) {
-    const fromMs = performance.now();
-    await client
-      .next(spareBeside(uids[random.below(uids.length)] ?? 0))
-      .catch((error: unknown) => calls.errors.push(String(error)));
-    calls.callCount += 1;
-    calls.slowestCallMs = Math.max(calls.slowestCallMs, performance.now() - fromMs);
-  }
+  const runCaller = async (): Promise<void> => {
+    while (!(await Promise.race([over, sleep(PACE_MS, false)]))) {
+      const fromMs = performance.now();
+      await client
+        .next(spareBeside(uids[random.below(uids.length)] ?? 0))
+        .catch((error: unknown) => calls.errors.push(String(error)));
+      calls.callCount += 1;
+      calls.slowestCallMs = Math.max(calls.slowestCallMs, performance.now() - fromMs);
+    }
+  };
+  await Promise.all(Array.from({ length: callerCount }, runCaller));
   return calls;
 }
 
