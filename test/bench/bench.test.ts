@@ -9,7 +9,7 @@ import { Results } from './results.js';
 import { openLoop } from './wire/open-loop.js';
 
 describe('bench', () => {
-  it('takes the median of the ratios within each round, without rounds that lack the baseline', () => {
+  it('Results.ratio returns the median of per-round ratios, skipping rounds without the baseline', () => {
     const results = new Results();
     for (const callsPerSecond of [900, 800, 1]) results.add(['load', 'ours'], { callsPerSecond });
     for (const callsPerSecond of [100, 200]) results.add(['load', 'other'], { callsPerSecond });
@@ -18,7 +18,7 @@ describe('bench', () => {
     expect(results.median('serverUs', ['load', 'ours'])).to.be.NaN;
   });
 
-  it('compares with each kind of Redis, and prints only what was measured', () => {
+  it('report compares with each Redis setup and prints only measured figures', () => {
     const results = new Results();
     results.add(['50 × 1', SYSTEMS.one], { callsPerSecond: 10_040, serverUs: 60 });
     results.add(['50 × 1', SYSTEMS.redis], { callsPerSecond: 20_000, serverUs: 20 });
@@ -51,14 +51,14 @@ describe('bench', () => {
     expect(guards.filter(({ holds }) => !holds)).to.have.length(GUARDS.length);
   });
 
-  it('separates the cost of a message from that of an operation', () => {
+  it('costsOf separates the CPU cost per message from the cost per operation', () => {
     const results = new Results();
     results.add(['50 × 1', SYSTEMS.one], { serverUs: 16.5, callsPerFrame: 1 });
     results.add(['1 × 256', SYSTEMS.one], { serverUs: 0.625, callsPerFrame: 128 });
     expect(costsOf(results)).to.deep.equal({ messageUs: 16, operationUs: 0.5 });
   });
 
-  it('keeps one call in flight for each caller of a closed loop, and counts all calls', async () => {
+  it('closedLoop keeps one call in flight per caller and counts all calls', async () => {
     const answers: (() => void)[] = [];
     const connection = { call: () => new Promise<void>((answer) => void answers.push(answer)), close: () => undefined };
     const counted = closedLoop([connection, connection], { callers: 3, counterCount: 10, end: Promise.resolve() });
@@ -67,7 +67,7 @@ describe('bench', () => {
     expect(await counted).to.equal(6);
   });
 
-  it('makes the calls of an open loop when they are due, without waiting for answers', async () => {
+  it('openLoop starts calls on schedule without waiting for responses', async () => {
     let nowMs = 0;
     const calls: { readonly atMs: number; readonly answer: () => void }[] = [];
     const sleep = (ms: number): void => {
@@ -79,7 +79,7 @@ describe('bench', () => {
     expect(calls.map(({ atMs }) => atMs)).to.deep.equal([0, 2, 4]);
   });
 
-  it('ends either loop with the first failure', async () => {
+  it('openLoop and closedLoop reject with the first failed call', async () => {
     const call = () => Promise.reject(new Error('no number'));
     const outcomes = await Promise.allSettled([
       openLoop(call, { ratePerSecond: 1_000, seconds: 1, warmUpSeconds: 0 }),
@@ -88,14 +88,14 @@ describe('bench', () => {
     for (const outcome of outcomes) expect(outcome).to.have.nested.property('reason.message', 'no number');
   });
 
-  it('does not count a run of wrk in which a request failed', () => {
+  it('parseWrk returns the request count, and throws if wrk reported a failed request', () => {
     const summary = '  1234 requests in 1.00s, 200KB read\n';
     expect(parseWrk(summary)).to.equal(1_234);
     for (const text of ['', `${summary}  Non-2xx or 3xx responses: 1`, `${summary}  Socket errors: connect 0, read 1`])
       expect(() => parseWrk(text)).to.throw('did not get a number');
   });
 
-  it('parses its options, and names the rule that a bad one breaks', () => {
+  it('parseOptions parses valid options and names the rule that an invalid one breaks', () => {
     expect(parseOptions(['--help'])).to.equal(undefined);
     expect(parseOptions([])).to.deep.include({ parts: PARTS, allocs: [1, 3] });
     expect(parseOptions(['--quick', '--only', '50x8,wire', '--allocs', '3'])).to.deep.include({

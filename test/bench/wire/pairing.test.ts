@@ -9,10 +9,10 @@ const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 const NOTHING = Buffer.alloc(0);
 type Step = readonly [atMs: number, fromPort: number, ...parts: Buffer[]];
 
-describe('pairing on the wire', () => {
+describe('pairing requests with responses in a packet capture', () => {
   const exchanged = (...steps: Step[]) => paired(connection([0, CLIENT, PREFACE], ...steps));
 
-  it('does not take headers or control frames for answers, whatever they hold', () => {
+  it('does not treat HEADERS or control frames as responses, whatever their payload', () => {
     const others = [1, 4, 6, 8].map((type) => http2(reply(1), { type }));
     expect(exchanged([1, CLIENT, http2(ask(1))], [2, SERVER, ...others], [5, SERVER, http2(reply(1))])).to.equal(
       '1 in 4',
@@ -31,7 +31,7 @@ describe('pairing on the wire', () => {
     ).to.equal('1 in 2, 3 in 3, 2 in 8');
   });
 
-  it('counts to the last byte of an answer, wherever segments and DATA frames cut it', () => {
+  it('measures latency to the last byte of a response split across segments and DATA frames', () => {
     const bytes = Buffer.concat([http2(reply(1).subarray(0, 3)), http2(reply(1).subarray(3))]);
     for (let cut = 1; cut < bytes.length; cut += 1) {
       expect(
@@ -57,7 +57,7 @@ describe('pairing on the wire', () => {
   for (const [name, order, expected] of [
     ['pairs the segments of a complete capture', [0, 1, 2, 3, 4, 5], '1 in 3, 2 in 6'],
     ['ignores a retransmission', [0, 1, 2, 2, 3, 4, 4, 5], '1 in 3, 2 in 6'],
-    ['holds a segment that overtook another', [0, 1, 2, 3, 5, 4], '1 in 3, 2 in 2'],
+    ['buffers an out-of-order segment', [0, 1, 2, 3, 5, 4], '1 in 3, 2 in 2'],
     ['pairs nothing after a dropped packet', [0, 1, 2, 3, 5], '1 in Infinity, 2 in Infinity'],
     ['ignores a connection that is older than the capture', [2, 3, 4, 5], ''],
   ] as const) {
@@ -72,7 +72,7 @@ describe('pairing on the wire', () => {
     });
   }
 
-  it('reads time, ports and payload from a pcap file, and refuses another format', () => {
+  it('segmentsOf reads time, ports and payload from a pcap file, and throws for another format', () => {
     const file = '4d3cb2a1 02000400 00000000 00000000 00000400 01000000';
     const record = '02000000 20a10700 3c000000 3c000000 000000000000 000000000000 0800';
     const packet =
