@@ -57,14 +57,14 @@ describe('the common flags', () => {
     expect(talk).to.equal("warning: 'completion bash' does not use --endpoints, --output\n");
   });
 
-  it('do not excuse an unknown flag', async () => {
+  it('do not suppress the error for an unknown flag', async () => {
     const error = await parse(['completion', 'bash', '--endpoints', 'h:1', '--fast']).catch(
       (cause: Error) => cause.message,
     );
     expect(error).to.include('unknown flag --fast');
   });
 
-  it('report the default endpoints only if no cluster is named', () => {
+  it('trigger onDefaultEndpoints only if no endpoints are given', () => {
     let count = 0;
     const calls = { request: '', log: undefined, onDefaultEndpoints: () => void (count += 1) };
     parseConnection({ endpoints: '127.0.0.1:7070', calls });

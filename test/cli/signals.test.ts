@@ -10,7 +10,7 @@ import { projectRoot } from '../harness/project-root.js';
 /** Every role, worker and command starts at one of these two files. */
 const PROGRAMS = ['dist/src/cli/main.js', 'dist/bundle/main.js'];
 
-describe('the signals of a log rotation', function () {
+describe('log rotation signals (SIGUSR1, SIGUSR2, SIGHUP)', function () {
   this.timeout(60_000);
   let folder = '';
   before(() => {
@@ -45,7 +45,7 @@ describe('the signals of a log rotation', function () {
   }
 
   for (const program of PROGRAMS) {
-    it(`neither end ${program} nor open its debugger`, async () => {
+    it(`neither terminate ${program} nor open its debugger`, async () => {
       // SIGWINCH is harmless, and arrives after the others.
       const last = `
         for (const signal of ['SIGUSR1', 'SIGUSR2', 'SIGHUP']) if (process.listenerCount(signal) === 0)
@@ -62,7 +62,7 @@ describe('the signals of a log rotation', function () {
     expect(await isDebuggerOpen('dist/src/cli/main.js', { first })).to.equal(false);
   });
 
-  it('do not close a debugger that the user asked for', async () => {
+  it('do not close a debugger that was opened with --inspect', async () => {
     expect(await isDebuggerOpen('dist/src/cli/main.js', { flag: '--inspect=127.0.0.1:0' })).to.equal(true);
   });
 });

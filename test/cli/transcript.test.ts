@@ -353,7 +353,7 @@ describe('the transcript of the whole command tree', function () {
     });
   }
 
-  it('has a step for every command that one cluster is enough for', () => {
+  it('has a step for every command that can run against a single cluster', () => {
     const walked = STEPS.map(({ line }) => line);
     for (const [group, commands] of Object.entries(COMMANDS)) {
       if (ELSEWHERE.includes(group) || !WALKED.includes(group)) continue;
@@ -366,7 +366,7 @@ describe('the transcript of the whole command tree', function () {
     }
   });
 
-  it('names the node and the request with an error, and the audit trail of that node has the same name', async () => {
+  it('prints the endpoint and request id with an error, and the audit log has the same id', async () => {
     const { talk } = await run('section pin 43205..43206', ...at(''));
     const [, endpoint, request = ''] = /\nasked (127\.0\.0\.1:\d+), request ([0-9a-f]{12})\n/.exec(talk) ?? [];
     expect(endpoint, talk).to.be.a('string');
@@ -382,7 +382,7 @@ describe('the transcript of the whole command tree', function () {
     });
   });
 
-  it('prints names alone with -o id, for every list and nothing else', async () => {
+  it('prints only names with -o id for list commands, and exits with 2 for other commands', async () => {
     for (const { line, codes = [0], kind, isByContext } of STEPS) {
       if (
         kind === undefined ||
@@ -401,7 +401,7 @@ describe('the transcript of the whole command tree', function () {
     expect((await run('member list', ...at(''), '-o', 'id')).out).to.equal('store-1\nstore-2\nstore-3\n');
   });
 
-  it('ends with 130 on Ctrl-C, whatever it is doing', async () => {
+  it('ends with 130 when seq tail is interrupted with Ctrl-C', async () => {
     const main = join(projectRoot, 'dist', 'src', 'cli', 'main.js');
     const child = spawn(process.execPath, [main, 'seq', 'tail', '42', '--endpoints', cluster.address], {
       stdio: ['ignore', 'pipe', 'ignore'],
@@ -411,7 +411,7 @@ describe('the transcript of the whole command tree', function () {
     expect(await once(child, 'exit')).to.deep.equal([130, null]);
   });
 
-  it('shows people what it shows programs: a table, a wider one, and YAML', async () => {
+  it('prints the results of read-only commands with -o table, -o wide and -o yaml', async () => {
     for (const { line, kind, codes = [0] } of STEPS) {
       // Once more is the same again only for what changes nothing.
       if (kind === undefined || !/ (list|show|status|info|health|hash|explain|history)\b|--dry-run/.test(line))
@@ -429,7 +429,7 @@ describe('the transcript of the whole command tree', function () {
     }
   });
 
-  it('tells what changed hands by a move, between the versions before and after it', async () => {
+  it('route diff lists the sections that changed owner between two versions', async () => {
     const steps = async () =>
       JSON.parse((await run('route history --limit 1000', ...at(''), '-o', 'json')).out) as {
         steps: { version: { value: string } }[];
@@ -444,13 +444,13 @@ describe('the transcript of the whole command tree', function () {
     expect(changes.map(({ firstSection, to }) => [firstSection, to])).to.deep.equal([[42_949, other]]);
   });
 
-  it('says how much a store has on its disk', async () => {
+  it('endpoint status reports dataBytes for stores only', async () => {
     const { out } = await run('endpoint status --cluster', ...at(''), '-o', 'json');
     const { endpoints } = JSON.parse(out) as { endpoints: { role: string; dataBytes?: string }[] };
     for (const { role, dataBytes } of endpoints) expect(Number(dataBytes ?? 0) > 0, role).to.equal(role === 'store');
   });
 
-  it('shows an alarm until somebody has seen it, exit code 4', async () => {
+  it('alarm list shows an ORDER alarm and exits with 4 until alarm disarm', async () => {
     const { SeqClient } = await import('../../src/client/client.js');
     await using client = await SeqClient.connect({ endpoints: [cluster.address] });
     // A caller that says it has seen more than was ever handed out.
@@ -465,7 +465,7 @@ describe('the transcript of the whole command tree', function () {
     expect((await run('alarm list', ...at(''))).code).to.equal(0);
   });
 
-  it('completes names as the cluster has them, and waits for no cluster that is not there', async () => {
+  it('completes node and context names, and prints nothing if the cluster is unreachable', async () => {
     expect((await run(`__complete --endpoints ${cluster.address} member remove`, '')).out).to.equal(
       'store-1\nstore-2\nstore-3\n',
     );
@@ -480,13 +480,13 @@ describe('the transcript of the whole command tree', function () {
     });
   });
 
-  it('has exit code 3 where nobody listens, and 2 for what is no command, whatever the format', async () => {
+  it('has exit code 3 for an unreachable endpoint, and 2 for an unknown command', async () => {
     expect((await run('cluster status --endpoints 127.0.0.1:1 --timeout 200ms -o json')).code).to.equal(3);
     expect((await run('endpoint health --endpoints 127.0.0.1:1 -o json')).code).to.equal(3);
     expect((await run('endpoint helth')).code).to.equal(2);
   });
 
-  describe('while nodes die', () => {
+  describe('while nodes are killed', () => {
     const status = async () => {
       const { code, out } = await run('cluster status', ...at('cluster status'), '-o', 'json');
       return {
@@ -512,7 +512,7 @@ describe('the transcript of the whole command tree', function () {
       expect(seen.code).to.equal(code);
     };
 
-    it('is healthy, exit code 0, when all live', () => expectHealth('healthy', 0));
+    it('is healthy (exit 0) when all nodes are running', () => expectHealth('healthy', 0));
 
     it('is degraded (exit 4) without one of three stores, whose endpoint is unavailable (exit 3)', async () => {
       const dead = (await status()).view.nodes.find(({ name }) => name === 'store-3') as unknown as {
@@ -525,7 +525,7 @@ describe('the transcript of the whole command tree', function () {
       expect((await run('seq next 42', ...at(''))).code).to.equal(0);
     });
 
-    it('refuses for safety, exit code 5, to remove a store that the rest cannot do without', async () => {
+    it('member remove exits with 5 and WOULD_LOSE_QUORUM while another store is down', async () => {
       // Until the leader misses it, too; the suite's timeout is the limit.
       while (!/store-3 .* down/.test((await run('member list', ...at(''))).out));
       const { code, talk } = await run('member remove store-2 --yes --timeout 10s', ...at(''));

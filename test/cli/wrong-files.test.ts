@@ -46,7 +46,7 @@ const COMMANDS = [
   'dev --data data',
 ];
 
-describe('the wrong file, with a heap of 128 MB', function () {
+describe('an invalid input file, with a heap of 128 MB', function () {
   this.timeout(120_000);
   let server: MemorySeqServer;
   let folder: string;
@@ -66,7 +66,7 @@ describe('the wrong file, with a heap of 128 MB', function () {
   });
 
   for (const [name, write] of Object.entries({ ...FILES, ...YAML_FILES })) {
-    it(`is rejected without a control character: ${name}`, async () => {
+    it(`is rejected with exit code 2 and no control character on stderr: ${name}`, async () => {
       write(join(folder, 'wrong'));
       const lines = (name in FILES ? COMMANDS : ['config check wrong']).map((line) =>
         line.replace('SERVER', server.address),
