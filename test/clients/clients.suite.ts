@@ -118,7 +118,7 @@ describe('real clients', function () {
         return driver;
       };
 
-      itIn(language, 'takes numbers and ranges from the counter that the Node client uses', async () =>
+      itIn(language, 'shares a counter with the Node client via INCR and INCRBY', async () =>
         checkNumbers(await connected(urlOf('gateway-1'))),
       );
       itIn(language, 'gets the replies of a pipeline and of MULTI in order', async () =>
@@ -139,7 +139,7 @@ describe('real clients', function () {
         });
       }
 
-      itIn(language, 'is told why GET is refused, and keeps its connection', async () => {
+      itIn(language, 'gets an error for GET that names SEQ.CURRENT, and keeps its connection', async () => {
         const driver = await connected(urlOf('gateway-1'));
         expect(await errorOf(driver.get(newKey()))).to.match(/GET is not supported.*SEQ\.CURRENT/);
         await checkNumbers(driver);
@@ -150,7 +150,7 @@ describe('real clients', function () {
         await checkBatches(await connected(secure.urlOf('gateway-1')), 100);
       });
 
-      itIn(language, 'does the same in RESP2, also over TLS to an AllocSvr (long)', async () => {
+      itIn(language, 'runs INCR, pipelines and reserves in RESP2 on an AllocSvr, with TLS too (long)', async () => {
         await checkNumbers(await connected(urlOf('alloc-2'), 'resp2'));
         const driver = await connected(secure.urlOf('alloc-1'), 'resp2');
         await checkBatches(driver, 100);
@@ -168,12 +168,12 @@ describe('real clients', function () {
       itIn(language, 'delivers its messages in order, past one that was rolled back', () =>
         checkExample(startExample(command, urlOf('gateway-1'))),
       );
-      itIn(language, 'does so over TLS with a token', () =>
+      itIn(language, 'delivers its messages in order over TLS with a token', () =>
         checkExample(startExample(command, secure.urlOf('gateway-1'))),
       );
       const { documentedExample } = language;
       if (documentedExample !== undefined)
-        itIn(language, 'does so when its own build file starts it (long)', async () =>
+        itIn(language, 'delivers its messages in order when started by its build file (long)', async () =>
           checkExample(startExample(await documentedExample(), urlOf('gateway-1'))),
         );
 
@@ -210,7 +210,7 @@ describe('real clients', function () {
     ).to.deep.equal([true, true]);
   });
 
-  it('one connection follows 50,000 counters, and hears of a write to each that it tries (long)', async () => {
+  it('one connection subscribes to 50,000 counters and is notified of each sampled write (long)', async () => {
     const keys = Array.from({ length: 50_000 }, (_, at) => `followed/${at}`);
     const follower = new RespClient(cluster.addressOf('gateway-2', 'redisListen'));
     const states = new Map<Value | undefined, Value | undefined>();

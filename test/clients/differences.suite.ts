@@ -27,7 +27,7 @@ const ALIKE: readonly (readonly string[])[] = [
   ['*1\r\n:1\r\n', 'PING'],
 ];
 
-describe('the Redis port beside a real Redis', function () {
+describe('the Redis port compared with a real Redis', function () {
   this.timeout(LIMIT_MS);
   let cluster: TestCluster;
   let redis: RedisServer;
@@ -47,12 +47,12 @@ describe('the Redis port beside a real Redis', function () {
   });
 
   for (const lines of ALIKE) {
-    it(`answers alike: ${JSON.stringify(lines.slice(0, 4).join(', '))}`, async () => {
+    it(`returns the same replies to ${JSON.stringify(lines.slice(0, 4).join(', '))}`, async () => {
       expect(await play(ours(), lines)).to.deep.equal(await play(theirs(), lines));
     });
   }
 
-  it("refuses each of Redis' commands on data with a word at which phpredis throws", async () => {
+  it('rejects the Redis data commands with the REFUSED prefix, so that phpredis throws', async () => {
     const categories = ['keyspace', 'read', 'write', 'scripting'];
     const names = (
       await play(
@@ -69,7 +69,7 @@ describe('the Redis port beside a real Redis', function () {
     expect(commands.filter((_, at) => replies[at] !== '-REFUSED')).to.deep.equal([]);
   });
 
-  it("passes HAProxy's own checks for Redis, and fails the one of the page once it drains", async function () {
+  it("passes HAProxy's Redis health checks, and signals a drain to the documented one", async function () {
     const haproxy = findProgram('haproxy');
     if (haproxy === undefined) skip(this, 'haproxy is not installed');
     const check = blocksOf(PAGE).find(({ text }) => text.includes('option tcp-check'))!.text;

@@ -111,7 +111,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     expect(subjects).to.have.length(3);
   });
 
-  itEach('takes numbers of keys and uids, and fails at once for an invalid one', async (library) => {
+  itEach('next allocates for keys and uids, and fails immediately for an invalid uid', async (library) => {
     const [key, uid] = [newKey(), (nameCount += 1)];
     await Promise.all([client.key(key).advance(5_000n), client.uid(uid).advance(7_000n)]);
     await library.begin('next', key).expect('ok 5001');
@@ -133,7 +133,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     expect(await library.begin('write', one, newKey()).take()).to.match(/^error .*only keys or only uids/);
   });
 
-  itEach('frees the valid members of a group write that fails', async (library) => {
+  itEach('unblocks readers of the valid counters when a multi-counter write fails', async (library) => {
     const member = (nameCount += 1);
     expect(await library.begin('write', member, 600).take()).to.match(/^error .*INVALID_ARGUMENT/);
     await library.begin('follow', member, 0).readUpTo(0n, await library.commit(member));
@@ -143,7 +143,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     ['ok', 'ok 1'],
     ['rollBack', 'error rolledBack'],
   ] as const) {
-    itEach(`frees its readers after '${outcome}', although its caller has left`, async (library) => {
+    itEach(`unblocks readers after '${outcome}' even if the caller cancelled the write`, async (library) => {
       const key = newKey();
       const write = library.begin('write', key);
       await write.expect('store 1');
@@ -154,7 +154,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     });
   }
 
-  itEach('cancels numbers that arrive after their caller has left', async (library, subject) => {
+  itEach('cancels a reservation whose reply arrives after the caller cancelled', async (library, subject) => {
     // Nothing can interrupt a thread of Python.
     if (subject.name === 'Python') return;
     const key = newKey();
@@ -177,7 +177,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     },
   );
 
-  itEach('shows an early reader each record behind a write whose outcome is unknown', async (library) => {
+  itEach('followEarly delivers records that follow a write with an unknown outcome', async (library) => {
     const key = newKey();
     const [early, plain] = [library.begin('followEarly', key, 0), library.begin('follow', key, 0)];
     await pause(QUIET_MS);
@@ -192,7 +192,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     await plain.expect('read 0 3 3', 'ok', PATIENT_MS);
   });
 
-  itEach('stores a late record again, and never calls it rolled back', async (library) => {
+  itEach("write stores a late record again, and reports 'late' if the retry rolls back", async (library) => {
     const play = async (outcome: 'ok' | 'rollBack', result: string): Promise<void> => {
       const key = newKey();
       const write = library.begin('write', key);
@@ -205,7 +205,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     await Promise.all([play('ok', 'ok 2'), play('rollBack', 'error late')]);
   });
 
-  itEach('repeats a failed read', async (library) => {
+  itEach('follow retries a failed read', async (library) => {
     const key = newKey();
     await library.commit(key);
     const reader = library.begin('follow', key, 0);
@@ -213,7 +213,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     await reader.readUpTo(1n, await library.commit(key));
   });
 
-  itEach('gives each device of a user its own cursor, however slow another is', async (library) => {
+  itEach('keeps a cursor per follower of a counter, so a slow one delays no other', async (library) => {
     const key = newKey();
     await library.commit(key);
     const slow = library.begin('follow', key, 0);
@@ -252,7 +252,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
   });
 
   for (const fault of NODE_FAULTS) {
-    it(`settles an open write and goes on following through a ${fault} of each gateway`, async () => {
+    it(`settles an open write and keeps following through a ${fault} of each gateway`, async () => {
       const places = new Map(
         subjects.map(({ library }) => {
           const key = newKey();
@@ -303,7 +303,7 @@ describe('the libraries for Go, Python and Java, behind HAProxy and two gateways
     });
   });
 
-  it('writes and follows over TLS with a token, and fails at once with a wrong one', async () => {
+  it('writes and follows over TLS with a token, and gets UNAUTHENTICATED with a wrong one', async () => {
     const secure = await TlsCluster.prepare();
     stops.push(() => secure.cluster.dispose());
     const env = await trustIn(secure.caFile, { hasJava: subjects.some(({ name }) => name === 'Java') });

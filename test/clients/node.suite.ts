@@ -35,7 +35,7 @@ describe('JavaScript applications', function () {
     const outcomesOf = async (endpoint: string, timeoutMs: number): Promise<string[]> =>
       JSON.parse(await run([program(), APPLICATION, endpoint, runtime, String(timeoutMs)], { limitMs: LIMIT_MS }));
 
-    it(`the client writes, follows and takes numbers under ${runtime}`, async () => {
+    it(`the client writes, follows and allocates numbers under ${runtime}`, async () => {
       expect(await outcomesOf(cluster.addressOf('alloc-1'), LIMIT_MS / 2)).to.deep.equal(Array(5).fill('OK'));
     });
 

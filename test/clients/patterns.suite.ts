@@ -51,12 +51,12 @@ describe('the patterns of docs/redis.md', function () {
   });
   after(() => cluster?.dispose());
 
-  it('are all found on the page', () => {
+  it('include Django, Rails, Laravel, Spring and Redisson', () => {
     expect(PATTERNS.map(({ name }) => name)).to.include.members(['Django', 'Rails', 'Laravel', 'Spring', 'Redisson']);
   });
 
   for (const { name, language: languageName, refused, served } of PATTERNS) {
-    it(`${name}: one line is refused, and the others give rising numbers above the seed`, async function () {
+    it(`${name}: unsupported calls get REFUSED, the rest increasing numbers above the seed`, async function () {
       const language = LANGUAGES.find((each) => each.name === languageName)!;
       try {
         await language.fetch();
@@ -83,7 +83,7 @@ describe('the patterns of docs/redis.md', function () {
     });
   }
 
-  it('one key a day expires in vain on a node with redisIgnoreExpire, and is refused on another', async () => {
+  it('EXPIRE in MULTI succeeds on a node with redisIgnoreExpire, and gets REFUSED without it', async () => {
     const commands = ['MULTI', 'INCR order:20300101', 'EXPIRE order:20300101 172800', 'EXEC'];
     expect((await ask('alloc-1', commands)).at(-1)).to.have.property('1', 1n);
     const [, , refusal, end] = await ask('gateway-1', commands);
@@ -92,7 +92,7 @@ describe('the patterns of docs/redis.md', function () {
   });
 
   for (const seed of [1_893_456_000_000n, 20_300_101_000_001n, 2n ** 46n]) {
-    it(`the seed ${seed} takes one command once limits.advanceMax allows it`, async () => {
+    it(`a single SET NX seeds a counter with ${seed} if limits.advanceMax allows it`, async () => {
       const key = `seeded/${seed}`;
       expect(await ask('gateway-1', [`SET ${key} ${seed} NX`, `INCR ${key}`])).to.deep.equal([null, seed + 1n]);
     });
