@@ -75,7 +75,7 @@ for (const isReleased of [false, true]) {
     });
 
     if (!isReleased && hasKeys(release)) {
-      it('answers a reader at once after a planned move, and holds it behind an open write', async () => {
+      it('returns the stable number immediately after a planned move, below an open write', async () => {
         await using client = await side.client.SeqClient.connect({ endpoints: cluster.endpoints });
         const counter = client.uid(READER_UID);
         const stableNow = async (): Promise<bigint | undefined> => (await counter.stability()).stable;
@@ -132,7 +132,7 @@ for (const isReleased of [false, true]) {
       }
     });
 
-    it('answers every read-only command alike for both versions of seqctl', async function () {
+    it('returns matching results to both versions of seqctl for every read-only command', async function () {
       const problems: string[] = [];
       const steps = readsOf(release);
       for (const step of steps) {
@@ -143,7 +143,7 @@ for (const isReleased of [false, true]) {
       expect(problems).to.deep.equal([]);
     });
 
-    it('carries out every command that changes the cluster', async function () {
+    it("executes every mutating command of the other version's seqctl", async function () {
       const problems: string[] = [];
       const steps = changesOf(release);
       for (const step of steps) problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));

@@ -79,7 +79,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
   });
 
   if (hasOwnCeilings(release)) {
-    it("serves a key's own ceiling by a released AllocSvr after a crash", async () => {
+    it("a released AllocSvr honours a key's own ceiling when it takes over after a crash", async () => {
       await current.ok('alloc drain alloc-2', cluster.storeEndpoints);
       await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
       await client.key('large').advance(LARGE_SEQ);
@@ -89,7 +89,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
       await cluster.start('alloc-1');
     });
   } else if (hasKeys(release)) {
-    it("keeps a key's own ceiling from a released AllocSvr that returns, and through a crash", async () => {
+    it("refuses the lease of a returning released AllocSvr, and keeps a key's own ceiling", async () => {
       await using client = await SeqClient.connect({ endpoints: [cluster.addressOf('alloc-1')], timeoutMs: 20_000 });
       await client.key('large').advance(LARGE_SEQ);
       await cluster.kill('alloc-1');
@@ -108,7 +108,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     });
   }
 
-  it('saves, schedules, lists and verifies backups, and calls none damaged', async () => {
+  it('saves, schedules, lists and verifies backups, and reports none as damaged', async () => {
     const [file, folder] = [cluster.path('saved.snap'), cluster.path('backups')];
     mkdirSync(folder);
     await old.ok(`snapshot save ${file}`, cluster.storeEndpoints);
@@ -120,7 +120,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     expect((snapshots as { readonly state: string }[]).map(({ state }) => state)).to.deep.equal(['good']);
   });
 
-  it('restores such a backup with its set map, above every number', async () => {
+  it('restores the backup with the current seqctl, keeping the set map and repeating no number', async () => {
     const restored = await restoreBy(current, 'auto');
     const { sets } = await current.ok('set list', restored.storeEndpoints);
     expect((sets as { readonly name: string }[]).map(({ name }) => name)).to.deep.equal(['east', 'west']);
@@ -134,7 +134,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
   });
 
   if (hasKeys(release)) {
-    it("restores it with the released seqctl, also above a key's own ceiling", async () => {
+    it("restores the backup with the released seqctl, also above a key's own ceiling", async () => {
       const { endpoints } = await restoreBy(old, String(BUMP));
       if (!hasOwnCeilings(release)) return;
       await using client = await SeqClient.connect({ endpoints, timeoutMs: 20_000 });

@@ -88,7 +88,7 @@ describeEachRelease('data of the released program', function (release) {
     for (const one of clusters) await one.dispose({ keep: hasFailed });
   });
 
-  it('is made by a cluster that is used: members change, sections move, whatever can be set is set', async function () {
+  it('is created under load with member changes, section moves and changed settings', async function () {
     await startLoad(cluster);
     await countKeys(cluster, 'by one');
     await enlarge(LARGE_KEYS.released);
@@ -171,7 +171,7 @@ describeEachRelease('data of the released program', function (release) {
     figure(this, `raised by ${String(bump)}`);
   });
 
-  it('gave every number once and in order, in all of it', async function () {
+  it('returned unique, ordered numbers throughout', async function () {
     await load!.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${answeredCount} calls checked, ${violations.length} violations`);

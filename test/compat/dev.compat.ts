@@ -56,7 +56,7 @@ describeEachRelease('the data folder of the dev cluster', function (release) {
 
   if (hasKeys(release)) return;
 
-  it('gets keys by itself once its level has risen', async () => {
+  it('enables keys automatically once the cluster level is raised', async () => {
     const folder = join(parent, 'keys');
     const flags = ['--stores', '1', '--allocs', '1'];
     await (await startDevCluster({ folder, program: released.main, flags })).stop();

@@ -20,7 +20,7 @@ const KEYS = [...UIDS.map(String), 'inbox/ada', 'caf\u00e9', 'cafe\u0301', 'k'.r
 const ROUND_PAUSE_MS = 20;
 const HEALTHY_LIMIT_MS = 60_000;
 
-describeEachRelease('keys and readers beside a release without them', defineSuite, (release) => !hasKeys(release));
+describeEachRelease('keys and readers with a release without them', defineSuite, (release) => !hasKeys(release));
 
 /** One cluster is upgraded while a released client counts uids on it without a break. */
 function defineSuite(this: Mocha.Suite, release: Release): void {
@@ -92,7 +92,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     await countKeys();
   });
 
-  it('shows the released seqctl only uids, and lets it move and rebalance', async () => {
+  it('shows only uid sections to the released seqctl, which can still move and rebalance', async () => {
     // The AllocSvr that restarted last may not have its share yet.
     await current.ok('section rebalance --yes', cluster.storeEndpoints);
     await current.ok('section move 12..267 --to alloc-1 --yes', cluster.storeEndpoints);

@@ -34,7 +34,7 @@ function defineSuite(this: Mocha.Suite, release: Release): void {
     if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
-  it('finds every value, with its default', function () {
+  it('still has every released value, with the same default', function () {
     const before = leavesOf(defaultsOf(root));
     figure(this, `${before.length} values`);
     expect(leavesOf(defaultsOf(projectRoot))).to.include.deep.members(before);

@@ -191,7 +191,7 @@ describeEachRelease('a program for the released client', function (release) {
     expect(now, program).to.equal(before);
   }
 
-  it('behaves as before', async function () {
+  it('prints the same output with the current package as with the released one', async function () {
     const out = join(folder, 'certificates');
     const seqctl = await Seqctl.of(released.root, release);
     await seqctl.ok(`cert create-ca --out ${out}`);
@@ -209,7 +209,7 @@ describeEachRelease('a program for the released client', function (release) {
   });
 
   if (hasClientPackage) {
-    it('finds the files, exports and types of seqsvr-client, which behaves as before', async function () {
+    it('keeps the files, exports, types and behaviour of seqsvr-client', async function () {
       const [before, now] = await Promise.all(['released', 'today'].map((project) => contentsOf(packageIn(project))));
       figure(this, `${before?.length} files, entries and names`);
       expect(before).to.include.members(['file LICENSE', 'entry . types', 'name RolledBack']);
@@ -221,7 +221,7 @@ describeEachRelease('a program for the released client', function (release) {
 
   if (breaks.length === 0) return;
 
-  it('detects every kind of break', function () {
+  it('detects each planted breaking change in the type declarations', function () {
     figure(this, `${BREAKS.length} kinds`);
     expect(
       BREAKS.filter((_edit, at) => complaintsAt(`break-${at}.ts`).length === 0).map(({ what }) => what),

@@ -50,7 +50,7 @@ describeEachRelease('a script for the released commands', function (release) {
     return readHelp(out);
   }
 
-  it('finds every command, argument and flag', async function () {
+  it('can still use every released command, argument and flag', async function () {
     const paths = Object.entries(old.commands).flatMap(([group, commands]) => [
       [group],
       ...commands.map((command) => [group, command]),
@@ -75,7 +75,7 @@ describeEachRelease('a script for the released commands', function (release) {
     expect(lost).to.deep.equal(release.version === '0.1.0' ? CORRECTED_DEFAULTS : []);
   });
 
-  it('finds every field in the JSON of every command', function () {
+  it('still gets every released field in the JSON of every command', function () {
     const kinds = Object.keys(old.shapes);
     figure(this, `${kinds.length} kinds`);
     expect(kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind))).to.deep.equal(

@@ -155,7 +155,7 @@ describeEachRelease('a config file of the released program', function (release) 
     expect(count).to.be.greaterThan(100);
   });
 
-  it('accepts every doubtful value that the release accepted', async function () {
+  it('config check accepts every suspicious value that the release accepted', async function () {
     const file = join(folder, 'doubtful.conf');
     const accepted: string[] = [];
     const refused: string[] = [];

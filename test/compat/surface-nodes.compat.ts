@@ -27,7 +27,7 @@ const PAGES = [...GATEWAY_PAGES, '/debug/status', '/debug/sections'];
 type Nodes = Omit<Cluster, 'stop'>;
 
 /** Each version has a cluster, and its gateway stands before the cluster of the OTHER version. */
-describeEachRelease('what was set up around the released nodes', function (release) {
+describeEachRelease('the monitoring and protocol interfaces of the released nodes', function (release) {
   this.timeout(60_000);
   const hasGateways = isAtLeast(release, '0.3.0');
   const roles = [
@@ -83,7 +83,7 @@ describeEachRelease('what was set up around the released nodes', function (relea
     await Promise.all(connection.pipeline(['INCR a', 'QUIT']));
   }
 
-  it('finds every metric, with its type and its series', async function () {
+  it('keeps every released metric, with its type and its series', async function () {
     for (const { what, adminOf, seriesMin } of roles) {
       const [before = [], now = []] = await Promise.all([old, today].map((nodes) => seriesOf(adminOf(nodes))));
       figure(this, `${before.length} series of ${what}`);
@@ -119,7 +119,7 @@ describeEachRelease('what was set up around the released nodes', function (relea
     expect([...asked].filter((name) => !known.has(name) && !others.includes(name))).to.deep.equal([]);
   });
 
-  it('answers HTTP requests as the released OpenAPI document says', async function () {
+  it('returns HTTP responses that match the released OpenAPI document', async function () {
     // A field may join an answer.
     const withoutEnd = (key: string, value: unknown): unknown => (key === 'additionalProperties' ? undefined : value);
     const described = JSON.parse(
@@ -139,7 +139,7 @@ describeEachRelease('what was set up around the released nodes', function (relea
     }
   });
 
-  it('finds every probe and page of the admin port', async () => {
+  it('keeps every probe and debug page of the admin port, with its fields', async () => {
     for (const { what, adminOf, pages: expected } of roles) {
       for (const port of adminOf(today)) {
         for (const path of ['/livez', '/readyz', '/readyz?verbose'])
@@ -157,7 +157,7 @@ describeEachRelease('what was set up around the released nodes', function (relea
 
   if (hasGateways) defineGatewayCases(release, () => ({ released, old, today }));
 
-  it('finds every event in the log, with its fields', function () {
+  it('keeps every documented log event, with its fields', function () {
     const before = eventsIn(released.root);
     const now = eventsIn(projectRoot);
     figure(this, `${before.size} events`);
@@ -169,7 +169,7 @@ describeEachRelease('what was set up around the released nodes', function (relea
     }
   });
 
-  it('finds every service, method, message and field of the protocol', () => {
+  it('keeps every service, method, message and field of the gRPC protocol', () => {
     const tool = join(projectRoot, 'scripts', 'tool.mjs');
     const { status, stdout, stderr } = spawnSync(process.execPath, [tool, 'breaking', released.root], {
       encoding: 'utf8',

@@ -134,7 +134,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       expect((await level()).level).to.equal(NEWEST_LEVEL);
     });
 
-    it('then refuses the released version with a message, and harms no data', async function () {
+    it('refuses to start the released version after the level raise, and keeps the data', async function () {
       await measured(this, async () => {
         expect(await refusalOf('store-1')).to.match(
           /ended with 2: .*(use the version that wrote it|start a newer one)/s,
@@ -158,7 +158,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
     });
   }
 
-  it('gave every number once and in order, and no store differed or was quarantined', async function () {
+  it('returned unique, ordered numbers, and no store diverged or was quarantined', async function () {
     await load.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${violations.length} violations in ${answeredCount.toLocaleString('en')} answers`);

@@ -29,7 +29,7 @@ export function defineGatewayCases(release: Release, versionsOf: () => Versions)
   let lastUid = 0;
   const unusedUid = (): number => (lastUid += UIDS_PER_USE);
 
-  it("gives the same replies in Redis' protocol, on AllocSvrs and gateways", async function () {
+  it('returns the same Redis protocol replies on AllocSvrs and gateways of both versions', async function () {
     const { released, old, today } = versionsOf();
     const words = [...commands, ...REFUSED].flatMap((command) => command.split(' '));
     expect(words).to.include.members(documentedWords(released.root));
@@ -42,7 +42,7 @@ export function defineGatewayCases(release: Release, versionsOf: () => Versions)
     for (const replies of others) expect(replies).to.deep.equal(before);
   });
 
-  it('refuses the same commands of Redis, and keeps the connection', async function () {
+  it('rejects the same Redis commands as the release, and keeps the connection', async function () {
     const { old, today } = versionsOf();
     for (const { redis } of [old.alloc, today.alloc, today.gateway]) {
       const client = connectRedis(redis);
@@ -72,7 +72,7 @@ export function defineGatewayCases(release: Release, versionsOf: () => Versions)
     });
   }
 
-  it('answers every unary gRPC method alike at the gateways', async function () {
+  it('returns the same response to every unary gRPC method at gateways of both versions', async function () {
     const { released, old, today } = versionsOf();
     const service = seqServiceOf(released.root);
     const [before = [], now] = await Promise.all(

@@ -15,8 +15,8 @@ Options:
 See also: seqctl seq next
 `;
 
-describe('what a command takes, by its help', () => {
-  it('is read with the letters, variables and kinds of its flags', () => {
+describe('readHelp and lostSince', () => {
+  it('parses the arguments, and the short forms, variables, types and choices of flags', () => {
     const { words, flags } = readHelp(PAGE);
     expect(words).to.deep.equal(['<uid>', '[count]']);
     expect([...flags.keys()]).to.deep.equal(['many', 'level', 'dry']);
@@ -30,36 +30,36 @@ describe('what a command takes, by its help', () => {
   });
 
   const changes: readonly [string, string, string, string[]][] = [
-    ['nothing', 'take numbers', 'take some numbers', []],
-    ['an argument that may be given', '[count]', '[count] [more]', []],
-    ['a choice more', '"info"]', '"info", "warn"]', []],
-    ['an argument that must be given', '[count]', '[count] <more>', ['<more> must be given, and was not there']],
-    ['an argument less', ' [count]', '', ['[count] is gone']],
-    ['a flag less', '--dry ', '--try ', ['--dry is gone']],
-    ['a letter less', '-n, --many', '    --many', ['--many is no longer -n']],
-    ['another variable', 'SEQSVR_MANY', 'SEQSVR_COUNT', ['--many is no longer set by SEQSVR_MANY']],
+    ['a reworded description', 'take numbers', 'take some numbers', []],
+    ['a new optional argument', '[count]', '[count] [more]', []],
+    ['a new choice', '"info"]', '"info", "warn"]', []],
+    ['a new required argument', '[count]', '[count] <more>', ['<more> must be given, and was not there']],
+    ['a removed argument', ' [count]', '', ['[count] is gone']],
+    ['a removed flag', '--dry ', '--try ', ['--dry is gone']],
+    ['a removed short form', '-n, --many', '    --many', ['--many is no longer -n']],
+    ['a renamed variable', 'SEQSVR_MANY', 'SEQSVR_COUNT', ['--many is no longer set by SEQSVR_MANY']],
     ['another default', 'default: "info"', 'default: "debug"', ['--level is no longer \'default: "info"\'']],
-    ['a choice less', '"debug", ', '', ['--level no longer takes debug']],
-    ['a flag that must be given', '[string]', '[string] [required]', ['--many must be given now']],
+    ['a removed choice', '"debug", ', '', ['--level no longer takes debug']],
+    ['a newly required flag', '[string]', '[string] [required]', ['--many must be given now']],
   ];
   for (const [what, from, to, lost] of changes) {
-    it(`has lost ${lost.length === 0 ? 'nothing' : 'something'} with ${what}`, () => {
+    it(`reports ${lost.length === 0 ? 'nothing' : 'something'} as lost after ${what}`, () => {
       expect(PAGE).to.include(from);
       expect(lostSince(readHelp(PAGE), readHelp(PAGE.replace(from, to)))).to.deep.equal(lost);
     });
   }
 });
 
-describe('the shape of JSON, beside an earlier one', () => {
+describe('lostFields', () => {
   const before = { name: 'text', 'lag?': 'number', seq: 'uint64?', nodes: [{ id: 'number' }] } as const;
   const rows: readonly [string, Parameters<typeof lostFields>[1], string[]][] = [
-    ['has lost nothing as it was', before, []],
-    ['may have more, and always what could be absent', { ...before, lag: 'number', seq: 'uint64', zone: 'text' }, []],
-    ['must have each field', { ...before, nodes: [{}] }, ['X.nodes[].id is gone']],
-    ['must have each type', { ...before, name: 'number' }, ['X.name was text, and is number']],
-    ['must always have what it always had', { ...before, name: 'text?' }, ['X.name was text, and is text?']],
+    ['reports nothing for an unchanged shape', before, []],
+    ['accepts new fields and newly required fields', { ...before, lag: 'number', seq: 'uint64', zone: 'text' }, []],
+    ['reports a removed field', { ...before, nodes: [{}] }, ['X.nodes[].id is gone']],
+    ['reports a changed type', { ...before, name: 'number' }, ['X.name was text, and is number']],
+    ['reports a field that became optional', { ...before, name: 'text?' }, ['X.name was text, and is text?']],
     [
-      'must always have a list that it always had',
+      'reports a list that became optional',
       { name: 'text', seq: 'uint64', lag: 'number', 'nodes?': before.nodes },
       ['X.nodes may be absent now'],
     ],
