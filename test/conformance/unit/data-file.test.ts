@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { parseDataFile, ScriptError } from '../data-file.js';
 
-describe('a data file', () => {
-  it('is a row of blocks; comments and blank lines between them say nothing', () => {
+describe('parseDataFile', () => {
+  it('splits a file into blocks, ignoring comments and blank lines between them', () => {
     const blocks = parseDataFile('# a comment\n\nfirst\n----\nok\n\n  # another\nsecond 1\n----\none\ntwo\n\n\n');
     expect(
       blocks.map(({ command, line, expected, expectedLine }) => ({ command, line, expected, expectedLine })),
@@ -12,7 +12,7 @@ describe('a data file', () => {
     ]);
   });
 
-  it('takes an argument without =, one with a value, and one with a list', () => {
+  it('parses bare, key=value and list arguments', () => {
     const [block] = parseDataFile('cmd 1 key=value list=(1, 2,3) empty= nested=(a(b,c),d)\n----\n');
     expect(block?.args).to.deep.equal([
       { key: '1', values: [], isOption: false },
@@ -37,11 +37,11 @@ describe('a data file', () => {
     expect(parseDataFile('cmd\n v1\n\nv2\n----\nok\n')[0]?.input).to.equal('v1\n\nv2');
   });
 
-  it('takes # in the output for output', () => {
+  it('treats # in the expected output as text, not as a comment', () => {
     expect(parseDataFile('cmd\n----\n# one\ntwo\n')[0]?.expected).to.deep.equal(['# one', 'two']);
   });
 
-  it('expects nothing when nothing follows the separator', () => {
+  it('returns empty expected output when nothing follows the separator', () => {
     expect(parseDataFile('cmd\n----').map(({ expected }) => expected)).to.deep.equal([[]]);
     expect(parseDataFile('cmd\n----\n\nnext\n----\nok\n').map(({ expected }) => expected)).to.deep.equal([[], ['ok']]);
   });
@@ -54,16 +54,16 @@ describe('a data file', () => {
     ]);
   });
 
-  it('takes line ends of either kind', () => {
+  it('accepts CRLF line endings', () => {
     expect(parseDataFile('cmd 1\r\n----\r\nok\r\n')[0]).to.deep.include({ command: 'cmd', expected: ['ok'] });
   });
 
   const broken: readonly (readonly [what: string, text: string, message: string])[] = [
     ['a block without a separator', 'cmd one\nok\n', 'line 1: no ----'],
-    ['a list without an end', '\ncmd list=(1,2\n----\n', 'line 2: "(1,2" has no closing parenthesis'],
+    ['an unclosed list', '\ncmd list=(1,2\n----\n', 'line 2: "(1,2" has no closing parenthesis'],
     ['an argument without a name', 'cmd =1\n----\n', 'line 1: "=1" is not an argument'],
-    ['a double separator without an end', 'cmd\n----\n----\none\n', 'line 3: output that begins with two ----'],
+    ['an unclosed double separator', 'cmd\n----\n----\none\n', 'line 3: output that begins with two ----'],
   ];
   for (const [what, text, message] of broken)
-    it(`is refused with ${what}`, () => expect(() => parseDataFile(text)).to.throw(ScriptError, message));
+    it(`throws ScriptError for ${what}`, () => expect(() => parseDataFile(text)).to.throw(ScriptError, message));
 });

@@ -12,7 +12,7 @@ const normal = (index: number, text: string): Entry => ({ index, term: 2, type: 
 const NO_CONTEXTS = (): Uint8Array => new Uint8Array();
 const NOTHING: Ready = { softState: undefined, messages: [], append: undefined, apply: [], reads: [] };
 
-describe('quotes as Go prints them', () => {
+describe('goQuote', () => {
   const rows: readonly (readonly [bytes: Uint8Array, quoted: string])[] = [
     [bytes(''), '""'],
     [bytes('plain text'), '"plain text"'],
@@ -28,20 +28,20 @@ describe('quotes as Go prints them', () => {
     [bytes('\ufffd'), '"\ufffd"'],
   ];
   for (const [given, quoted] of rows)
-    it(`turn ${Buffer.from(given).toString('hex') || 'nothing'} into ${quoted}`, () =>
+    it(`quotes ${Buffer.from(given).toString('hex') || 'nothing'} as ${quoted}`, () =>
       expect(goQuote(given)).to.equal(quoted));
 });
 
-describe('an entry in words', () => {
+describe('describeEntry', () => {
   const change = (text: string, isV1: boolean): Uint8Array =>
     encodeConfChange({ transition: 'auto', steps: parseSteps(text), context: confChangeContext(isV1) });
 
-  it('has its payload in quotes, also when that is empty', () => {
+  it('quotes the payload, even an empty one', () => {
     expect(describeEntry(normal(7, 'a"b'))).to.equal('2/7 EntryNormal "a\\"b"');
     expect(describeEntry(normal(8, ''))).to.equal('2/8 EntryNormal ""');
   });
 
-  it('tells the two forms of a membership change apart', () => {
+  it('distinguishes EntryConfChange from EntryConfChangeV2', () => {
     expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: change('v2', true) })).to.equal(
       '1/3 EntryConfChange v2',
     );
@@ -50,24 +50,24 @@ describe('an entry in words', () => {
     );
   });
 
-  it('has nothing behind the type when a joint configuration is left', () => {
+  it('prints nothing after the type for an entry that leaves a joint configuration', () => {
     expect(describeEntry({ index: 3, term: 1, type: 'confChange', data: new Uint8Array() })).to.equal(
       '1/3 EntryConfChangeV2',
     );
   });
 
-  it('stands at 0/0 while it is only proposed', () => {
+  it('prints 0/0 for a proposed entry without a term and index', () => {
     expect(describeEntry({ type: 'normal', data: bytes('x') })).to.equal('0/0 EntryNormal "x"');
   });
 });
 
-describe('a message in words', () => {
-  it('names nodes in hexadecimal, and nobody as None', () => {
+describe('describeMessage', () => {
+  it('prints node ids in hexadecimal, and id 0 as None', () => {
     expect(describeMessage({ from: 10, to: 255, type: 'MsgApp', term: 1 })).to.equal('a->ff MsgApp Term:1 Log:0/0');
     expect(describeMessage({ from: 0, to: 1, type: 'MsgHup', term: 0 })).to.equal('None->1 MsgHup Term:0 Log:0/0');
   });
 
-  it('says rejected with its hint, commit and vote in this order', () => {
+  it('prints Rejected with its hint, then Commit, then Vote', () => {
     const view = {
       from: 1,
       to: 2,
@@ -82,7 +82,7 @@ describe('a message in words', () => {
     expect(describeMessage(view)).to.equal('1->2 MsgAppResp Term:3 Log:2/9 Rejected (Hint: 0) Commit:5 Vote:6');
   });
 
-  it('has one entry in its line, and several in lines of their own', () => {
+  it('prints a single entry inline, and several entries on separate lines', () => {
     const view = { from: 1, to: 2, type: 'MsgApp', term: 2 } as const;
     expect(describeMessage({ ...view, entries: [normal(1, 'a')] })).to.equal(
       '1->2 MsgApp Term:2 Log:0/0 Entries:[2/1 EntryNormal "a"]',
@@ -92,7 +92,7 @@ describe('a message in words', () => {
     );
   });
 
-  it('has snapshot and responses below it, moved in', () => {
+  it('prints the snapshot and responses indented below the message', () => {
     const snapshot = {
       index: 5,
       term: 2,
@@ -120,8 +120,8 @@ describe('a message in words', () => {
   });
 });
 
-describe('a Ready in words', () => {
-  it('is empty, or says what is there in a fixed order', () => {
+describe('describeReady', () => {
+  it('prints <empty Ready>, or the present parts in a fixed order', () => {
     expect(describeReady(NOTHING, [], NO_CONTEXTS)).to.equal('<empty Ready>');
     const ready: Ready = {
       softState: { role: 'preCandidate', leaderId: undefined },
@@ -162,14 +162,14 @@ describe('a Ready in words', () => {
   });
 });
 
-describe('members and progress in words', () => {
+describe('describeConfig and describeProgress', () => {
   it('print both halves of a joint configuration, ascending and hexadecimal', () => {
     const conf = { voters: [10, 2], votersOutgoing: [1], learners: [3], learnersNext: [1], autoLeave: true };
     expect(describeConfig(conf)).to.equal('voters=(2 a)&&(1) learners=(3) learners_next=(1) autoleave');
     expect(describeConfig({ ...EMPTY_CONF_STATE, voters: [1] })).to.equal('voters=(1)');
   });
 
-  it('print of a progress only what is out of the ordinary', () => {
+  it('print the flags of a progress only if they differ from the defaults', () => {
     const plain = {
       state: 'replicate',
       match: 4,
@@ -196,8 +196,8 @@ describe('members and progress in words', () => {
   });
 });
 
-describe('what a command prints', () => {
-  it('is moved in by two blanks with a line break at its end', () => {
+describe('Output', () => {
+  it('indented() indents by two spaces and adds a final newline', () => {
     const output = new Output();
     output.write('> 1 handling Ready\n');
     output.indented(() => output.write('<empty Ready>'));
@@ -205,7 +205,7 @@ describe('what a command prints', () => {
     expect(output.text).to.equal('> 1 handling Ready\n  <empty Ready>\n');
   });
 
-  it('is nothing at level NONE', () => {
+  it('discards all text at level NONE', () => {
     const output = new Output();
     output.level = 'NONE';
     output.indented(() => output.write('text'));

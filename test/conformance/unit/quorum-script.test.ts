@@ -5,7 +5,7 @@ import { quorumScript } from '../quorum-script.js';
 describe('the quorum commands', () => {
   const run = (directive: string): string => quorumScript()(parseDataFile(`${directive}\n----\n`)[0] as Block);
 
-  it('draw a bar a voter, longer the more voters are behind it, in the order of ids', () => {
+  it('print a bar per voter in id order, whose length is the number of voters behind it', () => {
     expect(run('committed cfg=(16,1,2) idx=(7,5,_)')).to.equal(
       ['       idx', 'x>       5    (id=1)', '?        0    (id=2)', 'xx>      7    (id=10)', '5'].join('\n'),
     );
@@ -16,14 +16,14 @@ describe('the quorum commands', () => {
     expect(run('committed cfgj=zero')).to.equal('<empty majority quorum>∞');
   });
 
-  it('ask both halves, and name each voter once', () => {
+  it('require a majority in both halves of a joint configuration', () => {
     expect(run('committed cfg=(1,2) cfgj=(2,3) idx=(9,8,_)').split('\n').at(-1)).to.equal('0');
     expect(run('vote cfg=(1,2) cfgj=(2,3) votes=(y,y,n)')).to.equal('VoteLost');
     expect(run('vote cfg=(1,2) cfgj=(2,3) votes=(y,y,_)')).to.equal('VotePending');
     expect(run('vote cfg=(1,2) cfgj=(2,3) votes=(y,y,y)')).to.equal('VoteWon');
   });
 
-  it('complain about values that are no match for the voters', () => {
+  it('print an error if the number of values differs from the number of voters', () => {
     expect(run('committed cfg=(3,1) idx=(5)')).to.equal(
       'error: mismatched input (explicit or _) for voters map[1:{} 3:{}]: [5]',
     );
@@ -32,7 +32,7 @@ describe('the quorum commands', () => {
     );
   });
 
-  it('know no index 0 and no vote but y, n and _', () => {
+  it('throw for index 0 and for a vote other than y, n or _', () => {
     expect(() => run('committed cfg=(1) idx=(0)')).to.throw('an idx is at least 1, or _');
     expect(() => run('vote cfg=(1) votes=(x)')).to.throw('unknown vote "x"');
   });

@@ -13,13 +13,13 @@ const SCENARIOS = join(projectRoot, SCENARIO_FOLDER);
 
 describe('the scenarios of this project', () => {
   for (const path of dataFilesBelow(SCENARIOS)) {
-    it(`${relative(SCENARIOS, path)} passes, and says which rule it is for`, () => {
+    it(`${relative(SCENARIOS, path)} passes and begins with a '# Rule:' comment`, () => {
       expect(runFile(path).failure).to.equal(undefined);
       expect(readFileSync(path, 'utf8')).to.match(/^# Rule: /);
     });
   }
 
-  it('are there for each of the eleven rules that etcd has no file for', () => {
+  it("number at least eleven, for the rules that etcd's scenarios do not cover", () => {
     expect(readdirSync(SCENARIOS).length).to.be.at.least(11);
   });
 });
@@ -37,18 +37,18 @@ describe('the conformance runner', () => {
     'add-nodes 1 voters=(1) index=2\n----\nok\n\ncampaign 1\n----\n' +
     'ok\n\nraft-state\n----\n1: StateCandidate (Voter) Term:1 Lead:0\n';
 
-  it('passes a file whose every command prints what is expected', () => {
+  it('passes a file in which every command prints the expected output', () => {
     expect(runText(SCRIPT)).to.deep.equal({ commandCount: 3, passedCount: 3, failure: undefined });
   });
 
-  it('fails on one changed letter, and shows the line, what was expected and what came', () => {
+  it('fails on different output, and reports the line with the expected and actual text', () => {
     const { passedCount, failure } = runText(SCRIPT.replace('StateCandidate', 'StateLeader'));
     expect(passedCount).to.equal(2);
     expect(failure?.line).to.equal(11);
     expect(failure?.text).to.include('expected: 1: StateLeader').and.to.include('actual:   1: StateCandidate');
   });
 
-  it('fails on output that is missing, and on output too much', () => {
+  it('fails on missing output and on extra output', () => {
     expect(runText(`${SCRIPT}2: StateFollower (Voter) Term:1 Lead:0\n`).failure?.text).to.include(
       'actual:   (nothing)',
     );
@@ -62,8 +62,8 @@ describe('the conformance runner', () => {
     ['an unknown option', 'add-nodes 1 no-such=1\n----\nok\n', 'unknown option "no-such" of add-nodes'],
     ['an unknown value', 'log-level LOUD\n----\nok\n', 'unknown log level "LOUD"'],
     ['an unknown message type', 'deliver-msgs 1 type=MsgNone\n----\nno messages\n', 'unknown message type "MsgNone"'],
-    ['a node that is not there', 'campaign 1\n----\nok\n', 'there is no node 1'],
-    ['arguments too many', 'raft-state 1\n----\nok\n', 'takes 0 plain arguments, got 1'],
+    ['an unknown node', 'campaign 1\n----\nok\n', 'there is no node 1'],
+    ['too many arguments', 'raft-state 1\n----\nok\n', 'takes 0 plain arguments, got 1'],
     ['input that the command does not take', 'raft-state\ninput\n----\nok\n', 'raft-state takes no input'],
     [
       'a foreign command in a quorum file',
@@ -79,10 +79,10 @@ describe('the conformance runner', () => {
     ['a file that cannot be read', 'campaign 1\n', 'no ----'],
   ];
   for (const [what, script, message] of wrong) {
-    it(`fails on ${what}, by name`, () => expect(runText(script).failure?.text).to.include(message));
+    it(`fails and reports ${what}`, () => expect(runText(script).failure?.text).to.include(message));
   }
 
-  it('compares without free-text log lines, on either side', () => {
+  it('ignores free-text log lines in both the expected and the actual output', () => {
     expect(firstDifference(['INFO text', 'one', '  DEBUG moved in'], 'one\nWARN other text\n')).to.equal(undefined);
     expect(firstDifference(['INFO text'], 'ok')).to.equal(undefined);
     expect(firstDifference([], 'ok')).to.equal(undefined);
@@ -91,14 +91,14 @@ describe('the conformance runner', () => {
     expect(firstDifference(['one '], 'one')?.actual).to.equal('one');
   });
 
-  it('keeps silent at log level none, but for errors', () => {
+  it('prints only errors at log level none', () => {
     const script =
       'add-nodes 1 voters=(1,2) index=2\n----\nok\n\nlog-level none\n----\n' +
       'ok\n\nraft-state\n----\nok\n\npropose 1 x\n----\nraft proposal dropped\n';
     expect(runText(script).failure).to.equal(undefined);
   });
 
-  it('leaves the log level as it was after a stabilize with one of its own', () => {
+  it('restores the log level after a stabilize with a log-level option', () => {
     const script =
       'add-nodes 1 voters=(1) index=2\n----\nok\n\ncampaign 1\n----\nok\n\n' +
       'stabilize log-level=none\n----\nok\n\nraft-state\n----\n1: StateLeader (Voter) Term:1 Lead:1\n';
@@ -117,7 +117,7 @@ describe('npm run conformance', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  it('ends with the sums, and 0 when all is well', () => {
+  it('prints the totals and exits with 0 when all files pass', () => {
     writeFileSync(join(folder, 'b.txt'), 'vote\n----\nVoteWon\n');
     writeFileSync(join(folder, 'a.txt'), 'simple\nv1\n----\nvoters=(1)\n1: StateProbe match=0 next=1\n');
     expect(run('.')).to.equal(0);
@@ -126,7 +126,7 @@ describe('npm run conformance', () => {
     expect(lines[2]).to.equal('conformance: 2/2 files, 2/2 commands');
   });
 
-  it('ends with 1 when a file fails, which it names with the line', () => {
+  it('exits with 1 and prints the file and line when a file fails', () => {
     writeFileSync(join(folder, 'a.txt'), 'vote\n----\nVoteLost\n\nvote\n----\nVoteWon\n');
     expect(run('.')).to.equal(1);
     expect(lines[0]).to.match(/^FAIL a\.txt 1\/2 commands/);
@@ -134,7 +134,7 @@ describe('npm run conformance', () => {
     expect(lines.at(-1)).to.equal('conformance: 0/1 files, 1/2 commands');
   });
 
-  it('ends with 2 when a folder is missing or holds no data file, whatever the others hold', () => {
+  it('exits with 2 when any folder is missing or has no data file', () => {
     writeFileSync(join(folder, 'a.txt'), 'vote\n----\nVoteWon\n');
     expect(run('.', 'missing')).to.equal(2);
     expect(lines).to.deep.equal([`no such folder: ${join(folder, 'missing')}`]);
