@@ -79,7 +79,7 @@ describe('the console in a browser', function () {
     });
     after(() => cluster.stop());
 
-    it('is reached from the HTTP address, and takes numbers by keyboard', async () => {
+    it('opens from the HTTP address, and allocates numbers using only the keyboard', async () => {
       await open(`http://${cluster.httpAddress}/`);
       expect(page.url()).to.equal(cluster.consoleUrl);
       await sees('#health', 'healthy');
@@ -96,7 +96,7 @@ describe('the console in a browser', function () {
       await sees('#taken .bad', 'uid');
     });
 
-    it("links to each node's console, which only shows", async () => {
+    it("links to each node's read-only console", async () => {
       await open(cluster.consoleUrl);
       await page.getByRole('link', { name: 'alloc-2' }).click();
       await sees('#summary', 'AllocSvr alloc-2 only');
@@ -130,7 +130,7 @@ describe('the console in a browser', function () {
       expect(complaints).to.deep.equal([]);
     });
 
-    it('shows no good figure while the stores have lost their quorum', async () => {
+    it("shows 'unavailable' and 100 % errors while the stores have lost their quorum", async () => {
       await open(cluster.consoleUrl);
       await press('Start load');
       await sees('#errorRate .big', /^[\d.]+%/);
@@ -164,7 +164,7 @@ describe('the console in a browser', function () {
     });
   });
 
-  it('holds 42,950 ranges and 300 AllocSvrs, and says when its node is gone', async () => {
+  it("renders 42,950 ranges and 300 AllocSvrs, and shows 'disconnected' when its node stops", async () => {
     const owners = Array.from({ length: 42_950 }, (_, section) => section % 300);
     let sample = sampleOf({ allocCount: 300, owners, status: { version: MARKUP } });
     const monitor = new Monitor(clock, async () => sample);
@@ -216,7 +216,7 @@ describe('the console in a browser', function () {
       await page.locator('#gateways').waitFor({ state: 'hidden' });
     });
 
-    it('lets a client certificate in', async () => {
+    it("accepts a monitor's client certificate instead of a token", async () => {
       const { allocOrigin: origin, monitor } = cluster;
       await open(origin, {
         ignoreHTTPSErrors: true,
