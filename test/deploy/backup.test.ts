@@ -28,13 +28,13 @@ const cronJob = z.object({
   }),
 });
 
-describe('what makes backups', () => {
+describe('the backup CronJob and systemd unit', () => {
   const job = parseAllDocuments(readFileSync(join(projectRoot, 'deploy/k8s/components/backup/backup.yaml'), 'utf8'))
     .map((document) => cronJob.safeParse(document.toJS()).data)
     .find((found) => found !== undefined)!.spec.jobTemplate.spec.template;
   const unit = readFileSync(join(projectRoot, 'deploy/systemd/seqsvr-backup.service'), 'utf8').replaceAll('\\\n', ' ');
 
-  it('is a command of seqctl with flags that it has', async () => {
+  it('run seqctl snapshot schedule with valid flags', async () => {
     const inUnit = /main\.js (.+)$/m.exec(unit)?.[1]?.split(/\s+/) ?? [];
     for (const args of [inUnit, job.spec.containers[0].args]) {
       expect(args.slice(0, 2)).to.deep.equal(['snapshot', 'schedule']);
@@ -45,7 +45,7 @@ describe('what makes backups', () => {
     }
   });
 
-  it('asks the stores of the cluster, and is one whom the policies let through', () => {
+  it('the CronJob targets the stores and has the operator label for the network policies', () => {
     const [{ name, value }] = job.spec.containers[0].env;
     const [store] = clusterIn('deploy/k8s/base/config').stores.values();
     expect({ name, value }).to.deep.equal({

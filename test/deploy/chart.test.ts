@@ -69,7 +69,7 @@ describe('the chart', () => {
     ['600', 600],
     ['null', 86_400],
   ] as const) {
-    it(`gives the stores and their hook ${seconds} s of grace if the value is ${value}`, () => {
+    it(`sets a grace period of ${seconds} s for the stores and their hook if the value is ${value}`, () => {
       const template = render(`store.terminationGracePeriodSeconds=${value}`).templates.get('store')!;
       expect(template.spec.terminationGracePeriodSeconds).to.equal(seconds);
       expect(variableOf(template, 'SEQSVR_GRACE_SECONDS')).to.equal(String(seconds));
@@ -111,7 +111,7 @@ describe('the chart', () => {
     for (const id of examples) expect(template(`clusterId=${id}`).text, id).to.include('clusterId must be your own');
   });
 
-  it('renders the same objects again, with the cluster id in every config file', () => {
+  it('renders deterministically, with the cluster id in every config file', () => {
     expect(render(EVERYTHING).all).to.deep.equal(installed.all);
     const files = installed.configMaps.flatMap(({ data }) => Object.values(data));
     expect(files.map((text) => (parse(text) as { cluster: string }).cluster)).to.deep.equal(Array(7).fill(CLUSTER_ID));
@@ -127,7 +127,7 @@ describe('the chart', () => {
     });
   }
 
-  it('lets added stores and one without its volume join, and changes no pod template for that', () => {
+  it('sets join for added stores and those in store.join, without changing a pod template', () => {
     const scaled = render(`${EVERYTHING},store.replicas=5,store.initialReplicas=3,store.join={1},alloc.replicas=6`);
     const stores = [...clusterOf(scaled).stores.values()];
     expect(stores.map(({ join: joins, nodeId }) => (joins ? 'joins' : nodeId))).to.deep.equal([
@@ -186,7 +186,7 @@ describe('the chart', () => {
     expect(render([EVERYTHING, ...absent].join()).all).to.deep.equal(installed.all);
   });
 
-  it('leaves the replacement of pods to the operator with OnDelete, and that of stores in maintenance', () => {
+  it('uses OnDelete for all pods with updateStrategy=OnDelete, and for stores in maintenance', () => {
     const strategiesOf = (values: string) =>
       Object.fromEntries(render(values).sets.map(({ metadata, spec }) => [metadata.name, spec.updateStrategy]));
     expect(Object.values(strategiesOf('updateStrategy=OnDelete'))).to.deep.equal([
@@ -196,7 +196,7 @@ describe('the chart', () => {
     expect(strategiesOf('store.maintenance=true')['ids-seqsvr-store']).to.deep.equal({ type: 'OnDelete' });
   });
 
-  it('gives every pod its labels and annotations for a mesh, and keeps them out of the selectors', () => {
+  it('applies podLabels and podAnnotations to every pod, and keeps them out of the selectors', () => {
     const values = COMPONENTS.flatMap((name) => [`${name}.podLabels.mesh=${name}`, `${name}.podAnnotations.a=b`]);
     const { templates, sets } = render([EVERYTHING, ...values].join());
     for (const name of COMPONENTS) {
@@ -207,7 +207,7 @@ describe('the chart', () => {
     expect(sets.map(({ spec }) => spec.selector)).to.deep.equal(installed.sets.map(({ spec }) => spec.selector));
   });
 
-  it('names no user or group on OpenShift, and reaches its DNS', () => {
+  it("sets no user or group with openShift=true, and allows traffic to OpenShift's DNS", () => {
     const rendered = render(`${EVERYTHING},openShift=true`);
     expect(JSON.stringify(rendered.all)).not.to.match(/"(runAsUser|runAsGroup|fsGroup)"/);
     const to = { labels: {}, namespace: { 'kubernetes.io/metadata.name': 'openshift-dns' } };
@@ -222,7 +222,7 @@ describe('the chart', () => {
     expect(namesOf(render('backup.existingClaim=old'))).to.deep.equal([]);
   });
 
-  it('takes the roots of every pod from the trust bundles, so that two can be trusted at once', async () => {
+  it('mounts the CAs of tls.trustBundles in every pod, so that two CAs can be trusted together', async () => {
     const rendered = render(`${EVERYTHING},tls.trustBundles.callers=callers,tls.trustBundles.peers=peers`);
     const [secrets, next] = [new Map(await issueCertificates(rendered)), await issueCertificates(rendered)];
     for (const [bundle, kind] of Object.entries({ callers: 'store', peers: 'store-peer' })) {
@@ -235,7 +235,7 @@ describe('the chart', () => {
     expect(JSON.stringify(rendered.of('PodMonitor', z.unknown()))).to.include('"ca":{"configMap":{"name":"callers"');
   });
 
-  it('starts no store and no backup during maintenance, and shows seqctl the backups', () => {
+  it('starts no store or backup with store.maintenance, and mounts the backups for seqctl', () => {
     const { templates, cronJobs } = render('store.maintenance=true,seqctl.mountBackups=true,backup.existingClaim=old');
     expect(templates.get('store')!.spec.containers[0])
       .to.include.keys('command')

@@ -9,7 +9,7 @@ import { skip } from '../harness/skip.js';
 
 const FOLDER = 'deploy/compose/config';
 
-describe('the configuration files of the compose file, on six machines that are namespaces', function () {
+describe('the Compose config files, run in six network namespaces', function () {
   this.timeout(150_000);
   const cluster = clusterIn(FOLDER);
   const nodes = [...cluster.stores, ...cluster.allocs];
@@ -25,7 +25,7 @@ describe('the configuration files of the compose file, on six machines that are 
   });
   after(() => machines?.close());
 
-  it('make a healthy cluster that hands out numbers, over gRPC and over HTTP', async () => {
+  it('form a healthy cluster that allocates numbers over gRPC and HTTP', async () => {
     expect(
       await untilHealthy(() => machines.seqctl('alloc-1', 'alloc-2:7092', 'cluster', 'status', '-o', 'json')),
     ).to.include({ health: 'healthy' });
@@ -37,7 +37,7 @@ describe('the configuration files of the compose file, on six machines that are 
     expect(await answer.json()).to.include({ seq: '2' });
   });
 
-  it('let another store lead before the one that leads is stopped', () => {
+  it('let hand-over.mjs transfer leadership away from the leader', () => {
     const leader = (): string =>
       JSON.parse(machines.seqctl('store-1', 'store-1:7071', 'leader', 'show', '-o', 'json')).name;
     const before = leader();
@@ -47,7 +47,7 @@ describe('the configuration files of the compose file, on six machines that are 
 });
 
 for (const folder of ['deploy/compose/single', 'deploy/compose/small']) {
-  describe(`the commands of ${folder}, on machines that are namespaces`, function () {
+  describe(`the commands of ${folder}, run in network namespaces`, function () {
     this.timeout(150_000);
     const { services } = readComposeFile(`${folder}/docker-compose.yml`);
     let machines: Machines;
@@ -64,7 +64,7 @@ for (const folder of ['deploy/compose/single', 'deploy/compose/small']) {
     });
     after(() => machines?.close());
 
-    it('listen on every published port, and count together through every node', async () => {
+    it('listen on every published port, and serve the same counter through every node', async () => {
       for (const [at, [name, { ports }]] of Object.entries(services).entries()) {
         const url = `http://${machines.addressOf(name)}:7080/v1/uids/42`;
         await untilReady(url);

@@ -23,7 +23,7 @@ for (const path of [FILE, ...['single', 'small'].map((name) => `deploy/compose/$
   describe(path, () => {
     const file = readComposeFile(path);
 
-    it('is one that docker-compose takes, with every profile', function () {
+    it('passes docker-compose config with every profile', function () {
       need(this, 'docker-compose');
       const { code, text } = run('docker-compose', [
         '-f',
@@ -38,7 +38,7 @@ for (const path of [FILE, ...['single', 'small'].map((name) => `deploy/compose/$
       expect(code, text).to.equal(0);
     });
 
-    it('publishes nothing beyond this machine', () => {
+    it('publishes ports only on 127.0.0.1', () => {
       for (const [name, { ports }] of Object.entries(file.services))
         for (const port of ports) expect(port, name).to.match(/^127\.0\.0\.1:/);
     });
@@ -72,7 +72,7 @@ describe('the compose file', () => {
   });
 
   for (const [name, config] of nodes) {
-    it(`gives ${name} its own file, a volume for its data, and the name by which it is dialled`, () => {
+    it(`gives ${name} its config file, a data volume and the hostname that it advertises`, () => {
       const { hostname, volumes, ports } = file.services[name]!;
       expect(volumes).to.include(`./config/${name}.yaml:${CONFIG_IN_IMAGE}:ro`);
       const [, inside = ''] = volumes.find((volume) => volume.startsWith(`${name}:`))?.split(':') ?? [];
@@ -87,12 +87,12 @@ describe('the compose file', () => {
     });
   }
 
-  it('stops AllocSvrs before the stores, which have to commit what these hand back', () => {
+  it('stops AllocSvrs before the stores, which must commit the released sections', () => {
     for (const [name, { role }] of nodes)
       expect(file.services[name]?.depends_on, name).to.deep.equal(role === 'alloc' ? [...cluster.stores.keys()] : []);
   });
 
-  it('has Prometheus scrape the admin port of every node, under the jobs that rules and dashboard ask for', () => {
+  it('has Prometheus scrape every admin port, with the job names that rules and dashboard use', () => {
     const { scrape_configs: jobs } = prometheus.parse(
       parse(readFileSync(join(projectRoot, 'deploy/prometheus/prometheus.yml'), 'utf8')),
     );
@@ -108,7 +108,7 @@ describe('the compose file', () => {
     ]);
   });
 
-  it('has a Prometheus configuration that promtool takes', function () {
+  it('has a Prometheus configuration that passes promtool check config', function () {
     need(this, 'promtool');
     const { code, text } = run('promtool', ['check', 'config', 'deploy/prometheus/prometheus.yml']);
     expect(code, text).to.equal(0);
@@ -116,7 +116,7 @@ describe('the compose file', () => {
 });
 
 describe('the annotated configuration files', () => {
-  it('are ones that the program takes', () => {
+  it('parse as one valid store config and one valid AllocSvr config', () => {
     const { stores, allocs } = clusterIn('deploy/config');
     expect([[...stores.keys()], [...allocs.keys()]]).to.deep.equal([['store'], ['alloc']]);
   });

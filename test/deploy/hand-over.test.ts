@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { run, type Said } from '../harness/processes/tools.js';
 
-describe('the hook before a store stops', () => {
+describe('the pre-stop hook of a store (hand-over.mjs)', () => {
   let folder: string;
   beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-hand-over-'));
@@ -35,18 +35,18 @@ describe('the hook before a store stops', () => {
   };
   const ASKS = '--endpoints 127.0.0.1:7071 --timeout 5s leader';
 
-  it('hands leadership over when this store leads', () => {
+  it('runs leader transfer when this store is the leader', () => {
     const { code, asked } = handOver('store-1');
     expect([code, asked]).to.deep.equal([0, `${ASKS} show -o json\n${ASKS} transfer\n`]);
   });
 
-  it('asks for nothing when another one leads', () => {
+  it('does not run leader transfer when another store is the leader', () => {
     const { code, asked, text } = handOver('store-2');
     expect([code, asked]).to.deep.equal([0, `${ASKS} show -o json\n`]);
     expect(text).to.include('store-1 leads');
   });
 
-  it('shows the certificate of the store, and dials it as others do, for that is what the certificate names', () => {
+  it("with TLS, uses the store's certificate and dials its advertised address", () => {
     const members = "members: [{id: 1, name: store-1, address: 'store-1.example:7071'}]";
     const { asked } = handOver(
       'store-1',
@@ -60,10 +60,10 @@ describe('the hook before a store stops', () => {
 
   const BACK = { role: 'store', state: 'follower', uptimeMs: 60_000 };
   for (const [title, own, others, isHeld, limit] of [
-    ['all others are back', {}, [{ state: 'leader' }, {}], false],
+    ['all other stores are up', {}, [{ state: 'leader' }, {}], false],
     ['it is the only store', { state: 'leader' }, [], false],
     ['another waits to join', {}, [{ state: 'leader' }, {}, { state: 'joining' }], false],
-    ['it has no vote itself', { state: 'quarantined' }, [{ state: 'leader' }, { state: 'unreachable' }], false],
+    ['it is quarantined', { state: 'quarantined' }, [{ state: 'leader' }, { state: 'unreachable' }], false],
     ['another is down', {}, [{ state: 'leader' }, { state: 'unreachable' }], true],
     ['one of five is down', {}, [{ state: 'leader' }, {}, {}, { state: 'unreachable' }], true],
     ['another is unhealthy', {}, [{ state: 'leader' }, { fault: { kind: 'diskStalled' } }], true],
@@ -113,7 +113,7 @@ describe('the hook before a store stops', () => {
     });
   }
 
-  it('ends with 0 if the transfer fails', () => {
+  it('exits with 0 if seqctl fails', () => {
     const { code, text } = handOver('store-1', 3);
     expect(code).to.equal(0);
     expect(text).to.include('no hand-over:');

@@ -33,14 +33,14 @@ describe("the manual's procedures for machines", () => {
 describe('one node that follows the manual under load', function () {
   useSite(this);
 
-  it('serves as a service', async () => {
+  it('runs as a systemd service and serves without a failed call', async () => {
     run(`tar -xzf ${RELEASE}.tgz; scp -r ${RELEASE}.tgz 10.0.0.1:; scp -r ${RELEASE}.tgz.sha256 10.0.0.1:`);
     machine(1).run(scriptOf('### Install a release'));
     expect(machine(1).run(scriptOf('## Run one node'))).to.equal('1');
     assertUndisturbed(await underLoad(() => undefined, [machine(1).pid, '127.0.0.1:7070']), LIMITS);
   });
 
-  it('gets certificates and an address from a bundle that installs only over its data', () => {
+  it('gets certificates and an address from a bundle that refuses a machine without its data', () => {
     const [readId, ...others] = commandsOf(GROW);
     run(others.join('\n').replace('CLUSTER', JSON.parse(run(readId!)).clusterId));
     expect(machine(1).show('seqsvr-serve', 'UnitFileState')).to.equal('disabled');
@@ -64,14 +64,14 @@ describe('one node that follows the manual under load', function () {
     await eventually('a snapshot is there', () => machine(4).run('seqctl snapshot list /var/lib/seqsvr/backup'));
   });
 
-  it('restarts each machine', async () => {
+  it('restarts the process of each machine without a failed call', async () => {
     await undisturbed(async () => {
       for (const number of [2, 3, 4]) run(forMachine(number, scriptOf("### Restart a machine's process")));
       await expectCluster([2, 3, 4]);
     });
   });
 
-  it('splits a process into two, which a second installation keeps', async () => {
+  it('splits a combined process into two services, which survive a second install.sh', async () => {
     await undisturbed(async () => {
       run(scriptOf('### Split a process into two'));
       machine(2).run('10.0.0.2/install.sh');

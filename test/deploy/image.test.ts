@@ -15,12 +15,12 @@ interface Instruction {
   readonly text: string;
 }
 
-describe('the image', () => {
+describe('the Docker image', () => {
   const stages = stagesOf(readFileSync(join(projectRoot, 'deploy/docker/Dockerfile'), 'utf8'));
   const last = stages.at(-1) ?? [];
   const textOf = (word: string): string => last.find((instruction) => instruction.word === word)?.text ?? '';
 
-  it('is built in one stage and runs in another, without npm and without what only the build needs', () => {
+  it('has a build stage and a runtime stage without npm or dev dependencies', () => {
     expect(stages).to.have.length(2);
     expect(last.filter(({ word, text }) => word === 'RUN' || text.includes('npm'))).to.deep.equal([]);
     expect(stages[0]?.some(({ word, text }) => word === 'RUN' && text.startsWith('npm prune --omit=dev'))).to.equal(
@@ -28,18 +28,18 @@ describe('the image', () => {
     );
   });
 
-  it('runs as a user with a number, for Kubernetes cannot tell whether a name is root', () => {
+  it('sets a numeric non-root USER, so that Kubernetes can verify runAsNonRoot', () => {
     expect(textOf('USER')).to.match(/^[1-9]\d+:[1-9]\d+$/);
   });
 
-  it('runs node itself, without a shell that would keep SIGTERM from it', () => {
+  it('starts node without a shell, so that it receives SIGTERM', () => {
     for (const word of ['ENTRYPOINT', 'CMD']) expect(JSON.parse(textOf(word)), word).to.be.an('array');
     expect(JSON.parse(textOf('ENTRYPOINT'))).to.deep.equal(['node', '/opt/seqsvr/dist/src/cli/main.js']);
     const [, command = ''] = /CMD (\[.*\])$/.exec(textOf('HEALTHCHECK')) ?? [];
     expect(JSON.parse(command)).to.deep.equal(['node', '/opt/seqsvr/deploy/healthcheck.mjs']);
   });
 
-  it('is made of files that exist and that .dockerignore lets through', () => {
+  it('copies only files that exist and that .dockerignore allows', () => {
     const [first, ...rest] = readFileSync(join(projectRoot, '.dockerignore'), 'utf8')
       .split('\n')
       .filter((line) => line !== '' && !line.startsWith('#'));
@@ -50,7 +50,7 @@ describe('the image', () => {
     for (const source of sources) expect(existsSync(join(projectRoot, source)), source).to.equal(true);
   });
 
-  it('is healthy while the admin port answers 200, and only then', async () => {
+  it('passes its health check only while the admin port returns 200', async () => {
     let status = 200;
     const server = createServer((request, response) => response.writeHead(status).end(`${request.url}\n`)).listen(
       0,
@@ -69,7 +69,7 @@ describe('the image', () => {
     expect(text).to.include('ECONNREFUSED');
   });
 
-  it('is healthy over TLS as well, whatever certificate the node has', async () => {
+  it('passes its health check over TLS without verifying the certificate', async () => {
     const server = createSecureServer(await leaf({ role: 'alloc', name: 'a1' }), (_request, response) =>
       response.end('ok\n'),
     ).listen(0, '127.0.0.1');

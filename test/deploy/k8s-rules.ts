@@ -115,7 +115,7 @@ export function describeDeployment(title: string, expected: Deployment): void {
       }
     });
 
-    it('lets a store hold its stop for hours, but kills one that hangs within a minute', () => {
+    it('gives a store a grace period of a day, but only 60 s after a failed probe', () => {
       const template = rendered.templates.get('store')!;
       expect(variableOf(template, 'SEQSVR_HOLD_STOP')).to.equal('true');
       expect(template.spec.terminationGracePeriodSeconds).to.equal(86_400);
@@ -124,13 +124,13 @@ export function describeDeployment(title: string, expected: Deployment): void {
       for (const probe of [startupProbe, livenessProbe]) expect(probe?.terminationGracePeriodSeconds).to.equal(60);
     });
 
-    it('tells a mesh not to read a port with TLS as HTTP', () => {
+    it('sets appProtocol tcp on HTTP ports with TLS, so that a mesh does not parse them', () => {
       const hasTls = nodes[0]!.config.tls !== undefined;
       for (const port of rendered.services.flatMap(({ spec }) => spec.ports).filter(({ name }) => name === 'http'))
         expect(port.appProtocol).to.equal(hasTls ? 'tcp' : undefined);
     });
 
-    it('gives a node time for the hook and a clean stop', () => {
+    it('sets a grace period longer than the preStop hook plus the stop limit', () => {
       for (const { template } of nodes)
         expect(template.spec.terminationGracePeriodSeconds * 1000).to.be.greaterThan(STOP_LIMIT_MS + HOOK_LIMIT_MS);
     });
@@ -161,7 +161,7 @@ export function describeDeployment(title: string, expected: Deployment): void {
       }
     });
 
-    it('rolls its stores and AllocSvrs by itself, and lets a drain evict one node of a kind at a time', () => {
+    it('uses RollingUpdate for stores and AllocSvrs, and a disruption budget of one pod per role', () => {
       for (const { spec } of rendered.sets) expect(spec.updateStrategy).to.include({ type: 'RollingUpdate' });
       for (const { template } of nodes) {
         const budgets = rendered.budgets.filter((one) =>

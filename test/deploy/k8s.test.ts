@@ -9,7 +9,7 @@ import { makeSecrets, render } from './manifests.js';
 import { need, run } from '../harness/processes/tools.js';
 
 describe('the config files of the kustomize base', () => {
-  it('form one cluster, whose id is in the files of the stores alone', () => {
+  it('form one cluster, whose id appears only in the store configs', () => {
     const cluster = clusterIn('deploy/k8s/base/config');
     expect([cluster.stores.size, cluster.allocs.size]).to.deep.equal([3, 3]);
     expect(discordIn(cluster)).to.deep.equal([]);

@@ -19,7 +19,7 @@ import { need, run } from '../harness/processes/tools.js';
 /** What Prometheus itself adds for each target. */
 const OF_PROMETHEUS = ['up'];
 
-describe('what is delivered for Prometheus and Grafana', function () {
+describe('the shipped Prometheus and Grafana configuration', function () {
   // promtool plays hours of each alert, on a machine that may be busy.
   this.timeout(60_000);
   const expressions = (): { readonly title: string; readonly expr: string }[] => [
@@ -28,7 +28,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
     ...panelExpressions(),
   ];
 
-  it('has rules that Prometheus takes', function () {
+  it('has rules that pass promtool check rules', function () {
     need(this, 'promtool');
     const { code, text } = run('promtool', [
       'check',
@@ -45,13 +45,13 @@ describe('what is delivered for Prometheus and Grafana', function () {
     expect(code, text).to.equal(0);
   });
 
-  it('has a test of both for each alert, and for no other', () => {
+  it('has a firing and a non-firing test case for exactly the defined alerts', () => {
     const expected = expectations();
     expect([...expected.keys()]).to.have.members(alerts().map(({ alert }) => alert));
     for (const [alert, kinds] of expected) expect([...kinds], alert).to.have.members(['fires', 'quiet']);
   });
 
-  it('has a runbook for each alert, and for no other', () => {
+  it('has a runbook with the right severity for exactly the defined alerts', () => {
     const sections = runbooks();
     const named = new Set<string>();
     for (const { alert, labels, annotations } of alerts()) {
@@ -105,7 +105,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
     }
   });
 
-  it('names metrics that a node shows, and no other', async () => {
+  it('uses only metrics that a node exports or a rule records', async () => {
     const shown = await shownMetrics();
     const recorded = recordings().map(({ record }) => record);
     for (const { title, expr } of expressions()) {
@@ -123,7 +123,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
     }
   });
 
-  it('takes a rate of counters only, and asks counters for nothing else', async () => {
+  it('applies rate() and increase() only to counters and histograms', async () => {
     const shown = await shownMetrics();
     for (const { title, expr } of expressions()) {
       for (const [, name = ''] of expr.matchAll(/\b(?:rate|increase)\((\w+)/g)) {
@@ -133,7 +133,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
     }
   });
 
-  it('asks for values of a label that the metric has', async () => {
+  it('selects only label values that the metric exports', async () => {
     const shown = await shownMetrics();
     const asked = expressions().flatMap(({ expr }) => [
       ...expr.matchAll(/(seqsvr_\w+)\{[^}]*?\b(result|reason|kind|outcome)="([^"]+)"/g),
@@ -148,7 +148,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
     }
   });
 
-  it('reads names out of expressions, and no labels, functions or words', () => {
+  it('metricsIn extracts metric names from PromQL, but no labels, functions or keywords', () => {
     expect(
       metricsIn(
         'sum by (set, le) (rate(a_total{x="b_c", y=~"d_.+"}[5m])) / on (set) group_right () e_f > 0.1 and up == 0',

@@ -15,7 +15,7 @@ const LIMIT_MS = 30_000;
 const WRITE_TIMEOUT_MS = 1_000;
 
 /** Each test causes a fault, waits for a real Prometheus to raise the alert, and types the commands of its runbook. */
-describe('the runbooks, from alert to cure', function () {
+describe('the runbooks, from alert to resolution', function () {
   this.timeout(120_000);
   this.bail(true);
   let cluster: TestCluster;
@@ -39,13 +39,13 @@ describe('the runbooks, from alert to cure', function () {
     await cluster?.dispose();
   });
 
-  it('no backup', async () => {
+  it('snapshot save resolves BackupMissing', async () => {
     await fires('BackupMissing');
     await follow('BackupMissing', 'snapshot save FILE', { FILE: cluster.path('first.snap') });
     await ends('BackupMissing');
   });
 
-  it('writers that outlast the write timeout', async () => {
+  it('a longer write timeout resolves StableTrails and LateWriters', async () => {
     const client = await SeqClient.connect({ endpoints: cluster.endpoints });
     const writes: Promise<unknown>[] = [];
     const write = async (): Promise<unknown> => {
@@ -66,7 +66,7 @@ describe('the runbooks, from alert to cure', function () {
     }
   });
 
-  it('an AllocSvr dies during a forgotten pause', async () => {
+  it('arbiter resume and a restart resolve the alerts for an AllocSvr killed during a pause', async () => {
     await seqctl('arbiter', 'pause', '--yes', '--reason', 'new switch');
     const { sectionCount } = await cluster.allocStatus('alloc-1');
     await cluster.kill('alloc-1');
@@ -85,7 +85,7 @@ describe('the runbooks, from alert to cure', function () {
     await ends('ArbiterPaused', 'AllocDown', 'SectionsUnassigned');
   });
 
-  it('a bundle has that pause and the log of every node, without being told the admin ports', async () => {
+  it("debug bundle finds the admin ports, and includes the arbiter pause and every node's log", async () => {
     const file = cluster.path('bundle.tar.gz');
     const { files, missing } = JSON.parse(
       (await seqctl('debug', 'bundle', '--out', file, '-o', 'json')).stdout,
@@ -96,7 +96,7 @@ describe('the runbooks, from alert to cure', function () {
     for (const name of cluster.pids.values()) expect(logs).to.include(`"node":"${name}"`);
   });
 
-  it('two of three AllocSvrs are lost at once', async () => {
+  it('alloc remove resolves ArbiterHeld after two of three AllocSvrs are lost together', async () => {
     const lost = ['alloc-2', 'alloc-3'];
     await Promise.all(lost.map((name) => cluster.kill(name)));
     await fires('ArbiterHeld', 'SectionsUnassigned');
@@ -105,7 +105,7 @@ describe('the runbooks, from alert to cure', function () {
     await ends('ArbiterHeld', 'SectionsUnassigned');
   });
 
-  it("a store's disk dies, and the store is first started with its old config", async () => {
+  it('member replace resolves StoreApart after a wiped store was started with its old config', async () => {
     await cluster.kill('store-3');
     rmSync(cluster.dataDirOf('store-3'), { recursive: true });
     await fires('StoreDown', 'MemberSilent');
@@ -120,7 +120,7 @@ describe('the runbooks, from alert to cure', function () {
     await ends('StoreDown', 'MemberSilent', 'StoreApart');
   });
 
-  it("a store's data is corrupt", async () => {
+  it('member replace resolves StoreQuarantined for a store with corrupt data', async () => {
     await cluster.kill('store-3');
     rmSync(join(cluster.dataDirOf('store-3'), 'db', 'CURRENT'));
     await cluster.start('store-3');
@@ -129,7 +129,7 @@ describe('the runbooks, from alert to cure', function () {
     await ends('StoreQuarantined');
   });
 
-  it('a majority of the stores is lost, and the recovery leaves one', async () => {
+  it('store recover and member add resolve the alerts after a majority of stores is lost', async () => {
     await Promise.all(['store-2', 'store-3'].map((name) => cluster.kill(name)));
     await fires('InsufficientStores', 'NoLeader', 'NothingServes');
     await cluster.killAll();

@@ -98,7 +98,7 @@ describe('three empty machines without a registry', function () {
     expect(state()).to.deep.equal(before);
   });
 
-  it('refuse the bundle of another host or cluster, and one that finds unknown data', () => {
+  it('refuse a bundle for another host or cluster, or over unknown data, with exit code 5', () => {
     const refusal = (bundle: string): string => first.run(`${bundle}/install.sh 2>&1 || echo "exit $?"`);
     site.run('scp -r nodes/hosts/10.0.0.2 10.0.0.1:');
     first.run(`cp -r 10.0.0.1 other; sed -i 's/^cluster: .*/cluster: ${'c'.repeat(32)}/' other/etc/*.yaml`);
@@ -110,7 +110,7 @@ describe('three empty machines without a registry', function () {
     expect(withoutConfigs).to.match(/nothing was changed: \/var\/lib\/seqsvr\/.*\nexit 5$/);
   });
 
-  it('install another release beside running nodes, and go back', () => {
+  it('install another release and roll it back without restarting a running node', () => {
     // The next release differs in two units. The operator has edited one of them.
     const changed = ['alloc', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`).join(' ');
     const [checksum, unpack, install] = commandsOf('### Install a release');
@@ -138,14 +138,14 @@ describe('three empty machines without a registry', function () {
     expect(first.show('seqsvr-alloc', 'MainPID')).to.equal(pid);
   });
 
-  it('keep a program that was installed by hand as the previous one', () => {
+  it('keep a manual installation as /opt/seqsvr.old', () => {
     const release = first.run('realpath /opt/seqsvr');
     first.run('rm /opt/seqsvr; mkdir /opt/seqsvr; echo by hand >/opt/seqsvr/note');
     first.run(`${release}/deploy/systemd/install.sh`);
     expect(first.run('realpath /opt/seqsvr; cat /opt/seqsvr.old/note')).to.equal(`${release}\nby hand`);
   });
 
-  it('start a node again until its port is free or its address is up', async () => {
+  it('keep restarting a node until its port is free or its address is up', async () => {
     const before = await next();
     const [, number] = /alloc-(\d)/.exec(seqctl('route explain 42')) ?? [];
     const owner = site.machines[Number(number) - 1]!;
@@ -171,14 +171,14 @@ describe('three empty machines without a registry', function () {
     await eventually('the AllocSvr listens', () => owner.run('ss -Hltn sport 7091 | grep .'));
   });
 
-  it('bring killed nodes back and repeat no number', async () => {
+  it('restart killed nodes and repeat no number', async () => {
     const before = await next();
     third.run('systemctl stop seqsvr-gateway; systemctl kill --signal KILL seqsvr-store seqsvr-alloc');
     for (const unit of ['seqsvr-store', 'seqsvr-alloc']) await untilRestarted(third, unit);
     expect((await next()) > before, violation('order')).to.equal(true);
   });
 
-  it('stop cleanly before their disk goes, and start when it is mounted', async () => {
+  it('stop cleanly before their disk is unmounted, and start when it is mounted', async () => {
     const units = ['seqsvr-alloc', 'seqsvr-backup', 'seqsvr-store'];
     first.run('systemctl stop seqsvr-alloc; systemctl stop var-lib-seqsvr.mount');
     for (const unit of units) expect(first.show(unit, 'Result'), unit).to.equal('success');

@@ -14,7 +14,7 @@ const UNITS = ['-store', '-alloc', '-gateway', '-backup', '-serve', ''].map(
 const EXPOSURE_MAX = 2;
 
 describe('the systemd units', () => {
-  it('are ones that systemd has nothing to say about', function () {
+  it('pass systemd-analyze verify without a warning', function () {
     need(this, 'systemd-analyze');
     const { code, text } = run('systemd-analyze', ['verify', ...UNITS]);
     // It exits 0 for a key that it does not know, and only says so.
@@ -22,7 +22,7 @@ describe('the systemd units', () => {
     expect(code).to.equal(0);
   });
 
-  it('let a service do little beyond its task', function () {
+  it('have an exposure level of at most 2 in systemd-analyze security', function () {
     need(this, 'systemd-analyze');
     for (const unit of UNITS) {
       const { text } = run('systemd-analyze', ['security', '--offline=true', unit]);
@@ -31,13 +31,13 @@ describe('the systemd units', () => {
     }
   });
 
-  it('are all held by the same rules', () => {
+  it('all have the same sandboxing restrictions', () => {
     const held = UNITS.map((unit) => readFileSync(join(projectRoot, unit), 'utf8').split('# Restrictions.')[1]);
     expect(held[0]).to.include('NoNewPrivileges=yes');
     expect(new Set(held).size).to.equal(1);
   });
 
-  it('run as a user that sysusers can make', function () {
+  it('run as the user that seqsvr.sysusers.conf creates', function () {
     need(this, 'systemd-sysusers');
     const file = join(projectRoot, 'deploy/systemd/seqsvr.sysusers.conf');
     const { code, text } = run('systemd-sysusers', ['--dry-run', file]);
@@ -55,7 +55,7 @@ describe('the systemd units', () => {
     }
   });
 
-  it('leave a node the time that it takes to stop', () => {
+  it('set TimeoutStopSec above the stop limit of the node', () => {
     for (const unit of UNITS) {
       const seconds = Number(/^(\d+)s$/.exec(settingsOf(unit).get('TimeoutStopSec') ?? '')?.[1]);
       const timeout = environmentOfUnit(unit)['SEQSVR_STOP_TIMEOUT'];
@@ -70,7 +70,7 @@ describe('the systemd units', () => {
     expect(gateway).to.include.members(['seqsvr-store.service', 'seqsvr-alloc.service']);
   });
 
-  it('name files of the package, below the folder that it is installed to', () => {
+  it('refer only to files under /opt/seqsvr that exist in the project', () => {
     for (const unit of UNITS) {
       for (const [, path = ''] of readFileSync(join(projectRoot, unit), 'utf8').matchAll(/\/opt\/seqsvr\/(\S+)/g)) {
         const source = path.replace(/^dist\/(.+)\.js$/, '$1.ts');

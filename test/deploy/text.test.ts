@@ -5,14 +5,14 @@ import { projectRoot } from '../harness/project-root.js';
 import { need, run } from '../harness/processes/tools.js';
 
 describe('files of the deployment', () => {
-  it('are YAML that yamllint has nothing to say about', function () {
+  it('pass yamllint --strict', function () {
     need(this, 'yamllint');
     const { code, text } = run('yamllint', ['--strict', '--config-file', 'deploy/.yamllint', 'deploy']);
     expect(text).to.equal('');
     expect(code).to.equal(0);
   });
 
-  it('are shell scripts that shellcheck has nothing to say about', function () {
+  it('pass shellcheck', function () {
     need(this, 'shellcheck');
     const { code, text } = run('shellcheck', scripts());
     expect(text).to.equal('');
