@@ -53,7 +53,7 @@ describe('fuzzing', function () {
 
   describe('a generator', () => {
     for (const target of targets) {
-      it(`of ${target.name} makes inputs that pass the first check`, async () => {
+      it(`of ${target.name} produces at least one accepted input in eight`, async () => {
         expect(await takenOf(target, 8)).to.be.at.least(1);
       });
     }
@@ -65,7 +65,7 @@ describe('the fuzzer itself', function () {
   const watchdog = new Watchdog({ hangLimitMs: 1_000 });
   after(() => watchdog.close());
 
-  it('finds what throws, shrinks it, and replays it from its bytes', async () => {
+  it('finds an input that throws, shrinks it, and replays it from its bytes', async () => {
     const [finding] = (await watchdog.run('planted-crash', { seed: SEED, inputs: 1e6, seconds: 50 })).findings;
     expect(finding).to.include({ kind: 'error' });
     expect([...(finding?.input ?? [])]).to.deep.equal([1, 2, 0x7f]);
@@ -84,7 +84,7 @@ describe('the fuzzer itself', function () {
     ['planted-leak', 'memory'],
     ['planted-late', 'error'],
   ] as const) {
-    it(`finds the bug of ${name}, and goes on`, async () => {
+    it(`finds the bug of ${name} and remains usable afterwards`, async () => {
       const [finding] = (await watchdog.run(name, { seed: SEED, inputs: 1e6, seconds: 50 })).findings;
       expect(finding).to.include({ kind, target: name });
       if (kind === 'hang') expect(finding?.input[0]).to.equal(0x80);
@@ -92,7 +92,7 @@ describe('the fuzzer itself', function () {
     });
   }
 
-  it('has a planted bug of every kind, and none of them among the targets', () => {
+  it('has unique target names, none of which is that of a planted bug', () => {
     const names = new Set(targets.map(({ name }) => name));
     expect(names.size).to.equal(targets.length);
     expect(planted.some(({ name }) => names.has(name))).to.equal(false);
