@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { VirtualClock } from './virtual-clock.js';
 
 describe('VirtualClock', () => {
-  it('fires timers at their own moment, and those due together in the order they were set', () => {
+  it('fires timers at their due time, and simultaneous ones in creation order', () => {
     const clock = new VirtualClock();
     const startMs = clock.nowMs();
     const fired: string[] = [];
@@ -17,7 +17,7 @@ describe('VirtualClock', () => {
     expect(clock.timerCount).to.equal(1);
   });
 
-  it('pulls its three clocks apart on demand', () => {
+  it('jumpWall, suspend and stall shift the monotonic, wall and uptime clocks separately', () => {
     const clock = new VirtualClock();
     const { monoMs, wallMs, uptimeMs } = clock.now();
     clock.jumpWall(-7);
@@ -26,7 +26,7 @@ describe('VirtualClock', () => {
     expect(clock.now()).to.deep.equal({ monoMs: monoMs + 1, wallMs: wallMs + 94, uptimeMs: uptimeMs + 101 });
   });
 
-  it('fires nothing during a stall and everything late after it', () => {
+  it('fires no timer during stall, and fires overdue timers at the next advance', () => {
     const clock = new VirtualClock();
     let firedAtMs = 0;
     clock.after(10, () => {
@@ -38,7 +38,7 @@ describe('VirtualClock', () => {
     expect(firedAtMs).to.equal(clock.nowMs());
   });
 
-  it('runs deferred calls in order before the next timer, and finds a loop of them', async () => {
+  it('runs deferred calls in order before the next timer, and throws on an endless loop', async () => {
     const clock = new VirtualClock();
     const told: string[] = [];
     clock.after(0, () => told.push('timer'));
@@ -51,7 +51,7 @@ describe('VirtualClock', () => {
     expect(() => clock.flushDeferred()).to.throw('deferred calls');
   });
 
-  it('lets awaiting code go on between timers', async () => {
+  it('elapse lets awaiting code resume between timers', async () => {
     const clock = new VirtualClock();
     const startMs = clock.nowMs();
     const woke: number[] = [];

@@ -8,7 +8,7 @@ import { History, loadHistory } from './history.js';
 describe('History', () => {
   const call = { client: 'w1', call: 'next', uid: 2n ** 64n - 1n, count: 1 } as const;
 
-  it('stamps a call before and after, on one clock', () => {
+  it('timestamps the invocation and return of each call with one clock', () => {
     const history = new History();
     const first = history.begin(call);
     const second = history.begin(call);
@@ -20,7 +20,7 @@ describe('History', () => {
     expect(late?.returnedNs).to.be.at.least(early?.returnedNs ?? Infinity);
   });
 
-  it('calls an outcome refused only when the error says that it is definite', () => {
+  it("records a failure as 'refused' if the error is definite, and as 'unknown' otherwise", () => {
     const history = new History();
     history.begin(call).failed(new SeqError('RESOURCE_EXHAUSTED', 'full'));
     history.begin(call).failed(new SeqError('TIMEOUT', 'late'));
@@ -41,7 +41,7 @@ describe('History', () => {
     expect(history.openCount).to.equal(1);
   });
 
-  it('comes back from its file as it was, 64 bits and all', () => {
+  it('round-trips through save and loadHistory, including 64-bit values', () => {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-history-'));
     const history = new History();
     history.begin(call).numbers(2n ** 63n - 2n, 2n ** 63n - 1n);

@@ -13,11 +13,11 @@ describe('withLostAttempts', () => {
     return checkHistory(operations).violations;
   }
 
-  it('explains an exact current by a next that outlasted the timeout of an attempt', () => {
+  it('accepts an exact current that saw a lost number if the next outlasted an attempt timeout', () => {
     expect(violationsOf(1_800)).to.deep.equal([]);
   });
 
-  it('leaves that current unexplained if the next was too quick for a timeout', () => {
+  it('keeps the violation if the next was too fast to have a timed-out attempt', () => {
     expect(violationsOf(900)).to.have.length(1);
   });
 });

@@ -16,7 +16,7 @@ const LIMIT_MS = 10_000;
 /** The server holds the attempt until it closes, so the client's attempt times out. */
 const SILENCE: MemorySeqFault = { type: 'delay', delayMs: 60 * ATTEMPT_MAX_MS };
 
-describe('the loads', function () {
+describe('the load generators', function () {
   this.timeout(2 * LIMIT_MS);
   let server: MemorySeqServer;
   /** Changes the numbers that the planted client returns, which a real client would check. */
@@ -51,7 +51,7 @@ describe('the loads', function () {
       return { history, ...load.skips() };
     }
 
-    it('records a repeat', async () => {
+    it('records a repeated number, which checkHistory reports', async () => {
       const { history } = await twoCalls(() => (plant.next = () => 1n));
       expect(checkHistory(history.operations).violations.map(({ kind }) => kind)).to.include('uniqueness');
     });
@@ -62,7 +62,7 @@ describe('the loads', function () {
       expect([...lastSeqsOf(history.operations)]).to.deep.equal([[CALLED, 1n]]);
     });
 
-    it('counts a gap in a batch whose retry has the reason of another item', async () => {
+    it('counts a gap, not a jump, if one batch item times out and another gets UNAVAILABLE', async () => {
       const disturb = (): void => {
         server.setLastSeq(CALLED, 2n);
         inject({ type: 'error', code: 'UNAVAILABLE', retryAfterMs: 10 });

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { type ReleasedSource, releasedProgram } from './released.js';
 
-describe('the released program', () => {
+describe('releasedProgram', () => {
   let folder: string;
   let repository: string;
   let cacheFolder: string;
@@ -28,7 +28,7 @@ describe('the released program', () => {
     rmSync(folder, { recursive: true });
   });
 
-  it('is built from the history once and kept', async () => {
+  it('builds the release from Git history once and caches it', async () => {
     const builds: string[] = [];
     const build = async (root: string): Promise<void> =>
       void builds.push(readFileSync(join(root, 'program.txt'), 'utf8'));
@@ -39,7 +39,7 @@ describe('the released program', () => {
     expect(builds).to.deep.equal(['released']);
   });
 
-  it('is built again after a build that failed, or whose process is gone', async () => {
+  it('builds again after a failed or abandoned build, and removes its leftovers', async () => {
     const broken = releasedProgram(source({ build: () => Promise.reject(new Error('no registry')) }));
     expect(await broken.catch((error: Error) => error.message)).to.equal('no registry');
     expect(readdirSync(cacheFolder)).to.deep.equal([]);
@@ -49,7 +49,7 @@ describe('the released program', () => {
     expect(readdirSync(cacheFolder).map((name) => join(cacheFolder, name))).to.deep.equal([released?.root]);
   });
 
-  it('is the one of whoever was first, when two build at once', async () => {
+  it('keeps the build that finishes first when two run concurrently', async () => {
     const root = join(cacheFolder, `seqsvr-${commit.slice(0, 7)}`);
     const build = async (): Promise<void> => {
       mkdirSync(root);
@@ -60,7 +60,7 @@ describe('the released program', () => {
     expect(readdirSync(cacheFolder)).to.have.length(1);
   });
 
-  it('is undefined without its history', async () => {
+  it('returns undefined if the repository lacks the commit', async () => {
     const build = (): Promise<void> => expect.fail('there is nothing to build');
     const missing = { build, commit: '0123456789012345678901234567890123456789' };
     expect(await releasedProgram(source(missing))).to.equal(undefined);
