@@ -36,7 +36,7 @@ const FAKETIME = '/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1';
  * One cluster in network namespaces, and everything that can befall the owner of a section: it is paused, cut off, its
  * clock jumps, its leader dies in the middle. All calls together must be a history of a correct sequence service.
  */
-describe('sections whose owner is in trouble', function () {
+describe('allocation while a section owner is paused, partitioned or killed', function () {
   this.timeout(180_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS * 2 }, (_, at) =>
@@ -116,13 +116,13 @@ describe('sections whose owner is in trouble', function () {
 
   const cuts: readonly (readonly [string, readonly (readonly [peer: string, way: Way])[]])[] = [
     ['from the stores, both ways', [['stores', 'both']]],
-    ['from the stores, on the way in', [['stores', 'in']]],
-    ['from the stores, on the way out', [['stores', 'out']]],
+    ['from the stores, inbound', [['stores', 'in']]],
+    ['from the stores, outbound', [['stores', 'out']]],
     ['from its clients, both ways', [['outside', 'both']]],
-    ['from its clients, on the way in', [['outside', 'in']]],
-    ['from its clients, on the way out', [['outside', 'out']]],
+    ['from its clients, inbound', [['outside', 'in']]],
+    ['from its clients, outbound', [['outside', 'out']]],
     [
-      'from everybody',
+      'from the stores and its clients',
       [
         ['stores', 'both'],
         ['outside', 'both'],
@@ -130,7 +130,7 @@ describe('sections whose owner is in trouble', function () {
     ],
   ];
   for (const [what, peers] of cuts) {
-    it(`goes on after its owner was cut off ${what}`, async () => {
+    it(`serves the sections again after their owner was cut off ${what}`, async () => {
       const sections = await cluster.sectionsOf(VICTIM, 'alloc-2');
       expect(sections).not.to.deep.equal([]);
       const fromNs = history.nowNs();
@@ -149,7 +149,7 @@ describe('sections whose owner is in trouble', function () {
     });
   }
 
-  it('waits a whole wait when the leader dies right before it would assign, and serves again', async () => {
+  it("serves a killed owner's sections again if the leader dies just before reassigning them", async () => {
     const sections = await cluster.sectionsOf(VICTIM, 'alloc-2');
     const fromNs = history.nowNs();
     await cluster.kill(VICTIM);
@@ -169,7 +169,7 @@ describe('sections whose owner is in trouble', function () {
     ['an hour forward', 3_600],
     ['an hour back', -3_600],
   ] as const) {
-    it(`serves on when the wall clock of an owner jumps ${what}`, async function () {
+    it(`keeps serving when the wall clock of an owner jumps ${what}`, async function () {
       if (!existsSync(FAKETIME)) skip(this, 'faketime is not installed');
       const [section] = await cluster.sectionsOf(VICTIM, 'alloc-2');
       const fromNs = history.nowNs();
@@ -184,7 +184,7 @@ describe('sections whose owner is in trouble', function () {
     });
   }
 
-  it(`lets ${CLIENTS} clients with the oldest table through a failover`, async () => {
+  it(`serves ${CLIENTS} clients with a stale routing table through a failover`, async () => {
     const clients = Array.from({ length: CLIENTS }, () =>
       SeqClient.lazy({ endpoints: cluster.endpoints, timeoutMs: 30_000 }),
     );

@@ -45,7 +45,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it('saves what the leader has, while numbers are handed out, and says that it is whole', async () => {
+  it('save writes a snapshot that status describes and verify accepts', async () => {
     const file = cluster.path('a.snap');
     const saved = await ok('snapshot', 'save', file, '--endpoints', cluster.storeEndpoints);
     expect(saved['clusterId']).to.equal(cluster.clusterId);
@@ -62,13 +62,13 @@ describe('seqctl snapshot against a real cluster under load', function () {
     expect((await ok('snapshot', 'verify', file))['verdict']).to.equal('OK');
   });
 
-  it('holds what was done before it was asked for', async () => {
+  it('save includes every log entry that the leader had before the command', async () => {
     const { lastIndex } = await cluster.storeStatus(await cluster.leader());
     const saved = await ok('snapshot', 'save', cluster.path('b.snap'), '--endpoints', cluster.endpoints.join(','));
     expect(Number(saved['index'])).to.be.at.least(Number(lastIndex));
   });
 
-  it('never writes over a file, and needs a leader', async () => {
+  it('save exits with 5 if the file exists, and with 3 if the cluster is unreachable', async () => {
     const again = await seqctl('snapshot', 'save', cluster.path('a.snap'), '--endpoints', cluster.storeEndpoints);
     expect([again.code, again.stderr.includes('already exists')], again.stderr).to.deep.equal([5, true]);
     const nobody = await seqctl(
@@ -83,7 +83,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
     expect([nobody.code, existsSync(cluster.path('c.snap'))], nobody.stderr).to.deep.equal([3, false]);
   });
 
-  it('says what is wrong with a file that is not as it was written, and with one that is none', async () => {
+  it('status and verify exit with 1 for a damaged snapshot, and with 2 for a non-snapshot file', async () => {
     const whole = readFileSync(cluster.path('a.snap'));
     const flipped = Buffer.from(whole);
     flipped[whole.length >> 1]! ^= 1;
@@ -100,7 +100,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
     }
   });
 
-  it('is saved on a schedule, of which the newest good ones stay, also when two keep one folder', async () => {
+  it('schedule keeps the newest --keep good snapshots, even if two schedules share a folder', async () => {
     const folder = cluster.path('backups');
     mkdirSync(folder);
     const schedule = ['snapshot', 'schedule', '--dir', folder, '--keep', '2', '--every', '1s'];
@@ -131,7 +131,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
     expect([once.code, once.stderr.includes('has older ones')], once.stderr).to.deep.equal([3, true]);
   });
 
-  it('ends its schedule if the first backup fails or its metrics cannot be written', async () => {
+  it('schedule exits if the first backup fails or --metrics-file cannot be written', async () => {
     const folder = cluster.path('never');
     mkdirSync(folder);
     const schedule = ['snapshot', 'schedule', '--dir', folder, '--endpoints', '127.0.0.1:1', '--timeout', '1s'];
@@ -172,7 +172,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     for (const cluster of clusters) await cluster.dispose({ keep: hasFailed });
   });
 
-  it('goes on under another id, twice, with a bump that was worked out and one that was given', async () => {
+  it('repeats no number across two restores, with --bump auto and with an explicit bump', async () => {
     const first = await TestCluster.start({ allocs: 2, storeConfig: { geometry, keySlots: 0 } });
     clusters.push(first);
     await load(first, 1);
@@ -235,7 +235,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     console.log(`      ${answeredCount} calls answered before, between and after; auto bump ${String(bump)}`);
   });
 
-  it('does not take an import for traffic', async () => {
+  it('does not count imported values as traffic for --bump auto', async () => {
     const first = await TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry } });
     const second = await TestCluster.prepare({ stores: 1, allocs: 1, storeConfig: { geometry } });
     clusters.push(first, second);

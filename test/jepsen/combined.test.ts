@@ -86,7 +86,7 @@ describe('three processes that each run a store and an AllocSvr', function () {
     });
   });
 
-  it('replace an ended incarnation, and keep the leader and the Redis connections', async () => {
+  it('restart a removed AllocSvr in-process, and keep the leader and the Redis connections', async () => {
     const leader = await cluster.leader();
     const alloc = allocOf(leader);
     const [{ term }, { incarnation }] = [await cluster.storeStatus(leader), await cluster.allocStatus(alloc)];
@@ -151,7 +151,7 @@ describe('three processes that each run a store and an AllocSvr', function () {
     }
   });
 
-  it('refuse workers', async () => {
+  it('exit with 2 if the AllocSvr config sets workers', async () => {
     cluster.editConfig('alloc-3', (config) => ({ ...config, workers: 1 }));
     const { code, stderr } = await cluster.run('start', ...flagsOf('store-3', 'alloc-3'));
     expect(stderr).to.include('workers cannot share a process');

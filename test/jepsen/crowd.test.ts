@@ -22,7 +22,7 @@ describe('a real cluster with many clients behind one address', function () {
     await cluster?.dispose();
   });
 
-  it(`turns none of ${CLIENTS} away that come at once`, async () => {
+  it(`serves all ${CLIENTS} clients that connect simultaneously`, async () => {
     const numbers = await runCrowd({
       endpoints: cluster.endpoints,
       clientCount: CLIENTS,

@@ -81,7 +81,7 @@ describe('a gateway that follows 50,000 counters of one of two sets', function (
     await expectLittleCpu();
   });
 
-  it('reports every counter when the set is back', async () => {
+  it('publishes the state of every counter once their set has restarted', async () => {
     await west.startAll();
     await untilAllTold('state');
   });

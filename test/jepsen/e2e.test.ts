@@ -78,7 +78,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     expect(shares.map(({ length }) => length)).to.deep.equal([10, 10, 10]);
   });
 
-  it('answers seqctl', async () => {
+  it('returns increasing numbers to seqctl seq next, and the last one to seq current', async () => {
     const first = await seqctl('seq', 'next', '42', '-o', 'json');
     const second = await seqctl('seq', 'next', '42', '-o', 'json');
     const current = await seqctl('seq', 'current', '42', '-o', 'json');
@@ -140,7 +140,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await expectAllAbove(before);
   });
 
-  it('goes on above every number handed out before, after a clean stop of everything', async () => {
+  it('continues above every earlier number after a graceful stop of all nodes', async () => {
     const before = highestSeen();
     const ends = await cluster.stopAll();
     expect([...ends]).to.deep.equal([...ends.keys()].map((name) => [name, 0]));

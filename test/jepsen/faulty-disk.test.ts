@@ -12,7 +12,7 @@ import { buildShim, FaultyDisk, whyNoShim } from './faulty-disk.js';
 const KEEPS_NOTHING = Object.assign(new SeededRandom(1), { below: () => 0 });
 
 /** A tool that does not do what it says would make every run with it worthless. */
-describe('a faulty disk', function () {
+describe('FaultyDisk', function () {
   this.timeout(60_000);
   let folder: string;
   let disk: FaultyDisk;
@@ -36,20 +36,20 @@ describe('a faulty disk', function () {
     rmSync(folder, { recursive: true });
   });
 
-  it('keeps what was synced over a loss of power, and nothing else', () => {
+  it('losePower keeps synced data and discards the rest', () => {
     run("fs.writeSync(fd, 'synced'); fs.fdatasyncSync(fd); fs.writeSync(fd, ', and not')");
     expect(disk.losePower(KEEPS_NOTHING)).to.equal(', and not'.length);
     expect(readFileSync(path(), 'utf8')).to.equal('synced');
   });
 
-  it('takes back what was overwritten and not synced', () => {
+  it('losePower reverts overwrites that were not synced', () => {
     run("fs.writeSync(fd, 'aaaaaa', 0); fs.fsyncSync(fd); fs.writeSync(fd, 'bb', 2); fs.writeSync(fd, 'c', 3)");
     expect(readFileSync(path(), 'utf8')).to.equal('aabcaa');
     disk.losePower(KEEPS_NOTHING);
     expect(readFileSync(path(), 'utf8')).to.equal('aaaaaa');
   });
 
-  it('loses what it lied about', () => {
+  it('losePower discards data whose fsync was faked with lie()', () => {
     disk.lie();
     expect(run("fs.writeSync(fd, 'acknowledged'); fs.fsyncSync(fd)").status).to.equal(0);
     expect(disk.counts.lied).to.equal(1);
@@ -57,7 +57,7 @@ describe('a faulty disk', function () {
     expect(statSync(path()).size).to.equal(0);
   });
 
-  it('fails the sync that it is told to, and with once no other', () => {
+  it('failSync with once fails only the selected fsync with EIO', () => {
     disk.failSync({ after: 1, once: true });
     const { stdout } = run(
       'for (let at = 0; at < 3; at++) try { fs.fsyncSync(fd); ' +
@@ -67,7 +67,7 @@ describe('a faulty disk', function () {
     expect(disk.counts.failed).to.equal(1);
   });
 
-  it('is full at the byte that it is told, and again has space when it is healed', () => {
+  it('fill causes ENOSPC after the given number of bytes, until heal', () => {
     disk.fill(4);
     const { stdout } = run(
       "console.log(fs.writeSync(fd, 'abcdef')); " +
@@ -79,7 +79,7 @@ describe('a faulty disk', function () {
     expect(run("console.log(fs.writeSync(fd, 'abcdef'))").stdout.trim()).to.equal('6');
   });
 
-  it('is the disk of LevelDB too: a synced batch stays, one that it lied about is gone', () => {
+  it('losePower keeps synced LevelDB writes and discards one whose sync was faked', () => {
     const batches = (keys: readonly string[]): string => `
       import { ClassicLevel } from 'classic-level';
       const level = new ClassicLevel(${JSON.stringify(join(folder, 'data', 'db'))});
@@ -96,7 +96,7 @@ describe('a faulty disk', function () {
     expect(script(batches([])).stdout.trim()).not.to.include('three');
   });
 
-  it('fails a write of LevelDB when it is full', () => {
+  it('fill makes a LevelDB write fail', () => {
     const { stdout } = script(
       `
       import { ClassicLevel } from 'classic-level';

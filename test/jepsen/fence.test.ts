@@ -191,7 +191,7 @@ for (const database of DATABASES) {
     }
 
     for (const mode of database.modes) {
-      it(`fails if another record has the number ${mode}`.trim(), async () => {
+      it(`fails the insert if another record has the same number ${mode}`.trim(), async () => {
         await writer.run(bind(right['create-mark'] + right.lock + right.insert));
         const clash = await open()
           .run(mode + bind(right.lock + right.insert, { id: "'b'" }))
@@ -238,7 +238,7 @@ for (const database of DATABASES) {
       );
     });
 
-    it('lets writers lock side by side, and stores a retried record once', async () => {
+    it('lets writers hold the lock concurrently, and stores a retried record once', async () => {
       await writer.run(bind(right['create-mark'] + right.lock));
       expect(await observer.run(bind((right.lock + right.insert).replaceAll(':seq', '100')))).to.deep.equal(['1']);
       await writer.run(bind(right.insert));

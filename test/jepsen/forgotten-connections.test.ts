@@ -12,7 +12,7 @@ const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];
 
 const firewall = (): Proxy => new Proxy({ place: 'node', sourceOf: () => 'caller' });
 
-describe('a real cluster behind firewalls that forget connections', function () {
+describe('a real cluster behind firewalls that silently drop established connections', function () {
   this.timeout(60_000);
   // A stalled client deliberately waits longer, so a busy machine can spoil one measurement.
   this.retries(2);

@@ -51,7 +51,7 @@ for (const { check, hasRedisCheck, freedWithinMs } of [
       });
     }
 
-    it('free the clients of a frozen gateway', async () => {
+    it('let the clients of a frozen gateway reconnect and complete their calls', async () => {
       const clients = Array.from({ length: 4 }, () => new Redis(balancer.addresses.redis));
       let reconnectCount = 0;
       try {

@@ -64,7 +64,7 @@ describe('health and membership commands on a real cluster', function () {
     await eventually('the cluster is healthy', () => expectExit('cluster status', 0));
   });
 
-  it('adds a store that starts after the command', async () => {
+  it('member add waits for a store that starts after the command', async () => {
     const address = await cluster.startJoiner('store-4');
     await cluster.kill('store-4');
     await expectRefusal(`member add store-4 ${address} --timeout 2s`, 3, 'store-4 does not answer');
@@ -74,7 +74,7 @@ describe('health and membership commands on a real cluster', function () {
     ]);
   });
 
-  it('refuses a dry run where it refuses the change', async () => {
+  it('rejects an invalid change with the same error with and without --dry-run', async () => {
     const address = await cluster.startJoiner('twin');
     await cluster.kill('twin');
     cluster.editConfig('twin', (config) => ({

@@ -48,7 +48,7 @@ describe('a real cluster whose stores lose their directories', function () {
     return outcome;
   }
 
-  it('gives no number after all stores start on empty directories, until the old ones are back', async () => {
+  it('allocates nothing after all stores start on empty directories, until the old ones are back', async () => {
     expect(await cluster.stop('alloc-1')).to.equal(0);
     await restartStores((dataDir) => renameSync(dataDir, `${dataDir}-unmounted`));
     const started = cluster.start('alloc-1');

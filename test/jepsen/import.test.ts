@@ -64,7 +64,7 @@ describe('seqctl import into a real cluster', function () {
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it('from a CSV: forward only, compared afterwards, harmless when repeated', async () => {
+  it('imports a CSV idempotently, only with --yes, and never lowers a counter', async () => {
     const file = cluster.path('counters.csv');
     writeFileSync(file, 'uid,seq\n1,70\r\n2,5000000000000\n"3","0"\n');
     const dry = await ok('--from', 'csv', '--file', file, '--dry-run');
@@ -86,7 +86,7 @@ describe('seqctl import into a real cluster', function () {
     expect([wrong.code, wrong.stderr.includes('OUT_OF_RANGE')], wrong.stderr).to.deep.equal([1, true]);
   });
 
-  it('from a Redis under load, and no next number is one that Redis gave', async function () {
+  it('imports from Redis under load, and repeats no number that Redis returned', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const redis = await startRedis(program, folder('redis'));
     const other = new Redis({ port: redis.port, host: '127.0.0.1' });
@@ -145,7 +145,7 @@ describe('seqctl import into a real cluster', function () {
     }
   });
 
-  it("from Redis by the manual's steps, so that the application changes only its address", async function () {
+  it("imports from Redis by the manual's steps, and INCR continues on the same keys", async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const redis = await startRedis(program, folder('application'));
     const [old, port] = [`127.0.0.1:${redis.port}`, cluster.addressOf('alloc-1', 'redisListen')];
@@ -173,7 +173,7 @@ describe('seqctl import into a real cluster', function () {
     }
   });
 
-  it('from all masters of a Redis Cluster, with TLS and a read-only user, unless one is down', async function () {
+  it('imports all masters of a Redis Cluster over TLS, and exits with 3 if one is down', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const tls = await certificates();
     // As few rights as the import needs: docs/migration.md names them.
@@ -212,7 +212,7 @@ describe('seqctl import into a real cluster', function () {
     }
   });
 
-  it('from the segment table of a real PostgreSQL, through a command and through a pipe', async function () {
+  it('imports a PostgreSQL segment table through --command and through a pipe', async function () {
     const [postgres, psql] = programs(this, 'postgresql', 'postgres', 'psql');
     // Not in the cluster's folder, which is ours alone: PostgreSQL runs as somebody else.
     const home = mkdtempSync(join(tmpdir(), 'seqsvr-import-'));
@@ -282,7 +282,7 @@ describe('seqctl import into a real cluster', function () {
     }
   });
 
-  it('from the segment table of a real MariaDB, whose tags get their uids in the query', async function () {
+  it('imports MariaDB segment tables, with tags mapped to uids or used as keys', async function () {
     const [mariadbd, mariadb] = programs(this, 'mariadb-server', 'mariadbd', 'mariadb');
     const server = await startMariaDb({ server: mariadbd, client: mariadb }, folder('mariadb'));
     try {

@@ -25,7 +25,7 @@ describe('examples/inbox-sync on a real cluster', function () {
 
   after(() => cluster?.dispose());
 
-  it('loses messages with plain next, and says so', async () => {
+  it('reports missed messages and exits with 1 with --plain', async () => {
     const { code, stdout, stderr } = await run('--plain', '--uid', '1');
     expect([code, /WRONG: .* misses number/.test(stdout)], stdout + stderr).to.deep.equal([1, true]);
   });

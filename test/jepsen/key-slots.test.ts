@@ -40,7 +40,7 @@ describe('key slots of two real sets, through seqctl', function () {
 
   after(() => Promise.all([home?.dispose(), west?.dispose()]));
 
-  it('need a bump after a forced recovery, whatever the config says', async () => {
+  it('need keys enable --bump after a forced recovery, even if the config sets keySlots', async () => {
     await home.killAll();
     home.editConfig('store-1', (file) => ({ ...file, keySlots: 64 }));
     await seqctl.ok(
@@ -76,7 +76,7 @@ describe('key slots of two real sets, through seqctl', function () {
       expect(JSON.stringify(await ok(line))).not.to.include('secret');
   });
 
-  it('have a write timeout that falls only on request', async () => {
+  it('have a write timeout that lease set lowers only with --allow-lower', async () => {
     await ok('lease set --write-timeout 30s --yes');
     expect(await refusal('lease set --write-timeout 20s --yes')).to.include('only be raised');
     expect(await ok('lease show')).to.include({ writeTimeoutMs: 30_000 });
@@ -85,7 +85,7 @@ describe('key slots of two real sets, through seqctl', function () {
     expect(await ok('lease set --write-timeout 30s --yes')).not.to.have.property('lowering');
   });
 
-  it('are served by the home set alone, and a set that counted keys joins only on request', async () => {
+  it('are served only by the home set, and adding a set with used keys needs --abandon-keys', async () => {
     const add = `set add west --seeds ${west.storeEndpoints} --yes`;
     await ok(`${add} --dry-run`);
     expect(await nextAt(west)).to.equal(1n);

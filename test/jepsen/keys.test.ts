@@ -56,7 +56,7 @@ for (const { name, config, onesRange } of ROWS) {
       await takeDuring(() => cluster.kill('alloc-2'));
     });
 
-    it('stand where they stood after a clean stop of the last AllocSvr', async () => {
+    it('keep their current values across a graceful restart of the last AllocSvr', async () => {
       const before = await sampleCurrent();
       expect(await cluster.stop('alloc-3')).to.equal(0);
       await cluster.start('alloc-3');

@@ -12,7 +12,7 @@ describe('live runs', function () {
   const scenarios = [
     { name: 'processes are killed and paused', nemeses: ['kill', 'pause'], seed: 11, isOnLoopback: false },
     { name: 'combined processes are killed and paused', nemeses: ['kill', 'pause'], seed: 15, combined: true },
-    { name: 'everything loses power at once', nemeses: ['power-loss'], seed: 12, isOnLoopback: false },
+    { name: 'all nodes lose power together', nemeses: ['power-loss'], seed: 12, isOnLoopback: false },
     { name: 'all disks are slow, or one hangs', nemeses: ['slow-disks', 'hung-disk'], seed: 13, isOnLoopback: false },
     {
       name: 'connections between proxies on loopback are held one way and cut in the middle',

@@ -61,7 +61,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await load.untilMore(200);
   });
 
-  it('shrinks from five to three, and tells whoever is removed, which then stops', async () => {
+  it('shrinks from five to three voters, and each removed store exits with 5', async () => {
     const leader = await cluster.leader();
     const removed = ['store-3', 'store-4', 'store-5'].filter((name) => name !== leader).slice(0, 2);
     for (const name of removed) {
@@ -89,14 +89,14 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
-  it('hands leadership to whom an operator names', async () => {
+  it('transfers leadership to the member named in leader transfer', async () => {
     const [target = ''] = await followers();
     await seqctl('leader', 'transfer', target);
     expect(await cluster.leader()).to.equal(target);
     await load.untilMore(200);
   });
 
-  it('waits for nobody who is slow, and has it again when it wakes up', async () => {
+  it('keeps committing while a follower is paused, which catches up after it resumes', async () => {
     const [slow = ''] = await followers();
     cluster.signal(slow, 'SIGSTOP');
     await load.untilMore(1_000);
@@ -104,7 +104,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
-  it('gives a snapshot to a member that was away past compaction', async () => {
+  it('sends a snapshot to a member that was down while the log was compacted', async () => {
     const [away = ''] = await followers();
     const { lastIndex } = await cluster.storeStatus(away);
     await cluster.kill(away);

@@ -33,7 +33,7 @@ const STRICT_ROUND_MS = 1_000;
  * Everything that is planned: moves, a clean change of the leader, a rolling restart, a clean stop. One writer a uid
  * calls all the time; none of its calls may fail, and none of its counters may skip a number.
  */
-describe('a real cluster under load, and what its operators plan', function () {
+describe('planned operations on a real cluster under load', function () {
   this.timeout(180_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS * UIDS_EACH }, (_, at) =>
@@ -101,7 +101,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect(moved.p99).to.be.below(UNAVAILABLE_MAX_MS);
   });
 
-  it('gives a section back and forth as fast as it can, and every counter goes on', async () => {
+  it('moves a section back and forth 20 times without a failed call or a jump', async () => {
     const fromNs = history.nowNs();
     const section = 5 as SectionId;
     const home = await ownerOf(section);
@@ -113,7 +113,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect([failedOf(calls), steady.skips(fromNs).jumps]).to.deep.equal([[], []]);
   });
 
-  it('says what STRICT costs, beside the same calls without it', async () => {
+  it('serves STRICT calls, and prints their throughput and latency compared with plain calls', async () => {
     const client = await SeqClient.connect({ endpoints: cluster.endpoints });
     const latencies = { plain: [] as number[], strict: [] as number[] };
     try {
@@ -135,7 +135,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect(strict.perSecond).to.be.above(0);
   });
 
-  it('loses its StoreSvr leader, and no call fails or is slower for it', async () => {
+  it('fails no call when the StoreSvr leader is killed', async () => {
     const quiet = await stretch(async () => pause(QUIET_MS));
     const lossy = await stretch(async () => {
       const leader = await cluster.leader();
@@ -153,7 +153,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect(failedOf(lossy)).to.deep.equal([]);
   });
 
-  it('survives a rolling restart of every process', async () => {
+  it('restarts every process in turn without a failed call or a jump', async () => {
     const fromNs = history.nowNs();
     const calls = await stretch(async () => {
       for (const name of [...cluster.allocNames, ...cluster.storeNames]) {
@@ -199,7 +199,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect([failedOf(since(history.operations, fromNs)), jumps]).to.deep.equal([[], []]);
   });
 
-  it('gave every number once and in order, in all of it', async () => {
+  it('returned unique, ordered numbers throughout', async () => {
     await steady.close();
     const { violations, answeredCount } = checkHistory(history.operations);
     console.log(`      ${answeredCount} operations checked`);

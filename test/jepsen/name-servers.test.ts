@@ -13,7 +13,7 @@ const PRELOAD = join(projectRoot, 'dist/test/harness/network/fake-dns.js');
 /** What a lookup takes while the first of two name servers is down. */
 const SLOW_LOOKUP_MS = 5_000;
 
-describe('a cluster whose nodes know each other by host name', function () {
+describe('a cluster whose nodes address each other by host name', function () {
   this.timeout(120_000);
   const env = { NODE_OPTIONS: `--import=${PRELOAD}`, FAKE_DNS_FILE: '' };
   let state: DnsState = {};
@@ -51,7 +51,7 @@ describe('a cluster whose nodes know each other by host name', function () {
     restoreDns();
   });
 
-  it('moves to each store as its leader, and serves a new client, while every lookup fails', async () => {
+  it('transfers leadership to each store and serves a new client while every DNS lookup fails', async () => {
     setDns({ isFailing: true });
     for (const name of cluster.storeNames) {
       const endpoints = cluster.storeEndpoints;
@@ -72,7 +72,7 @@ describe('a cluster whose nodes know each other by host name', function () {
     await untilServing();
   });
 
-  it('is healthy for a command whose timeout allows for the slow lookups', async () => {
+  it('reports healthy in cluster status if --timeout allows for slow DNS lookups', async () => {
     setDns({ delayMs: SLOW_LOOKUP_MS });
     const args = ['cluster', 'status', '--timeout', '30s', '--endpoints', cluster.storeEndpoints];
     expect(await run([process.execPath, PROGRAM, ...args], { env })).to.include('healthy');

@@ -62,7 +62,7 @@ describe('seqctl against real clusters under load', function () {
     await west?.dispose({ keep: hasFailed });
   });
 
-  it('moves sections by hand, shown before and done after, while the arbiter is paused', async () => {
+  it('section move previews with --plan and moves with --yes while the arbiter is paused', async () => {
     await ok('arbiter', 'pause', '--yes', '--reason', 'a move by hand');
     const before = await ownersOf();
     const target = before[0] === 'alloc-2' ? 'alloc-1' : 'alloc-2';
@@ -82,7 +82,7 @@ describe('seqctl against real clusters under load', function () {
     });
   });
 
-  it('reassigns nothing while it is paused, not even from a dead AllocSvr, until it is resumed', async () => {
+  it('arbiter pause prevents reassignment from a dead AllocSvr until arbiter resume', async () => {
     workload.expectFaults();
     const victim = (await ownersOf())[SECTIONS - 1]!;
     const fromNs = history.nowNs();
@@ -103,7 +103,7 @@ describe('seqctl against real clusters under load', function () {
     await cluster.start(victim);
   });
 
-  it('spreads evenly on demand, empties an AllocSvr and lets it come back', async () => {
+  it('section rebalance spreads evenly, alloc drain empties an AllocSvr, and resume refills it', async () => {
     await ok('section', 'rebalance', '--yes');
     const counts = async (): Promise<number[]> => (await allocs()).map(({ sections }) => sections);
     await until(
@@ -123,7 +123,7 @@ describe('seqctl against real clusters under load', function () {
     );
   });
 
-  it('lets a standby idle, and lengthens the lease, each with a dry run before', async () => {
+  it('policy set idles a standby, and lease set accepts a longer lease but not a too short one', async () => {
     const flags = ['--placement', 'primary-standby', '--standby', 'alloc-3'];
     await ok('policy', 'set', ...flags, '--dry-run');
     expect((await ok('policy', 'show'))['policy']).to.deep.include({ placement: 'balanced', standbys: [] });
@@ -139,7 +139,7 @@ describe('seqctl against real clusters under load', function () {
     expect([short.code, short.stderr.includes('1500ms <= 2 x 1000ms')], short.stderr).to.deep.equal([2, true]);
   });
 
-  it('tells all of it in the history, with time, term, version and reason', async () => {
+  it("arbiter history lists the operator's changes with their time and reason", async () => {
     const records = (await ok('arbiter', 'history', '--limit', '500'))['records'] as {
       kind: string;
       reason: string;
@@ -162,7 +162,7 @@ describe('seqctl against real clusters under load', function () {
     expect(records.every(({ time }) => /^\d{4}-\d\d-\d\dT/.test(time))).to.equal(true);
   });
 
-  it('takes out an AllocSvr that does not come back', async () => {
+  it('alloc remove removes a stopped AllocSvr, requires --yes and is idempotent', async () => {
     await ok('alloc', 'drain', 'alloc-3');
     await cluster.stop('alloc-3');
     expect((await seqctl('alloc', 'remove', 'alloc-3')).code).to.equal(5);
@@ -171,7 +171,7 @@ describe('seqctl against real clusters under load', function () {
     expect((await allocs()).map(({ name }) => name)).to.deep.equal(['alloc-1', 'alloc-2']);
   });
 
-  it('takes numbers at a rate while everything goes on, and says how that went', async () => {
+  it('bench and check perf report no failed call and no order violation', async () => {
     const bench = await ok('bench', '--rate', '500', '--duration', '2s', '--uids', String(BENCH_UIDS), '--yes');
     expect(bench).to.include({ violationCount: 0, failedCount: 0, callCount: 1_000, uids: BENCH_UIDS });
     const refused = await seqctl('bench', '--duration', '1s');
@@ -194,7 +194,7 @@ describe('seqctl against real clusters under load', function () {
     expect(checks.filter(({ isPassed }) => isPassed).map(({ name }) => name)).to.include.members(['failed', 'order']);
   });
 
-  it('ends its load early for a Ctrl-C, and prints the report of what there is', async () => {
+  it('bench prints a partial report and exits with 130 on Ctrl-C', async () => {
     const args = [
       'bench',
       '--rate',
@@ -221,7 +221,7 @@ describe('seqctl against real clusters under load', function () {
     expect(report.callCount).to.be.above(0);
   });
 
-  it('enters a second set, copies the map to it, and completes what could not be reached', async () => {
+  it('set add copies the set map to both sets, and can update it through the second set', async () => {
     const seeds = west.addressOf('store-1');
     expect((await seqctl('set', 'add', 'west', '--seeds', seeds)).code).to.equal(5);
     const added = await ok('set', 'add', 'west', '--seeds', seeds, '--yes');
@@ -251,7 +251,7 @@ describe('seqctl against real clusters under load', function () {
     await west.start('store-1');
   });
 
-  it('cost no call a number: every one was given once and in order', async () => {
+  it('returned unique, ordered numbers throughout', async () => {
     await workload.stop();
     const last = await Promise.all(uids.map((uid) => workload.next(uid, 15_000)));
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);

@@ -8,10 +8,10 @@ import { connect, countMissed, Reader, startCluster, Table } from './readers/ser
 
 const SETTINGS = { writeTimeoutMs: 1_000, seed: 1 };
 
-describe("the check of the readers' load", function () {
+describe('countMissed of the reader load', function () {
   this.timeout(30_000);
 
-  it('reports a planted record once, which appeared after its readers had passed it', async () => {
+  it('counts a record once if it is stored after its readers have passed its number', async () => {
     await using server = await MemorySeqServer.start();
     await using client = await connect([server.address]);
     const [counter, table, done] = [client.uid(0), new Table(), new AbortController()];

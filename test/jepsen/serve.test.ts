@@ -94,7 +94,7 @@ describe('seqsvr serve', function () {
     expect(repeated, violation('numbers were repeated')).to.deep.equal([]);
   });
 
-  it('shows both roles in its metrics and console, and is healthy for operators', async () => {
+  it('shows both roles in its metrics and console, and passes cluster status', async () => {
     await serve();
     await (await clientOf(at(0))).next(42n);
     const get = async (path: string) => (await fetch(`http://${at(admin)}${path}`)).text();

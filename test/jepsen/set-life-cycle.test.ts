@@ -79,7 +79,7 @@ describe('the life cycle of two sets', function () {
     expect(failedOf(history.operations)).to.deep.equal([]);
   });
 
-  it('keeps a rehearsal away from production', async () => {
+  it('rejects a key import into a --rehearsal cluster, and linking it to production', async () => {
     const { cluster: rehearsal } = await restore(WEST, await save(west), '--rehearsal');
     writeFileSync(rehearsal.path('keys.csv'), `biz_tag,max_id\n${KEY},9000000000\n`);
     const [imported, linked] = await Promise.all([
@@ -95,7 +95,7 @@ describe('the life cycle of two sets', function () {
     expect(await post(home, 'keys:next', { key: KEY })).to.equal(keySeqs.at(-1)! + 1n);
   });
 
-  it('reports a member that serves keys after a restore from before it was added, and retires them again', async () => {
+  it('reports a set that serves keys after a restore from before set add, until it is re-added', async () => {
     const seeds = west.endpoints;
     await west.killAll();
     expect(await statusOf(home)).to.deep.include({ code: 0, sets: ['west'] });
@@ -108,7 +108,7 @@ describe('the life cycle of two sets', function () {
     await expectLinked();
   });
 
-  it('links a second restore of that snapshot only with --replaces', async () => {
+  it('links a set that is restored a second time from one snapshot only with --replaces', async () => {
     const replaced = west;
     await west.killAll();
     west = (await restore(WEST, early.west, '--member-of main', undefined, 10n ** 12n)).cluster;
@@ -154,7 +154,7 @@ describe('the life cycle of two sets', function () {
     await expectOneKeyCounter();
   });
 
-  it('has handed out every number once and in order', async () => {
+  it('returned unique, ordered numbers throughout', async () => {
     await steady.close();
     const { violations } = checkHistory(history.operations);
     expect(violations.length, markViolations(violations)).to.equal(0);

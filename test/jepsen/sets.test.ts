@@ -73,7 +73,7 @@ describe('two sets, of which one is lost', function () {
     await west?.dispose({ keep: hasFailed });
   });
 
-  it('leaves the other untouched: no call of it fails or takes longer', async () => {
+  it('fails no call on the surviving set', async () => {
     const ofEast = ({ uid }: { readonly uid: bigint }): boolean => uid < BigInt(SET_SIZE);
     const quiet = history.operations.filter(ofEast);
     const fromNs = history.nowNs();
@@ -93,7 +93,7 @@ describe('two sets, of which one is lost', function () {
     expect(answered).to.deep.equal([]);
   });
 
-  it('finds it again when it is back, and every number was given once and in order', async () => {
+  it('serves the lost set again after its restart, with unique, ordered numbers', async () => {
     await west.startAll();
     const fromNs = history.nowNs();
     await until('the lost set answers', 60_000, () => {

@@ -73,7 +73,7 @@ describe('a real cluster with default settings and slow disks', function () {
     });
   }
 
-  it('replaces a leader whose disk alone hangs before a lease ends', async () => {
+  it('replaces the leader before a lease expires if only its disk hangs', async () => {
     const { cluster, client } = await start(3);
     const leader = await cluster.leader();
     disks.get(leader)!.hang(60_000);
@@ -93,7 +93,7 @@ describe('a real cluster with default settings and slow disks', function () {
   });
 
   for (const usedCount of [100, DEFAULT_SECTIONS / 2, DEFAULT_SECTIONS]) {
-    it(`stops an AllocSvr exactly with syncs of 400 ms and ${usedCount} sections in use`, async () => {
+    it(`stops an AllocSvr without a jump with syncs of 400 ms and ${usedCount} sections in use`, async () => {
       const size = { sectionCount: DEFAULT_SECTIONS, usedCount, uidsPerUsed: 1, allocCount: 2 };
       const stop = await liveStop({ ...size, placeOf, beforeStop: () => slowDown(400) });
       console.log(

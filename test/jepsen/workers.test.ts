@@ -57,7 +57,7 @@ describe('AllocSvrs under a supervisor', function () {
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it(`reassigns the sections of a killed worker at once, ${KILLS} times`, async () => {
+  it(`reassigns a killed worker's sections without waiting for its lease, ${KILLS} times`, async () => {
     const backMs: number[] = [];
     for (let kill = 0; kill < KILLS; kill += 1) {
       const victim = `alloc-1-${1 + (kill % WORKERS)}`;
@@ -83,14 +83,14 @@ describe('AllocSvrs under a supervisor', function () {
     expect(backMs.at(-1)).to.be.below(BACK_WITHIN_MS);
   });
 
-  it('stops its workers when it is killed itself', async () => {
+  it('the workers exit when the supervisor is killed', async () => {
     const pids = Array.from({ length: WORKERS }, (_, at) => workerPid(cluster, `alloc-1-${at + 1}`));
     await cluster.kill('alloc-1');
     await until('the workers are gone', 10_000, () => pids.every((pid) => !isAlive(pid)) || undefined);
     await cluster.start('alloc-1');
   });
 
-  it('gave every number once and in order, in all of it', async () => {
+  it('returned unique, ordered numbers throughout', async () => {
     await workload.stop();
     const last = await Promise.all(uids.map((uid) => workload.next(uid, 15_000)));
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);
