@@ -106,7 +106,7 @@ describe('chart:', function () {
     expect(deleted).to.deep.equal([down, 'seqsvr-store-2', 'seqsvr-store-1']);
   });
 
-  it('keeps its certificates against those of a wrong root, and lets no node stop meanwhile', async function () {
+  it('keeps serving after a certificate from a wrong CA, and can-stop refuses until fixed', async function () {
     const secret = 'secret/seqsvr-store-peer-tls';
     const mistake = `
       data() { kubectl get secret/seqsvr-store-tls --output "jsonpath={.data.seqsvr-store-1\\\\.$1}"; }
@@ -256,7 +256,7 @@ describe('chart:', function () {
 describe('another installation of the chart:', function () {
   this.timeout(CASE_LIMIT_MS);
 
-  it(`upgrades that of ${RELEASE_0_3.version} by one command`, async function () {
+  it(`upgrades from ${RELEASE_0_3.version} with one command`, async function () {
     const cluster = await emptyCluster();
     const released = await provide(this, cluster, RELEASE_0_3);
     const install = procedureOf('Install').replace('deploy/helm', `${released}/helm`).replace('=machines', '=required');
@@ -269,7 +269,7 @@ describe('another installation of the chart:', function () {
     expect(tagsOf(cluster)).to.deep.equal(['next']);
   });
 
-  it('works on machines without zones, and is removed soon although a store is down', async () => {
+  it('works on machines without zones, and is removed within 90 s although a store is down', async () => {
     const cluster = await emptyCluster();
     await cluster.run(`kubectl label nodes ${[...NODES.keys()].join(' ')} ${ZONE_LABEL}-`);
     await cluster.run(procedureOf('Install'));

@@ -52,7 +52,7 @@ describe('kustomize:', function () {
     ).to.have.length(6);
   });
 
-  it(`upgrades ${RELEASE_0_3.version} by a server-side apply, and its rollout.sh ends with that`, async function () {
+  it(`upgrades ${RELEASE_0_3.version} by a server-side apply followed by rollout.sh`, async function () {
     await install(this, RELEASE_0_3, 'kubectl apply --server-side');
     const upgrade = 'kubectl apply --server-side -k deploy/k8s/base; deploy/rollout.sh seqsvr';
     await undisturbed(this, cluster, { pod: 'inside', endpoints: CALLER.endpoints }, () => cluster.run(upgrade));
@@ -87,7 +87,7 @@ describe('kustomize:', function () {
     await cluster.run(`${SEQCTL} cluster can-stop store-0 --wait`);
   });
 
-  it('ends a held stop on request, but not for a second deletion', async () => {
+  it("keeps holding a store's stop after a second deletion, until the operator ends the hold", async () => {
     await cluster.run('kubectl apply -k deploy/k8s/base');
     await untilReady(cluster, 6);
     await cluster.run(`
@@ -108,7 +108,7 @@ describe('kustomize:', function () {
     ['tls', RELEASE_0_2, ''],
     ['prod', RELEASE_0_3, ''],
   ] as const) {
-    it(`has the overlay ${name} accepted over that of ${release.version} ${flags}`.trim(), async function () {
+    it(`applies the overlay ${name} over that of ${release.version} ${flags}`.trim(), async function () {
       const released = await provide(this, cluster, release);
       // No pod needs to run, and the Prometheus operator's kind is unknown here.
       const apply = (folder: string): string =>
@@ -123,7 +123,7 @@ describe('kustomize:', function () {
   }
 
   for (const flags of ['', '--server-side']) {
-    it(`has the component on-delete accepted later ${flags}`.trim(), async () => {
+    it(`applies the component on-delete to an existing deployment ${flags}`.trim(), async () => {
       const components = ['../deploy/k8s/components/on-delete'];
       const strict = overlay('strict', { resources: ['../deploy/k8s/base'], components });
       await cluster.run(`kubectl cordon ${[...NODES.keys()].join(' ')}`);
