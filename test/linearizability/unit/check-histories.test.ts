@@ -57,7 +57,7 @@ describe('check-histories', () => {
     expect([code, lines.at(-1)]).to.deep.equal([1, 'histories: 0/1 verdicts, 0 unknown']);
   });
 
-  it('takes an empty file as linearizable', () => expect(etcd('', 'ok').code).to.equal(0));
+  it('treats an empty file as linearizable', () => expect(etcd('', 'ok').code).to.equal(0));
 
   it('leaves a call open after :info, so that it may happen later', () => {
     const open = 'INFO  jepsen.util - 1\t:invoke\t:write\t9\nINFO  jepsen.util - 1\t:info\t:write\t:timed-out\n';
@@ -67,20 +67,20 @@ describe('check-histories', () => {
     expect(etcd(open + WRITE_READ + reads.join(''), 'ok').code).to.equal(0);
   });
 
-  it('takes a read that timed out as nothing, and a failed comparison as one that found another value', () => {
+  it('ignores a timed-out read, and flags a failed compare-and-set whose value matched', () => {
     const read = 'INFO  jepsen.util - 2\t:invoke\t:read\tnil\nINFO  jepsen.util - 2\t:fail\t:read\t:timed-out\n';
     const cas = 'INFO  jepsen.util - 2\t:invoke\t:cas\t[3 4]\nINFO  jepsen.util - 2\t:fail\t:cas\t[3 4]\n';
     expect(etcd(WRITE_READ + read, 'ok').code).to.equal(0);
     expect(etcd(WRITE_READ + cas, 'illegal').code).to.equal(0);
   });
 
-  it('passes over lines that are of no process', () => {
+  it('ignores log lines that belong to no client process', () => {
     expect(
       etcd(`INFO  jepsen.core - hello\nINFO  jepsen.util - :nemesis\t:info\t:start\tnil\n${WRITE_READ}`, 'ok').code,
     ).to.equal(0);
   });
 
-  it('reads key-value histories, each key by itself', () => {
+  it('checks key-value histories, and flags a get that misses a completed append', () => {
     const append =
       '{:process 1, :type :invoke, :f :append, :key "a", :value "x"}\n' +
       '{:process 1, :type :ok, :f :append, :key "a", :value "x"}\n';
@@ -91,7 +91,7 @@ describe('check-histories', () => {
     expect(keyValue(append + get(''), 'illegal').code).to.equal(0);
   });
 
-  it('lets a put that is open at the end have happened', () => {
+  it('allows a put that never returned to have taken effect', () => {
     const open = '{:process 1, :type :invoke, :f :put, :key "a", :value "x"}\n';
     const get =
       '{:process 2, :type :invoke, :f :get, :key "a", :value nil}\n' +
@@ -111,31 +111,31 @@ describe('check-histories', () => {
       rule: 'line 2: process 0 invokes',
     },
     {
-      name: 'a call that does not exist',
+      name: 'an unknown operation',
       text: 'INFO  jepsen.util - 0\t:invoke\t:drop\t3\n',
       rule: "line 1: a call is read, write N or cas [N N], got 'drop 3'",
     },
     {
-      name: 'a read of no number',
+      name: 'a non-numeric read result',
       text: 'INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\tx\n',
       rule: 'line 2: a read returns',
     },
   ]) {
-    it(`has no verdict on ${name}, and says why`, () => {
+    it(`reports a history with ${name} as unreadable, with the reason`, () => {
       const { code, lines } = etcd(text, 'ok');
       expect(code).to.equal(1);
       expect(lines[0]).to.include('unreadable').and.to.include(rule);
     });
   }
 
-  it('has no verdict on a file that is missing or a model that it does not know', () => {
+  it('exits with 1 and reports a missing file or an unknown model', () => {
     const { code, lines } = check({ 'expected.tsv': 'gone.log etcd-cas-register ok\na.log queue ok\n', 'a.log': '' });
     expect(code).to.equal(1);
     expect(lines[0]).to.include('ENOENT');
     expect(lines[1]).to.include("no model is called 'queue'");
   });
 
-  it('says unknown, and fails, when a history is too hard', () => {
+  it("reports 'unknown' and exits with 1 when the search exceeds stepsMax", () => {
     const calls = Array.from({ length: 14 }, (_, at) => at);
     const text = [
       ...calls.map((at) => `INFO  jepsen.util - ${at} :invoke :write ${at}`),
@@ -153,7 +153,7 @@ describe('check-histories', () => {
     expect([code, lines.at(-1)]).to.deep.equal([1, 'histories: 0/1 verdicts, 1 unknown']);
   });
 
-  it('says so when there is no list', () => {
+  it('exits with 2 when expected.tsv is missing', () => {
     expect(check({})).to.deep.equal({ code: 2, lines: [`no expected.tsv in ${folder}`] });
   });
 

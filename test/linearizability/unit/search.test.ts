@@ -13,95 +13,95 @@ import { callsOf, sequenceModel } from './sequence-model.js';
 
 type RegisterCall = Call<RegisterInput, RegisterOutput>;
 
-describe('search', () => {
+describe('linearizability search', () => {
   const rows: readonly { name: string; calls: readonly RegisterCall[]; is: 'ok' | 'illegal' }[] = [
-    { name: 'takes an empty history', calls: [], is: 'ok' },
-    { name: 'takes a read of what was written before', calls: [write([0, 1], 5), read([2, 3], 5)], is: 'ok' },
+    { name: 'accepts an empty history', calls: [], is: 'ok' },
+    { name: 'accepts a read of the last written value', calls: [write([0, 1], 5), read([2, 3], 5)], is: 'ok' },
     {
-      name: 'finds a read of what was written over',
+      name: 'flags a read of an overwritten value',
       calls: [write([0, 1], 5), write([2, 3], 6), read([4, 5], 5)],
       is: 'illegal',
     },
-    { name: 'takes a read of nothing at first', calls: [read([0, 1], undefined), write([2, 3], 5)], is: 'ok' },
+    { name: 'accepts an empty read before any write', calls: [read([0, 1], undefined), write([2, 3], 5)], is: 'ok' },
     {
-      name: 'takes overlapping calls in either order',
+      name: 'accepts overlapping calls in either order',
       calls: [write([0, 9], 5), read([1, 2], undefined), read([3, 4], 5)],
       is: 'ok',
     },
     {
-      name: 'takes two calls that touch at one instant as overlapping',
+      name: 'treats two calls that touch at one instant as overlapping',
       calls: [write([0, 5], 5), read([5, 9], undefined)],
       is: 'ok',
     },
     {
-      name: 'finds a value that came and went',
+      name: 'flags an empty read after a read of the written value',
       calls: [write([0, 9], 5), read([1, 2], 5), read([3, 4], undefined)],
       is: 'illegal',
     },
     {
-      name: 'lets an unknown write happen late',
+      name: 'allows a write of unknown outcome to take effect late',
       calls: [unknownWrite(0, 5), read([1, 2], undefined), read([3, 4], 5)],
       is: 'ok',
     },
-    { name: 'lets an unknown write never happen', calls: [unknownWrite(0, 5), read([1, 2], undefined)], is: 'ok' },
+    { name: 'allows an unknown write to be lost', calls: [unknownWrite(0, 5), read([1, 2], undefined)], is: 'ok' },
     {
-      name: 'does not let it happen before it was invoked',
+      name: 'flags a write of unknown outcome that is read before its invocation',
       calls: [read([0, 1], 5), unknownWrite(2, 5)],
       is: 'illegal',
     },
     {
-      name: 'does not let it happen twice',
+      name: 'flags a write of unknown outcome that takes effect twice',
       calls: [unknownWrite(0, 5), read([1, 2], 5), write([3, 4], 6), read([5, 6], 5)],
       is: 'illegal',
     },
     {
-      name: 'takes a comparison that failed on another value',
+      name: 'accepts a failed compare-and-set whose value did not match',
       calls: [write([0, 1], 5), cas([2, 3], [6, 7], false), read([4, 5], 5)],
       is: 'ok',
     },
     {
-      name: 'finds a comparison that failed on its own value',
+      name: 'flags a failed compare-and-set whose value matched',
       calls: [write([0, 1], 5), cas([2, 3], [5, 7], false)],
       is: 'illegal',
     },
     {
-      name: 'finds two that both won one value',
+      name: 'flags two successful compare-and-sets from the same value',
       calls: [write([0, 1], 5), cas([2, 9], [5, 6], true), cas([2, 9], [5, 7], true)],
       is: 'illegal',
     },
   ];
   for (const { name, calls, is } of rows) it(name, () => expect(search(casRegister, calls).type).to.equal(is));
 
-  it('says how far it came and which call could not be placed', () => {
+  it('returns the placed calls and stuckAt for an illegal history', () => {
     const verdict = search(casRegister, [write([0, 1], 5), write([2, 3], 6), read([4, 5], 5), write([6, 7], 8)]);
     expect(verdict).to.include({ type: 'illegal', stuckAt: 2 }).and.to.have.property('placed').that.deep.equals([0, 1]);
   });
 
-  it('says unknown when its steps run out, never ok', () => {
+  it("returns 'unknown' when it exceeds stepsMax", () => {
     expect(search(casRegister, manyWrites(12), { bytesMax: 2 ** 30, stepsMax: 1_000 })).to.include({
       type: 'unknown',
       limit: 'steps',
     });
   });
 
-  it('says unknown when its memory is full, never ok', () => {
+  it("returns 'unknown' when it exceeds bytesMax", () => {
     expect(search(casRegister, manyWrites(16), { bytesMax: 200_000, stepsMax: 2 ** 40 })).to.include({
       type: 'unknown',
       limit: 'bytes',
     });
   });
 
-  it('goes as deep as a history is long', () => {
+  it('accepts a history of 5,000 overlapping writes', () => {
     const calls = Array.from({ length: 30_000 }, (_, at) => write([at, at + 2], at));
     expect(search(casRegister, calls.slice(0, 5_000)).type).to.equal('ok');
   });
 
-  it('agrees with the definition on 20,000 random histories of a register', function () {
+  it('agrees with isLinearizable on 20,000 random register histories', function () {
     this.timeout(30_000);
     compare(casRegister, (random) => randomCalls(random, registerCall), 20_000);
   });
 
-  it('agrees with the definition on 20,000 random histories of text that is put, appended to and got', function () {
+  it('agrees with isLinearizable on 20,000 random put, append and get histories', function () {
     this.timeout(30_000);
     compare(keyValue, (random) => randomCalls(random, keyValueCall), 20_000);
   });
@@ -132,7 +132,7 @@ describe('searchEach', () => {
     returnedAt: at,
   });
 
-  it('checks each key by itself', () => {
+  it('checks each key independently', () => {
     const put = { input: { type: 'put', key: 'a', value: 'x' } as const, output: '', invokedAt: 0, returnedAt: 1 };
     expect(searchEach(() => keyValue, [put, get('b', '', 2), get('a', 'x', 3)], options).type).to.equal('ok');
   });
@@ -142,7 +142,7 @@ describe('searchEach', () => {
     expect(verdict).to.include({ type: 'illegal' }).and.to.have.nested.property('part.key', 'b');
   });
 
-  it('finds the illegal part although another takes more than its steps', () => {
+  it('finds the illegal key although another key exceeds stepsMax', () => {
     const hard = Array.from({ length: 16 }, (_, at) => ({
       input: { type: 'append', key: 'hard', value: 'a' } as const,
       output: '',

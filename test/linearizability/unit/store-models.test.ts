@@ -25,11 +25,11 @@ describe('sectionRecord', () => {
     ).to.equal('ok');
   });
 
-  it('finds an acknowledged raise that is gone', () => {
+  it('flags a lost acknowledged raise', () => {
     expect(verdict([raise(3, 300n), raised(300n)], [read, record({})])).to.equal('illegal');
   });
 
-  it('lets a raise of unknown outcome have happened or not', () => {
+  it('allows a raise of unknown outcome to take effect late, but not to be undone', () => {
     expect(verdict([raise(3, 300n), undefined], [read, record({})], [read, record({ maxSeq: 300n })])).to.equal('ok');
     expect(verdict([raise(3, 300n), undefined], [read, record({ maxSeq: 300n })], [read, record({})])).to.equal(
       'illegal',
@@ -43,11 +43,11 @@ describe('sectionRecord', () => {
     expect(verdict([grant, { type: 'done' }], [raise(3, 300n), raised(300n)])).to.equal('illegal');
   });
 
-  it('finds an owner that was refused in its own epoch', () => {
+  it('flags a refused raise in the current epoch', () => {
     expect(verdict([raise(3, 300n), refused])).to.equal('illegal');
   });
 
-  it('takes a release that lowers maxSeq to what is true, once, and nothing outside of the window', () => {
+  it('accepts one release that lowers maxSeq to trueMax, and flags a trueMax below base', () => {
     const release = { type: 'release', epoch: 3, trueMax: 150n } as const;
     expect(
       verdict([release, { type: 'done' }], [release, refused], [read, record({ maxSeq: 150n, isOwned: false })]),
@@ -65,7 +65,7 @@ describe('versionedRegister', () => {
     { type: 'read', version, value },
   ];
 
-  it('counts a version for each change', () => {
+  it('increments the version only for a successful compare-and-set', () => {
     expect(
       verdict(
         [set(7, 'b'), { type: 'set', isDone: true }],
@@ -75,21 +75,21 @@ describe('versionedRegister', () => {
     ).to.equal('ok');
   });
 
-  it('finds two changes of one version', () => {
+  it('flags two successful compare-and-sets on the same version', () => {
     expect(
       verdict([set(7, 'b'), { type: 'set', isDone: true }], [set(7, 'c'), { type: 'set', isDone: true }]),
     ).to.equal('illegal');
   });
 
-  it('finds a refusal of the version that is', () => {
+  it('flags a failed compare-and-set whose version matched', () => {
     expect(verdict([set(7, 'b'), { type: 'set', isDone: false }])).to.equal('illegal');
   });
 
-  it('finds a stale read', () => {
+  it('flags a stale read', () => {
     expect(verdict([set(7, 'b'), { type: 'set', isDone: true }], read(7, 'a'))).to.equal('illegal');
   });
 
-  it('lets a change of unknown outcome be seen, or not', () => {
+  it('allows a compare-and-set of unknown outcome to take effect or not', () => {
     expect(verdict([set(7, 'b'), undefined], read(7, 'a'), read(8, 'b'))).to.equal('ok');
     expect(verdict([set(7, 'b'), undefined], [set(7, 'c'), { type: 'set', isDone: true }], read(8, 'c'))).to.equal(
       'ok',
