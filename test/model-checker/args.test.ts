@@ -3,18 +3,18 @@ import { parseArgs } from './args.js';
 import { SMALL } from './bounds.js';
 
 describe('npm run model', () => {
-  it('explores every scope and takes out every rule unless it is told otherwise', () => {
+  it('selects every scope and every mutant by default', () => {
     const { scopes, mutants, isCustom } = parseArgs([])!;
     expect([scopes.length, mutants.length, isCustom]).to.deep.equal([9, 20, false]);
   });
 
-  it('takes bounds of its user, smallest where nothing is said', () => {
+  it('accepts custom bounds, and defaults the others to SMALL', () => {
     const { scopes, mutants } = parseArgs(['--sections', '2', '--skew', '3', '--pauses', '1'])!;
     expect(scopes).to.deep.equal([['yours', { ...SMALL, sections: 2, skew: 3, pauses: true }]]);
     expect(mutants).to.deep.equal([]);
   });
 
-  it('shows its usage when asked', () => {
+  it('parseArgs returns undefined for --help', () => {
     expect(parseArgs(['--help'])).to.equal(undefined);
   });
 

@@ -14,7 +14,7 @@ const SCOPES: Readonly<Record<string, Partial<Bounds>>> = {
     terms: 2,
     epochs: 2,
   },
-  'counters that change hands': { moves: 1, epochs: 2 },
+  'counter handoffs': { moves: 1, epochs: 2 },
   'a process that crashes': { crashes: 1, epochs: 2 },
 };
 
@@ -34,19 +34,19 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
   }
 
   for (const mutant of MUTANTS) {
-    it(`breaks one when ${withoutOf(mutant)}`, () => {
+    it(`violates a guarantee when ${withoutOf(mutant)}`, () => {
       const { violation } = explore({ bounds: boundsOf(mutant), mutant });
       expect(violation?.what).to.match(/^[0-4]\. /);
       expect(violation?.trace).to.have.length.greaterThan(1);
     });
   }
 
-  it('gives up beyond a number of states, and does not call that whole', () => {
+  it('stops exploring at statesMax and returns isWhole: false', () => {
     const { isWhole, violation } = explore({ bounds: SMALL, statesMax: 100, recoverEvery: 1_000 });
     expect({ isWhole, violation }).to.deep.equal({ isWhole: false, violation: undefined });
   });
 
-  it('takes the wait from the real arithmetic: the lease and the skew', () => {
+  it('waitTicksOf returns the lease plus the skew', () => {
     for (const [lease, skew] of [
       [1, 1],
       [2, 3],
