@@ -12,14 +12,14 @@ const SHOWN_BY_PROCESSES_ONLY: Readonly<Record<string, string>> = {
 };
 
 describe('the mutants', () => {
-  it('are many, and each has a name of its own', () => {
+  it('number more than 150, with unique kebab-case names', () => {
     const names = MUTANTS.map(({ name }) => name);
     expect(new Set(names).size).to.equal(names.length);
     expect(names.length).to.be.greaterThan(150);
     for (const name of names) expect(name).to.match(/^[a-z0-9]+(-[a-z0-9]+)*$/);
   });
 
-  it('still fit the built code, each in one place, and change it', () => {
+  it('each match the built code exactly once, change it, and name an existing test file', () => {
     for (const mutant of MUTANTS) {
       const built = readFileSync(builtPath(projectRoot, mutant), 'utf8');
       expect(mutate(built, mutant), mutant.name).to.not.equal(built);
@@ -27,7 +27,7 @@ describe('the mutants', () => {
     }
   });
 
-  it('take out every rule of allocation', () => {
+  it('cover every rule in rules.md, except those that need real processes', () => {
     const text = readFileSync(`${projectRoot}/docs/internals/rules.md`, 'utf8');
     const rows = [...text.matchAll(/^\*\*(\d+a?)\. /gm)].map(([, number]) => number!);
     expect(rows.length).to.be.greaterThan(30);
@@ -35,12 +35,12 @@ describe('the mutants', () => {
     expect(rows.filter((row) => !taken.has(row))).to.deep.equal(Object.keys(SHOWN_BY_PROCESSES_ONLY));
   });
 
-  it('make most of the mistakes of Raft implementations', () => {
+  it('cover at least 35 of the Raft hazards', () => {
     const made = new Set(MUTANTS.flatMap(({ rule }) => rowsIn(rule, 'hazards?')));
     expect(made.size).to.be.greaterThan(34);
   });
 
-  it('are refused when the code is not what they were made for', () => {
+  it('make mutate throw unless their pattern matches exactly once', () => {
     const mutant = { name: 'm', file: 'x.ts', edits: [{ from: 'if (a > b) return;', to: '' }] };
     expect(mutate('let a; if (a > b)\n    return;\nb();', mutant)).to.equal('let a; \nb();');
     expect(() => mutate('if (a >= b) return;', mutant)).to.throw('mutant m: found 0 times in src/x.ts');
