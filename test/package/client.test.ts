@@ -33,7 +33,7 @@ const NUMBERS = '2,3,9,1';
 const PROGRAM = `import { SeqClient } from 'seqsvr-client';${USE}
 SeqClient.connect(OPTIONS).then((client) => use(client).then(console.log).finally(() => client.close()));`;
 
-describe('the package of the client alone', function () {
+describe('the seqsvr-client package', function () {
   this.timeout(240_000);
   let folder: string;
   let server: MemorySeqServer;
@@ -102,7 +102,7 @@ describe('the package of the client alone', function () {
     expect(await node([save('program.cjs', required)])).to.equal(NUMBERS);
   });
 
-  it('has complete types', async () => {
+  it('has typings that compile with tsc --strict', async () => {
     const program = `import { SeqClient } from 'seqsvr-client';
       // @ts-expect-error: numbers are bigints.
       export const wrong: Promise<number> = SeqClient.lazy({ endpoints: [] }).next(1);`;
@@ -143,7 +143,7 @@ describe('the package of the client alone', function () {
     expect(await node([flag, ...net, `--allow-fs-read=${folder}`, save('program.js', PROGRAM)])).to.equal(NUMBERS);
   });
 
-  it('connects and calls while the application computes in slices above the timeout of an attempt', async () => {
+  it('connects and calls while the event loop is repeatedly blocked beyond the attempt timeout', async () => {
     const program = `import { SeqClient } from 'seqsvr-client';${USE}
       const client = SeqClient.lazy(OPTIONS);
       client.on('endpoint', ({ state }) => console.log(state));
@@ -181,7 +181,7 @@ describe('the package of the client alone', function () {
 
     for (const first of ['import', 'connect', 'call']) {
       for (const [name, fakes] of Object.entries(FAKES)) {
-        it(`works if those of ${name} are turned on before the ${first}`, async () => {
+        it(`works if the fake timers of ${name} are enabled before the ${first}`, async () => {
           expect(await node([save('fake.js', `${fakes}${USE}${stepsOf(first)}console.log(result);`)])).to.equal(
             `${NUMBERS},TIMEOUT,10`,
           );
@@ -190,7 +190,7 @@ describe('the package of the client alone', function () {
     }
 
     for (const first of ['import', 'call']) {
-      it(`works if those of Vitest are turned on before the ${first}`, async () => {
+      it(`works if the fake timers of Vitest are enabled before the ${first}`, async () => {
         const test = `import { expect, test, vi } from 'vitest';${USE}
           const [enable, disable] = [() => vi.useFakeTimers(), () => vi.useRealTimers()];
           test('takes numbers', async () => {${stepsOf(first)}

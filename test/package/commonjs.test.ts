@@ -80,7 +80,7 @@ describe('the package in a CommonJS project', function () {
     });
   }
 
-  describe('is tested with Jest as docs/client.md says', () => {
+  describe('works under Jest with the setup of docs/client.md', () => {
     const [javascript = '', typescript = ''] = blocksOf(PAGE)
       .filter(({ language, text }) => language === 'json' && text.includes('transformIgnorePatterns'))
       .map(({ text }) => text);

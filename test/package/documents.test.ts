@@ -32,7 +32,7 @@ const pages = [
   ...readdirSync(join(projectRoot, 'examples')).map((name) => `examples/${name}/README.md`),
 ];
 
-describe('the blocks of the documents', function () {
+describe('the code blocks in the documentation', function () {
   this.timeout(240_000);
   const found = pages.flatMap((page) =>
     blocksOf(readFileSync(join(projectRoot, page), 'utf8')).map((block) => ({ ...block, page })),
@@ -47,7 +47,7 @@ describe('the blocks of the documents', function () {
     expect(strange.map(({ page, line, language }) => `${page}:${line} '${language}'`)).to.deep.equal([]);
   });
 
-  it('are run, or say why not', () => {
+  it("include at least three runnable blocks that are not marked 'not run'", () => {
     const commands = found.filter(({ language }) => RUN.includes(language));
     expect(commands.filter(({ reason }) => reason === undefined).length).to.be.greaterThan(2);
   });

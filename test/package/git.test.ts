@@ -26,7 +26,7 @@ describe('a fresh clone', function () {
     expect(code, talk).to.equal(0);
   });
 
-  it('says by npx seqctl what to run while nothing is built, and runs it once that is done', async () => {
+  it('npx seqctl suggests npm run build before the build, and works after it', async () => {
     // There npx remembers, at the first call, which programs the folder has.
     const env = { npm_config_cache: strangerFolder('npx') };
     const npx = (): Promise<Outcome> => run('npx', ['seqctl', '--version'], { folder: clone, env });
@@ -49,7 +49,7 @@ describe('a fresh clone', function () {
     expect(await (await fetch(consoleUrl)).text()).to.include('<title>');
   });
 
-  it('can be installed by its git address, with what npm pack has, and serves', async function () {
+  it('installs from its Git URL with the same files as npm pack, and serves', async function () {
     const project = strangerProject('git', { type: 'module' });
     if (!(await installInto(project, [`git+${pathToFileURL(clone).href}`], { scripts: true })))
       skip(this, 'the npm registry is not reachable');

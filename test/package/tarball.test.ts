@@ -96,14 +96,14 @@ describe('the package, as npm pack makes it', function () {
     expect(sizeBytes).to.be.lessThan(PACKED_BYTES_MAX);
   });
 
-  it('has every file that its README links to, so that a reader of node_modules can follow', () => {
+  it('contains every file that its README links to', () => {
     const installed = join(stranger.folder, 'node_modules', 'seqsvr');
     const links = [...readFileSync(join(installed, 'README.md'), 'utf8').matchAll(/\]\((?!https?:|#)([^)#]+)/g)];
     expect(links.length).to.be.greaterThan(5);
     for (const [, target = ''] of links) expect(existsSync(join(installed, target)), target).to.equal(true);
   });
 
-  it('runs as seqsvr and as seqctl by npx, and says its version', async () => {
+  it('prints its version through npx seqsvr and npx seqctl', async () => {
     const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
     for (const name of ['seqsvr', 'seqctl']) {
       const { code, out, talk } = await stranger.run('npx', ['--no-install', name, 'version']);
@@ -112,7 +112,7 @@ describe('the package, as npm pack makes it', function () {
     }
   });
 
-  it('serves: npx seqsvr dev, and seqctl on it', async () => {
+  it('allocates a number with seqctl from a cluster started by npx seqsvr dev', async () => {
     const { code, out, talk } = await stranger.run('seqctl', [
       'seq',
       'next',
@@ -133,7 +133,7 @@ describe('the package, as npm pack makes it', function () {
     }
   });
 
-  it('says in a new terminal what works in any folder', async () => {
+  it('seqsvr dev prints an example seqctl command that works in any folder', async () => {
     const [, command = ''] = /^ {2}(.*seqctl .*seq next 42)$/m.exec(stranger.text()) ?? [];
     const { code, out, talk } = await run('sh', ['-c', `${command} -o json`], { folder: strangerFolder('elsewhere') });
     expect(code, talk).to.equal(0);
@@ -154,7 +154,7 @@ describe('the package, as npm pack makes it', function () {
     });
   });
 
-  it('has .proto files that find each other', () => {
+  it('contains every .proto file that its .proto files import', () => {
     const protos = stranger.packed.paths.filter((path) => path.endsWith('.proto'));
     expect(protos.length).to.be.greaterThan(4);
     for (const path of protos) {
