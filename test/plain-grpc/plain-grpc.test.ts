@@ -62,7 +62,7 @@ describe('with a grpc-js that has different internals', function () {
     fixture?.remove();
   });
 
-  it('a cluster serves, and each node says once what is missing', async () => {
+  it('a cluster serves, and each node logs grpcServedPlainly once', async () => {
     const program = join(fixture.root, 'dist', 'src', 'cli', 'main.js');
     const dev = await startDevCluster({ program, flags: ['--stores', '1', '--allocs', '1'] });
     cluster = dev;
@@ -86,7 +86,7 @@ describe('with a grpc-js that has different internals', function () {
     }
   });
 
-  it('servers and clients do all that they do otherwise, but for what is left out', async () => {
+  it('the gRPC server and client tests pass, except those in LEFT_OUT', async () => {
     // Mocha only warns about a missing file.
     expect(SUITES.filter((suite) => !existsSync(join(fixture.root, suite)))).to.deep.equal([]);
     const mocha = join('node_modules', 'mocha', 'bin', 'mocha.js');
