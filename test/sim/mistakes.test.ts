@@ -24,9 +24,9 @@ const TWO_SETS: Partial<SimOptions> = {
 
 /** Release 0.2.0 fails every row. The mutants in test/mutants/mistake-mutants.ts show that each can still fail. */
 const SCENARIOS: readonly (readonly [title: string, kind: MistakeKind, seeds: readonly number[]])[] = [
-  ['takes no number from a starting node of another cluster', 'strangerAtAddresses', [14, 19]],
-  ['takes no number from another cluster at the seeds of a set', 'strangerAtAddresses', [2, 4, 8]],
-  ['takes no number from a rehearsal at the addresses of production', 'rehearsalAtAddresses', [1, 8]],
+  ['accepts no number from a starting node of another cluster', 'strangerAtAddresses', [14, 19]],
+  ['accepts no number from another cluster at the seeds of a set', 'strangerAtAddresses', [2, 4, 8]],
+  ['accepts no number from a rehearsal at the addresses of production', 'rehearsalAtAddresses', [1, 8]],
   ['recovers after two sets have swapped addresses', 'setsSwapAddresses', [1, 9]],
   ['repeats no number when the stores start empty', 'emptyStores', [1, 2, 8]],
   ['repeats no number for running clients when all servers start empty', 'emptyServers', [1, 8]],
@@ -36,7 +36,7 @@ const SCENARIOS: readonly (readonly [title: string, kind: MistakeKind, seeds: re
   ['serves a new set to running clients', 'setAdd', [1, 2]],
 ];
 
-describe('simulated sets under mistakes', function () {
+describe('simulated sets under operator mistakes', function () {
   // The gate gives these tests only spare CPU, so the limit of their job is the only one.
   this.timeout(0);
 

@@ -83,7 +83,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     expect(cluster.leader).to.equal(added.node);
   });
 
-  it('a store missed an addition and knows no live peer: it waits until its config lists one', async () => {
+  it('a store missed an addition and has no live peer address: it waits for one in its config', async () => {
     const { cluster, away, others, added, reach, stop, hasCaughtUp } = await missAddition();
     await cluster.world.run(1_000, () => false);
     cluster.ask('remove', (leader) => leader.members.remove(others[0].name));
@@ -102,7 +102,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     expect((await play('seedsChange', 4_000)).situations.get('sets.servedAtNewSeed')).to.be.at.least(1);
   });
 
-  it('a suspect section is sealed while its owner asks the store: the owner goes on', async () => {
+  it('a suspect section is sealed while its owner queries the store: the owner keeps running', async () => {
     const { situations } = await play('falseFloor', 1_500);
     expect(situations.get('sections.suspectSealed')).to.be.at.least(1);
     expect(situations.get('alloc.fatal')).to.equal(undefined);
@@ -185,7 +185,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     });
   }
 
-  it('the write timeout rises and falls while owners are cut off: none is missed, and lowerings end', async () => {
+  it('write timeout changes while owners are cut off: no record is missed, and lowerings end', async () => {
     const sync: SyncOptions = {
       ...SYNC,
       writeTimeoutMs: 200,

@@ -55,7 +55,7 @@ describe('a simulated cluster under faults', function () {
     expect(failures).to.deep.equal([]);
   });
 
-  it('plays the same seed in the same way, to the last event', async () => {
+  it('produces the same hash and event count for the same seed', async () => {
     for (const seed of [1, 4]) {
       const [one, other] = [await simulate(drawOptions(seed)), await simulate(drawOptions(seed))];
       expect(other.hash, `seed ${seed}`).to.equal(one.hash);
@@ -63,11 +63,11 @@ describe('a simulated cluster under faults', function () {
     }
   });
 
-  it('plays another seed in another way', async () => {
+  it('produces a different hash for a different seed', async () => {
     expect((await simulate(drawOptions(1))).hash).not.to.equal((await simulate(drawOptions(2))).hash);
   });
 
-  it('finds two owners when clocks exceed the stated bound, and the faults that cause it', async () => {
+  it('reports twoOwners when clock drift exceeds the bound, and shrinks the fault schedule', async () => {
     const options = drawOptions(8, BROKEN_CLOCKS);
     const { violations, schedule } = await simulate(options);
     expect(violations.map(({ kind }) => kind)).to.deep.equal(['twoOwners']);
@@ -77,7 +77,7 @@ describe('a simulated cluster under faults', function () {
   });
 
   for (const file of readdirSync(CORPUS).filter((name) => name.endsWith('.json'))) {
-    it(`survives what once broke it: ${file}`, async () => {
+    it(`has no violation in the regression case ${file}`, async () => {
       const { options, schedule } = JSON.parse(readFileSync(join(CORPUS, file), 'utf8')) as {
         options: SimOptions;
         schedule: readonly Fault[];

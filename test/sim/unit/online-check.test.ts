@@ -29,21 +29,21 @@ function reportsOf(
   return reports;
 }
 
-describe('the check of answers as they come', () => {
-  it('finds nothing in numbers that rise, with gaps, or that overlap in time and come in any order', () => {
+describe('OnlineCheck', () => {
+  it('accepts increasing numbers with gaps, and any order among concurrent calls', () => {
     expect(
       reportsOf([next(numbers(1n), [1, 2]), next(numbers(5n, 9n), [3, 6]), next(numbers(3n), [2, 7])]),
     ).to.deep.equal([]);
   });
 
-  it('treats the keys of one slot as one counter, which is not that of any uid', () => {
+  it('treats the keys of one slot as one counter, separate from every uid', () => {
     const ofUid = next(numbers(1n), [1, 2]);
     const ofKey = (key: string): AnyOperation => ({ ...ofUid, uid: undefined, key });
     expect(reportsOf([ofUid, ofKey('1')])).to.deep.equal([]);
     expect(reportsOf([ofKey('1'), ofKey('2')])).to.deep.equal(['uniqueness']);
   });
 
-  it('reports a number that was handed out twice, within a range too, also where no order is promised', () => {
+  it('reports a duplicate number inside a range, even if holdsOrder returns false', () => {
     const twice = [next(numbers(4n, 6n), [1, 4]), next(numbers(6n), [2, 5])];
     expect(reportsOf(twice)).to.deep.equal(['uniqueness']);
     expect(reportsOf(twice, () => false)).to.deep.equal(['uniqueness']);
@@ -54,16 +54,16 @@ describe('the check of answers as they come', () => {
     expect(reportsOf(late)).to.deep.equal(['order']);
   });
 
-  it('asks for order only of the calls that it is promised to', () => {
+  it('checks order only for calls for which holdsOrder returns true', () => {
     const late = [next(numbers(9n), [1, 2]), next(numbers(3n), [3, 4], 'c1'), next(numbers(5n), [5, 6], 'c2!')];
     expect(reportsOf(late, ({ client }) => client.endsWith('!'))).to.deep.equal(['order']);
   });
 
-  it('compares with what had returned when the call began, not with what returned since', () => {
+  it('compares a number only with calls that returned before its call began', () => {
     expect(reportsOf([next(numbers(9n), [1, 5]), next(numbers(3n), [4, 6])])).to.deep.equal([]);
   });
 
-  it('takes each uid by itself, and nothing from calls without numbers', () => {
+  it('checks each uid independently, and ignores calls that returned no number', () => {
     const other = { ...next(numbers(1n), [3, 4]), uid: 2n };
     expect(
       reportsOf([next(numbers(9n), [1, 2]), other, next({ type: 'unknown', error: 'TIMEOUT' }, [5, 6])]),

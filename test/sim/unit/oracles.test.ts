@@ -85,8 +85,8 @@ function reportsOf(
 
 const SOUND: StoreView = { name: 's1', terms: [1, 1, 2], commitIndex: 3 };
 
-describe('the checks of a simulated site', () => {
-  it('find nothing in replicas that agree and one owner within its lease', () => {
+describe('the Oracles of the simulator', () => {
+  it('report nothing for matching replicas and a single owner with a valid lease', () => {
     const stores = [SOUND, { ...SOUND, name: 's2', commitIndex: 2 }];
     expect(
       reportsOf([
@@ -101,29 +101,29 @@ describe('the checks of a simulated site', () => {
     ).to.deep.equal([]);
   });
 
-  it('report two leaders of one term, and not of two', () => {
+  it('report two leaders in the same term, but not in different terms', () => {
     const leader = (name: string, term: number): StoreView => ({ ...SOUND, name, role: 'leader', term });
     expect(reportsOf([{ stores: [leader('s1', 2), leader('s2', 2)] }])).to.deep.equal(['raft']);
     expect(reportsOf([{ stores: [leader('s1', 2), leader('s2', 3)] }])).to.deep.equal([]);
   });
 
-  it('report a committed entry that another one took the place of', () => {
+  it('report a committed entry that was replaced', () => {
     expect(
       reportsOf([{ stores: [SOUND] }, { stores: [SOUND, { name: 's2', terms: [1, 2, 2], commitIndex: 3 }] }]),
     ).to.deep.equal(['lost']);
   });
 
-  it('report a commit index that goes back within one run', () => {
+  it('report a commit index that decreases without a restart', () => {
     expect(reportsOf([{ stores: [SOUND] }, { stores: [{ ...SOUND, commitIndex: 2 }] }])).to.deep.equal(['raft']);
   });
 
-  it('report replicas that applied the same and hold something else', () => {
+  it('report replicas with different state hashes at the same applied index', () => {
     expect(reportsOf([{ stores: [SOUND, { ...SOUND, name: 's2', stateHash: 'another' }] }])).to.deep.equal([
       'stateHash',
     ]);
   });
 
-  it('report a routing version, an epoch and a maxSeq that go back', () => {
+  it('report a decreasing routing version, epoch or maxSeq', () => {
     const later = (change: Partial<StoreView>): ViolationKind[] => {
       const after: StoreView = { name: 's1', terms: [1, 1, 2, 2], commitIndex: 4, ...change };
       return reportsOf([{ stores: [{ ...SOUND, sections: [{ ...SECTION, epoch: 2 }] }] }, { stores: [after] }]);
@@ -149,7 +149,7 @@ describe('the checks of a simulated site', () => {
     expect(reportsOf([{ stores, allocs: [{ name: 'a1', leftMs: 10, trueMax: 6n }] }])).to.deep.equal([]);
   });
 
-  it('report two owners with valid leases, unless the clocks of the run are out of their bound', () => {
+  it('report two owners with valid leases, unless holdsLeases is false', () => {
     const allocs: AllocView[] = [
       { name: 'a1', leftMs: 1 },
       { name: 'a2', leftMs: 1 },

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { addProgress, readProgress } from '../progress.js';
 import type { RunSummary } from '../summary.js';
 
-describe('the progress of many seeds', () => {
+describe('the progress file of the simulator', () => {
   let folder: string;
   let file: string;
   const add = (seed: number, failure?: object) =>
@@ -18,7 +18,7 @@ describe('the progress of many seeds', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  it('holds the seeds that passed, and not those that failed', () => {
+  it('records only the seeds that passed', () => {
     expect(seeds()).to.deep.equal([]);
     add(2);
     add(3, { violations: [] });
@@ -26,7 +26,7 @@ describe('the progress of many seeds', () => {
     expect(seeds()).to.deep.equal([2, 1]);
   });
 
-  it('goes on after a line that was cut off', () => {
+  it('ignores a truncated line and keeps appending after it', () => {
     add(1);
     appendFileSync(file, '{"summary":{"seed":2');
     expect(seeds()).to.deep.equal([1]);

@@ -29,10 +29,10 @@ function setUp(holdsReading = true) {
   return { check, cursor, reports, situations, play };
 }
 
-describe('the check of readers', () => {
+describe('ReadingCheck', () => {
   for (const [name, script] of [
     ['a reader that waits for the commit', 'hold readBelow commit read acknowledge'],
-    ['a late record whose writer is not told that it was in time', 'hold expire read commit'],
+    ['a missed late record that is not acknowledged as in time', 'hold expire read commit'],
     ['a late record that no reader had passed', 'hold expire commit read acknowledge'],
   ] as const) {
     it(`accepts ${name}`, () => {
@@ -45,7 +45,7 @@ describe('the check of readers', () => {
   for (const [name, script, why] of [
     ['a reader that passes a held number', 'hold read', 'may store 5 for another 100.000 ms'],
     ['a number that arrives behind a reader', 'read hold', 'may store 5'],
-    ['a missed record that is called in time', 'hold expire read commit acknowledge', 'was told that 5 was in time'],
+    ['a missed record acknowledged as in time', 'hold expire read commit acknowledge', 'was told that 5 was in time'],
     ['a cursor that goes back', 'read readBelow', 'stands at 5 and got (5, 4]'],
     ['a gap between two ranges', 'read skip', 'stands at 5 and got (6, 9]'],
   ] as const) {
@@ -57,13 +57,13 @@ describe('the check of readers', () => {
     });
   }
 
-  it('only counts a miss when clocks leave the drift bound', () => {
+  it('counts a miss without reporting it when clocks exceed the drift bound', () => {
     const { play, reports, situations } = setUp(false);
     play('hold read');
     expect({ reports, situations }).to.deep.equal({ reports: [], situations: ['reader.missedBeyondDrift'] });
   });
 
-  it('names a reader until it has passed every number, and measures its lag', () => {
+  it('cursorBehind returns a reader until it has passed every number, and its lag is measured', () => {
     const { play, check, cursor } = setUp();
     play('hold readBelow');
     expect(check.cursorBehind(0)).to.equal(cursor);

@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { SITUATIONS } from '../situations.js';
 import { neverReached } from '../tally.js';
 
-describe('what a night of seeds must have reached', () => {
-  it('names each situation that never came about, and nothing when all did', () => {
+describe('neverReached', () => {
+  it('returns the situations that never occurred, or an empty list if all did', () => {
     const all = new Map(SITUATIONS.map((name) => [name, 1]));
     expect(neverReached(all)).to.deep.equal([]);
     all.delete('fault.oldCopy');

@@ -6,7 +6,7 @@ const processOn = (world: World, machine: MachineClock): SimProcess =>
   new SimProcess({ name: 'a1', host: 'a1', world, machine });
 
 describe('the time of a simulated world', () => {
-  it('ends with an error, and not never, when somebody asks again and again for what takes no time', async () => {
+  it('World.run rejects with TimeStandsStill on an endless chain of zero-delay timers', async () => {
     const world = new World(1);
     const { clock } = processOn(world, new MachineClock(world, { rate: 1, wallOffMs: 0 }));
     const again = (): void => void clock.after(0, again);
@@ -17,7 +17,7 @@ describe('the time of a simulated world', () => {
   });
 
   for (const sleptMs of [0, 400, 1_000]) {
-    it(`keeps the monotonic clock where it was, if a suspend of a second ends after ${sleptMs} ms`, async () => {
+    it(`does not advance the monotonic clock in a 1 s suspend that ends after ${sleptMs} ms`, async () => {
       const world = new World(1);
       const process = processOn(world, new MachineClock(world, { rate: 1.05, wallOffMs: 0 }));
       const before = process.clock.now();
