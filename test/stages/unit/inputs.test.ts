@@ -32,7 +32,7 @@ describe('fingerprintOf', () => {
     ['changes', [true, true], ['src/a.ts', 'package-lock.json', 'test/harness/a.ts', 'test/sim/a.json', 'new/a']],
     ['keeps the hash of the code', [false, true], ['docs/read.md']],
     [
-      'stays',
+      'is unchanged',
       [false, false],
       ['README.md', 'docs/a.md', 'src/README.md', 'test/sim/README.md', 'test/cli/a', 'dist/a'],
     ],
@@ -47,7 +47,7 @@ describe('fingerprintOf', () => {
       });
   }
 
-  it('stays when a file is added to Git, and changes when it is deleted', () => {
+  it('is unchanged when a file is added to Git, and changes when it is deleted', () => {
     write('src/a.ts', '');
     const before = fingerprintOf(stage, root);
     execFileSync('git', ['add', '.'], { cwd: root });
@@ -79,7 +79,7 @@ describe('the inputs of a release stage', () => {
     expect(undeclared).to.include.members(['test/kubernetes/main.ts', 'docs/operations/kubernetes.md']);
   });
 
-  it('include no page for the seeds', () => {
+  it('include no documentation page for the seeds stage', () => {
     expect(['README.md', ...pages].filter((page) => dependsOn(stageCalled('seeds'), page))).to.deep.equal([]);
   });
 

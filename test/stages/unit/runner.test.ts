@@ -14,7 +14,7 @@ import { files, script, type Stage } from '../stage.js';
 const PASSED = { passed: 1, failed: 0, skipped: 0 };
 const STAGE: Stage = { name: 'stage', serial: [files('a'), files('b'), files('c')] };
 
-describe('the counts of a job', () => {
+describe('countsOf and verdictOf', () => {
   for (const [what, output, isSuccess, counts, verdict] of [
     ['a closing line', '2 passed, 1 failed\n7 passed, 0 failed\n', true, [7, 0, 0], 'passed'],
     ['a skipped test', '7 passed, 0 failed, 1 skipped\n', true, [7, 0, 1], 'skipped'],
@@ -25,7 +25,7 @@ describe('the counts of a job', () => {
     ['a crash', 'SyntaxError\n', false, [0, 1, 0], 'FAILED'],
     ['a silent success', '', true, [1, 0, 0], 'passed'],
   ] as const) {
-    it(`make it ${verdict} after ${what}`, () => {
+    it(`return '${verdict}' for a job with ${what}`, () => {
       const found = countsOf(output, { isSuccess });
       expect([found.passed, found.failed, found.skipped]).to.deep.equal(counts);
       expect(verdictOf(found)).to.equal(verdict);
@@ -68,7 +68,7 @@ describe('a stage', () => {
     expect(await attempt()).to.deep.equal(['', 'passed']);
   });
 
-  it('goes on after a failed job, and repeats only that one', async () => {
+  it('continues after a failed job, and reruns only that job', async () => {
     expect(await attempt({ a: { ...PASSED, failed: 1 } })).to.deep.equal(['abc', 'FAILED']);
     expect(await attempt()).to.deep.equal(['a', 'passed on attempt 2']);
   });

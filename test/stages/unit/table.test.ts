@@ -15,12 +15,12 @@ describe('the table of stages', () => {
     expect(files.filter((file) => jobOf(file, STAGES) === undefined)).to.deep.equal([]);
   });
 
-  it('has no stage for a new live test or a new kind of file, until it names them', () => {
+  it('jobOf returns undefined for an unlisted live test or an unknown kind of file', () => {
     for (const file of ['jepsen/new.test.ts', 'deploy/new.test.ts', 'new/new.test.ts', 'unit/new.spec.ts'])
       expect(jobOf(file, STAGES), file).to.equal(undefined);
   });
 
-  it('gives a file to the job that names it most exactly', () => {
+  it('jobOf returns the job with the most specific path for a file', () => {
     expect(jobOf('unit/cli/program.test.ts', STAGES)?.name).to.equal('unit/cli/');
     expect(jobOf('unit/cli/dev/dev.test.ts', STAGES)?.name).to.equal('unit/cli/dev/dev');
   });
@@ -36,7 +36,7 @@ describe('the table of stages', () => {
       expect(names).to.have.members([...new Set(names)]);
   });
 
-  it('can show a reason for every skipped test, because no test calls Mocha to skip', () => {
+  it("no test file calls Mocha's skip directly, which would give no reason", () => {
     const skipsDirectly = (file: string) =>
       /\b(?:this|context|it|describe)\.skip\b/.test(readFileSync(`test/${file}`, 'utf8'));
     expect(files.filter(skipsDirectly)).to.deep.equal([]);
