@@ -21,7 +21,7 @@ const COMMAND = new RegExp(
 describe('commands in the documents', () => {
   const texts = PAGES.map((page) => ({ page, text: readFileSync(page, 'utf8') }));
 
-  it('name scripts of package.json', () => {
+  it('use only npm scripts that package.json defines', () => {
     const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
     const named = texts.flatMap(({ page, text }) =>
       [...text.matchAll(/npm run (?:--silent )?([a-z][\w:-]*)/g)].map(([, name]) => ({ page, name: name! })),
@@ -30,7 +30,7 @@ describe('commands in the documents', () => {
     for (const { page, name } of named) expect(scripts, `${page}: npm run ${name}`).to.have.property(name);
   });
 
-  it('name programs that are built', () => {
+  it('run only dist/ programs whose source file exists', () => {
     const named = texts.flatMap(({ page, text }) =>
       [...text.matchAll(/node dist\/([\w/.-]+)\.js/g)].map(([, name]) => ({ page, name: name! })),
     );
@@ -38,7 +38,7 @@ describe('commands in the documents', () => {
     for (const { page, name } of named) expect(existsSync(`${name}.ts`), `${page}: dist/${name}.js`).to.equal(true);
   });
 
-  it('name commands and flags that there are', async function () {
+  it('use only seqctl commands and flags that exist', async function () {
     this.timeout(60_000);
     const helps = new Map<string, Promise<string>>();
     let count = 0;

@@ -77,7 +77,7 @@ describe('documents', () => {
     ['docs/internals/rules.md', 148],
     ['docs/reference/compatibility.md', 20],
   ] as const) {
-    it(`${page} ties each line to tests that exist`, () => {
+    it(`${page} quotes only test files and titles that exist`, () => {
       const proofs = proofsIn(readFileSync(page, 'utf8'));
       expect(proofs.length).to.be.greaterThan(least);
       for (const { file, name } of proofs) {
@@ -154,7 +154,7 @@ describe('documents', () => {
       );
   });
 
-  it('the pages that are printed from tables in the source are what these say', () => {
+  it('the generated pages are up to date (scripts/docs.mjs --check)', () => {
     execFileSync(process.execPath, ['scripts/docs.mjs', '--check'], { stdio: 'pipe' });
   });
 });

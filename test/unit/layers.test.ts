@@ -56,7 +56,7 @@ const CLOCK_OR_DICE = new RegExp(
     String.raw`|\bAbortSignal\.timeout|Math\.random|random(Bytes|UUID|Int)|node:timers`,
 );
 
-describe('the layers', () => {
+describe('the layering of src', () => {
   const sources = readdirSync(join(projectRoot, 'src'), { recursive: true, encoding: 'utf8' })
     .map((path) => path.replaceAll('\\', '/'))
     .filter((path) => path.endsWith('.ts'))
@@ -66,7 +66,7 @@ describe('the layers', () => {
     [...text.matchAll(/(?:\bfrom|\bimport)\s*\(?\s*['"]([^'"]+)['"]/g)].map(([, target = '']) => ({ path, target })),
   );
 
-  it('lets imports go one way', () => {
+  it('allows only the imports between folders that MAY_IMPORT lists', () => {
     const wrong = imports.filter(({ path, target }) => {
       // This entry point only re-exports the folder `testing`.
       const folder = path === 'client/testing.ts' ? 'testing' : (path.split('/')[0] ?? '');
@@ -76,7 +76,7 @@ describe('the layers', () => {
     expect(wrong).to.deep.equal([]);
   });
 
-  it('has no import circle, type imports included', () => {
+  it('has no import cycle, including type imports', () => {
     const edges = imports
       .filter(({ target }) => target.startsWith('.'))
       .map(({ path, target }) => ({ from: path, to: posix.join(posix.dirname(path), target).replace(/\.js$/, '.ts') }));
@@ -84,7 +84,7 @@ describe('the layers', () => {
     expect(inCircles([...edges, { from: 'base/assert.ts', to: 'client/client.ts' }])).to.not.deep.equal([]);
   });
 
-  it('keeps each package in its place', () => {
+  it('imports each npm package only where PACKAGE_LIVES_IN allows', () => {
     const wrong = imports.filter(({ path, target }) => {
       const name = target.split('/', target.startsWith('@') ? 2 : 1).join('/');
       return !/^(\.|node:)/.test(target) && PACKAGE_LIVES_IN[name]?.test(path) !== true;
@@ -96,22 +96,22 @@ describe('the layers', () => {
     expect(offences(handMade, (path) => !path.startsWith('base/'), CLOCK_OR_DICE)).to.deep.equal([]);
   });
 
-  it('makes every timer in base/clock.ts, because a timer of Node fires at once beyond 24.8 days', () => {
+  it('creates timers only in base/clock.ts, because Node timers overflow beyond 24.8 days', () => {
     const timers = /\bset(Timeout|Interval)\b|\bAbortSignal\.timeout|node:timers/;
     expect(offences(handMade, (path) => path !== 'base/clock.ts', timers)).to.deep.equal([]);
   });
 
-  it('lets only the composition roots pick the real clock and randomness: cli, and what users import', () => {
+  it('uses systemClock and systemRandom only in base, cli, daemon, client and testing', () => {
     expect(
       offences(handMade, (path) => !/^(base|cli|daemon|client|testing)\//.test(path), /\bsystem(Clock|Random)\b/),
     ).to.deep.equal([]);
   });
 
-  it('keeps await, clocks, randomness and the outside world out of pure files', () => {
+  it('keeps async code, clocks, randomness and Node I/O modules out of pure files', () => {
     expect(offences(handMade, (path) => PURE.some((pure) => pure.test(path)), IMPURE)).to.deep.equal([]);
   });
 
-  it('gives each type a name of its own', () => {
+  it('gives each type, interface and class a unique name', () => {
     const names = sources
       .filter(({ path }) => !path.includes('/gen/'))
       .flatMap(({ text }) => text.match(/(?<=^(?:export )?(?:abstract )?(?:interface|type|class) )\w+/gm) ?? []);

@@ -13,7 +13,7 @@ interface Locked {
 describe('npm run sbom', function () {
   this.timeout(60_000);
 
-  it('names every package that the program runs with, with its version and its hash, and no other', () => {
+  it('lists exactly the runtime dependencies, each with its version, hash and licence', () => {
     const bom = JSON.parse(
       execFileSync('npm', ['run', '--silent', 'sbom'], { encoding: 'utf8', maxBuffer: 64 * 2 ** 20 }),
     );

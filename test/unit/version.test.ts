@@ -16,13 +16,13 @@ describe('the version of package.json', () => {
   const { version } = JSON.parse(readFileSync('package.json', 'utf8')) as { readonly version: string };
 
   for (const { file, pattern } of MANIFESTS) {
-    it(`is the one that ${file} names`, () => {
+    it(`matches the version in ${file}`, () => {
       const named = [...readFileSync(file, 'utf8').matchAll(pattern)].map(([, found]) => found);
       expect(new Set(named)).to.deep.equal(new Set([version]));
     });
   }
 
-  it('is the one in every pom.xml, and in every archive and artifact that a page names', () => {
+  it('matches every pom.xml, and every archive and artifact name in the documentation', () => {
     const files = ['clients', 'docs', 'examples'].flatMap((folder) =>
       readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name}`),
     );
