@@ -7,7 +7,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/exchange-stream.ts',
     from: 'if (tableWait === undefined && !frame.strict && !isStrict)',
     to: 'if (tableWait === undefined)',
-    test: ['alloc/api/exchange-stream.test.ts', 'rests on one round that begins after it came'],
+    test: ['alloc/api/exchange-stream.test.ts', 'waits for one ownership confirmation round'],
     isForSim: true,
   }),
   mutant('frames-under-way-unbounded', {
@@ -15,14 +15,20 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/exchange-stream.ts',
     from: 'if (this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();',
     to: '',
-    test: ['alloc/api/exchange-stream.test.ts', 'is not read while the most frames that may are under way'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'pauses at FRAMES_PENDING_MAX pending frames and resumes when they complete',
+    ],
   }),
   mutant('waiting-frames-unbounded', {
     rule: 'hostile callers: frames with waiting operations take bounded memory',
     file: 'alloc/api/pending-operations.ts',
     from: 'Math.max(waiting.length, ROOM_PER_FRAME_MIN)',
     to: 'waiting.length',
-    test: ['alloc/api/exchange-stream.test.ts', 'count as several if they are alone in their frame'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'count as at least ROOM_PER_FRAME_MIN pending operations for each frame',
+    ],
   }),
   mutant('frame-behind-ended-waits', {
     rule: 'fairness: waiting operations never delay other sections',
@@ -36,35 +42,41 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/exchange-stream.ts',
     from: 'from === 0 && this.#acknowledges',
     to: 'from === 0',
-    test: ['alloc/api/exchange-stream.test.ts', 'get an empty reply at once'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'get an immediate empty reply if their whole frame waits, once acknowledge was set',
+    ],
   }),
   mutant('who-does-not-read-is-read', {
     rule: 'hostile callers: who does not read is not read, so that its replies take bounded memory',
     file: 'alloc/api/exchange-stream.ts',
     from: 'if (!this.#isFull && !this.#isYielding',
     to: 'if (!this.#isYielding',
-    test: ['alloc/api/exchange-stream.test.ts', 'stays paused after a STRICT frame whose reply has filled it'],
+    test: ['alloc/api/exchange-stream.test.ts', 'stays paused if the reply to a STRICT frame causes backpressure'],
   }),
   mutant('frame-served-on-by-an-old-lease', {
     rule: 'rule 19: a frame that goes on in a later turn asks for the lease again',
     file: 'alloc/api/exchange-stream.ts',
     from: 'this.#serve(frame, state, clock.now(), stoppedAt);',
     to: 'this.#serve(frame, state, now, stoppedAt);',
-    test: ['alloc/api/exchange-stream.test.ts', 'is asked for again when a frame goes on in a later turn'],
+    test: ['alloc/api/exchange-stream.test.ts', 'is rechecked when a frame continues in a later turn'],
   }),
   mutant('frame-id-twice', {
     rule: 'a reply belongs to one frame',
     file: 'alloc/api/exchange-stream.ts',
     from: 'if (this.#pending.has(frame.id))',
     to: 'if (false)',
-    test: ['alloc/api/exchange-stream.test.ts', 'ends when a frame comes whose id is under way'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'fails on the id of a pending frame, but accepts the id of a completed one',
+    ],
   }),
   mutant('operation-waits-for-ever', {
     rule: 'a wait is bounded, whatever the frame says',
     file: 'alloc/api/exchange-stream.ts',
     from: 'Math.min(frame.timeoutMs, OPS_TIMEOUT_MAX_MS)',
     to: 'frame.timeoutMs',
-    test: ['alloc/api/exchange-stream.test.ts', 'wait ten seconds, whatever the frame says'],
+    test: ['alloc/api/exchange-stream.test.ts', '10 s if the frame sets a larger timeoutMs'],
   }),
   mutant('room-kept-for-who-went-away', {
     rule: 'a STRICT frame gives back its room when it is over, however it ended',
@@ -73,7 +85,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'finally { if (!this.#isClosed) frames.removePending(frame.opCount); }',
     test: [
       'alloc/api/exchange-stream.test.ts',
-      'leaves its room to others when its caller went away before the round was over',
+      'frees its share of PENDING_OPS_MAX if its stream is cancelled during the round',
     ],
   }),
   mutant('frame-without-a-lease', {
@@ -81,7 +93,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/frame.ts',
     from: 'const refusal = this.#node.guard.refusalAt(now);',
     to: 'const refusal = undefined;',
-    test: ['alloc/api/exchange-stream.test.ts', 'is asked for with each frame, on a clock read after it came'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'is checked for each frame, so operations fail with UNAVAILABLE right after a stall',
+    ],
     isForSim: true,
   }),
   mutant('frame-floor-of-another', {
@@ -96,7 +111,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/frame.ts',
     from: 'count === 0 ? last : last - count + 1',
     to: 'count === 0 ? last : last - count',
-    test: ['alloc/api/exchange-stream.test.ts', 'is answered in the turn in which it came, operation by operation'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'is answered synchronously with one reply that has a result for each operation',
+    ],
     isForSim: true,
   }),
   mutant('frame-loses-the-carry', {
@@ -104,28 +122,40 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/frame.ts',
     from: 'low < TWO_32 ? defaultHigh : defaultHigh + 1',
     to: 'defaultHigh',
-    test: ['alloc/api/frame.test.ts', 'answers as unary calls are answered: uids from 0, counters from 4294967146'],
+    test: [
+      'alloc/api/frame.test.ts',
+      'FrameServer returns the same results as unary calls: uids from 0, counters from 4294967146',
+    ],
   }),
   mutant('late-answer-at-another-place', {
     rule: 'an answer belongs to the operation that it was asked for',
     file: 'service/reply-builder.ts',
     from: 'INDEX_WORDS[at] = index;',
     to: 'INDEX_WORDS[at] = index + 1;',
-    test: ['alloc/api/exchange-stream.test.ts', 'are answered when the raise is committed, all others at once'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'are answered when the raise commits, without delaying the rest of their frame',
+    ],
   }),
   mutant('epochs-told-as-one', {
     rule: 'the client keeps the highest epoch that it saw of each section',
     file: 'service/reply-builder.ts',
     from: 'if (shared !== 0) return undefined;',
     to: '',
-    test: ['alloc/api/exchange-stream.test.ts', 'says the epoch of each answer, once when it is the same'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'reports one epoch if all results share it, and otherwise one for each result',
+    ],
   }),
   mutant('strict-frame-takes-from-another-object', {
     rule: 'rule 30: a STRICT frame takes from the very allocators that were confirmed',
     file: 'alloc/api/frame.ts',
     from: '(confirmed !== undefined && !this.#isConfirmed(confirmed, section))',
     to: 'false',
-    test: ['alloc/api/exchange-stream.test.ts', 'takes nothing from an epoch that was not the one confirmed'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'fails an operation with UNAVAILABLE if its section changed epoch during the round',
+    ],
     isForSim: true,
   }),
   mutant('late-operations-unbounded', {
@@ -133,42 +163,54 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/pending-operations.ts',
     from: 'if (this.waiting.length >= this.#options.waitingMax)',
     to: 'if (false)',
-    test: ['alloc/api/exchange-stream.test.ts', 'are bounded over all streams'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'fail with RESOURCE_EXHAUSTED beyond PENDING_OPS_MAX across all streams',
+    ],
   }),
   mutant('long-frame-holds-others-up', {
     rule: 'fairness: a frame whose operations take long is served over several turns',
     file: 'alloc/api/frame.ts',
     from: 'slowCount < SLOW_OPS_PER_TURN',
     to: 'true',
-    test: ['alloc/api/exchange-stream.test.ts', 'whose operations take long is served over several turns'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'with many slow operations is spread over several turns, so other streams are served',
+    ],
   }),
   mutant('burnt-by-ranges', {
     rule: 'a range that would burn a counter is refused, in a frame, too',
     file: 'alloc/api/frame.ts',
     from: 'count > FREE_COUNT_MAX',
     to: 'count > 1_000_000',
-    test: ['alloc/api/exchange-stream.test.ts', 'what would burn a counter'],
+    test: ['alloc/api/exchange-stream.test.ts', 'reject a range above rangeMax and serve the rest of its frame'],
   }),
   mutant('burnt-by-uids-that-are-forgotten', {
     rule: 'the limit of a section holds whichever of its uids are lifted',
     file: 'alloc/api/limits.ts',
     from: 'section?.take(Number(allocator.trueMax - topBefore));',
     to: '',
-    test: ['alloc/api/advance-limiter.test.ts', 'after it was forgotten'],
+    test: [
+      'alloc/api/advance-limiter.test.ts',
+      'enforces sectionLiftPerSecond when the per-uid state of a counter is repeatedly evicted',
+    ],
   }),
   mutant('burnt-one-by-one', {
     rule: 'an import of many uids lifts the highest counter of a section once',
     file: 'alloc/api/limits.ts',
     from: 'section?.take(Number(allocator.trueMax - topBefore));',
     to: 'section?.take(Number(allocator.current(slot).seq - seqBefore));',
-    test: ['alloc/api/advance-limiter.test.ts', 'only what lifts its highest counter'],
+    test: [
+      'alloc/api/advance-limiter.test.ts',
+      'charges a section only for the growth of its highest counter, not for each advanced uid',
+    ],
   }),
   mutant('takes-for-who-went-away', {
     rule: 'nothing more is taken for a caller who went away',
     file: 'alloc/api/pending-operations.ts',
     from: 'if (this.#options.context.isCancelled()) return;',
     to: '',
-    test: ['alloc/api/exchange-stream.test.ts', 'take nothing for a caller who went away'],
+    test: ['alloc/api/exchange-stream.test.ts', 'allocate no numbers after their stream is cancelled'],
   }),
   mutant('ceiling-off-by-one', {
     rule: 'invariant 2: no number above maxSeq is handed out',
@@ -176,7 +218,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     from: 'if (needed > this.#maxSeq && needed > ownCeiling) return undefined;',
     to: 'if (needed > this.#maxSeq + 1n) return undefined;',
     also: [{ from: 'assert(this.#sharedMax <= this.#maxSeq,', to: 'void (this.#sharedMax <= this.#maxSeq,' }],
-    test: ['alloc/counters/counters.test.ts', 'hands out maxSeq itself and nothing above it'],
+    test: ['alloc/counters/counters.test.ts', 'allocates up to and including maxSeq, then returns undefined'],
     isForSim: true,
   }),
   mutant('first-number-is-base', {
@@ -184,7 +226,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/counters.ts',
     from: 'return toSeq(cur + 1n);',
     to: 'return cur;',
-    test: ['alloc/counters/counters.test.ts', 'starts every untouched uid at base and hands out the numbers above it'],
+    test: ['alloc/counters/counters.test.ts', 'allocates base + 1 as the first number of each uid'],
     isForSim: true,
   }),
   mutant('counter-wraps', {
@@ -192,21 +234,21 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/counters.ts',
     from: 'if (needed > SEQ_MAX) { throw',
     to: 'if (false) { throw',
-    test: ['alloc/counters/counters.test.ts', 'hands out 2^63-1 and then says OUT_OF_RANGE, never a wrap'],
+    test: ['alloc/counters/counters.test.ts', 'allocates 2^63-1 and then throws OUT_OF_RANGE instead of wrapping'],
   }),
   mutant('replies-cross-and-lower-max-seq', {
     rule: 'invariant 4: of raises whose replies cross the highest is kept',
     file: 'alloc/counters/counters.ts',
     from: 'if (maxSeq > this.#maxSeq) this.#maxSeq = maxSeq;',
     to: 'this.#maxSeq = maxSeq;',
-    test: ['alloc/counters/counters.test.ts', 'goes on where it stood after a raise, and never lowers its ceiling'],
+    test: ['alloc/counters/counters.test.ts', 'continues without a gap after raiseTo(), which never lowers maxSeq'],
   }),
   mutant('advance-goes-back', {
     rule: 'advance goes forward only',
     file: 'alloc/counters/counters.ts',
     from: 'return (to > cur ? to : cur);',
     to: 'return to;',
-    test: ['alloc/node.test.ts', 'lifts a counter forward only, however often it is repeated'],
+    test: ['alloc/node.test.ts', 'is idempotent and never lowers a counter'],
   }),
   mutant('advance-before-its-raise', {
     rule: 'invariant 2: a counter is lifted only below a ceiling that was committed',
@@ -214,7 +256,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     from: 'if (target > this.#maxSeq && target > ownCeiling) return undefined;',
     to: '',
     also: [{ from: 'assert(this.#sharedMax <= this.#maxSeq,', to: 'void (this.#sharedMax <= this.#maxSeq,' }],
-    test: ['alloc/counters/counters-model.test.ts', 'are the same whatever is done'],
+    test: [
+      'alloc/counters/counters-model.test.ts',
+      'matches its numbers, limits, pages and digests through random operations and handoffs',
+    ],
     isForSim: true,
   }),
   mutant('upper-bound-called-exact', {
@@ -229,7 +274,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/hot-counters.ts',
     from: 'if (current < floor || last > this.limit)',
     to: 'if (last > this.limit)',
-    test: ['alloc/api/exchange-stream.test.ts', 'whose floor is above the counter raises the alarm'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'fails only the operations whose floor is above the counter, and emits floorAboveCurrent',
+    ],
     isForSim: true,
   }),
   mutant('frame-above-the-ceiling', {
@@ -237,7 +285,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/hot-counters.ts',
     from: 'if (current < floor || last > this.limit)',
     to: 'if (current < floor || this.limit < 0)',
-    test: ['alloc/counters/counters.test.ts', 'takes nothing where nothing is open, below a floor, or above its limit'],
+    test: [
+      'alloc/counters/counters.test.ts',
+      'declines an untouched page, a floor above the counter, and a range past its limit',
+    ],
     isForSim: true,
   }),
   mutant('counter-of-4-bytes-wraps', {
@@ -245,21 +296,24 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/counters.ts',
     from: 'if (distance <= NARROW_MAX)',
     to: 'if (true)',
-    test: ['alloc/counters/counters-model.test.ts', 'count on one by one past a distance of 2^32-1, where 4 bytes end'],
+    test: ['alloc/counters/counters-model.test.ts', '2^32-1, the largest 4-byte value'],
   }),
   mutant('at-once-outside-the-section', {
     rule: 'a slot lies within its section',
     file: 'alloc/counters/hot-counters.ts',
     from: 'if (slot >>> 0 >= this.uidCount)',
     to: 'if (false)',
-    test: ['alloc/counters/counters-model.test.ts', 'refuse a slot outside the section at once as well'],
+    test: [
+      'alloc/counters/counters-model.test.ts',
+      'returns -1 from hot.take() for a slot outside the section, even on a touched page',
+    ],
   }),
   mutant('frame-changes-no-hash', {
     rule: 'rule 13: the digest is that of the counters as they were sealed',
     file: 'alloc/counters/hot-counters.ts',
     from: 'if (at < 0 || (entry & HASHED) !== 0)',
     to: 'if (at < 0)',
-    test: ['alloc/counters/counters.test.ts', 'takes what next() takes, up to its limit, with the same digest'],
+    test: ['alloc/counters/counters.test.ts', 'yields the same numbers, digest and trueMax as next(), up to its limit'],
     isForSim: true,
   }),
   mutant('hash-outlives-a-write', {
@@ -267,7 +321,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/hot-counters.ts',
     from: 'this.entryOf(page) & ~HASHED',
     to: 'this.entryOf(page)',
-    test: ['alloc/counters/counters.test.ts', 'knows a page by its hash until it is written to'],
+    test: ['alloc/counters/counters.test.ts', 'caches the hash of a page until the page is written to'],
   }),
   mutant('sparse-page-loses-its-width', {
     rule: 'invariant 0: a page with a counter beyond 4 bytes stays off the fast path when it moves',
@@ -295,14 +349,17 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/page.ts',
     from: 'scratchBuffer.write(format.domain)',
     to: 'scratchBuffer.write(UID_PAGES.domain)',
-    test: ['alloc/counters/sparse.test.ts', 'never share a digest'],
+    test: ['alloc/counters/sparse.test.ts', 'have different digests for the same bytes in different page formats'],
   }),
   mutant('sparse-successor-keeps-pages', {
     rule: 'a lone uid stays small at the successor',
     file: 'alloc/counters/counters.ts',
     from: 'if (isSparsePage(bytes, this.#format))',
     to: 'if (false)',
-    test: ['alloc/counters/sparse.test.ts', 'take at most 64 bytes'],
+    test: [
+      'alloc/counters/sparse.test.ts',
+      'use at most 64 bytes each plus the page table, before and after a handoff',
+    ],
   }),
   mutant('memory-of-a-former-epoch', {
     rule: 'rule 12, H14, F32: losing the epoch destroys its memory (A -> B -> A)',
@@ -378,7 +435,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/owned-sections.ts',
     from: 'if (range?.epoch !== epoch) return false;',
     to: 'if (range === undefined) return false;',
-    test: ['alloc/counters/owned-sections.test.ts', 'come too late when a later epoch awaits others'],
+    test: ['alloc/counters/owned-sections.test.ts', 'reject the handoff for an earlier epoch and keep waiting'],
   }),
   mutant('digest-without-default', {
     rule: 'rule 16: the digest covers the default of untouched uids',
@@ -405,7 +462,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/page.ts',
     from: "typeof distance === 'number' ? writeNumber(bytes, at, distance)",
     to: 'true ? writeNumber(bytes, at, Number(distance))',
-    test: ['alloc/counters/page.test.ts', 'comes back as it was, whatever the distances'],
+    test: ['alloc/counters/page.test.ts', 'round-trips boundary values from 0 to SEQ_MAX'],
   }),
   mutant('number-before-its-raise', {
     rule: 'H16, invariant 2: a number leaves only after the raise that covers it is committed',
@@ -422,10 +479,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: 'raiseFailed() {',
     to: 'raiseFailed() { if (this.#raisingTo !== undefined) this.#counters.raiseTo(this.#raisingTo);',
-    test: [
-      'alloc/counters/section-allocator.test.ts',
-      'assumes nothing of a raise whose outcome is unknown: no number above the old ceiling leaves',
-    ],
+    test: ['alloc/counters/section-allocator.test.ts', 'allocates no number above the old ceiling after raiseFailed()'],
     isForSim: true,
   }),
   mutant('raise-retried-with-another-number', {
@@ -435,7 +489,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'this.#isInFlight = false; this.#isHeld = true; this.#raisingTo = undefined; }',
     test: [
       'alloc/counters/section-allocator.test.ts',
-      'repeats the identical raise after an unknown outcome, and not before it is told to',
+      'repeats the identical raise after raiseFailed(), but only after resumeRaising()',
     ],
   }),
   mutant('two-raises-in-flight', {
@@ -443,7 +497,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: "this.#state !== 'open' || this.#isHeld || this.#isInFlight",
     to: "this.#state !== 'open' || this.#isHeld",
-    test: ['alloc/counters/section-allocator.test.ts', 'has one raise in flight'],
+    test: ['alloc/counters/section-allocator.test.ts', 'has at most one raise in flight'],
   }),
   mutant('sealed-epoch-raises', {
     rule: 'rule 13: a sealed epoch never raises again',
@@ -459,7 +513,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: '',
     test: [
       'alloc/counters/section-allocator.test.ts',
-      'never serves or raises again after seal, and wakes who waits to be told',
+      'SectionAllocator wakes its waiters on seal(), and never serves or raises again',
     ],
     isForSim: true,
   }),
@@ -468,10 +522,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: "this.#waiters.delete(waiter); reject(new SeqError('TIMEOUT'",
     to: "reject(new SeqError('TIMEOUT'",
-    test: [
-      'alloc/counters/section-allocator.test.ts',
-      'gives the places of calls that timed out to those that come after them',
-    ],
+    test: ['alloc/counters/section-allocator.test.ts', 'frees the queue slots of waiters that timed out'],
   }),
   mutant('frame-never-makes-a-raise-due', {
     rule: 'the number that makes a raise due goes the way that asks for it',
@@ -487,7 +538,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'limit = this.#isActive',
     test: [
       'alloc/api/exchange-stream.test.ts',
-      'for a section that was sealed for its successor are told where it went',
+      'for a sealed section get NOT_OWNER after its release, without delaying other sections',
     ],
     isForSim: true,
   }),
@@ -524,7 +575,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/handoff/receiver.ts',
     from: 'assembler.isComplete && assembler.digest === digest ? assembler',
     to: 'assembler.isComplete ? assembler',
-    test: ['alloc/handoff/handoff.test.ts', 'installs nothing from a sender of'],
+    test: ['alloc/handoff/handoff.test.ts', 'is refused if the sender sends'],
     isForSim: true,
   }),
   mutant('digest-is-believed', {
@@ -532,7 +583,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/handoff/receiver.ts',
     from: 'if (found !== digest)',
     to: 'if (false)',
-    test: ['alloc/handoff/handoff.test.ts', 'installs nothing from a sender of'],
+    test: ['alloc/handoff/handoff.test.ts', 'is refused if the sender sends'],
   }),
   mutant('release-states-other-values', {
     rule: 'rule 13: retries of a release repeat identical values',
@@ -548,7 +599,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/handoff/sender.ts',
     from: 'if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) continue;',
     to: 'if (sent.has(page)) continue;',
-    test: ['alloc/handoff/handoff.test.ts', 'serves while it copies, and what is handed out meanwhile arrives too'],
+    test: [
+      'alloc/handoff/handoff.test.ts',
+      'keeps serving during the copy, and transfers the numbers allocated meanwhile',
+    ],
   }),
   mutant('counters-for-anybody', {
     rule: 'a section is sealed only for its planned successor',
@@ -558,7 +612,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     also: [
       { from: 'allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId)', to: 'allocator.isOpen' },
     ],
-    test: ['alloc/handoff/handoff.test.ts', 'is not done for whoever is not the successor'],
+    test: ['alloc/handoff/handoff.test.ts', 'refuses a pull from an AllocSvr that is not the successor'],
   }),
   mutant('lease-flag-by-timer', {
     rule: 'rule 19, F1, H2: the lease is computed from the clock with each request; no timer sets a flag',
@@ -575,7 +629,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
         to: 'if (this.#isHeld || this.leftMsAt(now) <= 0) return;',
       },
     ],
-    test: ['alloc/lease/lease-keeper.test.ts', 'expires as soon as any of the three clocks says so, without a timer'],
+    test: ['alloc/lease/lease-keeper.test.ts', 'expires without a timer after a stall, a wall clock jump or a suspend'],
     isForSim: true,
   }),
   mutant('lease-from-the-reply', {
@@ -605,7 +659,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/lease/lease-keeper.ts',
     from: 'if (attempt > this.#leaseAttempt)',
     to: 'if (true)',
-    test: ['alloc/lease/lease-keeper.test.ts', 'keeps the lease of the renewal that was sent last when replies cross'],
+    test: [
+      'alloc/lease/lease-keeper.test.ts',
+      'keeps the lease of the newest renewal when replies arrive out of order',
+    ],
   }),
   mutant('lease-counts-before-its-table', {
     rule: 'rule 4: a table is taken in before the lease that came with it counts',
@@ -614,7 +671,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to:
       'this.#take({ attempt, sentAt, leaseMs: renewal.lease.leaseMs }); ' +
       'const error = caught(() => this.#options.adopt(renewal));',
-    test: ['alloc/lease/lease-keeper.test.ts', 'grants itself no lease on a reply whose table it cannot take in'],
+    test: ['alloc/lease/lease-keeper.test.ts', 'holds no lease and emits renewalFailed if adopt() throws'],
   }),
   mutant('liar-takes-a-section-down', {
     rule: 'rule 25: the server ends only if the confirmation fails',
@@ -623,7 +680,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'isOpen',
     test: [
       'alloc/lease/self-fence.test.ts',
-      'ends nothing when the section is ours: a lying client takes nothing down',
+      'does not call onDisowned if the store confirms ownership of a suspect section',
     ],
   }),
   mutant('second-owner-goes-unnoticed', {
@@ -631,7 +688,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/lease/ownership-check.ts',
     from: 'if (disowned !== undefined && !this.#abort.signal.aborted)',
     to: 'if (false)',
-    test: ['alloc/lease/self-fence.test.ts', 'ends this incarnation when the store says that the section is not ours'],
+    test: ['alloc/lease/self-fence.test.ts', 'calls onDisowned if the store denies ownership'],
   }),
   mutant('strict-rests-on-a-round-under-way', {
     rule: 'rule 29: a STRICT call waits for a round that begins after it came',
@@ -650,7 +707,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to:
       'const result = allocator?.isOpen ? this.executor.execute(allocator, operation, ' +
       'this.#clock.now()) : this.tryServe(operation, this.#clock.now(), confirmed);',
-    test: ['alloc/node.test.ts', 'takes nothing for a waiter when the lease ended before the raise came'],
+    test: ['alloc/node.test.ts', 'fails a waiting call with UNAVAILABLE if the lease expires before the raise returns'],
     isForSim: true,
   }),
   mutant('floor-ignored', {
@@ -700,7 +757,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/ownership.ts',
     from: 'if (isSuperseded(error)) this.#end(error.message, error);',
     to: '',
-    test: ['alloc/node.test.ts', 'is fatal when raise says so, and nothing is served after it'],
+    test: [
+      'alloc/node.test.ts',
+      'AllocNode being superseded is fatal and stops all serving when the reply to raise reports it',
+    ],
   }),
   mutant('pause-unnoticed', {
     rule: 'rule 31, H27, F37: a blocked event loop ends the lease until a renewal that was sent after it is answered',
@@ -719,21 +779,24 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/node.ts',
     from: 'finally { this.#waiterCount -= 1; }',
     to: 'catch (error) { this.#waiterCount += 1; throw error; } finally { this.#waiterCount -= 1; }',
-    test: ['alloc/node.test.ts', 'takes nothing for a waiter when the lease ended before the raise came'],
+    test: ['alloc/node.test.ts', 'fails a waiting call with UNAVAILABLE if the lease expires before the raise returns'],
   }),
   mutant('cancelled-operations-count-as-pending', {
     rule: 'the waiting operations of a cancelled stream no longer count as pending',
     file: 'alloc/api/exchange-stream.ts',
     from: 'frames.removePending(roomOf(waiting))',
     to: 'this.#isClosed || frames.removePending(roomOf(waiting))',
-    test: ['alloc/api/exchange-stream.test.ts', 'take nothing for a caller who went away'],
+    test: ['alloc/api/exchange-stream.test.ts', 'allocate no numbers after their stream is cancelled'],
   }),
   mutant('closed-stream-is-retained', {
     rule: 'the service drops a stream that has ended with an error',
     file: 'alloc/api/exchange-stream.ts',
     from: 'this.#options.onClosed(this);',
     to: '',
-    test: ['alloc/api/exchange-stream.test.ts', 'ends when a frame comes whose id is under way'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'fails on the id of a pending frame, but accepts the id of a completed one',
+    ],
   }),
   mutant('quota-charges-refused-operations', {
     rule: 'a refused call is not charged',
@@ -747,7 +810,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/ownership.ts',
     from: '!isSameKeySlots(own.keySlots, index.table.keySlots)',
     to: 'false',
-    test: ['alloc/api/keys.test.ts', 'a table with another hash secret is rejected'],
+    test: ['alloc/api/keys.test.ts', 'cannot change their hash secret: adopt() throws on a table with a different one'],
   }),
   mutant('owner-key-unchecked-in-frame', {
     rule: 'an ill-formed key is refused',
@@ -824,7 +887,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/readers/timeline.ts',
     from: '!wasOwned || old.epoch !== window.epoch',
     to: '!wasOwned',
-    test: ['alloc/readers/stability.test.ts', 'knows when each section'],
+    test: [
+      'alloc/readers/stability.test.ts',
+      'returns from grantOf() when each section got its epoch, however ranges split and merge',
+    ],
   }),
   mutant('owner-keeps-lost-reservations', {
     rule: 'reservations end with their epoch',
@@ -908,7 +974,10 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/readers/stability.ts',
     from: 'longestMs(this.at, now)',
     to: '(now.monoMs - this.at.monoMs)',
-    test: ['alloc/readers/stability.test.ts', 'reports a writer late as soon as any clock says so'],
+    test: [
+      'alloc/readers/stability.test.ts',
+      'marks a settle late once any clock passes the timeout, but holds the number until all do',
+    ],
   }),
   mutant('owner-id-shared-by-keys', {
     rule: 'keys that share a slot do not share reservations',
@@ -943,7 +1012,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'service/reply-builder.ts',
     from: '.fill(0, 0, 2 * this.#answerCount);',
     to: ';',
-    test: ['alloc/api/readers.test.ts', 'leaves no mark'],
+    test: ['alloc/api/readers.test.ts', 'does not leak its result kind into the plain results of a later frame'],
   }),
   mutant('owner-overflow-unstamped', {
     rule: 'a reservation beyond the limit counts as a plain number',
@@ -964,7 +1033,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/executor.ts',
     from: 'this.onReservation(operation.counter); return settled;',
     to: 'return settled;',
-    test: ['alloc/api/readers.test.ts', 'ends in the instant'],
+    test: ['alloc/api/readers.test.ts', 'returns immediately when the reservation is settled'],
   }),
   mutant('owner-watch-ignores-after', {
     rule: 'a watch compares with its cursor',
@@ -985,7 +1054,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/watch.ts',
     from: 'this.#maySendAt(options.clock.now())',
     to: 'true',
-    test: ['alloc/api/readers.test.ts', 'heartbeats only under a lease'],
+    test: ['alloc/api/readers.test.ts', 'gets heartbeats only while the lease is valid'],
   }),
   mutant('owner-watch-unthrottled', {
     rule: 'a watch gets at most ten events a second',
@@ -1006,6 +1075,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/watch.ts',
     from: '&& nowMs >= watch.quietUntilMs',
     to: '',
-    test: ['alloc/api/readers.test.ts', 'is spread out with many others'],
+    test: [
+      'alloc/api/readers.test.ts',
+      'is notified at a staggered time within the write timeout if many follow a takeover',
+    ],
   }),
 ];

@@ -372,20 +372,20 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     file: 'gateway/backend.ts',
     from: 'return strict ? undefined :',
     to: 'return false ? undefined :',
-    test: ['alloc/api/local.test.ts', 'not asked for a STRICT call'],
+    test: ['alloc/api/local.test.ts', 'is bypassed for a STRICT call'],
   }),
   mutant('local-serves-on-strict-node', {
     rule: 'a STRICT node confirms every call',
     file: 'alloc/api/local.ts',
     from: 'isStrict || table === undefined',
     to: 'table === undefined',
-    test: ['alloc/api/local.test.ts', 'makes every call STRICT'],
+    test: ['alloc/api/local.test.ts', 'returns undefined on a node with isStrict'],
   }),
   mutant('local-serves-keys-of-home-set', {
     rule: 'only the home set counts keys',
     file: 'alloc/api/local.ts',
     from: 'keySet.firstUid === table.geometry.firstUid',
     to: 'true',
-    test: ['alloc/api/local.test.ts', 'gives the keys to another set'],
+    test: ['alloc/api/local.test.ts', 'returns undefined for a key if another set is the home set'],
   }),
 ];

@@ -7,7 +7,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'model/clock-jump.ts',
     from: 'export function clockJumps(',
     to: 'export function clockJumps() { return []; } function unused(',
-    test: ['alloc/lease/clock-anomalies.test.ts', 'finds clocks that jumped, with the timer or with a request'],
+    test: ['alloc/lease/clock-anomalies.test.ts', 'reports clock jumps from both check() and record()'],
   }),
   mutant('uid-as-a-number', {
     rule: 'H20, F27: a uid above 2^53 finds its very own slot',

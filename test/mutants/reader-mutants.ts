@@ -23,7 +23,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'alloc/executor.ts',
     from: 'this.#stability.signalOf(operation.counter)',
     to: '0',
-    test: ['alloc/api/watch.test.ts', 'ends at each settle behind an open number'],
+    test: ['alloc/api/watch.test.ts', 'returns on each settle above an open reservation, in any order'],
     isForSim: true,
   }),
   mutant('hint-lost-in-a-takeover', {
@@ -38,14 +38,17 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/watch.ts',
     from: 'watch.isEarly && !isWithheld',
     to: 'watch.isEarly',
-    test: ['alloc/api/watch.test.ts', 'gets its token late after a takeover'],
+    test: [
+      'alloc/api/watch.test.ts',
+      'gets a staggered token among many watches after a takeover, but a prompt one on a settle',
+    ],
   }),
   mutant('long-poll-spins-behind-an-open-number', {
     rule: 'a long poll ends when the token differs, not whenever a number is open',
     file: 'service/long-poll.ts',
     from: 'state.token !== token &&',
     to: '',
-    test: ['alloc/api/watch.test.ts', 'waits although numbers are open'],
+    test: ['alloc/api/watch.test.ts', 'keeps waiting on a reserve, and on a settle at or below its cursor'],
   }),
   mutant('high-cursor-is-echoed', {
     rule: 'a cursor above the counter is never returned as stable',

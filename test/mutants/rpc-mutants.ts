@@ -42,7 +42,10 @@ export const RPC_MUTANTS: readonly Mutant[] = [
     file: 'rpc/auth/authenticator.ts',
     from: "principal === undefined || principal.role === 'alloc'",
     to: 'true',
-    test: ['alloc/api/exchange-stream.test.ts', 'does not pay for a gateway'],
+    test: [
+      'alloc/api/exchange-stream.test.ts',
+      'skip a stream with COUNTED_HEADER only if it has the alloc role or no principal',
+    ],
   }),
   mutant('channel-call-kept-after-an-error', {
     rule: 'a connection that was given up is closed once its last call has ended, also with an error',

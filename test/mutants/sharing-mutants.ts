@@ -7,14 +7,14 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'alloc/readers/stability.ts',
     from: "{ seq: 0n, outcome: 'late' }",
     to: "{ seq, outcome: 'late' }",
-    test: ['alloc/readers/stability.test.ts', 'never answers with the number of a cancel'],
+    test: ['alloc/readers/stability.test.ts', 'ignores the seq of a cancel with an unknown id'],
   }),
   mutant('settle-echoes-a-number', {
     rule: 'an owner never answers with a number that it took unchecked from a request',
     file: 'alloc/readers/stability.ts',
     from: 'seq > 0n && seq <= source.current(slot).seq',
     to: 'true',
-    test: ['alloc/readers/stability.test.ts', 'never answers with the number of a cancel'],
+    test: ['alloc/readers/stability.test.ts', 'ignores the seq of a cancel with an unknown id'],
   }),
   mutant('watch-starts-at-a-cursor', {
     rule: 'what a caller sends never becomes what the gateway knows',
@@ -91,7 +91,10 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'alloc/readers/stability.ts',
     from: 'this.#makeOldestPlain();',
     to: ';',
-    test: ['alloc/readers/stability.test.ts', 'keeps room for a writer that settles'],
+    test: [
+      'alloc/readers/stability.test.ts',
+      'evicts abandoned reservations at openMax to admit a new one, and still holds their numbers',
+    ],
   }),
   mutant('confirmed-refusal-is-retried', {
     rule: 'a refusal that a quorum has confirmed is final',

@@ -39,7 +39,7 @@ const LEFT_OUT = [
   'whose message says that it is compressed is refused',
   'tells its handler how long its caller waits',
   'that waits is given up at its deadline',
-  'ends the stream of who sends more than gRPC takes with a typed error',
+  'a message above the gRPC size limit',
   // Nothing counts PING frames.
   "for its neighbour's faults",
   // It is over at once.

@@ -5,7 +5,7 @@ import { SeqError } from '../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
 import { HandoffFixture, type TestAlloc } from './handoff/fixture.js';
 
-describe('a clean stop', () => {
+describe('a graceful shutdown with AllocNode.drain()', () => {
   let fixture: HandoffFixture;
   let a: TestAlloc;
   let b: TestAlloc;
@@ -39,7 +39,7 @@ describe('a clean stop', () => {
   });
   afterEach(() => fixture.expectRecoveryAndStop());
 
-  describe('while others can take over', () => {
+  describe('with a successor available', () => {
     it('hands over in the planned batches, serves the rest meanwhile, and ends when none is left', async () => {
       const stop = drain(a);
       await fixture.clock.elapse(1000);
@@ -83,7 +83,7 @@ describe('a clean stop', () => {
       expect(typesOf(a)).to.include('countersSaved');
     });
 
-    it('keeps its lease meanwhile', async () => {
+    it('keeps its lease and serves while it waits for a move', async () => {
       drain(a);
       await fixture.clock.elapse(10_000);
       expect(fixture.next(a, 0, { slot: 5 })).to.equal(8n);
@@ -104,7 +104,7 @@ describe('a clean stop', () => {
       expect(fixture.next(b, 0, { slot: 5 })).to.equal(8n);
     });
 
-    it('seals, saves and releases the rest when time is short', async () => {
+    it('seals, saves and releases the remaining sections 2 s before withinMs ends', async () => {
       const stop = drain(a, 4000);
       await fixture.clock.elapse(1999);
       expect(fixture.next(a, 0, { slot: 5 })).to.equal(8n);
@@ -119,7 +119,7 @@ describe('a clean stop', () => {
       expect(stop.doneMs()).to.equal(4000);
     });
 
-    it('goes on while a poll fails: it was told once', async () => {
+    it('keeps serving if later drain requests fail after the first succeeded', async () => {
       const stop = drain(a);
       await fixture.clock.elapse(300);
       fixture.failures.set('drain', new SeqError('UNAVAILABLE', 'no leader'));
@@ -127,7 +127,7 @@ describe('a clean stop', () => {
       expect([fixture.next(a, 0, { slot: 5 }), stop.doneMs()]).to.deep.equal([8n, undefined]);
     });
 
-    it('ends at once when somebody else superseded this run', async () => {
+    it('ends early when a new incarnation supersedes this one', async () => {
       const stop = drain(a);
       await fixture.clock.elapse(300);
       await fixture.start('a');
@@ -136,7 +136,7 @@ describe('a clean stop', () => {
     });
   });
 
-  describe('of everything', () => {
+  describe('of all AllocSvrs', () => {
     /** Both stop; nobody takes over. */
     const stopAll = async (): Promise<void> => {
       const [one, other] = [drain(a), drain(b)];
@@ -183,7 +183,7 @@ describe('a clean stop', () => {
       ]);
     });
 
-    it('is served from the file to whoever gets the sections', async () => {
+    it('lets another AllocSvr fetch the saved counters after the restart', async () => {
       await stopAll();
       b = await fixture.start('b', { file: true });
       a = await fixture.start('a', { file: true });
@@ -192,7 +192,7 @@ describe('a clean stop', () => {
       expect([fixture.next(b, 0, { slot: 5 }), fixture.next(b, 1, { slot: 5 })]).to.deep.equal([8n, 10n]);
     });
 
-    it('waits for the former owner, which may be starting, and then installs', async () => {
+    it('makes a new owner wait for the former owner to restart, and then install its counters', async () => {
       await stopAll();
       b = await fixture.start('b', { file: true });
       give(b, 0);
@@ -247,7 +247,7 @@ describe('a clean stop', () => {
       expect(fixture.current(b, 0, 5)).to.deep.equal({ seq: 7n, exact: true, epoch: 3 });
     });
 
-    it('refuses a file of another cluster, with an event', async () => {
+    it('rejects the counters file of another cluster and emits countersRefused', async () => {
       await stopAll();
       a.file = { ...a.file!, clusterId: 'd'.repeat(32) };
       a = await fixture.start('a', { file: true });
@@ -282,7 +282,7 @@ describe('a clean stop', () => {
       expect(fixture.current(a, 0, 5)).to.deep.equal({ seq: 7n, exact: false, epoch: 2 });
     });
 
-    it('saves what it could not read again when it stops before anybody asked', async () => {
+    it('saves loaded counters again if it stops before their sections are assigned', async () => {
       await stopAll();
       a = await fixture.start('a', { file: true });
       b = await fixture.start('b', { file: true });
@@ -295,7 +295,7 @@ describe('a clean stop', () => {
       expect([fixture.next(a, 0, { slot: 6 }), fixture.next(a, 3)]).to.deep.equal([1n, 5n]);
     });
 
-    it('saves what was released to a successor that stops too', async () => {
+    it('saves the counters of sections whose planned successor also stops', async () => {
       const stop = drain(a);
       await fixture.clock.settle();
       fixture.faults.isDown = true;
@@ -310,7 +310,7 @@ describe('a clean stop', () => {
       expect(fixture.next(a, 0, { slot: 5 })).to.equal(8n);
     });
 
-    it('saves what a successor had fetched that stopped before it was given', async () => {
+    it('saves counters that were fetched by a successor that stopped before the release', async () => {
       const stop = drain(a);
       await fixture.clock.settle();
       fixture.failures.set('release', new SeqError('UNAVAILABLE', 'no leader'));
@@ -332,7 +332,7 @@ describe('a clean stop', () => {
       ]);
     });
 
-    it('removes the file once it is of no more use', async () => {
+    it('removes the counters file a second after its sections are reassigned', async () => {
       await stopAll();
       a = await fixture.start('a', { file: true });
       give(a, 0, 1);
@@ -343,7 +343,7 @@ describe('a clean stop', () => {
     });
   });
 
-  it('of the only one releases all the same when the store cannot be told', async () => {
+  it('emits drainFailed and releases its sections immediately if the first drain request fails', async () => {
     fixture.failures.set('drain', new SeqError('UNAVAILABLE', 'no leader'));
     const stop = drain(a);
     await fixture.clock.elapse(100);

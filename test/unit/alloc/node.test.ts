@@ -115,14 +115,14 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(1n);
     });
 
-    it('refuses a pace of renewals that cannot keep the lease of the set, with the arithmetic', async () => {
+    it('rejects a renewEveryMs above a quarter of the lease, showing the calculation', async () => {
       node = make(800);
       const error = await node.start({ address: 'a:1' }).catch((caught: unknown) => caught);
       expect(error).to.include({ code: 'INVALID_ARGUMENT' });
       expect((error as SeqError).message).to.include('800ms x 4 = 3200ms > 3000ms');
     });
 
-    it('gives up when the store refuses for good, and when it is stopped', async () => {
+    it('rejects on PERMISSION_DENIED, when superseded, and on stop()', async () => {
       store.failures.set('register', new SeqError('PERMISSION_DENIED', 'you are not welcome'));
       expect(await node.start({ address: 'a:1' }).catch((error: SeqError) => error.code)).to.equal('PERMISSION_DENIED');
       store.failures.set('register', SUPERSEDED);
@@ -142,20 +142,20 @@ describe('AllocNode', () => {
       expect([next(0), next(0), next(0, { slot: 5 }), next(1)]).to.deep.equal([1n, 2n, 1n, 1n]);
     });
 
-    it('names the owner of a section that is not ours', async () => {
+    it('fails with NOT_OWNER and a redirect if another AllocSvr owns the section', async () => {
       store.assign('b', 2);
       await started(0);
       expect(refusal(2)).to.deep.include({ code: 'NOT_OWNER', definite: true, redirect: { id: 'b', address: 'b:1' } });
     });
 
-    it('is told to come back, definitely, when nobody serves the section', async () => {
+    it('fails with a definite UNAVAILABLE and retryAfterMs if the section has no owner', async () => {
       await started(0);
       const error = refusal(3);
       expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
       expect(error.retryAfterMs).to.be.greaterThan(0);
     });
 
-    it('is not sent to ourselves when the table still names a former run of ours', async () => {
+    it('fails with UNAVAILABLE, not a redirect, if a former incarnation owns the section', async () => {
       store.assign('a', 0);
       const { table } = store.assignment();
       await node.start({ address: 'a:1' });
@@ -168,7 +168,7 @@ describe('AllocNode', () => {
       expect(refusal(0)).to.include({ code: 'UNAVAILABLE', definite: true });
     });
 
-    it('says OUT_OF_RANGE at the end of a counter', async () => {
+    it('fails with OUT_OF_RANGE once the counter has reached 2^63-1', async () => {
       store.sections[0]!.maxSeq = 2n ** 63n - 3n;
       await started(0);
       expect(next(0, { count: 2 })).to.equal(2n ** 63n - 2n);
@@ -185,7 +185,7 @@ describe('AllocNode', () => {
       expect(current(0)).to.deep.equal({ seq: 501n, exact: true, epoch: 1 });
     });
 
-    it('needs a lease too', async () => {
+    it('throws UNAVAILABLE after the lease has expired', async () => {
       await started(0);
       clock.stall(3000);
       expect(() => current(0))
@@ -197,11 +197,11 @@ describe('AllocNode', () => {
   describe('the lease', () => {
     const ends: Record<string, () => void> = {
       'time passed on all clocks and no timer fired': () => clock.stall(3000),
-      'the wall clock alone says so': () => clock.jumpWall(3000),
+      'only the wall clock has passed its end': () => clock.jumpWall(3000),
       'the machine was suspended: the monotonic clock stood still': () => clock.suspend(3000),
     };
     for (const [name, end] of Object.entries(ends)) {
-      it(`ends serving when ${name}`, async () => {
+      it(`expires, so calls fail with UNAVAILABLE, when ${name}`, async () => {
         await started(0);
         expect(next(0)).to.equal(1n);
         end();
@@ -209,7 +209,7 @@ describe('AllocNode', () => {
       });
     }
 
-    it('counts from the send, however late the reply', async () => {
+    it('is measured from when the renewal was sent, however late the reply', async () => {
       await started(0);
       const sentAtMs = clock.nowMs() + 500;
       store.held.add('renew');
@@ -235,7 +235,7 @@ describe('AllocNode', () => {
       expect(next(1)).to.equal('UNAVAILABLE');
     });
 
-    describe('does not count any more', () => {
+    describe('is invalidated', () => {
       const anomalies: Record<string, readonly [() => void, AllocEvent['type']]> = {
         'when the event loop was blocked for longer than the lease margin': [() => clock.stall(200), 'eventLoopLagged'],
         'when the machine was suspended, however short': [() => clock.suspend(200), 'clockJumped'],
@@ -283,7 +283,7 @@ describe('AllocNode', () => {
       expect(typesOf().filter((type) => type === 'clockJumped')).to.have.length(1);
     });
 
-    it('is told to be lost once a call could have been refused, and to be back', async () => {
+    it('causes one leaseLost event on expiry and one leaseRegained event on renewal', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
       await clock.elapse(4000);
@@ -295,7 +295,7 @@ describe('AllocNode', () => {
       ]);
     });
 
-    it('keeps its counters when it expires, and resumes after the next renewal', async () => {
+    it('can expire and be renewed without a gap in the counters', async () => {
       await started(0);
       expect(next(0, { count: 7 })).to.equal(1n);
       clock.stall(10_000);
@@ -305,7 +305,7 @@ describe('AllocNode', () => {
     });
   });
 
-  describe('tables', () => {
+  describe('routing tables', () => {
     it('are ignored unless they are newer than all earlier ones', async () => {
       await started(0);
       const old = store.assignment();
@@ -327,7 +327,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(778n);
     });
 
-    it('do so too when the node never saw the table in between', async () => {
+    it('discard the old counters on A -> B -> A even if the node missed the middle table', async () => {
       await started(0);
       next(0, { count: 60 });
       store.assign('b', 0);
@@ -337,7 +337,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(201n);
     });
 
-    it('come with a renewal before its lease counts', async () => {
+    it('in a renewal reply take effect before the node serves again', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
       await clock.elapse(4000);
@@ -365,7 +365,7 @@ describe('AllocNode', () => {
       expect(next(0), 'as before').to.equal(1n);
     });
 
-    it('that give back what was given up end this incarnation: an epoch is opened at most once', async () => {
+    it('end this incarnation if they grant an epoch again that it has already discarded', async () => {
       await started(0);
       next(0);
       const { table, windows } = store.assignment();
@@ -406,7 +406,7 @@ describe('AllocNode', () => {
       expect(await Promise.all(waiting)).to.deep.equal([101n, 102n, 105n]);
     });
 
-    it('is told once in five seconds, however many calls wait', async () => {
+    it('emits windowEmpty at most once in 5 s, however many calls wait', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -422,7 +422,7 @@ describe('AllocNode', () => {
       expect(waits()).to.deep.equal([0, 49]);
     });
 
-    it('ends the wait at the deadline of the call, definitely', async () => {
+    it('fails a waiting call with a definite TIMEOUT at its deadline', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -439,7 +439,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(1_000_001n);
     });
 
-    it('does not give up on a raise whose outcome is unknown', async () => {
+    it('retries the identical raise after an unknown outcome, then serves the waiting call', async () => {
       await started(0);
       store.failures.set('raise', UNKNOWN);
       next(0, { count: 100 });
@@ -451,7 +451,7 @@ describe('AllocNode', () => {
       expect(new Set(store.raises.map(([raise]) => raise!.to)).size, 'each retry was identical').to.equal(1);
     });
 
-    it('takes nothing for a waiter when the lease ended before the raise came', async () => {
+    it('fails a waiting call with UNAVAILABLE if the lease expires before the raise returns', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -462,7 +462,7 @@ describe('AllocNode', () => {
       expect(await waiting).to.equal('UNAVAILABLE');
     });
 
-    it('takes nothing for a caller who went away', async () => {
+    it('fails a cancelled call with ABORTED and allocates nothing for it', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -475,7 +475,7 @@ describe('AllocNode', () => {
       expect(current(0).seq).to.equal(100n);
     });
 
-    it('sends a waiter to the new owner when the epoch is lost while the raise is in flight', async () => {
+    it('fails a waiting call with NOT_OWNER if the section is lost during the raise', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -491,7 +491,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(store.sections[0]!.base + 1n);
     });
 
-    it('learns the newest table when the store says that the section is not ours', async () => {
+    it('refreshes the table and returns NOT_OWNER if the store refuses the raise for ownership', async () => {
       await started(0);
       store.assign('b', 0);
       next(0, { count: 100 });
@@ -516,7 +516,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(6n);
     });
 
-    it('above the counter is told once in five seconds, however many come', async () => {
+    it('above the counter emits floorAboveCurrent at most once in 5 s', async () => {
       await started(0);
       const alarms = (): number[] =>
         events.flatMap((event) => (event.type === 'floorAboveCurrent' ? [event.leftOutCount] : []));
@@ -539,7 +539,7 @@ describe('AllocNode', () => {
       expect(fatal).to.deep.equal([]);
     });
 
-    it('ends this incarnation if the ownership check fails', async () => {
+    it('above the counter ends this incarnation if the store then denies ownership', async () => {
       await started(0);
       // The table that would say so does not get through.
       store.failures.set('renew', UNKNOWN);
@@ -553,7 +553,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('UNAVAILABLE');
     });
 
-    it('ends this incarnation when the confirmation says that it is over', async () => {
+    it('above the counter ends this incarnation if the store then reports it as superseded', async () => {
       await started(0);
       store.failures.set('confirm', SUPERSEDED);
       refusal(0, { floor: 6n });
@@ -573,7 +573,7 @@ describe('AllocNode', () => {
       expect(fatal).to.deep.equal([]);
     });
 
-    it('is below every answer, even for a call that waited', async () => {
+    it('is also enforced for a call that needs a raise', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -667,7 +667,7 @@ describe('AllocNode', () => {
       expect(await settled(strictly(0))).to.equal(store.sections[0]!.base + 1n);
     });
 
-    it('waits for the raise too, and takes only while the epoch is the confirmed one', async () => {
+    it('serves a call that waited for a raise only if the confirmed epoch still holds', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -682,7 +682,7 @@ describe('AllocNode', () => {
       expect(await lost).to.equal('UNAVAILABLE');
     });
 
-    it('needs a lease as well', async () => {
+    it('fails with UNAVAILABLE without a confirmation round if the lease has expired', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
       clock.stall(3000);
@@ -690,14 +690,14 @@ describe('AllocNode', () => {
       expect(store.confirms).to.deep.equal([]);
     });
 
-    it('names the owner of a section that is not ours, and asks nobody', async () => {
+    it("fails with NOT_OWNER without a confirmation round for another owner's section", async () => {
       store.assign('b', 2);
       await started(0);
       expect(await settled(strictly(2))).to.equal('NOT_OWNER');
       expect(store.confirms).to.deep.equal([]);
     });
 
-    it('waits no longer than the call does, and fails definitely with the round', async () => {
+    it('fails with a definite TIMEOUT at the deadline, or UNAVAILABLE if the round fails', async () => {
       await started(0);
       store.held.add('confirm');
       const late = strictly(0, { waitMs: 200 });
@@ -711,7 +711,7 @@ describe('AllocNode', () => {
       expect(await settled(strictly(0)), 'nothing was taken').to.equal(1n);
     });
 
-    it('learns the newest table when the store says that a section is not ours', async () => {
+    it('refreshes the routing table when the store denies ownership', async () => {
       await started(0);
       store.assign('b', 0);
       expect(await settled(strictly(0))).to.equal('UNAVAILABLE');
@@ -719,7 +719,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('NOT_OWNER');
     });
 
-    it('holds for current and advance as well', async () => {
+    it('serves current and advance only if ownership is confirmed', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
       store.held.add('confirm');
@@ -760,12 +760,12 @@ describe('AllocNode', () => {
       }
     };
 
-    it('lifts a counter forward only, however often it is repeated', async () => {
+    it('is idempotent and never lowers a counter', async () => {
       await started(0);
       expect([await advance(40n), await advance(40n), await advance(7n), next(0)]).to.deep.equal([40n, 40n, 40n, 41n]);
     });
 
-    it('raises first, and lifts only once that is committed', async () => {
+    it('moves a counter above maxSeq only after the raise is committed', async () => {
       await started(0);
       store.held.add('raise');
       const lifted = advance(5_000n);
@@ -777,7 +777,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(5_001n);
     });
 
-    it('is refused past 2^40 at a time, and past the end of all counters', async () => {
+    it('rejects a step above 2^40 with INVALID_ARGUMENT, and 2^63 with OUT_OF_RANGE', async () => {
       await started(0);
       expect(await advance(2n ** 40n + 1n)).to.equal('INVALID_ARGUMENT');
       const far = advance(2n ** 40n);
@@ -787,7 +787,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(2n ** 40n + 1n);
     });
 
-    it('fails definitely at the deadline of the call, and advances nothing for a caller that left', async () => {
+    it('leaves the counter unchanged on a definite TIMEOUT or a cancellation', async () => {
       await started(0);
       store.held.add('raise');
       const late = advance(5_000n, 200);
@@ -807,7 +807,7 @@ describe('AllocNode', () => {
 
   describe('being superseded', () => {
     for (const kind of ['renew', 'raise', 'release'] as const) {
-      it(`is fatal when ${kind} says so, and nothing is served after it`, async () => {
+      it(`is fatal and stops all serving when the reply to ${kind} reports it`, async () => {
         await started(0);
         store.failures.set(kind, SUPERSEDED);
         if (kind === 'raise') next(0, { count: 90 });
@@ -862,7 +862,7 @@ describe('AllocNode', () => {
       expect(await called, 'a call waits for the table that names the successor').to.equal('NOT_OWNER');
     });
 
-    it('sends callers to the new owner once the table says so', async () => {
+    it('redirects waiting and new calls once the table names the new owner', async () => {
       await started(0);
       store.planMove(0);
       store.push();
@@ -889,7 +889,7 @@ describe('AllocNode', () => {
       expect(store.releases[0]![0]).to.include({ trueMax: 42n });
     });
 
-    it('is done when a repeated release is refused because the first one got through', async () => {
+    it('completes if a retried release is refused because the first one succeeded', async () => {
       await started(0);
       store.lost.add('release');
       store.planMove(0);
@@ -917,7 +917,7 @@ describe('AllocNode', () => {
       ]);
     });
 
-    it('wakes who waits for a raise: the caller is told to come back', async () => {
+    it('fails a call that waits for a raise with UNAVAILABLE if the release is stuck', async () => {
       await started(0);
       store.failures.set('raise', UNKNOWN);
       next(0, { count: 100 });
@@ -954,7 +954,7 @@ describe('AllocNode', () => {
       ]);
     });
 
-    it('serves until the store took note, and releases what was granted up to then too', async () => {
+    it('serves until the store acknowledges the drain, and includes those numbers in trueMax', async () => {
       await started(0);
       store.held.add('drain');
       const drained = node.drain({ withinMs: 2000 });
@@ -968,14 +968,14 @@ describe('AllocNode', () => {
       expect(store.counts.drain).to.equal(1);
     });
 
-    it('releases all the same when the store cannot be told', async () => {
+    it('releases its sections even if the drain request fails', async () => {
       await started(0, 2);
       store.failures.set('drain', UNKNOWN);
       await node.drain({ withinMs: 2000 });
       expect(store.sections.map(({ owner }) => owner)).to.deep.equal([undefined, undefined, undefined, undefined]);
     });
 
-    it('takes no longer than it is given', async () => {
+    it('resolves at withinMs if the release keeps failing', async () => {
       await started(0);
       store.failures.set('release', UNKNOWN);
       let isDone = false;
@@ -988,7 +988,7 @@ describe('AllocNode', () => {
       expect(isDone).to.equal(true);
     });
 
-    it('gives back what it is handed meanwhile', async () => {
+    it('also releases sections that are assigned during the drain', async () => {
       await started(0);
       store.held.add('release');
       const drained = node.drain({ withinMs: 2000 });
@@ -1002,14 +1002,14 @@ describe('AllocNode', () => {
     });
   });
 
-  it('counts what it handed out and what it keeps in memory', async () => {
+  it('reports handedOutCount, residentUidCount and sectionCount', async () => {
     await started(0, 1);
     next(0, { count: 10 });
     next(1);
     expect([node.handedOutCount, node.residentUidCount, node.sectionCount]).to.deep.equal([11, 2, 2]);
   });
 
-  it('says with each renewal how often its sections are called', async () => {
+  it('reports the calls per second of its sections in lease renewals', async () => {
     await started(0, 1);
     for (let second = 0; second < 60; second++) {
       for (let call = 0; call < 20; call++) next(0);
@@ -1018,7 +1018,7 @@ describe('AllocNode', () => {
     expect(store.loads).to.deep.equal([{ section: 0, callsPerSecond: 20 }]);
   });
 
-  it('says with each renewal what its windows still hold, for that is skipped if it is gone', async () => {
+  it('reports the unused numbers of its windows in lease renewals', async () => {
     await started(0, 1);
     next(0, { count: 10 });
     const { maxSeq } = store.sections[0] ?? { maxSeq: 0n };

@@ -4,7 +4,7 @@ import { residentUidCountOf, sectionStatsOf } from '../../../src/alloc/counters/
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
-describe('stats of all sections', () => {
+describe('sectionStatsOf', () => {
   const clock = new VirtualClock();
   const open = (section: number): SectionAllocator =>
     new SectionAllocator({
@@ -18,7 +18,7 @@ describe('stats of all sections', () => {
       raiser: { due: () => undefined, active: () => undefined },
     });
 
-  it('are added up over many turns, in which others are served', async () => {
+  it('aggregates many sections over several turns of the event loop', async () => {
     const sections = Array.from({ length: 2_600 }, (_, section) => open(section));
     for (const [at, count] of [
       [1_300, 90],
@@ -38,7 +38,7 @@ describe('stats of all sections', () => {
     expect(turnCount).to.be.at.least(4);
   });
 
-  it('report only the memory of a sealed section, and no counter near its end without sections', async () => {
+  it('counts the memory but not the headroom of a sealed section, and defaults the ratio to 1', async () => {
     const sealed = open(0);
     sealed.take(0 as Slot, 99);
     sealed.seal();

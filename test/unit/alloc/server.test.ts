@@ -116,13 +116,13 @@ describe('AllocServer', () => {
       });
   });
 
-  it('hands out numbers and ranges over the wire', async () => {
+  it('allocates numbers and ranges over gRPC', async () => {
     expect(await next(5n)).to.deep.include({ first: 1n, last: 1n, epoch: 1n });
     expect(await next(5n, { count: 10 })).to.deep.include({ first: 2n, last: 11n });
     expect(await next(5n, { count: 1000 }), 'through a raise').to.deep.include({ first: 12n, last: 1011n });
   });
 
-  it('sends the table along only to a caller whose own is older', async () => {
+  it('includes the routing table only if the caller has none or an older one', async () => {
     const { routing } = await next(5n);
     expect(routing?.runs).to.have.length(4);
     expect((await next(5n, { routingVersion: routing?.version })).routing).to.equal(undefined);
@@ -141,12 +141,12 @@ describe('AllocServer', () => {
     ).to.equal(undefined);
   });
 
-  it('confirms its table to a strict caller', async () => {
+  it('returns a confirmed table from getRoute with strict', async () => {
     const route = await channel.call(RouteServiceService.getRoute, { setsVersion: 0n, strict: true }, WAIT);
     expect([route.routing?.runs.length, route.unconfirmed]).to.deep.equal([4, undefined]);
   });
 
-  it('answers a batch item by item', async () => {
+  it('returns a number or an error for each item of nextMany', async () => {
     const { items } = await channel.call(
       SeqServiceService.nextMany,
       { uids: [5n, 2500n, 5n, 9_999n], floors: [], strict: false, routingVersion: undefined },
@@ -157,7 +157,7 @@ describe('AllocServer', () => {
     await expectIdle(() => next(9n), alloc);
   });
 
-  it('tells the current number', async () => {
+  it('returns the last allocated number from current', async () => {
     await next(5n);
     expect(
       await channel.call(
@@ -185,13 +185,13 @@ describe('AllocServer', () => {
   const advance = (uid: bigint, to: bigint) =>
     channel.call(SeqServiceService.advance, { uid, to, routingVersion: undefined }, WAIT);
 
-  it('lifts a counter, forward only', async () => {
+  it('moves a counter forward on advance, and never back', async () => {
     expect(await advance(5n, 500n), 'through a raise').to.deep.include({ seq: 500n, epoch: 1n });
     expect(await advance(5n, 3n)).to.deep.include({ seq: 500n });
     expect((await next(5n)).first).to.equal(501n);
   });
 
-  it('confirms ownership for the calls that say so, whatever they ask, and for no other', async () => {
+  it('confirms ownership for next, nextMany and current only if strict is set', async () => {
     await next(5n);
     await nextMany([5n, 6n]);
     expect(store.confirms).to.deep.equal([]);
@@ -207,7 +207,7 @@ describe('AllocServer', () => {
     ]);
   });
 
-  it('confirms ownership for every call when it is configured so', async () => {
+  it('confirms ownership for every call with isStrict', async () => {
     const strict = await start({ isStrict: true });
     channel.close();
     channel = new GrpcChannel({ address: strict.address, clock });
@@ -219,7 +219,7 @@ describe('AllocServer', () => {
     }
   });
 
-  it('keeps each uid of a batch above its floor', async () => {
+  it('checks the floor of each nextMany item separately', async () => {
     await next(5n, { count: 9 });
     expect(await nextMany([5n, 6n, 5n, 7n, 6n], { floors: [9n, 0n, 11n, 2n ** 63n, 1n] })).to.deep.equal([
       10n,
@@ -245,19 +245,19 @@ describe('AllocServer', () => {
       '10001',
     ],
     [
-      'a batch that is not worth reading',
+      'a batch whose byte size alone exceeds the limit',
       () => nextMany(Array.from({ length: 100_000 }, () => 5n)),
       'at most 10000 uids, and one of 100',
     ],
   ];
   bad.push(
-    ['floors that are not one for each uid', () => nextMany([5n, 6n], { floors: [1n] }), '2 uids, got 1 floors'],
+    ['fewer floors than uids', () => nextMany([5n, 6n], { floors: [1n] }), '2 uids, got 1 floors'],
     ['a floor that no counter can reach', () => next(5n, { floor: 2n ** 63n }), '9223372036854775808'],
     ['an advance to 0', () => advance(5n, 0n), 'got 0'],
-    ['an advance that is too far', () => advance(5n, 2n ** 40n + 1n), '1099511627777'],
+    ['an advance by more than 2^40', () => advance(5n, 2n ** 40n + 1n), '1099511627777'],
   );
   for (const [what, call, value] of bad) {
-    it(`refuses ${what} with the value and the rule`, async () => {
+    it(`rejects ${what} with INVALID_ARGUMENT, naming the value`, async () => {
       const error = await errorOf(call());
       expect(error).to.include({ code: 'INVALID_ARGUMENT', definite: true });
       expect(error.message).to.include(value);
@@ -265,12 +265,12 @@ describe('AllocServer', () => {
     });
   }
 
-  it('names the owner of another section', async () => {
+  it('redirects a call to the owner of its section', async () => {
     expect((await errorOf(next(2500n))).redirect).to.deep.equal({ id: 'b', address: 'b:1' });
     await expectIdle(() => next(9n), alloc);
   });
 
-  it('tells its status and its health', async () => {
+  it('reports its identity and sections in getStatus, and SERVING in the health check', async () => {
     await next(5n);
     const { name, version, clusterId, pid, role } = await channel.call(AdminServiceService.getStatus, {}, WAIT);
     expect({ name, version, clusterId, pid }).to.deep.equal({
@@ -301,7 +301,7 @@ describe('AllocServer', () => {
     });
   });
 
-  it('serves by a pushed table at once', async () => {
+  it('serves a newly assigned section after the table is pushed', async () => {
     store.assign('a', 3);
     store.push();
     const deadlineMs = clock.nowMs() + 1000;
@@ -314,7 +314,7 @@ describe('AllocServer', () => {
     expect((await next(3500n)).first).to.equal(1n);
   });
 
-  it('releases everything with its true maxima on a clean stop', async () => {
+  it('releases every section at its trueMax on drainAndStop()', async () => {
     await next(5n, { count: 42 });
     await alloc.drainAndStop();
     expect(store.releases).to.have.length(1);
@@ -325,7 +325,7 @@ describe('AllocServer', () => {
     expect((await errorOf(next(5n))).code).to.equal('UNAVAILABLE');
   });
 
-  it('says which port is in use, before it registers', async () => {
+  it('rejects start() before registering if the port is in use', async () => {
     const before = store.counts.register;
     const error = await errorOf(start({ listen: alloc.address }));
     expect(error).to.include({ code: 'INVALID_ARGUMENT' });
@@ -334,7 +334,7 @@ describe('AllocServer', () => {
     await expectIdle(() => next(9n), alloc);
   });
 
-  it('refuses a name, an address and a pace that cannot be', async () => {
+  it('rejects an invalid id, advertise, listen, renewEveryMs or stores option', async () => {
     expect((await errorOf(start({ id: 'no spaces' }))).message).to.include("'no spaces'");
     expect((await errorOf(start({ advertise: 'nowhere' }))).message).to.include("'nowhere'");
     expect((await errorOf(start({ listen: '0.0.0.0:0' }))).message).to.include('advertise');

@@ -47,7 +47,7 @@ describe('AdvanceLimiter', () => {
     }
   };
 
-  it('lets an import lift a counter as far as it goes, at once, and after it only as fast as the rate', async () => {
+  it('lets advance() use the whole burst immediately, then limits it to uidLiftPerSecond', async () => {
     const section = sectionOf(0);
     expect(burn(section)).to.equal(BURST);
     const refusal = refusalOf(() => guard.advance(section, slot(0), BURST + 1n));
@@ -66,7 +66,7 @@ describe('AdvanceLimiter', () => {
     ).to.equal(true);
   });
 
-  it('holds for a section also when one of its uids is lifted again and again after it was forgotten', () => {
+  it('enforces sectionLiftPerSecond when the per-uid state of a counter is repeatedly evicted', () => {
     begin({ uidLiftPerSecond: 1_000, sectionLiftPerSecond: 4_000 });
     const [attacked, other] = [sectionOf(0), sectionOf(1)];
     const takeOf = (at: number, count: number): string | undefined =>
@@ -83,14 +83,14 @@ describe('AdvanceLimiter', () => {
     expect(refusalOf(() => guard.take(other, slot(0), RANGE_COUNT_MAX))).to.equal(undefined);
   });
 
-  it('counts for a section only what lifts its highest counter: an import of many uids lifts it once', () => {
+  it('charges a section only for the growth of its highest counter, not for each advanced uid', () => {
     begin({ sectionLiftPerSecond: 1_000_000 });
     const section = sectionOf(0);
     for (let at = 0; at < 1_000; at++) guard.advance(section, slot(at), DEFAULT_ADVANCE_MAX / 64n);
     expect(section.current(slot(999)).seq).to.equal(DEFAULT_ADVANCE_MAX / 64n);
   });
 
-  it('counts nothing for what must wait for a raise', () => {
+  it('charges nothing for a range that must wait for a raise', () => {
     begin({ uidLiftPerSecond: 1, sectionLiftPerSecond: 1 });
     const small = new SectionAllocator({
       section: 0 as SectionId,
@@ -108,7 +108,7 @@ describe('AdvanceLimiter', () => {
     expect(refusalOf(() => guard.take(small, slot(0), RANGE_COUNT_MAX))?.code).to.equal('RESOURCE_EXHAUSTED');
   });
 
-  it('refuses a range or an advance that is too long here, naming value, rule and key', () => {
+  it('rejects a request above rangeMax or advanceMax, naming the value, limit and setting', () => {
     begin({ rangeMax: 5_000, advanceMax: 1_000_000 });
     const section = sectionOf(0);
     expect(guard.take(section, slot(0), 5_000)).to.equal(1n);
@@ -125,14 +125,14 @@ describe('AdvanceLimiter', () => {
     );
   });
 
-  it('limits only what has a limit', () => {
+  it('applies no rate limit when uidLiftPerSecond and sectionLiftPerSecond are 0', () => {
     begin({ uidLiftPerSecond: 0, sectionLiftPerSecond: 0 });
     const section = sectionOf(0);
     for (let step = 1n; step <= 1_000n; step++) guard.advance(section, slot(0), step * DEFAULT_ADVANCE_MAX);
     expect(section.trueMax).to.equal(1_000n * DEFAULT_ADVANCE_MAX);
   });
 
-  it('leaves a counter more than a hundred years, whatever is asked for', () => {
+  it('has default limits under which a counter lasts more than 100 years', () => {
     const yearSeconds = 365.25 * 86_400;
     expect(2 ** 63 / DEFAULT_ADVANCE_LIMITS.sectionLiftPerSecond / yearSeconds).to.be.greaterThan(100);
     expect(2 ** 63 / (FREE_COUNT_MAX * 2_000_000) / yearSeconds).to.be.greaterThan(100);

@@ -12,8 +12,8 @@ type Call = {
 };
 type Unary = (call: Call, callback: (error: unknown, answer?: Buffer) => void) => void;
 
-describe('a batch of many uids', () => {
-  it('is answered a piece in a turn, each uid in its place and above its own floor, the table once', async () => {
+describe('nextMany with more than BATCH_UIDS_PER_TURN uids', () => {
+  it('returns the items in order, checks each against its floor, and includes the table once', async () => {
     const fixture = new ExchangeFixture();
     await fixture.start(0, 1);
     const handlers = new Handlers({ clock: fixture.clock, onBug: (error) => expect.fail(String(error)) });

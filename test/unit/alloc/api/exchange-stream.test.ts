@@ -80,7 +80,7 @@ describe('ExchangeStream', () => {
   const repeat = (op: Op, count: number): Op[] => Array.from({ length: count }, () => op);
 
   describe('a frame', () => {
-    it('is answered in the turn in which it came, operation by operation, in one reply', () => {
+    it('is answered synchronously with one reply that has a result for each operation', () => {
       send([{ uid: 5n }, { uid: 1_005n, count: 10 }, { uid: 5n }, { uid: 5n, count: 0 }], { id: 9 });
       expect(only()).to.deep.equal({ id: 9, 0: 1n, 1: 1n, 2: 2n, 3: 2n });
       send([{ uid: 5n, floor: 2n }, { uid: 1_005n }, { uid: 999n }, { uid: 1_005n, count: 0, floor: 11n }], { id: 9 });
@@ -88,7 +88,7 @@ describe('ExchangeStream', () => {
       expect(fixture.node.handedOutCount).to.equal(15);
     });
 
-    it('has operations that fail alone, each for its reason', () => {
+    it('returns a definite error for each failed operation and serves the others', () => {
       const bad: Op[] = [
         { uid: 5n },
         { uid: 4_000n },
@@ -127,7 +127,7 @@ describe('ExchangeStream', () => {
       });
     });
 
-    it('whose floor is above the counter raises the alarm, and no other operation of it fails', () => {
+    it('fails only the operations whose floor is above the counter, and emits floorAboveCurrent', () => {
       send([{ uid: 5n }, { uid: 5n, floor: 7n }, { uid: 5n, floor: 1n }, { uid: 6n, count: 0, floor: 1n }]);
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 'UNAVAILABLE', 2: 2n, 3: 'UNAVAILABLE' });
       expect(fixture.events.map(({ type }) => type)).to.include('floorAboveCurrent');
@@ -138,7 +138,7 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 11n, 2: 'UNAVAILABLE', 3: 12n, 4: 'UNAVAILABLE' });
     });
 
-    it('says which of its answers are an upper bound', async () => {
+    it('marks the current number of an unused uid as inexact after a takeover', async () => {
       fixture.node.stop();
       fixture = new ExchangeFixture();
       fixture.store.assign('b', 0);
@@ -153,7 +153,7 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: '~100', 1: 101n, 2: 101n, 3: '~100' });
     });
 
-    it('says the epoch of each answer, once when it is the same', async () => {
+    it('reports one epoch if all results share it, and otherwise one for each result', async () => {
       send([{ uid: 5n }, { uid: 1_005n }]);
       expect([stream.replies[0]?.epoch, stream.replies[0]?.epochs]).to.deep.equal([1, undefined]);
       fixture.store.assign('b', 1);
@@ -165,7 +165,7 @@ describe('ExchangeStream', () => {
       expect([0, 1, 2, 3, 4].map((at) => epochs!.big(at))).to.deep.equal([0n, 1n, 3n, 1n, 0n]);
     });
 
-    it('brings the table to a caller whose own is older, and what changed since to one who had it', () => {
+    it('returns the full table to a caller without one, and a delta to one with an older version', () => {
       send([{ uid: 5n }]);
       send([{ uid: 5n }], { routingVersion: fixture.version });
       const before = fixture.version;
@@ -183,7 +183,7 @@ describe('ExchangeStream', () => {
       ]);
     });
 
-    it('brings no table that its stream has brought before, whatever it says of its own', () => {
+    it('does not resend a routing table that was already sent on its stream', () => {
       for (let sent = 0; sent < 3; sent++) send([{ uid: 5n }]);
       fixture.store.assign('a', 3);
       fixture.store.push();
@@ -201,7 +201,7 @@ describe('ExchangeStream', () => {
       ]);
     });
 
-    it('that waits whole brings the table with its first reply, and not with the next', async () => {
+    it('includes the routing table only in its first reply if all its operations wait', async () => {
       // The second number of a section waits for a raise of its own, and so for a reply of its own.
       send([
         { uid: 5n, count: 500 },
@@ -213,7 +213,7 @@ describe('ExchangeStream', () => {
       expect(stream.replies.map(({ routing }) => routing !== undefined)).to.deep.equal([true, false]);
     });
 
-    it('whose operations take long is served over several turns, and others have theirs between', async () => {
+    it('with many slow operations is spread over several turns, so other streams are served', async () => {
       const other = fixture.open();
       send([...repeat({ uid: 9_999n }, 100), ...repeat({ uid: 5n }, 2)]);
       send([{ uid: 5n }], { id: 2 });
@@ -235,7 +235,7 @@ describe('ExchangeStream', () => {
       expect(Object.values(all)).to.deep.equal([...Array<string>(100).fill('INVALID_ARGUMENT'), 1n, 2n]);
     });
 
-    it('reads the clock and asks for the lease once, however many operations it has', () => {
+    it('reads the clock once, however many operations it has', () => {
       send([{ uid: 5n }]);
       let readCount = 0;
       const now = fixture.clock.now.bind(fixture.clock);
@@ -249,7 +249,7 @@ describe('ExchangeStream', () => {
   });
 
   describe('the lease', () => {
-    it('is asked for with each frame, on a clock read after it came: past it every operation is refused', () => {
+    it('is checked for each frame, so operations fail with UNAVAILABLE right after a stall', () => {
       send([{ uid: 5n }]);
       answers();
       fixture.clock.flushDeferred();
@@ -260,7 +260,7 @@ describe('ExchangeStream', () => {
       expect(fixture.node.handedOutCount).to.equal(1);
     });
 
-    it('is asked for again after a wait: what it ended in between is not served', async () => {
+    it('is rechecked after a wait for a raise, which fails with UNAVAILABLE if it expired', async () => {
       fixture.store.held.add('raise');
       send([{ uid: 5n, count: 500 }], { timeoutMs: 9_000 });
       await fixture.clock.settle();
@@ -272,7 +272,7 @@ describe('ExchangeStream', () => {
       expect(fixture.node.handedOutCount).to.equal(0);
     });
 
-    it('is asked for again when a frame goes on in a later turn', async () => {
+    it('is rechecked when a frame continues in a later turn', async () => {
       send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 5n }]);
       fixture.clock.stall(3_000);
       await fixture.clock.settle();
@@ -280,7 +280,7 @@ describe('ExchangeStream', () => {
       expect(fixture.node.handedOutCount).to.equal(0);
     });
 
-    it('of a stopped AllocSvr refuses every operation', () => {
+    it('ends when the AllocSvr stops, so every operation fails with UNAVAILABLE', () => {
       send([{ uid: 5n }]);
       answers();
       fixture.node.stop();
@@ -290,7 +290,7 @@ describe('ExchangeStream', () => {
   });
 
   describe('operations that wait', () => {
-    it('are answered when the raise is committed, all others at once', async () => {
+    it('are answered when the raise commits, without delaying the rest of their frame', async () => {
       fixture.store.held.add('raise');
       send([{ uid: 5n, count: 500 }, { uid: 6n }, { uid: 1_005n, count: 500 }, { uid: 7n }]);
       expect(only()).to.deep.equal({ id: 1, 1: 1n, 3: 1n });
@@ -301,14 +301,14 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 2: 1n });
     });
 
-    it('of one section that settle together share one reply, and keep their order', async () => {
+    it('share one reply and keep their order if their waits end together', async () => {
       send([{ uid: 5n, count: 50_000 }, ...repeat({ uid: 6n, count: 150 }, 60), { uid: 1_005n, count: 150 }]);
       await fixture.clock.settle();
       const whole = Object.fromEntries(Array.from({ length: 60 }, (_, at) => [at + 1, BigInt(at * 150 + 1)]));
       expect(only()).to.deep.equal({ id: 1, 0: 1n, ...whole, 61: 1n });
     });
 
-    it('fail by the deadline of their frame, all of a section together', async () => {
+    it('fail together with a definite TIMEOUT at the deadline of their frame', async () => {
       fixture.store.held.add('raise');
       send(repeat({ uid: 5n, count: 200 }, 50), { timeoutMs: 300 });
       await fixture.clock.elapse(299);
@@ -319,10 +319,10 @@ describe('ExchangeStream', () => {
     });
 
     for (const [what, timeoutMs, lastsMs] of [
-      ['a second where the frame says nothing', 0, 1_000],
-      ['ten seconds, whatever the frame says', 2 ** 32 - 1, 10_000],
+      ['1 s if the frame sets no timeoutMs', 0, 1_000],
+      ['10 s if the frame sets a larger timeoutMs', 2 ** 32 - 1, 10_000],
     ] as const) {
-      it(`wait ${what}`, async () => {
+      it(`time out after ${what}`, async () => {
         fixture.store.held.add('raise');
         send([{ uid: 5n, count: 200 }], { timeoutMs });
         await fixture.clock.elapse(lastsMs - 1);
@@ -332,7 +332,7 @@ describe('ExchangeStream', () => {
       });
     }
 
-    it('take nothing for a caller who went away', async () => {
+    it('allocate no numbers after their stream is cancelled', async () => {
       fixture.store.held.add('raise');
       send(repeat({ uid: 5n, count: 200 }, 5));
       await fixture.clock.settle();
@@ -367,7 +367,7 @@ describe('ExchangeStream', () => {
       expect(stream.replies.findLastIndex(({ id }) => id === 1)).to.be.below(10);
     });
 
-    it('get an empty reply at once if they fill their frame, from the first frame that asks for it', async () => {
+    it('get an immediate empty reply if their whole frame waits, once acknowledge was set', async () => {
       fixture.store.held.add('raise');
       send([{ uid: 5n, count: 200 }], { id: 1 });
       send([{ uid: 5n, count: 200 }], { id: 2, acknowledge: true });
@@ -377,13 +377,13 @@ describe('ExchangeStream', () => {
       expect(answers()).to.deep.equal([{ id: 2 }, { id: 3 }, { id: 4, 1: 1n }]);
     });
 
-    it('count as several if they are alone in their frame', () => {
+    it('count as at least ROOM_PER_FRAME_MIN pending operations for each frame', () => {
       fixture.store.held.add('raise');
       send([{ uid: 5n, count: 200 }]);
       expect(fixture.service.underWay['pendingOps']).to.equal(ROOM_PER_FRAME_MIN);
     });
 
-    it('are bounded over all streams: the rest is told to come back', async () => {
+    it('fail with RESOURCE_EXHAUSTED beyond PENDING_OPS_MAX across all streams', async () => {
       fixture.store.held.add('raise');
       const frameCount = Math.ceil(PENDING_OPS_MAX / FULL);
       const streams = Array.from({ length: frameCount }, (_, id) => {
@@ -404,7 +404,7 @@ describe('ExchangeStream', () => {
       expect(stream.replies).to.deep.equal([]);
     });
 
-    it('for a section that was sealed for its successor are told where it went, all others at once', async () => {
+    it('for a sealed section get NOT_OWNER after its release, without delaying other sections', async () => {
       send([{ uid: 5n }]);
       answers();
       fixture.store.planMove(0);
@@ -426,7 +426,7 @@ describe('ExchangeStream', () => {
 
   describe('a STRICT frame', () => {
     for (const isStrict of [false, true]) {
-      it(`rests on one round that begins after it came${isStrict ? ', if the node is strict' : ''}`, async () => {
+      it(`waits for one ownership confirmation round${isStrict ? ', if the node is strict' : ''}`, async () => {
         if (isStrict) {
           fixture.node.stop();
           await begin({ isStrict });
@@ -446,7 +446,7 @@ describe('ExchangeStream', () => {
       });
     }
 
-    it('takes nothing from an epoch that was not the one confirmed', async () => {
+    it('fails an operation with UNAVAILABLE if its section changed epoch during the round', async () => {
       send([{ uid: 5n }, { uid: 1_005n }]);
       answers();
       fixture.store.held.add('confirm');
@@ -464,7 +464,7 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE', 1: 2n });
     });
 
-    it('leaves its room to others when its caller went away before the round was over', async () => {
+    it('frees its share of PENDING_OPS_MAX if its stream is cancelled during the round', async () => {
       const most = repeat({ uid: 5n }, FULL);
       fixture.store.held.add('confirm');
       const streams = Array.from({ length: Math.floor(PENDING_OPS_MAX / FULL) }, () => {
@@ -483,7 +483,7 @@ describe('ExchangeStream', () => {
       expect(shown(stream.replies[0]!)[0]).to.equal(1n);
     });
 
-    it('takes nothing when the round fails or the lease ended meanwhile', async () => {
+    it('fails with UNAVAILABLE if the confirmation fails or the lease expires meanwhile', async () => {
       fixture.store.failures.set('confirm', new SeqError('UNAVAILABLE', 'no quorum'));
       send([{ uid: 5n }, { uid: 9_999n }], { strict: true });
       await fixture.clock.settle();
@@ -499,7 +499,7 @@ describe('ExchangeStream', () => {
       expect(fixture.node.handedOutCount).to.equal(0);
     });
 
-    it('waits for a raise as any other', async () => {
+    it('answers an operation that needs a raise in a later reply', async () => {
       send([{ uid: 5n, count: 500 }, { uid: 6n }], { strict: true });
       await fixture.clock.settle();
       expect(answers()).to.deep.equal([
@@ -509,8 +509,8 @@ describe('ExchangeStream', () => {
     });
   });
 
-  describe('a caller who has heard of a newer table', () => {
-    it('waits for it with the whole frame, and is answered by it', async () => {
+  describe('a frame whose heardVersion is newer than the routing table', () => {
+    it('waits for the newer table and is then served with it', async () => {
       const { generation, value } = fixture.version;
       send([{ uid: 5n }, { uid: 3_500n }], { heardVersion: { generation, value: value + 1 } });
       expect(stream.replies).to.deep.equal([]);
@@ -520,7 +520,7 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 1n });
     });
 
-    it('is answered by the table there is after 100 ms', async () => {
+    it('is served with the current table after 100 ms', async () => {
       const { generation, value } = fixture.version;
       send([{ uid: 5n }, { uid: 3_500n }], { heardVersion: { generation, value: value + 1 } });
       await fixture.clock.elapse(99);
@@ -533,7 +533,7 @@ describe('ExchangeStream', () => {
   describe('a stream', () => {
     const late = { uid: 5n, count: 200 };
 
-    it('is not read while the most frames that may are under way, and read on when one is over', async () => {
+    it('pauses at FRAMES_PENDING_MAX pending frames and resumes when they complete', async () => {
       fixture.store.held.add('confirm');
       for (let id = 0; id < FRAMES_PENDING_MAX + 3; id++) send([{ uid: 5n }], { id, strict: true });
       expect([stream.isPaused, stream.heldCount]).to.deep.equal([true, 3]);
@@ -546,7 +546,7 @@ describe('ExchangeStream', () => {
       );
     });
 
-    it('is not read while its caller does not read: what was written, and nothing more, waits for it', () => {
+    it('pauses while its caller does not read replies, and resumes on drain', () => {
       stream.isTaking = false;
       for (let id = 0; id < 10; id++) send([{ uid: 5n }], { id });
       expect([stream.isPaused, stream.replies.length, stream.heldCount]).to.deep.equal([true, 1, 9]);
@@ -554,7 +554,7 @@ describe('ExchangeStream', () => {
       expect([stream.isPaused, stream.replies.length, stream.heldCount]).to.deep.equal([false, 10, 0]);
     });
 
-    it('whose caller does not read is not read on because a frame is over', async () => {
+    it('stays paused under backpressure when a pending frame completes', async () => {
       fixture.store.held.add('raise');
       send([late], { id: 1 });
       stream.isTaking = false;
@@ -566,14 +566,14 @@ describe('ExchangeStream', () => {
       expect([stream.isPaused, stream.replies.length, stream.heldCount]).to.deep.equal([true, 2, 1]);
     });
 
-    it('stays paused after a STRICT frame whose reply has filled it', async () => {
+    it('stays paused if the reply to a STRICT frame causes backpressure', async () => {
       stream.isTaking = false;
       send([{ uid: 6n }], { id: 1, strict: true });
       await fixture.clock.settle();
       expect([stream.isPaused, stream.replies.length]).to.deep.equal([true, 1]);
     });
 
-    it('that its caller has ended ends once all is answered', async () => {
+    it('ends after a half-close only when all its frames are answered', async () => {
       fixture.store.held.add('raise');
       send([late]);
       stream.receive('end');
@@ -603,23 +603,23 @@ describe('ExchangeStream', () => {
         wireFrame({ uids: Array<bigint>(FULL + 1).fill(5n) }),
         `got ${FULL + 1}`,
       ],
-      ['counts that are not one for each', wireFrame({ uids: [5n, 6n], counts: [1] }), '2 uids, got 1 counts'],
-      ['floors that are not one for each', wireFrame({ uids: [5n], floors: [1n, 2n] }), '1 uids, got 2 floors'],
+      ['fewer counts than uids', wireFrame({ uids: [5n, 6n], counts: [1] }), '2 uids, got 1 counts'],
+      ['more floors than uids', wireFrame({ uids: [5n], floors: [1n, 2n] }), '1 uids, got 2 floors'],
       [
-        'places of floors that do not ascend',
+        'floorPlaces that do not ascend',
         wireFrame({ uids: [5n, 6n], floors: [1n, 2n], floorPlaces: [1, 0] }),
         'got 0 after 1',
       ],
-      ['bytes that are cut off', whole.subarray(0, whole.length - 3), 'not a message'],
-      ['bytes that are no message', Buffer.from('GET / HTTP/1.1\r\n'), 'not a message'],
+      ['truncated bytes', whole.subarray(0, whole.length - 3), 'not a message'],
+      ['bytes that are not protobuf', Buffer.from('GET / HTTP/1.1\r\n'), 'not a message'],
       [
-        'more bytes than any frame needs',
+        'more than 65536 bytes',
         Buffer.concat([whole, Buffer.from([0x7a, 0x80, 0x80, 0x08]), Buffer.alloc(128 * 1024)]),
         '65536 bytes',
       ],
     ];
     for (const [what, bytes, rule] of bad) {
-      it(`ends with the rule when a frame has ${what}, and no other stream does`, () => {
+      it(`fails with the reason if a frame has ${what}, while other streams continue`, () => {
         const other = fixture.open();
         stream.receive(Buffer.from(bytes));
         expect(stream.ended).to.be.an('object').with.property('details').that.includes(rule);
@@ -631,7 +631,7 @@ describe('ExchangeStream', () => {
       });
     }
 
-    it('ends when a frame comes whose id is under way, and may use an id again after it', () => {
+    it('fails on the id of a pending frame, but accepts the id of a completed one', () => {
       send([{ uid: 5n }], { id: 7 });
       send([{ uid: 5n }], { id: 7 });
       expect(answers()).to.deep.equal([
@@ -644,13 +644,13 @@ describe('ExchangeStream', () => {
       expect(stream.ended).to.be.an('object').with.property('details').that.includes('frame 7');
     });
 
-    it('takes fields that it does not know', () => {
+    it('ignores unknown fields in a frame', () => {
       stream.receive(Buffer.concat([whole, Buffer.from([(15 << 3) | 0, 1])]));
       expect(only()).to.deep.equal({ id: 1, 0: 1n });
     });
   });
 
-  it('counts streams, frames, operations and those that could not be answered at once', async () => {
+  it('counts streams, frames, operations, delayed operations and failures in exchangeStats', async () => {
     const other = fixture.open();
     send([{ uid: 5n }, { uid: 6n }]);
     send([{ uid: 5n, count: 500 }, { uid: 6n }, { uid: 2n ** 64n - 1n }]);
@@ -672,11 +672,11 @@ describe('ExchangeStream', () => {
     await fixture.clock.settle();
   });
 
-  describe('a caller with limits', () => {
+  describe('caller quotas', () => {
     const LIMITS = { operationsPerSecond: 4, numbersPerSecond: 1_000, burstMs: 1_000 };
     const refused = (id: number) => ({ id, 0: 'RESOURCE_EXHAUSTED' });
 
-    it('is refused whole frames once it has used them up, and its stream is not read on for a while', async () => {
+    it('reject whole frames with RESOURCE_EXHAUSTED and pause the stream for COOLDOWN_MS', async () => {
       await begin({ limits: LIMITS });
       send(repeat({ uid: 5n }, 5), { id: 1 });
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 2n, 2: 3n, 3: 4n, 4: 5n });
@@ -691,7 +691,7 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 4, 0: 6n });
     });
 
-    it('rests longer after a large frame, each operation of which got an error', async () => {
+    it('pause the stream for longer after a large frame is rejected', async () => {
       await begin({ limits: LIMITS });
       send(repeat({ uid: 5n }, 5), { id: 1 });
       send(repeat({ uid: 5n }, 512), { id: 2 });
@@ -703,7 +703,7 @@ describe('ExchangeStream', () => {
       expect(answers()).to.deep.equal([refused(3)]);
     });
 
-    it('resumes throttled streams one per turn', async () => {
+    it('resume throttled streams one per turn', async () => {
       await begin({ limits: LIMITS });
       send(repeat({ uid: 5n }, 5), { id: 1 });
       const streams = Array.from({ length: 20 }, () => fixture.open());
@@ -717,7 +717,7 @@ describe('ExchangeStream', () => {
       expect(counts.filter((most, at) => most !== counts[at - 1])).to.deep.equal(streams.map((_, at) => at + 1));
     });
 
-    it('has them for all its streams together, and another caller has its own', async () => {
+    it('are shared by all anonymous streams from one IP address, but not across addresses', async () => {
       await begin({ limits: LIMITS });
       send(repeat({ uid: 5n }, 5), { id: 1 });
       answers();
@@ -731,7 +731,7 @@ describe('ExchangeStream', () => {
       expect(stranger.replies.map((reply) => ({ id: reply.id, ...shown(reply) }))).to.deep.equal([{ id: 3, 0: 6n }]);
     });
 
-    it('has them by its name wherever it comes from, and another name has its own at the same address', async () => {
+    it('are tracked by name, not by address, for authenticated callers', async () => {
       await begin({ limits: LIMITS });
       const request = (name: string, peer: string, id: number): object[] => {
         const from = Object.assign(new FakeStream(), { principal: { role: 'client', name }, peer });
@@ -747,7 +747,7 @@ describe('ExchangeStream', () => {
       expect(() => fixture.service.charge("client 'carol'", { opCount: 1, numberCount: 1 })).to.not.throw();
     });
 
-    it('does not pay for a gateway, which a node or any caller of an insecure port may claim to be', async () => {
+    it('skip a stream with COUNTED_HEADER only if it has the alloc role or no principal', async () => {
       await begin({ limits: LIMITS });
       for (const [role, isFree] of [
         ['alloc', true],
@@ -765,7 +765,7 @@ describe('ExchangeStream', () => {
       }
     });
 
-    it('is refused what would burn a counter in a frame too, and still gets small ranges', async () => {
+    it('reject a range above rangeMax and serve the rest of its frame', async () => {
       fixture = new ExchangeFixture({ advanceLimits: { ...DEFAULT_ADVANCE_LIMITS, rangeMax: FREE_COUNT_MAX } });
       // Nothing else is in the way of a long range.
       fixture.store.raiseBy = 100_000n;
@@ -777,7 +777,7 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 'INVALID_ARGUMENT', 1: 2n });
     });
 
-    it('uses up numbers with ranges that are answered at once, and with those that wait', async () => {
+    it('charge numbersPerSecond for a range that waits for a raise', async () => {
       await begin({ limits: LIMITS });
       send([{ uid: 5n, count: 50 }], { id: 1 });
       answers();

@@ -87,7 +87,7 @@ describe('Exchange over gRPC', () => {
     storeServer.cut();
   });
 
-  it('answers frames, at once and through a raise', async () => {
+  it('answers frames with immediate, delayed and STRICT operations', async () => {
     const caller = open().read();
     expect(await caller.request([{ uid: 5n }, { uid: 5n, count: 10 }, { uid: 2_500n }])).to.deep.equal([
       1n,
@@ -105,7 +105,7 @@ describe('Exchange over gRPC', () => {
     expect(alloc.exchangeStats).to.deep.include({ streamCount: 0, frameCount: 3, opCount: 7, lateOpCount: 1 });
   });
 
-  it('holds only the replies that fit the connection of a client that never reads, and serves others', async () => {
+  it('stops reading from a client that does not read its replies, and serves other clients', async () => {
     store.raiseBy = 1_000_000_000n;
     const sent = 2_000;
     const abuser = open().read();
@@ -125,13 +125,13 @@ describe('Exchange over gRPC', () => {
   });
 
   for (const [what, bytes, rule] of [
-    ['no message at all', Buffer.from('GET / HTTP/1.1\r\n'), 'not a message'],
-    ['a frame that is cut off', frameOf([{ uid: 5n }]).subarray(0, 5), 'not a message'],
+    ['bytes that are not protobuf', Buffer.from('GET / HTTP/1.1\r\n'), 'not a message'],
+    ['a truncated frame', frameOf([{ uid: 5n }]).subarray(0, 5), 'not a message'],
     ['a frame without operations', Buffer.of(8, 1), 'got 0'],
-    ['more than any frame takes', Buffer.alloc(1024 * 1024), '65536 bytes'],
-    ['more than gRPC takes', Buffer.alloc(5 * 1024 * 1024), 'a message must have at most 4194304 bytes'],
+    ['a frame above 65536 bytes', Buffer.alloc(1024 * 1024), '65536 bytes'],
+    ['a message above the gRPC size limit', Buffer.alloc(5 * 1024 * 1024), 'a message must have at most 4194304 bytes'],
   ] as const) {
-    it(`ends the stream of who sends ${what} with a typed error, and no other`, async () => {
+    it(`fails only the stream that sends ${what}, with a SeqError`, async () => {
       const [abuser, other] = [open().read(), open().read()];
       expect(await other.request([{ uid: 5n }])).to.deep.equal([1n]);
       abuser.stream.write(bytes);
@@ -143,7 +143,7 @@ describe('Exchange over gRPC', () => {
     });
   }
 
-  it('ends open streams at once on a clean stop', async () => {
+  it('ends open streams promptly with UNAVAILABLE on drainAndStop()', async () => {
     const caller = open().read();
     expect(await caller.request([{ uid: 5n }])).to.deep.equal([1n]);
     const stopped = alloc.drainAndStop();

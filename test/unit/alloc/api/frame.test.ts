@@ -22,7 +22,7 @@ const FRAMES = 150;
 describe('FrameServer', () => {
   for (const [where, geometry] of GEOMETRIES) {
     for (const base of [0n, 2n ** 32n - 150n, 2n ** 40n, 2n ** 63n - 1_000n]) {
-      it(`answers as unary calls are answered: uids ${where}, counters from ${base}`, async () => {
+      it(`returns the same results as unary calls: uids ${where}, counters from ${base}`, async () => {
         const [fixture, twin] = [await stageAt(geometry, base), await stageAt(geometry, base)];
         const server = new FrameServer(fixture.node);
         const random = new SeededRandom(Number(base % 1_000n) + where.length);

@@ -15,19 +15,19 @@ describe('keys on an AllocSvr', () => {
   describe('without key slots', () => {
     beforeEach(() => start());
 
-    it('are refused with the command, and served once a table brings slots', async () => {
+    it('are rejected with a hint to run seqctl keys enable, and served once slots exist', async () => {
       expect(await failureOf(fixture.call('nextKey', { key: 'a' }))).to.match(/^INVALID_ARGUMENT.*seqctl keys enable/);
       expect(await fixture.frame([{ on: 'a' }])).to.deep.equal(['INVALID_ARGUMENT']);
       fixture.enableKeys();
       expect(await fixture.frame([{ on: 'a' }, { on: 'a' }])).to.deep.equal([1n, 2n]);
     });
 
-    it('may be retried if the caller has a newer table', async () => {
+    it('fail with the retryable UNAVAILABLE if the caller has a newer table', async () => {
       const routingVersion = versionToWire({ ...fixture.version, value: fixture.version.value + 1 });
       expect(await fixture.frame([{ on: 'a' }], { routingVersion })).to.deep.equal(['UNAVAILABLE']);
     });
 
-    it('take nothing in a STRICT frame whose slots arrived after it named its sections', async () => {
+    it('fail with UNAVAILABLE in a STRICT frame if slots are enabled during its confirmation', async () => {
       const results = fixture.frame([{ on: 'a' }], { strict: true });
       await Promise.resolve();
       fixture.enableKeys();
@@ -77,7 +77,7 @@ describe('keys on an AllocSvr', () => {
       );
     });
 
-    it('are limited in a batch', async () => {
+    it('are limited to 10,000 keys and 1 MiB in nextManyKeys', async () => {
       const batch = (length: number, key: string) =>
         failureOf(fixture.call('nextManyKeys', { keys: Array.from({ length }, () => key) }));
       expect(await batch(10_001, '')).to.contain('at most 10000 keys, got 10001');
@@ -91,7 +91,7 @@ describe('keys on an AllocSvr', () => {
       expect(await fixture.frame([{ on: 'a' }, { on: 'a', count: 0 }])).to.deep.equal([8n, '~8']);
     });
 
-    it('are refused below a floor, and redirected to their owner', async () => {
+    it('fail with UNAVAILABLE for a floor above the counter, and with NOT_OWNER after a move', async () => {
       expect(await fixture.frame([{ on: 'a' }, { on: 'a', floor: 5n }])).to.deep.equal([1n, 'UNAVAILABLE']);
       fixture.store.assign('b', fixture.sectionOf('a'));
       fixture.store.push();
@@ -104,7 +104,7 @@ describe('keys on an AllocSvr', () => {
       expect(await fixture.frame([{ on: 'a' }], { strict: true })).to.deep.equal(['UNAVAILABLE']);
     });
 
-    it('live in sections of their own size and format', () => {
+    it('are stored in key sections whose size follows from the key slots', () => {
       expect(fixture.node.sections.get(5 as SectionId)?.counters).to.include({ uidCount: 500, isKeySection: true });
     });
 
@@ -122,7 +122,7 @@ describe('keys on an AllocSvr', () => {
       ]);
     });
 
-    it('keep their slots: a table with another hash secret is rejected', () => {
+    it('cannot change their hash secret: adopt() throws on a table with a different one', () => {
       const assignment = fixture.store.assignment();
       const table = {
         ...assignment.table,
@@ -133,7 +133,7 @@ describe('keys on an AllocSvr', () => {
     });
   });
 
-  it('leave an audit line with the caller for a large advance, and none for a small or repeated one', async () => {
+  it('emit largeAdvance with the caller for a large advance, but not for a small or repeated one', async () => {
     await start();
     fixture.enableKeys();
     for (const to of [1_000_000n, 5_000_000n, 5_000_000n])
@@ -152,7 +152,7 @@ describe('keys on an AllocSvr', () => {
     });
   });
 
-  it('limit the audit lines of advances below the highest counter, and count those left out', async () => {
+  it('rate-limit largeAdvance events below the highest counter, and report leftOutCount', async () => {
     await start();
     const advance = (uid: number, to: bigint) => fixture.call('advance', { uid: BigInt(uid), to });
     const lines = () => fixture.events.filter((event) => event.type === 'largeAdvance');

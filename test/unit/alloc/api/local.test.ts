@@ -6,7 +6,7 @@ import { ServiceFixture } from './service-fixture.js';
 const next = (name: bigint | string, floor = 0n) =>
   ({ type: 'next', counter: typeof name === 'string' ? name : parseUid(name), count: 1, floor }) as const;
 
-describe('the owner in the process of a gateway', () => {
+describe('AllocService.local, the in-process path of a gateway', () => {
   let fixture: ServiceFixture;
   const firstOf = (name: bigint | string, floor?: bigint) => fixture.service.local.tryServe(next(name, floor))?.first;
 
@@ -17,7 +17,7 @@ describe('the owner in the process of a gateway', () => {
   }
   afterEach(() => fixture.finish());
 
-  it('serves its own counters, the same as over gRPC, and leaves all others to the client', async () => {
+  it('serves owned counters from the same state as gRPC, and returns undefined for others', async () => {
     await start();
     expect([1n, 'ada', 2_000n, 4_000n].map((name) => firstOf(name))).to.deep.equal([1n, 1n, undefined, undefined]);
     expect(await fixture.frame([{ on: 'ada' }])).to.deep.equal([2n]);
@@ -26,18 +26,18 @@ describe('the owner in the process of a gateway', () => {
     expect(await fixture.frame([{ on: 'bob', kind: 'settle', id: '\u00e9' }])).to.deep.equal(['inTime 1']);
   });
 
-  it('serves nothing past its lease', async () => {
+  it('returns undefined after the lease has expired', async () => {
     await start();
     fixture.clock.stall(fixture.store.leaseMs);
     expect(firstOf(1n)).to.equal(undefined);
   });
 
-  it('serves nothing on a node that makes every call STRICT', async () => {
+  it('returns undefined on a node with isStrict', async () => {
     await start({ isStrict: true });
     expect(firstOf(1n)).to.equal(undefined);
   });
 
-  it('is not asked for a STRICT call', async () => {
+  it('is bypassed for a STRICT call', async () => {
     await start();
     const forwarded = { type: 'forwarded' };
     const backend = fakeBackend({ perform: () => Promise.resolve(forwarded) }, { local: fixture.service.local });
@@ -45,7 +45,7 @@ describe('the owner in the process of a gateway', () => {
     expect(await backend.perform<'next'>(next(1n), call)).to.equal(forwarded);
   });
 
-  it('serves no key if the set map gives the keys to another set', async () => {
+  it('returns undefined for a key if another set is the home set', async () => {
     await start();
     const entry = { seeds: ['a:1'], clusterId: 'a'.repeat(32) };
     const sets = [

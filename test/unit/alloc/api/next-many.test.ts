@@ -63,7 +63,7 @@ describe('nextMany', () => {
     node.stop();
   });
 
-  it('answers in the order asked, a number each time a uid repeats', async () => {
+  it('returns results in request order, with a new number for each repeat of a uid', async () => {
     expect(await run(request(0), request(1), request(0), request(0, 7), request(0))).to.deep.equal([
       1n,
       1n,
@@ -73,13 +73,13 @@ describe('nextMany', () => {
     ]);
   });
 
-  it('answers at once when no window is empty', () => {
+  it('returns synchronously when no item needs a raise', () => {
     expect(
       serveBatch<'next'>({ node, clock, requests: [request(0)], context: { deadlineMs: 0, isCancelled: () => false } }),
     ).to.be.an('array');
   });
 
-  it('refuses each item by itself', async () => {
+  it('fails items individually and serves the rest', async () => {
     const bad = new SeqError('INVALID_ARGUMENT', 'bad uid');
     expect(await run(request(2), bad, request(0), request(3), request(2, 5))).to.deep.equal([
       'NOT_OWNER',
@@ -90,7 +90,7 @@ describe('nextMany', () => {
     ]);
   });
 
-  it('waits where windows are empty and keeps the order, one place a section in the queue', async () => {
+  it('keeps the order of 2,000 items of one section that need raises', async () => {
     const requests = [...Array.from({ length: 2_000 }, () => request(0)), request(1), request(0, 3)];
     const pending = run(...requests);
     await clock.elapse(10);
@@ -99,7 +99,7 @@ describe('nextMany', () => {
     expect(numbers.slice(2_000)).to.deep.equal([1n, 1n]);
   });
 
-  it('serves a large batch a piece in a turn, others between them, and keeps its order', async () => {
+  it('serves a large batch in order over several turns, with other calls in between', async () => {
     const workQueue = new FairQueue(clock, { tasksPerTurn: 1 });
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
     // Each uid twice in a piece: no window is empty.
@@ -123,7 +123,7 @@ describe('nextMany', () => {
     ]);
   });
 
-  it('leaves the rest of a large batch undone when its caller is gone', async () => {
+  it('stops a large batch with an indefinite ABORTED when the caller cancels', async () => {
     let isCancelled = false;
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => isCancelled };
     const requests = Array.from({ length: 3 * BATCH_UIDS_PER_TURN }, (_, at) => request(0, at % BATCH_UIDS_PER_TURN));
@@ -139,7 +139,7 @@ describe('nextMany', () => {
     expect(node.handedOutCount).to.equal(BATCH_UIDS_PER_TURN);
   });
 
-  it('is STRICT with one round for all its sections, each of them refused alone', async () => {
+  it('confirms all sections of a STRICT batch in one round, and fails only those not owned', async () => {
     store.failures.set('renew', UNKNOWN);
     store.sections[1]!.owner = 'b';
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
@@ -163,7 +163,7 @@ describe('nextMany', () => {
     ]);
   });
 
-  it('refuses what still waits when the lease ends', async () => {
+  it('fails the waiting items with UNAVAILABLE when the lease expires', async () => {
     store.held.add('raise');
     const pending = run(...Array.from({ length: 102 }, () => request(0)));
     await clock.settle();

@@ -9,7 +9,7 @@ import type { Allocation } from '../../../../src/model/operation.js';
 const FRAMES = 30;
 
 describe('pending operations', () => {
-  it('of many frames that wait for one thing resume one frame per turn, between other callers', async () => {
+  it('of many frames that wait for the same raise resume one frame per turn', async () => {
     const answeredIn = await turnsOfReplies({ frameCount: FRAMES, sectionCount: 1 });
     expect(answeredIn).to.have.length(FRAMES);
     expect(new Set(answeredIn).size).to.equal(FRAMES);

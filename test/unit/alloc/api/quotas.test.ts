@@ -5,7 +5,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 const LIMITS = { operationsPerSecond: 100, numbersPerSecond: 1_000, burstMs: 1_000 };
 
 describe('Quotas', () => {
-  it('refuses only the caller that has used up its operations, and tells it when to retry', () => {
+  it('rejects only the caller that exceeded operationsPerSecond, with retryAfterMs', () => {
     const quotas = new Quotas(LIMITS);
     expect(quotas.of('10.0.0.1', 0).refusal(120, 0)).to.equal(undefined);
     const refusal = quotas.of('10.0.0.1', 0).refusal(1, 0);
@@ -16,13 +16,13 @@ describe('Quotas', () => {
     expect(quotas.of('10.0.0.1', 201).refusal(1, 201)).to.equal(undefined);
   });
 
-  it('counts nothing for what it refuses', () => {
+  it('does not charge for rejected calls', () => {
     const quota = new Quotas(LIMITS).of('a', 0);
     quota.refusal(110, 0);
     for (let count = 0; count < 10; count += 1) expect(quota.refusal(100, 0)?.retryAfterMs).to.equal(100);
   });
 
-  it('counts the numbers of a range, whatever it takes in operations', () => {
+  it('rejects a caller that exceeded numbersPerSecond, and caps retryAfterMs', () => {
     const quota = new Quotas(LIMITS).of('a', 0);
     expect(quota.refusal(1, 0)).to.equal(undefined);
     quota.chargeNumbers(3_000);
@@ -41,7 +41,7 @@ describe('Quotas', () => {
     expect(quota.refusal(1, 501)).to.equal(undefined);
   });
 
-  it('limits only what has a limit', () => {
+  it('treats a limit of 0 as unlimited', () => {
     const quota = new Quotas({ ...LIMITS, operationsPerSecond: 0 }).of('a', 0);
     expect(quota.refusal(1_000_000, 0)).to.equal(undefined);
     expect(quota.refusal(1, 0)).to.equal(undefined);
@@ -49,7 +49,7 @@ describe('Quotas', () => {
     expect(callerQuotas(LIMITS)).to.be.instanceOf(Quotas);
   });
 
-  it('remembers a bounded number of callers, those that came last', () => {
+  it('evicts the least recently seen caller beyond CALLERS_MAX', () => {
     const quotas = new Quotas(LIMITS);
     for (const caller of ['first', 'busy']) quotas.of(caller, 0).refusal(1_000, 0);
     for (let count = 0; count < CALLERS_MAX - 1; count += 1) {

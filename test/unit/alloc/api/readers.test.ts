@@ -51,7 +51,7 @@ describe('readers of an AllocSvr', () => {
       expect(await fixture.call('stable', { counter })).to.include({ stable: 2n, latestStableInMs: 0 });
     });
 
-    it('passes a reservation that expired, whose writer is then told that it was late', async () => {
+    it('advances past an expired reservation, whose settle then returns LATE', async () => {
       await reserve('a');
       await expectHeld(0n, 1n);
       expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_LATE });
@@ -111,7 +111,7 @@ describe('readers of an AllocSvr', () => {
       expect(await stable()).to.equal(100n);
     });
 
-    it('needs a lease, as do reserve and settle', async () => {
+    it('fails without a valid lease, as do reserve and settle', async () => {
       await reserve('a');
       fixture.store.failures.set('renew', UNKNOWN);
       await fixture.clock.elapse(3_000);
@@ -156,12 +156,12 @@ describe('readers of an AllocSvr', () => {
       expect(await fixture.frame([{ on: 'b', kind: 'stable' }])).to.deep.equal(['stable 1 of 2']);
     });
 
-    it('waits for a raise, and takes one number if its repeat waited too', async () => {
+    it('waits for a raise, and allocates one number if a duplicate waits too', async () => {
       const op = { on, kind: 'reserve', id: 'a' } as const;
       expect(await fixture.frame([{ on, count: 100 }, op, op])).to.deep.equal([1n, 'reserved 101', 'reserved 101']);
     });
 
-    it('leaves no mark on the plain results of a later frame', async () => {
+    it('does not leak its result kind into the plain results of a later frame', async () => {
       await fixture.frame([{ on, kind: 'reserve', id: 'a' }]);
       expect(await fixture.frame([{ on }, { on, kind: 'settle', id: 'b' }])).to.deep.equal([2n, 'unknown 0']);
     });
@@ -188,7 +188,7 @@ describe('readers of an AllocSvr', () => {
         .then((answer) => [answer.stable, fixture.clock.nowMs() - startMs]);
     };
 
-    it('ends in the instant of the settle', async () => {
+    it('returns immediately when the reservation is settled', async () => {
       const polled = poll(500);
       await fixture.call('reserve', { counter, id: 'a' });
       await fixture.clock.elapse(120);
@@ -197,7 +197,7 @@ describe('readers of an AllocSvr', () => {
       expect(await polled).to.deep.equal([1n, 120]);
     });
 
-    it('waits while nothing is known, and answers before its deadline', async () => {
+    it('waits while stable is unknown, until waitMs or shortly before its deadline', async () => {
       assign('a', 0);
       const polls = [
         poll(70),
@@ -249,7 +249,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(0)).to.deep.equal(['7: 3 of 3']);
     });
 
-    it('reports a settle at once, but at most ten times a second', async () => {
+    it('reports a settle immediately, but at most ten times a second', async () => {
       await reserve('a');
       await fixture.clock.elapse(60);
       for (const id of ['a', 'b', 'c']) await write(id);
@@ -263,7 +263,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(101)).to.deep.equal(['7: 1 of 1']);
     });
 
-    it('gets heartbeats only under a lease', async () => {
+    it('gets heartbeats only while the lease is valid', async () => {
       fixture.store.failures.set('renew', UNKNOWN);
       await fixture.clock.elapse(6_000);
       expect(stream.responses.splice(0).map(({ events, routing }) => [events, routing])).to.deep.equal([
@@ -277,7 +277,7 @@ describe('readers of an AllocSvr', () => {
       expect(stream.responses).to.have.length(1);
     });
 
-    it('ends alone if its counter is invalid or moves', async () => {
+    it('fails if its counter is invalid or moves, without affecting other watches', async () => {
       stream.send({ add: [watchOf(1_000), watchOf(2_000), watchOf(9_000), { ...watchOf(1), after: 2n ** 63n }] });
       assign('b', 0);
       expect(await eventsWithin(200)).to.deep.equal([
@@ -300,7 +300,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(50)).to.deep.equal(['7: 1 of 1', '7: 3 of 3']);
     });
 
-    it('is spread out with many others over the write timeout after a takeover', async () => {
+    it('is notified at a staggered time within the write timeout if many follow a takeover', async () => {
       assign('a', 1);
       for (const [batch, length] of [UNSPREAD_WATCHES_MAX, 1_000, 1_000].entries())
         stream.send({

@@ -23,7 +23,7 @@ describe('early readers of an AllocSvr', () => {
     expect(await fixture.call('stable', { counter })).to.include({ latestStableInMs: STABLE_AFTER_MS });
   });
 
-  it('leave the time between two sweeps to other work, however long a sweep takes', async () => {
+  it('keep a 50 ms gap between two sweeps, even after a slow sweep', async () => {
     const { clock, node } = fixture;
     const polled = fixture.call('stable', { counter, after: 0n, waitMs: 500 });
     await clock.settle();
@@ -50,21 +50,21 @@ describe('early readers of an AllocSvr', () => {
       return polled;
     }
 
-    it('ends at each settle behind an open number, also of a lower number', async () => {
+    it('returns on each settle above an open reservation, in any order', async () => {
       expect([await waitedMs({}, () => settle('c')), await waitedMs({}, () => settle('b'))]).to.deep.equal([70, 70]);
     });
 
-    it('ends at the settle of a reservation that another owner made', async () => {
+    it('returns on the settle of a reservation that another owner made', async () => {
       expect(await waitedMs({}, () => settle('elsewhere'))).to.equal(70);
     });
 
-    it('waits although numbers are open, and while nothing is above its cursor', async () => {
+    it('keeps waiting on a reserve, and on a settle at or below its cursor', async () => {
       expect([await waitedMs({}, () => reserve('d')), await waitedMs({ after: 4n }, () => settle('c'))]).to.deep.equal([
         200, 200,
       ]);
     });
 
-    it('is the only kind of long poll that a settle behind an open number ends', async () => {
+    it('keeps waiting on a settle above an open reservation if the token is 0', async () => {
       expect(await waitedMs({ withToken: false }, () => settle('c'))).to.equal(200);
     });
   });
@@ -89,7 +89,7 @@ describe('early readers of an AllocSvr', () => {
     });
     afterEach(() => stream.emit('cancelled'));
 
-    it('hears of settles behind an open number at once, but at most ten times a second', async () => {
+    it('reports settles above an open reservation immediately, at most ten times a second', async () => {
       stream.send({ add: [watchOf(7), { ...watchOf(7, false), watchId: 8 }] });
       expect(await tokensWithin(200)).to.deep.equal([7]);
       await settle('c');
@@ -99,7 +99,7 @@ describe('early readers of an AllocSvr', () => {
       expect([await tokensWithin(99), await tokensWithin(1), await tokensWithin(500)]).to.deep.equal([[], [7], []]);
     });
 
-    it('is refused if its stream is full, until another watch is removed', () => {
+    it('fails with RESOURCE_EXHAUSTED at WATCHES_PER_STREAM_MAX, until a watch is removed', () => {
       for (let first = 1; first <= WATCHES_PER_STREAM_MAX; first += 1_000) {
         const add = Array.from({ length: 1_000 }, (_, at) => ({ ...watchOf(8, false), watchId: first + at }));
         stream.emit('data', { add, remove: [] });
@@ -112,7 +112,7 @@ describe('early readers of an AllocSvr', () => {
       expect(stream.take()).to.deep.equal(['0: 0 of 3']);
     });
 
-    it('gets its token late after a takeover if it is one of many idle ones, unless it is settled', async () => {
+    it('gets a staggered token among many watches after a takeover, but a prompt one on a settle', async () => {
       fixture.store.assign('a', 1);
       fixture.store.push();
       await settle('before', 1_900n);
@@ -172,13 +172,13 @@ describe('thousands of idle watches', () => {
     expect(checkCount).to.be.within(WATCH_COUNT, 3 * WATCH_COUNT);
   });
 
-  it('hear of a reservation that is never settled', async () => {
+  it('report an unsettled reservation within IDLE_CHECK_EVERY_MAX_MS', async () => {
     await fixture.call('reserve', { counter: counterOf(7n), id: 'a' });
     await fixture.clock.elapse(IDLE_CHECK_EVERY_MAX_MS);
     expect(stream.take()).to.have.length(WATCH_COUNT / 1_000);
   });
 
-  it('hear at once that their section has moved', async () => {
+  it('all fail with NOT_OWNER within 200 ms after their section moves', async () => {
     fixture.store.assign('b', 0);
     fixture.store.push();
     await fixture.clock.elapse(200);

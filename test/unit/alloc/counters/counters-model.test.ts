@@ -213,8 +213,8 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
   steps.digest();
 }
 
-describe('SectionCounters beside a model of bigints', () => {
-  it('are the same whatever is done: numbers, limits, pages, hashes and digests, over several owners', () => {
+describe('SectionCounters compared with a bigint model', () => {
+  it('matches its numbers, limits, pages and digests through random operations and handoffs', () => {
     const outcomes = new Map<string, number>();
     for (let seed = 1; seed <= 150; seed++) live(new SeededRandom(seed), outcomes);
     const seen = [
@@ -230,12 +230,12 @@ describe('SectionCounters beside a model of bigints', () => {
   });
 
   const edges: readonly (readonly [string, bigint])[] = [
-    ['2^32-1, where 4 bytes end', 2n ** 32n - 1n],
+    ['2^32-1, the largest 4-byte value', 2n ** 32n - 1n],
     ['2^53, where numbers are no longer exact', 2n ** 53n],
-    ['2^63-1, where counters end', SEQ_MAX],
+    ['2^63-1, the largest counter value', SEQ_MAX],
   ];
   for (const [name, edge] of edges) {
-    it(`count on one by one past a distance of ${name}, and leave the rest of the page as it was`, () => {
+    it(`counts correctly around an offset of ${name}, and keeps neighbouring slots intact`, () => {
       const model = new Model({ uidCount: 2000, defaultSeq: 0n, trueMax: edge - 2n, maxSeq: SEQ_MAX });
       for (const [slot, value] of [
         [3, edge - 2n],
@@ -267,7 +267,7 @@ describe('SectionCounters beside a model of bigints', () => {
     });
   }
 
-  it('refuse a slot outside the section at once as well, though its page is touched', () => {
+  it('returns -1 from hot.take() for a slot outside the section, even on a touched page', () => {
     const section = new SectionCounters({ uidCount: 100, base: seq(0n), maxSeq: seq(1_000n) });
     section.next(99 as Slot, 1);
     section.hot.limit = section.limitUpTo(1_000n);

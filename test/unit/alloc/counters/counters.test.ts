@@ -10,33 +10,33 @@ const counters = (base: bigint, maxSeq: bigint, uidCount = 3000) =>
   new SectionCounters({ uidCount, base: seq(base), maxSeq: seq(maxSeq) });
 
 describe('SectionCounters', () => {
-  it('starts every untouched uid at base and hands out the numbers above it', () => {
+  it('allocates base + 1 as the first number of each uid', () => {
     const section = counters(500n, 600n);
     expect(section.next(slot(0), 1)).to.equal(501n);
     expect(section.next(slot(2999), 1)).to.equal(501n);
     expect(section.next(slot(0), 1)).to.equal(502n);
   });
 
-  it('takes neighbouring numbers for a count above 1', () => {
+  it('allocates consecutive numbers for a count above 1', () => {
     const section = counters(0n, 100n);
     expect(section.next(slot(7), 10)).to.equal(1n);
     expect(section.next(slot(7), 1)).to.equal(11n);
   });
 
-  it('hands out maxSeq itself and nothing above it', () => {
+  it('allocates up to and including maxSeq, then returns undefined', () => {
     const section = counters(0n, 2n);
     expect(section.next(slot(0), 2)).to.equal(1n);
     expect(section.next(slot(0), 1)).to.equal(undefined);
     expect(section.current(slot(0)).seq).to.equal(2n);
   });
 
-  it('takes nothing of a range that does not fit', () => {
+  it('allocates no part of a range that would exceed maxSeq', () => {
     const section = counters(0n, 10n);
     expect(section.next(slot(0), 11)).to.equal(undefined);
     expect(section.next(slot(0), 1)).to.equal(1n);
   });
 
-  it('goes on where it stood after a raise, and never lowers its ceiling', () => {
+  it('continues without a gap after raiseTo(), which never lowers maxSeq', () => {
     const section = counters(0n, 1n);
     section.next(slot(0), 1);
     section.raiseTo(seq(3n));
@@ -56,11 +56,11 @@ describe('SectionCounters', () => {
     expect(section.current(slot(3))).to.deep.equal({ seq: 501n, exact: true });
   });
 
-  it('knows exactly that nothing was ever handed out when base is 0', () => {
+  it('reports an exact 0 for an unused uid when base is 0', () => {
     expect(counters(0n, 10n).current(slot(3))).to.deep.equal({ seq: 0n, exact: true });
   });
 
-  it('gives memory to touched uids only', () => {
+  it('uses memory only for uids that were written to', () => {
     const section = counters(0n, 10n);
     expect(section.residentUidCount).to.equal(0);
     section.current(slot(1));
@@ -74,13 +74,13 @@ describe('SectionCounters', () => {
     expect(section.residentUidCount, 'dense pages count in full').to.equal(2 * SLOTS_PER_PAGE);
   });
 
-  it('takes no memory for a number that was not taken', () => {
+  it('uses no memory when next() cannot allocate', () => {
     const section = counters(0n, 0n);
     section.next(slot(1), 1);
     expect(section.residentUidCount).to.equal(0);
   });
 
-  it('knows the highest number handed out for any uid', () => {
+  it('reports the highest number allocated for any uid as trueMax', () => {
     const section = counters(5n, 100n);
     expect(section.trueMax).to.equal(5n);
     section.next(slot(0), 20);
@@ -88,7 +88,7 @@ describe('SectionCounters', () => {
     expect(section.trueMax).to.equal(25n);
   });
 
-  it('hands out 2^63-1 and then says OUT_OF_RANGE, never a wrap', () => {
+  it('allocates 2^63-1 and then throws OUT_OF_RANGE instead of wrapping', () => {
     const section = counters(SEQ_MAX - 2n, SEQ_MAX);
     expect(() => section.next(slot(0), 3))
       .to.throw()
@@ -100,11 +100,11 @@ describe('SectionCounters', () => {
     expect(section.current(slot(0)).seq).to.equal(SEQ_MAX);
   });
 
-  it('refuses a slot outside the section, as a bug', () => {
+  it('fails an assertion for a slot outside the section', () => {
     expect(() => counters(0n, 10n, 100).next(slot(100), 1)).to.throw('the slot lies within its section');
   });
 
-  it('refuses a base above maxSeq, as a bug', () => {
+  it('fails an assertion for a base above maxSeq', () => {
     expect(() => counters(11n, 10n)).to.throw('base <= maxSeq');
   });
 
@@ -113,7 +113,7 @@ describe('SectionCounters', () => {
     expect(opened.every((section) => section.residentUidCount === 0)).to.equal(true);
   });
 
-  describe('at once', () => {
+  describe('the fast path, hot.take()', () => {
     const takeAtOnce = (
       { hot: near }: SectionCounters,
       at: Slot,
@@ -125,7 +125,7 @@ describe('SectionCounters', () => {
       return near.take(at, count, floor);
     };
 
-    it('takes what next() takes, up to its limit, with the same digest and the same end', () => {
+    it('yields the same numbers, digest and trueMax as next(), up to its limit', () => {
       for (const base of [0n, 7n, 2n ** 32n - 50n, 2n ** 53n - 10n, SEQ_MAX - 400n]) {
         const [fast, slow] = [counters(base, base + 300n), counters(base, base + 300n)];
         const limit = fast.limitUpTo(base + 250n);
@@ -156,7 +156,7 @@ describe('SectionCounters', () => {
       }
     });
 
-    it('takes nothing where nothing is open, below a floor, or above its limit', () => {
+    it('declines an untouched page, a floor above the counter, and a range past its limit', () => {
       const section = counters(10n, 100n);
       const limit = section.limitUpTo(100n);
       expect([limit, section.limitUpTo(9n)]).to.deep.equal([90, -1]);
@@ -174,7 +174,7 @@ describe('SectionCounters', () => {
       ]).to.deep.equal([90, -1, -1]);
     });
 
-    it('takes nothing of a counter that has outgrown 4 bytes', () => {
+    it('declines every slot of a page once a counter in it has outgrown 4 bytes', () => {
       const section = counters(0n, 2n ** 40n);
       expect(section.limitUpTo(2n ** 40n)).to.equal(2 ** 32 - 1);
       section.next(slot(0), 1);
@@ -186,7 +186,7 @@ describe('SectionCounters', () => {
     });
   });
 
-  describe('handed over', () => {
+  describe('in a handoff', () => {
     const installed = (from: SectionCounters): SectionCounters =>
       new SectionCounters({
         uidCount: from.uidCount,
@@ -213,7 +213,7 @@ describe('SectionCounters', () => {
         .map(({ seq: value, exact }) => `${value} ${exact}`)
         .join();
 
-    it('is the same: every counter, every exact flag, the digest, for any history', () => {
+    it('preserves every counter, exact flag and the digest, for random histories', () => {
       const random = new SeededRandom(1);
       for (let round = 0; round < 80; round++) {
         const from = randomCounters(random);
@@ -224,7 +224,7 @@ describe('SectionCounters', () => {
       }
     });
 
-    it('goes on where it stood, and a page that is written to changes the digest and what is copied', () => {
+    it('continues each counter without a gap, and changes its digest after a write', () => {
       const from = counters(500n, 900n);
       from.next(slot(7), 20);
       const to = installed(from);
@@ -260,11 +260,11 @@ describe('SectionCounters', () => {
       expect(new Set(digests).size).to.equal(digests.length);
     });
 
-    it('has no digest while no page was touched: trueMax says it all', () => {
+    it('has no digest while no page was touched', () => {
       expect(counters(5n, 100n).digest()).to.equal(undefined);
     });
 
-    it('knows a page by its hash until it is written to', () => {
+    it('caches the hash of a page until the page is written to', () => {
       const section = counters(0n, 100n);
       section.next(slot(0), 1);
       section.next(slot(1024), 1);
@@ -275,7 +275,7 @@ describe('SectionCounters', () => {
       expect([...section.touchedPages()]).to.deep.equal([0, 1]);
     });
 
-    it('refuses a default above base, as a bug', () => {
+    it('fails an assertion if the installed default is above base', () => {
       expect(
         () => new SectionCounters({ uidCount: 1, base: seq(5n), maxSeq: seq(6n), installed: counters(6n, 7n) }),
       ).to.throw('at or below base');

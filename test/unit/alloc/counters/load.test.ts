@@ -3,7 +3,7 @@ import { CallRate, hottest } from '../../../../src/alloc/counters/preallocator.j
 import type { SectionId } from '../../../../src/model/ids.js';
 
 describe('CallRate', () => {
-  it('comes to the rate of the last seconds', () => {
+  it('converges to a steady rate, and decays with a time constant of 10 s', () => {
     const rate = new CallRate(0);
     for (let second = 1; second <= 60; second++) rate.sample({ calls: 200, nowMs: second * 1_000 });
     expect(rate.perSecond).to.be.closeTo(200, 1);
@@ -11,13 +11,13 @@ describe('CallRate', () => {
     expect(rate.perSecond, 'ten seconds later').to.be.closeTo(200 / Math.E, 1);
   });
 
-  it('takes a burst of a moment for what it is', () => {
+  it('smooths a one-second burst to less than a tenth of its rate', () => {
     const rate = new CallRate(0);
     rate.sample({ calls: 10_000, nowMs: 1_000 });
     expect(rate.perSecond).to.be.below(1_000);
   });
 
-  it('forgets while nobody calls, and does not count the rest into the next rate', () => {
+  it('decays while idle, and excludes the idle time from the next sample', () => {
     const rate = new CallRate(0);
     for (let second = 1; second <= 60; second++) rate.sample({ calls: 200, nowMs: second * 1_000 });
     rate.begin(3_600_000);
@@ -30,11 +30,11 @@ describe('CallRate', () => {
 describe('hottest', () => {
   const load = (section: number, callsPerSecond: number) => ({ section: section as SectionId, callsPerSecond });
 
-  it('leaves out who is idle, and rounds', () => {
+  it('omits idle sections and rounds the rates', () => {
     expect(hottest([load(1, 0.4), load(2, 10.6), load(3, 0)])).to.deep.equal([load(2, 11)]);
   });
 
-  it('keeps the 1,000 hottest', () => {
+  it('keeps the 1,000 sections with the highest rates', () => {
     const all = Array.from({ length: 5_000 }, (_, section) => load(section, (section * 7_919) % 5_003));
     const kept = hottest(all);
     const least = Math.min(...kept.map(({ callsPerSecond }) => callsPerSecond));

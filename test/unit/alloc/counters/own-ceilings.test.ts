@@ -116,7 +116,7 @@ class KeySection {
   }
 }
 
-describe('own ceilings at the owner', () => {
+describe('per-key ceilings in SectionAllocator', () => {
   const expectQuietStaysLow = (keys: KeySection): void => {
     keys.crash();
     expect(Number(keys.take(QUIET))).to.be.at.most(12 * Number(RAISE_BY));
@@ -130,7 +130,7 @@ describe('own ceilings at the owner', () => {
     expect(Number(keys.take(LARGE) - last)).to.be.within(1, Number(RAISE_BY));
   });
 
-  it('reach the longest advance in 64 raises that the store accepts, and lift no neighbour', () => {
+  it('allow an advance by ADVANCE_MAX within 64 raises, without lifting neighbouring keys', () => {
     const keys = new KeySection();
     const to = ADVANCE_MAX;
     void keys.allocator.waitForAdvance({ slot: LARGE, to, deadlineMs: 1_000 });
@@ -155,7 +155,7 @@ describe('own ceilings at the owner', () => {
     });
   }
 
-  it('move exactly, and do not let planned moves lift the shared ceiling', () => {
+  it('preserve exact counters through planned moves, without raising the shared ceiling', () => {
     const keys = new KeySection();
     keys.advance(LARGE, 10n ** 12n);
     for (let move = 1; move <= 60; move++) {
@@ -181,7 +181,7 @@ describe('own ceilings at the owner', () => {
     expect([allocator.takeRaise(), allocator.raisingCeilings]).to.deep.equal([RAISE_BY, asked]);
   });
 
-  it('are not made for a crowd of similar keys, which stays on the fast path', () => {
+  it('are not created for many equally busy keys, which stay on the fast path', () => {
     const keys = new KeySection();
     const crowd = Array.from({ length: 3 * CEILINGS_PER_SECTION_MAX }, (_, slot) => slot);
     keys.serve(crowd, { perSecond: 20_000, seconds: 20 });
@@ -189,7 +189,7 @@ describe('own ceilings at the owner', () => {
     expect(keys.allocator.hot.takenCount / keys.allocator.callCount).to.be.above(0.9);
   });
 
-  it('are not made for the similar keys that an import brings after a fold', () => {
+  it("are not created for more keys of similar size once the section's ceilings have overflowed", () => {
     const keys = new KeySection();
     for (let slot = 0; slot <= CEILINGS_PER_SECTION_MAX; slot++) keys.take(slot, 900_000);
     keys.clock.advance(1_000);
@@ -204,7 +204,7 @@ describe('own ceilings at the owner', () => {
     expect(Number(keys.committed.maxSeq)).to.be.at.most(900_000 + 11 * Number(RAISE_BY));
   });
 
-  it('stay with the largest keys when more keys run ahead than the section keeps', () => {
+  it('are kept for the largest keys when more than CEILINGS_PER_SECTION_MAX need one', () => {
     const keys = new KeySection();
     const values = Array.from(
       { length: 3 * CEILINGS_PER_SECTION_MAX },

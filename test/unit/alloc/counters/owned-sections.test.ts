@@ -56,7 +56,7 @@ describe('OwnedSections', () => {
     expect(sections.scanUnusedCount()).to.equal(99n);
   });
 
-  describe('gives up sections that nobody asked for', () => {
+  describe('giveUpIdle', () => {
     const leaving = ({ leaving: isLeaving }: WindowRange): boolean => isLeaving;
     const shown = (wanted: (window: WindowRange) => boolean = () => true): unknown[] =>
       sections
@@ -78,7 +78,7 @@ describe('OwnedSections', () => {
       expect(shown(leaving), 'once').to.deep.equal([]);
     });
 
-    it('and holds them until a newer table has them elsewhere; a later epoch is another one', () => {
+    it('marks sections as given up until a table removes them or grants a later epoch', () => {
       sections.adopt([run(0, 10, 1)]);
       const [all] = sections.giveUpIdle(() => true);
       expect([0, 9, 10].map((section) => sections.isGivenUp(section as SectionId))).to.deep.equal([true, true, false]);
@@ -90,7 +90,7 @@ describe('OwnedSections', () => {
       expect(sections.holdsGivenUp(all!)).to.equal(false);
     });
 
-    it('but none that awaits the counters of its former owner', () => {
+    it('skips a section that awaits a handoff', () => {
       const handoff = { epoch: 1 as Epoch, digest: 'd'.repeat(64), from: 'b' as AllocId };
       sections.adopt([run(0, 2, 2), run(2, 1, 2, { handoff }), run(3, 2, 2)]);
       expect(shown()).to.deep.equal([
@@ -100,7 +100,7 @@ describe('OwnedSections', () => {
     });
   });
 
-  it('has each section of each run', () => {
+  it('returns an allocator for each section of the adopted ranges, and undefined for others', () => {
     sections.adopt([run(0, 2, 1), run(3, 1, 2), run(5, 1, 4), run(7, 100, 1)]);
     expect(sections.count).to.equal(104);
     expect(get(1)?.epoch).to.equal(1);
@@ -109,7 +109,7 @@ describe('OwnedSections', () => {
     expect([2, 4, 6, 107].map(get)).to.deep.equal([undefined, undefined, undefined, undefined]);
   });
 
-  it('makes an allocator when it is first asked for, by the newest window', () => {
+  it('creates an allocator lazily on get(), from the newest window', () => {
     sections.adopt([run(0, 1_000, 1)]);
     expect([...sections.values()]).to.deep.equal([]);
     sections.adopt([run(0, 1_000, 1, { maxSeq: 900n })]);
@@ -117,7 +117,7 @@ describe('OwnedSections', () => {
     expect([...sections.values()]).to.have.length(1);
   });
 
-  it('has no page for a section of untouched uids, whatever is done but taking numbers', () => {
+  it('uses no counter memory for reads, raises, samples and seals of an unused section', () => {
     sections.adopt([run(0, 500, 1, { base: 77n })]);
     for (const allocator of sections.openAllocators()) {
       expect(allocator.current(3 as Slot)).to.deep.equal({ seq: 77n, exact: false });
@@ -132,7 +132,7 @@ describe('OwnedSections', () => {
     }
   });
 
-  it('finds a section that was used before at once, but no unopened, lost or foreign one', () => {
+  it('returns an opened section from at(), but not an unopened, lost or unowned one', () => {
     sections.adopt([run(2, 3, 1)]);
     const at = (section: number) => sections.at(section as SectionId);
     expect([0, 2, 3, 4, 5, 1_000_000].map(at)).to.deep.equal(Array.from({ length: 6 }, () => undefined));
@@ -146,7 +146,7 @@ describe('OwnedSections', () => {
     expect([at(2), at(3)]).to.deep.equal([undefined, undefined]);
   });
 
-  it('refuses a table in which an open section goes back to an epoch before, and changes nothing', () => {
+  it('throws from check() and changes nothing if the epoch of an open section decreases', () => {
     sections.adopt([run(0, 3, 5)]);
     const open = get(1);
     expect(() => sections.check([run(0, 3, 4)])).to.throw('at epoch 4, and it is open at epoch 5');
@@ -154,7 +154,7 @@ describe('OwnedSections', () => {
     sections.check([run(0, 3, 6)]);
   });
 
-  it('gives the open sections that were asked for, in order', () => {
+  it('lists the opened, unsealed sections in order in openAllocators()', () => {
     sections.adopt([run(0, 5, 1)]);
     for (const section of [3, 1, 0]) get(section);
     get(1)!.seal();
@@ -171,7 +171,7 @@ describe('OwnedSections', () => {
     expect(before.trueMax).to.equal(9n);
   });
 
-  it('destroys what the table no longer names', () => {
+  it('closes and removes a section that a newer table omits', () => {
     sections.adopt([run(0, 2, 1)]);
     const gone = get(1)!;
     expect(sections.adopt([run(0, 1, 1)]).lostCount).to.equal(1);
@@ -207,7 +207,7 @@ describe('OwnedSections', () => {
     expect(get(0)!.maxSeq).to.equal(100n);
   });
 
-  it('knows where a planned move takes a section', () => {
+  it('returns true from isLeavingTo() only for the successor of a planned move', () => {
     sections.adopt([run(0, 2, 1, { leaving: true, next: 'b' as AllocId }), run(2, 1, 1)]);
     const leaving = (section: number, to: string) => sections.isLeavingTo(section as SectionId, to as AllocId);
     expect([leaving(0, 'b'), leaving(1, 'b'), leaving(0, 'c'), leaving(2, 'b'), leaving(9, 'b')]).to.deep.equal([
@@ -219,7 +219,7 @@ describe('OwnedSections', () => {
     ]);
   });
 
-  describe('whose counters are on their way', () => {
+  describe('sections that await a handoff', () => {
     const handoff = { epoch: 1 as Epoch, digest: 'ab'.repeat(32), from: 'b' as AllocId };
     const installed = new SectionCounters({ uidCount: 10, base: 5n as Seq, maxSeq: 5n as Seq });
 
@@ -255,7 +255,7 @@ describe('OwnedSections', () => {
       expect(get(0)).to.equal(undefined);
     });
 
-    it('come too late when a later epoch awaits others', () => {
+    it('reject the handoff for an earlier epoch and keep waiting', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       sections.adopt([run(0, 1, 4, { base: 90n, handoff: { ...handoff, epoch: 3 as Epoch } })]);
       expect(sections.install(0 as SectionId, 2 as Epoch, installed)).to.equal(false);
@@ -263,7 +263,7 @@ describe('OwnedSections', () => {
     });
   });
 
-  it('treats an epoch that goes back as a broken invariant', () => {
+  it('fails an assertion in adopt() if an epoch decreases', () => {
     sections.adopt([run(0, 1, 5)]);
     get(0);
     expect(() => sections.adopt([run(0, 1, 4)])).to.throw(

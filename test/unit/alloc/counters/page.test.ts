@@ -45,8 +45,8 @@ const EDGES = [
   SEQ_MAX,
 ];
 
-describe('the page of counters on the wire', () => {
-  it('comes back as it was, whatever the distances', () => {
+describe('an encoded counter page', () => {
+  it('round-trips boundary values from 0 to SEQ_MAX', () => {
     for (let last = 0; last < EDGES.length; last++) {
       const distances = EDGES.slice(0, last + 1);
       const most = EDGES[last] ?? 0n;
@@ -57,7 +57,7 @@ describe('the page of counters on the wire', () => {
     }
   });
 
-  it('has the same form in 4 bytes and in 8', () => {
+  it('is identical for 4-byte and 8-byte arrays of the same values', () => {
     const page = narrow(...EDGES.filter((distance) => distance <= NARROW_MAX).map(Number));
     expect([...encodePage(BigUint64Array.from(page, BigInt))]).to.deep.equal([...encodePage(page)]);
   });
@@ -68,7 +68,7 @@ describe('the page of counters on the wire', () => {
     expect(encodePage(narrow()).length).to.equal(0);
   });
 
-  it('has one form: what checkPage takes is what encodePage makes', () => {
+  it('is canonical: any bytes that checkPage accepts re-encode identically', () => {
     const random = new SeededRandom(1);
     let taken = 0;
     for (let round = 0; round < 20_000; round++) {
@@ -89,12 +89,12 @@ describe('the page of counters on the wire', () => {
     ['more counters than slots', [1, 1, 1], 2],
     ['more bytes than slots can take', Array.from({ length: 19 }, () => 1), 2],
     ['a trailing default', [1, 0], 2],
-    ['a counter that does not end', [1, 0x80], 2],
+    ['a truncated varint', [1, 0x80], 2],
     ['a counter of ten bytes', [...Array.from({ length: 9 }, () => 0x80), 1], 2],
-    ['a longer form than need be', [0x81, 0x00, 1], 3],
+    ['a non-minimal varint', [0x81, 0x00, 1], 3],
   ];
   for (const [what, bytes, slotCount] of bad) {
-    it(`is refused with ${what}`, () => {
+    it(`is rejected with PROTOCOL if it has ${what}`, () => {
       expect(() => checkPage(Uint8Array.from(bytes), slotCount))
         .to.throw()
         .with.property('code', 'PROTOCOL');
@@ -122,7 +122,7 @@ describe('the page of counters on the wire', () => {
     ['a skip beyond 2^53', [...Array.from({ length: 8 }, () => 0xff), 0x7f, 1]],
   ];
   for (const [what, bytes] of badKeys) {
-    it(`of keys is refused with ${what}`, () => {
+    it(`of keys is rejected with PROTOCOL if it has ${what}`, () => {
       expect(() => checkPage(Uint8Array.from(bytes), 10, KEY_PAGES))
         .to.throw()
         .with.property('code', 'PROTOCOL');
@@ -134,7 +134,7 @@ describe('the page of counters on the wire', () => {
     expect(encodePage(values).length).to.equal(PAGE_BYTES_MAX);
   });
 
-  it('has as many slots as the section leaves it', () => {
+  it('has 1,024 slots, or the remainder at the end of a section', () => {
     expect([0, 1, 2, 3].map((number) => slotCountOf({ uidCount: 2500, page: number }))).to.deep.equal([
       1024, 1024, 452, 0,
     ]);

@@ -26,7 +26,7 @@ function run(
 }
 
 describe('Preallocator', () => {
-  it('raises nothing while the window is ample', () => {
+  it('returns no target while the window is nearly full', () => {
     expect(fresh().target({ trueMax: seq(1), maxSeq: seq(10_000), needed: seq(1) })).to.equal(undefined);
   });
 
@@ -36,13 +36,13 @@ describe('Preallocator', () => {
     expect(prealloc.target({ trueMax: seq(7_500), maxSeq: seq(10_000), needed: seq(0) })).to.equal(17_500n);
   });
 
-  it('keeps the peak rate of 2.5 s as low water', () => {
+  it('sets lowWater to 2.5 s of the peak rate', () => {
     const prealloc = fresh();
     run(prealloc, { perSecond: 20_000, seconds: 1 });
     expect(prealloc.lowWater).to.equal(50_000n);
   });
 
-  it('remembers a peak after the rate has dropped, and forgets it slowly', () => {
+  it('decays lowWater gradually after the rate drops', () => {
     const prealloc = fresh();
     const count = run(prealloc, { perSecond: 20_000, seconds: 1 });
     run(prealloc, { perSecond: 0, seconds: 30, fromMs: 1000, from: count });
@@ -51,14 +51,14 @@ describe('Preallocator', () => {
     expect(prealloc.lowWater).to.equal(2_500n);
   });
 
-  it('aims at 60 s of the recent rate', () => {
+  it('targets 60 s of the recent rate by default', () => {
     const prealloc = fresh();
     const count = run(prealloc, { perSecond: 1_000, seconds: 120 });
     const to = prealloc.target({ trueMax: seq(count), maxSeq: seq(count + 10), needed: seq(0) });
     expect(Number(to) - count).to.be.closeTo(60_000, 100);
   });
 
-  it('aims at as much time as it is told to', () => {
+  it('targets aheadMs of the recent rate', () => {
     for (const aheadMs of [RAISE_AHEAD_MIN_MS, 30_000, RAISE_AHEAD_MAX_MS]) {
       const prealloc = fresh(1n, aheadMs);
       const count = run(prealloc, { perSecond: 1_000, seconds: 120 });
@@ -67,14 +67,14 @@ describe('Preallocator', () => {
     }
   });
 
-  it('does not take what was skipped for a rate', () => {
+  it('excludes advances from the measured rate', () => {
     const prealloc = fresh();
     prealloc.excludeAdvance(2n ** 40n);
     prealloc.sample({ trueMax: seq(2n ** 40n + 5n), nowMs: 1_000 });
     expect(prealloc.lowWater).to.equal(2_500n);
   });
 
-  it('lifts no further in one raise than the store lets it', () => {
+  it('caps a single raise at 2^40', () => {
     const maxSeq = seq(10_000);
     const needed = seq(10_000n + 2n ** 40n - 1n);
     expect(fresh().target({ trueMax: seq(9_000), maxSeq, needed })).to.equal(10_000n + 2n ** 40n);
@@ -88,7 +88,7 @@ describe('Preallocator', () => {
     );
   });
 
-  it('never raises further than the named maximum above the hottest counter', () => {
+  it('never targets more than RAISE_AHEAD_MAX above the highest counter', () => {
     const prealloc = fresh();
     const count = run(prealloc, { perSecond: 50_000_000, seconds: 60 });
     expect(prealloc.target({ trueMax: seq(count), maxSeq: seq(count), needed: seq(0) })).to.equal(
@@ -97,7 +97,7 @@ describe('Preallocator', () => {
     expect(prealloc.lowWater).to.equal(RAISE_AHEAD_MAX / 2n);
   });
 
-  it('does not find the next raise due as soon as one is done', () => {
+  it('leaves more than lowWater after a raise, at any rate', () => {
     for (const perSecond of [1, 10_000, 500_000, 50_000_000]) {
       const prealloc = fresh();
       const count = run(prealloc, { perSecond, seconds: 1 });
@@ -106,7 +106,7 @@ describe('Preallocator', () => {
     }
   });
 
-  it('does not do so either when a peak is long past', () => {
+  it('leaves more than lowWater after a raise 40 s after a peak', () => {
     const prealloc = fresh();
     const peak = run(prealloc, { perSecond: 500_000, seconds: 1 });
     const count = run(prealloc, { perSecond: 0, seconds: 40, fromMs: 1000, from: peak });
@@ -114,17 +114,17 @@ describe('Preallocator', () => {
     expect(to - BigInt(count) > prealloc.lowWater).to.equal(true);
   });
 
-  it('reaches beyond what a waiting range needs, however large', () => {
+  it('targets raiseBy beyond the end of a large waiting range', () => {
     expect(fresh().target({ trueMax: seq(5), maxSeq: seq(10_000), needed: seq(1_000_005) })).to.equal(1_010_005n);
   });
 
-  it('stops at the end of the counter', () => {
+  it('caps the target at SEQ_MAX', () => {
     const trueMax = (SEQ_MAX - 5n) as Seq;
     expect(fresh().target({ trueMax, maxSeq: (SEQ_MAX - 1n) as Seq, needed: trueMax })).to.equal(SEQ_MAX);
     expect(fresh().target({ trueMax, maxSeq: SEQ_MAX, needed: trueMax })).to.equal(undefined);
   });
 
-  it('measures no rate over a moment', () => {
+  it('ignores a sample taken after only 1 ms', () => {
     const prealloc = fresh();
     prealloc.sample({ trueMax: seq(1_000), nowMs: 1 });
     expect(prealloc.lowWater).to.equal(2_500n);

@@ -59,7 +59,7 @@ describe('Raiser', () => {
     });
   });
 
-  it('sets no timer while nobody is called', async () => {
+  it('runs no timer while all sections are idle', async () => {
     expect(clock.timerCount).to.equal(0);
     const allocator = open(4);
     for (let call = 0; call < 50; call++) allocator.take(0 as Slot, 1);
@@ -102,7 +102,7 @@ describe('Raiser', () => {
     expect(requests.map(({ raises }) => raises.length)).to.deep.equal([10_000, 1]);
   });
 
-  it('keeps a bounded number of requests on their way', async () => {
+  it('keeps at most two requests in flight', async () => {
     for (let section = 0; section < 10; section++) {
       open(section).take(0 as Slot, 90);
       await clock.settle();
@@ -114,7 +114,7 @@ describe('Raiser', () => {
     expect(requests[2]!.raises).to.have.length(8);
   });
 
-  it('applies what was committed, each to its section', async () => {
+  it('applies each committed maxSeq to its section', async () => {
     const [one, two] = [open(1), open(2)];
     one.take(0 as Slot, 90);
     two.take(0 as Slot, 100);
@@ -124,7 +124,7 @@ describe('Raiser', () => {
     expect([one.maxSeq, two.maxSeq]).to.deep.equal([190n, 200n]);
   });
 
-  it('asks the identical raise again after an unknown outcome', async () => {
+  it('retries the identical raise after an unknown outcome', async () => {
     const allocator = open(1);
     allocator.take(0 as Slot, 90);
     await clock.settle();
@@ -138,7 +138,7 @@ describe('Raiser', () => {
     expect(errors).to.have.length(1);
   });
 
-  it('asks again and again, at a bounded pace', async () => {
+  it('keeps retrying with bounded backoff, and emits one failure event in 5 s', async () => {
     open(1).take(0 as Slot, 90);
     await clock.settle();
     const error = new SeqError('UNAVAILABLE', 'no leader');
@@ -174,7 +174,7 @@ describe('Raiser', () => {
     expect(requests).to.have.length(1);
   });
 
-  it('asks who we are when the store says that a section is not ours, and asks for the raise again later', async () => {
+  it('calls onNotOwner on NOT_OWNER and retries the raise after 500 ms', async () => {
     open(1).take(0 as Slot, 90);
     await clock.settle();
     requests[0]!.answer([{ type: 'refused', error: new SeqError('NOT_OWNER', 'not yours') }]);
@@ -185,7 +185,7 @@ describe('Raiser', () => {
     expect(requests).to.have.length(2);
   });
 
-  it('measures the rate of an allocator each second while it hands out numbers', async () => {
+  it('samples the rate of an active allocator, so that its next raise exceeds raiseBy', async () => {
     const allocator = open(1);
     allocator.learnMaxSeq(1_000_000n as Seq);
     for (let second = 0; second < 10; second++) {
@@ -198,7 +198,7 @@ describe('Raiser', () => {
     expect(Number(requests[0]!.raises[0]!.to), 'far more than raiseBy').to.be.greaterThan(1_004_000);
   });
 
-  it('knows the sections that are called, and how often', async () => {
+  it('reports the calls per second of active sections in loads', async () => {
     const [one, two] = [open(1), open(2)];
     one.learnMaxSeq(1_000_000n as Seq);
     two.learnMaxSeq(1_000_000n as Seq);

@@ -74,7 +74,7 @@ describe('SectionAllocator', () => {
     expect(allocator.hot.take(slot(0), 1, -1)).to.be.below(0);
   });
 
-  it('has one raise in flight', () => {
+  it('has at most one raise in flight', () => {
     const allocator = open();
     allocator.take(slot(0), 80);
     expect(allocator.takeRaise()).to.equal(180n);
@@ -94,7 +94,7 @@ describe('SectionAllocator', () => {
     expect(allocator.take(slot(0), 1)).to.equal(101n);
   });
 
-  it('wakes who waits in order, and only those whose numbers fit', async () => {
+  it('wakes waiters in order after a raise, but only those whose range fits', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     wait(allocator, 'first', 1);
@@ -118,7 +118,7 @@ describe('SectionAllocator', () => {
     expect(allocator.take(slot(0), 1_000_000)).to.equal(11n);
   });
 
-  it('gives up at the deadline of the call, definitely', async () => {
+  it('rejects waitForWindow() with a definite TIMEOUT at its deadline', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     const error = allocator
@@ -129,7 +129,7 @@ describe('SectionAllocator', () => {
     expect(clock.timerCount).to.equal(0);
   });
 
-  it('turns callers away with advice when the queue is full', async () => {
+  it('rejects with RESOURCE_EXHAUSTED and retryAfterMs beyond WAITERS_PER_SECTION_MAX', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     for (let index = 0; index < WAITERS_PER_SECTION_MAX; index++) wait(allocator, 'w', 1);
@@ -142,7 +142,7 @@ describe('SectionAllocator', () => {
     expect(woken).to.have.length(WAITERS_PER_SECTION_MAX);
   });
 
-  it('gives the places of calls that timed out to those that come after them', async () => {
+  it('frees the queue slots of waiters that timed out', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     for (let index = 0; index < WAITERS_PER_SECTION_MAX; index++) wait(allocator, 'early', 1, 50);
@@ -154,7 +154,7 @@ describe('SectionAllocator', () => {
     expect(woken.at(-1)).to.equal('late');
   });
 
-  it('repeats the identical raise after an unknown outcome, and not before it is told to', () => {
+  it('repeats the identical raise after raiseFailed(), but only after resumeRaising()', () => {
     const allocator = open();
     allocator.take(slot(0), 80);
     expect(allocator.takeRaise()).to.equal(180n);
@@ -165,7 +165,7 @@ describe('SectionAllocator', () => {
     expect(allocator.takeRaise(), 'the same, though more is gone by now').to.equal(180n);
   });
 
-  it('assumes nothing of a raise whose outcome is unknown: no number above the old ceiling leaves', () => {
+  it('allocates no number above the old ceiling after raiseFailed()', () => {
     const allocator = open();
     allocator.take(slot(0), 80);
     allocator.takeRaise();
@@ -174,7 +174,7 @@ describe('SectionAllocator', () => {
     expect(allocator.take(slot(0), 20)).to.equal(81n);
   });
 
-  it('tells who waits when the store refuses for good', async () => {
+  it('rejects waiters with the error passed to raiseRefused()', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     wait(allocator, 'w', 1);
@@ -184,14 +184,14 @@ describe('SectionAllocator', () => {
     expect(woken).to.deep.equal(['w: OUT_OF_RANGE']);
   });
 
-  it('takes the committed ceiling from a table of the same epoch', () => {
+  it('allocates up to the ceiling passed to learnMaxSeq()', () => {
     const allocator = open();
     allocator.learnMaxSeq(150n as Seq);
     expect(allocator.take(slot(0), 150)).to.equal(1n);
   });
 
   for (const end of ['seal', 'lose'] as const) {
-    it(`never serves or raises again after ${end}, and wakes who waits to be told`, async () => {
+    it(`wakes its waiters on ${end}(), and never serves or raises again`, async () => {
       const allocator = open();
       allocator.take(slot(0), 100);
       wait(allocator, 'w', 1);
@@ -224,14 +224,14 @@ describe('SectionAllocator', () => {
     });
   }
 
-  it('states the same true maximum each time it is sealed', () => {
+  it('returns the same trueMax from repeated seal() calls', () => {
     const allocator = open({ base: 40n as Seq });
     allocator.take(slot(0), 7);
     expect(allocator.seal()).to.equal(47n);
     expect(allocator.seal()).to.equal(47n);
   });
 
-  it('is sampled while its counters move, and not when they rest', () => {
+  it('starts sampling on the first allocation and stops when idle', () => {
     const allocator = open();
     expect(activeCount).to.equal(0);
     allocator.take(slot(0), 1);
@@ -242,7 +242,7 @@ describe('SectionAllocator', () => {
     expect(activeCount).to.equal(2);
   });
 
-  it('is sampled as long as it is called, also by uids that are far from the hottest', () => {
+  it('keeps sampling while it gets calls, even if trueMax does not change', () => {
     const allocator = open({ maxSeq: 1_000_000n as Seq });
     allocator.take(slot(0), 1_000);
     allocator.sample();
@@ -262,7 +262,7 @@ describe('SectionAllocator', () => {
     expect(allocator.callCount).to.equal(1_200);
   });
 
-  it('takes several raises for an advance that is longer than one may be', async () => {
+  it('splits an advance above RAISE_DELTA_MAX into several raises', async () => {
     const allocator = open();
     const to = allocator.maxSeq + 2n * RAISE_DELTA_MAX + 1n;
     const waiting = allocator.waitForAdvance({ slot: slot(0), to, deadlineMs: clock.nowMs() + 1000 });
@@ -276,7 +276,7 @@ describe('SectionAllocator', () => {
     expect(allocator.advance(slot(0), to)).to.equal(to);
   });
 
-  it('does not take an advance for a rate: the raises after it are no larger', () => {
+  it('excludes an advance from its rate, so later raises do not grow', () => {
     const allocator = open();
     const to = 2n ** 39n;
     void allocator.waitForAdvance({ slot: slot(0), to, deadlineMs: clock.nowMs() + 1000 });
@@ -289,7 +289,7 @@ describe('SectionAllocator', () => {
     expect(allocator.takeRaise()).to.equal(to + 180n);
   });
 
-  it('tells how much of the window is left, in units of what is left when a raise is due', () => {
+  it('reports headroomRatio as the remaining window divided by the low-water mark', () => {
     const allocator = open();
     expect(allocator.headroomRatio).to.equal(4);
     allocator.take(slot(0), 75);
@@ -298,7 +298,7 @@ describe('SectionAllocator', () => {
     expect(allocator.headroomRatio).to.equal(0);
   });
 
-  it('does not take a burst after a long rest for a trickle', () => {
+  it('excludes the preceding idle time from the rate of a burst', () => {
     const allocator = open({ maxSeq: 1_000_000n as Seq });
     clock.advance(3_600_000);
     allocator.take(slot(0), 10_000);

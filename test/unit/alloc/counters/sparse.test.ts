@@ -26,7 +26,7 @@ describe('sparse counters', () => {
         expect(expected.findIndex((seq, slot) => seq !== section.current(slot as Slot).seq)).to.equal(-1);
       });
 
-      it('take at most 64 bytes each beside the page table, also at the successor', () => {
+      it('use at most 64 bytes each plus the page table, before and after a handoff', () => {
         for (const stride of [262_144, 1_024, 512, 67]) {
           const section = open({ uidCount: 262_144, isKeySection });
           for (let slot = 0; slot < section.uidCount; slot += stride) take(section, slot, 1);
@@ -57,7 +57,7 @@ describe('sparse counters', () => {
     expect(section.hot.takenCount).to.equal(2 * 1_024 - 100);
   });
 
-  it('never share a digest between formats, in which the same bytes are other counters', () => {
+  it('have different digests for the same bytes in different page formats', () => {
     const counters = { defaultSeq: 0n as Seq, uidCount: 10, hashes: [[0, hashPage(Uint8Array.of(1, 1))] as const] };
     expect(new Set([KEY_PAGES, UID_PAGES, SPARSE_UID_PAGES].map((format) => digestOf(counters, format))).size).to.equal(
       3,
@@ -78,7 +78,7 @@ describe('sparse counters', () => {
       expect(sizesOf(scattered(false))).to.have.length(98);
     });
 
-    it('are installed in one buffer of 16 bytes a counter beside the page table', () => {
+    it('use 16 bytes each plus the page table after a handoff', () => {
       const { hot } = handOff(scattered(true));
       expect(hot.sizeBytes - 4 * hot.pageCount).to.equal(16 * 232);
     });
@@ -109,7 +109,7 @@ describe('sparse counters', () => {
       expect([...expected].find(([slot, seq]) => section.current(slot as Slot).seq !== seq)).to.equal(undefined);
     });
 
-    it('are rejected beside pages of another format, and in a key section', () => {
+    it('are rejected if mixed with pages of another format, and in a key section', () => {
       const assemblerOf = (isKeySection: boolean) =>
         new CounterAssembler({ section: 0 as SectionId, epoch: 1 as Epoch, uidCount: 5_000, isKeySection });
       const page = { page: 0, bytes: Uint8Array.of(1, 1) };

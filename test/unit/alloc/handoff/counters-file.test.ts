@@ -47,7 +47,7 @@ describe('CountersFile', () => {
   });
   afterEach(() => rmSync(dir, { recursive: true }));
 
-  it('keeps what readers must wait for', async () => {
+  it('round-trips the reader holds of each section', async () => {
     const tracked = [
       { slot: 0 as Slot, stable: undefined, waitMs: 3, id: undefined },
       { slot: 0 as Slot, stable: 0n, waitMs: 4, id: 'key\xffid' },
@@ -66,7 +66,7 @@ describe('CountersFile', () => {
     );
   });
 
-  it('gives back what was saved, digests included', async () => {
+  it('round-trips sealed counters and their digests', async () => {
     expect(await load()).to.deep.equal([]);
     expect(await file.save(all, CLUSTER)).to.equal(readFileSync(path).length);
     const found = await load();
@@ -86,7 +86,7 @@ describe('CountersFile', () => {
     }
   });
 
-  it('gives back a key section without knowing the key slots', async () => {
+  it('round-trips a key section without needing the key slots', async () => {
     const options = { uidCount: 50_000, base: 7n as Seq, maxSeq: 100n as Seq, isKeySection: true };
     const keys = new SectionCounters(options);
     keys.next(49_999 as Slot, 3);
@@ -106,7 +106,7 @@ describe('CountersFile', () => {
     expect(syncs).to.deep.equal([['counters', 'counters.new'], ['counters']]);
   });
 
-  it('replaces the former one as a whole, and leaves nothing else behind', async () => {
+  it('replaces the whole file on save() without leftovers, and has an idempotent remove()', async () => {
     await file.save(all, CLUSTER);
     await file.save(all.slice(1), CLUSTER);
     expect(await load()).to.have.length(1);
@@ -116,7 +116,7 @@ describe('CountersFile', () => {
     expect(readdirSync(folder)).to.deep.equal([]);
   });
 
-  it('survives a removal that began before it, and a late removal of the file that it replaced', async () => {
+  it('keeps a newly saved file despite a concurrent or late remove() of the old one', async () => {
     await new CountersFile(folder, 'a' as AllocId).save(all, CLUSTER);
     void file.remove();
     await file.save(all, CLUSTER);
@@ -139,7 +139,7 @@ describe('CountersFile', () => {
     expect(await refusal()).to.include('damaged');
   });
 
-  it('is refused when it is of another AllocSvr or cluster, or not to be read', async () => {
+  it('rejects an unreadable file, or one of another AllocSvr, cluster or section size', async () => {
     await new CountersFile(folder, 'b' as AllocId).save(all, CLUSTER);
     expect(await refusal()).to.include('does not belong to AllocSvr a');
     await file.save(all, CLUSTER);

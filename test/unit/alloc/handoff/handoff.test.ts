@@ -35,7 +35,7 @@ describe('the handoff', () => {
   afterEach(() => fixture.expectRecoveryAndStop());
 
   describe('of a planned move', () => {
-    it('moves every counter with its exact flag, jumps nobody, and takes one commit', async () => {
+    it('transfers every counter and exact flag without a gap, in one release', async () => {
       takes(0, 5, 7);
       takes(0, 2999, 42);
       const before = fixture.clock.nowMs();
@@ -55,7 +55,7 @@ describe('the handoff', () => {
       expect(typesOf(b)).to.include('handoffInstalled').and.not.include('handoffFellBack');
     });
 
-    it('moves what was handed over before once more, with the default of the first owner', async () => {
+    it('keeps the default of the first owner for unused uids across repeated moves', async () => {
       const c = await fixture.start('c');
       fixture.crash(a);
       give(b, 0);
@@ -94,7 +94,7 @@ describe('the handoff', () => {
       expect([0, 1, 2].map((section) => fixture.next(b, section))).to.deep.equal([2n, 3n, 1n]);
     });
 
-    it('serves while it copies, and what is handed out meanwhile arrives too', async () => {
+    it('keeps serving during the copy, and transfers the numbers allocated meanwhile', async () => {
       for (let slot = 0; slot < 3000; slot += 500) takes(0, slot, 1);
       fixture.faults.delayMs = 20;
       plan(b, 0);
@@ -110,7 +110,7 @@ describe('the handoff', () => {
       expect(fixture.pulls, 'in one stream').to.have.length(1);
     });
 
-    it('lets the successor fetch afterwards what a broken stream did not bring', async () => {
+    it('lets the successor pull again after the release if the stream broke at the seal', async () => {
       takes(0, 0, 9);
       fixture.faults.isBrokenAtSeal = true;
       plan(b, 0);
@@ -122,7 +122,7 @@ describe('the handoff', () => {
       expect(await Promise.all(waiting)).to.deep.equal([10n, { seq: 10n, exact: true, epoch: 2 }]);
     });
 
-    it('asks a stream that broke off for the rest only', async () => {
+    it('requests only the missing pages after a broken stream', async () => {
       takes(0, 0, 5);
       takes(0, 1024, 5);
       fixture.faults.isBrokenAtSeal = true;
@@ -137,7 +137,7 @@ describe('the handoff', () => {
       ]);
     });
 
-    it('lets calls wait at the owner while its release is on the way, and sends them to the new one then', async () => {
+    it('holds calls at the old owner during the release, then fails them with NOT_OWNER', async () => {
       takes(0, 0, 9);
       fixture.failures.set('release', UNKNOWN);
       plan(b, 0);
@@ -151,7 +151,7 @@ describe('the handoff', () => {
       expect(fixture.next(b, 0)).to.equal(10n);
     });
 
-    it('waits for a table that the owner has not seen yet', async () => {
+    it('completes if the successor receives the plan before the owner does', async () => {
       takes(0, 0, 9);
       fixture.isPushing = false;
       plan(b, 0);
@@ -179,7 +179,7 @@ describe('the handoff', () => {
       expect(answer).to.include({ seq: 20n, epoch: 2 });
     });
 
-    it('is not done for whoever is not the successor', async () => {
+    it('refuses a pull from an AllocSvr that is not the successor', async () => {
       takes(0, 0, 9);
       plan(b, 0);
       fixture.faults.isDown = true;
@@ -211,7 +211,7 @@ describe('the handoff', () => {
       expect(await fixture.later(a, 1)).to.equal(1n);
     });
 
-    it('repeats identical values in every retry', async () => {
+    it('retries a failed release with the same trueMax and digest', async () => {
       takes(0, 0, 42);
       fixture.failures.set('release', UNKNOWN);
       plan(b, 0);
@@ -250,7 +250,7 @@ describe('the handoff', () => {
       expect(fixture.next(b, 0)).to.equal(43n);
     });
 
-    it('keeps the counters for a second after the successor was named, and no longer', async () => {
+    it('keeps the sealed counters available to pulls for 1 s after the move', async () => {
       const sealedAfter = async (section: number, waitMs: number): Promise<number> => {
         takes(section, 0, 42);
         plan(b, section);
@@ -308,7 +308,7 @@ describe('the handoff', () => {
       await openedAtBase();
     });
 
-    it('gives up when who should have the counters has not', async () => {
+    it('falls back to base if the former owner lost the counters in a crash', async () => {
       await arrived();
       fixture.crash(a);
       free();
@@ -328,9 +328,9 @@ describe('the handoff', () => {
       };
     };
     const lies: Record<string, (chunk: CounterChunk) => CounterChunk> = {
-      'counters that have another digest than the table': lie,
+      'counters whose digest differs from the committed one': lie,
       'a page outside the section': (chunk) => ({ ...chunk, pages: chunk.pages.map((page) => ({ ...page, page: 3 })) }),
-      'a page that is none': (chunk) => ({
+      'a malformed page': (chunk) => ({
         ...chunk,
         pages: chunk.pages.map((page) => ({ ...page, bytes: Buffer.alloc(100) })),
       }),
@@ -342,23 +342,23 @@ describe('the handoff', () => {
         ...chunk,
         sealed: chunk.sealed.map((seal) => ({ ...seal, trueMax: 43n as Seq })),
       }),
-      'another default': (chunk) => ({
+      'a wrong defaultSeq': (chunk) => ({
         ...chunk,
         sealed: chunk.sealed.map((seal) => ({ ...seal, defaultSeq: 1n as Seq })),
       }),
-      'the end of another epoch': (chunk) => ({
+      'the seal of another epoch': (chunk) => ({
         ...chunk,
         sealed: chunk.sealed.map((seal) => ({ ...seal, epoch: 2 as Epoch })),
       }),
-      'a page too few': (chunk) => ({ ...chunk, pages: [] }),
-      'a section that nobody asked for': (chunk) => ({
+      'too few pages': (chunk) => ({ ...chunk, pages: [] }),
+      'a section that was not requested': (chunk) => ({
         ...chunk,
         pages: chunk.pages.map((page) => ({ ...page, section: 1 as SectionId })),
         sealed: chunk.sealed.map((seal) => ({ ...seal, section: 1 as SectionId })),
       }),
     };
     for (const [what, tamper] of Object.entries(lies)) {
-      it(`installs nothing from a sender of ${what}`, async () => {
+      it(`is refused if the sender sends ${what}`, async () => {
         takes(0, 0, 42);
         takes(0, 1, 7);
         fixture.faults.tamper = tamper;
@@ -373,7 +373,7 @@ describe('the handoff', () => {
       });
     }
 
-    it('installs what comes after a lie, within its limit', async () => {
+    it('succeeds if a valid pull follows a corrupt one within INSTALL_LIMIT_MS', async () => {
       await arrived();
       free();
       const page = { section: 0 as SectionId, page: 0, bytes: Buffer.from([1]) };

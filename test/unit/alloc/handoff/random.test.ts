@@ -188,7 +188,7 @@ class Play {
   }
 }
 
-describe('the handoff, with every step drawn', () => {
+describe('the handoff in randomized runs', () => {
   /** What all plays together came to. */
   const met = { numbers: 0, releases: 0, exact: 0, fellBack: 0 };
 
@@ -210,13 +210,13 @@ describe('the handoff, with every step drawn', () => {
     });
   }
 
-  it('met what it is about', () => {
+  it('covers enough allocations, releases, installs and fallbacks in the runs with faults', () => {
     expect(met.numbers).to.be.greaterThan(800);
     expect(Math.min(met.releases, met.exact, met.fellBack), JSON.stringify(met)).to.be.greaterThan(10);
   });
 
   for (let first = 1; first <= 13; first += 4) {
-    it(`jumps nobody when nothing goes wrong (seeds ${first} to ${first + 3})`, async () => {
+    it(`skips no number in runs without faults (seeds ${first} to ${first + 3})`, async () => {
       for (let seed = first; seed < first + 4; seed++) {
         const play = new Play(seed, { isHostile: false });
         await play.run(300);

@@ -70,7 +70,7 @@ describe('readers of a section that moves', () => {
     expect(stable(c, 2)).to.equal(2n);
   });
 
-  it('get the holds of the seal, also from an owner that has lost the section since', async () => {
+  it('get the holds recorded at the seal, even if they are pulled after the release', async () => {
     write(a);
     fixture.faults.isBrokenAtSeal = true;
     await moveTo(b, 0);
@@ -115,7 +115,7 @@ describe('readers of a section that moves', () => {
     expect(stablesOf(b)).to.deep.equal([undefined, undefined, undefined]);
   });
 
-  it('wait for the write timeout if the counters were withheld', async () => {
+  it('wait for the write timeout if the owner stopped without saving its counters', async () => {
     await moveTo(b, 0);
     write(b);
     await drain(b);
@@ -135,7 +135,7 @@ describe('readers of a section that moves', () => {
       stable(b, 0);
     });
 
-    it('do not wait again', async () => {
+    it('do not wait again after a move once the write timeout has passed', async () => {
       await fixture.clock.elapse(STABLE_AFTER_MS + MOVE_MS);
       await moveTo(a, 0, 1);
       expect(bothOf(a)).to.deep.equal([100n, 100n]);
@@ -146,7 +146,7 @@ describe('readers of a section that moves', () => {
       expect(bothOf(a)).to.deep.equal([undefined, undefined]);
     });
 
-    it('do not start that wait anew with each move', async () => {
+    it('do not restart the write timeout with each move', async () => {
       for (let count = 0; count * 3_000 < STABLE_AFTER_MS; count++) {
         await fixture.clock.elapse(3_000);
         await moveTo(count % 2 === 0 ? a : b, 0);
@@ -154,7 +154,7 @@ describe('readers of a section that moves', () => {
       expect(stable(b, 0)).to.equal(100n);
     });
 
-    it('wait after a crash of the owner that got them as quiet', async () => {
+    it('wait again if the new owner crashes after a move without open writes', async () => {
       await fixture.clock.elapse(STABLE_AFTER_MS + MOVE_MS);
       await moveTo(a, 0, 1);
       reserve(a, 0);

@@ -103,7 +103,7 @@ describe('Releaser', () => {
     expect(timeoutsMs).to.deep.equal([1_000, 2_000, 4_000, 8_000, 8_000]);
   });
 
-  it('overlaps a limited number of full requests while the answers are slow, and then waits for all', async () => {
+  it('overlaps up to RELEASES_IN_FLIGHT_MAX full requests while replies are slow', async () => {
     const answerAt = (atMs: number) => sleep(clock, atMs).then(() => ({ releasedCount: 1, refusedCount: 0 }));
     answers = [answerAt(1_000), ...Array(19).fill(answerAt(6_000))];
     releaser.releaseIdle(idleRanges(20, BATCH_IDLE_SECTIONS));
@@ -123,7 +123,7 @@ describe('Releaser', () => {
     expect(asked.map(({ length }) => length)).to.deep.equal([2, 2, 1, 1]);
   });
 
-  it('has no room for a seal until the unused ranges are released, but has it beside a few sealed ones', async () => {
+  it('makes room() wait for a backlog of idle ranges, but not for one sealed section', async () => {
     releaser.releaseIdle(idleRanges(5, BATCH_IDLE_SECTIONS));
     await releaser.room();
     expect([asked.length, releaser.isRunning]).to.deep.equal([5, false]);
@@ -133,7 +133,7 @@ describe('Releaser', () => {
     await releaser.idle();
   });
 
-  it('keeps a quiet section apart from its neighbours', () => {
+  it('does not merge quiet and non-quiet sections in toRanges()', () => {
     const ranges = toRanges([sealed(0), sealed(1), sealed(2)], ({ firstSection }) => firstSection < 2);
     expect(ranges.map(({ sectionCount, isQuiet }) => [sectionCount, isQuiet])).to.deep.equal([
       [2, true],
@@ -156,7 +156,7 @@ describe('Releaser', () => {
     expect(Math.max(...asked.map(({ length }) => length))).to.equal(BATCH_SECTIONS_MAX);
   });
 
-  it('joins neighbouring sections of one epoch and one true maximum', () => {
+  it('merges adjacent sections with the same epoch and trueMax in toRanges()', () => {
     const runs = toRanges([sealed(9), sealed(3), sealed(4), sealed(5, 7), sealed(6, 7), sealed(7, 7, 2)]);
     expect(
       runs.map(({ firstSection, sectionCount, epoch, trueMax }) => [firstSection, sectionCount, epoch, trueMax]),
@@ -168,7 +168,7 @@ describe('Releaser', () => {
     ]);
   });
 
-  it('releases sections that nobody asked for by ranges, at their base, together with what was sealed', async () => {
+  it('releases idle sections as one range at their base, along with sealed sections', async () => {
     const idle = { firstSection: 100 as SectionId, sectionCount: 40_000, epoch: 3 as Epoch, base: 7n as Seq };
     releaser.releaseIdle([idle]);
     releaser.release([sealed(1, 5)]);
@@ -177,7 +177,7 @@ describe('Releaser', () => {
     expect(asked.flat()).to.have.length(2);
   });
 
-  it('releases the true maximum', async () => {
+  it('sends the trueMax of a sealed section and calls onReleased', async () => {
     releaser.release([sealed(1, 5)]);
     await releaser.idle();
     expect(asked[0]![0]!.trueMax).to.equal(45n);
@@ -194,7 +194,7 @@ describe('Releaser', () => {
     expect(asked[2]).to.deep.equal(asked[0]);
   });
 
-  it('tells one failure in five seconds until a release is answered', async () => {
+  it('emits releaseFailed at most once in 5 s, and resets that limit after a success', async () => {
     answers = Array.from({ length: 100 }, () => new SeqError('UNAVAILABLE', 'no leader'));
     const failures = (): string[] => log.filter((line) => line === 'releaseFailed');
     releaser.release([sealed(1)]);
@@ -213,7 +213,7 @@ describe('Releaser', () => {
     expect(failures()).to.have.length(3);
   });
 
-  it('asks no more once the table has taken the sections from us', async () => {
+  it('stops retrying the release of a section that was lost', async () => {
     answers = Array.from({ length: 100 }, () => new SeqError('TIMEOUT', 'no answer'));
     const taken = sealed(1);
     releaser.release([taken]);
@@ -230,14 +230,14 @@ describe('Releaser', () => {
     expect(asked.at(-1)?.[0]?.firstSection).to.equal(2);
   });
 
-  it('reads the table when some were refused: a repeat of a release that got through looks the same', async () => {
+  it('loads the table and calls onRefused when the store refuses releases', async () => {
     answers = [{ releasedCount: 0, refusedCount: 2 }];
     releaser.release([sealed(1), sealed(2)]);
     await releaser.idle();
     expect(log).to.deep.equal(['sectionsReleased', 'refused 1,2']);
   });
 
-  it('releases what comes in meanwhile after what it is at', async () => {
+  it('sends sections that are added during a request in the next request', async () => {
     releaser.release([sealed(1)]);
     // What is given back in one turn goes together; this comes while the first request is under way.
     for (let turn = 0; asked.length === 0 && turn < 10; turn += 1) await Promise.resolve();
@@ -249,7 +249,7 @@ describe('Releaser', () => {
     expect(asked.map((runs) => runs.map(({ firstSection }) => firstSection))).to.deep.equal([[1], [2], [3]]);
   });
 
-  it('stops when told to', async () => {
+  it('stops retrying and leaves no timer after stop()', async () => {
     answers = Array.from({ length: 100 }, () => new SeqError('UNAVAILABLE', 'no leader'));
     releaser.release([sealed(1)]);
     await clock.elapse(100);

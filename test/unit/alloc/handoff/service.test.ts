@@ -8,8 +8,8 @@ import type { Handlers } from '../../../../src/rpc/server/service.js';
 const CHUNK = { pages: [], sealed: [], refused: [] };
 const CHUNKS = 50;
 
-describe('counters on their way to the next owner', () => {
-  it('leave no listener behind, however often the stream is full', async () => {
+describe('handoffService', () => {
+  it('leaks no listeners under repeated backpressure', async () => {
     const stream = new FullStream();
     const counts: number[] = [];
     await pullTo(stream, async (sink) => {
@@ -23,7 +23,7 @@ describe('counters on their way to the next owner', () => {
     expect(stream.written).to.equal(CHUNKS);
   });
 
-  it('wait no longer once the successor has gone away', async () => {
+  it('stops waiting for drain when the successor cancels the stream', async () => {
     const stream = new FullStream({ isStuck: true });
     const pulled = pullTo(stream, (sink) => sink.write(CHUNK));
     stream.emit('cancelled');
@@ -35,7 +35,7 @@ describe('counters on their way to the next owner', () => {
     [10_001, 0],
     [2, 50_001],
   ] as const) {
-    it(`are refused to a pull of ${sectionCount} sections with ${pageCount} pages each`, async () => {
+    it(`rejects a pull of ${sectionCount} sections with ${pageCount} pages each`, async () => {
       const pages = Array.from({ length: pageCount }, (_, page) => ({ page }));
       const sections = Array.from({ length: sectionCount }, (_, section) => ({ section, epoch: 1n, pages }));
       const error = await pullTo(new FullStream(), () => Promise.resolve(), sections).catch(

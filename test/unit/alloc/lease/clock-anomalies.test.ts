@@ -13,7 +13,7 @@ describe('AnomalyDetector', () => {
     detector = new AnomalyDetector({ now: clock.now(), marginMs: 100 });
   });
 
-  it('finds nothing while its timer is on time', () => {
+  it('reports no anomaly while its timer is on time', () => {
     for (let turn = 0; turn < 1_000; turn++) {
       clock.stall(CLOCK_CHECK_EVERY_MS);
       expect(check()).to.deep.equal([]);
@@ -21,7 +21,7 @@ describe('AnomalyDetector', () => {
     }
   });
 
-  it('finds a lag longer than the margin, and not one that is as long', () => {
+  it('reports a lag above marginMs, but not one equal to it', () => {
     clock.stall(CLOCK_CHECK_EVERY_MS + 100);
     expect(record()).to.deep.equal([]);
     clock.stall(CLOCK_CHECK_EVERY_MS + 101);
@@ -36,7 +36,7 @@ describe('AnomalyDetector', () => {
     expect(record()).to.deep.equal([]);
   });
 
-  it('measures from the last turn of the timer, however many requests came since', () => {
+  it('measures lag from the last record(), regardless of check() calls since', () => {
     for (let request = 0; request < 15; request++) {
       clock.stall(10);
       expect(check()).to.deep.equal([]);
@@ -45,7 +45,7 @@ describe('AnomalyDetector', () => {
     expect(check()).to.deep.equal([{ type: 'lag', ms: 101 }]);
   });
 
-  it('follows the margin of the committed terms, and never takes what timers do for a lag', () => {
+  it('applies a changed marginMs, and tolerates 50 ms of timer delay even at 0', () => {
     detector.marginMs = 2_000;
     clock.stall(2_000);
     expect(record()).to.deep.equal([]);
@@ -54,7 +54,7 @@ describe('AnomalyDetector', () => {
     expect(record()).to.deep.equal([]);
   });
 
-  it('finds clocks that jumped, with the timer or with a request', () => {
+  it('reports clock jumps from both check() and record()', () => {
     clock.suspend(10_000);
     expect(check()).to.deep.equal([{ type: 'jump', kind: 'suspend', ms: 10_000 }]);
     clock.jumpWall(-3_600_000);

@@ -30,7 +30,7 @@ describe('ClockMonitor', () => {
     });
   });
 
-  it('wakes the process seldom while nobody calls, and often again from the first call on', () => {
+  it('slows its timer while idle, and returns to CLOCK_CHECK_EVERY_MS on the first call', () => {
     clock.advance(10_000);
     expect(turnCount).to.be.within(35, 45);
     turnCount = 0;
@@ -42,7 +42,7 @@ describe('ClockMonitor', () => {
     expect(upsetCount).to.equal(0);
   });
 
-  it('finds a pause that is longer than the margin while somebody calls, from the first call on', () => {
+  it('emits eventLoopLagged for a stall above the margin right after the first call', () => {
     clock.advance(10_000);
     watch.check(clock.now());
     clock.stall(CLOCK_CHECK_EVERY_MS + MARGIN_MS + 1);
@@ -50,21 +50,21 @@ describe('ClockMonitor', () => {
     expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([1, ['eventLoopLagged']]);
   });
 
-  it('finds one while nobody calls when it is longer than the rest of the timer as well', () => {
+  it('detects a stall while idle if it exceeds the idle interval plus the margin', () => {
     clock.advance(10_000);
     clock.stall(CLOCK_CHECK_IDLE_EVERY_MS + MARGIN_MS + 1);
     watch.check(clock.now());
     expect(upsetCount).to.equal(1);
   });
 
-  it('finds clocks that jumped with the first call, however long nobody called', () => {
+  it('emits clockJumped on the first call after the clock jumped while idle', () => {
     clock.advance(10_000);
     clock.jumpWall(-3_600_000);
     watch.check(clock.now());
     expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([1, ['clockJumped']]);
   });
 
-  it('does not take a reading that serves nobody for a call', () => {
+  it('keeps the idle interval when only inspect() is called', () => {
     clock.advance(10_000);
     turnCount = 0;
     for (let reading = 0; reading < 20; reading += 1) {
@@ -74,7 +74,7 @@ describe('ClockMonitor', () => {
     expect(turnCount).to.be.within(35, 45);
   });
 
-  it('that was stopped leaves no timer', () => {
+  it('leaves no timer after stop()', () => {
     watch.stop();
     expect(clock.timerCount).to.equal(0);
   });

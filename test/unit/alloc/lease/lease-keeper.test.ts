@@ -66,7 +66,7 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(true);
   });
 
-  it('catches up with one renewal for all callers, which is sent after their calls', async () => {
+  it('resolves concurrent catchUp() calls with one renewal that is sent after them', async () => {
     keeper.start();
     const outcomes: boolean[] = [];
     for (let count = 0; count < 3; count++) void keeper.catchUp().then((outcome) => outcomes.push(outcome));
@@ -79,7 +79,7 @@ describe('LeaseKeeper', () => {
     expect([attempts.length, outcomes]).to.deep.equal([2, [true, true, true]]);
   });
 
-  it('has not caught up if the renewal fails or the keeper stops', async () => {
+  it('resolves catchUp() with false if the renewal fails or the keeper stops', async () => {
     keeper.start();
     const failed = keeper.catchUp();
     await clock.elapse(50);
@@ -111,7 +111,7 @@ describe('LeaseKeeper', () => {
     expect(keeper.leftMsAt(clock.now())).to.equal(1000);
   });
 
-  it('keeps the lease of the renewal that was sent last when replies cross', async () => {
+  it('keeps the lease of the newest renewal when replies arrive out of order', async () => {
     keeper.start();
     await clock.elapse(1000);
     attempts.at(-1)!.answer();
@@ -122,7 +122,7 @@ describe('LeaseKeeper', () => {
     expect(keeper.leftMsAt(clock.now())).to.equal(leftMs);
   });
 
-  it('expires as soon as any of the three clocks says so, without a timer', async () => {
+  it('expires without a timer after a stall, a wall clock jump or a suspend', async () => {
     const ends: Record<string, () => void> = {
       'all clocks': () => clock.stall(3000),
       'the wall clock alone': () => clock.jumpWall(3000),
@@ -158,7 +158,7 @@ describe('LeaseKeeper', () => {
     expect(attempts).to.have.length(2);
   });
 
-  it('tries again 50 ms after an attempt that had its 200 ms and brought nothing', async () => {
+  it('sends another renewal after 250 ms without a reply', async () => {
     keeper.start();
     await clock.elapse(249);
     expect(attempts).to.have.length(1);
@@ -166,7 +166,7 @@ describe('LeaseKeeper', () => {
     expect(attempts).to.have.length(2);
   });
 
-  it('lets a late failure not disturb the pace of a newer attempt', async () => {
+  it('keeps its schedule when an older attempt fails after a newer one succeeded', async () => {
     keeper.start();
     await clock.elapse(250);
     attempts[1]!.answer();
@@ -178,7 +178,7 @@ describe('LeaseKeeper', () => {
     expect(attempts).to.have.length(3);
   });
 
-  it('keeps the lease with renewals answered after 400 ms: a slow disk of the leader costs nothing', async () => {
+  it('keeps the lease when every renewal takes 400 ms', async () => {
     keeper = new LeaseKeeper({
       ...quiet,
       renewOnce: ({ timeoutMs }) =>
@@ -220,7 +220,7 @@ describe('LeaseKeeper', () => {
     }
   });
 
-  it('reports one failure in five seconds, and the next one at once after a successful renewal', async () => {
+  it('emits renewalFailed at most once in 5 s, and resets that limit after a success', async () => {
     const failures = (): number[] =>
       events.flatMap((event) => (event.type === 'renewalFailed' ? [event.leftOutCount] : []));
     keeper.start();
@@ -239,7 +239,7 @@ describe('LeaseKeeper', () => {
     expect(failures()).to.deep.equal([0, 99, 0]);
   });
 
-  it('takes a late answer to an older attempt for no end of the failures', async () => {
+  it('keeps throttling renewalFailed after a late reply to an older attempt', async () => {
     keeper.start();
     for (let round = 0; round < 8; round++) {
       await clock.elapse(250);
@@ -251,7 +251,7 @@ describe('LeaseKeeper', () => {
     expect(events.filter(({ type }) => type === 'renewalFailed')).to.have.length(1);
   });
 
-  it('has a bounded number of attempts on their way', async () => {
+  it('keeps at most 21 attempts in flight', async () => {
     keeper.start();
     await clock.elapse(60_000);
     expect(attempts).to.have.length(21);
@@ -269,7 +269,7 @@ describe('LeaseKeeper', () => {
     });
   }
 
-  it('keeps up with a lease that became shorter than the pace allows, and says so once', async () => {
+  it('renews faster when the lease becomes short, and emits renewalsSpedUp once', async () => {
     keeper.start();
     attempts[0]!.answer(400);
     await clock.elapse(100);
@@ -285,7 +285,7 @@ describe('LeaseKeeper', () => {
     ]);
   });
 
-  it('gives each lease the length that its own renewal brought', async () => {
+  it('uses the leaseMs of the latest reply, even if it is shorter', async () => {
     keeper.start();
     attempts[0]!.answer(3000);
     await clock.elapse(500);
@@ -296,7 +296,7 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(false);
   });
 
-  describe('after something happened to time', () => {
+  describe('after requireFresh() for a clock anomaly', () => {
     beforeEach(async () => {
       keeper.start();
       attempts[0]!.answer();
@@ -305,7 +305,7 @@ describe('LeaseKeeper', () => {
       keeper.requireFresh();
     });
 
-    it('counts no lease, and asks for a new one at once', () => {
+    it('invalidates the lease and sends a renewal immediately', () => {
       expect(isValid()).to.equal(false);
       expect(keeper.leftMsAt(clock.now())).to.equal(0);
       expect(attempts).to.have.length(3);
@@ -320,7 +320,7 @@ describe('LeaseKeeper', () => {
       expect(isValid()).to.equal(true);
     });
 
-    it('asks again until a renewal is answered', async () => {
+    it('retries until a renewal succeeds', async () => {
       attempts[2]!.fail();
       await clock.elapse(50);
       attempts[3]!.answer();
@@ -329,7 +329,7 @@ describe('LeaseKeeper', () => {
     });
   });
 
-  it('tells once when the lease was lost, and for how long', async () => {
+  it('emits leaseLost once, then leaseRegained with the duration of the outage', async () => {
     const told = (): string[] =>
       events.flatMap((event) =>
         event.type.startsWith('leaseL') || event.type === 'leaseRegained' ? [event.type] : [],
@@ -351,7 +351,7 @@ describe('LeaseKeeper', () => {
     expect(events.find((event) => event.type === 'leaseRegained')).to.include({ afterMs: 500 });
   });
 
-  it('takes the table in before the lease counts', async () => {
+  it('adopts the table of a reply before the lease becomes valid', async () => {
     adopted = () => expect(isValid()).to.equal(false);
     keeper.start();
     attempts[0]!.answer();
@@ -359,7 +359,7 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(true);
   });
 
-  it('grants itself no lease on a reply whose table it cannot take in', async () => {
+  it('holds no lease and emits renewalFailed if adopt() throws', async () => {
     adopted = () => {
       throw new SeqError('PROTOCOL', 'nonsense');
     };
@@ -370,7 +370,7 @@ describe('LeaseKeeper', () => {
     expect(events.map(({ type }) => type)).to.deep.equal(['renewalFailed']);
   });
 
-  it('grants itself no lease when stopped, also while a reply is on its way or taken in', async () => {
+  it('ignores a reply that arrives after stop(), and leaves no timer', async () => {
     keeper.start();
     keeper.stop();
     attempts[0]!.answer();

@@ -61,7 +61,7 @@ describe('OwnershipConfirmer', () => {
     });
   });
 
-  it('confirms all that wait in one round, each section once', async () => {
+  it('confirms concurrent calls in one round that lists each section once', async () => {
     const [one, two] = [claim(1), claim(2)];
     request('a', [one]);
     request('b', [two, one]);
@@ -89,7 +89,7 @@ describe('OwnershipConfirmer', () => {
     expect(done).to.deep.equal(['early: 1', 'late: ']);
   });
 
-  it('says which sections are not ours, and that the table is old', async () => {
+  it('omits sections that are not owned from the result, and calls onDisowned', async () => {
     const [one, two] = [claim(1), claim(2)];
     request('a', [one, two]);
     request('b', [one]);
@@ -100,7 +100,7 @@ describe('OwnershipConfirmer', () => {
     expect(disownedCount).to.equal(1);
   });
 
-  it('fails the calls of a failed round, definitely, and goes on with the next', async () => {
+  it('rejects the calls of a failed round with a definite UNAVAILABLE, then runs the next round', async () => {
     request('a', [claim(1)]);
     await clock.settle();
     request('b', [claim(1)]);
@@ -113,7 +113,7 @@ describe('OwnershipConfirmer', () => {
     expect(done).to.deep.equal(['a: UNAVAILABLE', 'b: 1']);
   });
 
-  it('names a time to come back', async () => {
+  it('sets retryAfterMs on the error of a failed round', async () => {
     const refused = strict
       .confirm([claim(1)], { deadlineMs: clock.nowMs() + 1_000, isCancelled: () => false })
       .catch((error: unknown) => error);
@@ -122,7 +122,7 @@ describe('OwnershipConfirmer', () => {
     expect(await refused).to.include({ code: 'UNAVAILABLE', definite: true, retryAfterMs: 100 });
   });
 
-  it('waits no longer than the call does, whether its round is on its way or not', async () => {
+  it('rejects a queued or in-flight call with TIMEOUT at its deadline', async () => {
     request('inFlight', [claim(1)], { waitMs: 100 });
     await clock.settle();
     request('queued', [claim(1)], { waitMs: 50 });
@@ -134,7 +134,7 @@ describe('OwnershipConfirmer', () => {
     expect(clock.timerCount).to.equal(0);
   });
 
-  it('gives a round the time of its most patient call, and no more than five seconds', async () => {
+  it('sets the timeout of a round to the latest deadline of its calls, up to 5 s', async () => {
     request('a', [claim(1)], { waitMs: 300 });
     request('b', [claim(1)], { waitMs: 700 });
     await clock.settle();
@@ -144,14 +144,14 @@ describe('OwnershipConfirmer', () => {
     expect(rounds.map(({ call }) => call.timeoutMs)).to.deep.equal([700, 5_000]);
   });
 
-  it('asks nothing for a caller who went away', async () => {
+  it('rejects a cancelled call with ABORTED without starting a round', async () => {
     request('gone', [claim(1)], { isCancelled: () => true });
     await clock.settle();
     expect(done).to.deep.equal(['gone: ABORTED']);
     expect(rounds).to.have.length(0);
   });
 
-  it('turns calls away with advice when too many wait', async () => {
+  it('rejects with RESOURCE_EXHAUSTED and retryAfterMs beyond STRICT_WAITERS_MAX', async () => {
     const context = { deadlineMs: clock.nowMs() + 1_000, isCancelled: () => false };
     const waiting = Array.from({ length: STRICT_WAITERS_MAX }, () => strict.confirm([claim(1)], context));
     const error = await strict.confirm([claim(1)], context).catch((caught: unknown) => caught);
@@ -161,7 +161,7 @@ describe('OwnershipConfirmer', () => {
     await Promise.all(waiting);
   });
 
-  it('keeps at most 10,000 sections in a round, and every call whole', async () => {
+  it('limits a round to 10,000 sections without splitting a call', async () => {
     const many = Array.from({ length: 6_000 }, (_, section) => claim(section));
     const others = Array.from({ length: 6_000 }, (_, section) => claim(10_000 + section));
     request('a', many);
@@ -175,7 +175,7 @@ describe('OwnershipConfirmer', () => {
     expect(done).to.have.length(2);
   });
 
-  it('tells one failed round in five seconds, and how many calls they cost', async () => {
+  it('emits confirmationFailed at most once in 5 s, with the number of failed calls', async () => {
     for (let round = 0; round < 60; round++) {
       request('a', [claim(1)]);
       await clock.settle();
@@ -188,7 +188,7 @@ describe('OwnershipConfirmer', () => {
     expect(errors).to.have.length(60);
   });
 
-  it('lets nobody wait after stop', async () => {
+  it('rejects queued, in-flight and new calls with UNAVAILABLE after stop()', async () => {
     request('inFlight', [claim(1)]);
     await clock.settle();
     request('queued', [claim(1)]);

@@ -33,7 +33,7 @@ describe('SelfFence', () => {
     });
   });
 
-  it('asks the store, and ends nothing when the section is ours: a lying client takes nothing down', async () => {
+  it('does not call onDisowned if the store confirms ownership of a suspect section', async () => {
     fence.suspect(served(7));
     expect(asked.map(({ sections }) => sections.map(({ section, epoch }) => [section, epoch]))).to.deep.equal([
       [[7, 3]],
@@ -43,14 +43,14 @@ describe('SelfFence', () => {
     expect(disowned).to.deep.equal([]);
   });
 
-  it('ends this incarnation when the store says that the section is not ours', async () => {
+  it('calls onDisowned if the store denies ownership', async () => {
     fence.suspect(served(7));
     asked[0]!.answer(false);
     await clock.settle();
     expect(disowned).to.deep.equal([7]);
   });
 
-  it('does nothing when there is no answer, and asks again when it is claimed again', async () => {
+  it('does not fence after a timeout, and checks again only on the next suspect()', async () => {
     const section = served(7);
     fence.suspect(section);
     asked[0]!.fail(new SeqError('TIMEOUT', 'no answer'));
@@ -60,7 +60,7 @@ describe('SelfFence', () => {
     expect(asked).to.have.length(2);
   });
 
-  it('asks once a second at most, for all sections together, and forgets none', async () => {
+  it('batches all suspect sections into at most one request a second', async () => {
     const sections = [served(1), served(2), served(3)];
     for (let tenth = 0; tenth < 50; tenth++) {
       for (const section of sections) fence.suspect(section);
@@ -72,7 +72,7 @@ describe('SelfFence', () => {
     expect(asked[1]!.sections.map(({ section }) => section)).to.have.members([1, 2, 3]);
   });
 
-  it('ends nothing for a section that was sealed or lost while the answer was on its way', async () => {
+  it('does not call onDisowned for a section that closed during the request', async () => {
     const section = served(7);
     fence.suspect(section);
     section.isOpen = false;
@@ -95,7 +95,7 @@ describe('SelfFence', () => {
     expect(disowned).to.deep.equal([3]);
   });
 
-  it('asks nothing after stop, and leaves no timer behind', async () => {
+  it('sends no request and leaves no timer after stop()', async () => {
     fence.suspect(served(7));
     fence.suspect(served(8));
     fence.stop();

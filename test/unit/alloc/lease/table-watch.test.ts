@@ -41,7 +41,7 @@ describe('TableWatch', () => {
     keeper.start();
   });
 
-  it('hands each pushed table on', () => {
+  it('passes each pushed table to adopt()', () => {
     streams[0]!.onAssignment({} as Assignment);
     expect(adopted).to.have.length(1);
   });
@@ -56,7 +56,7 @@ describe('TableWatch', () => {
     expect(errors).to.have.length(20);
   });
 
-  it('tells one end in five seconds while streams end one after the other, until one brings a table', async () => {
+  it('emits watchEnded at most once in 5 s, and resets that limit when a table arrives', async () => {
     for (let round = 0; round < 28; round++) {
       streams.at(-1)!.onEnd(new SeqError('UNAVAILABLE', 'gone'));
       await clock.elapse(1000);
@@ -68,7 +68,7 @@ describe('TableWatch', () => {
     expect(told).to.deep.equal([0, 4, 4, 4, 4, 4, 2]);
   });
 
-  it('drops a stream whose table makes no sense', async () => {
+  it('cancels and reopens the stream if adopt() throws', async () => {
     adopt = () => {
       throw new SeqError('PROTOCOL', 'nonsense');
     };
@@ -79,7 +79,7 @@ describe('TableWatch', () => {
     expect(streams).to.have.length(2);
   });
 
-  it('does nothing more after stop', async () => {
+  it('ignores stream events and does not reconnect after stop()', async () => {
     streams[0]!.onEnd(new SeqError('UNAVAILABLE', 'gone'));
     keeper.stop();
     streams[0]!.onEnd(new SeqError('UNAVAILABLE', 'gone'));

@@ -10,7 +10,7 @@ const SECTIONS = [0, 1, 900] as SectionId[];
 const SLOTS = [1, 2, 0, CHAIN_MASK + 1, 2 * (CHAIN_MASK + 1)] as Slot[];
 
 describe('PlainLog', () => {
-  it('is exact within its limits', () => {
+  it("returns the exact time bucket of each counter's last number while within its limits", () => {
     play({ capacityMax: 1_024, chainMax: 1_024 }, (found, last) => expect(found).to.equal(last));
   });
 

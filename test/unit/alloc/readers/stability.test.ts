@@ -17,13 +17,13 @@ const SECTION = 3 as SectionId;
 const SLOTS = [0, 1, 2, CHAIN_MASK + 1];
 
 describe('StabilityTracker', () => {
-  it('never passes a record that can still commit in time, in random histories', () => {
+  it('never reports a number as stable while its write can still commit, in random histories', () => {
     let promptCount = 0;
     for (let seed = 1; seed <= 150; seed++) promptCount += new History(seed).run();
     expect(promptCount, 'answers that were ahead of time alone').to.be.above(1_000);
   });
 
-  it('passes no such record either while reservations and holds keep losing their room', () => {
+  it('never reports a number as stable too early while tight limits evict reservations and holds', () => {
     for (let seed = 1; seed <= 150; seed++) new History(seed, { isTight: true }).run();
   });
 
@@ -66,7 +66,7 @@ describe('StabilityTracker', () => {
     expect(answers).to.deep.equal([undefined, 120n, 240n]);
   });
 
-  it('forgets idle counters, and those with plain numbers when it needs their room', () => {
+  it('evicts idle counters, but those with plain numbers only near tracksMax', () => {
     const owner = new Owner({ tracksMax: 10 });
     const trackedAfterIdling = (slots: readonly number[]): number => {
       for (const slot of slots) owner.stable(slot);
@@ -79,7 +79,7 @@ describe('StabilityTracker', () => {
     expect(trackedAfterIdling(slots)).to.equal(9);
   });
 
-  it('answers every first reader at once beside 30,000 plain numbers a second on other counters', () => {
+  it('returns stable on a first read despite 30,000 plain numbers a second on other counters', () => {
     const [tracker, clock, random] = [new StabilityTracker(), new VirtualClock(), new SeededRandom(1)];
     tracker.timeline.adopt({}, [], clock.now());
     for (let tick = 0; tick < 150; tick++) {
@@ -126,7 +126,7 @@ describe('StabilityTracker', () => {
     ]);
   });
 
-  it('keeps room for a writer that settles beside one that never does, whose numbers stay held', () => {
+  it('evicts abandoned reservations at openMax to admit a new one, and still holds their numbers', () => {
     const owner = new Owner({ openMax: 3 });
     for (const slot of [0, 1]) owner.stable(slot);
     for (let count = 0; count < 5; count++) owner.reserve(0, `abandoned ${count}`);
@@ -138,7 +138,7 @@ describe('StabilityTracker', () => {
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
   });
 
-  it('shortens no later hold when a reservation loses its room and is merged', () => {
+  it('does not shorten a later hold when an evicted reservation is merged into it', () => {
     const owner = new Owner({ openMax: 1, plainHoldsMax: 2 });
     const takePlain = () => [owner.next(0), owner.stable(0), owner.pass(50)];
     owner.stable(0);
@@ -152,13 +152,13 @@ describe('StabilityTracker', () => {
     expect(owner.msUntilStable(0)).to.be.at.least(STABLE_AFTER_MS - 50);
   });
 
-  it('holds a reservation that has lost its room for a reader that comes later', () => {
+  it('reports stable as unknown to a first reader after a reservation was evicted', () => {
     const owner = new Owner({ openMax: 1 });
     for (const slot of [0, 1]) owner.reserve(slot, 'a');
     expect(owner.stable(0).stable).to.equal(undefined);
   });
 
-  it('tells apart reservations with the same hash, and bounds their number', () => {
+  it('distinguishes reservations with the same hash, and drops those beyond chainMax', () => {
     const ids = Array.from({ length: 4_000 }, (_, at) => `write ${at * 7_919}`);
     const [owner, bounded] = [new Owner({ endedMax: 100 }), new Owner({ chainMax: 1 })];
     for (const id of ids) for (const each of [owner, bounded]) each.reserve(0, id);
@@ -169,7 +169,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0).stable).to.equal(4_000n);
   });
 
-  it('frees nothing for a settle or a cancel of another number', () => {
+  it('keeps a reservation open if a settle or cancel has the wrong seq', () => {
     const owner = new Owner();
     owner.next(0);
     owner.msUntilStable(0);
@@ -180,7 +180,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0).stable).to.equal(2n);
   });
 
-  it('frees a cancelled number, and tells a second holder of its id that it is late', () => {
+  it('makes a cancelled number stable, and returns late for a later settle of its id', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
     expect(owner.settle(0, 'a', { cancel: true })).to.equal('late');
@@ -190,7 +190,7 @@ describe('StabilityTracker', () => {
     expect(owner.stats).to.deep.include({ cancelledCount: 1, settledCounts: { inTime: 0, late: 0, unknown: 0 } });
   });
 
-  it('holds nothing for a reserve that its cancel has overtaken', () => {
+  it('does not hold stable back for a reserve that arrives after its cancel', () => {
     const owner = new Owner();
     owner.settle(0, 'a', { cancel: true });
     for (let repeat = 0; repeat < 2; repeat++) expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
@@ -198,7 +198,7 @@ describe('StabilityTracker', () => {
     expect(owner.settle(0, 'a', { seq: 1n })).to.equal('late');
   });
 
-  it('never answers with the number of a cancel whose id it does not know', () => {
+  it('ignores the seq of a cancel with an unknown id', () => {
     const owner = new Owner();
     const wrong = 9n * 10n ** 18n;
     expect(owner.settled(0, 'a', { seq: wrong, cancel: true })).to.include({ outcome: 'late', seq: 0n });
@@ -223,7 +223,7 @@ describe('StabilityTracker', () => {
     expect([owner.signal(0), signalAfter('a'), owner.signal(1)]).to.deep.equal([0, 3, 0]);
   });
 
-  it('trails a steady flow of plain numbers by the timeout', () => {
+  it('keeps stable one write timeout behind a steady flow of plain numbers', () => {
     const owner = new Owner();
     for (let step = 0; step < 100; step++) {
       owner.next(0);
@@ -233,7 +233,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0)).to.include({ stable: 69n, latest: 100n });
   });
 
-  it('reports a writer late as soon as any clock says so, but expires its number only when all do', () => {
+  it('marks a settle late once any clock passes the timeout, but holds the number until all do', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
     owner.reserve(1, 'a');
@@ -254,7 +254,7 @@ describe('StabilityTracker', () => {
 });
 
 describe('StabilityTracker after a handoff', () => {
-  it('knows the stable numbers at once, and holds only what was open', () => {
+  it('returns stable numbers immediately, and holds back only the open ones', () => {
     const owner = new Owner();
     for (const slot of [0, 1]) {
       owner.reserve(slot, 'a');
@@ -268,7 +268,7 @@ describe('StabilityTracker after a handoff', () => {
     expect([0, 1, 2, 3].map((slot) => owner.stable(slot).stable)).to.deep.equal([1n, 1n, undefined, 0n]);
   });
 
-  it('frees an inherited reservation, but promises its writer no time and gives no verdict', () => {
+  it('returns lastsMs 0 for an inherited reservation, and frees it on a settle or cancel', () => {
     const owner = new Owner();
     for (const id of ['a', 'b']) owner.reserve(0, id);
     owner.handOff();
@@ -280,14 +280,14 @@ describe('StabilityTracker after a handoff', () => {
     expect(owner.stable(0).stable).to.equal(2n);
   });
 
-  it('holds an inherited reservation that it has no room for', () => {
+  it('holds an inherited reservation beyond openMax for the write timeout', () => {
     const owner = new Owner({ tracksMax: 0 });
     owner.reserve(0, 'a');
     owner.handOff({ meanwhile: () => Object.assign(owner.limits, { openMax: 0 }) });
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
   });
 
-  it('passes on the rest of the wait after a crash', () => {
+  it('inherits only the remainder of the wait that followed a crash', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
     owner.takeOver({ isNewProcess: true });
@@ -329,7 +329,7 @@ describe('StabilityTracker after a handoff', () => {
 });
 
 describe('Timeline', () => {
-  it('knows when each section got its epoch, however ranges split and merge', () => {
+  it('returns from grantOf() when each section got its epoch, however ranges split and merge', () => {
     const [random, timeline, now] = [new SeededRandom(1), new Timeline(), new VirtualClock().now()];
     const sections = Array.from({ length: 12 }, () => ({ epoch: 0, grant: LONG_AGO }));
     timeline.adopt(TERMS, [], now);
