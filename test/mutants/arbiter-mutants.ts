@@ -7,7 +7,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/arbiter.ts',
     from: 'this.#term?.end(); this.#term = new ArbiterTerm(this.#options);',
     to: 'this.#term ??= new ArbiterTerm(this.#options);',
-    test: ['arbiter/arbiter.test.ts', 'begins all waits anew when it leads again'],
+    test: ['arbiter/arbiter.test.ts', 'restarts all lease waits on each lead()'],
   }),
   mutant('move-to-expired-target-stays', {
     rule: 'a planned move to an AllocSvr whose lease has expired is cancelled',
@@ -21,10 +21,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/arbiter.ts',
     from: 'return this.#term?.mayRenew(incarnation) ?? false;',
     to: 'return this.#term?.mayRenew(incarnation) ?? true;',
-    test: [
-      'arbiter/arbiter.test.ts',
-      'ends with its leadership: nobody may renew, nothing is decided, no timer is left',
-    ],
+    test: ['arbiter/arbiter.test.ts', 'refuses renewals, makes no decisions and leaves no timer after stop()'],
   }),
   mutant('silent-is-as-good-as-over', {
     rule: 'rule 21, H13: a section is given away only when its lease is surely over',
@@ -52,7 +49,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0',
     to: 'liveness.leftMs(incarnation, now, view.waitMs) === 0',
-    test: ['arbiter/arbiter.test.ts', 'reassigns the sections of an incarnation at once when it is reported dead'],
+    test: ['arbiter/arbiter.test.ts', 'reassigns the sections of an incarnation immediately when it is reported dead'],
   }),
   mutant('waits-as-the-lease-says', {
     rule: 'rule 23: the arbiter waits as long as is committed, not as the present lease says',
@@ -81,7 +78,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'this.#isDeciding = true;',
     to: '',
-    test: ['arbiter/arbiter.test.ts', 'lets nothing of a former term end a decision of this one'],
+    test: ['arbiter/arbiter.test.ts', 'keeps a decision pending when the result of one from an earlier term arrives'],
   }),
   mutant('wait-settled-at-once', {
     rule: 'rule 23: a lowered lease shortens the wait only after one whole former wait under one leader',
@@ -90,7 +87,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     to: 'return 0;',
     test: [
       'arbiter/arbiter.test.ts',
-      'lets the wait follow a lowered lease after one whole former wait under this leader',
+      'calls settleWait() one full old wait after the most recent lowering of the lease',
     ],
   }),
   mutant('refusals-add-up', {
@@ -98,14 +95,14 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'this.#refusedInARow = refusal === undefined ? 0 : this.#refusedInARow + 1;',
     to: 'this.#refusedInARow += refusal === undefined ? 0 : 1;',
-    test: ['arbiter/arbiter.test.ts', 'forgets former refusals with a decision that got through'],
+    test: ['arbiter/arbiter.test.ts', 'resets its backoff after a successful decision'],
   }),
   mutant('new-leader-does-not-wait', {
     rule: 'rule 21, H10, F9: a new leader counts every lease from becoming leader',
     file: 'arbiter/liveness.ts',
     from: 'wait = new LeaseWait(this.#leadingSince);',
     to: 'wait = new LeaseWait({ monoMs: -1e12, wallMs: -1e15, uptimeMs: -1e12 });',
-    test: ['arbiter/arbiter.test.ts', 'starts the wait at its election for an owner it never heard from'],
+    test: ['arbiter/arbiter.test.ts', 'starts the lease wait at its election for an owner that never renews'],
     isForSim: true,
   }),
   mutant('renewal-is-not-waited-out', {
@@ -113,7 +110,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/liveness.ts',
     from: 'this.#waitOf(incarnation).recordRenewal(now);',
     to: '',
-    test: ['arbiter/liveness.test.ts', 'counts a run that was heard from the last renewal that was answered'],
+    test: ['arbiter/liveness.test.ts', 'measures the lease wait from the last recorded renewal'],
     isForSim: true,
   }),
   mutant('no-brake', {
@@ -121,37 +118,34 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/liveness.ts',
     from: 'if (missing.length < 2 ||',
     to: 'if (true ||',
-    test: ['arbiter/mass-failure.test.ts', 'is on when more than the share is silent, and says who'],
+    test: ['arbiter/mass-failure.test.ts', 'is detected above silentShareMaxPercent, and lists the silent AllocSvrs'],
   }),
   mutant('brake-for-a-single-one', {
     rule: 'a single silent AllocSvr is never a mass failure',
     file: 'arbiter/liveness.ts',
     from: 'if (missing.length < 2 ||',
     to: 'if (missing.length < 1 ||',
-    test: ['arbiter/mass-failure.test.ts', 'lets half of them go, and a single one however large its share'],
+    test: ['arbiter/mass-failure.test.ts', 'is not detected if exactly half of the AllocSvrs, or only one, are silent'],
   }),
   mutant('moves-that-get-on-called-off', {
     rule: 'planned moves are called off only when none of them gets on',
     file: 'arbiter/pacer.ts',
     from: 'else if (this.#stuck === undefined || !isSame(this.#stuck.version, version))',
     to: 'else if (this.#stuck === undefined)',
-    test: ['arbiter/arbiter.test.ts', 'calls no planned moves off that get on, however long they take together'],
+    test: ['arbiter/arbiter.test.ts', 'does not cancel slow planned moves while they make progress'],
   }),
   mutant('pins-not-honoured', {
     rule: 'a pinned section is not moved to spread the load',
     file: 'arbiter/planner.ts',
     from: '!index.isMoving(owned) && !owned.isPinned',
     to: '!index.isMoving(owned)',
-    test: [
-      'arbiter/balancer.test.ts',
-      'leaves pinned sections with whoever has them, and makes up for them with others',
-    ],
+    test: ['arbiter/balancer.test.ts', 'never moves pinned sections, and balances with unpinned ones instead'],
   }),
   mutant('slots-on-one-node', {
     rule: 'key sections are spread in their own right',
     file: 'arbiter/planner-input.ts',
     from: 'firstKeySection === undefined',
     to: 'true',
-    test: ['arbiter/key-sections.test.ts', 'are spread in their own right'],
+    test: ['arbiter/key-sections.test.ts', 'are spread evenly in a new set, independently of uid sections'],
   }),
 ];

@@ -116,7 +116,10 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'leftMsAt(now, this.#seen.delayMs)',
     to: 'leftMsAt(now, delayMs)',
-    test: ['arbiter/arbiter.test.ts', 'waits out a longer former lease'],
+    test: [
+      'arbiter/arbiter.test.ts',
+      'includes the wait of a longer former lease, even if that wait is shortened meanwhile',
+    ],
   }),
   mutant('first-lowering-ends-the-second', {
     rule: 'each lowering has a wait of its own',

@@ -28,7 +28,7 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'settled(messageOf(error));',
     to: 'this.#waitReducers[type] = new LeaseWaitReducer();',
-    test: ['arbiter/arbiter.test.ts', 'proposes the shorter wait again'],
+    test: ['arbiter/arbiter.test.ts', 'retries a failed settleWait() after another full old wait'],
   }),
   mutant('schedule-forgets-first-good-backup', {
     rule: 'a schedule survives failures once it has a good backup',

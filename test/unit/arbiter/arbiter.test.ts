@@ -155,7 +155,7 @@ describe('arbiter', () => {
     ]);
   });
 
-  it('starts the wait at its election for an owner it never heard from', async () => {
+  it('starts the lease wait at its election for an owner that never renews', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(WAIT_MS - 1, b);
     expect(port.told).to.deep.equal([]);
@@ -163,7 +163,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
   });
 
-  it('begins all waits anew when it leads again', async () => {
+  it('restarts all lease waits on each lead()', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     for (const end of [() => arbiter.stop(), () => undefined]) {
       await pass(WAIT_MS - 1, b);
@@ -190,14 +190,14 @@ describe('arbiter', () => {
     expect(port.decisions[0]?.reason).to.equal('former runs are over');
   });
 
-  it('gives away what nobody owns at once', async () => {
+  it('assigns unowned sections immediately', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     await pass(1, a, b);
     expect(port.told).to.deep.equal(['assign 2+2 a1']);
     expect(port.decisions[0]?.reason).to.equal('sections without an owner');
   });
 
-  it('moves nothing while nobody is there to take it, and looks again when someone comes', async () => {
+  it('assigns nothing while no AllocSvr is live, and assigns as soon as one renews', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     await pass(10_000);
     expect(port.told).to.deep.equal([]);
@@ -234,7 +234,7 @@ describe('arbiter', () => {
     expect(couldRenew, 'when it proposes').to.equal(false);
   });
 
-  it('decides again after a refusal, on the version of then, and without spinning', async () => {
+  it('retries a rejected decision on the current table version, without a busy loop', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.assign = (decision) => {
       port.decisions.push({ ...decision, kind: 'assign' });
@@ -266,7 +266,7 @@ describe('arbiter', () => {
     expect(arbiter.mayRenew(a)).to.equal(false);
   });
 
-  it('starts a wait again, once, when a clock steps back, and never waits longer than that', async () => {
+  it('restarts a lease wait only once when the wall clock steps back twice', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(3_000, b);
     clock.jumpWall(-3_600_000);
@@ -279,7 +279,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
   });
 
-  it('does not wait a moment less when the date is set forward, or after a suspend', async () => {
+  it('does not shorten the lease wait after a forward clock jump or a suspend', async () => {
     for (const change of [() => clock.jumpWall(3_600_000), () => clock.suspend(3_600_000)]) {
       begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
       change();
@@ -291,7 +291,7 @@ describe('arbiter', () => {
     }
   });
 
-  it('lets a fresh set settle, so that all who start together get a share', async () => {
+  it('delays the first assignment of a new set until 500 ms after the last AllocSvr joined', async () => {
     begin(viewOf([A, B], ownedRanges([6, undefined])));
     await pass(400, a);
     await pass(499, a, b);
@@ -300,7 +300,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+3 a1 3+3 a2']);
   });
 
-  it('assigns a fresh set as soon as the expected number of AllocSvrs has come, however slowly', async () => {
+  it('assigns a new set as soon as allocsAwaited AllocSvrs have renewed', async () => {
     begin(viewOf([A], ownedRanges([6, undefined])), undefined, 2);
     await pass(2_900, a);
     expect(port.told).to.deep.equal([]);
@@ -309,7 +309,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+3 a1 3+3 a2']);
   });
 
-  it('deals it out to those that came, when no other one does', async () => {
+  it('assigns a new set after 3 s if fewer than allocsAwaited AllocSvrs have joined', async () => {
     begin(viewOf([A], ownedRanges([6, undefined])), undefined, 2);
     await pass(2_999, a);
     expect(port.told).to.deep.equal([]);
@@ -317,7 +317,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+6 a1']);
   });
 
-  it('gives what is left to those that came, when one that is registered stays silent', async () => {
+  it('assigns a new set to the live AllocSvrs after 3 s if a registered one never renews', async () => {
     begin(viewOf([A, B], ownedRanges([6, undefined])));
     await pass(2_999, a);
     expect(port.told).to.deep.equal([]);
@@ -325,7 +325,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+6 a1']);
   });
 
-  it('plans a move for a newcomer once all has been quiet for two seconds, and disowns nobody by it', async () => {
+  it('plans a move to a new AllocSvr after 2 s without changes, and keeps renewing all leases', async () => {
     begin(viewOf([A, B], ownedRanges([10, a])));
     port.isSlow = true;
     await pass(1_999, a, b);
@@ -335,14 +335,14 @@ describe('arbiter', () => {
     expect([arbiter.mayRenew(a), arbiter.mayRenew(b)]).to.deep.equal([true, true]);
   });
 
-  it('decides nothing while the store shows it nothing to decide on', async () => {
+  it('makes no decision while the store has no cluster view', async () => {
     begin(viewOf([A, B], ownedRanges([4, undefined])));
     port.current = undefined;
     await pass(10_000, a, b);
     expect(port.told).to.deep.equal([]);
   });
 
-  it('says how long ago a run was heard', async () => {
+  it('returns the time since the last renewal from heardMsAgo()', async () => {
     begin(viewOf([A], ownedRanges([1, a])));
     expect(arbiter.heardMsAgo(a)).to.equal(undefined);
     arbiter.recordRenewal(a);
@@ -350,14 +350,14 @@ describe('arbiter', () => {
     expect(arbiter.heardMsAgo(a)).to.equal(700);
   });
 
-  it('ends the process for a bug in a decision, and does not try it again and again', async () => {
+  it('calls onFatal once if a decision fails with an unexpected error', async () => {
     begin(viewOf([A, B], ownedRanges([2, undefined])));
     port.assign = () => Promise.reject(new TypeError('a bug'));
     await pass(2_000, a, b);
     expect(fatal.map(String)).to.deep.equal(['TypeError: a bug']);
   });
 
-  it('ends with its leadership: nobody may renew, nothing is decided, no timer is left', async () => {
+  it('refuses renewals, makes no decisions and leaves no timer after stop()', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     arbiter.stop();
     expect([arbiter.mayRenew(a), arbiter.heardMsAgo(a), clock.timerCount]).to.deep.equal([false, undefined, 0]);
@@ -377,7 +377,7 @@ describe('arbiter', () => {
     expect(clock.timerCount).to.equal(0);
   });
 
-  it('knows nothing of runs that left the cluster', async () => {
+  it('discards the renewal time of an incarnation that left the cluster', async () => {
     const gone: Candidate = candidate('a3');
     begin(viewOf([A, gone], ownedRanges([2, a])));
     await pass(100, a, gone.incarnation);
@@ -386,7 +386,7 @@ describe('arbiter', () => {
     expect(arbiter.heardMsAgo(incarnation('a3'))).to.equal(undefined);
   });
 
-  it('reassigns the sections of an incarnation at once when it is reported dead', async () => {
+  it('reassigns the sections of an incarnation immediately when it is reported dead', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
     port.current = { ...port.current!, allocs: [B], dead: new Set([a]) };
@@ -402,7 +402,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
   });
 
-  it('lets the wait follow a lowered lease after one whole former wait under this leader, per lease', async () => {
+  it('calls settleWait() one full old wait after the most recent lowering of the lease', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(WAIT_MS * 2 - LOOK_MS, a, b);
     expect(port.settled).to.deep.equal([]);
@@ -430,7 +430,7 @@ describe('arbiter', () => {
       await expectEndAfter(WAIT_MS + OLD_MS);
     });
 
-    it('waits out a longer former lease, although the wait for leases shrinks meanwhile', async () => {
+    it('includes the wait of a longer former lease, even if that wait is shortened meanwhile', async () => {
       beginLowering(WAIT_MS * 2);
       await expectEndAfter(WAIT_MS * 2 + OLD_MS);
       expect(port.settled).to.deep.equal([1]);
@@ -450,7 +450,7 @@ describe('arbiter', () => {
     }
   });
 
-  it('says why nothing is decided, once, and when that is over', async () => {
+  it('calls onBlocked once with the reason when paused, and with undefined when resumed', async () => {
     const showMoves: (string | undefined)[] = [];
     begin(viewOf([A, B], ownedRanges([2, undefined], [2, b])), (why) => showMoves.push(why));
     port.current = { ...port.current!, policy: { ...port.current!.policy, isPaused: true } };
@@ -462,7 +462,7 @@ describe('arbiter', () => {
     expect(port.told).to.have.length(1);
   });
 
-  it('decides again after what was refused later and later, whatever wakes it', async () => {
+  it('backs off after refused decisions despite wake() calls, and counts them in refusedCount', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     port.assign = (decision) => {
       port.decisions.push({ ...decision, kind: 'assign' });
@@ -477,7 +477,7 @@ describe('arbiter', () => {
     expect(arbiter.status()!.decisionCount).to.equal(0);
   });
 
-  it('forgets former refusals with a decision that got through, so the next pause is short again', async () => {
+  it('resets its backoff after a successful decision', async () => {
     const orphaned = ownedRanges([2, a], [2, undefined]);
     begin(viewOf([A, B], orphaned));
     const carryOut = port.assign.bind(port);
@@ -498,7 +498,7 @@ describe('arbiter', () => {
     expect(port.decisions).to.have.length(5);
   });
 
-  it('lets nothing of a former term end a decision of this one', async () => {
+  it('keeps a decision pending when the result of one from an earlier term arrives', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.isSlow = true;
     await pass(WAIT_MS, b);
@@ -513,7 +513,7 @@ describe('arbiter', () => {
     expect(arbiter.mayRenew(a)).to.equal(false);
   });
 
-  it('stops answering only those that it takes something from', async () => {
+  it('keeps renewing an owner that loses no section in the pending decision', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b], [2, undefined])));
     port.isSlow = true;
     await pass(1, b);
@@ -521,7 +521,7 @@ describe('arbiter', () => {
     expect(arbiter.mayRenew(a)).to.equal(true);
   });
 
-  it('brakes at the first expired lease although renewals were spread, until enough are back', async () => {
+  it('blocks takeovers in a mass failure with staggered renewals, until enough AllocSvrs return', async () => {
     const [C, D] = [candidate('a3'), candidate('a4')];
     const showMoves: (string | undefined)[] = [];
     const policy = DEFAULT_POLICY;
@@ -544,7 +544,7 @@ describe('arbiter', () => {
     expect([showMoves.at(-1), arbiter.blockedBy]).to.deep.equal([undefined, undefined]);
   });
 
-  it('waits ten seconds for AllocSvrs that stopped cleanly, and gives each its own sections again', async () => {
+  it('reserves the sections of a gracefully stopped AllocSvr for its return for 10 s', async () => {
     const left = ownedRanges([2, undefined], [2, undefined]).map((run, at) => ({
       ...run,
       counterHolder: [A.id, B.id][at],
@@ -565,7 +565,7 @@ describe('arbiter', () => {
     expect(port.told, 'it does not come').to.deep.equal(['assign 2+2 a2', 'assign 0+2 a2']);
   });
 
-  it('empties a draining one by one decision, however few may be on their way otherwise', async () => {
+  it('moves all sections of a draining AllocSvr in one decision, despite movesInFlightMax', async () => {
     const policy = { ...viewOf([], []).policy, movesInFlightMax: 4 };
     begin(viewOf([B], ownedRanges([10, a], [2, b]), { draining: [A], policy }));
     port.movesAreQuick = true;
@@ -574,7 +574,7 @@ describe('arbiter', () => {
     expect(arbiter.status()!.decisionCount).to.equal(1);
   });
 
-  it('levels for a newcomer in parts, then leaves loads alone for a minute', async () => {
+  it('rebalances to a new AllocSvr in batches, then waits a minute before balancing by load', async () => {
     const policy = { ...viewOf([], []).policy, movesInFlightMax: 3 };
     begin(viewOf([A, B], ownedRanges([10, a]), { policy }));
     port.movesAreQuick = true;
@@ -594,7 +594,7 @@ describe('arbiter', () => {
     expect(port.told.slice(2)).to.deep.equal(['planMove 3+1 a2']);
   });
 
-  it('carries out what an operator wants also while paused, in parts, and leaves it there', async () => {
+  it('runs move() in batches even while paused, and does not undo it until rebalance()', async () => {
     const policy = { ...DEFAULT_POLICY, isPaused: true, movesInFlightMax: 2 };
     begin(viewOf([A, B], ownedRanges([4, a], [4, b]), { policy }));
     port.movesAreQuick = true;
@@ -615,7 +615,7 @@ describe('arbiter', () => {
     expect(port.decisions[2]!.reason).to.equal('operator: spread evenly');
   });
 
-  it('levels again when an AllocSvr returns, although an operator placed sections on the others', async () => {
+  it('rebalances automatically when a drained AllocSvr returns after a manual rebalance', async () => {
     begin(viewOf([A, B], ownedRanges([8, a])));
     port.movesAreQuick = true;
     await pass(500, a, b);
@@ -630,7 +630,7 @@ describe('arbiter', () => {
     expect(port.told.slice(2)).to.deep.equal(['planMove 4+4 a2']);
   });
 
-  it('only says what it would do in a dry run, and of its own accord', async () => {
+  it('returns moves from a dry run and from plan() without applying them', async () => {
     begin(viewOf([A, B], ownedRanges([10, a]), { policy: { ...DEFAULT_POLICY, isPaused: true } }));
     await pass(3_000, a, b);
     const dry = { reason: '', isDryRun: true };
@@ -649,7 +649,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal([]);
   });
 
-  it('refuses wishes that cannot be, that are too many, and those of which the term ends', async () => {
+  it('rejects operator requests that are invalid, exceed the queue limit or outlive the term', async () => {
     begin(viewOf([A, B], ownedRanges([10, a])));
     port.isSlow = true;
     await pass(500, a, b);
@@ -675,7 +675,7 @@ describe('arbiter', () => {
     ]);
   });
 
-  it('gives wishes up when planned moves do not get on, and calls those off', async () => {
+  it('plans a requested move, and cancels moves that make no progress for 10 s', async () => {
     begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
     const kept: (string | undefined)[] = [];
     await pass(500, a, b);
@@ -704,7 +704,7 @@ describe('arbiter', () => {
     expect(port.told[0]).to.equal('planMove 4+4 a1');
   });
 
-  it('calls no planned moves off that get on, however long they take together', async () => {
+  it('does not cancel slow planned moves while they make progress', async () => {
     begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
     for (const movedCount of [1, 2, 3]) {
       await pass(6_000, a, b);
@@ -718,7 +718,7 @@ describe('arbiter', () => {
     expect(port.decisions.filter(({ reason }) => reason.startsWith('called off'))).to.deep.equal([]);
   });
 
-  it('waits for a lowered lease by all clocks: a date that is set forward does not shorten it', async () => {
+  it('does not call settleWait() early after a forward clock jump or a suspend', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(100, a, b);
     clock.jumpWall(3_600_000);
@@ -729,7 +729,7 @@ describe('arbiter', () => {
     expect(port.settled).to.deep.equal([1]);
   });
 
-  it('proposes the shorter wait again, one former wait after a proposal failed', async () => {
+  it('retries a failed settleWait() after another full old wait', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     port.settleWaitErrors.push(new SeqError('RESOURCE_EXHAUSTED', 'too many proposals'));
     await pass(WAIT_MS * 4 - 1, a, b);
@@ -738,7 +738,7 @@ describe('arbiter', () => {
     expect(port.settled).to.deep.equal([1, 1]);
   });
 
-  it('waits for a lowered lease under one leader: a new one begins anew', async () => {
+  it('restarts the delay before settleWait() in each new term', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     for (let term = 0; term < 3; term += 1) {
       await pass(WAIT_MS, a, b);
@@ -748,7 +748,7 @@ describe('arbiter', () => {
     expect(port.settled).to.deep.equal([]);
   });
 
-  it('says who is heard, what is on its way and what was decided', async () => {
+  it('reports renewals, loads, moving sections and decision counts in status()', async () => {
     begin(viewOf([A], ownedRanges([3, a], [2, a, b]), { draining: [B] }));
     port.movesAreQuick = true;
     arbiter.recordRenewal(a, [{ section: toSectionId(0), callsPerSecond: 30 }]);

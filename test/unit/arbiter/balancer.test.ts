@@ -20,8 +20,8 @@ import {
 const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];
 
-describe('plan of a rebalance', () => {
-  it('levels the owners with as few moves as there are, in long runs', () => {
+describe('planRebalance', () => {
+  it('evens out section counts with the fewest moves, in contiguous ranges', () => {
     const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([30, a], [30, b]) });
     const { moves, reason, hasMore } = planRebalance(input);
     expect(countsAfter(input.view, moves)).to.deep.equal({ a1: 20, a2: 20, a3: 20 });
@@ -29,7 +29,7 @@ describe('plan of a rebalance', () => {
     expect([reason, hasMore]).to.deep.equal(['spread evenly', false]);
   });
 
-  it('gives a section to everybody when there are few of them', () => {
+  it('gives every AllocSvr a section when four sections are shared by three', () => {
     const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([2, a], [2, b]) });
     expect(countsAfter(input.view, planRebalance(input).moves)).to.deep.equal({ a1: 2, a2: 1, a3: 1 });
   });
@@ -41,20 +41,20 @@ describe('plan of a rebalance', () => {
     [[2, 1], false],
     [[3, 1], true],
   ] as const) {
-    it(`${isWorthIt ? 'moves' : 'leaves'} ${counts.join(' and ')}: a tenth of a share is not worth a pause`, () => {
+    it(`${isWorthIt ? 'moves' : 'leaves'} sections split as ${counts.join(' and ')}, with a 10 % tolerance`, () => {
       const input = plannerInputOf({ allocs: [A, B], held: ownedRanges([counts[0], a], [counts[1], b]) });
       expect(planRebalance(input).moves.length > 0).to.equal(isWorthIt);
     });
   }
 
-  it('levels differences of two for an operator, and not of one', () => {
+  it('evens out a difference of two sections when forced, but not of one', () => {
     const of = (one: number, other: number) =>
       plannerInputOf({ allocs: [A, B], held: ownedRanges([one, a], [other, b]) });
     expect(showMoves(planForcedRebalance(of(102, 100)))).to.equal('101+1 a2');
     expect(planForcedRebalance(of(101, 100))).to.deep.equal([]);
   });
 
-  it('leaves pinned sections with whoever has them, and makes up for them with others', () => {
+  it('never moves pinned sections, and balances with unpinned ones instead', () => {
     const held = ownedRanges([40, a], [20, a], [0, b]).map((run, at) => ({ ...run, isPinned: at === 1 }));
     const input = plannerInputOf({ allocs: [A, B, C], held });
     for (const moves of [planRebalance(input).moves, planForcedRebalance(input)]) {
@@ -65,7 +65,7 @@ describe('plan of a rebalance', () => {
     expect([planRebalance(all).moves, planForcedRebalance(all)]).to.deep.equal([[], []]);
   });
 
-  it('takes pinned sections from who is lost or about to stop all the same', () => {
+  it('does not stop a takeover or a drain from moving pinned sections', () => {
     const held = ownedRanges([6, a], [6, b]).map((run) => ({ ...run, isPinned: true }));
     expect(movedBy(planAssignment(plannerInputOf({ allocs: [A, B], held, expired: [a] })).moves)).to.deep.equal(
       range(0, 6),
@@ -73,7 +73,7 @@ describe('plan of a rebalance', () => {
     expect(movedBy(planDrain(plannerInputOf({ allocs: [B], draining: [A], held })).moves)).to.deep.equal(range(0, 6));
   });
 
-  it('waits while a section has no living owner, or nobody is there to share with', () => {
+  it('plans nothing while a section has no live owner, or with only one AllocSvr', () => {
     const allocs = [A, B, C];
     expect(
       planRebalance(plannerInputOf({ allocs, held: ownedRanges([30, a], [30, b], [1, undefined]) })).moves,
@@ -86,12 +86,12 @@ describe('plan of a rebalance', () => {
     expect(planRebalance(plannerInputOf({ allocs: [A], held: ownedRanges([30, a]) })).moves, 'alone').to.deep.equal([]);
   });
 
-  it('counts sections on their way where they go, and does not turn them round', () => {
+  it('counts moving sections for their target, and does not move them again', () => {
     const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([20, a], [10, a, c], [30, b]) });
     expect(showMoves(planRebalance(input).moves)).to.equal('50+10 a3');
   });
 
-  it('has at most so many on their way at once, and the next ones once half of them are through', () => {
+  it('plans at most movesInFlightMax moves, and more only once half have completed', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 10 };
     type Runs = readonly (readonly [number, typeof a, typeof a] | readonly [number, typeof a])[];
     const of = (...held: Runs) => planRebalance(plannerInputOf({ allocs: [A, B], policy, held: ownedRanges(...held) }));
@@ -100,7 +100,7 @@ describe('plan of a rebalance', () => {
     expect(showMoves(of([50, a], [5, b], [5, a, b], [40, a]).moves)).to.equal('60+5 a2');
   });
 
-  it('takes only from those who have more than their share, ends level, and then rests', () => {
+  it('balances random clusters with the minimum number of moves, and then plans no more', () => {
     fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);
@@ -125,7 +125,7 @@ describe('plan of a rebalance', () => {
     );
   });
 
-  it('moves no section twice in batches, and never more than at once', () => {
+  it('moves no section twice across batches, and no more in total than a single plan', () => {
     fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);
@@ -146,10 +146,10 @@ describe('plan of a rebalance', () => {
   });
 });
 
-describe('plan of a rebalance: loads', () => {
+describe('planRebalance with load reports', () => {
   const hot = 10 * CALLS_PER_WEIGHT;
 
-  it('levels what sections weigh and not only their number, by the few that weigh most', () => {
+  it('moves a hot section to balance load although section counts are equal', () => {
     const input = plannerInputOf({
       allocs: [A, B],
       held: ownedRanges([10, a], [10, b]),
@@ -161,7 +161,7 @@ describe('plan of a rebalance: loads', () => {
     expect(showMoves(planRebalance(input).moves)).to.equal('1+1 a2');
   });
 
-  it('moves nothing for a load that is spread already, and nothing that would only trade places', () => {
+  it('plans nothing if the load is even or a move would only swap the imbalance', () => {
     const held = ownedRanges([10, a], [10, b]);
     const spread = [0, 10].map((section) => [section, hot] as const);
     expect(planRebalance(plannerInputOf({ allocs: [A, B], held, loads: spread })).moves).to.deep.equal([]);
@@ -169,7 +169,7 @@ describe('plan of a rebalance: loads', () => {
     expect(planRebalance(one).moves).to.deep.equal([]);
   });
 
-  it('leaves the owner of a section that outweighs all others with it alone', () => {
+  it('isolates a dominant hot section on its owner only when forced', () => {
     const input = plannerInputOf({
       allocs: [A, B, C],
       held: ownedRanges([10, a], [10, b], [10, c]),
@@ -179,7 +179,7 @@ describe('plan of a rebalance: loads', () => {
     expect(countsAfter(input.view, planForcedRebalance(input))).to.deep.equal({ a1: 1, a2: 15, a3: 14 });
   });
 
-  it('never makes the heaviest heavier, moves each section once, and rests after it, whatever the loads', () => {
+  it('never raises the highest load, moves no section twice, and converges, for random loads', () => {
     fc.assert(
       fc.property(fc.nat(), (seed) => {
         const random = new SeededRandom(seed);

@@ -16,15 +16,15 @@ function sayStep(given: Given, { isQuiet = true, isStuck = false } = {}): string
   return blockedBy === undefined ? what : `${what} (held: ${blockedBy})`;
 }
 
-describe('arbiter: the next step', () => {
-  it('gives away what a run that was seen to end had, before everything else', () => {
+describe('nextStep', () => {
+  it('reassigns the sections of an incarnation reported dead before it rebalances', () => {
     const held = ownedRanges([4, a], [40, b], [4, c]);
     expect(sayStep({ held, allocs: [B, C], expired: [a], dead: new Set([a]) })).to.equal(
       'assign 0+4 a3: reported dead: a1',
     );
   });
 
-  it('moves all that a draining one has to the others, in one plan, and never to it', () => {
+  it('moves all sections of a draining AllocSvr to the others in one plan', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 6 };
     const given = { held: ownedRanges([10, a], [10, b], [10, c]), allocs: [B, C], draining: [A], policy };
     expect(sayStep(given)).to.equal('planMove 0+5 a2 5+5 a3: draining: a1');
@@ -37,18 +37,18 @@ describe('arbiter: the next step', () => {
     );
   });
 
-  it('levels the others only once everything of a draining one is under way', () => {
+  it('rebalances only after all sections of a draining AllocSvr are moving', () => {
     const given = { allocs: [B, C], draining: [A], policy: DEFAULT_POLICY };
     expect(sayStep({ ...given, held: ownedRanges([1, a], [20, b]) })).to.equal('planMove 0+1 a3: draining: a1');
     expect(sayStep({ ...given, held: ownedRanges([1, a, c], [20, b]) })).to.equal('planMove 12+9 a3: spread evenly');
   });
 
-  it('leaves a draining AllocSvr its sections while none can take them, and a silent one its lease', () => {
+  it('plans no drain without a target, or while the draining AllocSvr is silent', () => {
     expect(sayStep({ held: ownedRanges([10, a]), allocs: [], draining: [A] })).to.equal('none');
     expect(sayStep({ held: ownedRanges([10, a]), allocs: [B], draining: [A], live: [b] })).to.equal('none');
   });
 
-  it('calls a move off when whom it goes to is lost, and not for a moment of silence', () => {
+  it('cancels a move if its target is gone or expired, but not if it has just not renewed yet', () => {
     const gone = candidate('a9').incarnation;
     expect(sayStep({ held: ownedRanges([4, a, gone], [4, b]), allocs: [A, B] })).to.equal(
       'planMove 0+4 a1: called off: whom the sections were to go to is lost',
@@ -62,26 +62,26 @@ describe('arbiter: the next step', () => {
     );
   });
 
-  it('takes what was on its way from a draining one to somebody who is lost to another', () => {
+  it('redirects a move from a draining AllocSvr if its target is gone', () => {
     const gone = candidate('a9').incarnation;
     expect(sayStep({ held: ownedRanges([4, a, gone], [4, b]), allocs: [B], draining: [A] })).to.equal(
       'planMove 0+4 a2: draining: a1',
     );
   });
 
-  it('calls everything off when nothing gets on', () => {
+  it('cancels planned moves when isStuck is set', () => {
     const given = { held: ownedRanges([4, a, b], [4, b]), allocs: [A, B] };
     expect(sayStep(given, { isQuiet: false })).to.equal('none');
     expect(sayStep(given, { isStuck: true })).to.equal('planMove 0+4 a1: called off: planned moves do not get on');
   });
 
-  it('spreads evenly only when all is quiet', () => {
+  it('rebalances only when isQuiet is set', () => {
     const given = { held: ownedRanges([10, a]), allocs: [A, B] };
     expect(sayStep(given, { isQuiet: false })).to.equal('none');
     expect(sayStep(given)).to.equal('planMove 5+5 a2: spread evenly');
   });
 
-  it('does nothing by itself while it is paused, not even a takeover, but tells what it would do', () => {
+  it('returns no step while paused, not even a takeover, although previewStep() shows it', () => {
     const policy = { ...DEFAULT_POLICY, isPaused: true };
     const given = { held: ownedRanges([4, a], [4, b]), allocs: [A, B], policy, expired: [a] };
     expect(sayStep(given)).to.equal('none (held: paused by an operator)');

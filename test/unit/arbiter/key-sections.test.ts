@@ -25,7 +25,7 @@ function sharesOf({ view }: PlannerInput, { moves }: { readonly moves: readonly 
 }
 
 describe('key sections', () => {
-  it('are spread in their own right in a new set', () => {
+  it('are spread evenly in a new set, independently of uid sections', () => {
     const input = inputOf({ held: ownedRanges([612, undefined]) });
     expect(sharesOf(input, planAssignment(input))).to.equal('200+4 200+4 200+4');
   });
@@ -42,14 +42,14 @@ describe('key sections', () => {
     expect(sharesOf(draining, planDrain(draining))).to.equal('300+6 300+6 0+0');
   });
 
-  it('are rebalanced although the totals are close, and then stay', () => {
+  it('are rebalanced even if total section counts are close, and then stay in place', () => {
     const input = inputOf({ held: ownedRanges([200, a], [200, b], [212, c]) });
     const plan = planRebalance(input);
     expect(sharesOf(input, plan)).to.equal('200+4 200+4 200+4');
     expect(planRebalance(afterMoves(input, plan.moves)).moves).to.deep.equal([]);
   });
 
-  it('move as the operator was told, even if the load changes', () => {
+  it('move as first listed for a rebalance request, even if the load changes', () => {
     const held = ownedRanges(...UIDS, [12, a]);
     const request = rebalanceRequest('');
     const listed = request.all(inputOf({ held }));

@@ -17,21 +17,21 @@ describe('liveness', () => {
     liveness = new Liveness(clock.now());
   });
 
-  it('counts a run that was never heard from the moment of becoming leader, whenever it is first asked about', () => {
+  it('measures the lease wait from the election for an incarnation that never renewed', () => {
     clock.advance(1_000);
     expect(liveness.leftMs(A, clock.now(), WAIT_MS)).to.equal(WAIT_MS - 1_000);
     clock.advance(WAIT_MS - 1_000);
     expect([A, B].map((run) => liveness.leftMs(run, clock.now(), WAIT_MS))).to.deep.equal([0, 0]);
   });
 
-  it('counts a run that was heard from the last renewal that was answered', () => {
+  it('measures the lease wait from the last recorded renewal', () => {
     clock.advance(2_000);
     liveness.recordRenewal(A, clock.now());
     clock.advance(WAIT_MS - 1);
     expect([liveness.leftMs(A, clock.now(), WAIT_MS), liveness.leftMs(B, clock.now(), WAIT_MS)]).to.deep.equal([1, 0]);
   });
 
-  it('waits longer when the lease got longer since: the terms of now count', () => {
+  it('extends the remaining wait if the lease was lengthened since the renewal', () => {
     liveness.recordRenewal(A, clock.now());
     clock.advance(WAIT_MS);
     expect(liveness.leftMs(A, clock.now(), waitMsOf({ ...TERMS, leaseMs: TERMS.leaseMs * 2 }))).to.be.greaterThan(
@@ -39,7 +39,7 @@ describe('liveness', () => {
     );
   });
 
-  it('calls a run living for one lease after it was heard under this leader, and never before', () => {
+  it('returns true from isLive() only for one lease after a renewal', () => {
     expect(liveness.isLive(A, clock.now(), TERMS)).to.equal(false);
     liveness.recordRenewal(A, clock.now());
     clock.advance(TERMS.leaseMs - 1);
@@ -65,7 +65,7 @@ describe('liveness', () => {
     }
   });
 
-  it('tells how long ago a run was heard, and nothing of one that was not', () => {
+  it('returns the time since the last renewal from heardMsAgo(), or undefined without one', () => {
     expect(liveness.heardMsAgo(A, clock.now())).to.equal(undefined);
     liveness.recordRenewal(A, clock.now());
     clock.advance(750);
@@ -74,7 +74,7 @@ describe('liveness', () => {
     expect(liveness.heardMsAgo(A, clock.now())).to.equal(0);
   });
 
-  it('is quiet since the last newcomer, not since the last renewal', () => {
+  it('measures quietMs() from the first renewal of the newest incarnation', () => {
     clock.advance(300);
     liveness.recordRenewal(A, clock.now());
     clock.advance(100);
@@ -84,7 +84,7 @@ describe('liveness', () => {
     expect(liveness.quietMs(clock.now())).to.equal(0);
   });
 
-  it('forgets runs that nobody asks about, and keeps the others', () => {
+  it('discards the incarnations that are not passed to keepOnly()', () => {
     clock.advance(1_000);
     liveness.recordRenewal(A, clock.now());
     liveness.recordRenewal(B, clock.now());

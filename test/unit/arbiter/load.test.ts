@@ -7,8 +7,8 @@ const [A, B] = [incarnation('a1'), incarnation('a2')];
 const report = (...pairs: readonly (readonly [number, number])[]) =>
   pairs.map(([section, callsPerSecond]) => ({ section: toSectionId(section), callsPerSecond }));
 
-describe('loads', () => {
-  it('takes the first report as it is, and half of a change after 20 seconds', () => {
+describe('LoadTracker', () => {
+  it('uses the first report unchanged, and smooths later ones with a half-life of 20 s', () => {
     const loads = new LoadTracker();
     loads.record(A, report([1, 100], [2, 50]), 0);
     expect([...loads.map]).to.deep.equal([
@@ -22,7 +22,7 @@ describe('loads', () => {
     ]);
   });
 
-  it('lets a section cool down that is no longer named, and forgets it when it is idle', () => {
+  it('decays the load of a section that is no longer reported, and then drops it', () => {
     const loads = new LoadTracker();
     loads.record(A, report([1, 100]), 0);
     loads.record(A, [], 20_000);
@@ -31,7 +31,7 @@ describe('loads', () => {
     expect([...loads.map]).to.deep.equal([]);
   });
 
-  it('moves the load with the section, and sums by who serves it', () => {
+  it('attributes the load of a section to the AllocSvr that reported it last', () => {
     const loads = new LoadTracker();
     loads.record(A, report([1, 100], [2, 10]), 0);
     loads.record(B, report([1, 100], [5, 7]), 0);
@@ -40,7 +40,7 @@ describe('loads', () => {
     expect(loads.map.get(toSectionId(1)), 'its former owner has no say').to.equal(100);
   });
 
-  it('forgets a run with all that it said, and what was its is new to the next one', () => {
+  it('discards the loads of incarnations that are not passed to keepOnly()', () => {
     const loads = new LoadTracker();
     loads.record(A, report([1, 100]), 0);
     loads.record(B, report([2, 100]), 0);
@@ -49,7 +49,7 @@ describe('loads', () => {
     expect(loads.callsPerSecond(A)).to.equal(0);
   });
 
-  it('keeps no more than so many, and no nonsense', () => {
+  it('limits the sections per report and in total, and ignores NaN and non-positive rates', () => {
     const loads = new LoadTracker();
     loads.record(A, report(...Array.from({ length: LOADS_PER_REPORT_MAX + 5 }, (_, index) => [index, 1] as const)), 0);
     expect(loads.map.size).to.equal(LOADS_PER_REPORT_MAX);

@@ -14,7 +14,7 @@ const silentIn = (given: Given): readonly string[] =>
   detectMassFailure(plannerInputOf({ policy, ...given }))?.silent ?? [];
 
 describe('arbiter: mass failure', () => {
-  it('is on when more than the share is silent, and says who', () => {
+  it('is detected above silentShareMaxPercent, and lists the silent AllocSvrs', () => {
     const massFailure = detectMassFailure(plannerInputOf({ held, allocs: all, policy, expired: [a, b, c] }));
     expect(massFailure).to.deep.equal({ silent: ['a1', 'a2', 'a3'], totalCount: 4 });
     expect(showMassFailure(massFailure!)).to.equal(
@@ -24,7 +24,7 @@ describe('arbiter: mass failure', () => {
     expect(showMassFailure({ silent: names, totalCount: 9 })).to.include('(b0, b1, b2, b3, b4 and 2 more)');
   });
 
-  it('lets half of them go, and a single one however large its share', () => {
+  it('is not detected if exactly half of the AllocSvrs, or only one, are silent', () => {
     expect(silentIn({ held, allocs: all, expired: [a, b] })).to.deep.equal([]);
     expect(silentIn({ held: ownedRanges([4, a], [4, b]), allocs: [A, B], expired: [a] })).to.deep.equal([]);
     expect(silentIn({ held: ownedRanges([4, a]), allocs: [A], expired: [a] })).to.deep.equal([]);
@@ -37,7 +37,7 @@ describe('arbiter: mass failure', () => {
     expect(silentIn({ held, allocs: all, silent: [a, b, c], expired: [] }), 'no lease is over yet').to.deep.equal([]);
   });
 
-  it('counts those that held leases a short while ago, and not an old story', () => {
+  it('counts silent AllocSvrs without sections only if they were recently live', () => {
     const moved = ownedRanges([8, c], [8, d]);
     expect(silentIn({ held: moved, allocs: all, expired: [c], silent: [a, b, c] })).to.deep.equal(['a1', 'a2', 'a3']);
     expect(silentIn({ held: moved, allocs: all, expired: [c], silent: [a, b, c], recentlyLive: [c, d] })).to.deep.equal(
@@ -55,7 +55,7 @@ describe('arbiter: mass failure', () => {
     expect(silentIn({ held, allocs: [D], expired: [a, b, c] })).to.deep.equal([]);
   });
 
-  it('is off at 100 percent, and goes off when enough came back', () => {
+  it('is not detected while the silent share is at or below silentShareMaxPercent', () => {
     expect(
       silentIn({
         held,
@@ -71,7 +71,7 @@ describe('arbiter: mass failure', () => {
     expect(silentIn({ held, allocs: all, expired: [a, b], silent: [a, b], live: [c, d] })).to.deep.equal([]);
   });
 
-  it('holds planned moves back too, but not what surely nobody comes back to', () => {
+  it('blocks takeovers and moves, but not the assignment of unowned sections', () => {
     const braking = { allocs: all, policy, expired: [a, b, c], live: [d] };
     const step = (given: Given) => nextStep(plannerInputOf(given), { isQuiet: true, isStuck: false });
     expect(step({ ...braking, held })).to.deep.include({ step: { kind: 'none', hasMore: false } });

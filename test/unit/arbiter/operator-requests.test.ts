@@ -26,18 +26,18 @@ function refusal(request: OperatorRequest, given: Given): string {
   return 'granted';
 }
 
-describe('operator: sections to one AllocSvr', () => {
-  it('moves them, whoever has them, and leaves those that are there', () => {
+describe('moveRequest', () => {
+  it('moves the sections from any owner, and skips those that the target already owns', () => {
     expect(said(moveRequest(run(8, 14), B.id, ''), everybody)).to.equal('planMove 8+2 a2 20+2 a2');
   });
 
-  it('takes along what is on its way to somebody else, and calls off what was leaving its target', () => {
+  it('redirects moves to other AllocSvrs, and cancels moves away from the target', () => {
     expect(
       said(moveRequest(run(0, 6), B.id, ''), { ...everybody, held: ownedRanges([2, a, c], [2, a, b], [2, b, c]) }),
     ).to.equal('planMove 0+2 a2 4+2 a2');
   });
 
-  it('goes on in parts, as many as may be on their way, until all are there', () => {
+  it('proceeds in batches of movesInFlightMax until all sections have moved', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 4 };
     const request = moveRequest(run(0, 10), B.id, '');
     expect(said(request, { ...everybody, policy })).to.equal('planMove 0+4 a2 ...');
@@ -54,7 +54,7 @@ describe('operator: sections to one AllocSvr', () => {
     ).to.have.length(1);
   });
 
-  it('gives away at once what surely nobody serves, and names whom it takes it from', () => {
+  it('assigns unowned and expired sections directly, and lists their former owners', () => {
     const given = { ...everybody, held: ownedRanges([4, a], [4, undefined], [4, c]), expired: [a] };
     const request = moveRequest(run(0, 12), B.id, '');
     expect(said(request, given)).to.equal('assign 0+8 a2 ...');
@@ -100,19 +100,19 @@ describe('operator: sections to one AllocSvr', () => {
       'UNAVAILABLE: section 0 is with a1, which is silent, and its lease may still be valid; try again',
     ],
   ] as const) {
-    it(`says what is wrong: ${answer}`, () => {
+    it(`throws ${answer}`, () => {
       expect(refusal(request, given)).to.equal(answer);
     });
   }
 
-  it('says in the history what was wanted, when the operator does not', () => {
+  it('uses the given reason, or describes the move if it is empty', () => {
     expect(moveRequest(run(8, 14), B.id, '').reason).to.equal('sections 8..21 to a2');
     expect(moveRequest(run(8, 14), B.id, 'too hot').reason).to.equal('too hot');
   });
 });
 
-describe('operator: rebalance', () => {
-  it('levels however little is out of it, in parts, and comes to an end though loads change', () => {
+describe('rebalanceRequest', () => {
+  it('evens out section counts in batches, and finishes although loads keep changing', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 3 };
     const request = rebalanceRequest('');
     let input = plannerInputOf({ ...everybody, policy, held: ownedRanges([17, a], [13, b], [0, c]) });
@@ -127,7 +127,7 @@ describe('operator: rebalance', () => {
     expect([parts, countsAfter(input.view, [])]).to.deep.equal([4, { a1: 10, a2: 10, a3: 10 }]);
   });
 
-  it('leaves out whom it cannot give to any more', () => {
+  it('skips a target that is no longer live', () => {
     const request = rebalanceRequest('because');
     const given = {
       ...everybody,

@@ -21,8 +21,8 @@ const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];
 const planned = (input: PlannerInput): readonly Move[] => planAssignment(input).moves;
 
-describe('plan of an assignment', () => {
-  it('deals a fresh set out evenly, in one run each', () => {
+describe('planAssignment', () => {
+  it('divides a new set evenly, with one contiguous range for each AllocSvr', () => {
     const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([42_950, undefined]) });
     expect(showMoves(planned(input))).to.equal('0+14317 a1 14317+14317 a2 28634+14316 a3');
   });
@@ -33,7 +33,7 @@ describe('plan of an assignment', () => {
     [2, 3],
     [42_950, 300],
   ] as const) {
-    it(`gives ${sections} sections to ${allocs} so that no two differ by more than one`, () => {
+    it(`divides ${sections} sections among ${allocs} AllocSvrs with a difference of at most one`, () => {
       const candidates = Array.from({ length: allocs }, (_, index) => candidate(`a${String(index).padStart(3, '0')}`));
       const input = plannerInputOf({ allocs: candidates, held: ownedRanges([sections, undefined]) });
       const counts = Object.values(countsAfter(input.view, planned(input)));
@@ -41,41 +41,41 @@ describe('plan of an assignment', () => {
     });
   }
 
-  it('moves what an expired owner held, and not one section more', () => {
+  it('reassigns exactly the sections of an expired owner', () => {
     const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([10, a], [10, b], [10, c]), expired: [b] });
     expect(movedBy(planned(input))).to.deep.equal(range(10, 20));
     expect(countsAfter(input.view, planned(input))).to.deep.equal({ a1: 15, a2: 0, a3: 15 });
   });
 
-  it('fills those who have least first, and counts what is on its way to somebody as his', () => {
+  it('prefers the AllocSvrs with the fewest sections, counting incoming moves', () => {
     const input = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([10, a], [2, b], [6, undefined]) });
     expect(countsAfter(input.view, planned(input))).to.deep.equal({ a1: 10, a2: 4, a3: 4 });
     const moving = plannerInputOf({ allocs: [A, B, C], held: ownedRanges([10, a], [4, a, c], [6, undefined]) });
     expect(showMoves(planned(moving))).to.equal('14+5 a2 19+1 a3');
   });
 
-  it('leaves the sections of a run that was superseded until its own wait is over', () => {
+  it('reassigns the sections of a superseded incarnation only after its lease has expired', () => {
     const old = incarnation('a1', 0);
     const held = ownedRanges([5, old], [5, b]);
     expect(planned(plannerInputOf({ allocs: [A, B], held }))).to.deep.equal([]);
     expect(movedBy(planned(plannerInputOf({ allocs: [A, B], held, expired: [old] })))).to.deep.equal(range(0, 5));
   });
 
-  it('gives nothing to the silent: without anybody alive nothing moves', () => {
+  it('assigns only to live AllocSvrs, and plans nothing if there is none', () => {
     const held = ownedRanges([5, a], [5, undefined]);
     expect(planned(plannerInputOf({ allocs: [A, B], held, live: [], expired: [a] }))).to.deep.equal([]);
     const only = planned(plannerInputOf({ allocs: [A, B, C], held, live: [b], expired: [a] }));
     expect(showMoves(only)).to.equal('0+10 a2');
   });
 
-  it('gives nothing to one that is about to stop', () => {
+  it('assigns nothing to a draining AllocSvr', () => {
     expect(
       showMoves(planned(plannerInputOf({ allocs: [B], draining: [A], held: ownedRanges([4, undefined]) }))),
     ).to.equal('0+4 a2');
     expect(planned(plannerInputOf({ allocs: [], draining: [A], held: ownedRanges([4, undefined]) }))).to.deep.equal([]);
   });
 
-  it('says why, in words that are counted, and whom it concerns', () => {
+  it('lists each cause and up to ten affected AllocSvrs in its reason', () => {
     const held = ownedRanges([2, a], [2, b], [2, undefined]);
     const reasonOf = (more: Parameters<typeof plannerInputOf>[0]): string =>
       planAssignment(plannerInputOf(more)).reason;
@@ -95,7 +95,7 @@ describe('plan of an assignment', () => {
     ).to.match(/^lease over: b10, .*, b19 and 3 more$/);
   });
 
-  it('names the runs that it takes from, and only those: the others may go on renewing', () => {
+  it('lists only the incarnations that lose sections in its from field', () => {
     const held = ownedRanges([2, a], [2, b], [2, undefined]);
     expect([
       ...planAssignment(plannerInputOf({ allocs: [B, C], held, expired: [a], dead: new Set([a]) })).from,
@@ -109,7 +109,7 @@ describe('plan of an assignment', () => {
     expect([...planAssignment(awaited).from], 'nobody can take it').to.deep.equal([]);
   });
 
-  it('gives orphans away exactly once, to the living, and moves nothing else, whatever the situation', () => {
+  it('assigns exactly the unowned and expired sections to live AllocSvrs, in random clusters', () => {
     fc.assert(
       fc.property(fc.nat(), (seed) => {
         const input = randomSituation(seed);
@@ -131,25 +131,25 @@ describe('plan of an assignment', () => {
   });
 });
 
-describe('plan of an assignment: counter holders', () => {
+describe('planAssignment with counter holders', () => {
   const held = ownedRanges([3, undefined], [3, undefined], [3, undefined]).map((run, at) => ({
     ...run,
     counterHolder: [B.id, A.id, undefined][at],
   }));
 
-  it('gives sections whose counters somebody has back to it, and spreads the rest', () => {
+  it('returns sections to the AllocSvr that saved their counters, and spreads the rest', () => {
     expect(showMoves(planned(plannerInputOf({ allocs: [A, B], held })))).to.equal(
       '0+3 a2 3+3 a1 6+2 a1 8+1 a2'.replace('3+3 a1 6+2 a1', '3+5 a1'),
     );
   });
 
-  it('keeps them for one that is not there yet, while that is waited for', () => {
+  it('reserves sections for an absent holder only while waitsForCounterHolder is set', () => {
     const given = { allocs: [A, B], held, live: [b] };
     expect(showMoves(planned(plannerInputOf({ ...given, waitsForCounterHolder: true })))).to.equal('0+3 a2 6+3 a2');
     expect(showMoves(planned(plannerInputOf(given)))).to.equal('0+9 a2');
   });
 
-  it('does not wait for one that is about to stop and still hands over, but for one that has gone', () => {
+  it('waits for a draining holder only once it owns no more sections', () => {
     const given = { allocs: [B], draining: [A], waitsForCounterHolder: true, live: [a, b] };
     const handing = [...ownedRanges([2, undefined], [2, a])].map((run, at) => ({
       ...run,
@@ -159,15 +159,15 @@ describe('plan of an assignment: counter holders', () => {
     expect(planned(plannerInputOf({ ...given, held: handing.slice(0, 1) }))).to.deep.equal([]);
   });
 
-  it('gives them back before a fresh set has settled: they are not fresh', () => {
+  it('returns sections to their holders even before the set has settled', () => {
     expect(showMoves(planned(plannerInputOf({ allocs: [A, B], held, isSettled: false })))).to.equal('0+3 a2 3+3 a1');
   });
 });
 
-describe('plan of an assignment: zones', () => {
+describe('planAssignment with zones', () => {
   const zoned = (id: string, zone: string) => candidate(id, 1, zone);
 
-  it('gives each zone what its number of living AllocSvrs asks for, the odd ones too', () => {
+  it('gives equally large zones equal shares, including the remainder', () => {
     const allocs = [
       zoned('a1', 'x'),
       zoned('a2', 'x'),
@@ -185,26 +185,26 @@ describe('plan of an assignment: zones', () => {
     ]);
   });
 
-  it('spreads a dead zone over all others', () => {
+  it('spreads the sections of a failed zone over all other zones', () => {
     const allocs = [zoned('a1', 'x'), zoned('a2', 'y'), zoned('a3', 'z')];
     const input = plannerInputOf({ allocs, held: ownedRanges([9, a], [9, b], [9, c]), expired: [a] });
     expect(countsAfter(input.view, planned(input))).to.deep.equal({ a1: 0, a2: 14, a3: 13 });
   });
 
-  it('prefers the least loaded zone among the least loaded', () => {
+  it('breaks a tie between AllocSvrs in favour of the least loaded zone', () => {
     const allocs = [zoned('a1', 'x'), zoned('a2', 'x'), zoned('a3', 'y'), zoned('a4', 'y')];
     const input = plannerInputOf({ allocs, held: ownedRanges([9, a], [1, undefined]) });
     expect(showMoves(planned(input))).to.equal('9+1 a3');
   });
 });
 
-describe('plan of an assignment: mass failure and the delay of a new set', () => {
+describe('planAssignment in a mass failure or a new set', () => {
   const D = candidate('a4');
   const d = D.incarnation;
   const policy = { ...DEFAULT_POLICY };
   const allocs = [A, B, C, D];
 
-  it('takes nothing from the silent while the brake is on, but gives away what nobody comes back to', () => {
+  it('assigns only the sections of dead, superseded or missing owners in a mass failure', () => {
     const old = incarnation('a4', 0);
     const dead = incarnation('a5');
     const held = ownedRanges([2, a], [2, b], [2, c], [2, old], [2, dead], [2, undefined]);
@@ -220,7 +220,7 @@ describe('plan of an assignment: mass failure and the delay of a new set', () =>
     expect([...planAssignment(input).from]).to.have.members([old, dead]);
   });
 
-  it('keeps what nobody ever had until the set has settled', () => {
+  it('assigns no section of a new set until it has settled', () => {
     expect(planned(plannerInputOf({ allocs, held: ownedRanges([4, undefined]), isSettled: false }))).to.deep.equal([]);
   });
 });

@@ -14,13 +14,13 @@ const taken = (given: Given): string => {
   return `${showMoves(moves)}: ${reason}`;
 };
 
-describe('plan: primary-standby', () => {
-  it('deals a fresh set to the primaries alone', () => {
+describe('primary-standby placement', () => {
+  it('assigns a new set only to the primaries', () => {
     const input = plannerInputOf({ allocs: all, policy, held: ownedRanges([10, undefined]) });
     expect(countsAfter(input.view, planAssignment(input).moves)).to.deep.equal({ p1: 5, p2: 5, s1: 0, s2: 0 });
   });
 
-  it('lets one standby take over all that a primary had, and the other primary nothing', () => {
+  it('assigns all sections of a failed primary to one standby', () => {
     expect(taken({ held: ownedRanges([3, p], [4, q], [3, p]), expired: [p] })).to.equal(
       '0+3 s1 7+3 s1: standby takes over: s1; lease over: p1',
     );
@@ -29,13 +29,13 @@ describe('plan: primary-standby', () => {
     );
   });
 
-  it('gives two primaries that are lost together to two standbys', () => {
+  it('assigns the sections of two failed primaries to different standbys', () => {
     expect(taken({ held: ownedRanges([3, p], [4, q]), expired: [p, q] })).to.equal(
       '0+3 s1 3+4 s2: standby takes over: s1, s2; lease over: p1, p2',
     );
   });
 
-  it('gives a primary that came back before its former lease was over its own sections', () => {
+  it('returns its sections to a primary that restarted before its old lease expired', () => {
     const newer = candidate('p1', 2);
     expect(taken({ held: ownedRanges([3, p], [4, q]), allocs: [newer, Q, S, T], expired: [p] })).to.equal(
       '0+3 p1: former runs are over',
@@ -43,7 +43,7 @@ describe('plan: primary-standby', () => {
     expect(newer.incarnation).to.not.equal(p);
   });
 
-  it('shares among the primaries what no standby can take, and what a standby loses', () => {
+  it('assigns to the primaries if no standby is live, or if the failed owner is a standby', () => {
     expect(taken({ held: ownedRanges([3, p], [4, q]), live: [q], silent: [p], expired: [p] })).to.equal(
       '0+3 p2: lease over: p1',
     );
@@ -52,13 +52,13 @@ describe('plan: primary-standby', () => {
     );
   });
 
-  it('gives everything to one standby when no primary lives', () => {
+  it('assigns all sections to one standby when no primary is live', () => {
     expect(taken({ held: ownedRanges([3, undefined], [4, s]), live: [s, t] })).to.equal(
       '0+3 s1: sections without an owner',
     );
   });
 
-  it('moves what a draining primary has to the other primaries, and to one standby when there is none', () => {
+  it('drains a primary to the other primaries, or to one standby if there is none', () => {
     const drained = (allocs: Given['allocs']): string =>
       showMoves(
         planDrain(plannerInputOf({ allocs: allocs ?? [], draining: [P], policy, held: ownedRanges([4, p]) })).moves,
@@ -67,7 +67,7 @@ describe('plan: primary-standby', () => {
     expect(drained([S, T])).to.equal('0+4 s1');
   });
 
-  it('gives nothing back by itself, and all of it, level, when an operator wants it', () => {
+  it('moves sections from standbys back to primaries only in a forced rebalance', () => {
     const input = plannerInputOf({ allocs: all, policy, held: ownedRanges([5, s], [5, q], [2, t]) });
     expect(planRebalance(input).moves).to.deep.equal([]);
     expect(countsAfter(input.view, planForcedRebalance(input))).to.deep.equal({ p1: 6, p2: 6, s1: 0, s2: 0 });
@@ -75,7 +75,7 @@ describe('plan: primary-standby', () => {
     expect(showMoves(planForcedRebalance(even)), 'not one section more than that').to.equal('0+5 p1');
   });
 
-  it('never gives a standby anything but what a lost primary had, while a primary lives', () => {
+  it('assigns a standby only the sections of failed primaries while any primary is live', () => {
     for (let seed = 0; seed < 300; seed += 1) {
       const random = new SeededRandom(seed);
       const runs = [p, q, s, t, incarnation('p1', 0), undefined];

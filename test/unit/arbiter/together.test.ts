@@ -26,12 +26,12 @@ describe('primary-standby with at most one primary', () => {
     expect(showMoves(planForcedRebalance(inputOf({ held })))).to.equal('0+6 a');
   });
 
-  it('neither moves pinned sections nor follows them', () => {
+  it('neither moves pinned sections nor gathers others on their owner', () => {
     const held = ownedRanges([5, a], [1, c]).map((owned, at) => ({ ...owned, isPinned: at === 0 }));
     expect(gathered({ held })).to.equal('');
   });
 
-  it('does not apply while a second primary has only exited', () => {
+  it('does not gather sections while a second primary has exited but is still registered', () => {
     expect(gathered({ held: ownedRanges([3, a], [3, c]), exited: [candidate('d').id] })).to.equal('');
   });
 
