@@ -70,14 +70,14 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'base/shares.ts',
     from: 'Math.floor((ofName + ofConnection) * LEFT_PER_HELD + kept)',
     to: '0',
-    test: ['base/shares.test.ts', 'refuses the holder that has the most'],
+    test: ['base/shares.test.ts', 'refuses a holder at its limit, and still allows a large request from another'],
   }),
   mutant('nothing-kept-for-the-small', {
     rule: 'a part of each budget is kept for small callers',
     file: 'base/shares.ts',
     from: '* LEFT_PER_HELD + kept',
     to: '* LEFT_PER_HELD',
-    test: ['base/shares.test.ts', 'keeps a part for the small connections'],
+    test: ['base/shares.test.ts', 'leaves capacity for small connections of an address that has many large ones'],
   }),
   mutant('watch-counts-for-each-caller', {
     rule: 'a counter that many callers watch is watched once',

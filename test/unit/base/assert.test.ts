@@ -3,16 +3,16 @@ import { assert, InvariantError, unreachable } from '../../../src/base/assert.js
 import { SeqError } from '../../../src/base/errors.js';
 
 describe('assert', () => {
-  it('says the sentence that does not hold', () => {
+  it('throws an InvariantError with the given message if the condition is false', () => {
     assert(true, 'one is one');
     expect(() => assert(false, 'curSeq <= maxSeq')).to.throw(InvariantError, 'curSeq <= maxSeq');
   });
 
-  it('is a bug and never a bad request', () => {
+  it('uses an InvariantError that is not a SeqError', () => {
     expect(SeqError.is(new InvariantError('x'))).to.equal(false);
   });
 
-  it('shows the value that no case handled', () => {
+  it('includes the unhandled value in the error of unreachable()', () => {
     expect(() => unreachable({ type: 'surprise' } as never)).to.throw(InvariantError, "type: 'surprise'");
   });
 });

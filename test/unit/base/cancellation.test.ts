@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { Canceller } from '../../../src/base/cancellation.js';
 
 describe('Canceller', () => {
-  it('calls each handler once, in the order they came, and keeps the first reason', () => {
+  it('calls each handler once in registration order, and keeps the first abort reason', () => {
     const canceller = new Canceller();
     const called: string[] = [];
     canceller.addEventListener('abort', () => called.push('one'));
@@ -13,7 +13,7 @@ describe('Canceller', () => {
     expect(canceller).to.include({ aborted: true, reason: 'first', listenerCount: 0 });
   });
 
-  it('does not call a handler that was taken away, by an earlier handler too', () => {
+  it('does not call a handler that an earlier handler removed', () => {
     const canceller = new Canceller();
     const never = (): void => expect.fail('it was taken away');
     canceller.addEventListener('abort', () => canceller.removeEventListener('abort', never));
@@ -21,7 +21,7 @@ describe('Canceller', () => {
     canceller.abort('over');
   });
 
-  it('is stopped already when its handlers run, and calls nobody who comes after', () => {
+  it('sets aborted before its handlers run, and skips handlers added during the abort', () => {
     const canceller = new Canceller();
     let seen = false;
     canceller.addEventListener('abort', () => {

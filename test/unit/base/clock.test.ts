@@ -5,7 +5,7 @@ import { VirtualClock } from '../../harness/virtual-clock.js';
 const DAY_MS = 24 * 3_600_000;
 
 describe('clock', () => {
-  it('sleeps no shorter than asked', async () => {
+  it('resolves sleep() exactly after the given delay', async () => {
     const clock = new VirtualClock();
     let isAwake = false;
     const sleeping = sleep(clock, 100).then(() => {
@@ -18,7 +18,7 @@ describe('clock', () => {
     await sleeping;
   });
 
-  it('ends a sleep at once when its signal is aborted, before or during it, and leaves no timer', async () => {
+  it('resolves sleep() immediately if its signal is or becomes aborted, and leaves no timer', async () => {
     const clock = new VirtualClock();
     await sleep(clock, 100, AbortSignal.abort());
     const abort = new AbortController();
@@ -28,7 +28,7 @@ describe('clock', () => {
     expect(clock.timerCount).to.equal(0);
   });
 
-  it('repeats until it is ended, by its own call too', () => {
+  it('repeats an every() callback until it is cancelled, even from within the callback', () => {
     const clock = new VirtualClock();
     const firedAtMs: number[] = [];
     const startMs = clock.nowMs();
@@ -41,7 +41,7 @@ describe('clock', () => {
     expect(clock.timerCount).to.equal(0);
   });
 
-  it('reads three clocks that move together on a machine at rest', () => {
+  it('returns consistent monotonic, uptime and wall times from consecutive now() calls', () => {
     const before = systemClock.now();
     const after = systemClock.now();
     expect(after.monoMs).to.be.at.least(before.monoMs);
@@ -49,7 +49,7 @@ describe('clock', () => {
     expect(Math.abs(after.wallMs - before.wallMs)).to.be.below(60_000);
   });
 
-  it('waits for months, though no timer of Node does', async () => {
+  it("does not fire early for delays above the 2^31-1 ms limit of Node's timers", async () => {
     const fired: string[] = [];
     const endAll = [2 ** 31, 90 * DAY_MS, 1e300, Number.POSITIVE_INFINITY].flatMap((delayMs) => [
       systemClock.after(delayMs, () => fired.push(`after ${delayMs}`)),
@@ -66,7 +66,7 @@ describe('clock', () => {
     expect(early).to.deep.equal([]);
   });
 
-  it('fires a long timer at its moment, by timers that Node can take', () => {
+  it('fires afterLong() on time by chaining timers of at most TIMER_MAX_MS', () => {
     const clock = new VirtualClock();
     const delays: number[] = [];
     const asNode = {

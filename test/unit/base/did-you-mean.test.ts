@@ -19,14 +19,14 @@ describe('did you mean', () => {
     ['status', undefined],
   ];
   for (const [word, meant] of rows)
-    it(`takes '${word}' for ${meant ?? 'nothing'}`, () => expect(closest(word, COMMANDS)).to.equal(meant));
+    it(`maps '${word}' to ${meant ?? 'nothing'}`, () => expect(closest(word, COMMANDS)).to.equal(meant));
 
-  it('names the word, and what was meant only when that is close', () => {
+  it('suggests a close match in unknownCommand(), and otherwise lists all commands', () => {
     expect(unknownCommand('sqe', COMMANDS)).to.equal("unknown command 'sqe'; did you mean seq?");
     expect(unknownCommand('foo', ['next', 'current'])).to.equal("unknown command 'foo'; there are next, current");
   });
 
-  it('says the same of flags, with their dashes', () => {
+  it('suggests a close match in unknownFlag(), and otherwise lists all flags', () => {
     expect(unknownFlag('rat', ['rate', 'many'])).to.equal('unknown flag --rat; did you mean --rate?');
     expect(unknownFlag('fast', ['rate', 'many'])).to.equal('unknown flag --fast; there are --rate, --many');
   });

@@ -35,14 +35,14 @@ describe('duration', () => {
       expect(() => parseDurationMs(wrong)).to.throw(SeqError, 'a duration must be a number with a unit'));
   }
 
-  it('writes what it reads back as the same number', () => {
+  it('round-trips values through formatDuration() and parseDurationMs()', () => {
     for (const ms of [0, 1, 999, 1000, 1500, 60_000, 61_000, 3_600_000, 5_400_000])
       expect(parseDurationMs(formatDuration(ms))).to.equal(ms);
     expect(formatDuration(2000)).to.equal('2s');
     expect(formatDuration(1500)).to.equal('1500ms');
   });
 
-  it('tells ages in two units at most, rounding down', () => {
+  it('uses at most two units in formatAge(), rounding down', () => {
     const ages = [-5, 0, 42_999, 312_000, 12_000_000, 792_000_000].map((ms) => formatAge(ms));
     expect(ages).to.deep.equal(['0s', '0s', '42s', '5m12s', '3h20m', '9d4h']);
   });

@@ -12,7 +12,7 @@ import {
 describe('errors', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];
 
-  it('holds every code of the guarantee sheet, each with a sentence', () => {
+  it('defines every guaranteed error code in ERRORS, each with a description', () => {
     const promised =
       'INVALID_ARGUMENT OUT_OF_RANGE NOT_OWNER UNAVAILABLE TIMEOUT ABORTED ' +
       'RESOURCE_EXHAUSTED UNAUTHENTICATED PERMISSION_DENIED PROTOCOL CLOSED';
@@ -20,7 +20,7 @@ describe('errors', () => {
     for (const code of codes) expect(ERRORS[code].doc, code).to.match(/^[A-Z].*\.$/);
   });
 
-  it('takes definite and retryable from the table', () => {
+  it('derives definite, retryable and maybeAllocated of a SeqError from its code', () => {
     for (const code of codes) {
       const error = new SeqError(code, 'why');
       expect([error.definite, error.retryable, error.maybeAllocated], code).to.deep.equal([
@@ -31,12 +31,12 @@ describe('errors', () => {
     }
   });
 
-  it('never calls an outcome definite by its code alone when the request may have been served', () => {
+  it('marks UNAVAILABLE, TIMEOUT, ABORTED and PROTOCOL as indefinite by default', () => {
     for (const code of ['UNAVAILABLE', 'TIMEOUT', 'ABORTED', 'PROTOCOL'] as const)
       expect(ERRORS[code].definite, code).to.equal(false);
   });
 
-  it('leaves the stack of a refusal out where it is told to, and never that of a bug', () => {
+  it('omits the stack of a SeqError after omitStackTraces(), but not that of other errors', () => {
     omitStackTraces();
     try {
       expect(new SeqError('UNAVAILABLE', 'no owner').stack).to.equal('SeqError: no owner');
@@ -47,18 +47,18 @@ describe('errors', () => {
     expect(new SeqError('UNAVAILABLE', 'no owner').stack).to.include('errors.test');
   });
 
-  it('lets the maker overrule definite, for only the maker knows', () => {
+  it('lets the definite option override the default of the code', () => {
     expect(new SeqError('UNAVAILABLE', 'no owner', { definite: true }).maybeAllocated).to.equal(false);
   });
 
-  it('tells its own from others, and one code from another', () => {
+  it('matches only SeqErrors in SeqError.is(), optionally by code', () => {
     expect(SeqError.is(new SeqError('CLOSED', 'closed'))).to.equal(true);
     expect(SeqError.is(new SeqError('CLOSED', 'closed'), 'CLOSED')).to.equal(true);
     expect(SeqError.is(new SeqError('CLOSED', 'closed'), 'TIMEOUT')).to.equal(false);
     expect(SeqError.is(new Error('CLOSED'))).to.equal(false);
   });
 
-  it('recognises an error of another copy of the package, and no lookalike', async () => {
+  it('matches an error from another copy of the package in SeqError.is(), but no lookalike', async () => {
     const copy: { SeqError: typeof SeqError } = await import(
       `${new URL('../../../src/base/errors.js', import.meta.url).href}?copy`
     );
@@ -78,7 +78,7 @@ describe('errors', () => {
       expect(SeqError.is(other)).to.equal(false);
   });
 
-  it('adds context without losing what was there', () => {
+  it('adds fields in SeqError.with() and preserves the existing ones', () => {
     const cause = new Error('socket');
     const first = new SeqError('NOT_OWNER', 'elsewhere', {
       cause,
@@ -110,19 +110,19 @@ describe('errors', () => {
     expect(Object.hasOwn(new SeqError('CLOSED', 'closed'), 'cause')).to.equal(false);
   });
 
-  it('finds words for anything that was thrown', () => {
+  it('returns a string from messageOf() for an Error, a string and undefined', () => {
     expect(messageOf(new Error('one'))).to.equal('one');
     expect(messageOf('two')).to.equal('two');
     expect(messageOf(undefined)).to.equal('undefined');
   });
 
-  it('shows any value in at most 80 letters, and never throws', () => {
+  it('formats any value in at most 80 characters in show(), without throwing', () => {
     for (const value of ['x'.repeat(1_000), Symbol('s'), () => 1, Object.create(null), 10n ** 200n]) {
       expect(show(value).length).to.be.at.most(80);
     }
   });
 
-  it('shows a sign that a terminal would obey, or that nobody would see, by its number', () => {
+  it('escapes control and invisible characters in show()', () => {
     expect(show('PK\u0003\u001b[31m\u0000\ufeff\u202e\ta\r\n')).to.equal(
       "'PK\\u{3}\\u{1b}[31m\\u{0}\\u{feff}\\u{202e}\\ta\\r\\n'",
     );

@@ -17,12 +17,12 @@ describe('EventThrottle', () => {
     emitted = [];
   });
 
-  it('tells the first of a series at once', () => {
+  it('emits the first event immediately', () => {
     happen(1);
     expect(emitted).to.deep.equal([0]);
   });
 
-  it('leaves out what follows within five seconds, and counts it', () => {
+  it('suppresses further events for 5 s, and reports their count with the next one', () => {
     happen(1);
     clock.advance(THROTTLE_INTERVAL_MS - 1);
     happen(10);
@@ -35,14 +35,14 @@ describe('EventThrottle', () => {
     expect(emitted).to.deep.equal([0, 10, 2]);
   });
 
-  it('tells the first of the next series at once, and what the last one left out with it', () => {
+  it('emits immediately after reset(), with the count of suppressed events', () => {
     happen(5);
     throttle.reset();
     happen(2);
     expect(emitted).to.deep.equal([0, 4]);
   });
 
-  it('tells or counts each one: none is lost', () => {
+  it('accounts for every event as either emitted or suppressed', () => {
     const random = [1, 7, 2, 30, 4, 1, 1, 9];
     for (const [round, times] of random.entries()) {
       happen(times);

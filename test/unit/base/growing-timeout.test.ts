@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { GrowingTimeout } from '../../../src/base/growing-timeout.js';
 
 describe('GrowingTimeout', () => {
-  it('doubles after its short attempts, up to its limit', () => {
+  it('doubles on each expiry after shortAttempts, up to maxMs', () => {
     const timeout = new GrowingTimeout({ firstMs: 100, maxMs: 500, shortAttempts: 2 });
     const seen: number[] = [];
     for (; seen.length < 2_000; timeout.onExpired()) seen.push(timeout.ms);

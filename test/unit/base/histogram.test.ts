@@ -3,7 +3,7 @@ import { Histogram } from '../../../src/base/histogram.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('histogram', () => {
-  it('tells any percentile within 1 % of the sorted samples, from 1 us to a minute', () => {
+  it('returns percentiles within 1 % of the exact value, from 1 us to a minute', () => {
     const random = new SeededRandom(1);
     const histogram = new Histogram();
     const samples = Array.from({ length: 20_000 }, () => 10 ** (-3 + 7.7 * (random.below(1_000_000) / 1_000_000)));
@@ -17,7 +17,7 @@ describe('histogram', () => {
     expect(histogram.count).to.equal(20_000);
   });
 
-  it('is off by less than 1 % at every length, the edges of its buckets included', () => {
+  it('is accurate to 1 % for every duration, including bucket boundaries', () => {
     for (let us = 1; us < 6e7; us *= 1.003) {
       for (const ms of [us / 1_000, Math.floor(us) / 1_000, 2 ** Math.floor(Math.log2(us)) / 1_000]) {
         const histogram = new Histogram();
@@ -28,7 +28,7 @@ describe('histogram', () => {
     }
   });
 
-  it('is the same whether recorded in one or merged from two', () => {
+  it('returns the same results after merge() as one histogram of all samples', () => {
     const [one, two, all] = [new Histogram(), new Histogram(), new Histogram()];
     for (let ms = 0; ms < 500; ms++) {
       (ms % 3 === 0 ? one : two).record(ms / 7);
@@ -41,7 +41,7 @@ describe('histogram', () => {
     expect([one.count, one.maxMs]).to.deep.equal([all.count, all.maxMs]);
   });
 
-  it('reports 0 when empty, rounds up to 1 us, and keeps the length of values above a minute', () => {
+  it('returns 0 when empty or for a negative sample, and an exact maximum above a minute', () => {
     const histogram = new Histogram();
     expect([histogram.percentileMs(0.5), histogram.maxMs]).to.deep.equal([0, 0]);
     histogram.record(-1);

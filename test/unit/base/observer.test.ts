@@ -4,7 +4,7 @@ import { observeAll, observeTypes } from '../../../src/base/observer.js';
 type Event = { readonly type: 'raised'; readonly to: number } | { readonly type: 'lost' };
 
 describe('observers', () => {
-  it('tells several, in their order', () => {
+  it('calls all observers in order in observeAll()', () => {
     const heard: string[] = [];
     observeAll<Event>(
       ({ type }) => heard.push(`one ${type}`),
@@ -13,7 +13,7 @@ describe('observers', () => {
     expect(heard).to.deep.equal(['one lost', 'two lost']);
   });
 
-  it('gives each event to the handler of its type, and the rest to nobody', () => {
+  it('dispatches by event type in observeTypes(), and ignores types without a handler', () => {
     const heard: number[] = [];
     const observe = observeTypes<Event>({ raised: ({ to }) => heard.push(to) });
     observe({ type: 'raised', to: 7 });

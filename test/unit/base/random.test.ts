@@ -4,8 +4,8 @@ import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('random', () => {
   for (const [name, random] of [
-    ['the real one', systemRandom],
-    ['the seeded one', new SeededRandom(1)],
+    ['systemRandom', systemRandom],
+    ['SeededRandom', new SeededRandom(1)],
   ] as const) {
     it(`draws whole numbers in [0, below) and reaches both ends: ${name}`, () => {
       const drawn = new Set(Array.from({ length: 1_000 }, () => random.below(4)));
@@ -13,7 +13,7 @@ describe('random', () => {
       expect(random.below(1)).to.equal(0);
     });
 
-    it(`draws identities of 32 hex digits that never repeat: ${name}`, () => {
+    it(`returns distinct ids of 32 hex digits from id128(): ${name}`, () => {
       const ids = Array.from({ length: 1_000 }, () => random.id128());
       expect(new Set(ids).size).to.equal(1_000);
       for (const id of ids) expect(id).to.match(/^[0-9a-f]{32}$/);

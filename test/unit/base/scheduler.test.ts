@@ -4,7 +4,7 @@ import { VirtualClock } from '../../harness/virtual-clock.js';
 import { nextTurn } from '../../harness/until.js';
 
 describe('FairQueue, with flows and a time budget', () => {
-  it('takes one piece in a turn, of each address in turn, and of one address in order', () => {
+  it('runs one task per turn, round-robin across flows and in order within a flow', () => {
     const clock = new VirtualClock();
     const turns = new FairQueue(clock, { tasksPerTurn: 1 });
     const done: string[] = [];
@@ -23,7 +23,7 @@ describe('FairQueue, with flows and a time budget', () => {
     expect(done.join(' ')).to.equal('a1 | b1 | c1 | a2 | c2 | a3 |');
   });
 
-  it('watches for the next turn only when the last one began a while ago, and still ends a long turn', () => {
+  it('stays idle in tryStart() for UNCHARGED_MS after a turn begins, yet enforces msPerTurn', () => {
     const clock = new VirtualClock();
     const queue = new FairQueue(clock, { msPerTurn: 2 });
     const startsAfter = (ms: number): boolean[] => {
@@ -37,7 +37,7 @@ describe('FairQueue, with flows and a time budget', () => {
     expect(startsAfter(2.1)).to.deep.equal([false, false]);
   });
 
-  it('says when a turn is long enough, and does what waited in the next one for as long', () => {
+  it('returns false from tryStart() after msPerTurn, and limits queued tasks to the same budget', () => {
     const clock = new VirtualClock();
     const turns = new FairQueue(clock, { msPerTurn: 2 });
     const takes = (): boolean => {
@@ -65,7 +65,7 @@ describe('FairQueue, with flows and a time budget', () => {
     expect(takes()).to.equal(true);
   });
 
-  it('does not take work that is longer than a turn for the end of it', () => {
+  it('keeps refusing tryStart() until the next turn after work that exceeded msPerTurn', () => {
     const clock = new VirtualClock();
     const turns = new FairQueue(clock, { msPerTurn: 2 });
     const takes = (): boolean => {
@@ -78,7 +78,7 @@ describe('FairQueue, with flows and a time budget', () => {
     expect(takes()).to.equal(true);
   });
 
-  it('leaves no more time to what comes right after the work that waited than that has left over', () => {
+  it('counts queued tasks against the budget of a tryStart() in the same turn', () => {
     const clock = new VirtualClock();
     const turns = new FairQueue(clock, { msPerTurn: 2 });
     const had: boolean[] = [];
@@ -91,7 +91,7 @@ describe('FairQueue, with flows and a time budget', () => {
 });
 
 describe('FairQueue, with one task a turn', () => {
-  it('gives each piece a turn, in the order in which they came, and queues what a piece leaves last', async () => {
+  it('runs tasks in FIFO order, including those enqueued by a running task', async () => {
     const clock = new VirtualClock();
     const turns = new FairQueue(clock, { tasksPerTurn: 1 });
     const done: string[] = [];
@@ -110,7 +110,7 @@ describe('FairQueue, with one task a turn', () => {
     expect(done).to.deep.equal(['a1', '|', 'b', '|', 'a2', '|']);
   });
 
-  it('goes on after a piece that throws', () => {
+  it('continues after a task throws', () => {
     const clock = new VirtualClock();
     const deferred: (() => void)[] = [];
     clock.defer = (fire) => void deferred.push(fire);
@@ -147,7 +147,7 @@ describe('FairQueue, admitting callers', () => {
     turns = new FairQueue({ nowMs: () => 0, defer: (fire) => deferred.push(fire) }, { tasksPerTurn: 2 });
   });
 
-  it('let so many begin at once, and the others later, in the order in which they came', async () => {
+  it('admits tasksPerTurn callers immediately, and the rest in order in later turns', async () => {
     for (const id of [1, 2, 3, 4, 5]) come(id);
     expect(begun).to.deep.equal([1, 2]);
     await endTurn();
@@ -158,7 +158,7 @@ describe('FairQueue, admitting callers', () => {
     expect(begun).to.deep.equal([1, 2, 3, 4, 5, 6]);
   });
 
-  it('let as many begin again in a later turn, and ask for no turn while nobody comes', async () => {
+  it('resets its allowance each turn, and schedules nothing while idle', async () => {
     come(1);
     come(2);
     await endTurn();
@@ -173,7 +173,7 @@ describe('FairQueue, admitting callers', () => {
 describe('FairQueue, pacing results', () => {
   const PER_TURN = 32;
 
-  it('resumes thousands of waiters a few per turn, in order, whether they succeeded or not', async () => {
+  it('resumes at most tasksPerTurn waiters per turn, whether they resolve or reject', async () => {
     const deferred: (() => void)[] = [];
     const calls = new FairQueue({ nowMs: () => 0, defer: (fire) => deferred.push(fire) }, { tasksPerTurn: PER_TURN });
     const count = 2 * PER_TURN + 5;

@@ -15,12 +15,12 @@ function fill(shares: Shares, holderOf: (count: number) => Holder, step = 1): nu
 }
 
 describe('Shares', () => {
-  it('gives a lone name 3/4 of the total, and a lone connection 5/8', () => {
+  it('limits a single named caller to 3/4 of the total, and an anonymous connection to 5/8', () => {
     expect(fill(new Shares(TOTAL), () => ({ name: 'ada' }))).to.equal(12_000);
     expect(fill(new Shares(TOTAL), () => connection(1))).to.equal(10_000);
   });
 
-  it('refuses the holder that has the most, and still serves a large request of another', () => {
+  it('refuses a holder at its limit, and still allows a large request from another', () => {
     for (const [greedy, other] of [
       [{ name: 'ada' }, { name: 'bob' }],
       [connection(1), connection(2)],
@@ -31,14 +31,14 @@ describe('Shares', () => {
     }
   });
 
-  it('keeps a part for the small connections of an address whose other connections are many and large', () => {
+  it('leaves capacity for small connections of an address that has many large ones', () => {
     const shares = new Shares(TOTAL);
     for (const step of [100, 50, 20]) fill(shares, (count) => connection(1_000 * step + count), step);
     expect(fill(shares, (count) => connection(count))).to.be.above(500);
     expect(shares.allows(connection(1, '10.0.0.2'), 1_000)).to.equal(true);
   });
 
-  it('never gives away more than the total, and takes back what was given', () => {
+  it('never grants more than the total, and restores capacity on release', () => {
     const shares = new Shares(TOTAL);
     const count = fill(shares, (at) => ({ name: `caller ${at}` }));
     expect(count).to.be.within(0.99 * TOTAL, TOTAL);

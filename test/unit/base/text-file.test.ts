@@ -12,21 +12,21 @@ const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le');
 const SAVED: readonly { readonly as: string; readonly bytes: Buffer }[] = [
   { as: 'UTF-8', bytes: Buffer.from(TEXT) },
   { as: 'UTF-8 with a byte-order mark', bytes: Buffer.from(`\uFEFF${TEXT}`) },
-  { as: 'UTF-16 as Windows has it', bytes: utf16(`\uFEFF${TEXT}`) },
-  { as: 'UTF-16 without a byte-order mark', bytes: utf16(TEXT) },
-  { as: 'UTF-16, the high byte first', bytes: utf16(`\uFEFF${TEXT}`).swap16() },
-  { as: 'UTF-16, the high byte first, without a byte-order mark', bytes: utf16(TEXT).swap16() },
-  { as: 'line ends of Windows', bytes: Buffer.from(TEXT.replaceAll('\n', '\r\n')) },
-  { as: 'line ends of old Macs', bytes: Buffer.from(TEXT.replaceAll('\n', '\r')) },
-  { as: 'UTF-16 with line ends of Windows', bytes: utf16(`\uFEFF${TEXT.replaceAll('\n', '\r\n')}`) },
+  { as: 'UTF-16LE with a byte-order mark', bytes: utf16(`\uFEFF${TEXT}`) },
+  { as: 'UTF-16LE without a byte-order mark', bytes: utf16(TEXT) },
+  { as: 'UTF-16BE with a byte-order mark', bytes: utf16(`\uFEFF${TEXT}`).swap16() },
+  { as: 'UTF-16BE without a byte-order mark', bytes: utf16(TEXT).swap16() },
+  { as: 'CRLF line endings', bytes: Buffer.from(TEXT.replaceAll('\n', '\r\n')) },
+  { as: 'CR line endings', bytes: Buffer.from(TEXT.replaceAll('\n', '\r')) },
+  { as: 'UTF-16LE with CRLF line endings', bytes: utf16(`\uFEFF${TEXT.replaceAll('\n', '\r\n')}`) },
   { as: 'two files with byte-order marks, joined', bytes: Buffer.from(`\uFEFF${TEXT.replace('\n7', '\n\uFEFF7')}`) },
 ];
 
-describe('a text file', () => {
+describe('text file decoding', () => {
   for (const { as, bytes } of SAVED) {
     it(`reads ${as}`, () => expect(decodeText(bytes)).to.equal(TEXT));
 
-    it(`reads ${as} that comes in pieces, cut anywhere`, async () => {
+    it(`reads ${as} from chunks of any size`, async () => {
       for (const size of [1, 2, 3, 5, 7, bytes.length]) {
         let text = '';
         for await (const piece of decodeChunks(cut(bytes, size))) text += piece;
@@ -44,7 +44,7 @@ describe('a text file', () => {
     }
   });
 
-  it('may be shorter than what tells an encoding', () => {
+  it('decodes input shorter than a byte-order mark', () => {
     expect(['', 'a', 'ab', '\n', '\uFEFF'].map((text) => decodeText(Buffer.from(text)))).to.deep.equal([
       '',
       'a',
@@ -56,9 +56,9 @@ describe('a text file', () => {
     expect(decodeText(utf16('a').swap16())).to.equal('a');
   });
 
-  it('shows bytes that are no text', () => expect(decodeText(Buffer.from('für', 'latin1'))).to.equal('f\uFFFDr'));
+  it('maps invalid bytes to U+FFFD', () => expect(decodeText(Buffer.from('für', 'latin1'))).to.equal('f\uFFFDr'));
 
-  it('is named, with what it is for, when it cannot be read', () => {
+  it('throws INVALID_ARGUMENT with the path and purpose if readTextFile() cannot read a file', () => {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-text-'));
     try {
       const path = join(folder, 'a.txt');

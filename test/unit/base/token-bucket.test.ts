@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { TokenBucket } from '../../../src/base/token-bucket.js';
 
 describe('TokenBucket', () => {
-  it('lets a burst go at once, and then only what has grown', () => {
+  it('allows a full burst immediately, and then refills over time', () => {
     const bucket = new TokenBucket({ perSecond: 10, burst: 20 }, 0);
     expect(bucket.waitMs(0)).to.equal(0);
     bucket.take(20);
@@ -10,7 +10,7 @@ describe('TokenBucket', () => {
     expect(bucket.waitMs(100)).to.equal(0);
   });
 
-  it('takes a piece that is larger than what is there whole, and is in debt for as long as that takes to grow', () => {
+  it('allows take() to overdraw, and returns the time to repay the debt from waitMs()', () => {
     const bucket = new TokenBucket({ perSecond: 10, burst: 20 }, 0);
     bucket.take(50);
     expect(bucket.waitMs(0)).to.equal(3_000);
@@ -18,7 +18,7 @@ describe('TokenBucket', () => {
     expect(bucket.waitMs(3_001)).to.equal(0);
   });
 
-  it('holds no more after a rest than a burst, however long that was', () => {
+  it('accumulates at most burst tokens while idle', () => {
     const bucket = new TokenBucket({ perSecond: 10, burst: 20 }, 0);
     expect(bucket.waitMs(1_000_000)).to.equal(0);
     bucket.take(25);

@@ -21,7 +21,7 @@ const TRACE = '0af7651916cd43dd8448eb211c80319c';
 const SPAN = 'b7ad6b7169203331';
 
 describe('base/tracing', () => {
-  it('is not there without an SDK', () => {
+  it('returns undefined from Tracing.find() without an OpenTelemetry SDK', () => {
     expect(Tracing.find()).to.equal(undefined);
   });
 
@@ -40,7 +40,7 @@ describe('base/tracing', () => {
       context.disable();
     });
 
-    it('goes on with the trace of a caller, and says so to the next in the same words', () => {
+    it('continues the trace of an incoming traceparent, and propagates its own span id', () => {
       const span = tracing.startServerSpan('served', `00-${TRACE}-${SPAN}-01`);
       span?.end();
       const served = exporter.getFinishedSpans().at(-1);
@@ -50,22 +50,22 @@ describe('base/tracing', () => {
     });
 
     for (const { title, traceparent, isTaken } of [
-      { title: 'a trace that is not sampled', traceparent: `00-${TRACE}-${SPAN}-00`, isTaken: false },
-      { title: 'a flag that it does not know beside', traceparent: `00-${TRACE}-${SPAN}-03`, isTaken: true },
-      { title: 'a later version with more behind', traceparent: `01-${TRACE}-${SPAN}-01-what`, isTaken: true },
-      { title: 'the version that is none', traceparent: `ff-${TRACE}-${SPAN}-01`, isTaken: false },
-      { title: 'a trace of zeros', traceparent: `00-${'0'.repeat(32)}-${SPAN}-01`, isTaken: false },
-      { title: 'a span of zeros', traceparent: `00-${TRACE}-${'0'.repeat(16)}-01`, isTaken: false },
-      { title: 'capitals', traceparent: `00-${TRACE.toUpperCase()}-${SPAN}-01`, isTaken: false },
-      { title: 'something else', traceparent: 'x'.repeat(60_000), isTaken: false },
-      { title: 'nothing', traceparent: '', isTaken: false },
+      { title: 'the sampled flag unset', traceparent: `00-${TRACE}-${SPAN}-00`, isTaken: false },
+      { title: 'an additional unknown flag', traceparent: `00-${TRACE}-${SPAN}-03`, isTaken: true },
+      { title: 'a later version and extra fields', traceparent: `01-${TRACE}-${SPAN}-01-what`, isTaken: true },
+      { title: 'the invalid version ff', traceparent: `ff-${TRACE}-${SPAN}-01`, isTaken: false },
+      { title: 'an all-zero trace id', traceparent: `00-${'0'.repeat(32)}-${SPAN}-01`, isTaken: false },
+      { title: 'an all-zero span id', traceparent: `00-${TRACE}-${'0'.repeat(16)}-01`, isTaken: false },
+      { title: 'uppercase hex digits', traceparent: `00-${TRACE.toUpperCase()}-${SPAN}-01`, isTaken: false },
+      { title: '60,000 arbitrary characters', traceparent: 'x'.repeat(60_000), isTaken: false },
+      { title: 'no content', traceparent: '', isTaken: false },
     ]) {
-      it(`${isTaken ? 'takes' : 'does not take'} ${title}`, () => {
+      it(`${isTaken ? 'takes' : 'does not take'} a traceparent with ${title}`, () => {
         expect(tracing.startServerSpan('served', traceparent) !== undefined).to.equal(isTaken);
       });
     }
 
-    it('does later turns in the name of nobody, and awaited work in the name of the span', async () => {
+    it('keeps the span active across await, but not in timer callbacks', async () => {
       const span = tracing.start('call', undefined);
       const seen: unknown[] = [];
       await tracing.during(span, async () => {
@@ -153,7 +153,7 @@ describe('base/tracing', () => {
     }
     const DONE = ['first', 'first fails', 'first later', 'second', 'second fails', 'second later'];
 
-    it('calls all that is broken below', async () => {
+    it('completes the traced work and reports no failure while no SDK call throws', async () => {
       expect(await work()).to.deep.equal(DONE);
       expect(told).to.deep.equal([]);
     });
@@ -162,7 +162,7 @@ describe('base/tracing', () => {
       'getTracer startSpan isRecording spanContext setAttribute ' +
       'setAttributes setStatus addLink end active with afterWith';
     for (const name of calls.split(' ')) {
-      it(`does all work once, and tells the first failure alone, when ${name}() does`, async () => {
+      it(`runs the traced work once and reports only the first failure when ${name}() throws`, async () => {
         breaking = name;
         expect(await work()).to.deep.equal(DONE);
         expect(told.map(String)).to.deep.equal([`Error: ${name}`]);

@@ -6,7 +6,7 @@ import { longestMs, shortestMs } from '../../../src/model/lease.js';
 import { skip } from '../../harness/skip.js';
 
 describe('uptime', () => {
-  it('tells what the system tells', function () {
+  it('returns the same value from uptimeMs() as os.uptime() on Linux', function () {
     // Elsewhere only differences mean anything.
     if (process.platform !== 'linux') skip(this, 'the test needs Linux');
     const before = systemTells();
@@ -51,18 +51,18 @@ describe('CachedUptime', () => {
     return uptime.at(START.monoMs + passed.monoMs, START.wallMs + passed.wallMs) - 9_000;
   };
 
-  it('asks the system once in 10 ms', () => {
+  it('reads the system uptime at most once in 10 ms', () => {
     expect(secondReading({ monoMs: 9.9, wallMs: 10, upMs: 10 })).to.equal(0);
     expect(secondReading({ monoMs: 10, wallMs: 10, upMs: 10 })).to.equal(10);
   });
 
-  it('sees a suspend at once, whatever became of the date meanwhile', () => {
+  it('detects a suspend immediately if the wall clock has moved in either direction', () => {
     expect(secondReading({ monoMs: 0.1, wallMs: 60_000, upMs: 60_000 })).to.equal(60_000);
     expect(secondReading({ monoMs: 0.1, wallMs: -3_600_000, upMs: 60_000 })).to.equal(60_000);
     expect(secondReading({ monoMs: 0.1, wallMs: 3, upMs: 60_000 })).to.equal(60_000);
   });
 
-  it('is right again 10 ms after somebody took a suspend off the date', () => {
+  it('detects a suspend within 10 ms even if the wall clock hides it', () => {
     expect(secondReading({ monoMs: 0.1, wallMs: 0, upMs: 60_000 })).to.equal(0);
     expect(secondReading({ monoMs: 10, wallMs: 0, upMs: 60_000 })).to.equal(60_000);
   });
@@ -95,7 +95,7 @@ describe('WholeSecondUptime, for macOS and Windows', () => {
   }
   const jumpsIn = (all: readonly Instant[]) => all.flatMap((now, at) => clockJumps(all[at - 1] ?? now, now));
 
-  it('shows no jump where none was, and the same time passed as the other clocks', () => {
+  it('causes no false clock jump, and advances like the other clocks', () => {
     for (const everyMs of [7, 50, 250, 1_700]) {
       for (let phaseMs = 0; phaseMs < 1_000; phaseMs += 37) {
         const all = readings({ phaseMs, everyMs });
@@ -106,7 +106,7 @@ describe('WholeSecondUptime, for macOS and Windows', () => {
     }
   });
 
-  it('shows a suspend once, with at most a second less than it took', () => {
+  it('reports a suspend once, and underestimates it by at most 1 s', () => {
     for (let phaseMs = 0; phaseMs < 1_000; phaseMs += 37) {
       const jumps = jumpsIn(readings({ phaseMs, everyMs: 50, sleptMs: 5_000 })).filter(
         ({ kind }) => kind === 'suspend',
