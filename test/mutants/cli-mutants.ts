@@ -16,7 +16,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     to: '[]',
     test: [
       'cli/cert/foreign-ca.test.ts',
-      'are not issued by an intermediate CA that the path length of its root forbids',
+      "refuses to issue with an intermediate CA that exceeds the root's path length",
     ],
   }),
   mutant('failed-backup-waits-for-its-turn', {
@@ -24,7 +24,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     file: 'cli/snapshot/schedule.ts',
     from: 'Math.min(everyMs, RETRY_MAX_MS)',
     to: 'Math.max(everyMs, RETRY_MAX_MS)',
-    test: ['cli/snapshot/schedule.test.ts', 'a minute at most after one that failed'],
+    test: ['cli/snapshot/schedule.test.ts', 'returns the interval, capped at one minute after a failed backup'],
   }),
   mutant('attempt-outlasts-the-command', {
     rule: 'a command ends within its --timeout, whatever an attempt may take',
@@ -38,7 +38,10 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     file: 'cli/command-tree.ts',
     from: '&& !mayTakeValue(args[index - 1])',
     to: '',
-    test: ['cli/command-tree.test.ts', 'named like a command'],
+    test: [
+      'cli/command-tree.test.ts',
+      "accepts 'member list -o id' when the value of --context is also a command name",
+    ],
   }),
   mutant('cli-key-of-digits-becomes-uid', {
     rule: 'a key never passes through a uid parameter',
@@ -52,7 +55,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     file: 'cli/commands/seq.ts',
     from: 'await sleep(clock, leftMs);',
     to: '',
-    test: ['cli/commands/seq.test.ts', 'only once its time has passed'],
+    test: ['cli/commands/seq.test.ts', 'returns the latest number only after latestStableInMs has passed'],
   }),
   mutant('cli-import-trims-keys', {
     rule: 'a key is imported exactly or not at all',
@@ -66,7 +69,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     file: 'cli/import/redis.ts',
     from: "value === '' && hasKeys &&",
     to: 'false &&',
-    test: ['cli/import/redis.test.ts', 'a name that is not UTF-8'],
+    test: ['cli/import/redis.test.ts', 'rejects a key name that is not UTF-8 instead of treating it as deleted'],
   }),
   mutant('cli-import-guesses-column', {
     rule: 'an import never chooses between two candidate columns',

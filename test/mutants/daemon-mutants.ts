@@ -63,7 +63,7 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     file: 'cli/stop-check.ts',
     from: '...refusedFiles(answers)',
     to: '...[]',
-    test: ['cli/stop-check.test.ts', 'could not connect anew'],
+    test: ['cli/stop-check.test.ts', 'a store has a CERTIFICATE alarm'],
   }),
   mutant('moved-alloc-joins-at-once', {
     rule: 'an AllocSvr at a new address outlasts the DNS caches',
@@ -84,7 +84,7 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     file: 'telemetry/cluster-health.ts',
     from: 'store?.isRecovered === true',
     to: 'store !== undefined',
-    test: ['cli/commands/cluster-view.test.ts', 'only after a recovery'],
+    test: ['cli/commands/cluster-view.test.ts', 'is degraded with a single voter only after a forced recovery'],
   }),
   mutant('status-misses-expired-owner', {
     rule: 'sections of a dead owner count as not served',

@@ -35,7 +35,7 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
     file: 'cli/snapshot/schedule.ts',
     from: 'hasGood ||= failure === undefined;',
     to: 'hasGood ||= failure === undefined && args.isOnce;',
-    test: ['cli/snapshot/schedule.test.ts', 'outlasts failures once a backup has succeeded'],
+    test: ['cli/snapshot/schedule.test.ts', 'continues after failures once a backup has succeeded'],
   }),
   mutant('supervisor-lifetime-from-first-child', {
     rule: 'the restart delay depends on how long the latest child lived',

@@ -6,8 +6,8 @@ import { projectRoot } from '../../harness/project-root.js';
 
 const paint = (colour: string, word: string): string => `<${colour} ${word}>`;
 
-describe('colours', () => {
-  it('are for words of state, whole ones, and for the head of an error', () => {
+describe('coloured output', () => {
+  it('colours only whole status words and the prefix of an error', () => {
     expect(inColour('cluster x is healthy\nstore-1   unavailable   unhealthy-ish\n', paint)).to.equal(
       'cluster x is <green healthy>\nstore-1   <red unavailable>   unhealthy-ish\n',
     );
@@ -15,9 +15,9 @@ describe('colours', () => {
     expect(errorInColour('the error is old', paint)).to.equal('the error is old');
   });
 
-  it('are not for JSON', () => expect(inColour('{ "health": "healthy" }', paint)).to.equal('{ "health": "healthy" }'));
+  it('is off for JSON', () => expect(inColour('{ "health": "healthy" }', paint)).to.equal('{ "health": "healthy" }'));
 
-  it('are left out where nobody looks, unless they are asked for', () => {
+  it('is disabled when stdout is not a terminal, unless FORCE_COLOR is set', () => {
     const module = join(projectRoot, 'dist', 'src', 'cli', 'output.js');
     const said = (env: NodeJS.ProcessEnv): string =>
       spawnSync(

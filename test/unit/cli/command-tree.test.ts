@@ -18,7 +18,7 @@ describe('pathOf', () => {
     it(`finds '${path}' in '${line}'`, () => expect(pathOf(line.split(' ')).join(' ')).to.equal(path));
   }
 
-  it('lets a list print ids in a context that is named like a command', async () => {
+  it("accepts 'member list -o id' when the value of --context is also a command name", async () => {
     const streams = { output: { out: () => undefined, talk: () => undefined }, terminal: processTerminal };
     expect(await chooseCommand(['--context', 'dev', 'member', 'list', '-o', 'id'], 'seqctl', streams)).to.be.a(
       'function',

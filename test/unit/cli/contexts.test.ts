@@ -31,13 +31,13 @@ describe('contexts', () => {
   });
   afterEach(() => rmSync(home, { recursive: true }));
 
-  it('are in the folder that the environment names, unless it is relative', () => {
+  it('contextFile uses XDG_CONFIG_HOME unless it is relative or empty', () => {
     expect(contextFile(environment)).to.equal(join(home, 'seqsvr', 'config.yaml'));
     expect(contextFile({ XDG_CONFIG_HOME: 'here' })).to.match(/\/\.config\/seqsvr\/config\.yaml$/);
     expect(contextFile({})).to.equal(contextFile({ XDG_CONFIG_HOME: '' }));
   });
 
-  it('are none when there is no file, and come back as they were written, for their owner alone', () => {
+  it('are empty without a file, and round-trip through a file with mode 0600', () => {
     const path = contextFile(environment);
     expect(readContexts(path)).to.deep.equal({ current: undefined, contexts: {} });
     const contexts = { current: 'prod', contexts: { prod: { endpoints: 'a:1,b:2', timeout: '10s' }, dev: {} } };
@@ -47,7 +47,7 @@ describe('contexts', () => {
     expect(readFileSync(path, 'utf8')).to.match(/^current: prod\n/);
   });
 
-  it('are none for a user without a home, and cannot be written by one', () => {
+  it('are empty and cannot be written when the user has no home directory', () => {
     expect(readContexts('')).to.deep.equal({ current: undefined, contexts: {} });
     expect(() => writeContexts('', { current: undefined, contexts: {} })).to.throw('set HOME or XDG_CONFIG_HOME');
     expect(readContexts('/dev/null/.config/seqsvr/config.yaml'), 'HOME=/dev/null').to.deep.equal({
@@ -56,7 +56,7 @@ describe('contexts', () => {
     });
   });
 
-  it('are none for a user that the system does not know, and for one that was left the home of another', function () {
+  it('are empty for a user without a passwd entry or with an unreadable config directory', function () {
     // Only root can become one.
     if (process.getuid?.() !== 0) skip(this, 'switching to another user needs root');
     write('contexts: {}\n');
@@ -78,7 +78,7 @@ describe('contexts', () => {
     expect(run({ XDG_CONFIG_HOME: home })).to.deep.equal(['', { contexts: {} }]);
   });
 
-  it('count after flags and variables, and before what is built in', () => {
+  it('Settings resolves values in the order flag, environment, context, default', () => {
     write('current: prod\ncontexts:\n  prod: {endpoints: "c:1", timeout: 9s}\n');
     const of = (key: 'endpoints' | 'timeout' | 'output', flag?: string): string => {
       const { value, source } = new Settings(undefined, { ...environment, SEQSVR_TIMEOUT: '7s' }).valueOf(key, flag);
@@ -96,7 +96,7 @@ describe('contexts', () => {
     });
   });
 
-  it('have the files of TLS: each counts as the others do, by its own variable', () => {
+  it('Settings resolves ca, cert, key and tokenFile independently with the same precedence', () => {
     write('current: prod\ncontexts:\n  prod: {ca: /c/ca.crt, cert: /c/me.crt, key: /c/me.key, tokenFile: /c/token}\n');
     const settings = new Settings(undefined, {
       ...environment,
@@ -109,7 +109,7 @@ describe('contexts', () => {
     expect(settings.valueOf('tokenFile', undefined)).to.deep.equal({ value: '/e/token', source: 'environment' });
   });
 
-  describe('that are used', () => {
+  describe('setContext and deleteContext', () => {
     const said = { out: '', talk: '' };
     const output = { out: (text: string) => void (said.out += text), talk: (line: string) => void (said.talk += line) };
     const variables = [
@@ -147,7 +147,7 @@ describe('contexts', () => {
       }
     });
 
-    it('make every command speak TLS with their files, kept by their whole paths; an empty flag speaks plain', () => {
+    it('save absolute TLS paths, which flags and variables override and an empty --ca disables', () => {
       setContext(
         'prod',
         { ca: relative('.', at('ca.crt')), cert: at('carol.crt'), key: at('carol.key') },
@@ -164,7 +164,7 @@ describe('contexts', () => {
       expect(readFileSync(contextFile(environment), 'utf8')).not.to.include('PRIVATE');
     });
 
-    it('take out what is given as nothing, and keep what is not named', () => {
+    it('remove settings given as empty strings, and keep settings that are not given', () => {
       setContext(
         'prod',
         { ca: at('ca.crt'), cert: at('carol.crt'), key: at('carol.key'), timeout: '9s' },
@@ -179,7 +179,7 @@ describe('contexts', () => {
       });
     });
 
-    it('are forgotten by name; when it was the one in use none is', () => {
+    it('delete a context by name, unset it if it was current, and reject an unknown name', () => {
       for (const name of ['a', 'b']) setContext(name, { endpoints: `${name}:1` }, 'json', output);
       expect(() => deleteContext('c', 'json', output)).to.throw(
         SeqError,
@@ -194,7 +194,7 @@ describe('contexts', () => {
       expect(readContexts(contextFile(environment))).to.deep.equal({ current: undefined, contexts: {} });
     });
 
-    it('are refused, and not written, with files that are not there or do not belong together', () => {
+    it('reject missing or mismatched TLS files, and write nothing', () => {
       const wrong: readonly [Context, string][] = [
         [{ ca: at('no.crt') }, 'cannot be read'],
         [{ ca: at('ca.crt'), cert: at('carol.crt'), key: at('ca.key') }, 'invalid TLS credentials'],
@@ -208,7 +208,7 @@ describe('contexts', () => {
     });
   });
 
-  it('are chosen by a flag before a variable before the file', () => {
+  it("are selected by --context, then SEQSVR_CONTEXT, then the file's current entry", () => {
     write('current: a\ncontexts:\n  a: {endpoints: "a:1"}\n  b: {endpoints: "b:1"}\n  c: {endpoints: "c:1"}\n');
     const endpoints = (flag?: string, variable = ''): unknown =>
       new Settings(flag, { ...environment, SEQSVR_CONTEXT: variable }).valueOf('endpoints', undefined).value;
@@ -232,7 +232,7 @@ describe('contexts', () => {
     ['contexts: {a: &x {}, b: *x}', 'F'],
   ];
   for (const [text, message] of wrong) {
-    it(`refuse a file of '${text}'`, () =>
+    it(`parseContexts rejects '${text}' with INVALID_ARGUMENT`, () =>
       expect(() => parseContexts(text, 'F'))
         .to.throw(SeqError, message)
         .with.property('code', 'INVALID_ARGUMENT'));

@@ -58,7 +58,7 @@ describe('init --release', () => {
     return init({ ...args, output: 'json', ...change }, { output, random: systemRandom, clock: systemClock });
   }
 
-  it('gives each of --hosts one service, the ports for callers and the standbys', async () => {
+  it('configures one service, the Redis and HTTP ports and the standbys for each of --hosts', async () => {
     await run(parseLayout({ hosts: '10.0.0.1, two.example:8071,fd00::3' }));
     const configOf = (host: string, role: string) => loadConfig(join(out, 'hosts', host, 'etc', `${role}.yaml`));
     expect(readdirSync(join(out, 'hosts/10.0.0.1/units'))).to.have.members(['seqsvr.service', 'seqsvr-backup.service']);
@@ -81,7 +81,7 @@ describe('init --release', () => {
     [{ hosts: 'a,b,c', adopt: 'c'.repeat(32) }, 'with one machine'],
     [{ hosts: 'a', adopt: 'prod' }, '32 hex digits'],
   ] as const) {
-    it(`writes nothing for ${JSON.stringify(flags)}`, async () => {
+    it(`rejects ${JSON.stringify(flags)} and writes nothing`, async () => {
       const attempt = async (): Promise<number> => run(parseLayout(flags));
       expect(await attempt().catch(messageOf)).to.include(words);
       expect(existsSync(out)).to.equal(false);
@@ -114,16 +114,12 @@ describe('init --release', () => {
     ['the npm package', { release: npmPackage }, 'it has no SHA256SUMS'],
     ['a release that does not exist', { release: join(folder, 'none') }, 'ENOENT'],
     ['two AllocSvrs on one host', { allocs: parseNamed('', 'b=h:7091,c=h:7092') }, 'but h has b, c'],
-    ['data outside the reach of the units', { dataRoot: '/data' }, '--data must be /var/lib/seqsvr'],
-    ['another place for certificates', { tlsDir: '/tls' }, '--tls-dir must be /etc/seqsvr/tls'],
-    [
-      'a node that would share the directory of the backups',
-      { allocs: parseNamed('', 'backup=h:7091') },
-      'a node must not be named backup',
-    ],
+    ['a --data path other than the default', { dataRoot: '/data' }, '--data must be /var/lib/seqsvr'],
+    ['a --tls-dir other than the default', { tlsDir: '/tls' }, '--tls-dir must be /etc/seqsvr/tls'],
+    ['a node named backup', { allocs: parseNamed('', 'backup=h:7091') }, 'a node must not be named backup'],
   ];
   for (const [what, change, words] of refusals) {
-    it(`writes nothing for ${what}`, async () => {
+    it(`rejects ${what} and writes nothing`, async () => {
       expect(
         await run({ isTls: change.tlsDir !== undefined, insecure: change.tlsDir === undefined, ...change }).catch(
           messageOf,
@@ -133,7 +129,7 @@ describe('init --release', () => {
     });
   }
 
-  it('saves a context, and never replaces one or the choice of the current one', async () => {
+  it('saves a context, but never overwrites one or changes the current context', async () => {
     await run({ context: 'dry', isDryRun: true });
     await run({ context: 'prod' });
     const other = { isTls: false, insecure: true, out: join(out, 'other') };

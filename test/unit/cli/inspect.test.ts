@@ -4,7 +4,7 @@ import { requireAccess } from '../../../src/cli/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
 import type { Inspection, NodeAnswer } from '../../../src/telemetry/cluster-health.js';
 
-describe('what the nodes of a cluster told', () => {
+describe('requireAccess', () => {
   const table = { version: { generation: 7, value: 3 }, geometry: DEFAULT_GEOMETRY, allocs: [], stores: [], runs: [] };
   const denied: NodeAnswer = {
     address: 'a:1',
@@ -17,13 +17,13 @@ describe('what the nodes of a cluster told', () => {
   const told: NodeAnswer = { address: 's:2', status, error: '' };
   const of = (...answers: readonly NodeAnswer[]): Inspection => ({ table, answers });
 
-  it('is nothing where the caller may not ask: that is said, and not that they are down', () => {
+  it('throws PERMISSION_DENIED when one node denies access and none returns a status', () => {
     expect(() => requireAccess(of(silent, denied)))
       .to.throw(SeqError, "client 'orders' may not call it")
       .with.property('code', 'PERMISSION_DENIED');
   });
 
-  it('counts as soon as one of them told something, and when they are all silent', () => {
+  it('returns the inspection when one node returns a status or all are unreachable', () => {
     for (const inspection of [of(denied, told), of(silent)]) expect(requireAccess(inspection)).to.equal(inspection);
   });
 });

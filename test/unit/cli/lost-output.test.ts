@@ -25,7 +25,7 @@ describe('a command whose output cannot be written', function () {
     }
   }
 
-  it('says so in a sentence, and exits with 1', () => {
+  it('prints a one-line error and exits with 1 when stdout is full', () => {
     for (const args of [['config', 'schema'], ['version'], ['start', '--help']]) {
       const { status, stderr } = run(args, 'stdout');
       expect([status, stderr.split('\n').length], args.join(' ')).to.deep.equal([1, 2]);
@@ -33,7 +33,7 @@ describe('a command whose output cannot be written', function () {
     }
   });
 
-  it('does what it was asked for when only its talk is lost', () => {
+  it('keeps its output and exit code when only stderr is full', () => {
     const { status, stdout } = run(['version'], 'stderr');
     expect([status, stdout.startsWith('seqsvr ')]).to.deep.equal([0, true]);
     expect(run(['nonsense'], 'stderr').status).to.equal(2);

@@ -43,7 +43,7 @@ describe('seqctl with many sections in use', () => {
     expect(renderTable([{ title: 'N', cell: String }], rows).endsWith('\n149999\n')).to.equal(true);
   });
 
-  it('follows many moves without reading every section for each', () => {
+  it('computes the progress of 1,000 moves without scanning all sections for each', () => {
     let readCount = 0;
     const sections = Array.from({ length: 3_000 }, (_, firstSection) => ({
       firstSection,

@@ -3,7 +3,7 @@ import { parse } from 'yaml';
 import { escapeControls, FORMATS, print, toJson, toYaml } from '../../../src/cli/output.js';
 
 describe('output', () => {
-  it('writes 64-bit values as strings, under a version and a kind', () => {
+  it('writes JSON with apiVersion, kind and 64-bit values as strings', () => {
     expect(JSON.parse(toJson('Sequence', { uid: 42n, seq: 2n ** 63n - 1n }))).to.deep.equal({
       apiVersion: 'seqsvr/v1',
       kind: 'Sequence',
@@ -13,7 +13,7 @@ describe('output', () => {
     expect(toJson('Sequence', { uid: 42n })).to.include('"uid": "42"');
   });
 
-  it('says in YAML what it says in JSON, with 64-bit values as strings and no line folded', () => {
+  it('writes the same data in YAML as in JSON, with 64-bit values as strings and no folded lines', () => {
     const same = { uid: 42n };
     const body = {
       seq: 2n ** 63n - 1n,
@@ -32,7 +32,7 @@ describe('output', () => {
     expect(yaml.trimEnd().split('\n')).to.have.lengthOf(10);
   });
 
-  it('keeps any key as text for parsers of JSON, YAML 1.1 and YAML 1.2, without a control character', () => {
+  it('round-trips any key as a string in JSON, YAML 1.1 and 1.2, and escapes control characters', () => {
     const keys = [
       'no',
       'On',
@@ -62,7 +62,7 @@ describe('output', () => {
     expect(yaml).to.include('- "="').and.include('- "<<"');
   });
 
-  it('prints data, and nothing but data, on stdout', () => {
+  it('prints each format to stdout and nothing to stderr', () => {
     const told: string[] = [];
     const data: string[] = [];
     const output = { out: (text: string) => void data.push(text), talk: (line: string) => void told.push(line) };

@@ -14,8 +14,8 @@ const SECTION = {
   isPinned: true,
 };
 
-describe('lines of sections', () => {
-  it('have the uids of a run, the shorter last section included, and the numbers that are left', () => {
+describe('section rows and ranges', () => {
+  it('sectionRow reports the uid range and headroom, including for a short last section', () => {
     expect(sectionRow(SECTION, GEOMETRY)).to.deep.equal({
       firstSection: 0,
       lastSection: 1,
@@ -37,7 +37,7 @@ describe('lines of sections', () => {
     expect(sectionRow({ ...SECTION, maxSeq: SEQ_MAX }, GEOMETRY).headroom).to.equal(0n);
   });
 
-  it('of a plan say from where to where', () => {
+  it('moveRow reports the section range, source, target and reason', () => {
     const move = { firstSection: 3, sectionCount: 2, fromAllocId: 'a1', toAllocId: 'b2', reason: 'operator' };
     expect(moveRow(move)).to.deep.equal({
       firstSection: 3,
@@ -54,19 +54,19 @@ describe('lines of sections', () => {
     ['7..7', 7, 1],
     ['3..12', 3, 10],
   ] as const) {
-    it(`are read as '${text}'`, () => {
+    it(`parseSectionRange accepts '${text}'`, () => {
       expect(parseSectionRange(text)).to.deep.equal({ firstSection, sectionCount });
     });
   }
 
   for (const text of ['', '-1', '1..', '..1', '2..1', '1-2', '1.5', '0x1', '12345678']) {
-    it(`are not read as '${text}'`, () => {
+    it(`parseSectionRange rejects '${text}'`, () => {
       expect(() => parseSectionRange(text)).to.throw('sections must be ID or FIRST..LAST');
     });
   }
 });
 
-describe('progress of moves', () => {
+describe('progressOf', () => {
   const moves = [moveRow({ firstSection: 2, sectionCount: 4, fromAllocId: 'a1', toAllocId: 'b2', reason: '' })];
   const at = (firstSection: number, sectionCount: number, allocId: string, nextAllocId = '') => ({
     firstSection,
@@ -75,7 +75,7 @@ describe('progress of moves', () => {
     nextAllocId,
   });
 
-  it('counts what has arrived and what is on its way, whatever runs it comes in', () => {
+  it('counts completed and in-flight sections regardless of range boundaries', () => {
     expect(progressOf(moves, [at(0, 3, 'b2'), at(3, 1, 'a1', 'b2'), at(4, 6, 'a1')])).to.deep.equal({
       total: 4,
       done: 1,
@@ -85,7 +85,7 @@ describe('progress of moves', () => {
     expect(progressOf(moves, [at(0, 10, 'c3', 'b2')])).to.deep.equal({ total: 4, done: 0, inFlight: 4 });
   });
 
-  it('counts what is to go on from there as arrived, and what goes elsewhere as neither', () => {
+  it('counts a section at its target as done even if it moves on, and ignores one moving elsewhere', () => {
     expect(progressOf(moves, [at(0, 4, 'b2', 'c3'), at(4, 6, 'a1', 'c3')])).to.deep.equal({
       total: 4,
       done: 2,

@@ -16,13 +16,13 @@ describe('probe', () => {
     return `127.0.0.1:${(made.address() as AddressInfo).port}`;
   }
 
-  it('goes on as soon as one endpoint takes connections, even one that closes them at once', async () => {
+  it('resolves as soon as one endpoint accepts a connection, even if it closes it immediately', async () => {
     const startMs = systemClock.nowMs();
     await probe({ endpoints: ['127.0.0.1:1', await listen()], isTimeoutGiven: false }, systemClock);
     expect(systemClock.nowMs() - startMs).to.be.lessThan(REFUSED_LIMIT_MS);
   });
 
-  it('gives up with UNAVAILABLE once every endpoint has refused for its limit, and not before', async () => {
+  it('rejects with UNAVAILABLE only after all endpoints have refused for REFUSED_LIMIT_MS', async () => {
     const startMs = systemClock.nowMs();
     const error = await probe({ endpoints: ['127.0.0.1:1', '127.0.0.1:2'], isTimeoutGiven: false }, systemClock).catch(
       (thrown: unknown) => thrown,
@@ -31,7 +31,7 @@ describe('probe', () => {
     expect(systemClock.nowMs() - startMs).to.be.at.least(REFUSED_LIMIT_MS);
   });
 
-  it('hears of a cluster that comes up meanwhile', async () => {
+  it('resolves when an endpoint starts listening during the probe', async () => {
     const port = await freePort();
     const knocking = probe({ endpoints: [`127.0.0.1:${port}`], isTimeoutGiven: false }, systemClock);
     await new Promise<void>((resolve) => systemClock.after(50, resolve));
@@ -39,7 +39,7 @@ describe('probe', () => {
     await knocking;
   });
 
-  it('leaves a wait that the user asked for alone', async () => {
+  it('resolves despite an unreachable endpoint when the user gave a timeout', async () => {
     await probe({ endpoints: ['127.0.0.1:1'], isTimeoutGiven: true }, systemClock);
   });
 });

@@ -32,7 +32,7 @@ describe('program', () => {
     ...commands.map((command) => [group, command]),
   ]);
   for (const path of [[], ...nodes]) {
-    it(`has an example first, flags under titles and where to read on in the help of '${path.join(' ')}'`, async () => {
+    it(`prints examples first, grouped flags and a valid "See also" in the help of '${path.join(' ')}'`, async () => {
       const { code, out, talk } = await help(...path);
       expect([code, talk]).to.deep.equal([0, '']);
       const titles = [...out.matchAll(/^[A-Z][A-Za-z ]*:$/gm)].map(([title]) => title);
@@ -56,7 +56,7 @@ describe('program', () => {
     });
   }
 
-  it('has every command of the help in its tree, and the other way round', async () => {
+  it('lists exactly the commands of COMMANDS in the help', async () => {
     const listed = async (...path: string[]): Promise<string[]> => {
       const { out } = await help(...path);
       const part = /\nCommands:\n((?: .*\n)+)/.exec(out)?.[1] ?? '';
@@ -69,7 +69,7 @@ describe('program', () => {
       expect(await listed(group), group).to.have.members([...commands]);
   });
 
-  it('can try every change without making it, and watch every list', async () => {
+  it('offers --dry-run for each mutating cluster command and --watch for each list', async () => {
     for (const group of [
       'cluster',
       'endpoint',
@@ -240,14 +240,14 @@ describe('program', () => {
     [['start', '--config', '/nowhere.yaml'], "'/nowhere.yaml' cannot be read"],
   ];
   for (const [args, words] of wrong) {
-    it(`refuses '${args.join(' ')}' with exit code 2, saying why on stderr`, async () => {
+    it(`rejects '${args.join(' ')}' with exit code 2 and the reason on stderr`, async () => {
       const { code, out, talk } = await run(...args);
       expect(talk).to.include(words);
       expect([code, out]).to.deep.equal([2, '']);
     });
   }
 
-  it('says in time that nobody answers, with exit code 3', async () => {
+  it('exits with 3 and prints the address when the endpoint is unreachable', async () => {
     // Port 1 is reserved: nobody listens there.
     for (const args of [
       ['seq', 'next', '42'],
@@ -265,7 +265,7 @@ describe('program', () => {
     }
   });
 
-  it('ends in the time that --timeout gives the whole command, though somebody listens and never answers', async () => {
+  it('applies --timeout to the whole command when the server accepts but never responds', async () => {
     const sockets = new Set<Socket>();
     const silent = createServer((socket) => sockets.add(socket.on('error', () => socket.destroy()))).listen(
       0,
@@ -317,7 +317,7 @@ describe('program', () => {
     }
   });
 
-  it('says nothing but errors with --quiet, and with --verbose who was asked for what', async () => {
+  it('prints only errors with --quiet, and logs each RPC with --verbose', async () => {
     const asked = ['member', 'list', '--endpoints', '127.0.0.1:1', '--timeout', '150ms'];
     expect((await run(...asked, '--verbose')).talk).to.match(
       /^127\.0\.0\.1:1 AdminService\/GetStatus: UNAVAILABLE after \d+ms\n/,
@@ -330,7 +330,7 @@ describe('program', () => {
     expect([plain.talk === '', quiet.talk, quiet.code]).to.deep.equal([false, '', 3]);
   });
 
-  it('gives up after about a second of nothing but refused connections, unless told how long to wait', async () => {
+  it('exits with 3 within 3 s when all connections are refused and --timeout is not given', async () => {
     for (const command of [
       ['seq', 'next', '42'],
       ['seq', 'current', '007'],
@@ -347,7 +347,7 @@ describe('program', () => {
     }
   });
 
-  it('with a timeout of the user, asks whether the cluster runs, not for a longer timeout', async () => {
+  it('suggests checking the cluster, not a longer --timeout, when connections are refused', async () => {
     const { code, talk } = await run('seq', 'next', '42', '--endpoints', '127.0.0.1:1', '--timeout', '300ms');
     expect(talk)
       .to.include('error TIMEOUT')
@@ -356,13 +356,13 @@ describe('program', () => {
     expect(code).to.equal(3);
   });
 
-  it('takes connection flags before the command, too', async () => {
+  it('accepts connection flags before the command', async () => {
     expect((await run('--endpoints', '127.0.0.1:1', '--timeout', '50ms', 'route', 'show')).talk).to.include(
       '127.0.0.1:1',
     );
   });
 
-  it('takes SEQSVR_ variables where a flag is absent, and is not disturbed by those of other commands', async () => {
+  it('falls back to SEQSVR_ variables for absent flags, and ignores unrelated variables', async () => {
     process.env['SEQSVR_ENDPOINTS'] = '127.0.0.1:2';
     process.env['SEQSVR_SOMETHING_ELSE'] = '1';
     try {
@@ -384,7 +384,7 @@ describe('program', () => {
     }
   });
 
-  it('prints its version for people and for programs', async () => {
+  it('prints its version as text, JSON and YAML', async () => {
     expect((await run('version')).out).to.match(/^seqsvr \d+\.\d+\.\d+ \(node v\d+/);
     const { apiVersion, kind, version } = JSON.parse((await run('version', '-o', 'json')).out);
     expect([apiVersion, kind]).to.deep.equal(['seqsvr/v1', 'Version']);

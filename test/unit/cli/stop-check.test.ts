@@ -159,7 +159,7 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ],
   ['a store follows in an old term', { stores: [UP, UP, { own: { term: 3n } }] }, { s2: 'quorum, absent s3' }],
   [
-    'the leader does not hear a store that runs',
+    'the leader sees a running store as inactive',
     { stores: [UP, UP, { view: { isActive: false } }] },
     { s2: 'quorum, absent s3' },
   ],
@@ -201,7 +201,7 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ],
   ["a store's files were deleted", { stores: [UP, UP, { alarm: 'DELETED' }] }, { s3: 'dataDeleted s3', s2: 'yes' }],
   [
-    'a store could not connect anew with its certificate',
+    'a store has a CERTIFICATE alarm',
     { stores: [UP, UP, { alarm: 'CERTIFICATE' }] },
     { s3: 'certificate s3', s2: 'certificate s3', a1: 'certificate s3' },
   ],
@@ -209,7 +209,7 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ['a learner lags', { stores: [UP, UP, UP, { view: { role: 'learner', lag: 500n } }] }, { s2: 'yes' }],
   ['a learner is down', { stores: [UP, UP, UP, { ...LEARNER, error: REFUSED }] }, { s2: 'absent s4' }],
   [
-    'a learner waits for its vote',
+    'a learner awaits promotion',
     { stores: [UP, UP, UP, { view: { role: 'learner', wantsVote: true } }] },
     { s2: 'catchUp s4' },
   ],
@@ -275,7 +275,7 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ['a primary and its standby', { allocs: [UP, STANDBY] }, { a1: 'yes', a2: 'yes' }],
   ['the standby is down', { allocs: [UP, { ...STANDBY, error: REFUSED }] }, { a1: 'lastAlloc, absent a2' }],
   ['the arbiter is paused', { allocs: [UP, UP, STANDBY], arbiter: PAUSED }, { a1: 'paused', a3: 'yes', s2: 'yes' }],
-  ['workers', { allocs: [{ view: { id: 'm-1' } }, { view: { id: 'm-2' } }] }, { m: 'lastAlloc', 'm-1': 'yes' }],
+  ['two workers', { allocs: [{ view: { id: 'm-1' } }, { view: { id: 'm-2' } }] }, { m: 'lastAlloc', 'm-1': 'yes' }],
   [
     'workers have replaced an AllocSvr of their name',
     { allocs: [GONE, { view: { id: 'a1-1' } }, { view: { id: 'a1-2' } }], removed: ['a1'] },
@@ -283,7 +283,7 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ],
 ];
 
-describe('whether a node can stop', () => {
+describe('checkStop returns the expected verdicts and obstacles:', () => {
   for (const [title, situation, expected] of ROWS) {
     it(title, () => {
       const actual = Object.keys(expected).map((names) => {
@@ -294,7 +294,7 @@ describe('whether a node can stop', () => {
     });
   }
 
-  it('tells whether the node leads', () => {
+  it('isLeader is true only for the leader', () => {
     expect(['s1', 's2', 'a1'].map((name) => checkStop([name], factsOf({})).isLeader)).to.deep.equal([
       true,
       false,
@@ -302,14 +302,14 @@ describe('whether a node can stop', () => {
     ]);
   });
 
-  it('rejects an unknown name, and says how to check a gateway', () => {
+  it('an unknown name throws, with a hint on how to check a gateway', () => {
     expect(() => checkStop(['gateway-1'], factsOf({}))).to.throw(
       SeqError,
       /'gateway-1' \(nodes: s1, s2, s3, a1, a2, a3.*\/readyz/,
     );
   });
 
-  it('tells a removal from a crash by the audit trail if the stores are too old to report it', () => {
+  it('wasRemoved distinguishes a removal from a crash by the audit trail if isRemoved is absent', () => {
     const death = { kind: 'reportDeath', reason: 'a1 was killed by SIGKILL, as its supervisor saw' };
     const removal = { kind: 'removeAlloc', reason: 'operator: remove a1: retired' };
     const histories = [
@@ -330,7 +330,7 @@ describe('whether a node can stop', () => {
   });
 });
 
-describe('waiting until a node can stop', () => {
+describe('waitForStop', () => {
   const yes = checkStop(['a1'], factsOf({}));
   const no = checkStop(['a1'], factsOf({ allocs: [UP, STOPPED, UP] }));
   const outage = new SeqError('UNAVAILABLE', 'no routing table');
@@ -353,7 +353,7 @@ describe('waiting until a node can stop', () => {
     return { end: await end, told };
   }
 
-  it('waits through an outage, and tells each reason once', async () => {
+  it('keeps polling through an outage, and reports each reason once', async () => {
     expect(await waited(outage, outage, no, no, yes)).to.deep.equal({
       end: true,
       told: [outage.message, no.obstacles[0]!.message],
@@ -364,7 +364,7 @@ describe('waiting until a node can stop', () => {
     expect([(await waited(outage, no)).end, (await waited(no, outage)).end]).to.deep.equal([false, 'UNAVAILABLE']);
   });
 
-  it('ends at once with an error that waiting cannot cure', async () => {
+  it('rejects immediately on a non-retryable error', async () => {
     expect((await waited(new SeqError('PERMISSION_DENIED', 'no'), yes)).end).to.equal('PERMISSION_DENIED');
   });
 });

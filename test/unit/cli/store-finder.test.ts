@@ -14,8 +14,8 @@ const LEADER: GetStatusResponse = {
   role: { $case: 'store', value: { ...StoreStatus.decode(NOTHING), raftRole: 'leader' } },
 };
 
-describe('a call of the leader that nobody can carry out', () => {
-  it('ends with what the leader said, also when the last search for a leader found no time', async () => {
+describe('StoreFinder.callLeader', () => {
+  it("times out with the leader's last error, even if the final leader search timed out", async () => {
     const clock = new VirtualClock();
     const endMs = clock.nowMs() + 1_000;
     const refusal = new SeqError('UNAVAILABLE', 'no other voter answers', { definite: true });

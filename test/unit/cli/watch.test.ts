@@ -46,28 +46,28 @@ async function watched(
 const OUTAGE = new SeqError('UNAVAILABLE', 'nobody is there');
 
 describe('watch', () => {
-  it('looks again and again until the time given is over, with a head over each look', async () => {
+  it('polls until the timeout, and prints a header above each result', async () => {
     const { code, data } = await watched(['one', 'two']);
     expect([code, data.length]).to.deep.equal([0, 2]);
     expect(data[0]).to.match(/^every 1000ms, \d{4}-.*Z\n\none\n\n$/);
   });
 
-  it('draws anew on a screen, and only there', async () => {
+  it('clears the screen only on a terminal', async () => {
     expect((await watched(['one'], { isScreen: true })).data[0]).to.include('\u001b[2J');
     expect((await watched(['one'])).data[0]).not.to.include('\u001b');
   });
 
-  it('gives programs one object after the other, without a head', async () => {
+  it('prints consecutive JSON or YAML documents without a header', async () => {
     expect((await watched(['{}', '{}'], { format: 'json', isScreen: true })).data).to.deep.equal(['{}\n', '{}\n']);
     expect((await watched(['a: 1'], { format: 'yaml', isScreen: true })).data).to.deep.equal(['---\na: 1\n']);
   });
 
-  it('tells an outage and goes on; its exit code is that of the last look', async () => {
+  it('reports an outage, keeps polling, and exits with the code of the last poll', async () => {
     expect(await watched(['one', OUTAGE])).to.deep.include({ code: 3, told: ['error UNAVAILABLE: nobody is there'] });
     expect((await watched([OUTAGE, 'two'])).code).to.equal(0);
   });
 
-  it('ends for what no waiting can help', async () => {
+  it('rejects on a non-retryable error', async () => {
     expect((await watched([new SeqError('PERMISSION_DENIED', 'no'), 'two'])).code).to.be.instanceOf(SeqError);
   });
 });

@@ -5,15 +5,15 @@ import { LoadStats, type LoadOptions, GRACE_PERIOD_MS, runLoad } from '../../../
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 import { turningClock, whileTimePasses } from '../turning-clock.js';
 
-describe('a load', () => {
-  it('makes exactly as many calls as its rate and its time ask for, each at its time', async () => {
+describe('runLoad', () => {
+  it('starts ratePerSecond calls per second at even intervals until durationMs ends', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 50, durationMs: 2_000 }, () => 0);
     await fixture.run(3_000);
     expect(fixture.madeAtMs).to.deep.equal(Array.from({ length: 100 }, (_, at) => at * 20));
     expect([fixture.stats.latency.count, fixture.stats.lateCount]).to.deep.equal([100, 0]);
   });
 
-  it('counts latency from when a call was due, so every call that a stall delays shows it', async () => {
+  it('measures latency from the scheduled start, so a stall shows in every delayed call', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 3_000 }, () => 1);
     await fixture.elapse(1_000);
     // The whole process stands still, as in a long garbage collection: nothing is made meanwhile.
@@ -27,7 +27,7 @@ describe('a load', () => {
     expect(latency.percentileMs(0.5)).to.be.below(5);
   });
 
-  it('makes rate times time calls, whatever the two are', async () => {
+  it('makes rate x duration calls for uneven rates and for a 1 ms duration', async () => {
     for (const [ratePerSecond, durationMs, callCount] of [
       [7, 2_000, 14],
       [3, 1_000, 3],
@@ -40,7 +40,7 @@ describe('a load', () => {
     }
   });
 
-  it('has no more calls under way than places, and makes those that are due once there is room', async () => {
+  it('limits calls in flight to concurrency, and starts overdue calls when a slot is free', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 2_000, durationMs: 1_000, concurrency: 1_000 }, () => 2_000);
     await fixture.run(6_000);
     expect(fixture.underWayMax).to.equal(1_000);
@@ -50,14 +50,14 @@ describe('a load', () => {
     expect(fixture.stats.latency.maxMs).to.be.within(3_490, 3_510);
   });
 
-  it('gives a place to one call at a time, and tells each answer to its own', async () => {
+  it('gives each call index to one call at a time, and passes each reply to its call', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 500, concurrency: 7 }, (at) => 1 + (at % 5));
     await fixture.run(2_000);
     expect(fixture.mistakes).to.deep.equal([]);
     expect(fixture.stats.latency.count).to.equal(500);
   });
 
-  it('ends some time after its end when it cannot keep up, and says how many calls were not made', async () => {
+  it('stops after the grace period when it falls behind, and reports the rest as unmadeCount', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 1_000, concurrency: 1 }, () => 100);
     await fixture.run(1_000 + GRACE_PERIOD_MS + 200);
     const { latency, unmadeCount } = fixture.stats;
@@ -65,7 +65,7 @@ describe('a load', () => {
     expect(latency.count + unmadeCount).to.equal(1_000);
   });
 
-  it('goes as fast as its callers when no rate is given', async () => {
+  it('runs concurrency callers back to back when ratePerSecond is 0', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 0, concurrency: 3, durationMs: 100 }, () => 10);
     await fixture.run(200);
     expect(fixture.underWayMax).to.equal(3);
@@ -73,7 +73,7 @@ describe('a load', () => {
     expect(fixture.stats.callsPerSecond).to.be.within(290, 301);
   });
 
-  it('counts failures by their code, and goes on', async () => {
+  it('counts failures by error code and continues', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 100, durationMs: 100 }, (at) =>
       at % 2 === 0 ? new SeqError('UNAVAILABLE', 'no') : 1,
     );
@@ -82,7 +82,7 @@ describe('a load', () => {
     expect([fixture.stats.latency.count, fixture.stats.failedCount]).to.deep.equal([5, 5]);
   });
 
-  it('counts a call as failed when what came is no answer', async () => {
+  it('counts a call as failed when onReply throws a SeqError', async () => {
     for (const ratePerSecond of [0, 100]) {
       const fixture = new LoadFixture({ ratePerSecond, durationMs: 100 }, () => 10);
       fixture.refused = new SeqError('TIMEOUT', 'one of many');
@@ -92,7 +92,7 @@ describe('a load', () => {
     }
   });
 
-  it('lets the rest of the program have its turns while calls fail at once', async () => {
+  it('yields to the event loop when calls fail immediately', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 0, durationMs: 60_000 }, () => new SeqError('CLOSED', 'no'));
     fixture.clock.after(50, () => fixture.stop.abort(undefined));
     await fixture.run(60);
@@ -101,7 +101,7 @@ describe('a load', () => {
   });
 
   for (const ratePerSecond of [0, 100]) {
-    it(`ends with a bug, whatever is under way (rate ${ratePerSecond})`, async () => {
+    it(`rejects and stops calling when a call fails with a TypeError (rate ${ratePerSecond})`, async () => {
       const fixture = new LoadFixture({ ratePerSecond, durationMs: 60_000, concurrency: 3 }, (at) =>
         at === 2 ? (new TypeError('a bug') as never) : 5,
       );
@@ -115,7 +115,7 @@ describe('a load', () => {
   }
 
   for (const ratePerSecond of [0, 100]) {
-    it(`stops at once when it is told to, and waits for what is under way (rate ${ratePerSecond})`, async () => {
+    it(`stops on the stop signal and awaits the calls in flight (rate ${ratePerSecond})`, async () => {
       const fixture = new LoadFixture({ ratePerSecond, durationMs: 60_000 }, () => 5);
       await fixture.elapse(100);
       fixture.stop.abort(undefined);

@@ -19,7 +19,7 @@ interface Made {
   readonly by?: string;
 }
 
-describe('certificates of another PKI', () => {
+describe('seqctl cert with an external CA', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-foreign-'));
   after(() => rmSync(folder, { recursive: true }));
   before(function () {
@@ -87,7 +87,7 @@ describe('certificates of another PKI', () => {
     ['expires first', { days: 2 }, '--days 5 outlasts the CA'],
   ];
   for (const [what, root, words] of refusals) {
-    it(`are not issued below a root that ${what}`, async () => {
+    it(`refuses to issue a certificate under a root that ${what}`, async () => {
       make('root', root);
       make('issuing', { by: 'root' });
       for (const chain of [['root'], ['issuing', 'root']]) {
@@ -98,13 +98,13 @@ describe('certificates of another PKI', () => {
     });
   }
 
-  it('are not issued by an intermediate CA that the path length of its root forbids', async () => {
+  it("refuses to issue with an intermediate CA that exceeds the root's path length", async () => {
     make('root', { extensions: ['basicConstraints=critical,CA:TRUE,pathlen:0'] });
     make('issuing', { by: 'root' });
     expect((await errorOf(issue(['issuing', 'root']))).message).to.include('PATH_LENGTH_EXCEEDED');
   });
 
-  it('are issued within the constraints, also if the root is not given', async () => {
+  it('enforces the name constraints of an intermediate CA given without its root', async () => {
     make('root');
     make('issuing', {
       by: 'root',
@@ -116,7 +116,7 @@ describe('certificates of another PKI', () => {
     expect(await issue(['issuing'], { role: 'client', isServer: false, hosts: [] })).to.equal(0);
   });
 
-  it('leave no key behind if the certificate cannot be written', async () => {
+  it('leaves no key file behind if the certificate cannot be written', async () => {
     make('root');
     await issue(['root']);
     rmSync(at('out/s1.key'));
@@ -124,7 +124,7 @@ describe('certificates of another PKI', () => {
     expect(readdirSync(at('out'))).to.deep.equal(['s1.crt']);
   });
 
-  it('are refused with the cause for a host that no certificate can name', async () => {
+  it('rejects a host that is invalid in a certificate, and reports the cause', async () => {
     make('root');
     const causes = {
       store_1: 'underscore',
@@ -136,7 +136,7 @@ describe('certificates of another PKI', () => {
       expect((await errorOf(issue(['root'], { hosts: [host] }))).message).to.include(cause);
   });
 
-  it('are read without a subject by inspect, doctor, a start and a reload', async () => {
+  it('accepts a certificate without a subject in inspect, doctor, startup and reload', async () => {
     make('root');
     const extensions = ['basicConstraints=CA:FALSE', 'subjectAltName=critical,DNS:a1.example,URI:seqsvr://alloc/a1'];
     make('a1', { by: 'root', subject: '/', extensions });

@@ -61,7 +61,7 @@ describe('certificate interoperability with OpenSSL', () => {
       random,
     });
 
-  it('are good when a root of ours has signed them', async () => {
+  it('makeLeaf passes strict verification when signed by a root from makeCa', async () => {
     const ca = await makeCa({ name: 'ours', validity, random });
     await check(ca.cert, await leafOf(ca), '-x509_strict');
   });
@@ -112,7 +112,7 @@ describe('certificate interoperability with OpenSSL', () => {
     ],
   ];
   for (const [kind, args] of roots) {
-    it(`are good when a root of OpenSSL's making has signed them: ${kind}`, async () => {
+    it(`makeLeaf passes verification when signed by an OpenSSL root: ${kind}`, async () => {
       openssl('req', '-x509', '-nodes', '-days', '30', '-keyout', 'ca.key', '-out', 'ca.crt', ...args);
       const own = await leafOf({ cert: read('ca.crt'), key: read('ca.key') });
       await check(read('ca.crt'), own);
@@ -120,7 +120,7 @@ describe('certificate interoperability with OpenSSL', () => {
     });
   }
 
-  it('are valid and include their chain when an intermediate CA has signed them', async () => {
+  it('makeLeaf includes the chain and passes verification when signed by an intermediate CA', async () => {
     openssl('req', '-x509', '-nodes', '-days', '30', ...EC, '-subj', '/CN=root', '-keyout', 'ca.key', '-out', 'ca.crt');
     openssl('req', '-nodes', ...EC, '-subj', '/CN=issuing', '-keyout', 'sub.key', '-out', 'sub.csr');
     write(
@@ -150,7 +150,7 @@ describe('certificate interoperability with OpenSSL', () => {
     await check(read('ca.crt'), own);
   });
 
-  it('are read from where Windows puts them: binary, or in UTF-16', () => {
+  it('readPemFile reads DER and UTF-16 files, and rejects a .pfx file with a conversion hint', () => {
     openssl('req', '-x509', '-nodes', ...EC, '-subj', '/CN=root', '-keyout', 'ca.key', '-out', 'ca.crt');
     openssl('x509', '-in', 'ca.crt', '-outform', 'DER', '-out', 'ca.cer');
     openssl('pkey', '-in', 'ca.key', '-outform', 'DER', '-out', 'key.der');
@@ -164,7 +164,7 @@ describe('certificate interoperability with OpenSSL', () => {
     );
   });
 
-  it('are not made with a key that has a passphrase, which the message says', async () => {
+  it('makeLeaf rejects a CA key that has a passphrase, and reports that as the cause', async () => {
     openssl(
       'req',
       '-x509',

@@ -11,16 +11,16 @@ const ca = await makeCa({ name: 'our root', validity, random });
 const leafOf = (hosts: readonly string[], isServer = true) =>
   makeLeaf({ ca, principal: { role: 'alloc', name: 'a1' }, hosts, isServer, validity, random });
 
-describe('a generated certificate', () => {
+describe('makeCa and makeLeaf', () => {
   const root = new X509Certificate(ca.cert);
 
-  it('is a root that signs itself', () => {
+  it('create a self-signed root CA with the given name', () => {
     expect(root.ca).to.equal(true);
     expect(root.subject).to.equal('CN=our root');
     expect(root.verify(root.publicKey)).to.equal(true);
   });
 
-  it('is a leaf that the root signed, with the names that others dial and the one that says its role', async () => {
+  it('create a leaf signed by the root, with its hosts and role as subject alternative names', async () => {
     const leaf = new X509Certificate((await leafOf(['a1.example', '10.0.0.7', '2001:db8::7', '::ffff:1.2.3.4'])).cert);
     expect([leaf.ca, leaf.checkIssued(root), leaf.verify(root.publicKey)]).to.deep.equal([false, true, true]);
     expect(leaf.checkHost('a1.example')).to.equal('a1.example');
@@ -31,11 +31,11 @@ describe('a generated certificate', () => {
     expect(principalOfAltNames(leaf.subjectAltName)).to.deep.equal({ role: 'alloc', name: 'a1' });
   });
 
-  it('counts from the second to the second that was asked for, in this half of the century and the next', () => {
+  it('encode the exact validity dates, before and after 2050', () => {
     expect([root.validFrom, root.validTo]).to.deep.equal(['Jan 31 12:00:00 2026 GMT', 'Feb  1 00:00:00 2051 GMT']);
   });
 
-  it('lets only a node serve', async () => {
+  it('add the serverAuth key usage only when isServer is true', async () => {
     expect(new X509Certificate((await leafOf([])).cert).keyUsage).to.deep.equal([
       '1.3.6.1.5.5.7.3.1',
       '1.3.6.1.5.5.7.3.2',
@@ -43,7 +43,7 @@ describe('a generated certificate', () => {
     expect(new X509Certificate((await leafOf([], false)).cert).keyUsage).to.deep.equal(['1.3.6.1.5.5.7.3.2']);
   });
 
-  it('has a key of its own and a number of its own', async () => {
+  it('give each leaf a unique key and serial number', async () => {
     const [one, other] = [await leafOf([]), await leafOf([])].map(({ cert, key }) => ({
       cert: new X509Certificate(cert),
       key,
@@ -53,7 +53,7 @@ describe('a generated certificate', () => {
     expect(one?.key).to.not.equal(other?.key);
   });
 
-  it('is signed by nothing but a root, with its own key, for hosts that are some', async () => {
+  it('reject a signer that is not a CA, a mismatched key, non-PEM input and an invalid host', async () => {
     const leaf = await leafOf([]);
     const of = (signer: typeof ca, host = 'a') =>
       makeLeaf({

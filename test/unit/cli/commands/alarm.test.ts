@@ -9,7 +9,7 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 describe('alarms of a node', () => {
   const told = (board: ActiveAlarms): string[] => board.alarms.map(({ kind, what }) => `${kind} ${what}`);
 
-  it('come from what a store sees: another replica that holds another state', () => {
+  it('storeAlarms raises CORRUPT when the state of another replica differs', () => {
     const board = new ActiveAlarms();
     const observe = storeAlarms(board, new VirtualClock());
     observe({ type: 'leaderReady', term: 1 });
@@ -19,7 +19,7 @@ describe('alarms of a node', () => {
     ]);
   });
 
-  it('come from what an AllocSvr sees: clocks, counters that were not believed, a caller that knows more', () => {
+  it('allocAlarms raises CLOCK_JUMP, CORRUPT for bad saved counters and ORDER for a high floor', () => {
     const board = new ActiveAlarms();
     const observe = allocAlarms(board, new VirtualClock());
     observe({ type: 'clockJumped', kind: 'wallBack', ms: 999 });
@@ -35,7 +35,7 @@ describe('alarms of a node', () => {
     ]);
   });
 
-  it('are shown with a quarantine, which is one of its own', () => {
+  it('alarmRows lists a quarantine as an additional CORRUPT alarm', () => {
     const none = new Uint8Array();
     const value = { ...StoreStatus.decode(none), quarantine: { reason: 'a hole in the log', sinceUnixMs: 0n } };
     const alarms = [{ kind: 'NOSPACE', what: 'full', sinceUnixMs: 1n, lastUnixMs: 2n }];

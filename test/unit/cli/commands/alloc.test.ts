@@ -24,30 +24,30 @@ function view(id: string, change: Partial<AllocView> = {}): AllocView {
 
 const draining = view('a1', { state: 'draining' });
 
-describe('alloc drain waits', () => {
+describe('drainProgress', () => {
   const rows: readonly [string, readonly AllocView[], string, string | undefined][] = [
-    ['until it owns nothing', [view('a1', { state: 'draining', sectionCount: 0 })], '', undefined],
-    ['while others take what it has', [draining, view('b2')], '', 'a1 still has 5 sections'],
+    ['returns undefined at 0 sections', [view('a1', { state: 'draining', sectionCount: 0 })], '', undefined],
+    ['reports the number of remaining sections', [draining, view('b2')], '', 'a1 still has 5 sections'],
     [
-      'and says that nobody is there',
+      'reports that there is no target when all other AllocSvrs are draining',
       [draining, view('b2', { state: 'draining' })],
       '',
       'a1 still has 5 sections, and no other AllocSvr is there to take them',
     ],
     [
-      'and says that the others are silent',
+      'reports that there is no target when the leases of all other AllocSvrs have expired',
       [draining, view('b2', { waitLeftMs: 0 })],
       '',
       'a1 still has 5 sections, and no other AllocSvr is there to take them',
     ],
     [
-      'and says what holds the arbiter back',
+      'reports the reason when the arbiter is blocked',
       [draining, view('b2')],
       'paused',
       'a1 still has 5 sections, and the arbiter is held back: paused',
     ],
     [
-      'and says that it was undone',
+      'reports that the AllocSvr was resumed or restarted when it is joined again',
       [view('a1'), view('b2')],
       '',
       'a1 still has 5 sections, and is joined: it was resumed or restarted in the meantime',
@@ -59,15 +59,15 @@ describe('alloc drain waits', () => {
     });
   }
 
-  it('for nobody who is not there, and names those who are', () => {
+  it('throws for an unknown AllocSvr, and lists the known ones', () => {
     expect(() => drainProgress({ allocs: [view('b2')], heldBackBy: '' }, NAME)).to.throw(
       'unknown AllocSvr a1 (AllocSvrs: b2)',
     );
   });
 });
 
-describe('lines of AllocSvrs', () => {
-  it('leave out what is not known', () => {
+describe('allocRow', () => {
+  it('maps the fields of an AllocSvr, and omits an unknown heardMsAgo', () => {
     expect(allocRow(view('a1', { heardMsAgo: -1n })).heardMsAgo).to.equal(undefined);
     expect(allocRow(view('a1'))).to.deep.include({ name: 'a1', heardMsAgo: 7, waitLeftMs: 3000, sections: 5 });
   });

@@ -33,7 +33,7 @@ const ARGS: BenchArgs = {
 };
 
 describe('seqctl bench', () => {
-  it('finds numbers that do not grow, counts them and names them', async () => {
+  it('counts and prints numbers that do not increase as violations', async () => {
     const fixture = new World();
     // Every 50th number is one that was handed out before.
     const report = await fixture.run((at) => BigInt(at % 50 === 0 ? 1 : at), { uids: 1, callers: 1, durationMs: 400 });
@@ -44,13 +44,13 @@ describe('seqctl bench', () => {
       .and.to.include('uid 100: 1 after 49');
   });
 
-  it('finds them in calls of many uids too, and above 2^32 and 2^53', async () => {
+  it('detects a violation with --many and numbers above 2^53', async () => {
     const base = 2n ** 62n;
     const report = await new World().run((at) => base + BigInt(at === 30 ? 5 : at), { uids: 1, callers: 1, many: 3 });
     expect(report.violations).to.deep.equal([{ uid: 100n, seq: base + 5n, after: base + 27n }]);
   });
 
-  it('takes calls of one uid that overlap for what they are: their order is free', async () => {
+  it('allows overlapping calls for one uid to return in any order', async () => {
     const fixture = new World({ answerAfterMs: (at) => (at % 2 === 0 ? 1 : 5) });
     expect(await fixture.run((at) => BigInt(at), { uids: 1, callers: 8 })).to.include({
       violationCount: 0,
@@ -58,13 +58,13 @@ describe('seqctl bench', () => {
     });
   });
 
-  it('finds one number for two calls, though they overlap', async () => {
+  it('detects a duplicate number returned to two overlapping calls', async () => {
     const report = await new World().run((at) => BigInt(Math.ceil(at / 2)), { uids: 1, callers: 2, durationMs: 10 });
     expect(report.violations[0]).to.deep.equal({ uid: 100n, seq: 1n, after: 1n });
     expect(report.violationCount).to.equal(10);
   });
 
-  it('says how many numbers it took, of many uids at once too, and what failed', async () => {
+  it('reports failures by error code, and multiplies the offered rate by --many', async () => {
     const many = await new World().run((at) => (at % 3 === 2 ? new SeqError('TIMEOUT', 'late') : BigInt(at)), {
       many: 3,
       callers: 1,
@@ -83,14 +83,14 @@ describe('seqctl bench', () => {
     });
   });
 
-  it('does not measure what it does to warm up, but checks the order of it', async () => {
+  it('excludes warm-up calls from the measurements, but includes them in the order check', async () => {
     const fixture = new World({ answerAfterMs: (at) => (at <= 100 ? 40 : 1) });
     const report = await fixture.run((at) => BigInt(at === 150 ? 7 : at), { uids: 1, rate: 1_000, warmUpMs: 100 });
     expect(report).to.include({ callCount: 50, violationCount: 1 });
     expect(report.latencyMs.max).to.be.below(3);
   });
 
-  it('shows how far it is on a terminal only', async () => {
+  it('prints progress only on a terminal', async () => {
     for (const isWatched of [true, false]) {
       const fixture = new World({ isWatched });
       await fixture.run((at) => BigInt(at), { durationMs: 2_100, rate: 100 });
@@ -99,7 +99,7 @@ describe('seqctl bench', () => {
     }
   });
 
-  it('ends early when it is told to, and reports what there is', async () => {
+  it('ends early on the stop signal, and reports partial results', async () => {
     for (const warmUpMs of [0, 60_000]) {
       const fixture = new World();
       fixture.clock.after(50, () => fixture.stop.abort(undefined));
@@ -111,7 +111,7 @@ describe('seqctl bench', () => {
     }
   });
 
-  it('gives each client its own callers, and lets the clients take turns at a fixed rate', async () => {
+  it('runs --callers callers per client, and spreads a fixed rate evenly over the clients', async () => {
     const [closed, open] = [new World(), new World()];
     const report = await closed.run(BigInt, { clients: 3, callers: 2, durationMs: 10 });
     expect(report).to.include({ clients: 3, callers: 2, callCount: 60, violationCount: 0 });
@@ -120,7 +120,7 @@ describe('seqctl bench', () => {
     expect(open.callCounts).to.deep.equal([4, 4, 4]);
   });
 
-  it('takes nothing unless it is meant: nobody there to confirm it', async () => {
+  it('requires --yes without a terminal', async () => {
     await using server = await MemorySeqServer.start();
     const { streams } = printed();
     const refused = await bench({ ...ARGS, endpoints: [server.address], isConfirmed: false }, streams).catch(
@@ -130,7 +130,7 @@ describe('seqctl bench', () => {
     expect(server.callCounts.next).to.equal(0);
   });
 
-  it('prints JSON with 64-bit strings, uses all uids of a small set, and refuses more than it has', async () => {
+  it('prints a JSON report, defaults to all uids of a small cluster, and rejects a larger --uids', async () => {
     await using server = await MemorySeqServer.start({ firstUid: 0n, lastUid: 99n });
     const { streams, out } = printed();
     const args: BenchArgs = { ...ARGS, endpoints: [server.address], output: 'json' };
@@ -155,19 +155,19 @@ describe('seqctl check perf', () => {
   };
 
   for (const [what, change, failing] of [
-    ['all that it should', {}, []],
+    ['all targets met', {}, []],
     ['a rate that is not reached', { reachedPerSecond: 18_999 }, ['throughput']],
-    ['a slow middle', { latencyMs: { p50: 1.1, p999: 2, max: 3 } }, ['p50']],
-    ['a long tail', { latencyMs: { p50: 0.1, p999: 3.1, max: 51 } }, ['p99.9', 'slowest']],
-    ['failures', { failedCount: 1 }, ['failed']],
-    ['numbers that went back', { violationCount: 2 }, ['order']],
+    ['a high median latency', { latencyMs: { p50: 1.1, p999: 2, max: 3 } }, ['p50']],
+    ['a high tail latency', { latencyMs: { p50: 0.1, p999: 3.1, max: 51 } }, ['p99.9', 'slowest']],
+    ['failed calls', { failedCount: 1 }, ['failed']],
+    ['order violations', { violationCount: 2 }, ['order']],
     [
-      'nothing at all',
+      'no calls',
       { reachedPerSecond: 0, callCount: 0, latencyMs: { p50: 0, p999: 0, max: 0 } },
       ['throughput', 'p50', 'p99.9', 'slowest'],
     ],
   ] as const) {
-    it(`passes or fails by ${what}`, () => {
+    it(`gives the expected verdict for a run with ${what}`, () => {
       const verdict = evaluatePerf({ ...good, ...change }, parseLoad('m'));
       expect(verdict.checks.filter(({ isPassed }) => !isPassed).map(({ name }) => name)).to.deep.equal(failing);
       expect(verdict.isPassed).to.equal(failing.length === 0);
@@ -177,7 +177,7 @@ describe('seqctl check perf', () => {
     });
   }
 
-  it('knows its loads', () => {
+  it('parses a known --load and rejects an unknown one', () => {
     expect(parseLoad('l').rate).to.equal(100_000);
     expect(() => parseLoad('xxl')).to.throw("--load must be one of s, m, l, xl, got 'xxl'");
   });

@@ -43,7 +43,7 @@ describe('seqctl cert', () => {
     ...change,
   });
 
-  it('makes a root, and certificates that it signs, with keys that only their owner reads', async () => {
+  it('creates a CA and a certificate signed by it, whose key file has mode 0600', async () => {
     expect(await createCa({ name: 'ours', days: 365, out: folder, output: 'table' }, output)).to.equal(0);
     expect(said.out).to.equal(`${at('ca.crt')}\n${at('ca.key')}\n`);
     expect(await createLeaf(leaf({}), output)).to.equal(0);
@@ -53,7 +53,7 @@ describe('seqctl cert', () => {
     expect(statSync(at('a1.key')).mode & 0o777).to.equal(0o600);
   });
 
-  it('writes over nothing, and makes none that outlasts its root', async () => {
+  it("rejects an existing file, --days beyond the CA's expiry or 0, and an invalid --name", async () => {
     const before = readFileSync(at('a1.key'), 'utf8');
     expect((await errorOf(createLeaf(leaf({}), output))).message).to.match(/^cannot create .*: EEXIST/);
     expect(readFileSync(at('a1.key'), 'utf8')).to.equal(before);
@@ -69,7 +69,7 @@ describe('seqctl cert', () => {
     expect(existsSync(at('long.key'))).to.equal(false);
   });
 
-  it('tells what stands in a certificate, of a file with several each one', () => {
+  it('inspect reports the subject, role and days left of each certificate in a file', () => {
     writeFileSync(at('both.pem'), readFileSync(at('a1.crt'), 'utf8') + readFileSync(at('ca.crt'), 'utf8'));
     expect(inspectCerts({ files: [at('both.pem')], warnDays: 14, output: 'json' }, output)).to.equal(0);
     const { certificates } = JSON.parse(said.out);
@@ -82,7 +82,7 @@ describe('seqctl cert', () => {
     expect(said.talk).to.equal('');
   });
 
-  it('warns of what ends soon, with exit code 4', () => {
+  it('inspect warns and exits with 4 when a certificate expires within --warn-days', () => {
     expect(inspectCerts({ files: [at('ca.crt'), at('a1.crt')], warnDays: 31, output: 'table' }, output)).to.equal(4);
     expect(said.talk).to.match(/^warning: .*a1\.crt: a1: ends soon \(\d{4}-/);
   });
@@ -93,7 +93,7 @@ describe('seqctl cert', () => {
     expect(JSON.parse(said.out).certificates).to.have.length(2);
   });
 
-  it('knows what has expired and what does not count yet', () => {
+  it('classifies a certificate as not yet valid, valid, expiring or expired', () => {
     const one = new X509Certificate(readFileSync(at('a1.crt')));
     const stateAt = (nowMs: number): string => certificateRow(one, { file: 'x', nowMs, warnDays: 14 }).state;
     const nowMs = Date.now();
@@ -105,7 +105,7 @@ describe('seqctl cert', () => {
     ]);
   });
 
-  it('refuses a file without a certificate', () => {
+  it('inspect rejects a file without a certificate', () => {
     expect(() => inspectCerts({ files: [at('a1.key')], warnDays: 1, output: 'table' }, output)).to.throw(
       'no PEM certificate found',
     );

@@ -21,7 +21,7 @@ function node(name: string, version: string): NodeAnswer {
 }
 
 describe('cluster info', () => {
-  it('names each version with the nodes that run it, and leaves out who is silent', () => {
+  it('groups nodes by version, and omits unreachable nodes', () => {
     const silent: NodeAnswer = { address: 'd:1', status: undefined, error: 'no answer' };
     const info = infoOf({
       table: TABLE,

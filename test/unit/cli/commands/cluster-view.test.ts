@@ -88,7 +88,7 @@ describe('cluster view', () => {
   const without = (address: string): NodeAnswer[] =>
     all.map((one) => (one.address === address ? silent(address) : one));
 
-  it('is healthy when everything answers, somebody leads and every section has an owner', () => {
+  it('is healthy when all nodes respond, there is a leader and every section has an owner', () => {
     expect(view(...all)).to.deep.include({
       health: 'healthy',
       problems: [],
@@ -153,7 +153,7 @@ describe('cluster view', () => {
   });
 
   for (const address of ['s:1', 's:2', 'a:2']) {
-    it(`is degraded when ${address} does not answer, and says why`, () => {
+    it(`is degraded when ${address} is unreachable, and reports the error`, () => {
       const { health, problems } = view(...without(address));
       expect(health).to.equal('degraded');
       expect(problems.join()).to.include('connection refused');
@@ -177,7 +177,7 @@ describe('cluster view', () => {
     expect(viewWith('gone').health).to.equal('healthy');
   });
 
-  it('is degraded when nobody leads', () => {
+  it('is degraded when there is no leader', () => {
     const { health, problems } = view(store(1, { raftRole: 'candidate' }), store(2), store(3), alloc(1), alloc(2));
     expect(health).to.equal('degraded');
     expect(problems.join()).to.include('no store leads');
@@ -195,7 +195,7 @@ describe('cluster view', () => {
     expect(problems).to.deep.equal(['3 of 42950 sections have no owner', 'alloc-2 holds no lease']);
   });
 
-  it('is degraded while the arbiter is paused, and says since when and why', () => {
+  it('is degraded while the arbiter is paused, and reports the start time and reason', () => {
     const { health, problems } = view(
       store(1, { pause: { reason: 'new switch', sinceUnixMs: 1_000n } }),
       ...all.slice(1),
@@ -204,7 +204,7 @@ describe('cluster view', () => {
     expect(problems.join()).to.match(/paused since 1970-01-01T00:00:01.* \(new switch\)/);
   });
 
-  it('is degraded by a lone store only after a recovery', () => {
+  it('is degraded with a single voter only after a forced recovery', () => {
     const members = [member(STORES[0]!), member(STORES[1]!, { role: 'learner' })];
     expect(view(store(1, { members, isRecovered: true }), store(2), alloc(1), alloc(2)).health).to.equal('degraded');
     expect(view(store(1, { members }), store(2), alloc(1), alloc(2)).health).to.equal('healthy');
@@ -252,7 +252,7 @@ describe('cluster view', () => {
       .and.to.include('alloc-2 serving');
   });
 
-  it('does not mind an AllocSvr that the cluster knows to be gone', () => {
+  it('stays healthy when an unreachable AllocSvr is already marked as gone', () => {
     const [first, second] = ALLOCS.map((one) => ({ ...one, sectionCount: 0, heardMsAgo: -1n }));
     const allocs = [
       { ...first!, state: 'joined' },
@@ -263,7 +263,7 @@ describe('cluster view', () => {
     expect(nodes.at(-1)).to.deep.include({ name: 'alloc-2', state: 'gone' });
   });
 
-  it('believes the higher term when two claim to lead', () => {
+  it('computes lag from the leader with the higher term when two stores claim to lead', () => {
     const { nodes } = view(
       store(1),
       store(2, { raftRole: 'leader', term: 5n, lastIndex: 120n }),
@@ -274,12 +274,12 @@ describe('cluster view', () => {
     expect(nodes.slice(0, 3).map(({ lag }) => lag)).to.deep.equal([20n, 0n, 30n]);
   });
 
-  describe('with members that the table of the time does not have', () => {
+  describe('with members that differ from the routing table', () => {
     const fourth = { id: 70_000, name: 'store-4', address: 's:4' };
     const withFourth = (change: Partial<StoreMember>): NodeAnswer[] =>
       [1, 2, 3].map((id) => store(id, { members: [...STORES.map((one) => member(one)), member(fourth, change)] }));
 
-    it('shows a learner as one, from the committed list', () => {
+    it('lists a learner from the committed membership, and stays healthy', () => {
       const { health, nodes } = view(
         ...withFourth({ role: 'learner', matchIndex: 40n }),
         store(4, { nodeId: 70_000 }),
@@ -290,7 +290,7 @@ describe('cluster view', () => {
       expect(health).to.equal('healthy');
     });
 
-    it('is degraded by a quarantined store, and says why; what that one knows is not believed', () => {
+    it('is degraded by a quarantined store, reports the reason and ignores its member list', () => {
       const quarantine = { reason: 'the log has a hole', sinceUnixMs: 5n };
       const sick = store(2, {
         quarantine,
@@ -307,12 +307,12 @@ describe('cluster view', () => {
       expect(leaderless).to.have.length(5);
     });
 
-    it('is degraded when another data directory answers for a member', () => {
+    it('is degraded when a member responds with a different nodeUuid', () => {
       const { problems } = view(store(1), store(2, { nodeUuid: 'v' }), store(3), alloc(1), alloc(2));
       expect(problems.join()).to.include('store-2 answers with another data directory');
     });
 
-    it('shows stores that are no members beside them: they are no problem', () => {
+    it('lists joining and removed stores, and stays healthy', () => {
       const joiner = store(4, { standing: 'joining', members: [] });
       const removed = answer('s:5', { $case: 'store', value: { ...statusOf(store(5)), standing: 'removed' } });
       const { health, nodes } = view(...all.slice(0, 3), joiner, removed, alloc(1), alloc(2));

@@ -56,14 +56,14 @@ describe('completion', () => {
     });
   }
 
-  it('asks the cluster that the line names so far', async () => {
+  it('looks up names with the --endpoints and --context already on the command line', async () => {
     asked.length = 0;
     await completionsFor('member remove --endpoints h:1 --context prod --to '.split(' '), SOURCES);
     await completionsFor(['--endpoints=h:2', 'alloc', 'drain', ''], SOURCES);
     expect(asked).to.deep.equal(['allocs h:1 prod', 'allocs h:2']);
   });
 
-  it('has a script with which a real zsh completes what is typed', function () {
+  it('generates a zsh script that completes a typed command in a real zsh', function () {
     need(this, 'zsh');
     // A terminal inside zsh: a line is typed, the tab key pressed, and the command that comes of it says what it was
     // given (in two parts, for the terminal shows what is typed into it, too).
@@ -92,7 +92,7 @@ zpty -d shell`;
     }
   });
 
-  it('has a script that bash takes, and that puts what the program says into its reply', () => {
+  it('generates a bash script that fills COMPREPLY from the output of __complete', () => {
     const script = `${completionScript('bash')}
 seqctl() { if [ "$1" = __complete ]; then shift; printf '%s\\n' "got-$#" "\${!#}other" "\${!#}two words"; fi; }
 COMP_WORDS=(seqctl member remove "")

@@ -19,7 +19,7 @@ function heard() {
   };
 }
 
-describe('config files', () => {
+describe('seqctl config', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-config-'));
   after(() => rmSync(folder, { recursive: true }));
   const write = (name: string, text: string): string => {
@@ -27,7 +27,7 @@ describe('config files', () => {
     return join(folder, name);
   };
 
-  it('checks one file, or every YAML file of a folder, with all problems and exit code 2', () => {
+  it("check validates a file or a folder's YAML files, lists all problems and exits with 2", () => {
     const good = write('good.yaml', ALLOC);
     const bad = write('bad.yml', `${ALLOC}strict: maybe\nzoen: z\n`);
     write('notes.txt', 'not YAML: [');
@@ -50,7 +50,7 @@ describe('config files', () => {
     expect(json.said.talk).to.equal('');
   });
 
-  it('accepts a probable mistake with a warning, and rejects it with --strict', () => {
+  it('check accepts a probable mistake with a warning, and rejects it with --strict', () => {
     const path = write('doubtful.conf', ALLOC.replace('/data/b', '~/b'));
     const lenient = heard();
     expect(configCheck({ path, output: 'json' }, lenient.output)).to.equal(0);
@@ -63,7 +63,7 @@ describe('config files', () => {
     expect(strict.said.talk).to.include(`${path}:5: dataDir:`);
   });
 
-  it('rejects an address that cannot work', () => {
+  it('check rejects an advertise address that contains an unexpanded variable', () => {
     const { said, output } = heard();
     expect(
       configCheck({ path: write('address.conf', `${ALLOC}advertise: $HOST:3\n`), output: 'table' }, output),
@@ -71,13 +71,13 @@ describe('config files', () => {
     expect(said.talk).to.include('advertise: is used literally').and.not.to.include('warning');
   });
 
-  it('says of a file that is not there that it cannot be read', () => {
+  it('check reports ENOENT and exits with 2 for a missing file', () => {
     const nowhere = heard();
     expect(configCheck({ path: join(folder, 'no.yaml'), output: 'table' }, nowhere.output)).to.equal(2);
     expect(nowhere.said.talk).to.include('no.yaml: cannot be read: ENOENT');
   });
 
-  it('shows every setting with where it comes from: file, environment, default, other keys', () => {
+  it('show reports the origin of each setting: file, env, default or derived', () => {
     const shown = heard();
     configShow(
       {
@@ -98,7 +98,7 @@ describe('config files', () => {
     expect(of('adminListen')).to.deep.equal({ key: 'adminListen', origin: 'default' });
   });
 
-  it('names every key that the schema has, and hides paths when asked to', () => {
+  it('show lists every key of the schema, and hides paths when isRedacted is set', () => {
     const { config, document } = examineConfig(ALLOC, 'a.yaml');
     if (config === undefined) throw new Error('the config was refused');
     const settings = settingsOf(config, document, { isRedacted: true });
@@ -127,7 +127,7 @@ describe('config files', () => {
     expect(configJsonSchema(undefined)['oneOf']).to.have.length(3);
   });
 
-  it('has a pattern for durations that takes and refuses what the program does', () => {
+  it('schema has a duration pattern that agrees with the config parser', () => {
     const { properties } = JSON.parse(JSON.stringify(configJsonSchema('alloc')));
     const pattern = new RegExp(properties.renewEvery.pattern);
     for (const [text, isGood] of [

@@ -27,7 +27,7 @@ describe('debug bundle', () => {
     return join(folder, name);
   };
 
-  it('is an archive that tar reads, names and bytes as they were', async () => {
+  it('writes an archive that tar reads with names and contents intact', async () => {
     const content = 'ü'.repeat(700);
     const archive = join(folder, 'a.tar');
     writeFileSync(
@@ -46,7 +46,7 @@ describe('debug bundle', () => {
       .and.to.include(long);
   });
 
-  it('has neither paths nor the words of a bad config', () => {
+  it('redacts the paths of a valid config and the values of an invalid one', () => {
     const good = "role: alloc\nname: b\nlisten: 127.0.0.1:3\nstores: ['127.0.0.1:1']\ndataDir: /home/hidden\n";
     expect(redactedConfig(file('good.yaml', good)))
       .to.include('(redacted)')
@@ -83,7 +83,7 @@ describe('debug bundle', () => {
       .and.not.to.include(folder);
   });
 
-  it('names what could not be had, takes pages of admin ports, and overwrites nothing', async () => {
+  it('collects admin pages, lists missing items, and refuses to overwrite an existing file', async () => {
     const server = createServer((request, response) => response.end(`page ${request.url}\n`)).listen(0, '127.0.0.1');
     await new Promise((resolve) => server.once('listening', resolve));
     const admin = `127.0.0.1:${(server.address() as AddressInfo).port}`;

@@ -30,13 +30,13 @@ const FORMER: LeaseTerms = { leaseMs: 3_000, driftPpm: 10_000, marginMs: 100 };
 describe('doctor', () => {
   const instant = (monoMs: number, wallMs: number, uptimeMs = monoMs) => ({ monoMs, wallMs, uptimeMs });
   const rows: readonly [string, Finding, DoctorResult, string][] = [
-    ['a sound disk', diagnose.checkFsync([2, 1, 3], '/d', false), 'ok', 'median 2.00ms, worst 3.00ms'],
-    ['a disk that lies', diagnose.checkFsync([0.001, 0.002, 0.003], '/d', false), 'warn', 'implausibly fast'],
+    ['a healthy disk', diagnose.checkFsync([2, 1, 3], '/d', false), 'ok', 'median 2.00ms, worst 3.00ms'],
+    ['too fast an fsync', diagnose.checkFsync([0.001, 0.002, 0.003], '/d', false), 'warn', 'implausibly fast'],
     ['a slow disk', diagnose.checkFsync([30, 40, 50], '/d', false), 'warn', 'slow'],
     ['a disk that stalls', diagnose.checkFsync([1, 1, 1_100], '/d', false), 'fail', 'tolerated 1000ms'],
     ['a disk with one slow sync', diagnose.checkFsync([1, 1, 600], '/d', false), 'warn', 'slow'],
     ['a disk that hangs', diagnose.checkFsync([], '/d', false), 'fail', 'no write'],
-    ['memory in the place of a disk', diagnose.checkFsync([1], '/d', true), 'fail', 'tmpfs'],
+    ['a data directory on tmpfs', diagnose.checkFsync([1], '/d', true), 'fail', 'tmpfs'],
     ['clocks that agree', diagnose.checkClocks([instant(0, 1000), instant(100, 1100)]), 'ok', 'agree within 0.00ms'],
     [
       'a wall clock that was set back',
@@ -50,41 +50,41 @@ describe('doctor', () => {
       'warn',
       'uptime jumped by 5000ms',
     ],
-    ['a clock that NTP keeps', diagnose.checkNtp(true), 'ok', 'synchronized'],
-    ['a clock that nobody keeps', diagnose.checkNtp(false), 'warn', 'not synchronized'],
-    ['a clock of which nobody knows', diagnose.checkNtp(undefined), 'warn', 'cannot be seen'],
+    ['a clock synchronized by NTP', diagnose.checkNtp(true), 'ok', 'synchronized'],
+    ['an unsynchronized clock', diagnose.checkNtp(false), 'warn', 'not synchronized'],
+    ['an unknown NTP status', diagnose.checkNtp(undefined), 'warn', 'cannot be seen'],
     [
-      'a lease that covers chrony',
+      'the default lease with chrony',
       diagnose.checkDrift(DEFAULT_LEASE_TERMS, CHRONY, true),
       'ok',
       'corrects a clock by up to 8.33%',
     ],
     [
-      'a lease of 0.1.0 beside chrony',
+      'the 0.1.0 lease with chrony',
       diagnose.checkDrift(FORMER, CHRONY, true),
       'warn',
       'off by at most 1%; chrony on this machine',
     ],
     [
-      'a lease of 0.1.0 in a container',
+      'the 0.1.0 lease with an unknown time daemon',
       diagnose.checkDrift(FORMER, undefined, true),
       'warn',
       'chrony, which may keep this clock',
     ],
     [
-      'a lease of 0.1.0 beside ntpd',
+      'the 0.1.0 lease with ntpd',
       diagnose.checkDrift(FORMER, { name: 'ntpd', slewMaxPpm: 1_000 }, true),
       'ok',
       'up to 0.1%',
     ],
-    ['enough files', diagnose.checkOpenFiles(4096), 'ok', '4096'],
-    ['too few files', diagnose.checkOpenFiles(1024), 'warn', '1024'],
-    ['room', checkDiskSpace(ROOM, '/d'), 'ok', 'MiB are free'],
-    ['little room', checkDiskSpace({ freeBytes: 2 ** 29, sizeBytes: 2 ** 40 }, '/d'), 'warn', '512 of'],
-    ['no room', checkDiskSpace({ freeBytes: 2 ** 20, sizeBytes: 2 ** 40 }, '/d'), 'fail', '1 of'],
-    ['a renewal that fits', diagnose.checkLeaseTiming(parseConfig(ALLOC, 'a')), 'ok', '300ms x 4 = 1200ms'],
+    ['a sufficient open-file limit', diagnose.checkOpenFiles(4096), 'ok', '4096'],
+    ['a low open-file limit', diagnose.checkOpenFiles(1024), 'warn', '1024'],
+    ['enough disk space', checkDiskSpace(ROOM, '/d'), 'ok', 'MiB are free'],
+    ['low disk space', checkDiskSpace({ freeBytes: 2 ** 29, sizeBytes: 2 ** 40 }, '/d'), 'warn', '512 of'],
+    ['an almost full disk', checkDiskSpace({ freeBytes: 2 ** 20, sizeBytes: 2 ** 40 }, '/d'), 'fail', '1 of'],
+    ['the default renewEvery', diagnose.checkLeaseTiming(parseConfig(ALLOC, 'a')), 'ok', '300ms x 4 = 1200ms'],
     [
-      'a renewal that is too slow',
+      'a renewEvery that is too long',
       diagnose.checkLeaseTiming(parseConfig(`${ALLOC}renewEvery: 1s\n`, 'a')),
       'warn',
       '4000ms',
@@ -96,7 +96,7 @@ describe('doctor', () => {
       '1.00ms',
     ],
     [
-      'a node far away',
+      'a node with high latency',
       diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 80, version: '1' }, '1', true),
       'warn',
       '80ms',
@@ -108,7 +108,7 @@ describe('doctor', () => {
       'this program is 1',
     ],
     [
-      'a node that is silent',
+      'an unreachable node',
       diagnose.checkReachability({ address: 'h:1', error: 'gone', tookMs: 1, version: undefined }, '1', true),
       'fail',
       'gone',
@@ -121,14 +121,14 @@ describe('doctor', () => {
     ],
   ];
   for (const [what, finding, verdict, words] of rows) {
-    it(`says ${verdict} of ${what}, with the figures and what to do`, () => {
+    it(`reports ${verdict} for ${what}, with details and any advice`, () => {
       expect(finding.verdict, finding.what).to.equal(verdict);
       expect(finding.what).to.include(words);
       expect(finding.todo === '').to.equal(verdict === 'ok');
     });
   }
 
-  it('names the command that covers what corrects the clock', () => {
+  it("checkDrift suggests lease settings that cover the time daemon's slew rate", () => {
     const todo = (lease: LeaseTerms, slewMaxPpm: number, isCommitted = true): string =>
       diagnose.checkDrift(lease, { name: 'chrony', slewMaxPpm }, isCommitted).todo;
     expect(todo(FORMER, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --lease 2600ms --drift 8.5%' covers it");
@@ -138,7 +138,7 @@ describe('doctor', () => {
     expect(todo(FORMER, CHRONY_SLEW_PPM, false)).to.include('set drift to 8.5% before the cluster is founded');
   });
 
-  it('fails for a dependency below its floor', () => {
+  it('fails for a dependency below its minimum version', () => {
     const floor = { name: 'x', path: [], least: '2.0.0', why: 'it leaks' };
     expect(diagnose.checkDependencyVersions([{ floor, version: '1.0.0', isHighEnough: false }])[0]).to.include({
       verdict: 'fail',
@@ -161,17 +161,17 @@ describe('doctor', () => {
     after(() => rmSync(folder, { recursive: true }));
     const none = { config: undefined, folder: undefined, endpoints: [] };
 
-    it('measures real writes, and leaves nothing behind', async () => {
+    it('measures real fsync times, and leaves no file behind', async () => {
       const times = await realProbes({ clock: systemClock, random: systemRandom }).syncTimes(folder);
       expect(times).to.have.length.greaterThan(0);
       expect(readdirSync(folder)).to.deep.equal([]);
     });
 
-    it('makes no folder: it measures the nearest one that is there', () => {
+    it('existingFolder returns the nearest existing ancestor of a missing path', () => {
       expect(existingFolder(join(folder, 'a', 'b'))).to.equal(folder);
     });
 
-    it('makes a finding of a disk that refuses, and exits with 4', async () => {
+    it('reports a write error as a failed check, and exits with 4', async () => {
       let out = '';
       const probes = { ...PROBES, syncTimes: () => Promise.reject(new Error('EROFS')) };
       const output = { out: (text: string) => void (out += text), talk: () => undefined };
@@ -180,7 +180,7 @@ describe('doctor', () => {
       expect(out).to.include('EROFS');
     });
 
-    it('finds what is wrong with a config, with its line', async () => {
+    it('fails for an invalid config with its line number, and reports an unreadable one', async () => {
       const file = join(folder, 'x.yaml');
       writeFileSync(file, `${ALLOC}strict: maybe\n`);
       const [finding] = await examine({ ...none, parts: ['config'], config: file }, PROBES);
@@ -189,7 +189,7 @@ describe('doctor', () => {
       expect(missing?.what).to.include('cannot be read');
     });
 
-    it('says that unreachable stores of a config may not have started, and that endpoints are down', async () => {
+    it('warns about unreachable stores from a config, but fails for unreachable endpoints', async () => {
       const file = join(folder, 'good.yaml');
       writeFileSync(file, ALLOC);
       const verdicts = async (config: string | undefined) =>

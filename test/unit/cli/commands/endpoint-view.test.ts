@@ -52,11 +52,11 @@ function answer(role: NonNullable<NodeAnswer['status']>['role'], clusterId = 'c'
   };
 }
 
-describe('endpoint view', () => {
+describe('endpointRow', () => {
   const rows: readonly [string, NodeAnswer, string, RegExp][] = [
-    ['a store that knows a leader', store(), 'healthy', /^$/],
-    ['a store that knows none', store({ leaderId: 0 }), 'degraded', /no leader/],
-    ['a store that has much to apply', store({ appliedIndex: 99n }), 'degraded', /apply 1001 committed/],
+    ['a store with a leader', store(), 'healthy', /^$/],
+    ['a store without a leader', store({ leaderId: 0 }), 'degraded', /no leader/],
+    ['a store with a large apply backlog', store({ appliedIndex: 99n }), 'degraded', /apply 1001 committed/],
     [
       'a quarantined store',
       store({ quarantine: { reason: 'torn', sinceUnixMs: 1n }, standing: 'quarantined' }),
@@ -66,11 +66,11 @@ describe('endpoint view', () => {
     ['a store that waits to be added', store({ standing: 'joining', leaderId: 0 }), 'unavailable', /member add/],
     ['a store that was removed', store({ standing: 'removed' }), 'unavailable', /removed/],
     ['an AllocSvr with a lease', alloc(true), 'healthy', /^$/],
-    ['an AllocSvr without one', alloc(false), 'unavailable', /no lease/],
+    ['an AllocSvr without a lease', alloc(false), 'unavailable', /no lease/],
     ['an AllocSvr that never registered', alloc(false, ''), 'unavailable', /not registered/],
-    ['a node of no role', answer(undefined), 'unknown', /does not report its role/],
+    ['a node without a role', answer(undefined), 'unknown', /does not report its role/],
     [
-      'a port where nobody listens',
+      'a node that refuses the connection',
       { address: 'h:1', status: undefined, error: 'any text', code: 'UNAVAILABLE', connectionFault: 'refused' },
       'unavailable',
       /any text/,
@@ -82,27 +82,27 @@ describe('endpoint view', () => {
       /ECONNREFUSED/,
     ],
     [
-      'who is silent',
+      'a node that times out',
       { address: 'h:1', status: undefined, error: 'no answer', code: 'TIMEOUT' },
       'unknown',
       /no answer/,
     ],
     [
-      'who does not let us ask',
+      'a node that returns PERMISSION_DENIED',
       { address: 'h:1', status: undefined, error: 'denied', code: 'PERMISSION_DENIED' },
       'unknown',
       /denied/,
     ],
   ];
   for (const [what, said, health, reason] of rows) {
-    it(`calls ${what} ${health}`, () => {
+    it(`reports ${what} as ${health}`, () => {
       const line = endpointRow(said, 1.6);
       expect(line).to.include({ endpoint: 'h:1', health, tookMs: 2 });
       expect(line.reason).to.match(reason);
     });
   }
 
-  it('shows how long the log is, and what a store is rather than its Raft role when it takes no part', () => {
+  it("reports log length and known disk sizes, and shows 'quarantined' instead of the Raft role", () => {
     expect(endpointRow(store(), 0)).to.include({
       logEntries: 1_000n,
       state: 'follower',

@@ -26,12 +26,12 @@ function verdicts(...looks: readonly SeenStore[][]): string[] {
   return comparison.rows.map(({ name, verdict, comparedAt }) => `${name} ${verdict} ${comparedAt ?? '-'}`);
 }
 
-describe('comparison of state digests', () => {
-  it('says the same of stores with one digest at one index', () => {
+describe('HashComparison', () => {
+  it("reports 'same' for stores with equal hashes at the same index", () => {
     expect(verdicts([seen('b', 5n, 'x'), seen('a', 5n, 'x')])).to.deep.equal(['a same 5', 'b same 5']);
   });
 
-  it('says nothing of stores at different indexes until they were seen at one, in whichever look', () => {
+  it("reports 'alone' until two stores were seen at the same index, in any poll", () => {
     expect(verdicts([seen('a', 5n, 'x'), seen('b', 6n, 'y')])).to.deep.equal(['a alone -', 'b alone -']);
     expect(verdicts([seen('a', 5n, 'x'), seen('b', 6n, 'y')], [seen('a', 6n, 'y'), seen('b', 7n, 'z')])).to.deep.equal([
       'a same 6',
@@ -39,14 +39,14 @@ describe('comparison of state digests', () => {
     ]);
   });
 
-  it('finds two digests at one index, also when they agreed before', () => {
+  it("reports 'differs' for different hashes at the same index, even after an earlier match", () => {
     expect(verdicts([seen('a', 5n, 'x'), seen('b', 5n, 'x')], [seen('a', 6n, 'y'), seen('b', 6n, 'z')])).to.deep.equal([
       'a differs 6',
       'b differs 6',
     ]);
   });
 
-  it('leaves out who has applied nothing, and who is quarantined', () => {
+  it('omits stores that have applied nothing or are quarantined', () => {
     expect(
       verdicts([seen('a', 0n, ''), seen('b', 5n, 'x', { quarantine: { reason: 'r', sinceUnixMs: 1n } })]),
     ).to.deep.equal([]);

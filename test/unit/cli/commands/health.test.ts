@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { exitOfHealth, combinedHealth } from '../../../../src/cli/inspect.js';
 import type { Health } from '../../../../src/telemetry/cluster-health.js';
 
-describe('health', () => {
+describe('combinedHealth', () => {
   const rows: readonly [readonly Health[], Health, number][] = [
     [['healthy', 'healthy'], 'healthy', 0],
     [['healthy', 'degraded'], 'degraded', 4],

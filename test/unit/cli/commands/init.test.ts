@@ -24,7 +24,7 @@ const OPTIONS: InitOptions = {
 };
 
 describe('init', () => {
-  it('gives a set that will join another its uids and no key slots', () => {
+  it('configures the uid range and 0 key slots when newSet is given', () => {
     const newSet = { firstUid: 2n ** 60n, lastUid: 2n ** 60n + 999_999n };
     const [store] = initFiles({ ...OPTIONS, newSet }).map(({ name, text }) => parseConfig(text, name));
     expect(store).to.deep.include({ geometry: { ...newSet, uidsPerSection: 100_000 }, keySlots: 0 });
@@ -37,7 +37,7 @@ describe('init', () => {
     expect(alloc).to.include({ listen: '*:7091' });
   });
 
-  it('makes a store and an AllocSvr for each machine, which agree on who is where', () => {
+  it('generates a store and an AllocSvr config for each machine, with consistent addresses', () => {
     const configs = initFiles(OPTIONS).map(({ name, text }) => parseConfig(text, name));
     expect(configs.map(({ role, name }) => `${role} ${name}`)).to.deep.equal([
       'store a',
@@ -63,7 +63,7 @@ describe('init', () => {
     });
   });
 
-  it('gives each node an admin port that no other port collides with, unless told not to', () => {
+  it('gives each node a collision-free admin port, unless hasAdminPorts is false', () => {
     const adminsOf = (change: Partial<InitOptions>) =>
       initFiles({ ...OPTIONS, ...change }).map(({ name, text }) => parseConfig(text, name).adminListen);
     const stores = parseNamed('--peers', 'a=127.0.0.1:7000,b=127.0.0.1:7100,c=127.0.0.1:7001');
@@ -71,7 +71,7 @@ describe('init', () => {
     expect([...new Set(adminsOf({ hasAdminPorts: false }))]).to.deep.equal([undefined]);
   });
 
-  it('has every key in every file, those that are not given with their defaults as comments', () => {
+  it('writes every schema key to each file, with unset keys as commented defaults', () => {
     for (const { role, text } of initFiles(OPTIONS)) {
       const keys = [...text.matchAll(/^(?:# )?([a-zA-Z]+):(?: |$)/gm)].map(([, key]) => key);
       expect(keys).to.include.members(Object.keys(CONFIG_SCHEMAS[role].shape));
@@ -80,7 +80,7 @@ describe('init', () => {
     expect(store?.text).to.include('# drift: 8.5%').and.to.include('#   uidsPerSection: 100000');
   });
 
-  it('listens on loopback only where the addresses are there, and needs no --insecure then', () => {
+  it('listens on loopback and needs no --insecure when all peers are loopback addresses', () => {
     const files = initFiles({ ...OPTIONS, stores: parseNamed('--peers', 'a=127.0.0.1:7071'), insecure: false });
     expect(parseConfig(files[0]?.text ?? '', 'a')).to.include({ listen: '127.0.0.1:7071', insecure: false });
   });
@@ -88,14 +88,14 @@ describe('init', () => {
   const rows: readonly [string, Partial<InitOptions>, string][] = [
     ['two stores', { stores: parseNamed('--peers', 'a=h:1,b=h:2') }, '--peers must name 1, 3 or 5 stores, got 2'],
     ['a name twice', { stores: parseNamed('--peers', 'a=h:1,b=h:2,a=h:3') }, 'a unique name, got a twice'],
-    ['ports that meet', { stores: parseNamed('--peers', 'a=h:1,b=h:11,c=h:30') }, 'unique addresses, got h:11 twice'],
-    ['a port past the last', { stores: parseNamed('--peers', 'a=h:65530') }, 'past 65535'],
-    ['open ports that nobody asked for', { insecure: false }, 'others can reach 10.0.0.1:7071'],
+    ['colliding ports', { stores: parseNamed('--peers', 'a=h:1,b=h:11,c=h:30') }, 'unique addresses, got h:11 twice'],
+    ['a derived port above 65535', { stores: parseNamed('--peers', 'a=h:65530') }, 'past 65535'],
+    ['public ports without TLS or --insecure', { insecure: false }, 'others can reach 10.0.0.1:7071'],
   ];
   for (const [what, change, words] of rows)
     it(`refuses ${what}`, () => expect(() => initFiles({ ...OPTIONS, ...change })).to.throw(words));
 
-  it('refuses what is not NAME=HOST:PORT', () => {
+  it('rejects a --peers entry that is not NAME=HOST:PORT', () => {
     for (const text of ['h:1', 'a=h', 'a=h:0', 'a b=h:1', '=h:1', 'a=h:1,'])
       expect(() => parseNamed('--peers', text), text).to.throw();
   });
@@ -118,7 +118,7 @@ describe('init', () => {
       expect(readdirSync(folder)).to.deep.equal([]);
     });
 
-    it('writes files that a node takes, and overwrites none of them', async () => {
+    it('writes loadable config files, and writes nothing if one already exists', async () => {
       expect(await init(args, to)).to.equal(0);
       expect(readdirSync(args.out)).to.have.length(6);
       expect(loadConfig(join(args.out, 'b.yaml'))).to.include({ name: 'b', nodeId: 2 });
@@ -132,7 +132,7 @@ describe('init', () => {
       expect(readFileSync(join(args.out, 'c.yaml'), 'utf8')).to.equal('mine');
     });
 
-    it('makes the certificates that its files name, each for the node that has the file', async () => {
+    it('with --tls creates the certificates that each config references, issued to that node', async () => {
       const out = join(folder, 'secure');
       expect(await init({ ...args, out, isTls: true, insecure: false }, to)).to.equal(0);
       for (const file of readdirSync(out).filter((name) => name.endsWith('.yaml'))) {
@@ -165,7 +165,7 @@ describe('init', () => {
         .that.includes('nothing was written');
     });
 
-    it('makes no certificate for ports that are to be open, nor for a node whose folder is another one', async () => {
+    it('rejects --tls with --insecure, --tls-dir without --tls, and a node named admin', async () => {
       const out = join(folder, 'none');
       expect(await failureOf(init({ ...args, out, isTls: true }, to)))
         .to.have.property('message')

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { parseEnableFlags, reportOf, reportText } from '../../../../src/cli/commands/keys.js';
 
 describe('seqctl keys', () => {
-  it('takes slots and a bump within their ranges', () => {
+  it('accepts --slots and --bump within their ranges, and rejects other values', () => {
     expect(parseEnableFlags({})).to.deep.equal({ slotCount: 0, bump: 0n });
     expect(parseEnableFlags({ slots: '2147483648', bump: '9007199254740993' })).to.deep.equal({
       slotCount: 2 ** 31,
@@ -14,7 +14,7 @@ describe('seqctl keys', () => {
       expect(() => parseEnableFlags({ bump })).to.throw('--bump must be');
   });
 
-  it('tells a set without keys what to do', () => {
+  it('suggests the next step for a set that serves no keys', () => {
     const retired = { sections: [], slotCount: 16, slotsPerSection: 16, isRetired: true };
     expect(reportText(reportOf(undefined, { set: '', isHome: true }))).to.include('seqctl keys enable');
     expect(reportText(reportOf(undefined, { set: 'main', isHome: false }))).to.include('home set main');

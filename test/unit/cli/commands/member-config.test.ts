@@ -59,7 +59,7 @@ describe('member config', () => {
     });
   });
 
-  it('takes the addresses of a store that a recovery dropped from its old file', () => {
+  it('reuses the addresses in the old config of a store that a recovery removed', () => {
     const config = configOf(
       { name: 'a', template, dataDir: '/new' },
       { ...CLUSTER, members: CLUSTER.members.slice(2) },

@@ -19,17 +19,17 @@ const STANDBY: Policy = { ...DEFAULT_POLICY, placement: 'primary-standby', stand
 
 describe('policy set', () => {
   const rows: readonly [string, Policy, Partial<PolicyFlags>, Partial<Record<keyof Policy, unknown>>][] = [
-    ['keeps what is not named', STANDBY, { moves: '64' }, { ...STANDBY, movesInFlightMax: 64 }],
-    ['takes a share with or without its sign', DEFAULT_POLICY, { silentShare: '30%' }, { silentShareMaxPercent: 30 }],
-    ['takes a share as a number', DEFAULT_POLICY, { silentShare: '30' }, { silentShareMaxPercent: 30 }],
-    ['names standbys', DEFAULT_POLICY, { placement: 'primary-standby', standby: 'b2, a1' }, { standbys: ['a1', 'b2'] }],
+    ['keeps settings without a flag', STANDBY, { moves: '64' }, { ...STANDBY, movesInFlightMax: 64 }],
+    ['parses --silent-share with a % sign', DEFAULT_POLICY, { silentShare: '30%' }, { silentShareMaxPercent: 30 }],
+    ['parses --silent-share without a % sign', DEFAULT_POLICY, { silentShare: '30' }, { silentShareMaxPercent: 30 }],
+    ['sets standbys', DEFAULT_POLICY, { placement: 'primary-standby', standby: 'b2, a1' }, { standbys: ['a1', 'b2'] }],
     [
-      'lets the standbys go with the placement that has them',
+      'clears the standbys when the placement changes to balanced',
       STANDBY,
       { placement: 'balanced' },
       { placement: 'balanced', standbys: [] },
     ],
-    ['keeps a pause', { ...DEFAULT_POLICY, isPaused: true }, { moves: '1' }, { isPaused: true }],
+    ['keeps isPaused', { ...DEFAULT_POLICY, isPaused: true }, { moves: '1' }, { isPaused: true }],
   ];
   for (const [what, before, flags, after] of rows) {
     it(what, () => {
@@ -51,7 +51,7 @@ describe('policy set', () => {
     });
   }
 
-  it('is told in one line', () => {
+  it('formats the policy as one line', () => {
     expect(policyText(DEFAULT_POLICY)).to.equal(
       'placement balanced, not paused, at most 256 sections on their way, brake above 50% silent',
     );
@@ -62,7 +62,7 @@ describe('policy set', () => {
 });
 
 describe('lease set', () => {
-  it('keeps what is not named', () => {
+  it('keeps the lease terms for which no flag is given', () => {
     expect(changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, lease: '5s' })).to.deep.equal({
       ...DEFAULT_LEASE_TERMS,
       leaseMs: 5000,
@@ -73,13 +73,13 @@ describe('lease set', () => {
     });
   });
 
-  it('refuses what no lease can be, and a duration without a unit', () => {
+  it('rejects an out-of-range --lease or --drift, and a duration without a unit', () => {
     expect(() => changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, lease: '5' })).to.throw("got '5'");
     expect(() => changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, lease: '1h' })).to.throw('got 3600000ms');
     expect(() => changedLease(DEFAULT_LEASE_TERMS, { ...NO_CHANGE, drift: '50%' })).to.throw('got 500000');
   });
 
-  it('is told in one line, with the wait that follows', () => {
+  it('formats the lease terms and the resulting lease wait as one line', () => {
     expect(leaseText({ ...DEFAULT_LEASE_TERMS, waitMs: 3184 })).to.equal(
       'lease 2600ms, drift 8.5%, margin 100ms: a silent AllocSvr is waited for 3184ms',
     );
@@ -87,7 +87,7 @@ describe('lease set', () => {
 });
 
 describe('lease set --write-timeout', () => {
-  it('plans a lowering for as long as readers wait for a longer timeout', () => {
+  it('plans a transition period while the new timeout is below the one that readers still use', () => {
     const timing = (writeTimeoutMs: number) => ({ lease: { ...DEFAULT_LEASE_TERMS, waitMs: 3_184 }, writeTimeoutMs });
     const lowered = plannedTiming(timing(10_000), timing(1_000));
     expect(lowered.lowering).to.deep.equal({ fromMs: 10_000, leftMs: 3_184 + 11_958 });
@@ -97,7 +97,7 @@ describe('lease set --write-timeout', () => {
     ]);
   });
 
-  it('shows the plain numbers of each AllocSvr, and says when it cannot', () => {
+  it("reports each AllocSvr's count of plain numbers, or why it is unknown", () => {
     const inspection = (uptimeMs: bigint, plainCount: bigint) => {
       const status = { uptimeMs, knownLevel: 3, version: '0.2.0', role: { $case: 'alloc', value: { plainCount } } };
       const answers = [

@@ -53,7 +53,7 @@ function explain(uid: string, details: Omit<LeaderDetails, 'hasOwnCeiling'> | un
 }
 
 describe('route explain', () => {
-  it('names slot, section, its uids up to the end of a short last one, and who serves it', () => {
+  it('reports the slot, section, uid range and owner of a uid in a short last section', () => {
     expect(explainFromTable(TABLE, parseUid('22'))).to.deep.include({
       section: 2,
       slot: 2,
@@ -76,7 +76,7 @@ describe('route explain', () => {
     );
   });
 
-  it('measures the jump of a key to its own ceiling, and that of its neighbour to the shared one', () => {
+  it("computes a key's jump from its own ceiling if it has one, otherwise from the shared one", () => {
     const ceilings = { sharedBase: 5n, sharedMaxSeq: 100n, own: [{ slot: 1, ceiling: 9_000n }] };
     const view = {
       firstSection: 3,
@@ -98,7 +98,7 @@ describe('route explain', () => {
     expect(leaderDetails({ section: 3, slot: 2, current: 30n }, known)).to.include({ hasOwnCeiling: false, jump: 70n });
   });
 
-  it('says why nobody serves a section, and what is planned', () => {
+  it('reports why a section has no owner, and its planned move', () => {
     const text = explain('3', {
       section: { ...SECTION, alloc: '', next: 'alloc-1' },
       owner: undefined,
@@ -110,12 +110,12 @@ describe('route explain', () => {
     expect(text).to.include('a planned move takes it to alloc-1');
   });
 
-  it('says when the leader knows better than the table', () => {
+  it('reports the new owner when the leader has a newer routing table', () => {
     const text = explain('22', { section: { ...SECTION, alloc: 'alloc-2', epoch: 6n }, owner: OWNER, heldBackBy: '' });
     expect(text).to.include('the leader has a newer table: alloc-2 owns the section, in epoch 6');
   });
 
-  it('says what it can when no leader answers', () => {
+  it('falls back to the routing table when no leader responds', () => {
     expect(explain('22', undefined, 'nobody leads'))
       .to.include('alloc-1 at a:1 serves it')
       .and.to.include('no leader could be asked for more: nobody leads');

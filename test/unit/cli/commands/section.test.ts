@@ -26,12 +26,12 @@ function outcomeOf(states: readonly string[]): Promise<string> {
   ]).then(() => 'done', messageOf);
 }
 
-describe('waiting for moves', () => {
-  it('outlasts a slow batch and the pause before the next', async () => {
+describe('untilMoved', () => {
+  it('keeps waiting through a slow batch and the pause before the next one', async () => {
     expect(await outcomeOf(['a>b a', 'a>b a', 'a>b a', 'a>b a', 'b a', 'b a>b', 'b b'])).to.equal('done');
   });
 
-  it('fails once nothing moves any more', async () => {
+  it('rejects when the remaining moves are cancelled', async () => {
     expect(await outcomeOf(['a>b a>b', 'b a'])).to.include('1 of 2 sections have moved; 1 were cancelled');
   });
 });

@@ -41,29 +41,29 @@ async function follow(
 const OUTAGE = new SeqError('UNAVAILABLE', 'nobody is there');
 
 describe('seq tail', () => {
-  it('prints the number it finds, and again only when it has grown', async () => {
+  it('prints the current number, and again only when it increases', async () => {
     expect(await follow([5n, 5n, 7n, 7n, 8n])).to.deep.equal({ code: 0, data: ['5\n', '7\n', '8\n'], told: [] });
   });
 
-  it('ends after as many lines as were asked for', async () => {
+  it('exits after --count lines', async () => {
     expect((await follow([5n, 6n, 7n, 8n], { count: 2 })).data).to.deep.equal(['5\n', '6\n']);
   });
 
-  it('tells an outage once, waits it out, and tells the next one again', async () => {
+  it('reports each outage once and keeps polling', async () => {
     const { code, data, told } = await follow([5n, OUTAGE, OUTAGE, 6n, OUTAGE, 7n]);
     expect([code, data]).to.deep.equal([0, ['5\n', '6\n', '7\n']]);
     expect(told).to.deep.equal(Array.from({ length: 2 }, () => 'error UNAVAILABLE: nobody is there; retrying'));
   });
 
-  it('has exit code 3 when it saw nothing all the time', async () => {
+  it('exits with 3 when every poll failed', async () => {
     expect((await follow([OUTAGE, OUTAGE])).code).to.equal(3);
   });
 
-  it('ends at once for what no waiting can help', async () => {
+  it('fails immediately on a non-retryable error', async () => {
     expect((await follow([new SeqError('PERMISSION_DENIED', 'no')])).code).to.be.instanceOf(SeqError);
   });
 
-  it('writes a JSON object a line and a YAML document each', async () => {
+  it('prints one JSON line or one YAML document per number', async () => {
     const { data } = await follow([5n, 6n], { format: 'json' });
     expect(data.map((line) => line.split('\n').length)).to.deep.equal([2, 2]);
     expect(JSON.parse(data[1] ?? '')).to.include({
@@ -78,7 +78,7 @@ describe('seq tail', () => {
 });
 
 describe('--key', () => {
-  it('stays text, whatever it looks like', async () => {
+  it('is passed on verbatim even if it looks like a number, boolean, command or flag', async () => {
     await using server = await MemorySeqServer.start();
     for (const flags of [
       ...['007', '7', '1e3', 'true', 'help', 'tail', '"a"', ' a'].map((key) => ['--key', key]),
@@ -99,7 +99,7 @@ describe('--key', () => {
     }
   });
 
-  it('is the TLS key file beside a uid, and the counter without one', () => {
+  it('means the TLS key file when a uid is given, and the counter key otherwise', () => {
     const tls = { ca: 'ca.crt', cert: 'ada.crt', key: 'ada.key', tokenFile: undefined };
     expect(parseCounterArgs({ ...tls, uid: '42' })).to.deep.include({ counter: { uid: 42n }, tls });
     expect(parseCounterArgs({ ...tls, key: '42', 'tls-key': 'ada.key' })).to.deep.include({
@@ -120,11 +120,11 @@ describe('--key', () => {
   }
 });
 
-describe('seq stable while the owner does not know', () => {
+describe('seq stable while the stable number is unknown', () => {
   const unknown = { latest: 102n, latestStableInMs: 9_800 };
   const output = { out: () => undefined, talk: () => undefined };
 
-  it('reports the latest number only once its time has passed', async () => {
+  it('returns the latest number only after latestStableInMs has passed', async () => {
     const clock = new VirtualClock();
     const seen: bigint[] = [];
     void untilKnown(unknown, { after: 100n, endMs: Number.POSITIVE_INFINITY, clock, output }).then(({ stable }) =>
@@ -136,7 +136,7 @@ describe('seq stable while the owner does not know', () => {
     expect(seen).to.deep.equal([102n]);
   });
 
-  it('fails at once if that is after the timeout', async () => {
+  it('fails immediately with TIMEOUT if latestStableInMs exceeds the timeout', async () => {
     const clock = new VirtualClock();
     const failure = await untilKnown(unknown, { after: 0n, endMs: clock.nowMs() + 9_799, clock, output }).catch(
       (error: unknown) => error,

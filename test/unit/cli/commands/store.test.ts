@@ -79,7 +79,7 @@ describe('store recover', () => {
     return storeRecover(args, streams, () => Promise.resolve({ isDone: true }));
   }
 
-  it('is refused while another store of the cluster answers: it may have a majority yet', async () => {
+  it('refuses while another store of the same cluster responds', async () => {
     const alive = await node(CLUSTER);
     const error = await recover(alive).catch((thrown: unknown) => thrown);
     expect(error).to.be.instanceOf(RefusedError);
@@ -87,7 +87,7 @@ describe('store recover', () => {
     expect(said).to.deep.equal([]);
   });
 
-  it('is done when they are gone, whoever has their addresses now', async () => {
+  it('succeeds when the other stores are unreachable or belong to another cluster', async () => {
     expect(await recover(await node('d'.repeat(32)))).to.equal(0);
     expect(said.join('')).to.contain('"isDone": true');
   });

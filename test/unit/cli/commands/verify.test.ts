@@ -36,7 +36,7 @@ describe('seqctl verify', () => {
   const good = lines([next([0, 1], 1n), unknown([2, 3]), { ...next([4, 5], 1n), uid: 2n }]);
   const bad = lines([next([0, 1], 5n), next([2, 3], 5n)]);
 
-  it('ends with 0 and says what it checked', async () => {
+  it('exits with 0 and prints a summary for a valid history', async () => {
     expect(await verify(good)).to.deep.equal({
       code: 0,
       out: 'OK: operations 3, uids 2, answered 2, unknown outcomes 1\n',
@@ -46,14 +46,14 @@ describe('seqctl verify', () => {
 
   for (const [how, bytes] of [
     ['with a byte-order mark', `\uFEFF${good}`],
-    ['in UTF-16, with line ends of Windows', Buffer.from(`\uFEFF${good.replaceAll('\n', '\r\n')}`, 'utf16le')],
+    ['in UTF-16 with CRLF line endings', Buffer.from(`\uFEFF${good.replaceAll('\n', '\r\n')}`, 'utf16le')],
   ] as const) {
     it(`reads a file ${how}`, async () => {
       expect(await verify(bytes)).to.include({ code: 0, talk: '' });
     });
   }
 
-  it('ends with 1 and shows the offending pair, each kind by itself', async () => {
+  it('exits with 1 and prints the offending pair for each kind of violation', async () => {
     const { code, out } = await verify(bad);
     expect(code).to.equal(1);
     expect(out.split('\n').slice(0, 3)).to.deep.equal([
@@ -64,7 +64,7 @@ describe('seqctl verify', () => {
     expect(out.match(/"first":"5"/g)).to.have.lengthOf(4);
   });
 
-  it('says the same to a program', async () => {
+  it('reports the verdict and violations with -o json', async () => {
     const { code, out } = await verify(bad, '-o', 'json');
     const { violations, ...rest } = JSON.parse(out) as {
       readonly violations: readonly { readonly kind: string; readonly uid: string }[];
@@ -77,7 +77,7 @@ describe('seqctl verify', () => {
     ]);
   });
 
-  it('draws what is violated, and only that', async () => {
+  it('writes the --timeline page only if there is a violation', async () => {
     const page = join(folder, 'h.html');
     expect((await verify(good, '--timeline', page)).talk).to.equal('no timeline was written: nothing is violated\n');
     const { code, out } = await verify(bad, '--timeline', page);
@@ -85,13 +85,13 @@ describe('seqctl verify', () => {
     expect(readFileSync(page, 'utf8')).to.match(/^<!doctype html>/);
   });
 
-  it('tells that the last line is cut off, and checks the rest', async () => {
+  it('warns about a truncated last line, and checks the rest', async () => {
     const { code, talk } = await verify(`${good}{"id":`);
     expect(code).to.equal(0);
     expect(talk).to.match(/h\.jsonl:4: the last line is cut off/);
   });
 
-  it('refuses what is no history with file, line, value and rule', async () => {
+  it('exits with 2 for an invalid line, and reports file, line, value and rule', async () => {
     const { code, talk } = await verify(`${good}{"call":"take"}\n`);
     expect(code).to.equal(2);
     expect(talk).to.match(
@@ -99,14 +99,14 @@ describe('seqctl verify', () => {
     );
   });
 
-  it('refuses a file with nothing to check, and one that is not there', async () => {
+  it('exits with 2 for an empty or missing history file', async () => {
     expect(await verify('\n')).to.deep.include({ code: 2 });
     const { code, talk } = await run('--history', join(folder, 'gone'));
     expect(code).to.equal(2);
     expect(talk).to.include('--history must be a file that can be read').and.to.include('ENOENT');
   });
 
-  it('says so when the timeline cannot be written', async () => {
+  it('exits with 2 when the --timeline file cannot be written', async () => {
     const { code, talk } = await verify(bad, '--timeline', join(folder, 'no', 'h.html'));
     expect(code).to.equal(2);
     expect(talk).to.include('--timeline must be a file that can be written');

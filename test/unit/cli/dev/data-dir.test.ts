@@ -7,7 +7,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.js';
 
-describe('data of a dev cluster', () => {
+describe('data directory of seqsvr dev', () => {
   let root = '';
   beforeEach(() => (root = mkdtempSync(join(tmpdir(), 'seqsvr-dev-data-'))));
   afterEach(() => rmSync(root, { recursive: true }));
@@ -22,7 +22,7 @@ describe('data of a dev cluster', () => {
     return 'not refused';
   }
 
-  it('may be missing, empty, ours, or what a start that was cut short left; and is only looked at', () => {
+  it('checkDataDir accepts a missing, empty, initialized or half-initialized folder, and creates none', () => {
     expect(checkDataDir(join(root, 'a', 'b'))).to.equal(join(root, 'a', 'b'));
     expect(readdirSync(root)).to.deep.equal([]);
     expect(checkDataDir(root)).to.equal(root);
@@ -32,23 +32,23 @@ describe('data of a dev cluster', () => {
     expect(checkDataDir(root)).to.equal(root);
   });
 
-  it('may be a volume of its own, fresh from mkfs', () => {
+  it('checkDataDir accepts a folder that contains only lost+found', () => {
     mkdirSync(join(root, 'lost+found'));
     expect(checkDataDir(root)).to.equal(root);
   });
 
-  it('is not the current folder by a slip', () => {
+  it('checkDataDir rejects an empty path', () => {
     expect(refusalOf(() => checkDataDir(''))).to.include("got '': the path is empty");
   });
 
-  it('is not a folder of somebody else', () => {
+  it('checkDataDir rejects a non-empty folder without cluster.json', () => {
     for (const name of ['photos', 'letters', 'pidgin', 'x']) mkdirSync(join(root, name));
     expect(refusalOf(() => checkDataDir(root)))
       .to.include(`got '${root}': it is not empty and has no cluster.json`)
       .and.to.include('letters, photos, pidgin');
   });
 
-  it('is not a file, nor below one', () => {
+  it('checkDataDir rejects a file and a path below a file', () => {
     const file = join(root, 'file');
     writeFileSync(file, '');
     for (const path of [file, join(file, 'data')])
@@ -57,12 +57,12 @@ describe('data of a dev cluster', () => {
         .and.to.include('not a folder');
   });
 
-  it('is not behind links that lead in a circle', () => {
+  it('checkDataDir rejects a path with a symlink loop', () => {
     symlinkSync('loop', join(root, 'loop'));
     expect(refusalOf(() => checkDataDir(join(root, 'loop', 'data')))).to.include('ELOOP');
   });
 
-  it('is not a folder that may not be written to', () => {
+  it('checkDataDir rejects a folder that is not writable', () => {
     const sealed = join(root, 'sealed');
     mkdirSync(sealed);
     chmodSync(root, 0o755);
@@ -80,7 +80,7 @@ describe('data of a dev cluster', () => {
       .and.to.include("code: 'INVALID_ARGUMENT'");
   });
 
-  it('is made with the folders above it, or not at all', () => {
+  it('makeFolder creates parent folders, and leaves none behind on failure', () => {
     makeFolder(join(root, 'a', 'b'));
     makeFolder(join(root, 'a', 'b'));
     expect(readdirSync(join(root, 'a'))).to.deep.equal(['b']);
@@ -90,7 +90,7 @@ describe('data of a dev cluster', () => {
     expect(readdirSync(root)).to.have.members(['a', 'dangling']);
   });
 
-  it('keeps what is no matter of the path as it is', () => {
+  it('withPathErrors rethrows an error unrelated to the path (ENOSPC) unchanged', () => {
     const full = Object.assign(new Error('no space left'), { code: 'ENOSPC' });
     expect(() =>
       withPathErrors('x', () => {
@@ -108,7 +108,7 @@ describe('data of a dev cluster', () => {
     return talk;
   }
 
-  it('is left as it was by a start that is refused: port in use, bad numbers, a twin', async () => {
+  it('is unchanged when startup fails on a port in use, invalid counts or a second instance', async () => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
     const bound = server.address();

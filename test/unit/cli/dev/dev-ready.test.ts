@@ -43,28 +43,28 @@ function answer(address: string, isServing: boolean): NodeAnswer {
   };
 }
 
-describe('dev cluster is ready', () => {
+describe('whyNotServing', () => {
   const both = [answer('a:1', true), answer('a:2', true)];
 
-  it('when its AllocSvrs own every section and serve', () => {
+  it('returns undefined when serving AllocSvrs own every section', () => {
     expect(whyNotServing({ table: table(0, 1), answers: both }, TOLD)).to.equal(undefined);
   });
 
-  it('also when one of them owns nothing yet', () => {
+  it('returns undefined when the only non-serving AllocSvr owns no section', () => {
     expect(whyNotServing({ table: table(0), answers: [answer('a:1', true), answer('a:2', false)] }, TOLD)).to.equal(
       undefined,
     );
   });
 
-  it('not while a section has no owner', () => {
+  it('reports a section without an owner', () => {
     expect(whyNotServing({ table: table(0, undefined), answers: both }, TOLD)).to.include('no owner');
   });
 
-  it('not while a section belongs to an AllocSvr that does not run', () => {
+  it('reports a section whose owner is not running', () => {
     expect(whyNotServing({ table: table(0, 2), answers: both }, TOLD)).to.include('alloc-9');
   });
 
-  it('not while an owner has no lease, or does not answer', () => {
+  it('reports an owner that has no lease or does not respond', () => {
     expect(
       whyNotServing({ table: table(0, 1), answers: [answer('a:1', true), answer('a:2', false)] }, TOLD),
     ).to.include('alloc-2');

@@ -16,7 +16,7 @@ describe('the data folder of a running dev cluster', () => {
   });
   afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-  it('has logs that are bounded while the nodes write to them, and keeps the last lines', async () => {
+  it('watchDataDir rotates an open log above LOG_BYTES_MAX without losing the last lines', async () => {
     const clock = new VirtualClock();
     const watch = watchDataDir({ clock, pidFile: { isOwned: true }, logFiles: [log, join(folder, 'none.log')] });
     const fd = openLog(log) as number;
@@ -32,7 +32,7 @@ describe('the data folder of a running dev cluster', () => {
     expect(readFileSync(`${log}.1`, 'utf8').endsWith('xlast\n')).to.equal(true);
   });
 
-  it('keeps the log of the run before, and has none where none can be made', () => {
+  it("openLog keeps the previous log as .1, and returns 'ignore' if the folder is missing", () => {
     for (const line of ['one', 'two']) {
       const fd = openLog(log) as number;
       writeSync(fd, line);
@@ -43,7 +43,7 @@ describe('the data folder of a running dev cluster', () => {
     rotateLog(join(folder, 'deleted', 'a.log'));
   });
 
-  it('is missed when it is deleted, or another cluster was begun in its place', async () => {
+  it('watchDataDir reports a folder that was deleted or replaced by that of another cluster', async () => {
     const clock = new VirtualClock();
     const data = join(folder, 'data');
     for (const isBegunAgain of [false, true]) {

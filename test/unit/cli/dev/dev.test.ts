@@ -62,7 +62,7 @@ describe('seqsvr dev', function () {
     return BigInt(JSON.parse(out).seq);
   }
 
-  it('has one address, survives kill -9, refuses a twin, stops cleanly, and reports deleted data', async () => {
+  it('serves, survives kill -9, refuses a second instance, stops cleanly and reports deleted data', async () => {
     const first = await start();
     const one = await next();
     expect(await next()).to.equal(one + 1n);

@@ -25,7 +25,7 @@ describe('dev layout', () => {
     ]);
   });
 
-  it('offers each listener its remembered port, then the usual one, then others, and any at last', () => {
+  it('orders port candidates as saved port, default port, fallback ports, then port 0', () => {
     const slots = portCandidatesOf(layOut({ stores: 1, allocs: 1 }), { ports: { 'store-1': 9000 }, basePort: 7070 });
     expect(
       slots.map(({ listener, candidates }) => [listener, ...candidates.slice(0, 3), candidates.at(-1)]),
@@ -40,7 +40,7 @@ describe('dev layout', () => {
     ]);
   });
 
-  it('gives no two listeners the same usual port, at the largest sizes', () => {
+  it('gives every listener a distinct default port with 5 stores and 16 AllocSvrs', () => {
     const usual = portCandidatesOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(
       ({ candidates }) => candidates[0],
     );
@@ -48,7 +48,7 @@ describe('dev layout', () => {
     expect(usual).not.to.include(7070);
   });
 
-  it('stays below the ports that a kernel gives to outgoing connections', () => {
+  it("offers no port in the kernel's ephemeral range", () => {
     const [slot] = portCandidatesOf(layOut({ stores: 1, allocs: 1 }), { ports: {}, basePort: 32_760 });
     expect(slot?.candidates).to.deep.equal([32_761, 0]);
   });
@@ -79,7 +79,7 @@ describe('dev layout', () => {
     expect([alloc.listen, alloc.httpListen]).to.deep.equal(['127.0.0.1:7091', '127.0.0.1:7111']);
   });
 
-  it('reads back what it remembers', () => {
+  it('round-trips the cluster.json record', () => {
     expect(parseRecord(JSON.stringify(RECORD), 'cluster.json')).to.deep.equal(RECORD);
   });
 
@@ -89,7 +89,7 @@ describe('dev layout', () => {
     });
   }
 
-  it('keeps the number of stores that the data was made with, and says so', () => {
+  it('rejects a --stores value that differs from the one in cluster.json', () => {
     expect(() => checkStores(RECORD, 5)).to.throw(
       SeqError,
       'made with --stores 3 and a restart cannot change the Raft membership',

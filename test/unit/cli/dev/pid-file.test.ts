@@ -39,7 +39,7 @@ describe('pid file', () => {
     rmSync(folder, { recursive: true });
   });
 
-  it('refuses while the process that holds it lives, and names it', () => {
+  it("throws with the holder's pid while that process is alive", () => {
     const pid = living();
     writeFileSync(path, JSON.stringify({ ...identityOf(pid), children: [] }));
     expect(() => PidFile.acquire(path)).to.throw(SeqError, `pid ${pid}`);
@@ -52,7 +52,7 @@ describe('pid file', () => {
       expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
   });
 
-  it('takes over from a dead process and tells of the children it left', async () => {
+  it('takes over from a dead process and reports its orphaned children', async () => {
     const orphan = identityOf(living());
     writeFileSync(path, JSON.stringify({ pid: await dead(), startedAt: 'then', children: [orphan] }));
     const file = PidFile.acquire(path);
@@ -61,7 +61,7 @@ describe('pid file', () => {
     expect(isAlive(orphan)).to.equal(true);
   });
 
-  it('takes over when the pid was given to another process since', function () {
+  it('takes over when another process has reused the pid', function () {
     const pid = living();
     if (identityOf(pid).startedAt === '') skip(this, 'this system does not report when a process started');
     writeFileSync(path, JSON.stringify({ pid, startedAt: 'before that', children: [] }));
@@ -76,7 +76,7 @@ describe('pid file', () => {
     });
   }
 
-  it('remembers the children of its holder', () => {
+  it('records the processes passed to setChildren', () => {
     const file = PidFile.acquire(path);
     const pid = living();
     file.setChildren([pid]);

@@ -4,7 +4,7 @@ import { CheckedLoad } from '../../../../src/cli/dev/playground.js';
 import { expectIdle } from '../../../harness/idle.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
-describe("the console's load", () => {
+describe('CheckedLoad', () => {
   /** The nth call returns 10 n, unless `replies` has another value for it. A round is 8 calls and 25 ms. */
   function start(replies: Readonly<Record<number, bigint | SeqError>> = {}): {
     load: CheckedLoad;
@@ -47,7 +47,7 @@ describe("the console's load", () => {
     });
   }
 
-  it('stops when no page has looked for ten minutes', async () => {
+  it('stops ten minutes after the last keepAlive', async () => {
     const { load, clock } = start();
     clock.advance(590_000);
     load.keepAlive();

@@ -47,14 +47,14 @@ describe('TcpProxy', () => {
     expect(await ask(await open(() => [port]), 'hello')).to.equal('a:hello');
   });
 
-  it('takes turns over those that serve', async () => {
+  it('distributes connections evenly over the targets', async () => {
     const [a, b] = [await backend('a'), await backend('b')];
     const proxy = await open(() => [a.port, b.port]);
     const answers = [await ask(proxy, '1'), await ask(proxy, '1'), await ask(proxy, '1'), await ask(proxy, '1')];
     expect(answers.toSorted()).to.deep.equal(['a:1', 'a:1', 'b:1', 'b:1']);
   });
 
-  it('goes on to the next when one does not accept, and loses no byte of the caller', async () => {
+  it('tries the next target when one refuses the connection, without losing data', async () => {
     const free = await anyFreePort();
     const { port } = await backend('b');
     const proxy = await open(() => [free, free, port]);
@@ -62,7 +62,7 @@ describe('TcpProxy', () => {
       expect(await ask(proxy, 'x'.repeat(1000))).to.equal(`b:${'x'.repeat(1000)}`);
   });
 
-  it('asks anew for each connection who serves', async () => {
+  it('reads the list of targets again for each connection', async () => {
     const [a, b] = [await backend('a'), await backend('b')];
     let targets = [a.port];
     const proxy = await open(() => targets);
@@ -71,11 +71,11 @@ describe('TcpProxy', () => {
     expect(await ask(proxy, '1')).to.equal('b:1');
   });
 
-  it('closes a connection at once when nobody serves', async () => {
+  it('closes the connection when there are no targets', async () => {
     expect(await ask(await open(() => []), '1')).to.equal('closed');
   });
 
-  it('closes the caller when the AllocSvr behind it dies, so that it connects again', async () => {
+  it('closes the client connection when the backend connection closes', async () => {
     const { port, sockets } = await backend('a');
     const proxy = await open(() => [port]);
     const socket = connect(proxy.port, '127.0.0.1');
@@ -85,7 +85,7 @@ describe('TcpProxy', () => {
     await once(socket, 'close');
   });
 
-  it('closes the connection behind when the caller goes without a goodbye', async () => {
+  it('closes the backend connection when the client resets its connection', async () => {
     const { port, server } = await backend('a');
     const proxy = await open(() => [port]);
     const accepted = once(server, 'connection');
@@ -96,7 +96,7 @@ describe('TcpProxy', () => {
     await closed;
   });
 
-  it('refuses a port in use by its number', async () => {
+  it('rejects a port in use with INVALID_ARGUMENT and the port number', async () => {
     const { port } = await backend('a');
     const refusal = await TcpProxy.open({ port, targets: () => [], clock: systemClock }).then(
       () => undefined,
@@ -106,7 +106,7 @@ describe('TcpProxy', () => {
     expect((refusal as SeqError).message).to.include(`port ${port} is in use`);
   });
 
-  it('knows a free port from one in use', async () => {
+  it('isPortFree distinguishes a free port from one in use', async () => {
     const { port } = await backend('a');
     expect(await isPortFree(port)).to.equal(false);
     expect(await isPortFree(await anyFreePort())).to.equal(true);

@@ -16,7 +16,7 @@ describe('findTimeDaemon', () => {
     }
   };
 
-  it('is none where none runs, whatever is installed', () => {
+  it('returns undefined when no daemon is running, even if a config file exists', () => {
     put({ 'etc/chrony/chrony.conf': 'maxslewrate 100', 'proc/1/comm': 'systemd\n', 'proc/self/comm': 'chronyd\n' });
     expect(findTimeDaemon(root)).to.equal(undefined);
     expect(findTimeDaemon(join(root, 'nowhere'))).to.equal(undefined);
@@ -29,15 +29,15 @@ describe('findTimeDaemon', () => {
       CHRONY_SLEW_PPM,
       { 'etc/chrony/chrony.conf': 'pool 2.debian.pool.ntp.org iburst\nmakestep 1 3\n' },
     ],
-    ['chrony without a file that can be read', 'chronyd', CHRONY_SLEW_PPM, {}],
+    ['chrony without a readable config', 'chronyd', CHRONY_SLEW_PPM, {}],
     [
-      'chrony that was slowed down',
+      'chrony with maxslewrate set',
       'chronyd',
       500,
       { 'etc/chrony.conf': '# maxslewrate 9\nmaxslewrate 4\n  MaxSlewRate 500\n' },
     ],
     [
-      'chrony with files in a folder, of which the last one counts',
+      'chrony with a confdir, where the last file wins',
       'chronyd',
       2_000.5,
       {
@@ -48,40 +48,35 @@ describe('findTimeDaemon', () => {
       },
     ],
     [
-      'chrony that was started with another file',
+      'chrony started with -f',
       'chronyd',
       7,
       { 'srv/mine.conf': 'maxslewrate 7', 'proc/40/cmdline': 'chronyd\0-f\0/srv/mine.conf\0' },
     ],
-    [
-      'chrony whose files include one another for ever',
-      'chronyd',
-      CHRONY_SLEW_PPM,
-      { 'etc/chrony.conf': 'include /etc/chrony.conf' },
-    ],
+    ['chrony with a circular include', 'chronyd', CHRONY_SLEW_PPM, { 'etc/chrony.conf': 'include /etc/chrony.conf' }],
     ['ntpd', 'ntpd', 1_000, { 'etc/ntp.conf': 'server a iburst\n' }],
     [
-      'ntpd that asks more often',
+      'ntpd with a lower minpoll',
       'ntpd',
       2_500,
       { 'etc/ntpsec/ntp.conf': 'server a minpoll 4 maxpoll 6\n# server b minpoll 3\n' },
     ],
     ['timesyncd', 'systemd-timesyn', 50_500, {}],
     [
-      'timesyncd that asks more often',
+      'timesyncd with a shorter poll interval',
       'systemd-timesyn',
       100_500,
       { 'etc/systemd/timesyncd.conf.d/x.conf': '[Time]\nPollIntervalMinSec=16\n' },
     ],
     [
-      'timesyncd that asks less often',
+      'timesyncd with a longer poll interval',
       'systemd-timesyn',
       25_500,
       { 'etc/systemd/timesyncd.conf': '[Time]\n#PollIntervalMinSec=16\nPollIntervalMinSec=2min\n' },
     ],
   ];
   for (const [what, command, slewMaxPpm, files] of rows) {
-    it(`says how fast it corrects: ${what}`, () => {
+    it(`returns the maximum slew rate of ${what}`, () => {
       put({ 'proc/40/comm': `${command}\n`, ...files });
       expect(findTimeDaemon(root)?.slewMaxPpm).to.equal(slewMaxPpm);
     });

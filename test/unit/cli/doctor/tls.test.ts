@@ -18,7 +18,7 @@ const own = await leaf({ role: 'alloc', name: 'a1' }, { by: root, ...lasting(90)
 const GOOD: TlsTexts = { ca: root.cert, ...own, keyMode: 0o100600 };
 
 describe('the TLS checks of doctor', () => {
-  it('is one line when all is well: whose certificate it is, and for how long', () => {
+  it('reports one ok finding with the principal and days left for valid files', () => {
     expect(checkTlsSetup(USE, GOOD, nowMs)).to.deep.equal([
       { check: 'tls', verdict: 'ok', what: 'tls: seqsvr://alloc/a1, days left: 90; 1 root', todo: '' },
     ]);
@@ -37,17 +37,17 @@ describe('the TLS checks of doctor', () => {
   const made = (options: Parameters<typeof leaf>[1], name = 'a1'): Promise<Partial<TlsTexts>> =>
     leaf({ role: 'alloc', name }, { by: root, ...options });
   const rows: readonly [string, Partial<TlsTexts> | Promise<Partial<TlsTexts>>, 'warn' | 'fail', string][] = [
-    ['a certificate that ends soon', made(lasting(13)), 'warn', 'days left: 13'],
-    ['one that has ended', made(lasting(-0.5)), 'fail', 'tls.cert: a1 is valid from '],
-    ['a root that ends soon', { ca: root.cert + older.cert }, 'warn', 'tls.ca: CN=older expires on '],
+    ['a certificate that expires soon', made(lasting(13)), 'warn', 'days left: 13'],
+    ['an expired certificate', made(lasting(-0.5)), 'fail', 'tls.cert: a1 is valid from '],
+    ['a root that expires soon', { ca: root.cert + older.cert }, 'warn', 'tls.ca: CN=older expires on '],
     [
-      'the key of another one',
+      'the key of another certificate',
       { key: ca.key },
       'fail',
       'tls.key is not the key of tls.cert: it belongs to another certificate',
     ],
-    ['a key that is none', { key: 'x' }, 'fail', 'tls.key: no PEM private key found'],
-    ['a root that did not sign it', { ca: strangers.cert }, 'fail', 'it does not chain to any root in tls.ca'],
+    ['a key that is not PEM', { key: 'x' }, 'fail', 'tls.key: no PEM private key found'],
+    ['an unrelated root', { ca: strangers.cert }, 'fail', 'it does not chain to any root in tls.ca'],
     [
       'the certificate of another node',
       made({}, 'a2'),
@@ -55,22 +55,17 @@ describe('the TLS checks of doctor', () => {
       'tls.cert was issued to alloc a2, but this node is alloc a1: stores refuse it',
     ],
     [
-      'one that names nobody',
+      'a certificate without a valid role URI',
       leaf({ role: 'root' as 'admin', name: 'a1' }, { by: root }),
       'fail',
       'has no URI seqsvr://ROLE/NAME',
     ],
-    ['one for other hosts', made({ hosts: ['10.0.0.1', 'a1.example'] }), 'fail', 'tls.cert does not name 127.0.0.1'],
-    [
-      'a key that everybody reads',
-      { keyMode: 0o100644 },
-      'fail',
-      'every user on this machine can read or modify tls.key',
-    ],
+    ['a host mismatch', made({ hosts: ['10.0.0.1', 'a1.example'] }), 'fail', 'tls.cert does not name 127.0.0.1'],
+    ['a world-readable key', { keyMode: 0o100644 }, 'fail', 'every user on this machine can read or modify tls.key'],
     ['a file without a certificate', { ca: 'x' }, 'fail', 'tls.ca: no PEM certificate found'],
   ];
   for (const [what, change, verdict, words] of rows) {
-    it(`is ${verdict} for ${what}, with what to do`, async () => {
+    it(`reports ${verdict} with advice for ${what}`, async () => {
       const found = checkTlsSetup(USE, { ...GOOD, ...(await change) }, nowMs);
       const finding = found.find((one) => one.what.includes(words));
       expect(finding?.verdict, JSON.stringify(found)).to.equal(verdict);
@@ -83,7 +78,7 @@ describe('the TLS checks of doctor', () => {
     expect(finding?.what).to.include('tls.cert does not name a1.example');
   });
 
-  it('follows the certificates between a node and its root, in whichever order', () => {
+  it('accepts a certificate file that also contains an unrelated CA and the root', () => {
     // A root that may sign no other root signs none; one that is given as between its own leaf and itself is passed
     // over.
     expect(checkTlsSetup(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal(
@@ -91,7 +86,7 @@ describe('the TLS checks of doctor', () => {
     );
   });
 
-  it('looks at all files of a config, and names keys of the config and never paths', async () => {
+  it("reports problems with a config's TLS files by config key, never by path", async () => {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-hidden-'));
     const write = (name: string, text: string, mode = 0o600): string => {
       writeFileSync(join(folder, name), text, { mode });

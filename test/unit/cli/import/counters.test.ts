@@ -4,14 +4,14 @@ import { SeededRandom } from '../../../harness/seeded-random.js';
 
 const ADDED = 20_000;
 
-describe('the counters of a source', () => {
+describe('SourceCounters', () => {
   // Runs, far apart, and as the ids of other systems are: multiples of a power of two.
   for (const [what, uidOf] of [
-    ['neighbours', (at: number) => BigInt(at)],
+    ['consecutive uids', (at: number) => BigInt(at)],
     ['multiples of 2^22', (at: number) => BigInt(at) << 22n],
     ['up to the last uid', (at: number) => 2n ** 64n - 1n - BigInt(at) * 99_999_999n],
   ] as const) {
-    it(`are each uid once, with its largest number and row, in the order in which they came: ${what}`, () => {
+    it(`keeps each uid once, in insertion order, with its highest number and row: ${what}`, () => {
       const random = new SeededRandom(7);
       const counters = new SourceCounters();
       const expected = new Map<bigint, { readonly uid: bigint; readonly seq: bigint; readonly row: number }>();
@@ -26,7 +26,7 @@ describe('the counters of a source', () => {
     });
   }
 
-  it('hold the largest number of all, and one that is 0', () => {
+  it('stores the numbers 0 and 2^63-1', () => {
     const counters = new SourceCounters();
     counters.add({ uid: 0n, seq: 0n, row: 1 });
     counters.add({ uid: 1n, seq: 2n ** 63n - 1n, row: 2 });

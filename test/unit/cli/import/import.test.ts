@@ -80,7 +80,7 @@ describe('seqctl import', () => {
       await refused(['--file', file], `${file}${error}`);
     });
 
-  it('reads all files and all commands that are named, and the largest number of each uid counts', async () => {
+  it('merges repeated --file or --command sources, using the highest number of each uid', async () => {
     const [one, other] = [fileOf('uid,seq\n42,5000\n600,900\n'), fileOf('last_seq;user\n950;600\n7;7\n')];
     await lifted(['--file', one, '--file', other], { 7: 7n, 42: 5_000n, 600: 950n });
     await lifted(['--command', `cat ${one}`, '--command', 'echo 600,960; echo 8,80'], {
@@ -93,7 +93,7 @@ describe('seqctl import', () => {
     await refused(['--file', one, '--file', outside], `${outside}:3: uid must be in`);
   });
 
-  it('lifts thousands of uids that come in many rows each, every one to its largest number', async () => {
+  it('advances each of 3,000 uids with several rows to its highest number', async () => {
     const rows = Array.from({ length: 12_000 }, (_, at) => `${at % 3_000},${at}`);
     const source = fileOf(rows.join('\n'));
     const ran = await run('--file', source, '--yes', '-o', 'json');
@@ -120,7 +120,7 @@ describe('seqctl import', () => {
     expect([(await client.current(0)).seq, (await client.current(2_999)).seq]).to.deep.equal([9_000n, 11_999n]);
   });
 
-  it('lifts nothing when one row of thousands is refused, and says the same beforehand', async () => {
+  it('advances nothing if one row is invalid, and prints the same error with --dry-run', async () => {
     const rows = Array.from({ length: 3_000 }, (_, at) => `${at},${at + 1}`);
     await refused(['--file', fileOf(`${rows.join('\n')}\n7,x\n`)], ':3001: an allocated number must be');
     await refused(['--file', fileOf(`${rows.join('\n')}\n${LAST_UID + 1n},7\n`)], ':3001: uid must be in');
@@ -130,7 +130,7 @@ describe('seqctl import', () => {
     );
   });
 
-  it('compares with what a source has counted meanwhile, and with all that it had before', async () => {
+  it('rereads the source, and exits with 1 if a counter has grown or with 2 if it is empty', async () => {
     const file = fileOf('1,10\n2,20\n');
     // Its second reading has one uid less, and one that went on.
     const ran = await run('--command', `cat ${file}; printf '2,25\\n' > ${file}`, '--yes', '-o', 'json');
@@ -145,7 +145,7 @@ describe('seqctl import', () => {
     );
   });
 
-  it('takes one source at a time, but for tables of text', async () => {
+  it('rejects conflicting or unreadable sources, and uses the last of a repeated --margin', async () => {
     const file = fileOf('1,10\n');
     for (const [args, why] of [
       [['--from', 'redis', '--redis', 'a:1', '--redis', 'b:1'], '--redis is given more than once'],
@@ -207,7 +207,7 @@ describe('seqctl import', () => {
     }
   });
 
-  it('says that no snapshot covers an import that failed after it advanced counters', async () => {
+  it('warns that no snapshot covers an import that failed after it advanced counters', async () => {
     const file = fileOf('1,10\n');
     const { code, told } = await run('--command', `cat ${file}; rm ${file}; echo x > ${file}`, '--yes');
     expect([code, told.includes('no snapshot covers this import')], told).to.deep.equal([2, true]);

@@ -148,7 +148,7 @@ describe('a table of keys', () => {
       expect((await read(text)).warnings).to.deep.equal([]);
   });
 
-  it('keeps the largest number of each key while it grows', () => {
+  it('SourceCounters keeps the highest number of each of 3,000 keys', () => {
     const counters = new SourceCounters();
     const keys = Array.from({ length: 3_000 }, (_, at) => `tag-${at}`);
     for (const seq of [2n, 3n, 1n]) for (const key of keys) counters.add({ key, seq, row: Number(seq) });

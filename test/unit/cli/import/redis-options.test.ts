@@ -26,7 +26,7 @@ describe('parseRedis', () => {
   const parse = (redis: string, flags: Partial<RedisFlags> = {}) => parseRedis({ redis, 'redis-db': '0', ...flags });
   const plain = { database: 0, username: undefined, password: undefined, tls: undefined };
 
-  it('is said by an address or a URL, IPv6 included', () => {
+  it('parses host:port and URLs, including IPv6 hosts', () => {
     expect(parse('db:6380', { 'redis-db': '3' })).to.deep.equal({ ...plain, host: 'db', port: 6380, database: 3 });
     expect(parse('[::ffff:127.0.0.1]:6379')).to.deep.equal({ ...plain, host: '::ffff:127.0.0.1', port: 6379 });
     expect(parse('redis://[::1]/2')).to.deep.equal({ ...plain, host: '::1', port: 6379, database: 2 });
@@ -41,13 +41,13 @@ describe('parseRedis', () => {
     expect(redisName({ host: '::1', port: 1 })).to.equal('redis at [::1]:1');
   });
 
-  it('has its password from the environment first', () => {
+  it('prefers the password in the environment to the one in the URL', () => {
     process.env[REDIS_PASSWORD_VARIABLE] = 'secret';
     expect(parse('redis://alice:other@db')).to.deep.include({ username: 'alice', password: 'secret' });
     expect(parse('db:1')).to.deep.include({ username: undefined, password: 'secret' });
   });
 
-  it('is spoken to by TLS when there are files for it', () => {
+  it('enables TLS with --redis-ca, and rejects it with redis:// or with unusable files', () => {
     const ca = join(folder, 'ca.crt');
     writeFileSync(ca, '-----BEGIN CERTIFICATE-----\n');
     expect(parse('db:1', { 'redis-ca': ca }).tls).to.deep.equal({ ca: '-----BEGIN CERTIFICATE-----\n' });
@@ -57,7 +57,7 @@ describe('parseRedis', () => {
     expect(refusal(() => parse('db:1', { 'redis-ca': ca }))).to.contain('has no certificate or key in PEM format');
   });
 
-  it('is refused with the rule, and never with a password', () => {
+  it('rejects an invalid address or database without including the password in the error', () => {
     for (const [redis, flags, why] of [
       ['db', {}, 'an address must be host:port'],
       ['redis://alice:sec#ret@db:1', {}, '--redis must be host:port, or a URL'],

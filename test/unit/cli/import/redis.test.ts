@@ -68,7 +68,7 @@ describe('an import from Redis', () => {
     expect(await imported(source)).to.equal('7:55 42:70, not s[1]:7:lock s[1]:version s[1]:note s[1]:8 s[1]:list');
   });
 
-  it('takes the text after the prefix as a key, if its value is a number', async () => {
+  it('with hasKeys imports the text after the prefix as a key, if its value is a number', async () => {
     const names = ['seq:007', 'seq:{7}:inbox', 'seq:note', 'seq:version'];
     script = {
       ...STANDALONE,
@@ -82,7 +82,7 @@ describe('an import from Redis', () => {
     );
   });
 
-  it('does not take a name that is not UTF-8 for a deleted key', async () => {
+  it('rejects a key name that is not UTF-8 instead of treating it as deleted', async () => {
     script = { ...STANDALONE, [SCAN]: ['0', ['seq:caf\ufffd']], 'get seq:caf\ufffd': null };
     expect(await imported({ hasKeys: true })).to.include('a key must be well-formed UTF-8');
   });
@@ -130,7 +130,7 @@ describe('an import from Redis', () => {
     }
   });
 
-  it('does not skip counters whose prefix was not given', async () => {
+  it('with an empty prefix rejects a prefixed counter instead of skipping it', async () => {
     script = {
       ...STANDALONE,
       'scan 0 MATCH * COUNT 2000': ['0', ['7', 'hits', 'seq:8']],
@@ -140,7 +140,7 @@ describe('an import from Redis', () => {
     expect(await imported({ prefix: '' })).to.include("redis key 'seq:8' holds the number '6'");
   });
 
-  it('sends the host name to a TLS server, but never an address', async () => {
+  it('sends a host name as TLS SNI, but never an IP address', async () => {
     for (const host of ['localhost', '127.0.0.1']) {
       const greetings: Buffer[] = [];
       const listener = createServer((socket) =>
@@ -168,7 +168,7 @@ describe('an import from Redis', () => {
     expect(await imported()).to.equal('1:5');
   });
 
-  it('asks a Redis that knows no HELLO for its INFO', async () => {
+  it('falls back to INFO when the server does not support HELLO', async () => {
     script = {
       info: 'redis_version:5.0.7\r\nredis_mode:standalone\r\nrole:master\r\n',
       [SCAN]: ['0', ['seq:1']],
@@ -179,7 +179,7 @@ describe('an import from Redis', () => {
     expect(await imported()).to.contain('is a Sentinel: give the address of the master');
   });
 
-  it('is refused for all that may be a counter and is not read', async () => {
+  it('fails on an unreadable counter, a server error or a replica without its master', async () => {
     for (const [change, why] of [
       [
         { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': 'x' },
@@ -207,14 +207,14 @@ describe('an import from Redis', () => {
     }
   });
 
-  it('selects its database itself: whoever may not is refused, and never served from another', async () => {
+  it('fails when SELECT is denied instead of reading another database', async () => {
     script = { ...STANDALONE, 'select 3': new Error('NOPERM no'), [SCAN]: ['0', ['seq:7']], 'get seq:7': '5' };
     expect(await imported({ database: 3 }))
       .to.contain('INVALID_ARGUMENT redis at 127.0.0.1')
       .and.to.contain("answered 'NOPERM no'");
   });
 
-  it('needs every slot of a Redis Cluster to have a master, and none to move', async () => {
+  it('requires all Redis Cluster slots to be assigned and not migrating during the scan', async () => {
     const { port } = server.address() as AddressInfo;
     const nodes = (slots: string) =>
       `a1 :${port}@1 myself,master - 0 0 1 connected ${slots}\nb2 h:2@1 slave a1 0 0 1 connected\n`;
@@ -245,7 +245,7 @@ describe('an import from Redis', () => {
     expect(heard.filter((command) => command === 'cluster NODES').length, 'before and after').to.equal(2);
   });
 
-  it('is refused where nobody listens', async () => {
+  it('fails with UNAVAILABLE when the connection is refused', async () => {
     const port = await freePort();
     expect(await imported({ port })).to.equal(
       `UNAVAILABLE redis at 127.0.0.1:${port}: connect ECONNREFUSED 127.0.0.1:${port}`,

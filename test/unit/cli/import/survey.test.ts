@@ -31,17 +31,17 @@ function liftsOf(counters: ImportJob['counters'], { level = 3, view = {} } = {})
 const keys = (...seqs: readonly bigint[]) => seqs.map((seq, at) => ({ key: `tag-${at}`, seq }));
 
 describe('the forecast of an import', () => {
-  it('lifts a section of uids to its highest counter', () => {
+  it("raises a uid section's ceiling to its highest counter plus raiseBy", () => {
     const counters = [5_000n, 9_000n, 7_000n].map((seq, uid) => ({ uid: toUid(BigInt(uid)), seq }));
     expect(liftsOf([...counters, { uid: toUid(25n), seq: 90n }])).to.deep.equal([9_100n]);
   });
 
-  it('leaves out the keys that get a ceiling of their own', () => {
+  it('excludes keys that get a dedicated ceiling from the shared ceiling', () => {
     expect(liftsOf(keys(10n ** 12n, 10n ** 9n, 50n))).to.deep.equal([]);
     expect(liftsOf(keys(10n ** 12n, 500n))).to.deep.equal([600n]);
   });
 
-  it('counts the key that a full section folds, also if it was there before', () => {
+  it('raises the shared ceiling for the lowest key, new or existing, when dedicated ceilings run out', () => {
     expect(liftsOf(keys(10n ** 6n, 10n ** 12n, 10n ** 9n))).to.deep.equal([1_000_100n]);
     const ceilings = { sharedBase: 0n, sharedMaxSeq: 100n, own: [{ slot: 99, ceiling: 70_000n }] };
     expect(liftsOf(keys(10n ** 12n, 10n ** 9n), { view: { ceilings } })).to.deep.equal([70_000n]);
@@ -51,7 +51,7 @@ describe('the forecast of an import', () => {
     expect(liftsOf(keys(10n ** 9n, 50n), { level: 2 })).to.deep.equal([10n ** 9n + 100n]);
   });
 
-  it('keeps the highest counters of a long source', () => {
+  it('topsOf keeps only the highest counter of a uid section, plus the margin', () => {
     const counters = Array.from({ length: 100 }, (_, at) => ({
       uid: toUid(BigInt(at % 10)),
       seq: BigInt(1 + ((at * 37) % 100)),
@@ -76,7 +76,7 @@ describe('the forecast of an import', () => {
     });
   }
 
-  it('assumes the worst if the stores cannot be asked', () => {
+  it('assumes the worst case when the stores are unavailable', () => {
     const lines = forecastOf([new SeqError('UNAVAILABLE', 'no store answers')], 5n * 10n ** 9n);
     expect(lines.join('\n')).to.match(/about 5000000000, at worst .*no store answers.*\nwarning: .*2\^31/);
   });

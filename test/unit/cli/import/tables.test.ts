@@ -16,24 +16,24 @@ const WHICH = 'which column is the uid, and which the number?';
 
 /** What people bring, as they save or type it, and what must come of each. */
 const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Read | Refused])[] = [
-  ['names as documented', 'uid,seq\n42,5000\n43,7000\n', TWO],
-  ['no names', '42,5000\n43,7000', TWO],
-  ['COPY, and mysql -N', '42\t5000\n43\t7000\n', TWO],
+  ['the documented header', 'uid,seq\n42,5000\n43,7000\n', TWO],
+  ['no header', '42,5000\n43,7000', TWO],
+  ['tabs, as COPY and mysql -N print', '42\t5000\n43\t7000\n', TWO],
   ['the largest numbers', '18446744073709551615,9223372036854775807\n', '18446744073709551615:9223372036854775807'],
   ['a uid that repeats', '600,500\n600,950\n600,900\n', '600:500 600:950 600:900'],
 
   ['the columns swapped', 'seq,uid\n5000,42\n7000,43\n', TWO],
   ['the id of the row in front', 'id,uid,seq\n1,42,5000\n2,43,7000\n', TWO],
   ['the index of pandas in front', ',uid,seq\n0,42,5000\n1,43,7000\n', TWO],
-  ['other names', 'user_id,last_seq\n42,5000\n43,7000\n', TWO],
-  ['other names, swapped', 'currentValue;Account ID\n5000;42\n7000;43\n', TWO],
-  ['a table of messages', 'uid,MAX(id)\n42,5000\n43,7000\n', TWO],
+  ['alternative column names', 'user_id,last_seq\n42,5000\n43,7000\n', TWO],
+  ['alternative column names, swapped', 'currentValue;Account ID\n5000;42\n7000;43\n', TWO],
+  ['a MAX(id) column', 'uid,MAX(id)\n42,5000\n43,7000\n', TWO],
   ['a query that computes the uid', 'SUBSTR(biz_tag, 7)\tmax_id\n42\t5000\n43\t7000\n', TWO],
-  ['columns that nobody asked for', 'uid,note,seq,updated_at\n42,a,5000,2024-01-01\n43,"b,\nc",7000,\n', TWO],
-  ['names that say nothing', 'a,b\n42,5000\n', { refused: `list:1: ${WHICH} there are 'a', 'b'` }],
-  ['two uids', 'user_id,account_id,seq\n1,42,5000\n', { refused: WHICH }],
-  ['two numbers', 'uid,cur_seq,max_seq\n42,5000,9000\n', { refused: WHICH }],
-  ['how many there are, and not how far they go', 'uid,count(*)\n42,17\n', { refused: WHICH }],
+  ['extra columns', 'uid,note,seq,updated_at\n42,a,5000,2024-01-01\n43,"b,\nc",7000,\n', TWO],
+  ['unrecognized column names', 'a,b\n42,5000\n', { refused: `list:1: ${WHICH} there are 'a', 'b'` }],
+  ['two uid columns', 'user_id,account_id,seq\n1,42,5000\n', { refused: WHICH }],
+  ['two number columns', 'uid,cur_seq,max_seq\n42,5000,9000\n', { refused: WHICH }],
+  ['a count(*) column instead of a number column', 'uid,count(*)\n42,17\n', { refused: WHICH }],
   ['a uid and the id of its row', 'id,uid\n1,42\n', { refused: WHICH }],
   ['one column', 'uid\n42\n', { refused: WHICH }],
   ['a title', 'Counters of May,\n,\nuid,seq\n42,5000\n', '42:5000'],
@@ -104,15 +104,15 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
       '42\t5000\t1000\t"new\t2024-01-01 00:00:00\n43\t7000\t2000\tNULL\t2024-01-01 00:00:00\n',
     TWO,
   ],
-  ["Leaf's table without names", '42\t5000\t1000\tnew\t2024-01-01\n', { refused: 'list:1: 5 columns and no names' }],
+  ["Leaf's headerless table", '42\t5000\t1000\tnew\t2024-01-01\n', { refused: 'list:1: 5 columns and no names' }],
   ["TinyID's table", `${TINYID}1\t42\t1\t5000\t1000\t1\t0\t2018-07-21 23:52:58\t2018-07-22 23:19:27\t3\n`, '42:5000'],
   [
-    "TinyID's table without names",
+    "TinyID's headerless table",
     '1\t42\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n',
     { refused: 'list:1: 10 columns and no names' },
   ],
   [
-    'names of counters',
+    'counter names instead of uids',
     `${TINYID}1\torder\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n`,
     {
       refused:
@@ -122,68 +122,68 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     },
   ],
   [
-    'a range that only begins at the number',
+    'current_value and increment columns',
     'name,current_value,increment\n1,5000,100\n',
     { refused: 'let the query print name AS uid, current_value + increment AS seq' },
   ],
-  ['segments without names', '0\t3000\t1000\n1\t9000\t1000\n', '0:3000 1:9000'],
-  ['three columns without names', '1,42,5000\n2,43,7000\n', { refused: 'list:1: 3 columns and no names' }],
+  ['segments and no header', '0\t3000\t1000\n1\t9000\t1000\n', '0:3000 1:9000'],
+  ['three columns and no header', '1,42,5000\n2,43,7000\n', { refused: 'list:1: 3 columns and no names' }],
   [
-    'three columns that only begin as segments',
+    'three columns of which only the first row looks like a segment',
     '1,5000,1000\n2,43,1000\n',
     { refused: 'list:2: 3 columns and no names' },
   ],
   ['one row of three columns', '1,5000,1000\n', { refused: 'list:1: 3 columns and no names' }],
 
   [
-    'a name that the query forgot',
+    'a NULL uid from COPY',
     '\\N\t9000\n1\t5000\n',
     { refused: "list:1: a uid must be a whole number in [0, 2^64), got '\\N': the query returned NULL" },
   ],
   [
-    'the same from mysql',
+    'a NULL uid from mysql',
     'CASE biz_tag WHEN 1 THEN 1 END\tmax_id\nNULL\t9000\n',
     { refused: "list:2: a uid must be a whole number in [0, 2^64), got 'NULL': the query returned NULL" },
   ],
   ['a blank before the first uid', '" 42",5000\n43,7000\n', TWO],
   ['an apostrophe before the first uid', "'42,5000\n43,7000\n", { refused: 'list:1: a uid must be' }],
   [
-    'a text before the first number',
+    'text as the first uid',
     'alice,5000\n43,7000\n',
     { refused: "list:1: a uid must be a whole number in [0, 2^64), got 'alice'" },
   ],
-  ['the names again, where files were joined', 'uid,seq\n42,5000\n\ufeffuid,seq\n43,7000\n', TWO],
-  ['other names in the middle', 'uid,seq\n42,5000\nseq,uid\n7000,43\n', { refused: 'list:3: a uid must be' }],
+  ['a repeated header from concatenated files', 'uid,seq\n42,5000\n\ufeffuid,seq\n43,7000\n', TWO],
+  ['a second, different header', 'uid,seq\n42,5000\nseq,uid\n7000,43\n', { refused: 'list:3: a uid must be' }],
 
   ['semicolons', 'uid;seq\n42;5000\n43;7000\n', TWO],
-  ['bars, as psql -A has them', 'uid|seq\n42|5000\n43|7000\n', TWO],
+  ['pipe separators, as psql -A prints', 'uid|seq\n42|5000\n43|7000\n', TWO],
   ["Excel's line for the separator", 'sep=;\nuid;seq\n42;5000\n43;7000\n', TWO],
-  ['quotes around all', '"uid","seq"\r\n"42","5000"\r\n"43","7000"\r\n', TWO],
+  ['all fields quoted', '"uid","seq"\r\n"42","5000"\r\n"43","7000"\r\n', TWO],
   ['quotes and tabs', '"uid"\t"seq"\n"42"\t"5000"\n"43"\t"7000"\n', TWO],
-  ['blanks around all', ' uid , seq\n 42 , 5000\n43 ,"7000" \n', TWO],
+  ['spaces around fields', ' uid , seq\n 42 , 5000\n43 ,"7000" \n', TWO],
   ['blank rows', '\n  \nuid,seq\n42,5000\n,\n\n43,7000\n,\n', TWO],
-  ['line ends of an old Mac', 'uid,seq\r42,5000\r43,7000\r', TWO],
+  ['CR line endings', 'uid,seq\r42,5000\r43,7000\r', TWO],
   ['a separator at the end of each row', 'uid,seq\n42,5000,\n43,7000,\n', TWO],
   ['a byte-order mark', '\ufeffuid,seq\n42,5000\n43,7000\n', TWO],
   ['UTF-16', Buffer.from('\ufeffuid\tseq\r\n42\t5000\r\n43\t7000\r\n', 'utf16le'), TWO],
-  ['UTF-16 in the other order', Buffer.from('\ufeffuid,seq\n42,5000\n43,7000\n', 'utf16le').swap16(), TWO],
-  ['UTF-16 without a mark', Buffer.from('42,5000\n43,7000\n', 'utf16le'), TWO],
+  ['big-endian UTF-16', Buffer.from('\ufeffuid,seq\n42,5000\n43,7000\n', 'utf16le').swap16(), TWO],
+  ['UTF-16 without a byte-order mark', Buffer.from('42,5000\n43,7000\n', 'utf16le'), TWO],
   [
-    'a quote that never ends',
+    'an unterminated quote',
     'uid,seq,note\n42,5000,"a\n43,7000,b\n',
     { refused: 'the quotes of this row do not match' },
   ],
-  ['a table drawn for people', ' uid | seq  \n-----+------\n  42 | 5000\n', { refused: 'list:2: a uid must be' }],
+  ["psql's aligned format", ' uid | seq  \n-----+------\n  42 | 5000\n', { refused: 'list:2: a uid must be' }],
 
-  ['thousands', '42\t1,234,567\n43\t2.345.678\n44\t3 456\n', '42:1234567 43:2345678 44:3456'],
-  ['thousands, or a fraction', 'uid;seq\n42;1.234\n', { refused: "got '1.234': are these thousands, or a fraction?" }],
+  ['thousands separators', '42\t1,234,567\n43\t2.345.678\n44\t3 456\n', '42:1234567 43:2345678 44:3456'],
+  ['an ambiguous 1.234', 'uid;seq\n42;1.234\n', { refused: "got '1.234': are these thousands, or a fraction?" }],
   [
-    'thousands that are fields',
+    'unquoted commas as thousands separators',
     'uid,seq\n42,1,234,567\n',
     { refused: 'list:2: 4 fields, and the first row has 2: does a number have commas in it?' },
   ],
   [
-    'thousands that are fields, behind an empty one',
+    'unquoted commas as thousands separators and an empty last field',
     'uid,seq,note\n43,7000,\n42,1,234,\n',
     { refused: 'list:3: 4 fields, and the first row has 3' },
   ],
@@ -199,10 +199,10 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     '42,5000\n43\n',
     { refused: "list:2: an allocated number must be a whole number in [0, 2^63), got ''" },
   ],
-  ['a row without end', `42,${'1'.repeat(2_000_000)}`, { refused: 'a row has more than 1048576 characters' }],
+  ['an oversized row', `42,${'1'.repeat(2_000_000)}`, { refused: 'a row has more than 1048576 characters' }],
 
   [
-    'a row of separators without end',
+    'an oversized row of separators',
     `uid,seq\n${','.repeat(2_000_000)}`,
     { refused: 'list:2: a row has more than 1048576 characters' },
   ],
@@ -222,11 +222,11 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['a web page named .xls', '<html><table><tr><td>42</td></tr></table>', { refused: 'list is HTML or XML' }],
   ['JSON', '[{"uid":42,"seq":5000}]', { refused: 'list is JSON' }],
   [
-    'other bytes',
+    'binary data',
     Buffer.from('SQLite format 3\0\u0010\0\u001b[31m,', 'latin1'),
     { refused: "'SQLite format 3\\u{0}\\u{10}\\u{0}\\u{1b}[31m'" },
   ],
-  ['nothing', '', ''],
+  ['empty input', '', ''],
 ];
 
 describe('a table of uids and numbers', () => {
@@ -242,7 +242,7 @@ describe('a table of uids and numbers', () => {
     });
   }
 
-  it('has the columns that the user says, with other names above them or none', async () => {
+  it('is read by the columns option, with or without a header', async () => {
     for (const text of ['7,42,5000,x\n8,43,7000,x\n', 'a,b,c,d\n7,42,5000,x\n8,43,7000,x\n'])
       expect(
         await drain(pairsOf({ chunks: cut(Buffer.from(text), 5), name: 'list', columns: ['id', 'uid', 'seq', '-'] })),
@@ -253,7 +253,7 @@ describe('a table of uids and numbers', () => {
     ).to.contain(`--columns: ${WHICH}`);
   });
 
-  it('says in which line each pair was, behind fields of several lines, too', async () => {
+  it('reports the line number of each pair, also after a multi-line field', async () => {
     const lines: number[] = [];
     for await (const { line } of pairsOf({
       chunks: cut(Buffer.from('uid,seq,note\r\n1,2,"a\r\nb"\r\n\r\n3,4,\r\n'), 4),
@@ -264,8 +264,8 @@ describe('a table of uids and numbers', () => {
   });
 });
 
-describe('pairs that a command prints', () => {
-  it('are all there only when it ends with 0', async () => {
+describe('readCommandOutput', () => {
+  it('fails unless the command exits with 0', async () => {
     expect(await drain(printed('echo uid,seq; echo 7,70'))).to.equal('7:70');
     for (const [command, how] of [
       ['echo 7,70; exit 3', 'exit code 3'],
@@ -277,7 +277,7 @@ describe('pairs that a command prints', () => {
       );
   });
 
-  it('are rejected if a step, a part of a pipeline or an SQL statement fails', async () => {
+  it('fails if a step, a part of a pipeline or an SQL statement fails', async () => {
     for (const command of [
       '(echo 7,70; exit 3) | cat',
       '(exit 3); echo 7,70',
@@ -294,14 +294,14 @@ describe('pairs that a command prints', () => {
       );
   });
 
-  it('are the same as /bin/sh prints', async () => {
+  it('returns the same output as /bin/sh', async () => {
     const command = String.raw`echo '7\t70'; echo {8,80} | tr -d {}`;
     const chunks: Uint8Array[] = [];
     for await (const chunk of readCommandOutput(command)) chunks.push(chunk);
     expect(Buffer.concat(chunks).toString()).to.equal(execSync(command).toString());
   });
 
-  it('are not waited for when one of them is no pair', async () => {
+  it('fails on an invalid row without waiting for the command to exit', async () => {
     expect(await drain(printed('echo 7,x; yes 8,80 2>/dev/null'))).to.contain('list:1: an allocated number');
   });
 });

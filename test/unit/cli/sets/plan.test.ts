@@ -95,7 +95,7 @@ describe('planSetAdd', () => {
     expect(plan(EAST, { homeName: 'other' })).to.deep.include({ type: 'commit', map: mapOf(5, HOME, WEST, EAST) });
   });
 
-  it('only copies when it is repeated', () => {
+  it('returns copyOnly when the set is already in the map', () => {
     expect(plan({ ...WEST, seeds: ['w2:1', 'w1:1'] }, { added: reportOf(WEST, MAP) })).to.deep.equal({
       type: 'copyOnly',
       map: MAP,
@@ -110,7 +110,7 @@ describe('planSetAdd', () => {
     );
   });
 
-  it('confirms the old entries whose sets answer as expected, and no others', () => {
+  it('confirms only those unconfirmed entries whose sets report the expected cluster id', () => {
     const old = mapOf(4, ...[HOME, WEST, EAST].map(unconfirmed));
     const stranger = reportOf({ ...EAST, clusterId: idOf('9') }, old);
     const home = reportOf(HOME, old);
@@ -135,7 +135,7 @@ describe('planSetAdd', () => {
     ).to.equal('copyOnly');
   });
 
-  it('links a restored member, with or without a map of its own', () => {
+  it('links a restored member whether or not it has a copy of the map', () => {
     for (const own of [NO_SETS, mapOf(4, HOME, NEW_WEST)])
       expect(plan(NEW_WEST, { added: reportOf(NEW_WEST, own) })).to.deep.equal({
         type: 'commit',
@@ -159,18 +159,18 @@ describe('planSetAdd', () => {
     });
   }
 
-  it('refuses the range of a set that only the copy of a member still has', () => {
+  it("rejects a range that overlaps a set found only in a member's copy of the map", () => {
     const answers = [answerOf(WEST, reportOf(WEST, mapOf(7, HOME, WEST, EAST)))];
     const north = { ...EAST, name: 'north', clusterId: idOf('9') };
     expect(() => plan(north, { home: reportOf(NEW_HOME, mapOf(4, NEW_HOME, WEST)), answers })).to.throw('overlap');
   });
 
-  it('ignores the map of a stranger at the seeds of a member', () => {
+  it("ignores the map of an unrelated cluster at a member's seeds", () => {
     const stranger = reportOf({ ...WEST, clusterId: idOf('9') }, mapOf(50, HOME, WEST, EAST));
     expect(plan(HOME, { added: reportOf(HOME, MAP), answers: [answerOf(WEST, stranger)] }).type).to.equal('copyOnly');
   });
 
-  it('links a second restore of one snapshot only with --replaces, and then remembers it', () => {
+  it('links a second restore of one snapshot only with --replaces, and records the replaced id', () => {
     const home = reportOf(HOME, mapOf(5, HOME, NEW_WEST));
     const second = { ...NEW_WEST, clusterId: idOf('3') };
     expect(() => plan(second, { home })).to.throw(`give --replaces ${NEW_WEST.clusterId}`);
@@ -180,7 +180,7 @@ describe('planSetAdd', () => {
     expect(plan(second, { home: reportOf(HOME, map), added: reportOf(second, home.map) }).type).to.equal('copyOnly');
   });
 
-  it('links a set that was founded anew under its old id only with --replaces', () => {
+  it('links a set that was recreated under its old cluster id only with --replaces', () => {
     const home = reportOf(HOME, mapOf(4, HOME, { ...WEST, foundingId: idOf('5') }));
     const added = reportOf(WEST, NO_SETS, { foundingId: idOf('6') });
     expect(() => plan(WEST, { home, added })).to.throw('bootstrapped again');
@@ -198,7 +198,7 @@ describe('planSetAdd', () => {
     expect(() => plan(EAST, { home: reportOf(NEW_HOME, NO_SETS, rehearsal) })).to.throw('is a rehearsal');
   });
 
-  it('refuses a successor while its predecessor still runs', () => {
+  it('rejects a restored set while the original cluster is still running', () => {
     expect(() => plan(NEW_WEST, { answers: [answerOf(WEST, reportOf(WEST, MAP))] })).to.throw('still runs');
   });
 
@@ -247,12 +247,12 @@ describe('findSetProblems', () => {
     expect(findSetProblems(own, [answerOf(HOME, own), answerOf(WEST, reportOf(WEST, MAP))])).to.deep.equal([]);
   });
 
-  it('calls a member that serves keys unsafe', () => {
+  it('flags a non-home set that serves keys as unsafe', () => {
     const [found] = findSetProblems(own, [answerOf(WEST, reportOf(NEW_WEST, NO_SETS, { servesKeys: true }))]);
     expect(found).to.include({ set: 'west', isUnsafe: true });
   });
 
-  it('calls a set that was founded anew unsafe', () => {
+  it('flags a set with a different founding id as unsafe', () => {
     expect(
       findSetProblems(own, [answerOf(WEST, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))])[0]?.isUnsafe,
       'a set of 0.2.0',
@@ -266,11 +266,11 @@ describe('findSetProblems', () => {
   const stranger = reportOf({ ...WEST, clusterId: idOf('9') }, NO_SETS, { servesKeys: true });
   const rows: readonly (readonly [string, SetAnswer, string])[] = [
     ['an unreachable set', answerOf(WEST, undefined), 'cannot be checked at its seeds w1:1,w2:1'],
-    ['a stranger', answerOf(WEST, stranger), 'clients refuse it'],
-    ['a stranger behind an old entry', answerOf(unconfirmed(WEST), stranger), 'clients still accept it'],
+    ['an unrelated cluster at the seeds', answerOf(WEST, stranger), 'clients refuse it'],
+    ['an unrelated cluster at an unconfirmed entry', answerOf(unconfirmed(WEST), stranger), 'clients still accept it'],
     ['a restored set', answerOf(WEST, reportOf(NEW_WEST, MAP)), 'is not linked again'],
-    ['a set without a copy', answerOf(WEST, reportOf(WEST, NO_SETS)), 'has no copy'],
-    ['an old copy', answerOf(WEST, reportOf(WEST, mapOf(3, HOME, WEST))), 'version 3 there, 4 here'],
+    ['a set without a copy of the map', answerOf(WEST, reportOf(WEST, NO_SETS)), 'has no copy'],
+    ['an outdated copy of the map', answerOf(WEST, reportOf(WEST, mapOf(3, HOME, WEST))), 'version 3 there, 4 here'],
     ['another copy of the same version', answerOf(WEST, reportOf(WEST, mapOf(4, NEW_HOME, WEST))), 'another copy'],
     ['an entry that is not confirmed', answerOf(unconfirmed(WEST), reportOf(WEST, MAP)), 'is not confirmed'],
   ];

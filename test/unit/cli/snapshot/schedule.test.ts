@@ -10,8 +10,8 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const DAY_MS = 86_400_000;
 
-describe('the time between two backups', () => {
-  it('is the interval, and a minute at most after one that failed', () => {
+describe('nextDelayMs', () => {
+  it('returns the interval, capped at one minute after a failed backup', () => {
     expect([DAY_MS, 30_000].map((everyMs) => [nextDelayMs(everyMs, false), nextDelayMs(everyMs, true)])).to.deep.equal([
       [DAY_MS, 60_000],
       [30_000, 30_000],
@@ -20,13 +20,13 @@ describe('the time between two backups', () => {
 });
 
 describe('the age of a backup', () => {
-  it('is not known when the clock that it was taken by was ahead', () => {
+  it("is undefined when the backup's timestamp is far in the future", () => {
     expect(ageOf(1_000, 5_000)).to.equal(4_000);
     expect(ageOf(5_000, 1_000), 'clocks of two machines differ a little').to.equal(-4_000);
     expect(ageOf(DAY_MS, 0)).to.equal(undefined);
   });
 
-  it('is told by the list, which takes none of a time to come for a young one', async () => {
+  it('makes snapshot list exit with 4 when the only backup is dated in the future', async () => {
     const folder = await TestFolder.make();
     try {
       const nowMs = systemClock.wallMs();
@@ -50,7 +50,7 @@ describe('the age of a backup', () => {
   });
 });
 
-describe('a schedule that begins in an empty folder', () => {
+describe('snapshotSchedule in an empty folder', () => {
   const outage = new Error('no leader');
 
   /** Runs until each attempt has had its outcome. Returns the number of attempts, or the error that ended it. */
@@ -85,7 +85,7 @@ describe('a schedule that begins in an empty folder', () => {
     expect(await run([outage, 'saved'])).to.equal(outage);
   });
 
-  it('outlasts failures once a backup has succeeded', async () => {
+  it('continues after failures once a backup has succeeded', async () => {
     expect(await run(['saved', outage, outage, 'saved'])).to.equal(4);
   });
 });
