@@ -7,14 +7,17 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/calls.ts',
     from: 'signal: terms.signal, spentMs }',
     to: 'signal: terms.signal }',
-    test: ['client/metrics.test.ts', 'takes no longer than its budget in all'],
+    test: [
+      'client/metrics.test.ts',
+      'rejects with TIMEOUT exactly at timeoutMs, including the time of a failed first attempt',
+    ],
   }),
   mutant('client-place-in-its-set-kept', {
     rule: 'a call gives its place back, whichever way it ends',
     file: 'client/calls.ts',
     from: 'connection.calls.release();',
     to: '',
-    test: ['client/client.test.ts', 'retries what failed, and shows a lost reply as a gap'],
+    test: ['client/client.test.ts', 'retries transient failures, and skips the numbers of a lost reply'],
   }),
   mutant('every-waiting-call-retries', {
     rule: 'calls for an unavailable owner wait behind one probe',
@@ -28,7 +31,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/waiting-calls.ts',
     from: 'group.suspended.get(group.probe)?.();',
     to: '',
-    test: ['client/waiting-calls.test.ts', 'appoints another probe'],
+    test: ['client/waiting-calls.test.ts', 'lets another call probe the owner when the probing call times out'],
   }),
   mutant('every-waiting-subscription-retries', {
     rule: 'subscriptions of an unavailable owner wait behind a few probes',
@@ -42,7 +45,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/calls.ts',
     from: 'return await run(scope); } finally { this.#scopes.delete(scope); scope.end(); }',
     to: 'const value = await run(scope); this.#scopes.delete(scope); return value; } finally { scope.end(); }',
-    test: ['client/client.test.ts', 'does not retry what can never succeed'],
+    test: ['client/client.test.ts', 'does not retry OUT_OF_RANGE'],
   }),
   mutant('client-short-timeout-waits-behind-a-long-one', {
     rule: 'each queued call has its own deadline',
@@ -56,14 +59,14 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/next-many.ts',
     from: 'batch.isDefinite',
     to: 'true',
-    test: ['client/calls.test.ts', 'rejects an aborted batch that is partly answered'],
+    test: ['client/calls.test.ts', 'rejects an aborted, partly answered nextMany with ABORTED and maybeAllocated'],
   }),
   mutant('client-blames-the-server-for-its-own-stall', {
     rule: 'an attempt does not time out while the process is too busy to read its reply',
     file: 'rpc/client/keepalive.ts',
     from: '(nowMs - dueMs) * EXCHANGE_TURNS > nowMs - sinceMs',
     to: 'false',
-    test: ['client/calls.test.ts', 'keeps waiting for a reply that needs several long turns'],
+    test: ['client/calls.test.ts', 'tolerates several event loop stalls before it marks a silent server as failing'],
   }),
   mutant('overlapping-calls-are-an-alarm', {
     rule: 'invariant 1: only a call that had returned before this one began counts',
@@ -77,7 +80,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/order-checker.ts',
     from: 'return hadReturned || !isAbove(this.#low, this.#high, answer.lastLow, answer.lastHigh);',
     to: 'return hadReturned;',
-    test: ['client/order-checker.test.ts', 'tells a number that two calls got, though they overlap'],
+    test: ['client/order-checker.test.ts', 'reports a duplicate from overlapping calls'],
   }),
   mutant('only-the-youngest-answer-remembered', {
     rule: 'invariant 1: what had returned before is found behind what returned since',
@@ -86,7 +89,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'return undefined;',
     test: [
       'client/order-checker.test.ts',
-      'finds what had returned behind a younger answer, while calls overlap without end',
+      'compares with the number returned before the call began, even after a newer reply',
     ],
   }),
   mutant('redirects-for-ever', {
@@ -94,7 +97,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/retry-policy.ts',
     from: 'address !== undefined && this.#redirectCount < REDIRECTS_MAX',
     to: 'address !== undefined',
-    test: ['client/retry.test.ts', 'follows a redirect at once, but not for ever'],
+    test: ['client/retry.test.ts', 'follows up to REDIRECTS_MAX redirects immediately, then backs off'],
   }),
   mutant('unknown-said-to-be-definite', {
     rule: 'style 24, F22: one attempt that may have taken a number makes the call unknown',
@@ -108,14 +111,17 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/reply-validator.ts',
     from: 'if (!isCurrent || !isAboveFloor)',
     to: 'if (!isCurrent)',
-    test: ['client/transport/attempt.test.ts', 'is above every number that is believed'],
+    test: ['client/transport/attempt.test.ts', 'rejects a number that violates the floor with a retryable UNAVAILABLE'],
   }),
   mutant('range-past-the-end', {
     rule: 'H21, F28: a range that ends above 2^63-1 is no answer',
     file: 'client/routing/reply-validator.ts',
     from: 'answer.lastHigh >= SEQ_HIGH_LIMIT ||',
     to: '',
-    test: ['client/transport/attempt.test.ts', 'refuses a range that ends above 2^63-1 as PROTOCOL'],
+    test: [
+      'client/transport/attempt.test.ts',
+      'client/attempt rejects a range that ends above 2^63-1 with PROTOCOL and maybeAllocated',
+    ],
   }),
   mutant('table-goes-back', {
     rule: 'H28, F31: a table never goes back',
@@ -129,21 +135,21 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/table.ts',
     from: 'if (!isSameGeometry(geometry, table.geometry)) {',
     to: 'if (false) {',
-    test: ['client/routing/table.test.ts', 'refuses the table of another cluster, told by its geometry'],
+    test: ['client/routing/table.test.ts', 'throws PROTOCOL for a table with a different geometry'],
   }),
   mutant('client-fetches-its-table-for-ever', {
     rule: 'a fetch of the table that failed is over, and the next one begins',
     file: 'client/routing/route-refresh.ts',
     from: '.finally(() => { this.#running = undefined; })',
     to: '.then((error) => { if (error === undefined) this.#running = undefined; return error; })',
-    test: ['client/routing/route-refresh.test.ts', 'says what went wrong when nobody answers'],
+    test: ['client/routing/route-refresh.test.ts', 'returns a definite UNAVAILABLE if all seeds are down'],
   }),
   mutant('former-owner-believed', {
     rule: 'H6: an answer of a lower epoch than was seen is not believed',
     file: 'client/routing/reply-validator.ts',
     from: 'return epoch === highest;',
     to: 'return true;',
-    test: ['client/routing/watermarks.test.ts', 'takes no epoch that is over, in each section by itself'],
+    test: ['client/routing/watermarks.test.ts', 'rejects an epoch below the highest seen for the same section'],
   }),
   mutant('lower-number-lowers-the-floor', {
     rule: 'H6: replies may cross: the highest number is remembered',
@@ -157,7 +163,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/reply-validator.ts',
     from: 'return this.#words[at] === idLow && this.#words[at + 1] === idHigh ? at : -1;',
     to: 'return at;',
-    test: ['client/routing/watermarks.test.ts', 'never takes the number of one for that of the other'],
+    test: [
+      'client/routing/watermarks.test.ts',
+      'evicts uids at capacity, and never returns the floor of a different uid',
+    ],
   }),
   mutant('uid-in-a-span', {
     rule: 'a uid is never plain in a span',
@@ -171,35 +180,50 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/reply-validator.ts',
     from: '!isAbove(seqs[at] ?? 0, high, floors[at] ?? 0, floors[at + 1] ?? 0)',
     to: 'false',
-    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+    test: [
+      'client/transport/frame.test.ts',
+      'has the same results as per-operation validation, for random faulty replies',
+    ],
   }),
   mutant('whole-frame-past-the-end', {
     rule: 'a number is below 2^63',
     file: 'client/routing/reply-validator.ts',
     from: 'if (high >= SEQ_HIGH_LIMIT ||',
     to: 'if (',
-    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+    test: [
+      'client/transport/frame.test.ts',
+      'has the same results as per-operation validation, for random faulty replies',
+    ],
   }),
   mutant('whole-frame-of-a-former-owner', {
     rule: 'every answer is checked against its own epoch',
     file: 'client/routing/reply-validator.ts',
     from: 'epochAt(reply, at >> 1)',
     to: 'epochAt(reply, 0)',
-    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+    test: [
+      'client/transport/frame.test.ts',
+      'has the same results as per-operation validation, for random faulty replies',
+    ],
   }),
   mutant('whole-frame-not-remembered', {
     rule: 'every accepted number becomes a floor',
     file: 'client/routing/reply-validator.ts',
     from: 'watermarks.recordAll(answers);',
     to: '',
-    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+    test: [
+      'client/transport/frame.test.ts',
+      'has the same results as per-operation validation, for random faulty replies',
+    ],
   }),
   mutant('whole-frame-order-unchecked', {
     rule: 'every accepted number reaches the order checker',
     file: 'client/routing/reply-validator.ts',
     from: 'orderChecker?.checkAll(answers, address);',
     to: '',
-    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+    test: [
+      'client/transport/frame.test.ts',
+      'has the same results as per-operation validation, for random faulty replies',
+    ],
   }),
   mutant('whole-frame-key-epoch-unchecked', {
     rule: 'a key is checked against the epoch of its section',
@@ -213,10 +237,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/frame.ts',
     from: 'this.floorCount++',
     to: 'this.floorCount',
-    test: [
-      'client/transport/attempt.test.ts',
-      'goes with every call as its floor: the highest number of that very uid',
-    ],
+    test: ['client/transport/attempt.test.ts', 'sends the highest number seen for each uid as its floor'],
   }),
   mutant('answered-twice', {
     rule: 'an operation is answered once',
@@ -230,7 +251,10 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
         to: 'waiter?.answered(waiterIndex, answer.low, answer.high, answer.epoch, answer);',
       },
     ],
-    test: ['client/transport/stream.test.ts', 'gives a stream up that answers a place that was answered before'],
+    test: [
+      'client/transport/stream.test.ts',
+      'OperationStream cancels and replaces a stream that answers a place that was answered before',
+    ],
   }),
   mutant('unreadable-error-loses-a-call', {
     rule: 'whoever waits is told, also when the answer is an error that cannot be read',
@@ -239,7 +263,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'if (reply.errors.length > 0) this.#waiters.fill(undefined); const refusals = refusalsOf(',
     test: [
       'client/transport/stream.test.ts',
-      'gives a stream up with an error in it that cannot be read, and tells whoever waits',
+      'cancels the stream and fails its calls with PROTOCOL on a malformed error detail',
     ],
   }),
   mutant('answers-for-one-place-less', {
@@ -251,31 +275,37 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
       { from: 'index >= this.opCount || waiter === undefined', to: 'false' },
       { from: 'waiter.answered(', to: 'waiter?.answered(' },
     ],
-    test: ['client/transport/stream.test.ts', 'gives a stream up that answers more operations than there are'],
+    test: [
+      'client/transport/stream.test.ts',
+      'OperationStream cancels and replaces a stream that answers more operations than there are',
+    ],
   }),
   mutant('returned-counts-from-the-answer', {
     rule: 'invariant 1: before this call began, not before it returned',
     file: 'client/transport/stream.ts',
     from: 'frame.returnedBefore = handler.returnCount();',
     to: 'frame.returnedBefore = Infinity;',
-    test: [
-      'client/metrics.test.ts',
-      'has nothing to say of calls on several frames that are answered in another order',
-    ],
+    test: ['client/metrics.test.ts', 'reports no violation for concurrent calls that are answered out of order'],
   }),
   mutant('late-reply-of-a-former-stream', {
     rule: 'a late reply never satisfies another call: a stream that was given up is not heard any more',
     file: 'client/transport/stream.ts',
     from: 'isInUse() && this.#onMessage(reply)',
     to: 'this.#onMessage(reply)',
-    test: ['client/transport/stream.test.ts', 'drops a late answer of a stream that was given up'],
+    test: [
+      'client/transport/stream.test.ts',
+      'ignores a late reply on a broken stream, even with the id of a newer frame',
+    ],
   }),
   mutant('frame-of-nobody', {
     rule: 'a reply to a frame that was not sent breaks the protocol',
     file: 'client/transport/stream.ts',
     from: 'const frame = this.#frames.get(reply.id);',
     to: 'const frame = this.#frames.get(reply.id) ?? [...this.#frames.values()][0];',
-    test: ['client/transport/stream.test.ts', 'gives a stream up that answers a frame that was not sent'],
+    test: [
+      'client/transport/stream.test.ts',
+      'OperationStream cancels and replaces a stream that answers a frame that was not sent',
+    ],
   }),
   mutant('stalled-stream-kept', {
     rule: 'a stream that stalls is replaced',
@@ -284,7 +314,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'frame.sentAtMs + 10 * ATTEMPT_MAX_MS <= nowMs',
     test: [
       'client/transport/stream.test.ts',
-      'gives a stream up on which a frame was not answered for the longest time of an attempt',
+      'cancels the stream with TIMEOUT if a frame is unanswered for ATTEMPT_MAX_MS',
     ],
   }),
   mutant('frames-without-end', {
@@ -292,14 +322,17 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: '&& this.#unansweredCount < FRAMES_IN_FLIGHT',
     to: '',
-    test: ['client/transport/stream.test.ts', 'has no more frames on the way than FRAMES_IN_FLIGHT'],
+    test: [
+      'client/transport/stream.test.ts',
+      'keeps at most FRAMES_IN_FLIGHT frames in flight, and batches the queued calls',
+    ],
   }),
   mutant('small-frame-held-for-ever', {
     rule: 'a frame that waits at the server holds back the next one only briefly',
     file: 'client/transport/stream.ts',
     from: 'nowMs + HOLD_MAX_MS',
     to: 'Infinity',
-    test: ['client/transport/stream.test.ts', 'sends them after HOLD_MAX_MS if no reply arrives'],
+    test: ['client/transport/stream.test.ts', 'sends queued calls after HOLD_MAX_MS if no reply arrives'],
   }),
   mutant('full-stream-written-to', {
     rule: 'style 29: what a stream does not take is not written',
@@ -313,14 +346,20 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: 'if (this.#deadlineMs > nowMs)',
     to: 'if (true)',
-    test: ['client/transport/stream.test.ts', 'ends an operation when its own time is over, on the way or in line'],
+    test: [
+      'client/transport/stream.test.ts',
+      'times out in-flight and queued operations individually, without affecting others',
+    ],
   }),
   mutant('sent-said-to-be-definite', {
     rule: 'style 24: what was on the way when a client closes may have been done',
     file: 'client/transport/stream.ts',
     from: 'this.#abandon(error.with({ definite: false }));',
     to: 'this.#abandon(error.with({ definite: true }));',
-    test: ['client/transport/stream.test.ts', 'ends everything when it is closed'],
+    test: [
+      'client/transport/stream.test.ts',
+      'fails queued calls as definite and in-flight calls as indefinite on close()',
+    ],
   }),
   mutant('full-for-ever', {
     rule: 'a new stream has room, whatever the one before had',
@@ -329,7 +368,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'this.#stream = undefined;',
     test: [
       'client/transport/stream.test.ts',
-      'writes to the next stream at once when the one before broke while it was full',
+      'writes to a new stream immediately if the old one broke under backpressure',
     ],
   }),
   mutant('sent-operations-leave-the-line-twice', {
@@ -337,17 +376,17 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: 'this.#opCount -= ops.size - from;',
     to: 'this.#opCount -= ops.size;',
-    test: [
-      'client/transport/stream.test.ts',
-      'counts what is left in line after a large call whose time was over when a part of it was sent',
-    ],
+    test: ['client/transport/stream.test.ts', 'keeps isWaiting correct after a partly sent call times out'],
   }),
   mutant('client-counts-frames-of-a-former-stream', {
     rule: 'a new stream has room, whatever was unheard on the one before',
     file: 'client/transport/stream.ts',
     from: 'this.#isFull = false; this.#countUnanswered(-this.#unansweredCount);',
     to: 'this.#isFull = false;',
-    test: ['client/transport/stream.test.ts', 'fails what was on a broken stream as one attempt'],
+    test: [
+      'client/transport/stream.test.ts',
+      'fails in-flight calls as indefinite if the stream breaks, and sends queued ones on a new one',
+    ],
   }),
   mutant('client-follows-a-second-restore', {
     rule: 'a client that followed one restore rejects another restore of the same snapshot',
@@ -410,7 +449,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/stream.ts',
     from: 'frame.newEpochsBefore = handler.newEpochCount();',
     to: 'frame.newEpochsBefore = 0;',
-    test: ['client/transport/attempt.test.ts', 'an answer of a former owner is not believed'],
+    test: ['client/transport/attempt.test.ts', 'rejects an answer from an older epoch, however high its number'],
   }),
   mutant('client-key-hash-may-change', {
     rule: 'the hash of a cluster never changes',
@@ -438,7 +477,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/stable-tracker.ts',
     from: 'first.wait.leftMsAt(now, first.waitMs)',
     to: 'first.dueMs - now.monoMs',
-    test: ['client/reader.test.ts', 'waits until the time has passed on all clocks'],
+    test: ['client/reader.test.ts', 'advances only after latestStableInMs has passed on all clocks'],
   }),
   mutant('client-read-cursor-goes-back', {
     rule: 'a client returns the larger of the cursor and the answer',
@@ -452,7 +491,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/stable-tracker.ts',
     from: 'answer.stable === undefined && tracked <= after',
     to: 'false',
-    test: ['client/reader.test.ts', 'does not echo the cursor'],
+    test: ['client/reader.test.ts', 'omits stable from stability() when the owner reports it as unknown'],
   }),
   mutant('client-read-wait-restarts', {
     rule: 'readers wait at most one write timeout, however often owners change',
@@ -466,21 +505,21 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/reader.ts',
     from: 'this.#trackers.set(target, tracker);',
     to: ';',
-    test: ['client/reader.test.ts', 'advances for a caller that never waits'],
+    test: ['client/reader.test.ts', 'advances over time with waitMs 0, unaffected by the cursor of another reader'],
   }),
   mutant('client-read-bound-becomes-a-floor', {
     rule: 'an upper bound is never a floor',
     file: 'client/transport/frame.ts',
     from: 'answer.isExact = false;',
     to: '',
-    test: ['client/reader.test.ts', 'never makes a floor of the latest number'],
+    test: ['client/reader.test.ts', 'never uses latest as a floor, since it may be an upper bound'],
   }),
   mutant('client-read-stays-with-a-silent-owner', {
     rule: 'a watch without heartbeats is given up',
     file: 'client/transport/watch.ts',
     from: 'afterReading(clock, WATCH_SILENCE_MAX_MS,',
     to: 'afterReading(clock, Infinity,',
-    test: ['client/reader.test.ts', 'leaves an owner that stops responding'],
+    test: ['client/reader.test.ts', 'switches to the new owner after WATCH_SILENCE_MAX_MS without a heartbeat'],
   }),
   mutant('client-read-needs-watch', {
     rule: 'readers work with servers of release 0.1.0',
@@ -501,7 +540,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/reader.ts',
     from: 'if (stable < latest)',
     to: 'if (stable === 0n)',
-    test: ['client/reader.test.ts', 'advances by time while the stable number of the owner stands still'],
+    test: ['client/reader.test.ts', "advances after latestStableInMs even if the owner's stable number does not"],
   }),
   mutant('client-read-waits-restart-in-turn', {
     rule: 'a backward step of the date delays a reader once',

@@ -28,7 +28,7 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     file: 'model/identity.ts',
     from: 'known.foundingId === found.foundingId ||',
     to: 'true ||',
-    test: ['client/routing/identity.test.ts', 'a new founding under the same id'],
+    test: ['client/routing/identity.test.ts', 'a cluster recreated under the same id'],
   }),
   mutant('founding-is-not-saved', {
     rule: 'rule 35: an AllocSvr remembers its founding over a restart',

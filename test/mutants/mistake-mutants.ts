@@ -43,14 +43,14 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/set.ts',
     from: '{ ...callOptions, strict: true }',
     to: 'callOptions',
-    test: ['client/routing/set.test.ts', 'learns of a new set although the node that it asks has not heard'],
+    test: ['client/routing/set.test.ts', 'discovers a new set with a strict route fetch if the node has a stale map'],
   }),
   mutant('unconfirmed-table-rejects-a-uid', {
     rule: 'a client rejects a uid only after the stores have confirmed its set map',
     file: 'client/transport/attempt.ts',
     from: 'reply.unconfirmed === true',
     to: 'false',
-    test: ['client/routing/set.test.ts', 'while no node can confirm its table'],
+    test: ['client/routing/set.test.ts', 'fails with a retryable error while no node can confirm the table'],
   }),
   mutant('foreign-version-is-remembered', {
     rule: 'the errors of another cluster say nothing about the versions of this one',

@@ -7,7 +7,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'client/reader.ts',
     from: 'const upTo = higherOf(after, tracker.stable);',
     to: 'const upTo = higherOf(after, this.#options.early ? (answer?.latest ?? 0n) : tracker.stable);',
-    test: ['client/reader.test.ts', 'moves its cursor only to stable numbers'],
+    test: ['client/reader.test.ts', 'yields showUpTo on each new token, but advances upTo only to stable numbers'],
     isForSim: true,
   }),
   mutant('hint-needs-a-higher-number', {
@@ -15,7 +15,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'client/reader.ts',
     from: 'return answer.token !== last.token;',
     to: 'return answer.latest > last.latest;',
-    test: ['client/reader.test.ts', 'shows records behind an open number at each settle'],
+    test: ['client/reader.test.ts', 'yields showUpTo on each new token, but advances upTo only to stable numbers'],
     isForSim: true,
   }),
   mutant('token-ignores-settles', {
@@ -31,7 +31,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'client/reader.ts',
     from: 'return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);',
     to: 'return false;',
-    test: ['client/reader.test.ts', 'reads at once after a takeover if numbers were open'],
+    test: ['client/reader.test.ts', 'yields immediately after a takeover if reservations were open'],
   }),
   mutant('takeover-wakes-all-early-watches', {
     rule: 'idle early watches are woken one after another',

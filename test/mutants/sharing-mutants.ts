@@ -157,7 +157,7 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/watch.ts',
     from: 'this.#warnOfRefusal(subscriber, error);',
     to: ';',
-    test: ['client/reader.test.ts', 'has no room for'],
+    test: ['client/reader.test.ts', 'warns once and keeps retrying while the owner returns RESOURCE_EXHAUSTED'],
   }),
   mutant('large-batch-keeps-its-turn', {
     rule: 'large batches take turns',

@@ -7,21 +7,24 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: "outcome === 'unknown' ? tookMs < claim.lastsMs : outcome === 'inTime'",
     to: 'tookMs < claim.lastsMs',
-    test: ['client/counter.test.ts', 'writes again if the owner reports it late'],
+    test: ['client/counter.test.ts', 'writes again if the owner reports late, regardless of the local clock'],
   }),
   mutant('client-write-unknown-is-in-time', {
     rule: "the writer's clock decides if no owner knows the reservation",
     file: 'client/writer.ts',
     from: '? tookMs < claim.lastsMs',
     to: '? true',
-    test: ['client/counter.test.ts', 'judges lateness by its own clock if no owner knows the reservation'],
+    test: [
+      'client/counter.test.ts',
+      'writes again if the verdict is unknown and the local clock has reached the timeout',
+    ],
   }),
   mutant('client-write-verdict-on-another-number', {
     rule: 'a verdict counts only for the number that was stored',
     file: 'client/transport/operations.ts',
     from: 'storedSeq !== undefined && seq !== storedSeq',
     to: 'false',
-    test: ['client/counter.test.ts', 'ignores the verdict of a second owner'],
+    test: ['client/counter.test.ts', 'ignores an inTime verdict for a different number'],
   }),
   mutant('client-write-counts-from-the-reply', {
     rule: 'the time counts from the first send',
@@ -35,21 +38,21 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'tookMs = longestMs(round.askedAt, this.#options.clock.now())',
     to: 'tookMs = this.#options.clock.nowMs() - round.askedAt.monoMs',
-    test: ['client/counter.test.ts', 'is late if the machine was suspended'],
+    test: ['client/counter.test.ts', 'writes again if the machine was suspended past the timeout'],
   }),
   mutant('client-write-returns-an-unstored-number', {
     rule: 'a number without time left is not used',
     file: 'client/writer.ts',
     from: '&& round.askedAt.monoMs + leastMsOf(claims) > clock.nowMs()',
     to: '',
-    test: ['client/counter.test.ts', 'stores nothing under a number without time left'],
+    test: ['client/counter.test.ts', 'does not store under an expired reservation'],
   }),
   mutant('client-write-takes-a-newer-timeout', {
     rule: 'a writer uses the write timeout that came with its number',
     file: 'client/writer.ts',
     from: 'Math.min(DEFAULT_WRITE_TIMEOUT_MS,',
     to: 'Math.max(DEFAULT_WRITE_TIMEOUT_MS,',
-    test: ['client/counter.test.ts', 'never extends the timeout from its routing table'],
+    test: ['client/counter.test.ts', 'ignores a longer writeTimeoutMs in the routing table'],
   }),
   mutant('client-write-plain-number-is-reserved', {
     rule: 'a number is reserved only if the reply says for how long',
@@ -78,7 +81,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/operations.ts',
     from: '...intent, mayBeKnown: true',
     to: '...intent, mayBeKnown: false',
-    test: ['client/counter.test.ts', 'accepts the old number of a retried reserve'],
+    test: ['client/counter.test.ts', 'accepts the original number of a retried reserve after seeing a higher one'],
   }),
   mutant('client-write-first-reserve-unchecked', {
     rule: 'no new number is at or below its floor',
@@ -92,7 +95,10 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'const pending =',
     to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); const pending =",
-    test: ['client/writer.test.ts', 'keeps the number while store runs'],
+    test: [
+      'client/writer.test.ts',
+      'is passed on to a running store callback, whose number is still settled after it commits',
+    ],
     isForSim: true,
   }),
   mutant('client-write-rolled-back-by-name', {
@@ -121,7 +127,10 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'options?.signal === undefined ?',
     to: 'true ?',
-    test: ['client/writer.test.ts', 'keeps the number while store runs'],
+    test: [
+      'client/writer.test.ts',
+      'is passed on to a running store callback, whose number is still settled after it commits',
+    ],
   }),
   mutant('client-write-settle-omits-its-number', {
     rule: 'a settle carries its number',
@@ -158,7 +167,10 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'isCommitted ? lateRecordError(late, error.cause) : error.cause',
     to: 'error.cause',
-    test: ['client/writer.test.ts', 'says that a late record is committed if the next round is rolled back'],
+    test: [
+      'client/writer.test.ts',
+      'reports in its error that a late record is committed if the rewrite is rolled back',
+    ],
     isForSim: true,
   }),
   mutant('client-write-failed-round-hides-a-commit', {
@@ -166,21 +178,24 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'isCommitted ? beginning.catch(',
     to: 'false ? beginning.catch(',
-    test: ['client/writer.test.ts', 'says that a late record is committed if the next round cannot begin'],
+    test: ['client/writer.test.ts', 'rejects with definite: false if the reserve for rewriting a late record fails'],
   }),
   mutant('client-write-many-longest-deadline', {
     rule: 'the deadline is the least lastsMs',
     file: 'client/writer.ts',
     from: 'Math.min(leastMs, lastsMs), Number.POSITIVE_INFINITY',
     to: 'Math.max(leastMs, lastsMs), 0',
-    test: ['client/writer.test.ts', 'stores nothing if one number has no time left'],
+    test: ['client/writer.test.ts', 'cancels all numbers and reserves again before storing if one has already expired'],
   }),
   mutant('client-write-many-stores-after-cancel', {
     rule: 'nothing is stored under a cancelled number',
     file: 'client/writer.ts',
     from: '!round.isCancelled &&',
     to: '',
-    test: ['client/writer.test.ts', 'frees the healthy counters at half time'],
+    test: [
+      'client/writer.test.ts',
+      'cancels its reservations at half their duration if an owner is slow, then starts over',
+    ],
     isForSim: true,
   }),
   mutant('client-write-many-waits-for-a-dead-owner', {
@@ -188,7 +203,10 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'waitingCount > 1',
     to: 'false',
-    test: ['client/writer.test.ts', 'frees the healthy counters at half time'],
+    test: [
+      'client/writer.test.ts',
+      'cancels its reservations at half their duration if an owner is slow, then starts over',
+    ],
   }),
   mutant('client-write-many-keeps-duplicates', {
     rule: 'a counter that is listed twice gets one number',
@@ -218,14 +236,17 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/writer.ts',
     from: 'this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX + this.#options.waitingCount()',
     to: 'false',
-    test: ['client/writer.test.ts', 'refuses a write as a whole'],
+    test: ['client/writer.test.ts', 'rejects with RESOURCE_EXHAUSTED while 20,000 counters are already being written'],
   }),
   mutant('client-write-cut-by-close', {
     rule: 'close() settles a store that ends within the grace',
     file: 'client/writer.ts',
     from: 'if (this.#busyCount === 0) return onIdle();',
     to: 'return onIdle();',
-    test: ['client/writer.test.ts', 'settles a store that ends within the grace'],
+    test: [
+      'client/writer.test.ts',
+      'rejects other calls immediately, and settles a write that ends within CLOSE_GRACE_MS',
+    ],
   }),
   mutant('client-write-settle-lost-in-close', {
     rule: 'a settle that close() interrupts is sent again',
@@ -274,7 +295,10 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     file: 'client/write-limiter.ts',
     from: 'this.#untrackedCount > 0',
     to: 'false',
-    test: ['client/write-limiter.test.ts', 'from before the limit'],
+    test: [
+      'client/write-limiter.test.ts',
+      'rejects immediately a write nested in a store callback that began before the limit',
+    ],
   }),
   mutant('client-limiter-leaks-a-permit', {
     rule: 'a failed reserve returns its permit',

@@ -26,7 +26,7 @@ describe('advance()', () => {
     expect(error).to.include({ code: 'INVALID_ARGUMENT', message: 'requestedBy must be a string, got 7' });
   });
 
-  it('reports an unknown outcome if the process was too busy for the reply and the repeat is refused', async () => {
+  it('rejects with definite: false if a stall hides the first reply and the retry is refused', async () => {
     const { route, clock } = cluster;
     let attemptCount = 0;
     cluster.route = (request) => {

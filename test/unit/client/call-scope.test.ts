@@ -6,7 +6,7 @@ import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/retry.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('client/call-scope', () => {
-  it('stops with TIMEOUT when the budget is over', () => {
+  it('stops with TIMEOUT after timeoutMs', () => {
     const clock = new VirtualClock();
     const scope = scopeOf(clock);
     clock.advance(99);
@@ -16,14 +16,14 @@ describe('client/call-scope', () => {
     expect(scope.attempt().signal.aborted).to.equal(true);
   });
 
-  it('goes by the clock when the timer is late', () => {
+  it('reports TIMEOUT at the deadline even if its timer has not fired yet', () => {
     const clock = new VirtualClock();
     const scope = scopeOf(clock);
     clock.stall(100);
     expect(scope.stopError).to.include({ code: 'TIMEOUT' });
   });
 
-  it('gives an attempt its cap or what is left', () => {
+  it('limits an attempt to ATTEMPT_MAX_MS or the remaining time, whichever is less', () => {
     const clock = new VirtualClock();
     const scope = scopeOf(clock, 1_500);
     expect(scope.attempt().timeoutMs).to.equal(ATTEMPT_MAX_MS);
@@ -31,7 +31,7 @@ describe('client/call-scope', () => {
     expect(scope.attempt().timeoutMs).to.equal(400);
   });
 
-  it('keeps the first reason it was stopped for', () => {
+  it('keeps the first stopError when the deadline passes later', () => {
     const clock = new VirtualClock();
     const scope = scopeOf(clock);
     scope.stop(new SeqError('CLOSED', 'closed'));
@@ -39,7 +39,7 @@ describe('client/call-scope', () => {
     expect(scope.stopError).to.include({ code: 'CLOSED' });
   });
 
-  it('ends a sleep and a shared wait as soon as it is stopped', async () => {
+  it('resolves sleep() and wait() immediately on stop()', async () => {
     const clock = new VirtualClock();
     const scope = scopeOf(clock);
     const both = Promise.all([scope.sleep(90), scope.wait(new Promise<never>(() => undefined))]);
@@ -48,7 +48,7 @@ describe('client/call-scope', () => {
     expect(await scope.wait(new Promise<never>(() => undefined))).to.equal(undefined);
   });
 
-  it('leaves neither a timer nor a listener behind', async () => {
+  it('leaves no timer or abort listener after end()', async () => {
     const clock = new VirtualClock();
     const abort = new AbortController();
     const scope = new CallScope({ clock, timeoutMs: 100, signal: abort.signal });

@@ -4,7 +4,7 @@ import { DURATION_BUCKETS } from '../../../src/base/histogram.js';
 import { ClientStats } from '../../../src/client/metrics.js';
 
 describe('ClientStats', () => {
-  it('counts calls by method and by what came of them', () => {
+  it('counts calls by method and result code', () => {
     const stats = new ClientStats();
     stats.of('next').answered(1);
     stats.of('next').answered(1);
@@ -48,7 +48,7 @@ describe('ClientStats', () => {
     ]);
   });
 
-  it('takes the moment of the reply for that of its answers', () => {
+  it('measures durations in answered() up to replyAtMs', () => {
     const stats = new ClientStats();
     stats.replyAtMs = 1_010;
     stats.answered('next', 1_000);
@@ -59,7 +59,7 @@ describe('ClientStats', () => {
     ]);
   });
 
-  it('counts attempts that were followed by another one, by reason', () => {
+  it('counts retries by error code', () => {
     const stats = new ClientStats();
     for (const code of ['NOT_OWNER', 'UNAVAILABLE', 'NOT_OWNER'] as const)
       stats.retried(new SeqError(code, 'so it was'));

@@ -13,8 +13,8 @@ import { tableOf } from './tables.js';
 
 const UID = parseUid(5);
 
-describe('client/call', () => {
-  it('asks the owner that the table names, and only once when it answers', async () => {
+describe('callOwner', () => {
+  it('sends to the owner in the cached table without a refresh', async () => {
     const fixture = new Fixture(['a:1']);
     expect(await fixture.call(async (address) => address)).to.equal('a:1');
     expect(fixture.refreshCount).to.equal(0);
@@ -37,7 +37,7 @@ describe('client/call', () => {
     await fixture.idle();
   });
 
-  it('dials a redirect at once, without a wait and without a refresh', async () => {
+  it('follows a redirect immediately, without backoff or refresh', async () => {
     const fixture = new Fixture(['a:1']);
     const asked: string[] = [];
     const call = fixture.call(async (address) => {
@@ -52,7 +52,7 @@ describe('client/call', () => {
     await fixture.idle();
   });
 
-  it('survives an owner that is dead for 3.2 s, with the default budget, whatever the dice', async () => {
+  it('reaches the new owner within about 100 ms after a 3.2 s outage, for 50 random seeds', async () => {
     for (let seed = 0; seed < 50; seed++) {
       const fixture = new Fixture(['a:1'], seed);
       const startMs = fixture.clock.nowMs();
@@ -66,7 +66,7 @@ describe('client/call', () => {
     }
   });
 
-  it('survives an owner that hangs for 3.2 s: no attempt eats the budget', async () => {
+  it('reaches the new owner within 5 s if the old one hangs for 3.2 s', async () => {
     const fixture = new Fixture(['a:1']);
     const startMs = fixture.clock.nowMs();
     fixture.onRefresh = () => fixture.clock.nowMs() - startMs >= 3_200 && fixture.cache.apply(tableOf(2, ['b:1']));
@@ -76,7 +76,7 @@ describe('client/call', () => {
     await fixture.idle();
   });
 
-  it('gives an attempt at most its cap, and never more than what is left', async () => {
+  it('limits each attempt to ATTEMPT_MAX_MS and to the remaining time', async () => {
     const fixture = new Fixture(['a:1']);
     const timeoutsMs: number[] = [];
     const call = outcome(
@@ -92,7 +92,7 @@ describe('client/call', () => {
     await fixture.idle();
   });
 
-  it('ends with TIMEOUT when the budget is over, with the last failure as its cause', async () => {
+  it('rejects with TIMEOUT at the deadline, with the last failure as its cause', async () => {
     const fixture = new Fixture(['a:1']);
     const call = outcome(
       fixture.call(() => fail('UNAVAILABLE', { definite: true, attempts: 1, endpoint: 'a:1' }), 300),
@@ -106,7 +106,7 @@ describe('client/call', () => {
     await fixture.idle();
   });
 
-  it('says maybeAllocated when one of the attempts was not definite', async () => {
+  it('sets maybeAllocated if any attempt had an unknown outcome', async () => {
     const fixture = new Fixture(['a:1']);
     let count = 0;
     const call = outcome(fixture.call(() => fail('UNAVAILABLE', { definite: ++count !== 2, attempts: 1 }), 300));
@@ -115,7 +115,7 @@ describe('client/call', () => {
     await fixture.idle();
   });
 
-  it('ends with TIMEOUT in time when the table never comes', async () => {
+  it('rejects with a definite TIMEOUT if no routing table arrives', async () => {
     const fixture = new Fixture();
     fixture.onRefresh = () => new Promise(() => undefined);
     const call = outcome(fixture.call(async () => 'never', 100));
@@ -123,7 +123,7 @@ describe('client/call', () => {
     expect(await call).to.include({ code: 'TIMEOUT', attempts: 0, definite: true });
   });
 
-  it('ends with ABORTED during a wait, with the reason as its cause', async () => {
+  it('rejects with ABORTED during backoff, with the abort reason as its cause', async () => {
     const fixture = new Fixture(['a:1']);
     const abort = new AbortController();
     const call = outcome(fixture.call(() => fail('RESOURCE_EXHAUSTED', { retryAfterMs: 1_000 }), 5_000, abort.signal));
@@ -161,7 +161,7 @@ describe('client/call', () => {
     expect(isSent).to.equal(false);
   });
 
-  it('lets a bug through as it is', async () => {
+  it('rethrows an error that is not a SeqError unchanged', async () => {
     const fixture = new Fixture(['a:1']);
     const bug = new TypeError('a bug');
     const call = fixture.call(() => Promise.reject(bug));

@@ -4,7 +4,7 @@ import { FRAMES_IN_FLIGHT, HOLD_MAX_MS } from '../../../src/client/transport/str
 import { expectIdle } from '../../harness/idle.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 
-describe('the calls of a client', () => {
+describe('SeqClient call handling', () => {
   let cluster: ScriptedCluster;
   let failingCount: number;
 
@@ -29,7 +29,7 @@ describe('the calls of a client', () => {
       await cluster.after(cluster.client.next(50 + frame), HOLD_MAX_MS);
   }
 
-  describe('with options', () => {
+  describe('calls with options', () => {
     it('share one frame, one timer and one abort listener', async () => {
       const { client, clock } = cluster;
       const { signal } = new AbortController();
@@ -108,7 +108,7 @@ describe('the calls of a client', () => {
     expect(cluster.ops).to.deep.equal([]);
   });
 
-  it('rejects an aborted batch that is partly answered, and says that numbers are lost', async () => {
+  it('rejects an aborted, partly answered nextMany with ABORTED and maybeAllocated', async () => {
     const abort = new AbortController();
     cluster.script = [{ seq: 7n }];
     const call = cluster.client.nextMany([1, 2], { signal: abort.signal });
@@ -124,7 +124,7 @@ describe('the calls of a client', () => {
     expect(lost).to.include({ code: 'TIMEOUT', maybeAllocated: true });
   });
 
-  it('gives a call its whole timeout although the same turn made a call long before', async () => {
+  it('starts the timeout of a call when it is made, even late in a long turn', async () => {
     cluster.answer = () => ({ seq: 7n });
     const first = cluster.client.next(1);
     cluster.clock.stall(1_500);
@@ -143,7 +143,7 @@ describe('the calls of a client', () => {
       expect(await cluster.after(call)).to.equal(7n);
     });
 
-    it('keeps waiting for a reply that needs several long turns, but not for a dead server', async () => {
+    it('tolerates several event loop stalls before it marks a silent server as failing', async () => {
       const call = cluster.client.next(1, { timeoutMs: 60_000 });
       await cluster.after(call);
       const turnsUntil = async (count: number): Promise<void> => {
@@ -158,7 +158,7 @@ describe('the calls of a client', () => {
       expect(failingCount).to.equal(1);
     });
 
-    it('keeps a watch whose heartbeat it could not read, and drops it when the owner stays silent', async () => {
+    it('keeps a watch stream after a stall, and cancels it if the owner then stays silent', async () => {
       const watch = cluster.client.watch([{ counter: cluster.client.uid(1), after: 0n }]);
       await cluster.clock.elapse(0);
       const stream = cluster.watch;

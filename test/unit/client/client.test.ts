@@ -25,7 +25,7 @@ describe('client/client', () => {
     open = [];
   });
 
-  it('hands out strictly increasing numbers for each uid by itself', async () => {
+  it('returns increasing numbers per uid, whether it is a bigint, string or number', async () => {
     const { client } = await startBoth();
     expect([
       await client.next(42n),
@@ -35,7 +35,7 @@ describe('client/client', () => {
     ]).to.deep.equal([1n, 2n, 3n, 1n]);
   });
 
-  it('bounds the calls in flight: one more is refused at once', async function () {
+  it('rejects immediately with RESOURCE_EXHAUSTED beyond CALLS_IN_FLIGHT_MAX', async function () {
     this.timeout(30_000);
     const client = SeqClient.lazy({ endpoints: [DEAD], timeoutMs: 600_000, clock });
     open.push(client);
@@ -49,7 +49,7 @@ describe('client/client', () => {
     await expectIdle(client, clock);
   });
 
-  describe('with servers that name their cluster', () => {
+  describe('with servers that report a cluster id', () => {
     const [OWN, FOREIGN] = ['a'.repeat(32), 'b'.repeat(32)];
 
     async function startNamed(
@@ -118,7 +118,7 @@ describe('client/client', () => {
       await expectIdle(client, clock);
     });
 
-    it('says at once that all it knows belongs to another cluster, long before its time is over', async () => {
+    it('fails fast with UNAVAILABLE if all endpoints belong to another cluster', async () => {
       const foreign = await startNamed(FOREIGN, 9);
       const client = await connectTo([foreign.address], OWN);
       const error = (await client.next(5n).catch((thrown: unknown) => thrown)) as SeqError;
@@ -129,13 +129,13 @@ describe('client/client', () => {
     });
   });
 
-  it('hands out a range, first and last inclusive', async () => {
+  it('returns an inclusive first and last from nextRange()', async () => {
     const { client } = await startBoth();
     expect(await client.nextRange(5, 100)).to.deep.equal({ first: 1n, last: 100n });
     expect(await client.next(5)).to.equal(101n);
   });
 
-  it('tells the last number and hands nothing out', async () => {
+  it('returns the last number from current() without allocating', async () => {
     const { client, server } = await startBoth();
     expect(await client.current(5)).to.deep.equal({ seq: 0n, exact: true });
     await client.next(5);
@@ -143,7 +143,7 @@ describe('client/client', () => {
     expect(server.lastSeqOf(5)).to.equal(1n);
   });
 
-  it('hands out nothing at or below the floor that a call brings', async () => {
+  it('rejects a floor above the counter with UNAVAILABLE, and a bad one with INVALID_ARGUMENT', async () => {
     const { client, server } = await startBoth();
     server.setLastSeq(5, 2n ** 40n);
     expect(await client.next(5, { floor: 2n ** 40n })).to.equal(2n ** 40n + 1n);
@@ -178,7 +178,7 @@ describe('client/client', () => {
     expect(server.callCounts.nextMany).to.equal(25);
   });
 
-  it('puts the error of an item in its place and numbers in the others', async () => {
+  it('returns the error of a failed nextMany item at its index, and numbers for the rest', async () => {
     const { client, server } = await startBoth();
     server.setLastSeq(2, 2n ** 63n - 1n);
     const [one, two, three] = await client.nextMany([1, 2, 3]);
@@ -187,7 +187,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('fails a uid outside the set in its place, and asks nobody for it', async () => {
+  it('returns INVALID_ARGUMENT for a nextMany uid outside the set, without sending it', async () => {
     const { client, server } = await startBoth();
     const [one, outside, last] = await client.nextMany([1n, 2n ** 40n, 2n ** 32n - 1n]);
     expect([one, last]).to.deep.equal([1n, 1n]);
@@ -198,7 +198,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('retries what failed, and shows a lost reply as a gap and never as a repeat', async () => {
+  it('retries transient failures, and skips the numbers of a lost reply', async () => {
     const { client, server } = await startBoth();
     server.inject({ method: 'next', fault: { type: 'dropReply' } });
     expect(await client.next(42)).to.equal(2n);
@@ -210,7 +210,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('does not retry what can never succeed', async () => {
+  it('does not retry OUT_OF_RANGE', async () => {
     const { client, server } = await startBoth();
     server.setLastSeq(9, 2n ** 63n - 1n);
     const error = await outcome(client.next(9));
@@ -221,12 +221,12 @@ describe('client/client', () => {
 
   for (const { title, call } of [
     { title: 'a negative uid', call: (client: SeqClient) => client.next(-1n) },
-    { title: 'a fraction', call: (client: SeqClient) => client.next(1.5) },
-    { title: 'a word', call: (client: SeqClient) => client.current('bob') },
+    { title: 'a fractional uid', call: (client: SeqClient) => client.next(1.5) },
+    { title: 'a non-numeric uid', call: (client: SeqClient) => client.current('bob') },
     { title: 'no uid', call: (client: SeqClient) => client.next(undefined as never) },
     { title: 'a uid above 2^64-1', call: (client: SeqClient) => client.next(2n ** 64n) },
     { title: 'a uid outside the set', call: (client: SeqClient) => client.next(2n ** 33n) },
-    { title: 'a uid that is none among others', call: (client: SeqClient) => client.nextMany([1n, 2n ** 64n]) },
+    { title: 'an invalid uid in nextMany', call: (client: SeqClient) => client.nextMany([1n, 2n ** 64n]) },
     { title: 'a count of 0', call: (client: SeqClient) => client.nextRange(1, 0) },
     { title: 'a count above the limit', call: (client: SeqClient) => client.nextRange(1, 1_000_001) },
     { title: 'a count that is a bigint', call: (client: SeqClient) => client.nextRange(1, 5n as never) },
@@ -247,7 +247,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('connects when another seed accepts the connection and never speaks', async () => {
+  it('connects although one seed accepts the connection and never responds', async () => {
     const silent = await listenSilently();
     const server = await start();
     const client = await connect([silent.address, server.address]);
@@ -255,14 +255,14 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('fails to connect with a typed error when every seed is dead', async () => {
+  it('rejects connect() with TIMEOUT if every seed is down', async () => {
     // Long enough to hear of one refused connection, on a busy machine too.
     const error = await outcome(SeqClient.connect({ endpoints: [DEAD], timeoutMs: 1_000 }));
     expect(error).to.include({ code: 'TIMEOUT', maybeAllocated: false });
     expect(error?.cause).to.include({ code: 'UNAVAILABLE' });
   });
 
-  it('looks for the cluster on the first call when it is lazy', async () => {
+  it('fetches the routing table only on the first call after SeqClient.lazy()', async () => {
     const server = await start();
     const client = SeqClient.lazy({ endpoints: [server.address] });
     open.push(client);
@@ -272,7 +272,7 @@ describe('client/client', () => {
     expect(client.owner(1)).to.deep.equal({ id: 'memory', address: server.address, epoch: 1 });
   });
 
-  it('follows NOT_OWNER to the owner, takes the newer table from its reply, and goes there from then on', async () => {
+  it('follows a NOT_OWNER redirect, adopts the newer table, and emits a route event', async () => {
     const { client, server, other } = await startTwo();
     const moved: SeqClientEvents['route'][] = [];
     client.on('route', (event) => moved.push(event));
@@ -301,7 +301,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('goes on after the owner died, by the table of another node', async () => {
+  it('fails over with the table of another node after the owner dies', async () => {
     const { client, server, other } = await startTwo();
     other.setTable(tableOf(2, [other.address]));
     await server.close();
@@ -310,7 +310,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('never shows NOT_OWNER: two nodes that point at each other end as UNAVAILABLE', async () => {
+  it('rejects with UNAVAILABLE instead of NOT_OWNER in a redirect loop', async () => {
     const { client, server, other } = await startTwo({ maxAttempts: 3 });
     server.inject({
       method: 'next',
@@ -356,7 +356,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('tells when a node stops answering and when it answers again', async () => {
+  it('emits endpoint events when a node fails and recovers, until unsubscribed', async () => {
     const { client, server } = await startBoth();
     const states: string[] = [];
     const stop = client.on('endpoint', ({ state }) => states.push(state));
@@ -370,7 +370,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('ends with TIMEOUT at the end of the budget, and says that a number may be lost', async () => {
+  it('rejects with TIMEOUT and maybeAllocated if no reply arrives within timeoutMs', async () => {
     const { client, server } = await startBoth();
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 10_000 } });
     const error = await outcome(client.next(1, { timeoutMs: 30 }));
@@ -378,7 +378,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('answers a nextMany at the end of its budget with what it has', async () => {
+  it('resolves nextMany with TIMEOUT for the items unanswered at timeoutMs', async () => {
     const { client, server } = await startBoth();
     server.inject({ method: 'nextMany', fault: { type: 'delay', delayMs: 10_000 } });
     const [one] = await client.nextMany([1, 2], { timeoutMs: 30 });
@@ -386,7 +386,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('ends with ABORTED and the reason of the signal, in the middle of an attempt', async () => {
+  it('rejects with ABORTED and the abort reason if aborted during an attempt', async () => {
     const { client, server } = await startBoth();
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 10_000 } });
     const abort = new AbortController();
@@ -398,7 +398,7 @@ describe('client/client', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('ends calls in flight with CLOSED, and refuses calls after it; closing twice is fine', async () => {
+  it('rejects in-flight and later calls with CLOSED after close(), which is idempotent', async () => {
     const { client, server } = await startBoth();
     const closed: unknown[] = [];
     client.on('closed', (event) => closed.push(event));
@@ -415,7 +415,7 @@ describe('client/client', () => {
     await expectIdle(client, clock);
   });
 
-  it('lets go of the connection to a node that left the table', async () => {
+  it('closes the connection to a node that left the routing table', async () => {
     const { client, server, other } = await startTwo();
     const door = await forward(other.address);
     for (const each of [server, other]) each.setTable(tableOf(2, [door.address]));
@@ -431,13 +431,13 @@ describe('client/client', () => {
     await expectIdle(() => client.next(2), client, clock);
   });
 
-  it('serves 200 callers of one uid at once, each a number of its own', async () => {
+  it('returns distinct numbers to 200 concurrent calls for one uid', async () => {
     const { client } = await startBoth();
     const numbers = await Promise.all(Array.from({ length: 200 }, () => client.next(1)));
     expect(new Set(numbers).size).to.equal(200);
   });
 
-  it('serves 5,000 callers at once within the default budget, and sends nothing twice', async function () {
+  it('serves 5,000 concurrent calls within the default timeout without resending any', async function () {
     this.timeout(30_000);
     const { client, server } = await startBoth();
     const numbers = await Promise.all(Array.from({ length: 5_000 }, () => client.next(7n)));

@@ -7,7 +7,7 @@ import { expectIdle } from '../../harness/idle.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 
 describe("the client's core", () => {
-  it('takes a number of each key in one frame, and retries and counts each as a call of its own', async () => {
+  it('sends all keys of nextOfEach() in one frame, but retries and counts them separately', async () => {
     const cluster = new ScriptedCluster();
     const { table } = cluster;
     cluster.table = { ...table, keySlots: makeKeySlots(1, new Uint8Array(16)), runs: [...table.runs, ...table.runs] };

@@ -43,40 +43,35 @@ describe('client/counter', () => {
 
     const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, stored: bigint[]][] = [
       [
-        'writes again if the owner reports it late, whatever its own clock says',
+        'writes again if the owner reports late, regardless of the local clock',
         [reserved(5n), verdict('late', 5n)],
         0,
         [5n, 9n],
       ],
       [
-        'is done if the owner says in time, whatever its own clock says',
+        'completes if the owner reports inTime, regardless of the local clock',
         [reserved(5n), verdict('inTime', 5n)],
         2_100,
         [5n],
       ],
       [
-        'is in time by its own clock if no owner knows the reservation',
+        'completes if the verdict is unknown and the local clock is within the timeout',
         [reserved(5n), verdict('unknown', 0n)],
         1_999,
         [5n],
       ],
       [
-        'judges lateness by its own clock if no owner knows the reservation',
+        'writes again if the verdict is unknown and the local clock has reached the timeout',
         [reserved(5n), verdict('unknown', 0n)],
         2_000,
         [5n, 9n],
       ],
-      [
-        'ignores the verdict of a second owner on another number',
-        [reserved(5n), verdict('inTime', 7n)],
-        2_100,
-        [5n, 9n],
-      ],
+      ['ignores an inTime verdict for a different number', [reserved(5n), verdict('inTime', 7n)], 2_100, [5n, 9n]],
       ['measures the timeout from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
-      ['stores nothing under a number without time left', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
+      ['does not store under an expired reservation', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
       ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
-      ['has ten seconds for a plain number', [{ seq: 5n }], 9_999, [5n]],
-      ['never extends the timeout from its routing table', [{ seq: 5n }], 10_000, [5n, 9n]],
+      ['allows 10 s for a number returned without a reservation', [{ seq: 5n }], 9_999, [5n]],
+      ['ignores a longer writeTimeoutMs in the routing table', [{ seq: 5n }], 10_000, [5n, 9n]],
     ];
     for (const [name, script, tookMs, expected] of rows) {
       it(name, async () => {
@@ -112,21 +107,21 @@ describe('client/counter', () => {
       expect(await write(0)).to.equal(5n);
     });
 
-    it('is late if the machine was suspended', async () => {
+    it('writes again if the machine was suspended past the timeout', async () => {
       cluster.script = [reserved(5n), verdict('unknown', 0n), ...again];
       expect(
         await cluster.after(cluster.client.uid(1).write((seq) => seq === 5n && cluster.clock.suspend(3_000))),
       ).to.equal(9n);
     });
 
-    it('gives up on a record that is always late', async () => {
+    it('rejects with TIMEOUT after WRITE_ROUNDS_MAX late rounds', async () => {
       let seq = 0n;
       cluster.answer = ({ kind }) => (kind === OP_KIND.reserve ? reserved(++seq) : verdict('late', seq));
       expect(await write(0)).to.include({ code: 'TIMEOUT', definite: false });
       expect(stored).to.have.length(WRITE_ROUNDS_MAX);
     });
 
-    it('aborts each store at its own deadline, by its own signal, or on close', async () => {
+    it("aborts the store callback at its deadline, on the caller's signal, or on close()", async () => {
       const controller = new AbortController();
       const store = (_seq: bigint, signal: AbortSignal) =>
         sleep(cluster.clock, 60_000, signal).then(() => signal.throwIfAborted());
@@ -142,7 +137,7 @@ describe('client/counter', () => {
       expect(await cluster.after(long!)).to.include({ code: 'CLOSED' });
     });
 
-    it('accepts the old number of a retried reserve, below a floor that it has learnt since', async () => {
+    it('accepts the original number of a retried reserve after seeing a higher one', async () => {
       cluster.script = [{ seq: 4n }, 'lost', { seq: 6n }, reserved(5n), verdict('inTime', 5n)];
       await cluster.after(cluster.client.next(1));
       expect(await Promise.all([write(0), cluster.client.next(1)])).to.deep.equal([5n, 6n]);

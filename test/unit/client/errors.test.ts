@@ -9,8 +9,8 @@ import { MemorySeqServer } from '../../../src/client/testing.js';
 import { expectIdle } from '../../harness/idle.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 
-describe('a client at its start', () => {
-  it('warns once within a second, keeps trying, and fails in one sentence', async () => {
+describe('SeqClient at startup', () => {
+  it('warns once within 1 s if the cluster is down, then fails with a one-line TIMEOUT', async () => {
     const warnings: string[] = [];
     const cluster = new ScriptedCluster({ onWarning: (message) => warnings.push(message) });
     cluster.isDown = true;
@@ -34,7 +34,7 @@ describe('a client at its start', () => {
     expect(await cluster.after(cluster.client.next(1), 2_000)).to.equal(1n);
   });
 
-  it('names a port that speaks HTTP', async () => {
+  it('explains in its error that an endpoint is an HTTP/1 port', async () => {
     await using server = createServer().listen(0, '127.0.0.1');
     await once(server, 'listening');
     const endpoints = [`127.0.0.1:${(server.address() as AddressInfo).port}`];

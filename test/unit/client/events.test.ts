@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { Emitter } from '../../../src/client/events.js';
 
 describe('client/events', () => {
-  it('calls the handlers of a name after the step that emitted, until they are taken off', async () => {
+  it('calls the handlers of an event asynchronously, until they unsubscribe', async () => {
     const emitter = new Emitter<{ one: number; two: string }>();
     const heard: unknown[] = [];
     const stop = emitter.on('one', (event) => heard.push(event));
@@ -17,7 +17,7 @@ describe('client/events', () => {
     expect(heard).to.deep.equal([1, 'b']);
   });
 
-  it('lets one function listen twice and stop once', async () => {
+  it('keeps the second subscription of a handler when the first is removed', async () => {
     const emitter = new Emitter<{ one: number }>();
     let count = 0;
     const handle = (): void => void count++;

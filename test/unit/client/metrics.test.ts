@@ -17,7 +17,7 @@ import { fakeChannels, type FakeStream } from './fake-stream.js';
 import { tableOf } from './tables.js';
 
 describe('client/client, metrics', () => {
-  it('counts every call once, whichever way it went, and why some were tried again', async () => {
+  it('counts each call once by method and code, and retries by reason', async () => {
     const clock = new SkippingClock();
     await using server = await MemorySeqServer.start();
     await using client = await SeqClient.connect({ endpoints: [server.address], clock });
@@ -51,7 +51,7 @@ describe('client/client, metrics', () => {
     await expectIdle(() => client.next(1), client, clock);
   });
 
-  it('tells a number that came twice, and counts it, though it was not believed', async () => {
+  it('emits and counts a monotonicityViolation for a duplicate number', async () => {
     const { client, violations } = clientOf(lie);
     await using _ = client;
     expect(await client.next(5)).to.equal(7n);
@@ -61,7 +61,7 @@ describe('client/client, metrics', () => {
     expect(client.metrics().monotonicityViolations).to.equal(violations.length);
   });
 
-  it('has nothing to say of calls on several frames that are answered in another order', async () => {
+  it('reports no violation for concurrent calls that are answered out of order', async () => {
     const waiting: (() => void)[] = [];
     const { client, violations } = clientOf((stream, { id }) => {
       const seq = BigInt(waiting.length + 1);
@@ -79,7 +79,7 @@ describe('client/client, metrics', () => {
     expect(violations).to.deep.equal([]);
   });
 
-  it('takes no longer than its budget in all, when the first attempt of a plain call fails late', async () => {
+  it('rejects with TIMEOUT exactly at timeoutMs, including the time of a failed first attempt', async () => {
     const clock = new VirtualClock();
     let isSilent = false;
     const answer: OnFrame = (stream, frame) => void (isSilent || queueMicrotask(() => stream.answer(frame)));
@@ -99,7 +99,7 @@ describe('client/client, metrics', () => {
     await expectIdle(() => client.next(6), client, clock);
   });
 
-  it('watches nobody when it is told so', async () => {
+  it('disables the order check when auditedUids is 0', async () => {
     const { client, violations } = clientOf(lie, { auditedUids: 0 });
     await using _ = client;
     await client.next(5);

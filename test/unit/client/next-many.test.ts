@@ -19,7 +19,7 @@ describe('BatchCall', () => {
     expect(batch.results()).to.deep.equal([10n, 20n, 11n, 21n]);
   });
 
-  it('asks again only for what failed and may succeed later', () => {
+  it('retries only the items that failed with a retryable error', () => {
     const batch = manyOf([1, 2, 3]);
     const [chunk] = batch.plan(() => 'a:1');
     batch.record(
@@ -39,7 +39,7 @@ describe('BatchCall', () => {
     ]);
   });
 
-  it('sends an item where its refusal pointed', () => {
+  it('retries an item at the address of its NOT_OWNER redirect', () => {
     const batch = manyOf([1, 2]);
     const [chunk] = batch.plan(() => 'a:1');
     const moved = new SeqError('NOT_OWNER', 'moved', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } });
@@ -48,7 +48,7 @@ describe('BatchCall', () => {
     expect(batch.plan(() => 'a:1')).to.deep.equal([{ address: 'b:1', indexes: [1] }]);
   });
 
-  it('lets the item that asks for the longest wait decide, over one that only needs a redirect', () => {
+  it('prefers the error with the longest retryAfterMs to a redirect in nextError()', () => {
     const batch = manyOf([1, 2, 3]);
     const [chunk] = batch.plan(() => 'a:1');
     const moved = new SeqError('NOT_OWNER', 'moved', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } });
@@ -57,14 +57,14 @@ describe('BatchCall', () => {
     expect(batch.nextError()).to.equal(busy);
   });
 
-  it('fails an item that nobody owns for this round only', () => {
+  it('fails an item without an owner with UNAVAILABLE, and retries it in the next round', () => {
     const batch = manyOf([1]);
     expect(batch.plan(() => undefined)).to.deep.equal([]);
     expect(batch.nextError()).to.include({ code: 'UNAVAILABLE', definite: true });
     expect(batch.plan(() => 'a:1')).to.have.length(1);
   });
 
-  it('fails an item that has no place in the set for good, and sends the others', () => {
+  it('fails an item outside the set permanently, and sends the others', () => {
     const batch = manyOf([1, 2, 3]);
     const outside = new SeqError('INVALID_ARGUMENT', 'outside');
     const chunks = batch.plan((uid) => {
@@ -81,7 +81,7 @@ describe('BatchCall', () => {
     ]);
   });
 
-  it('gives each unsettled item an error of its own when the call is stopped', () => {
+  it('gives each pending item a separate error with its definite flag on giveUp()', () => {
     const batch = manyOf([1, 2, 3]);
     const chunks = batch.plan((uid) => (uid === 2n ? 'b:1' : 'a:1'));
     batch.record(

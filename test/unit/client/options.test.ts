@@ -18,7 +18,7 @@ describe('client/options', () => {
       ]);
     });
 
-    it('rejects anything else', () => {
+    it('rejects a malformed id with INVALID_ARGUMENT', () => {
       for (const cluster of ['', ID.slice(1), `${ID}0`, `g${ID.slice(1)}`, `${ID}\n`, 7, null, [ID]]) {
         expect(() => parse(cluster), String(cluster))
           .to.throw(/cluster must be 32 hex digits, got /)
@@ -70,7 +70,7 @@ describe('client/options', () => {
     });
   }
 
-  it('takes the client budget for a call that names none', () => {
+  it('defaults the timeoutMs of a call to that of the client', () => {
     expect(parseCallOptions({}, DEFAULTS).timeoutMs).to.equal(700);
     expect(parseCallOptions({ timeoutMs: 30 }, DEFAULTS).timeoutMs).to.equal(30);
   });

@@ -8,7 +8,7 @@ describe('OrderChecker', () => {
     fixture = new Fixture(1);
   });
 
-  it('has nothing to say of numbers that grow, whatever their gaps', () => {
+  it('accepts increasing numbers with any gaps', () => {
     for (const seq of [1n, 2n, 7n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 33n + 5n]) fixture.call().returns(seq);
     expect(fixture.reports).to.deep.equal([]);
   });
@@ -20,7 +20,7 @@ describe('OrderChecker', () => {
     expect(fixture.violations).to.deep.equal([{ uid: UID, seq: 7n, epoch: 4, endpoint: 'b:1', earlier }]);
   });
 
-  it('tells the very same number', () => {
+  it('reports a duplicate from consecutive calls', () => {
     fixture.call().returns(5n);
     fixture.call().returns(5n);
     expect(fixture.reports).to.deep.equal(['5 after 5']);
@@ -34,7 +34,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal([]);
   });
 
-  it('tells a number that two calls got, though they overlap', () => {
+  it('reports a duplicate from overlapping calls', () => {
     const [one, two, three] = [fixture.call(), fixture.call(), fixture.call()];
     one.returns(5n);
     two.returns(6n);
@@ -42,7 +42,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal(['5 after 5']);
   });
 
-  it('tells ranges that share a number, and none that only touch', () => {
+  it('reports overlapping ranges, but not adjacent ones', () => {
     const [one, two, three, four] = [fixture.call(), fixture.call(), fixture.call(), fixture.call()];
     one.returns(10n, { count: 10 });
     two.returns(1n, { count: 9 });
@@ -52,7 +52,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal(['5 after 10']);
   });
 
-  it('finds what had returned behind a younger answer, while calls overlap without end', () => {
+  it('compares with the number returned before the call began, even after a newer reply', () => {
     fixture.call().returns(10n);
     const late = fixture.call();
     const other = fixture.call();
@@ -62,7 +62,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal(['9 after 10']);
   });
 
-  it('does not take what was not believed for something that returned, but looks at it', () => {
+  it('checks a rejected answer, but does not record it as returned', () => {
     fixture.call().returns(10n);
     fixture.call().returns(9n, { isBelieved: false });
     fixture.call().returns(20n, { isBelieved: false });
@@ -70,14 +70,14 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal(['9 after 10']);
   });
 
-  it('never takes the number of one uid for that of another', () => {
+  it('tracks uids separately, even if they differ only in the high 32 bits', () => {
     fixture.call().returns(10n);
     fixture.call(UID + 1n).returns(1n);
     fixture.call(UID + 2n ** 32n).returns(1n);
     expect(fixture.reports).to.deep.equal([]);
   });
 
-  it('keeps to a uid that is called, and lets go of one that is not any more', () => {
+  it('keeps an active uid, and evicts an idle one after EVICT_AFTER_MISSES', () => {
     const strangers = (count: number): void => {
       for (let at = 0; at < count; at++) fixture.call(100n).returns(BigInt(at + 1));
     };
@@ -94,7 +94,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.have.length(2);
   });
 
-  it('watches as many uids as there are places, spread over all of them', () => {
+  it('tracks exactly uidCount of 1,000 uids', () => {
     fixture = new Fixture(64);
     const uids = Array.from({ length: 1_000 }, (_, at) => BigInt(at));
     for (const uid of uids) fixture.call(uid).returns(5n);

@@ -16,7 +16,7 @@ import { tableOf } from './tables.js';
 const STRETCHED_MS = stableAfterMsOf({});
 
 describe('StableTracker', () => {
-  it('waits until the time has passed on all clocks', () => {
+  it('advances only after latestStableInMs has passed on all clocks', () => {
     const [clock, tracker] = [new VirtualClock(), new StableTracker()];
     const start = clock.now();
     tracker.observe({ latest: 5n, latestStableInMs: 100 }, start);
@@ -41,7 +41,7 @@ describe('StableTracker', () => {
     expect([stableAfter(0), stableAfter(99), stableAfter(1)]).to.deep.equal([0n, 0n, 3n]);
   });
 
-  it('is never early, and hardly late, with more answers than it keeps', () => {
+  it('never advances early, and at most 10 ms late, with more than WAITING_MAX answers', () => {
     const [clock, tracker] = [new VirtualClock(), new StableTracker()];
     const waitMs = WAITING_MAX * 4;
     for (let ms = 1; ms < waitMs * 3; ms++) {
@@ -51,7 +51,7 @@ describe('StableTracker', () => {
     }
   });
 
-  it('never goes back', () => {
+  it('never lowers its stable number', () => {
     const tracker = new StableTracker();
     for (const stable of [5n, 3n])
       tracker.observe({ stable, latest: 9n, latestStableInMs: 100 }, new VirtualClock().now());
@@ -94,7 +94,7 @@ describe('client/reader', () => {
       });
     });
 
-    it('does not echo the cursor when the owner does not know', async () => {
+    it('omits stable from stability() when the owner reports it as unknown', async () => {
       cluster.answer = () => ({ ...known(0n), kind: RESULT_KIND.stableUnknown });
       expect(await cluster.after(cluster.client.uid(1).stability({ after: 7n, waitMs: 50 }), 50)).to.deep.equal({
         latest: 9n,
@@ -112,20 +112,20 @@ describe('client/reader', () => {
       ]);
     });
 
-    it('advances for a caller that never waits, and keeps the cursors of readers apart', async () => {
+    it('advances over time with waitMs 0, unaffected by the cursor of another reader', async () => {
       cluster.answer = () => ({ seq: BigInt(cluster.ops.length * 60) });
       expect(await cluster.after(stable({ after: 50n, waitMs: 0 }))).to.equal(50n);
       expect(await cluster.after(stable({ after: 0n, waitMs: 0 }), STRETCHED_MS)).to.equal(0n);
       expect(await cluster.after(stable({ after: 0n, waitMs: 0 }))).to.equal(120n);
     });
 
-    it('advances by time while the stable number of the owner stands still', async () => {
+    it("advances after latestStableInMs even if the owner's stable number does not", async () => {
       cluster.answer = () => known(5n);
       expect(await cluster.after(stable({ after: 5n, waitMs: 0 }), 2_000)).to.equal(5n);
       expect(await cluster.after(stable({ after: 5n, waitMs: 0 }))).to.equal(9n);
     });
 
-    it('waits for news until it comes, the time is up, or the call is aborted', async () => {
+    it('waits until stable passes the cursor, waitMs ends, or the call is aborted', async () => {
       const controller = new AbortController();
       cluster.answer = () => known(5n);
       const [short, long, aborted] = [{ waitMs: 10 }, { waitMs: 900 }, { waitMs: 900, signal: controller.signal }].map(
@@ -139,7 +139,7 @@ describe('client/reader', () => {
       await expectIdle(cluster.client, cluster.clock);
     });
 
-    it('never makes a floor of the latest number, which may be an upper bound', async () => {
+    it('never uses latest as a floor, since it may be an upper bound', async () => {
       cluster.script = [known(5n), known(5n)];
       for (let call = 0; call < 2; call++) await cluster.after(stable({ after: 0n }));
       expect(cluster.ops[1]?.frame.floors).to.deep.equal([]);
@@ -185,7 +185,7 @@ describe('client/reader', () => {
       }
     });
 
-    it('leaves an owner that stops responding', async () => {
+    it('switches to the new owner after WATCH_SILENCE_MAX_MS without a heartbeat', async () => {
       await follow(0n);
       await cluster.clock.elapse(2_000);
       cluster.watch.emit('data', { events: [] });
@@ -196,7 +196,7 @@ describe('client/reader', () => {
       expect(cluster.watch.address).to.equal('b:1');
     });
 
-    it('outlasts outages before its first table and before a restore', async () => {
+    it('resumes after an outage at startup and after one that ends in a restore', async () => {
       cluster.isDown = true;
       const { ranges } = await follow(0n);
       for (const generation of [7, 8]) {
@@ -259,7 +259,7 @@ describe('client/reader', () => {
       expect(await cluster.after(many([{ after: 9n, token: 7n }]), 999)).to.equal('pending');
     });
 
-    it('ends when a number has become stable by time, although its owner does not know', async () => {
+    it('resolves after latestStableInMs even if the owner reports stable as unknown', async () => {
       cluster.answer = () => ({ ...known(0n), kind: RESULT_KIND.stableUnknown });
       const call = many([{ after: 5n }], 5_000);
       expect([await cluster.after(call, 1_999), await cluster.after(call, 1)]).to.deep.equal([
@@ -299,7 +299,7 @@ describe('client/reader', () => {
       await cluster.clock.elapse(20);
     });
 
-    it('shows records behind an open number at each settle, and moves its cursor only to stable numbers', async () => {
+    it('yields showUpTo on each new token, but advances upTo only to stable numbers', async () => {
       expect(await tell({ stable: 100n, latest: 103n, token: 1n })).to.deep.equal(['100-100, show 103']);
       expect(await tell({ stable: 100n, latest: 103n, token: 2n })).to.deep.equal(['100-100, show 103']);
       expect(await tell({ stable: 100n, latest: 104n, token: 2n })).to.deep.equal([]);
@@ -320,7 +320,7 @@ describe('client/reader', () => {
       ]);
     });
 
-    it('reads at once after a takeover if numbers were open', async () => {
+    it('yields immediately after a takeover if reservations were open', async () => {
       await tell({ stable: 100n, latest: 101n, token: 1n });
       expect([await tell({ latest: 500n }), await tell({ latest: 500n })]).to.deep.equal([['100-100, show 500'], []]);
     });
@@ -378,7 +378,7 @@ describe('client/reader', () => {
       expect((await watch.next()).value).to.include({ after: 10n, upTo: 12n });
     });
 
-    it('can be replaced by the handler of a watch', async () => {
+    it('can be reset from the onCursorAhead handler of a watch', async () => {
       const watch = cluster.client.watch([{ counter: cluster.client.uid(1), after: 10n }], {
         onCursorAhead: (_error, counter) => watch.add(counter, 0n),
       });
@@ -388,7 +388,7 @@ describe('client/reader', () => {
       expect((await watch.next()).value).to.include({ after: 0n, upTo: 9n });
     });
 
-    it('is checked for a limited number of counters at once, and again after a failure', async () => {
+    it('is verified for at most CURSOR_CHECKS_MAX counters concurrently, and retried on failure', async () => {
       cluster.table = tableOf(1, ['a:1', 'a:1', 'a:1']);
       cluster.answer = () => 'lost';
       let reportedCount = 0;
@@ -406,7 +406,7 @@ describe('client/reader', () => {
   });
 
   describe('watch', () => {
-    it('yields the counters that are ready in batches, and closes with them', async () => {
+    it('yields ready counters from batches(), and closes when that iterator returns', async () => {
       const { client } = cluster;
       const watch = client.watch(Array.from({ length: 5 }, (_, uid) => ({ counter: client.uid(uid), after: 0 })));
       const batches = watch.batches(3);
@@ -444,7 +444,7 @@ describe('client/reader', () => {
       expect((await watch.next()).value).to.deep.equal({ counter: client.uid(1), after: 1n, upTo: 3n });
     });
 
-    it('warns once a minute of a counter that its owner has no room for, and goes on trying', async () => {
+    it('warns once and keeps retrying while the owner returns RESOURCE_EXHAUSTED', async () => {
       const warnings: string[] = [];
       cluster = new ScriptedCluster({ onWarning: (message) => warnings.push(message) });
       const watch = cluster.client.watch([{ counter: cluster.client.uid(1), after: 0 }]);
@@ -459,7 +459,7 @@ describe('client/reader', () => {
       expect((await watch.next()).value).to.include({ upTo: 3n });
     });
 
-    it('serves the other counters if onWarning throws for one, and emits the warning itself', async () => {
+    it('keeps watching and emits a process warning if onWarning throws', async () => {
       cluster = new ScriptedCluster({ onWarning: () => expect.fail('no logger') });
       const warned = once(process, 'warning');
       const watch = cluster.client.watch([1, 2].map((uid) => ({ counter: cluster.client.uid(uid), after: 0 })));
@@ -471,7 +471,7 @@ describe('client/reader', () => {
       expect(String(await warned)).to.match(/the owner is full.*no logger/);
     });
 
-    it('throws for a counter that cannot be watched, or goes on with onError', async () => {
+    it('rejects for an invalid counter, or drops it and continues if onError is set', async () => {
       const { client } = cluster;
       const counters = [client.uid(1), client.uid(5_000), client.key('a')].map((counter) => ({ counter, after: 0 }));
       expect(await cluster.after(client.watch(counters).next(), 500)).to.include({ code: 'INVALID_ARGUMENT' });

@@ -8,7 +8,7 @@ describe('the client in a CommonJS program', () => {
     { door: 'seqsvr/testing', name: 'MemorySeqServer' },
   ]) {
     // Node refuses to require() a module that awaits at its top, or loads one that does.
-    it(`comes by require('${door}')`, () => {
+    it(`loads with require('${door}')`, () => {
       const out = execFileSync(process.execPath, ['-p', `typeof require('${door}').${name}`], { encoding: 'utf8' });
       expect(out).to.equal('function\n');
     });

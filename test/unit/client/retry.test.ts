@@ -41,7 +41,7 @@ describe('client/retry', () => {
       });
     }
 
-    it('follows a redirect at once, but not for ever', () => {
+    it('follows up to REDIRECTS_MAX redirects immediately, then backs off', () => {
       const moved = error('NOT_OWNER', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } });
       const policy = courseOf(RETRY);
       expect(policy.after(moved, PLENTY_MS)).to.deep.equal({ type: 'follow', address: 'b:1' });
@@ -52,7 +52,7 @@ describe('client/retry', () => {
       ]);
     });
 
-    it('ends a ping-pong after maxAttempts rounds', () => {
+    it('gives up on a redirect loop after maxAttempts rounds', () => {
       const moved = error('NOT_OWNER', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } });
       const policy = courseOf({ ...RETRY, maxAttempts: 4 });
       const types = typesOf(policy, moved, 4 * (REDIRECTS_MAX + 1));
@@ -65,16 +65,16 @@ describe('client/retry', () => {
       expect(courseOf(RETRY).after(moved, PLENTY_MS).type).to.equal('wait');
     });
 
-    it('waits at least as long as the server advised', () => {
+    it('waits for the retryAfterMs of the error', () => {
       const step = courseOf(RETRY).after(error('RESOURCE_EXHAUSTED', { retryAfterMs: 900 }), PLENTY_MS);
       expect(step).to.deep.equal({ type: 'wait', waitMs: 900, refresh: false });
     });
 
-    it('gives up at once when the advised wait is longer than the budget left', () => {
+    it('gives up immediately if retryAfterMs would use up the remaining time', () => {
       expect(courseOf(RETRY).after(error('RESOURCE_EXHAUSTED', { retryAfterMs: 900 }), 900).type).to.equal('giveUp');
     });
 
-    it('asks for the route after every failure that may come from a stale one', () => {
+    it('requests a route refresh after UNAVAILABLE, TIMEOUT and NOT_OWNER', () => {
       for (const code of ['UNAVAILABLE', 'TIMEOUT', 'NOT_OWNER'] as const) {
         expect(courseOf(RETRY).after(error(code), PLENTY_MS)).to.include({ type: 'wait', refresh: true });
       }
@@ -106,7 +106,7 @@ describe('client/retry', () => {
       expect(stopped.message).to.not.include('NOT_OWNER');
     });
 
-    it('names the last real failure as the cause, not the echo of its own end', () => {
+    it('uses the last real failure as the cause, not the abort caused by its timeout', () => {
       const failures = new CallFailures();
       const refused = error('UNAVAILABLE', { attempts: 1, definite: true, endpoint: 'a:1' });
       failures.record(refused, false);

@@ -34,7 +34,7 @@ describe('counters on a MemorySeqServer', () => {
     }
   });
 
-  it('shows a record behind an open number early, and rejects a cursor above the counter', async () => {
+  it('yields showUpTo past an open reservation, and rejects a cursor above the counter', async () => {
     const inbox = client.key('inbox');
     await inbox.reserve();
     const ranges = inbox.follow(0n, { early: true });
@@ -75,14 +75,14 @@ describe('counters on a MemorySeqServer', () => {
     expect([server.lastSeqOfKey('a'), far.lastSeqOfKey('a')]).to.deep.equal([3n, 0n]);
   });
 
-  it('can be a cluster without key slots', async () => {
+  it('rejects keys when started with hasKeys: false', async () => {
     await using plain = await MemorySeqServer.start({ hasKeys: false });
     await using other = SeqClient.lazy({ endpoints: [plain.address] });
     expect(await other.nextManyKeys(['a']).catch(String)).to.include('seqctl keys enable');
     await expectIdle(() => other.next(1), other);
   });
 
-  it('holds readers behind an open write', async () => {
+  it('keeps stable below an open write until it settles', async () => {
     const inbox = client.key('inbox');
     const range = inbox.follow(0).next();
     await inbox.write(async () => {
@@ -91,7 +91,7 @@ describe('counters on a MemorySeqServer', () => {
     expect((await range).value).to.deep.equal({ after: 0n, upTo: 2n });
   });
 
-  it('skips the write timeout for plain numbers and open writes', async () => {
+  it('expires plain numbers and open writes on skipWriteTimeout()', async () => {
     const counter = client.uid(1);
     expect([await counter.next(), await counter.stable({ after: 0, waitMs: 0 })]).to.deep.equal([1n, 0n]);
     expect(await counter.write((seq) => seq === 2n && server.skipWriteTimeout())).to.equal(3n);
@@ -107,7 +107,7 @@ describe('counters on a MemorySeqServer', () => {
     expect((await counter.follow(0n).next()).value).to.deep.equal({ after: 0n, upTo: 10_000n });
   });
 
-  it('wakes a waiting reader with a skip, although its own clock stands still', async () => {
+  it('wakes a waiting reader on skipWriteTimeout() without its clock advancing', async () => {
     const clock = new VirtualClock();
     const still = await MemorySeqServer.start({ clock });
     const reader = await SeqClient.connect({ endpoints: [still.address] });
@@ -125,7 +125,7 @@ describe('counters on a MemorySeqServer', () => {
     }
   });
 
-  it('repeats a reservation, without time once it is settled', async () => {
+  it('returns the same number with lastsMs 0 for a repeated reserve of a settled id', async () => {
     const counter = client.uid(1);
     const { id } = await counter.reserve();
     await counter.next();
@@ -137,7 +137,7 @@ describe('counters on a MemorySeqServer', () => {
     expect(await counter.reserve({ id })).to.deep.equal({ seq: 1n, id, lastsMs: 0 });
   });
 
-  it('serves the unary methods', async () => {
+  it('serves the unary reserve, nextKey, settle and stable methods', async () => {
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
     const request = {
       counter: { $case: 'key', value: 'a' },

@@ -3,7 +3,7 @@ import { SeqClient, type SeqError } from '../../../src/client/client.js';
 import { MemorySeqServer, type MemorySeqServerOptions } from '../../../src/client/testing.js';
 import { untilTrue } from '../../harness/until.js';
 
-describe('client/testing', () => {
+describe('MemorySeqServer', () => {
   it('serves on a free port of loopback and counts the calls', async () => {
     await using server = await MemorySeqServer.start();
     await using client = await SeqClient.connect({ endpoints: [server.address] });
@@ -12,7 +12,7 @@ describe('client/testing', () => {
     expect(server.callCounts).to.deep.equal({ next: 1, nextMany: 0, current: 0, advance: 0, getRoute: 1 });
   });
 
-  it('refuses as told, as often as told', async () => {
+  it('returns an injected error the given number of times', async () => {
     await using server = await MemorySeqServer.start({
       faults: [{ method: 'current', fault: { type: 'error', code: 'PERMISSION_DENIED' }, times: 2 }],
     });
@@ -22,7 +22,7 @@ describe('client/testing', () => {
     expect(await codeOf(client.current(1))).to.equal(undefined);
   });
 
-  it('takes the number and loses the reply', async () => {
+  it('allocates the number but sends no reply with a dropReply fault', async () => {
     await using server = await MemorySeqServer.start();
     await using client = await SeqClient.connect({ endpoints: [server.address], retry: { maxAttempts: 1 } });
     server.inject({ method: 'next', fault: { type: 'dropReply' } });
@@ -31,7 +31,7 @@ describe('client/testing', () => {
     expect(server.lastSeqOf(1)).to.equal(1n);
   });
 
-  it('serves late as told, and forgets its faults when healed', async () => {
+  it('still answers with a delay fault, and clears all faults on heal()', async () => {
     await using server = await MemorySeqServer.start();
     await using client = await SeqClient.connect({ endpoints: [server.address] });
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 20 } });
@@ -53,12 +53,12 @@ describe('client/testing', () => {
     { firstUid: -1n },
     { lastUid: 2n ** 64n - 1n },
   ] satisfies MemorySeqServerOptions[]) {
-    it(`refuses a uid range that a set cannot have: ${Object.values(options).join('..')}`, async () => {
+    it(`rejects an invalid uid range: ${Object.values(options).join('..')}`, async () => {
       expect(await codeOf(MemorySeqServer.start(options))).to.equal('INVALID_ARGUMENT');
     });
   }
 
-  it('closes twice, and with a delayed call open, without waiting for it', async () => {
+  it('has an idempotent close() that does not wait for a delayed call', async () => {
     const server = await MemorySeqServer.start();
     await using client = await SeqClient.connect({ endpoints: [server.address], retry: { maxAttempts: 1 } });
     server.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });

@@ -19,7 +19,7 @@ const refusal = (message: string): Result => ({
 });
 const NO_LEASE = refusal('no lease');
 
-describe('calls that wait for an unavailable owner', () => {
+describe('SeqClient with an unavailable owner', () => {
   /** Uids below 100 belong to a:1, which answers with `owner.fault` while that is set. The others belong to b:1. */
   async function start(fault: Result | 'lost' | undefined, options: Partial<SeqClientOptions> = {}) {
     const cluster = new ScriptedCluster(options);
@@ -52,7 +52,7 @@ describe('calls that wait for an unavailable owner', () => {
     await expectIdle(client, clock);
   });
 
-  it('appoints another probe when the first one times out', async () => {
+  it('lets another call probe the owner when the probing call times out', async () => {
     const { cluster, client, owner, call } = await start(NO_LEASE);
     const [first, calls] = [client.next(1, { timeoutMs: 200 }), call(10)];
     expect(await cluster.after(first, 1_000)).to.include({ code: 'TIMEOUT' });
@@ -74,14 +74,14 @@ describe('calls that wait for an unavailable owner', () => {
     expect(await cluster.after(client.nextMany([1, 3], { timeoutMs: 500 }), 501)).to.have.property('1', 9n);
   });
 
-  it('ends suspended calls about when their attempts would have run out', async () => {
+  it('fails suspended calls with UNAVAILABLE about when maxAttempts would be used up', async () => {
     const { cluster, client, clock } = await start(NO_LEASE, { retry: { maxAttempts: 3 } });
     const calls = Array.from({ length: 50 }, () => client.next(1).catch(({ code }: SeqError) => code));
     expect(await cluster.after(Promise.all(calls), 400)).to.deep.equal(Array(50).fill('UNAVAILABLE'));
     await expectIdle(client, clock);
   });
 
-  it('ends suspended calls when the client is closed', async () => {
+  it('rejects suspended calls with CLOSED on close()', async () => {
     const { cluster, client, clock } = await start(NO_LEASE);
     const calls = Array.from({ length: 5 }, () => client.next(1).catch(({ code }: SeqError) => code));
     await clock.elapse(500);
@@ -90,7 +90,7 @@ describe('calls that wait for an unavailable owner', () => {
     expect(clock.timerCount).to.equal(0);
   });
 
-  it('serves another owner, and refuses only further waits, at the limit of waiting calls', async function () {
+  it('rejects calls beyond SET_CALLS_WAITING_MAX, but still serves a healthy owner', async function () {
     this.timeout(30_000);
     const { cluster, client, call } = await start('lost');
     await cluster.after(call(1), 1_200);
@@ -109,7 +109,7 @@ describe('calls that wait for an unavailable owner', () => {
     expect(await cluster.after(client.writeMany([client.uid(100)], () => undefined))).to.be.an('array');
   }).timeout(30_000);
 
-  it('gets numbers from an owner whose replies take 3 s, and then needs no further retry', async () => {
+  it('grows its attempt timeout for an owner whose replies take 3 s, and keeps it', async () => {
     const { cluster, client } = await start(undefined);
     cluster.delayMs = 3_000;
     expect(await cluster.after(client.next(1, { timeoutMs: 20_000 }), 12_000)).to.be.a('bigint');
@@ -135,7 +135,7 @@ describe('calls that wait for an unavailable owner', () => {
     expect(codes).to.deep.equal(['TIMEOUT', 'TIMEOUT', 'TIMEOUT', undefined, undefined]);
   });
 
-  it('leaves a hung owner soon after the takeover, however far the timeout has grown', async () => {
+  it('fails over from a hung owner soon after the takeover, despite a grown attempt timeout', async () => {
     for (const hungMs of [10_000, 12_000]) {
       const { cluster, client, clock } = await start('lost');
       const call = client.next(1, { timeoutMs: 60_000 });
@@ -145,7 +145,7 @@ describe('calls that wait for an unavailable owner', () => {
     }
   });
 
-  it('resumes calls in slices', () => {
+  it('resumes at most RESUMED_PER_TURN calls per turn', () => {
     const clock = new VirtualClock();
     const waiting = new WaitingCalls({ clock, refresh: () => undefined, isFailing: () => true });
     const scope = () => new CallScope({ clock, timeoutMs: 5_000, signal: undefined });

@@ -96,7 +96,7 @@ describe('client/write-limiter', () => {
     expect(queue).to.have.length(101);
   });
 
-  it('stores late records again before new ones, and admits one more for each prompt store', async () => {
+  it('rewrites late records before new ones, and raises the limit by one for each fast store', async () => {
     await stall(3 * FIRST_LIMIT);
     const fresh = write(() => undefined);
     expect(queue).to.have.length(FIRST_LIMIT);
@@ -128,7 +128,7 @@ describe('client/write-limiter', () => {
     });
   }
 
-  it('ends a wait on its signal and on close(), and says if the record is committed', async () => {
+  it('rejects a waiting write on abort or close(), stating if its record is committed', async () => {
     await stall();
     const controller = new AbortController();
     const call = write(commit, { signal: controller.signal });
@@ -138,7 +138,7 @@ describe('client/write-limiter', () => {
     expect(String(await cluster.after(writes.at(-1)!))).to.match(/IS committed.*closed/);
   });
 
-  it('replaces the permits of stores that hang, and ends the wait of a late record at its limit', async () => {
+  it('replaces the permits of hung stores, and fails a rewrite after REPEAT_WAIT_MAX_MS', async () => {
     await stall(FIRST_LIMIT * (2 + REPEAT_WAIT_MAX_MS / TIMEOUT_MS));
     await cluster.clock.elapse(TIMEOUT_MS);
     expect(queue).to.have.length(2 * FIRST_LIMIT);
@@ -161,7 +161,7 @@ describe('client/write-limiter', () => {
     expect(queue).to.have.length(FIRST_LIMIT);
   });
 
-  it('refuses at once a write that may be inside a store from before the limit', async () => {
+  it('rejects immediately a write nested in a store callback that began before the limit', async () => {
     let nested: unknown;
     await start(1, async () => {
       nested ??= await commit().then(() => write());
@@ -172,14 +172,14 @@ describe('client/write-limiter', () => {
     expect(nested).to.include({ code: 'RESOURCE_EXHAUSTED' });
   });
 
-  it('limits a write that a store has left behind', async () => {
+  it('limits writes that a store callback schedules to run after it has returned', async () => {
     await failSlowly();
     await start(1, () => void sleep(cluster.clock, 5).then(() => Array.from({ length: 10 }, () => write())));
     await cluster.clock.elapse(5);
     expect(queue).to.have.length(FIRST_LIMIT + 1);
   });
 
-  it('refuses a new write at once while too many wait', async () => {
+  it('rejects a new write immediately with RESOURCE_EXHAUSTED beyond WAITING_MAX', async () => {
     const clock = { ...systemClock, nowMs: () => 0, after: () => () => undefined };
     const limiter = new WriteLimiter({ clock, closing: new Canceller() });
     for (let count = 0; count < LATE_SCORE_MAX; count++)

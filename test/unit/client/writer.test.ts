@@ -63,7 +63,7 @@ describe('client/writer', () => {
 
   afterEach(() => expectIdle(client, cluster.clock));
 
-  describe('a store whose work has not run', () => {
+  describe('a store callback with lazy or pending results', () => {
     function* generator() {
       yield 1;
     }
@@ -91,7 +91,7 @@ describe('client/writer', () => {
       });
     }
 
-    it('accepts the usual results of a query', async () => {
+    it('accepts ordinary return values such as null, rows and a Map', async () => {
       for (const result of [null, 1, [{ id: 1 }, null], new Map(), { next: 'page', return: 5 }])
         expect(await cluster.after(writeMany([1], () => result))).to.be.an('array');
     });
@@ -137,14 +137,14 @@ describe('client/writer', () => {
       expect(cluster.ops[6]!.id).not.to.equal(cluster.ops[1]!.id);
     });
 
-    it('judges each counter by its own time if no owner knows the reservations', async () => {
+    it("judges lateness by each reservation's duration if the verdicts are unknown", async () => {
       const unknown = { seq: 0n, kind: RESULT_KIND.unknown };
       cluster.script = [reserved(1n, 3_000), reserved(2n, 1_000), unknown, unknown, reserved(3n)];
       const store = () => sleep(cluster.clock, stored.length === 1 ? 1_500 : 0);
       expect(await cluster.after(writeMany([1, 2], store), 2_000)).to.deep.equal([1n, 3n]);
     });
 
-    it('stores nothing if one number has no time left', async () => {
+    it('cancels all numbers and reserves again before storing if one has already expired', async () => {
       cluster.script = [reserved(5n), reserved(6n, 0), late(5n), late(6n), reserved(7n), reserved(8n)];
       await cluster.after(writeMany([1, 2]));
       expect(stored).to.deep.equal([[7n, 8n]]);
@@ -158,7 +158,7 @@ describe('client/writer', () => {
       expect([stored, sentOf('cancel')]).to.deep.equal([[], ['cancel 1 #1', 'cancel 101']]);
     });
 
-    it('frees the healthy counters at half time, and starts over once the slow owner answers', async () => {
+    it('cancels its reservations at half their duration if an owner is slow, then starts over', async () => {
       let isDown = true;
       let lastSeq = 0n;
       override = (op) =>
@@ -184,7 +184,7 @@ describe('client/writer', () => {
       expect(Math.max(...sizes)).to.be.within(40_000, 65_536 - 12 * 1_024);
     });
 
-    it('refuses a write as a whole if the limit of calls could refuse its settles', async () => {
+    it('rejects with RESOURCE_EXHAUSTED while 20,000 counters are already being written', async () => {
       const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
       const { clock } = cluster;
       const writer = new Writer({
@@ -206,13 +206,13 @@ describe('client/writer', () => {
       ]);
     });
 
-    it('offers its first step alone, with the least time that is left', async () => {
+    it('exposes its reserve step as reserveMany(), which returns the smallest lastsMs', async () => {
       cluster.script = [reserved(5n, 3_000), reserved(6n, 1_000)];
       const reservations = await cluster.after(client.reserveMany([client.uid(1), client.uid(FAR), client.uid(1)]));
       expect(reservations).to.deep.equal({ id: cluster.ops[0]!.id, seqs: [5n, 6n, 5n], lastsMs: 1_000 });
     });
 
-    it('gives up on numbers that never have time left', async () => {
+    it('rejects with TIMEOUT without storing if every reservation arrives expired', async () => {
       override = (op) => (op.startsWith('reserve') ? reserved(BigInt(cluster.ops.length), 0) : undefined);
       expect([await cluster.after(writeMany([1]).catch((error: SeqError) => error.code)), stored]).to.deep.equal([
         'TIMEOUT',
@@ -263,7 +263,7 @@ describe('client/writer', () => {
       expect(sent()).to.deep.equal(['reserve 1']);
     });
 
-    it('says that a late record is committed if the next round is rolled back', async () => {
+    it('reports in its error that a late record is committed if the rewrite is rolled back', async () => {
       override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
       const error = await cluster.after(writeMany([1, 2], () => stored.length > 1 && rollBack()));
       expect(error).to.include({ code: 'TIMEOUT', definite: false, cause });
@@ -271,7 +271,7 @@ describe('client/writer', () => {
       expect(sentOf('cancel')).to.deep.equal(['cancel 2 #3']);
     });
 
-    it('says that a late record is committed if the next round cannot begin', async () => {
+    it('rejects with definite: false if the reserve for rewriting a late record fails', async () => {
       cluster.script = [reserved(1n), late(1n), refusal];
       expect(await cluster.after(writeMany([1]))).to.include({ code: 'OUT_OF_RANGE', definite: false });
     });
@@ -290,7 +290,7 @@ describe('client/writer', () => {
       expect([stored, sent()]).to.deep.equal([[], ['reserve 1', 'cancel 1']]);
     });
 
-    it('keeps the number while store runs, and settles it after the commit', async () => {
+    it('is passed on to a running store callback, whose number is still settled after it commits', async () => {
       const store: StoreRecords = async (_seqs, signal) => {
         controller.abort('gone');
         expect(signal.reason).to.equal('gone');
@@ -315,7 +315,7 @@ describe('client/writer', () => {
   });
 
   describe('close', () => {
-    it('rejects other calls at once, and settles a store that ends within the grace', async () => {
+    it('rejects other calls immediately, and settles a write that ends within CLOSE_GRACE_MS', async () => {
       const write = writeMany([1, FAR], () => sleep(cluster.clock, 1_000));
       await cluster.after(write);
       cluster.script = ['lost'];
@@ -355,7 +355,7 @@ describe('client/writer', () => {
       expect(sent()).to.deep.equal(['reserve 1', 'settle 1 #1', 'settle 1 #1']);
     });
 
-    it('stops waiting after the grace, and sends nothing for a store that ends later', async () => {
+    it('resolves after CLOSE_GRACE_MS, and does not settle a write that ends later', async () => {
       cluster.script = [reserved(1n, 10_000)];
       const write = writeMany([1], () => sleep(cluster.clock, CLOSE_GRACE_MS + 1_000));
       await cluster.after(write);

@@ -9,7 +9,7 @@ import { FaultyProxy } from '../../../harness/network/faulty-proxy.js';
 describe('a client that cannot reach an advertised address', () => {
   const REFUSED = new SeqError('UNAVAILABLE', 'refused');
 
-  it('names the address and the cure in its errors, unless it has answered before or all is down', async () => {
+  it('suggests a gateway in its errors, unless the address worked before or all nodes are down', async () => {
     await using memory = await MemorySeqServer.start();
     const advertised = await FaultyProxy.open({ swallowed: 0, target: memory.address });
     const { address } = advertised;
@@ -27,7 +27,7 @@ describe('a client that cannot reach an advertised address', () => {
     expect((await errorOf(later.next(1))).message).not.to.include('advertises');
   });
 
-  it('warns once if that lasts longer than a takeover, since a watch reports no error', () => {
+  it('warns once if the failures continue for longer than WARN_AFTER_MS', () => {
     const clock = new VirtualClock();
     const warnings: string[] = [];
     const advice = new AddressAdvice({ endpoints: ['e:1'], clock, onWarning: (warning) => warnings.push(warning) });

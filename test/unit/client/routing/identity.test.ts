@@ -10,7 +10,7 @@ import { tableOf } from '../tables.js';
 
 const [OWN, OTHER, THIRD, FOUNDING] = ['a'.repeat(32), 'b'.repeat(32), 'c'.repeat(32), 'f'.repeat(32)];
 
-describe('a client that knows its cluster, at a node that ignores its headers', () => {
+describe('a client bound to a cluster id, with a node that ignores identity headers', () => {
   const own: RoutingTable = { ...tableOf(5, ['a:1']), clusterId: OWN, foundingId: FOUNDING };
   let cluster: ScriptedCluster;
 
@@ -24,8 +24,8 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
   for (const [what, routing] of Object.entries({
     'another cluster that is older': { ...tableOf(1, ['a:1'], 1), clusterId: OTHER },
     'another cluster that is newer': { ...tableOf(1, ['a:1'], 99), clusterId: OTHER },
-    'a new founding under the same id': { ...own, version: { generation: 99, value: 1 }, foundingId: OTHER },
-    'a restore of a new founding': {
+    'a cluster recreated under the same id': { ...own, version: { generation: 99, value: 1 }, foundingId: OTHER },
+    'a restore of a recreated cluster': {
       ...tableOf(1, ['a:1'], 99),
       clusterId: THIRD,
       formerClusterIds: [OWN],
@@ -47,7 +47,7 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
     [7, 1n],
     [99, 5_001n],
   ] as const) {
-    it(`${expected === 1n ? 'accepts' : 'refuses'} a 0.1.0 node of generation ${generation} in 7`, async () => {
+    it(`${expected === 1n ? 'accepts' : 'refuses'} 0.1.0 generation ${generation} when its own is 7`, async () => {
       cluster.table = { ...own, foundingId: undefined };
       cluster.script = [
         { seq: 1n, epoch: 5n, routing: tableOf(5, ['a:1'], generation) },
@@ -57,7 +57,7 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
     });
   }
 
-  it('takes no set map that arrives without the table of its own cluster', async () => {
+  it('ignores a set map that does not come with a table of the expected cluster', async () => {
     cluster.script = [{ seq: 1n, epoch: 5n }];
     await cluster.after(cluster.client.next(7), 100);
     const sets = setMapToWire({
@@ -74,7 +74,7 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
     expect(cluster.client.status().sets.map(({ name }) => name)).to.not.include('x');
   });
 
-  it('fails a call at once when it is closed, although the address of that call has left the table', async () => {
+  it('rejects a call with CLOSED immediately on close(), even if its node has left the table', async () => {
     cluster.table = { ...own, ...tableOf(5, ['b:1', 'a:1']) };
     cluster.script = ['lost', { seq: 1n, epoch: 6n, routing: { ...own, ...tableOf(6, ['a:1', 'a:1']) } }];
     const lost = cluster.client.next(7).catch((error: unknown) => error);
@@ -149,7 +149,7 @@ describe('a client with a set map', () => {
     return client;
   }
 
-  it('refuses another cluster at the seeds of a confirmed entry, but not of an older one', async () => {
+  it('refuses another cluster at the seeds of a confirmed entry, but not of an unconfirmed one', async () => {
     const [home, stranger] = [await startSet(0n, OWN), await startSet(1_000n, THIRD)];
     const entries = [[home, OWN] as const, [stranger, OTHER] as const];
     home.setSets(mapOf(1, entries, false));
@@ -162,7 +162,7 @@ describe('a client with a set map', () => {
   });
 
   for (const foundingId of [FOUNDING, NO_FOUNDING_ID])
-    it(`refuses a set founded anew since the map had ${foundingId === FOUNDING ? 'its' : 'no'} id`, async () => {
+    it(`refuses a recreated set if the map has ${foundingId === FOUNDING ? 'its' : 'no'} old founding id`, async () => {
       const [home, wiped] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
       wiped.setTable({ ...wiped.table, version: { generation: 2, value: 1 }, foundingId: THIRD });
       const map = mapOf(1, [
@@ -174,7 +174,7 @@ describe('a client with a set map', () => {
       expect(error).to.have.property('message').that.includes('bootstrapped again');
     });
 
-  it('accepts any founding of a set that an older seqctl has added', async () => {
+  it('accepts any foundingId for an entry that an older seqctl wrote without that field', async () => {
     const [home, west] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
     west.setTable({ ...west.table, version: { generation: 2, value: 1 }, foundingId: FOUNDING });
     home.setSets(
@@ -186,7 +186,7 @@ describe('a client with a set map', () => {
     expect(await (await connect(home)).next(1_005n)).to.equal(1n);
   });
 
-  it('follows a confirmed entry to a cluster that is no successor of the one it knew', async () => {
+  it('follows a confirmed entry to a cluster that was not restored from the previous one', async () => {
     const [home, former, next] = [
       await startSet(0n, OWN),
       await startSet(1_000n, OTHER, 9),
@@ -211,7 +211,7 @@ describe('a client with a set map', () => {
     expect(await client.next(1_005n)).to.equal(101n);
   });
 
-  it('learns from another set where its own set was restored', async () => {
+  it('finds its restored home set through the set map of another set', async () => {
     const [home, west, restored] = [
       await startSet(0n, OWN),
       await startSet(1_000n, OTHER),

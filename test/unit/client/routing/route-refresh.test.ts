@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../harness/seeded-random.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('client/route-refresh', () => {
-  it('asks one node, and no other once it has answered', async () => {
+  it('queries only one node if that node responds', async () => {
     const fixture = new Fixture(['a:1', 'b:1', 'c:1']);
     expect(await fixture.route.refresh()).to.equal(undefined);
     await fixture.clock.elapse(1_000);
@@ -30,13 +30,13 @@ describe('client/route-refresh', () => {
     });
   }
 
-  it('is one fetch however many ask for it', async () => {
+  it('coalesces concurrent refresh() calls into one fetch', async () => {
     const fixture = new Fixture(['a:1']);
     await Promise.all(Array.from({ length: 100 }, () => fixture.route.refresh()));
     expect(fixture.asked).to.have.length(1);
   });
 
-  it('fetches at most every 50 ms, and always after it was asked to', async () => {
+  it('delays a second refresh() until 50 ms after the previous fetch', async () => {
     const fixture = new Fixture(['a:1']);
     await fixture.route.refresh();
     let isDone = false;
@@ -48,7 +48,7 @@ describe('client/route-refresh', () => {
     expect(fixture.asked).to.have.length(2);
   });
 
-  it('finds the one seed that lives among dead ones, whatever the dice', async () => {
+  it('finds the only live seed among dead ones, in any random order', async () => {
     for (let seed = 0; seed < 30; seed++) {
       const fixture = new Fixture(['a:1', 'b:1', 'c:1', 'd:1'], { seed, dead: ['a:1', 'b:1', 'c:1'] });
       expect(await fixture.route.refresh()).to.equal(undefined);
@@ -56,7 +56,7 @@ describe('client/route-refresh', () => {
     }
   });
 
-  it('asks another seed beside one that hangs, without waiting for its deadline', async () => {
+  it('queries another seed in parallel when one hangs', async () => {
     const fixture = new Fixture(['a:1', 'b:1', 'c:1'], { hanging: ['a:1', 'b:1'] });
     const startMs = fixture.clock.nowMs();
     let doneAtMs = 0;
@@ -76,14 +76,14 @@ describe('client/route-refresh', () => {
     }
   });
 
-  it('says what went wrong when nobody answers, and that nothing was handed out', async () => {
+  it('returns a definite UNAVAILABLE if all seeds are down', async () => {
     const fixture = new Fixture(['a:1', 'b:1'], { dead: ['a:1', 'b:1'] });
     expect(await fixture.route.refresh()).to.include({ code: 'UNAVAILABLE', definite: true });
     await expectIdle(() => fixture.route.refresh(), fixture.clock);
     expect(fixture.route.isRunning).to.equal(false);
   });
 
-  it('prefers an error that may pass to one that will not', async () => {
+  it('returns a retryable error in preference to a permanent one', async () => {
     for (let seed = 0; seed < 10; seed++) {
       const fixture = new Fixture(['a:1', 'b:1'], { seed, dead: ['a:1'], foreign: ['b:1'] });
       expect((await fixture.route.refresh())?.code).to.equal('UNAVAILABLE');
@@ -100,12 +100,12 @@ describe('client/route-refresh', () => {
     }
   });
 
-  it('asks nodes of the table too, so that a client outlives its seeds', async () => {
+  it('uses the nodes of the routing table if all seeds are down', async () => {
     const fixture = new Fixture(['a:1'], { dead: ['a:1'], known: ['x:1', 'y:1'] });
     expect(await fixture.route.refresh()).to.equal(undefined);
   });
 
-  it('ends when the client is closed', async () => {
+  it('resolves a pending refresh() on close()', async () => {
     for (const isAsking of [false, true]) {
       const fixture = new Fixture(['a:1'], { hanging: ['a:1'] });
       const refresh = fixture.route.refresh();

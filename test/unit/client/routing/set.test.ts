@@ -51,7 +51,7 @@ describe('client, with several sets', function () {
     return client;
   }
 
-  it('goes to the set of the uid from any seed of any set', async () => {
+  it('routes each uid to its set, starting from a seed of any set', async () => {
     const servers = await startSets(3);
     for (const [at, seed] of servers.entries()) {
       const client = await connect(seed.address);
@@ -63,7 +63,7 @@ describe('client, with several sets', function () {
     expect(servers.map((server, at) => server.lastSeqOf(BigInt(at) * SET_SIZE + 5n))).to.deep.equal([3n, 3n, 3n]);
   });
 
-  it('works with seeds of several sets at once, whichever answers first', async () => {
+  it('routes correctly when the endpoints belong to different sets', async () => {
     const servers = await startSets(2);
     for (let turn = 0; turn < 5; turn += 1) {
       const client = await connect(...servers.map(({ address }) => address));
@@ -74,7 +74,7 @@ describe('client, with several sets', function () {
     }
   });
 
-  it('learns new seeds of a set from its home when all that it knew are dead', async () => {
+  it('gets new seeds for a set from the home set when all its known seeds are down', async () => {
     const servers = await startSets(2);
     const [home, former] = servers as [MemorySeqServer, MemorySeqServer];
     const client = await connect(home.address);
@@ -89,7 +89,7 @@ describe('client, with several sets', function () {
     await expectIdle(() => client.next(1_005n), client, clock);
   });
 
-  it('shares its fetches of the map among uids in no set, and finds a set that is added', async () => {
+  it('coalesces map fetches for uids in no set, and a new client finds an added set', async () => {
     const [home, late] = (await startSets(2, 0)) as [MemorySeqServer, MemorySeqServer];
     const client = await connect(home.address);
     const before = home.callCounts.getRoute;
@@ -108,7 +108,7 @@ describe('client, with several sets', function () {
     );
   });
 
-  it('splits a nextMany by set, keeps the order, and fails alone what is in no set', async () => {
+  it('splits a nextMany by set, keeps the order, and fails only the uids in no set', async () => {
     const servers = await startSets(3);
     const client = await connect(servers[1]!.address);
     const items = await client.nextMany([2_001n, 1n, 9_999n, 1_001n, 2_001n]);
@@ -122,7 +122,7 @@ describe('client, with several sets', function () {
     await expectIdle(() => client.next(1n), client, clock);
   });
 
-  it('goes on in the other sets while one is down, with what waits for the dead one out of the way', async () => {
+  it('serves the other sets while 1,000 calls wait for a set that is down', async () => {
     const servers = await startSets(2);
     const client = await connect(servers[0]!.address);
     await client.next(1_001n);
@@ -138,7 +138,7 @@ describe('client, with several sets', function () {
     await expectIdle(() => client.next(1n), client, clock);
   });
 
-  it('advances a counter, forward only, and sends strict when it is asked to', async () => {
+  it('never lowers a counter in advance(), and rejects an invalid target', async () => {
     const [server] = (await startSets(1)) as [MemorySeqServer];
     const client = await connect(server.address);
     expect([
@@ -173,7 +173,7 @@ describe('client, with several sets', function () {
     await expectIdle(() => client.next(5n), client, clock);
   });
 
-  it('asks for the table a bounded number of times, however many calls have the oldest one', async () => {
+  it('makes a bounded number of route fetches when 1,000 calls fail together', async () => {
     const [server] = (await startSets(1)) as [MemorySeqServer];
     const client = await connect(server.address);
     const before = server.callCounts.getRoute;
@@ -196,7 +196,7 @@ describe('client, with a counter that its table does not have', () => {
 
   afterEach(() => cluster.client.close());
 
-  it('learns of a new set although the node that it asks has not heard of it yet', async () => {
+  it('discovers a new set with a strict route fetch if the node has a stale map', async () => {
     const { geometry } = cluster.table;
     const sets = [
       { name: 'main', ...geometry, seeds: ['a:1'], clusterId: '0'.repeat(32) },
@@ -210,24 +210,24 @@ describe('client, with a counter that its table does not have', () => {
     expect(cluster.client.status().sets.map(({ name }) => name)).to.deep.equal(['main', 'west']);
   });
 
-  it('serves a key although the node that it asks has not heard yet that keys are enabled', async () => {
+  it('serves a key after a strict route fetch if the node has a stale table without keys', async () => {
     const keySlots = { slotCount: 10, slotsPerSection: 10, secret: new Uint8Array(16) };
     const enabled = { ...tableOf(2, ['a:1', 'a:1']), geometry: cluster.table.geometry, keySlots };
     cluster.route = ({ strict }) => ({ routing: tableToWire(strict ? enabled : cluster.table) });
     expect(await cluster.after(cluster.client.key('orders').next(), 500)).to.equal(2n);
   });
 
-  it('rejects a uid once a node has confirmed its table', async () => {
+  it('rejects the uid with INVALID_ARGUMENT once a node has confirmed the table', async () => {
     expect(await cluster.after(cluster.client.next(NEW_UID), 500)).to.include({ code: 'INVALID_ARGUMENT' });
   });
 
-  it('does not call a uid invalid while no node can confirm its table', async () => {
+  it('fails with a retryable error while no node can confirm the table', async () => {
     cluster.route = ({ strict }) => ({ routing: tableToWire(cluster.table), unconfirmed: strict });
     const error = await cluster.after(cluster.client.next(NEW_UID, { timeoutMs: 500 }), 600);
     expect(error).to.include({ retryable: true, definite: true });
   });
 
-  it('does not call a uid invalid while no node answers, and serves the rest of its batch', async () => {
+  it('fails the item with a retryable error if route fetches fail, and serves the rest', async () => {
     cluster.isDown = true;
     const items = await cluster.after(cluster.client.nextMany([NEW_UID, 1n], { timeoutMs: 500 }), 600);
     expect(items).to.have.nested.property('[0].retryable', true);

@@ -5,7 +5,7 @@ import { ScriptedCluster } from '../scripted-cluster.js';
 import { tableOf } from '../tables.js';
 
 describe('a client that has missed a routing update', () => {
-  it('fetches the table after a redirect that brings none, instead of being redirected for good', async () => {
+  it('fetches the table after a redirect without one, so the next call goes to the owner', async () => {
     const cluster = new ScriptedCluster();
     const moved = tableOf(2, ['b:1']);
     const error = errorToDetail(

@@ -5,7 +5,7 @@ import { diffTables } from '../../../../src/model/routing-delta.js';
 import { tableOf } from '../tables.js';
 
 describe('RoutingCache', () => {
-  it('knows nobody before the first table', () => {
+  it('has no owners or addresses before the first table', () => {
     const cache = new RoutingCache();
     expect(cache.pick(parseUid(5))).to.equal(undefined);
     expect(cache.version).to.deep.equal({ generation: 0, value: 0 });
@@ -36,7 +36,7 @@ describe('RoutingCache', () => {
     });
   }
 
-  it('takes what changed since the table in use, drops what is older, and says when only a whole table helps', () => {
+  it('applies a matching delta, ignores an old one, and returns mismatch for an unknown base', () => {
     const [one, two, three] = [tableOf(1, ['a:1', 'b:1']), tableOf(2, ['a:1', 'c:1']), tableOf(3, ['d:1', 'c:1'])];
     const cache = new RoutingCache();
     expect(cache.applyDelta(diffTables(one, two)!), 'without a table').to.equal('mismatch');
@@ -55,7 +55,7 @@ describe('RoutingCache', () => {
       .with.property('code', 'INVALID_ARGUMENT');
   });
 
-  it('refuses the table of another cluster, told by its geometry', () => {
+  it('throws PROTOCOL for a table with a different geometry', () => {
     const cache = new RoutingCache();
     cache.apply(tableOf(1, ['a:1']));
     expect(() => cache.apply(tableOf(2, ['x:1', 'y:1'])))

@@ -19,7 +19,7 @@ describe('HighWatermarks', () => {
     expect(floorOf(watermarks, 1)).to.deep.equal([2, 1]);
   });
 
-  it('tells uids apart that differ in their high half only', () => {
+  it('distinguishes uids that differ only in their high 32 bits', () => {
     const watermarks = new HighWatermarks();
     watermarks.recordSeq(5, 0, 9, 0);
     watermarks.recordSeq(5, 1, 4, 0);
@@ -29,7 +29,7 @@ describe('HighWatermarks', () => {
     expect(floorOf(watermarks, 5, 1)).to.deep.equal([4, 0]);
   });
 
-  it('grows with what it is told, and forgets nothing of it on the way', () => {
+  it('keeps its entries as it grows, except for collisions', () => {
     const watermarks = new HighWatermarks();
     const known = (): number =>
       Array.from({ length: 2_000 }, (_, uid) => floorOf(watermarks, uid)).filter(([low], uid) => low === uid + 1)
@@ -41,7 +41,7 @@ describe('HighWatermarks', () => {
     expect(known()).to.be.above(before - 61);
   });
 
-  it('forgets a uid for another one, and never takes the number of one for that of the other', () => {
+  it('evicts uids at capacity, and never returns the floor of a different uid', () => {
     const watermarks = new HighWatermarks();
     const uids = Array.from({ length: 200_000 }, (_, uid) => uid);
     for (const uid of uids) watermarks.recordSeq(uid, 0, uid + 1, 0);
@@ -50,7 +50,7 @@ describe('HighWatermarks', () => {
     expect(floors.filter((floor) => floor !== 0).length).to.be.within(15_000, 32_768);
   });
 
-  it('takes no epoch that is over, in each section by itself', () => {
+  it('rejects an epoch below the highest seen for the same section', () => {
     const watermarks = new HighWatermarks();
     const check = (section: number, epoch: number) => watermarks.recordEpoch(section as SectionId, epoch);
     expect([check(1, 3), check(1, 3), check(1, 2), check(2, 1), check(1, 4), check(1, 3)]).to.deep.equal([
@@ -70,7 +70,7 @@ describe('HighWatermarks', () => {
     expect(watermarks.recordEpoch(1 as SectionId, 2)).to.equal(false);
   });
 
-  it('begins epochs anew with a higher generation, and never goes back to a lower one', () => {
+  it('resets epochs on a higher generation, and ignores a lower generation', () => {
     const watermarks = new HighWatermarks();
     watermarks.recordVersion({ generation: 5, value: 9 });
     watermarks.recordEpoch(1 as SectionId, 8);

@@ -39,9 +39,9 @@ describe('client/attempt', () => {
     { title: 'a number above 2^63-1', reply: { seqs: [2n ** 63n] } },
     { title: 'a range that ends above 2^63-1', reply: { seqs: [2n ** 63n - 4n] } },
     { title: 'more answers than asked', reply: { seqs: [1n, 2n] } },
-    { title: 'an answer for another place', reply: { seqs: [1n], places: [1] } },
+    { title: 'an answer for an unknown index', reply: { seqs: [1n], places: [1] } },
   ]) {
-    it(`refuses ${title} as PROTOCOL, and says that numbers may be lost`, async () => {
+    it(`rejects ${title} with PROTOCOL and maybeAllocated`, async () => {
       const fixture = new Fixture(reply);
       const error = await outcome(fixture.attempts.run('a:1', { target: UID }, rangeOp(5), SCOPE));
       expect(error).to.include({ code: 'PROTOCOL', maybeAllocated: true, endpoint: 'a:1', attempts: 1 });
@@ -49,7 +49,7 @@ describe('client/attempt', () => {
     });
   }
 
-  it('refuses a nextMany answer with another number of items', async () => {
+  it('rejects a nextMany reply with too few items', async () => {
     const error = await outcome(
       new Fixture({ seqs: [1n] }).attempts
         .nextMany('a:1', [UID, UID], SCOPE)
@@ -58,7 +58,7 @@ describe('client/attempt', () => {
     expect(error?.message).to.include('1 answers for a frame of 2');
   });
 
-  it('turns the errors of items into SeqErrors that know who was asked', async () => {
+  it('converts item errors to SeqErrors with the endpoint and redirect', async () => {
     const detail = {
       code: 'NOT_OWNER',
       definite: true,
@@ -76,7 +76,7 @@ describe('client/attempt', () => {
     expect((two as SeqError).redirect).to.deep.equal({ id: 'b', address: 'b:1' });
   });
 
-  it('drops a redirect that nobody can dial', async () => {
+  it('drops a redirect with an invalid address', async () => {
     for (const address of ['nonsense', 'b:0', 'b:99999', '']) {
       const error = await outcome(
         failing('NOT_OWNER', { redirect: { id: 'b', address } }).run('a:1', { target: UID }, rangeOp(1), SCOPE),
@@ -85,12 +85,12 @@ describe('client/attempt', () => {
     }
   });
 
-  it('takes a node that is closing for UNAVAILABLE, for another one may serve', async () => {
+  it('converts CLOSED from a server to UNAVAILABLE', async () => {
     const error = await outcome(failing('CLOSED', { definite: true }).run('a:1', { target: UID }, rangeOp(1), SCOPE));
     expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
   });
 
-  it('suspects a node that did not answer, not one that refused, and not one that we stopped asking', async () => {
+  it('reports a node as failing if it does not answer, but not after a refusal or an abort', async () => {
     for (const { code, definite, outcomes } of [
       { code: 'UNAVAILABLE', definite: false, outcomes: ['UNAVAILABLE'] },
       { code: 'TIMEOUT', definite: false, outcomes: ['TIMEOUT'] },
@@ -105,7 +105,7 @@ describe('client/attempt', () => {
     }
   });
 
-  it('keeps the table that a reply brings, and tells of it once', async () => {
+  it('caches the table of a reply and calls onTable once', async () => {
     const fixture = new Fixture({ seqs: [1n], routing: tableToWire(tableOf(2, ['b:1'])) });
     await fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE);
     await fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE);
@@ -115,18 +115,18 @@ describe('client/attempt', () => {
 
   for (const { title, table } of [
     { title: 'runs that do not cover the set', table: { ...tableToWire(tableOf(2, ['b:1'])), runs: [] } },
-    { title: 'an address that nobody can dial', table: tableToWire(tableOf(2, ['b'])) },
+    { title: 'an invalid address', table: tableToWire(tableOf(2, ['b'])) },
     { title: 'no version', table: { ...tableToWire(tableOf(2, ['b:1'])), version: undefined } },
     {
       title: 'an AllocSvr without a name',
       table: { ...tableToWire(tableOf(2, ['b:1'])), allocs: [{ id: '', address: 'b:1', zone: '' }] },
     },
     {
-      title: 'a set that cannot be',
+      title: 'an invalid geometry',
       table: { ...tableToWire(tableOf(2, ['b:1'])), geometry: { firstUid: 5n, lastUid: 1n, uidsPerSection: 1 } },
     },
   ]) {
-    it(`drops a table with ${title}: an error of GetRoute, none of a call`, async () => {
+    it(`ignores a table with ${title}, failing getRoute but not a normal call`, async () => {
       const fixture = new Fixture({ seqs: [1n], routing: table });
       expect((await outcome(fixture.attempts.getRoute('a:1', OPTIONS)))?.code).to.equal('PROTOCOL');
       expect((await fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE)).seq).to.equal(1n);
@@ -136,7 +136,7 @@ describe('client/attempt', () => {
     });
   }
 
-  it('does not take "yours is as new" for an answer while it has no table', async () => {
+  it('rejects an empty getRoute reply with UNAVAILABLE only while it has no table', async () => {
     const fixture = new Fixture({});
     expect(await outcome(fixture.attempts.getRoute('a:1', OPTIONS))).to.include({
       code: 'UNAVAILABLE',
@@ -160,7 +160,7 @@ describe('client/attempt, watermarks', () => {
     await fixture.attempts.run('a:1', { target: UID }, rangeOp(3), SCOPE);
   });
 
-  it('goes with every call as its floor: the highest number of that very uid', async () => {
+  it('sends the highest number seen for each uid as its floor', async () => {
     fixture.reply = { seqs: [10n], epoch: 4n };
     await next();
     fixture.reply = { seqs: [12n], epoch: 4n };
@@ -184,7 +184,7 @@ describe('client/attempt, watermarks', () => {
     ]);
   });
 
-  it('gives way to a higher floor that the call brings, for that call alone', async () => {
+  it('uses a higher floor from the caller for that call only', async () => {
     const withFloor = (floor: bigint) => fixture.attempts.run('a:1', { target: UID, floor }, rangeOp(1), SCOPE);
     fixture.reply = { seqs: [2n ** 33n + 2n], epoch: 4n };
     expect(await withFloor(2n ** 33n + 1n)).to.deep.equal({ first: 2n ** 33n + 2n, last: 2n ** 33n + 2n });
@@ -209,7 +209,7 @@ describe('client/attempt, watermarks', () => {
     await fixture.idle();
   });
 
-  it('is above every number that is believed: one at it or below is no answer, but a reason to try again', async () => {
+  it('rejects a number that violates the floor with a retryable UNAVAILABLE', async () => {
     for (const seq of [9n, 8n]) {
       fixture.reply = { seqs: [seq], epoch: 4n };
       expect(await outcome(next()), `${seq}`).to.include({ code: 'UNAVAILABLE', retryable: true, definite: false });
@@ -225,14 +225,14 @@ describe('client/attempt, watermarks', () => {
     await fixture.idle();
   });
 
-  it('is no more than was handed out: an upper bound is no floor', async () => {
+  it('does not raise the floor for an inexact current number', async () => {
     fixture.reply = { seqs: [500n], inexact: [0], epoch: 5n };
     expect(await current()).to.deep.equal({ seq: 500n, exact: false });
     fixture.reply = { seqs: [10n], epoch: 5n };
     expect(await next()).to.deep.equal({ first: 10n, last: 10n });
   });
 
-  it('is also a number that a server calls an upper bound, when it was asked for', async () => {
+  it('raises the floor for an allocated number even if the server marks it inexact', async () => {
     fixture.reply = { seqs: [40n], inexact: [0], epoch: 5n };
     expect(await next()).to.deep.equal({ first: 40n, last: 40n });
     fixture.reply = { seqs: [30n], epoch: 5n };
@@ -240,7 +240,7 @@ describe('client/attempt, watermarks', () => {
     await fixture.idle();
   });
 
-  it('is an epoch, too: an answer of a former owner is not believed, however high its number', async () => {
+  it('rejects an answer from an older epoch, however high its number', async () => {
     fixture.reply = { seqs: [20n], epoch: 5n };
     await next();
     fixture.reply = { seqs: [30n], epoch: 4n };
@@ -251,8 +251,8 @@ describe('client/attempt, watermarks', () => {
   });
 
   for (const [title, epoch, code] of [
-    ["accepts a number of the previous owner that its successor's answer has overtaken", 4n, undefined],
-    ['rejects an overtaken number of an owner before the previous one', 3n, 'UNAVAILABLE'],
+    ['accepts a reply of the previous epoch that was in flight when the new owner answered', 4n, undefined],
+    ['rejects an in-flight reply that is two epochs old', 3n, 'UNAVAILABLE'],
   ] as const) {
     it(title, async () => {
       fixture.reply = { seqs: [20n], epoch: 5n };

@@ -12,7 +12,7 @@ import { fakeChannels, type FakeStream } from '../fake-stream.js';
 import { tableOf } from '../tables.js';
 
 describe('a frame that is validated as a whole', () => {
-  it('settles its operations as it would one by one, whatever a faulty server answers', async () => {
+  it('has the same results as per-operation validation, for random faulty replies', async () => {
     const [whole, oneByOne] = [await historyOf({}), await historyOf({ acceptAll: () => false })];
     expect(whole).to.deep.equal(oneByOne);
     for (const kind of ['answered', 'PROTOCOL', 'not above', 'in epoch', 'violation'])

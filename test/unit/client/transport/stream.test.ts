@@ -27,7 +27,7 @@ describe('OperationStream', () => {
     fixture = new Fixture();
   });
 
-  it('sends the calls of one turn in one frame, in the order of asking', async () => {
+  it('sends the calls of one turn in one frame, in call order', async () => {
     const ops = fixture.send(3);
     expect(fixture.frames).to.have.length(0);
     await fixture.turn();
@@ -36,14 +36,14 @@ describe('OperationStream', () => {
     expect(ops.map(({ results }) => results)).to.deep.equal([['11'], ['12'], ['13']]);
   });
 
-  it('does not wait for the end of the turn once a frame is worth going', async () => {
+  it('sends a frame immediately at FLUSH_THRESHOLD_OPS operations', async () => {
     fixture.send(FLUSH_THRESHOLD_OPS + 5);
     expect(fixture.sizes).to.deep.equal([FLUSH_THRESHOLD_OPS]);
     await fixture.turn();
     expect(fixture.sizes).to.deep.equal([FLUSH_THRESHOLD_OPS, 5]);
   });
 
-  it('has no more frames on the way than FRAMES_IN_FLIGHT, and sends what came meanwhile together', async () => {
+  it('keeps at most FRAMES_IN_FLIGHT frames in flight, and batches the queued calls', async () => {
     for (let turn = 0; turn < FRAMES_IN_FLIGHT + 3; turn++) {
       fixture.send(2);
       await fixture.clock.elapse(HOLD_MAX_MS);
@@ -62,7 +62,7 @@ describe('OperationStream', () => {
     expect([ops[0]?.results, ops.at(-1)?.results]).to.deep.equal([['1'], [String(FLUSH_THRESHOLD_OPS)]]);
   });
 
-  describe('behind a small frame without a reply', () => {
+  describe('while a small frame is unanswered', () => {
     beforeEach(async () => {
       for (const count of [1, 2, 3]) {
         fixture.send(count);
@@ -77,27 +77,27 @@ describe('OperationStream', () => {
       expect(fixture.sizes).to.deep.equal([1, 5]);
     });
 
-    it('sends them after HOLD_MAX_MS if no reply arrives', async () => {
+    it('sends queued calls after HOLD_MAX_MS if no reply arrives', async () => {
       await fixture.clock.elapse(HOLD_MAX_MS - 1);
       expect(fixture.sizes).to.deep.equal([1]);
       await fixture.clock.elapse(1);
       expect(fixture.sizes).to.deep.equal([1, 5]);
     });
 
-    it('sends them at once if one has a short timeout', async () => {
+    it('sends queued calls immediately if one has a short timeout', async () => {
       fixture.sender.send(new TestOps(1, 0, HOLD_MAX_MS));
       await fixture.turn();
       expect(fixture.sizes).to.deep.equal([1, 6]);
     });
 
-    it('sends them as soon as they are no small frame', async () => {
+    it('sends queued calls as soon as they reach SMALL_FRAME_OPS', async () => {
       fixture.send(SMALL_FRAME_OPS - 5);
       await fixture.turn();
       expect(fixture.sizes).to.deep.equal([1, SMALL_FRAME_OPS]);
     });
   });
 
-  it('holds back no STRICT call', async () => {
+  it('does not delay STRICT calls for batching', async () => {
     const strict = new Fixture({ strict: true });
     for (const count of [1, 2]) {
       strict.send(count);
@@ -106,7 +106,7 @@ describe('OperationStream', () => {
     expect(strict.sizes).to.deep.equal([1, 2]);
   });
 
-  describe('beside a stream to another AllocSvr', () => {
+  describe('while a stream to another AllocSvr awaits a reply', () => {
     let other: Fixture;
     beforeEach(async () => {
       other = new Fixture({ beside: fixture });
@@ -114,7 +114,7 @@ describe('OperationStream', () => {
       await other.turn();
     });
 
-    it('sends the calls of all replies of one turn together, and does not wait for a stalled AllocSvr', async () => {
+    it('batches calls until the end of the turn, without waiting for the other AllocSvr', async () => {
       for (const count of [1, 2]) {
         fixture.send(count);
         await nextTurn();
@@ -137,7 +137,7 @@ describe('OperationStream', () => {
     }
   });
 
-  it('cuts what is more than one frame may have', async () => {
+  it('splits a call above OPS_PER_FRAME_MAX operations into several frames', async () => {
     const many = new TestOps(2 * OPS_PER_FRAME_MAX + 1, 0);
     fixture.sender.send(many);
     await fixture.turn();
@@ -154,7 +154,7 @@ describe('OperationStream', () => {
     ]);
   });
 
-  it('takes the answers of a frame in parts, each for its own place', async () => {
+  it('delivers partial replies to the operations at their indexes', async () => {
     const [one, two, three] = fixture.send(3);
     await fixture.turn();
     fixture.stream.reply({ id: fixture.idOf(0), places: [1], seqs: [7n] });
@@ -171,7 +171,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('gives a stream up with an error in it that cannot be read, and tells whoever waits', async () => {
+  it('cancels the stream and fails its calls with PROTOCOL on a malformed error detail', async () => {
     const [op] = fixture.send(1);
     await fixture.turn();
     const version = { generation: 2n ** 60n, value: 1n };
@@ -181,7 +181,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('makes room for the next frame with the first reply, though some operation still waits', async () => {
+  it('frees the in-flight slot of a frame on its first partial reply', async () => {
     for (let turn = 0; turn < FRAMES_IN_FLIGHT + 1; turn++) {
       fixture.send(2);
       await fixture.clock.elapse(HOLD_MAX_MS);
@@ -215,7 +215,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('looks at one reply in a turn', async () => {
+  it('processes one reply per turn', async () => {
     const [one] = fixture.send(1);
     await fixture.clock.elapse(HOLD_MAX_MS);
     const [two] = fixture.send(1);
@@ -229,11 +229,11 @@ describe('OperationStream', () => {
 
   for (const { title, reply } of [
     { title: 'a frame that was not sent', reply: (id: number) => ({ id: id + 1, seqs: [5n] }) },
-    { title: 'a place that the frame does not have', reply: (id: number) => ({ id, places: [1], seqs: [5n] }) },
+    { title: 'an index outside the frame', reply: (id: number) => ({ id, places: [1], seqs: [5n] }) },
     { title: 'a place that was answered before', reply: (id: number) => ({ id, places: [0, 0], seqs: [5n, 6n] }) },
     { title: 'more operations than there are', reply: (id: number) => ({ id, seqs: [5n, 6n] }) },
   ]) {
-    it(`gives a stream up that answers ${title}, and never takes its answer for another call's`, async () => {
+    it(`cancels and replaces a stream that answers ${title}`, async () => {
       const [op] = fixture.send(1);
       await fixture.turn();
       fixture.stream.reply(reply(fixture.idOf(0)));
@@ -246,7 +246,7 @@ describe('OperationStream', () => {
     });
   }
 
-  it('drops a late answer of a stream that was given up, even with the id of a newer frame', async () => {
+  it('ignores a late reply on a broken stream, even with the id of a newer frame', async () => {
     fixture.send(1);
     await fixture.turn();
     const former = fixture.stream;
@@ -259,7 +259,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('fails what was on a broken stream as one attempt of unknown outcome, and resends the queue', async () => {
+  it('fails in-flight calls as indefinite if the stream breaks, and sends queued ones on a new one', async () => {
     const sent = fixture.send(FRAMES_IN_FLIGHT * FLUSH_THRESHOLD_OPS);
     const [inLine] = fixture.send(1);
     fixture.stream.break(new SeqError('UNAVAILABLE', 'gone', { definite: false }));
@@ -269,7 +269,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('gives a stream up on which a frame was not answered for the longest time of an attempt', async () => {
+  it('cancels the stream with TIMEOUT if a frame is unanswered for ATTEMPT_MAX_MS', async () => {
     const [op] = fixture.send(1);
     await fixture.clock.elapse(ATTEMPT_MAX_MS - 1);
     expect(op?.results).to.deep.equal([]);
@@ -289,7 +289,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('tells the channel of a frame that nothing was heard since, and of none while others are answered', async () => {
+  it('calls channel.unanswered() on a timeout only if no other frame was answered meanwhile', async () => {
     fixture.send(1);
     await fixture.turn();
     const sentMs = fixture.clock.nowMs();
@@ -308,7 +308,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('takes the answers that come after the time of one operation was over, and keeps the stream', async () => {
+  it('delivers the rest of a reply and keeps the stream after one operation timed out', async () => {
     const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     const [other] = fixture.send(1);
@@ -323,7 +323,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('takes an answer that nobody waits for any more, and the callers behind it keep their stream', async () => {
+  it('discards the late reply to a timed-out frame, and keeps the stream for later calls', async () => {
     const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     await fixture.turn();
@@ -342,7 +342,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('ends an operation when its own time is over, on the way or in line, and the others go on', async () => {
+  it('times out in-flight and queued operations individually, without affecting others', async () => {
     const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     const [other] = fixture.send(1);
@@ -376,7 +376,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('writes to the next stream at once when the one before broke while it was full', async () => {
+  it('writes to a new stream immediately if the old one broke under backpressure', async () => {
     await fixture.fill();
     fixture.stream.break(new SeqError('UNAVAILABLE', 'gone'));
     const [next] = fixture.send(1);
@@ -386,7 +386,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('counts what is left in line after a large call whose time was over when a part of it was sent', async () => {
+  it('keeps isWaiting correct after a partly sent call times out', async () => {
     fixture.sender.send(new TestOps(2 * OPS_PER_FRAME_MAX + 1, 0, 100));
     await fixture.turn();
     await fixture.clock.elapse(100);
@@ -400,7 +400,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('leaves out what nobody waits for any more', async () => {
+  it('does not send operations that are already done', async () => {
     const gone = new TestOps(1, 9);
     gone.isDone = true;
     fixture.sender.send(gone);
@@ -410,7 +410,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('fails what waits in line for an owner that has changed, and nothing else', async () => {
+  it('fails only the queued operations that failQueued() selects', async () => {
     await fixture.fill();
     const [stays, moves] = fixture.send(2);
     fixture.sender.failQueued((idLow) => (idLow === 1 ? new SeqError('NOT_OWNER', 'moved') : undefined));
@@ -418,7 +418,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('ends everything when it is closed: in line for certain, on the way perhaps; and leaves no timer', async () => {
+  it('fails queued calls as definite and in-flight calls as indefinite on close()', async () => {
     await fixture.fill();
     const [inLine] = fixture.send(1);
     const [onTheWay] = fixture.first;
@@ -429,7 +429,7 @@ describe('OperationStream', () => {
     await expectIdle(fixture.sender, fixture.clock);
   });
 
-  it('lets its stream go when it is retired, once all is answered', async () => {
+  it('cancels its stream after retire() once all frames are answered', async () => {
     fixture.send(1);
     await fixture.turn();
     fixture.sender.retire();

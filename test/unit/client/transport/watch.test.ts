@@ -69,7 +69,7 @@ describe('Subscriptions during an outage', () => {
     expect(cluster.watch.watched.size).to.equal(COUNT);
   });
 
-  it('leaves nothing behind when the waiting subscriptions end', async () => {
+  it('returns to idle when the waiting subscriptions are stopped', async () => {
     const { cluster, clock, core, stops } = await start();
     cluster.watch.emit('error', OUTAGE);
     await clock.elapse(1_000);
