@@ -41,7 +41,7 @@ function refusalOf(text: string): string {
 }
 
 describe('config', () => {
-  it('gives a store the defaults of the design', () => {
+  it('applies the defaults to a minimal store config', () => {
     const config = parseConfig(STORE, 'x.yaml') as StoreConfig;
     expect(config).to.deep.equal({
       role: 'store',
@@ -70,7 +70,7 @@ describe('config', () => {
     });
   });
 
-  it('gives an AllocSvr the defaults of the design', () => {
+  it('applies the defaults to a minimal AllocSvr config', () => {
     const config = parseConfig(ALLOC, 'x.yaml') as AllocConfig;
     expect(config).to.deep.equal({
       role: 'alloc',
@@ -95,7 +95,7 @@ describe('config', () => {
     });
   });
 
-  it('takes addresses that others can reach when TLS protects them, with roots of their own between stores', () => {
+  it('accepts non-loopback addresses with tls, and requires tls.peer for a store', () => {
     const files = (folder: string): string => `ca: /${folder}/ca, cert: /${folder}/crt, key: /${folder}/key`;
     const secured = `tls: {${files('c')}, peer: {${files('p')}}}`;
     const store = parseConfig(
@@ -120,7 +120,7 @@ describe('config', () => {
     });
   });
 
-  it('reads the file of a gateway, which needs a port for callers and protects each', () => {
+  it('parses a gateway config, requires a listen address, and rejects unprotected public ones', () => {
     const gateway = "role: gateway\nname: g1\nendpoints: ['s:1']\nadminListen: 127.0.0.1:2\n";
     expect(parseConfig(`${gateway}redisListen: 127.0.0.1:1\n`, 'x')).to.deep.include({
       role: 'gateway',
@@ -133,7 +133,7 @@ describe('config', () => {
       expect(refusalOf(`${gateway}${key}: 10.0.0.7:9\n`)).to.include('without authentication');
   });
 
-  it('takes addresses that others can reach only when the file says by name that nothing protects them', () => {
+  it('accepts non-loopback addresses without TLS only with insecure: true', () => {
     const open = "listen: '10.0.0.7:1'";
     for (const text of [STORE, ALLOC]) {
       for (const key of [
@@ -177,7 +177,7 @@ describe('config', () => {
     }
   });
 
-  it('refuses no election for the sake of a lease that the file does not name: that becomes as long as it must', () => {
+  it('extends the default lease to fit election, but rejects an explicit lease that is too short', () => {
     const leaseFor = (election: string): number =>
       (parseConfig(withLine(STORE, `election: ${election}`), 'x.yaml') as StoreConfig).lease.leaseMs;
     expect(['300ms', '500ms', '700ms', '749ms', '5s', '1m'].map(leaseFor)).to.deep.equal([
@@ -186,13 +186,13 @@ describe('config', () => {
     expect(() => parseConfig(`${STORE}\nelection: 700ms\nlease: 2600ms`, 'x.yaml')).to.throw('two election rounds');
   });
 
-  it('knows what the file itself says of the lease', () => {
+  it('records only the explicitly set lease terms in leaseInFile', () => {
     const said = (lines: string) => (parseConfig(`${STORE}\n${lines}`, 'x.yaml') as StoreConfig).leaseInFile;
     expect(said('lease: 3s\nleaseMargin: 100ms')).to.deep.equal({ leaseMs: 3_000, marginMs: 100 });
     expect(said('drift: 1%')).to.deep.equal({ driftPpm: 10_000 });
   });
 
-  it('accepts every file that it ships, and these say the defaults', () => {
+  it('loads the shipped store.yaml and alloc.yaml, whose values equal the defaults', () => {
     const store = loadConfig('deploy/config/store.yaml') as StoreConfig;
     const bare = parseConfig(STORE, 'x.yaml') as StoreConfig;
     for (const key of [
@@ -210,7 +210,7 @@ describe('config', () => {
       expect(alloc[key], key).to.equal((parseConfig(ALLOC, 'x') as AllocConfig)[key]);
   });
 
-  it('has every key in the files that it ships', () => {
+  it('lists every schema key in the shipped store.yaml and alloc.yaml', () => {
     // A key that does nothing unless given is there too, commented out.
     const keysOf = (file: string): string[] =>
       [...readFileSync(file, 'utf8').matchAll(/^(?:# )?([a-zA-Z]+):/gm)].map(([, key]) => key as string);
@@ -221,7 +221,7 @@ describe('config', () => {
   const JOINER =
     `${STORE.replace('nodeId: 1', '').replace('name: a', 'name: d')}join: true\n` +
     'advertise: d:1\npeerAdvertise: d:2';
-  it('lets a joiner say itself where it is reached, and list whom to begin with', () => {
+  it('with join: true accepts advertise addresses, no nodeId and an even number of members', () => {
     const config = parseConfig(JOINER, 'x.yaml') as StoreConfig;
     expect([config.join, config.nodeId, config.advertise, config.peerAdvertise]).to.deep.equal([
       true,
@@ -250,72 +250,72 @@ describe('config', () => {
     ],
     ['an unknown key of the geometry', `${STORE}\ngeometry: { first: 1 }`, ['geometry', "unknown key 'first'"]],
     ['no role', 'name: a', ['role', "'store', 'alloc' or 'gateway'"]],
-    ['another role', 'role: arbiter', ['role', 'arbiter']],
+    ['an unknown role', 'role: arbiter', ['role', 'arbiter']],
     ['a missing key', STORE.replace('dataDir: /data/a', ''), ['dataDir', 'is required']],
     ['a missing list', ALLOC.replace(/stores.*/, ''), ['stores']],
     ['an empty list', withLine(ALLOC, 'stores: []'), ['stores', 'at least one']],
     ['a duration without a unit', withLine(STORE, 'lease: 3000'), ['lease', '3000', 'unit']],
-    ['a duration that is not one', withLine(STORE, 'heartbeat: soon'), ['heartbeat', "'soon'"]],
-    ['a name that no terminal can carry', withLine(ALLOC, "name: 'a b'"), ['name', "'a b'"]],
+    ['an invalid duration', withLine(STORE, 'heartbeat: soon'), ['heartbeat', "'soon'"]],
+    ['a name with a space', withLine(ALLOC, "name: 'a b'"), ['name', "'a b'"]],
     ['a cluster id that is a number', withLine(STORE, 'cluster: 12'), ['cluster', '32 hex digits', '12']],
     ['a port out of range', withLine(STORE, 'listen: 127.0.0.1:70000'), ['listen', '70000']],
-    ['an address that nobody can dial', withLine(ALLOC, "stores: ['0.0.0.0:1']"), ['stores.0', 'wildcard']],
-    ['an alloc that nobody can dial', withLine(ALLOC, 'listen: 0.0.0.0:1'), ['advertise', 'wildcard']],
+    ['a wildcard store address', withLine(ALLOC, "stores: ['0.0.0.0:1']"), ['stores.0', 'wildcard']],
+    ['a wildcard listen without advertise', withLine(ALLOC, 'listen: 0.0.0.0:1'), ['advertise', 'wildcard']],
     [
-      'an advertised address that the members list denies',
+      'an advertise address that differs from members',
       withLine(STORE, 'advertise: h:9'),
       ['advertise', 'h:9', '127.0.0.1:1'],
     ],
-    ['a node that is no member', withLine(STORE, 'nodeId: 2'), ['nodeId', '2']],
+    ['a nodeId that is not in members', withLine(STORE, 'nodeId: 2'), ['nodeId', '2']],
     ['a name that is not the member’s', withLine(STORE, 'name: c'), ['name', "'a'", "'c'"]],
-    ['two voters', withLine(STORE, 'members: []'), ['1, 3 or 5', '0']],
+    ['an empty members list', withLine(STORE, 'members: []'), ['1, 3 or 5', '0']],
     ['a member twice', three("{ id: 2, name: c, peerAddress: 'h:6', address: 'h:5' }"), ['id', '2 twice']],
     ['a uid that is no whole number', `${STORE}\ngeometry: { lastUid: 1.5 }`, ['geometry.lastUid', '1.5']],
-    ['a uid range that is upside down', `${STORE}\ngeometry: { firstUid: 2, lastUid: 1 }`, ['2..1']],
+    ['a firstUid above lastUid', `${STORE}\ngeometry: { firstUid: 2, lastUid: 1 }`, ['2..1']],
     ['too many sections', `${STORE}\ngeometry: { uidsPerSection: 1 }`, ['1000000 sections']],
     ['raiseBy 0', withLine(STORE, 'raiseBy: 0'), ['raiseBy', '[1, ', 'got 0']],
-    ['a lease too short to keep', withLine(STORE, 'lease: 10ms'), ['lease: must be 50ms', '10ms']],
+    ['a lease below the minimum', withLine(STORE, 'lease: 10ms'), ['lease: must be 50ms', '10ms']],
     ['a lease that two election rounds outlast', withLine(STORE, 'lease: 2s'), ['2000ms <= 2 x 1000ms']],
     ['heartbeats that do not fit into an election', withLine(STORE, 'heartbeat: 200ms'), ['200ms x 3 > 500ms']],
     ['drift beyond the bound', withLine(STORE, 'drift: 30%'), ['drift', '300000']],
     ['an admin port that is no address', withLine(ALLOC, 'adminListen: 7092'), ['adminListen', '7092']],
-    ['a raise that would be due again at once', withLine(ALLOC, 'raiseAhead: 4s'), ['raiseAhead', '5s to 10m']],
-    ['a raise for hours', withLine(ALLOC, 'raiseAhead: 1h'), ['raiseAhead', '5s to 10m']],
+    ['a raiseAhead below 5s', withLine(ALLOC, 'raiseAhead: 4s'), ['raiseAhead', '5s to 10m']],
+    ['a raiseAhead above 10m', withLine(ALLOC, 'raiseAhead: 1h'), ['raiseAhead', '5s to 10m']],
     ['a renewal interval of zero', withLine(ALLOC, 'renewEvery: 0ms'), ['renewEvery', '10ms to 1m']],
     ['a founding store without an id', withLine(STORE, 'nodeId:'), ['nodeId', 'is required', 'join: true']],
     ['join that is neither true nor false', withLine(STORE, 'join: 1'), ['join', 'true or false', '1']],
-    ['a joiner with an id of the file', withLine(JOINER, 'nodeId: 4'), ['nodeId', 'picks its own id', '4']],
+    ['join: true with a nodeId', withLine(JOINER, 'nodeId: 4'), ['nodeId', 'picks its own id', '4']],
     [
-      'a joiner that does not say where clients reach it',
+      'join: true without advertise',
       withLine(JOINER, 'advertise:')
         .replace('advertise:\n', '')
         .replace(/\nadvertise:$/, ''),
       ['advertise', 'join: true'],
     ],
     [
-      'a joiner that does not say where stores reach it',
+      'join: true without peerAdvertise',
       withLine(JOINER, 'peerAdvertise:').replace(/\npeerAdvertise:$/, ''),
       ['peerAdvertise', 'join: true'],
     ],
-    ['a joiner with nobody to ask', withLine(JOINER, 'members: []'), ['members', '1 to 16', '0']],
+    ['join: true with no members', withLine(JOINER, 'members: []'), ['members', '1 to 16', '0']],
     ['a file that is not YAML', 'role: [', ['is not YAML']],
-    ['a role that holds itself', 'role: &a [*a]', ['role', 'an object']],
-    ['an alias of nothing', `${ALLOC}\nzone: *nowhere`, ['is not YAML', 'Unresolved alias']],
-    ['a tag that nobody knows', `${ALLOC}\nzone: !!rack r1`, ['is not YAML', 'Unresolved tag']],
+    ['a self-referencing role', 'role: &a [*a]', ['role', 'an object']],
+    ['an unresolved YAML alias', `${ALLOC}\nzone: *nowhere`, ['is not YAML', 'Unresolved alias']],
+    ['an unknown YAML tag', `${ALLOC}\nzone: !!rack r1`, ['is not YAML', 'Unresolved tag']],
     ['a key twice', `${ALLOC}\nname: c`, ['is not YAML', 'unique']],
   ];
   for (const [what, text, words] of rows) {
-    it(`refuses ${what}, naming file, line, key, value and rule`, () => {
+    it(`rejects ${what}, and reports the file and the cause`, () => {
       const message = refusalOf(text);
       for (const word of ['x.yaml', ...words]) expect(message).to.include(word);
     });
   }
 
-  it('tells of all mistakes at once', () => {
+  it('reports several problems in one error', () => {
     expect(refusalOf(withLine(withLine(ALLOC, 'listen: 1'), 'renewEvery: 1')).split('\n')).to.have.length(2);
   });
 
-  it('names a file that is not there', () => {
+  it('throws with the path when the file is missing', () => {
     expect(() => loadConfig('/nowhere/x.yaml')).to.throw(SeqError, "'/nowhere/x.yaml' cannot be read");
   });
 });

@@ -20,7 +20,7 @@ members:
 const problemsOf = (text: string): string[] => examineConfig(text, 's.yaml').problems.map(formatProblem);
 
 describe('config document', () => {
-  it('finds the line of a key, of an item, and of what should have a key that is missing', () => {
+  it("lineOf returns the line of a key, of a list item, or of a missing key's parent", () => {
     const document = new ConfigDocument(STORE, 's.yaml');
     expect(
       [['role'], ['members'], ['members', 0], ['members', 0, 'address'], ['members', 0, 'zone'], ['lease']].map(
@@ -30,18 +30,18 @@ describe('config document', () => {
     expect(new ConfigDocument('', 'x').lineOf(['role'])).to.equal(undefined);
   });
 
-  it('follows an alias to where the value stands', () => {
+  it('lineOf follows an alias to the anchored value', () => {
     expect(new ConfigDocument('a: &here\n  b: 1\nc: *here\n', 'x').lineOf(['c', 'b'])).to.equal(2);
   });
 
   const rows: readonly [string, string, readonly string[]][] = [
     [
-      'a wrong unit',
+      'a duration without a unit',
       `${STORE}lease: 3000\n`,
       ["s.yaml:14: lease: a duration must be a number with a unit, such as '500ms', '2s' or '5m', got 3000"],
     ],
     [
-      'unknown keys, each with its line and the key that was meant',
+      'unknown keys, with a suggestion for a typo',
       `${STORE}laese: 3s\nsomething: 1\n`,
       [
         "s.yaml:14: unknown key 'laese'; did you mean lease?; unknown keys are refused so that typos are noticed",
@@ -58,7 +58,7 @@ describe('config document', () => {
       ],
     ],
     [
-      'a rule of two keys',
+      'a lease too short for election',
       `${STORE}\nlease: 2s\n`,
       [
         's.yaml:15: lease: a lease must outlast two election rounds: ' +
@@ -66,31 +66,31 @@ describe('config document', () => {
       ],
     ],
     [
-      'a rule of heartbeats',
+      'a heartbeat too long for election',
       `${STORE}heartbeat: 200ms\n`,
       ['s.yaml:14: heartbeat: must be at least 1ms, and 3 of them must fit in election: 200ms x 3 > 500ms'],
     ],
     [
-      'a range upside down',
+      'a firstUid above lastUid',
       `${STORE}geometry: { firstUid: 2, lastUid: 1 }\n`,
       ['s.yaml:14: geometry: a set must have 0 <= firstUid <= lastUid <= 18446744073709551615, got 2..1'],
     ],
     [
-      'a name that is another’s',
+      'a name that differs from the entry in members',
       STORE.replace('name: a', 'name: b'),
       ["s.yaml:3: name: must be that of member 1, 'a', got 'b'"],
     ],
     [
-      'a port that others reach',
+      'an unprotected non-loopback address',
       STORE.replace('listen: 127.0.0.1:1', 'listen: 10.0.0.1:1'),
       [
         's.yaml:7: listen: others can reach 10.0.0.1:1 without authentication: ' +
           'set tls, use a loopback address, or set insecure: true',
       ],
     ],
-    ['what is not YAML', 'role: store\nname: [\n', ['s.yaml:3: is not YAML: ']],
+    ['invalid YAML', 'role: store\nname: [\n', ['s.yaml:3: is not YAML: ']],
     [
-      'an IPv6 address and a star without quotes, and of all else',
+      'an unquoted IPv6 address and wildcard, plus other errors',
       STORE.replace('listen: 127.0.0.1:1', 'listen: [::1]:1 # [::1]:5').replace(
         'peerListen: 127.0.0.1:2',
         'peerListen: *:2',
@@ -103,7 +103,7 @@ describe('config document', () => {
       ],
     ],
     [
-      'IPv6 addresses in lists',
+      'unquoted IPv6 addresses in a list',
       "role: alloc\nname: b\nlisten: '[::1]:3'\nstores: [[::1]:1, '[::1]:2', [fe80::1]:4]\n",
       [
         "s.yaml:4: is not YAML: YAML reads brackets as a list; put the address in quotes: '[::1]:1'",
@@ -111,7 +111,7 @@ describe('config document', () => {
       ],
     ],
     [
-      'a key twice, a path of Windows and a block without keys, and of the rest',
+      'a duplicate key, a Windows path and an empty block, plus other errors',
       `${STORE}lease: 3s\nlease: 4s\ntls:\ndrift: 90%\nadminListen: "C:\\data"\n`,
       [
         's.yaml:15: is not YAML: Map keys must be unique',
@@ -122,12 +122,12 @@ describe('config document', () => {
       ],
     ],
     [
-      'a tab',
+      'tab indentation',
       `${STORE}tls:\n\tca: x\n`,
       ['s.yaml:15: is not YAML: Tabs are not allowed as indentation; indent with spaces'],
     ],
     [
-      'a colon in a value, with what to do',
+      'an unquoted colon in a value',
       'role: alloc\nname: a: b\n',
       [
         's.yaml:2: is not YAML: Nested mappings are not allowed in compact mappings; ' +
@@ -135,7 +135,7 @@ describe('config document', () => {
       ],
     ],
     [
-      'a role in capitals, and of the rest',
+      'a capitalized Role key, plus other errors',
       STORE.replace('role:', 'Role:').replace('dataDir', 'data_dir') + 'raiseBy: 0\n',
       [
         "s.yaml:2: unknown key 'Role'; did you mean role?",
@@ -145,7 +145,7 @@ describe('config document', () => {
       ],
     ],
     [
-      'a role that is none, and of the rest',
+      'an unknown role, plus other errors',
       STORE.replace('role: store', 'role: Store') + 'raiseBy: 0\n',
       [
         "s.yaml:2: role: must be 'store', 'alloc' or 'gateway', got 'Store'",
@@ -153,7 +153,7 @@ describe('config document', () => {
       ],
     ],
     [
-      'several rules of several keys',
+      'several violated cross-key rules',
       `${STORE.replace('  - id: 1', '  - id: 2')}heartbeat: 200ms\nlease: 2s\n` +
         'geometry: { firstUid: 2, lastUid: 1 }\nadminListen: 10.0.0.1:1\n',
       [
@@ -165,13 +165,13 @@ describe('config document', () => {
       ],
     ],
   ];
-  it('takes the blanks of a page that it was copied from for blanks', () => {
+  it('treats non-breaking spaces as spaces', () => {
     expect(
       problemsOf(STORE.replace('name: a', 'name:\u00A0a').replaceAll('    ', '\u00A0\u00A0\u00A0\u00A0')),
     ).to.deep.equal([]);
   });
 
-  it('tells of a file that is something else in a few lines', () => {
+  it('reports only 10 problems for a file with 50 invalid lines', () => {
     expect(problemsOf('error: this: that\n'.repeat(50))).to.have.length(10);
   });
 
@@ -182,12 +182,12 @@ describe('config document', () => {
     expect(problemsOf(`${STORE}zone: ${'x'.repeat(SETTINGS_CHARS_MAX)}\n`).join()).to.include('characters of settings');
   });
 
-  it('takes a whole number in quotes for one', () => {
+  it('accepts a quoted integer', () => {
     expect(problemsOf(STORE.replace('nodeId: 1', "nodeId: '1'"))).to.deep.equal([]);
   });
 
   for (const [what, text, wanted] of rows) {
-    it(`says file, line, key, value and rule of ${what}`, () => {
+    it(`reports the file, line and cause for ${what}`, () => {
       const found = problemsOf(text);
       expect(found).to.have.length(wanted.length);
       for (const line of wanted)

@@ -65,7 +65,7 @@ describe('config warnings', () => {
     [ALLOC, 'limits', '{ operationsPerSecond: 50.000 }', 'limits.operationsPerSecond: is read as 50'],
   ];
   for (const [file, key, value, words] of rows) {
-    it(`${words === null ? 'are not' : 'are'} ${key}: ${value}`, () => {
+    it(`${words === null ? 'are not' : 'are'} issued for ${key}: ${value}`, () => {
       const { config, problems, warnings } = examine({ ...file, [key]: value });
       expect(problems).to.deep.equal([]);
       expect(config).not.to.equal(undefined);
@@ -78,7 +78,7 @@ describe('config warnings', () => {
     });
   }
 
-  it('keep the meaning that they had', () => {
+  it('do not change the parsed values', () => {
     const store = examine({ ...STORE, drift: '0.01', raiseBy: '10.000', dataDir: '~/n1' }).config as StoreConfig;
     expect([store.lease.driftPpm, store.raiseBy, store.dataDir]).to.deep.equal([0, 10n, join(process.cwd(), '~/n1')]);
     expect((examine({ ...ALLOC, advertise: '${HOSTNAME}:1' }).config as AllocConfig).advertise).to.equal(
@@ -104,7 +104,7 @@ describe('config warnings', () => {
     ['[2001:db8::1]:1', '[2001:db8:0::0:1]:1', true],
   ];
   for (const [listen, address, isFound] of ways) {
-    it(`${isFound ? 'are not' : 'are'} a store that listens on ${listen} and is dialled at ${address}`, () => {
+    it(`${isFound ? 'are not' : 'are'} issued for listen ${listen} with the member address ${address}`, () => {
       const settings = { ...STORE, listen: `'${listen}'`, members: member(address) };
       const { config, warnings } = examine(settings);
       expect(config).not.to.equal(undefined);
@@ -114,7 +114,7 @@ describe('config warnings', () => {
     });
   }
 
-  it('are in no file that comes with the program', () => {
+  it('are not issued for any shipped config file', () => {
     const folder = join(projectRoot, 'deploy');
     const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) =>
       /(^|\/)config\/.*\.yaml$/.test(name),

@@ -9,8 +9,8 @@ const CONFIG = parseConfig(
   'a.yaml',
 ) as AllocConfig;
 
-describe('the workers of a host', () => {
-  it('have a name, ports and a folder of their own', () => {
+describe('worker configs', () => {
+  it('give each worker a distinct name, ports and dataDir', () => {
     expect(workerConfig(CONFIG, 3)).to.deep.include({
       name: 'host-1-3',
       listen: '0.0.0.0:7093',
@@ -23,11 +23,11 @@ describe('the workers of a host', () => {
     });
   });
 
-  it('leave port 0 to the system', () => {
+  it('keep port 0 unchanged', () => {
     expect(workerConfig({ ...CONFIG, listen: '127.0.0.1:0' }, 2).listen).to.equal('127.0.0.1:0');
   });
 
-  it('have ports that do not overlap, and names that fit', () => {
+  it('reject overlapping port ranges and a name too long for the worker suffix', () => {
     const text = (listen: string, name: string): string =>
       `insecure: true\nrole: alloc\nname: ${name}\nlisten: ${listen}\n` +
       'adminListen: 127.0.0.1:7092\nstores: [s:1]\nworkers: 2\n';
@@ -41,7 +41,7 @@ describe('the workers of a host', () => {
     expect(() => parseConfig(text('h:7090', 'a'.repeat(62)), 'a.yaml')).to.throw("with a worker's number");
   });
 
-  it('are as many as the config has, on ports that are', () => {
+  it('reject a worker number out of range, a port above 65535 and more than 64 workers', () => {
     expect(() => workerConfig(CONFIG, 4)).to.throw('worker must be in [1, 3] according to the config, got 4');
     expect(() => workerConfig(CONFIG, 0)).to.throw('got 0');
     expect(() => workerConfig({ ...CONFIG, listen: 'h:65535' }, 2)).to.throw('past 65535');
