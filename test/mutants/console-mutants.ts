@@ -14,14 +14,14 @@ export const CONSOLE_MUTANTS: readonly Mutant[] = [
     file: 'console/handler.ts',
     from: 'requireSameOrigin(request);',
     to: '',
-    test: ['console/handler.test.ts', 'from its own origin'],
+    test: ['console/handler.test.ts', 'runs an action only for a same-origin POST'],
   }),
   mutant('console-under-any-host', {
     rule: 'a site that resolves its name to a node reads nothing',
     file: 'console/handler.ts',
     from: 'isIP(host) !== 0',
     to: 'true',
-    test: ['console/handler.test.ts', 'its own host names'],
+    test: ['console/handler.test.ts', 'returns 403 for a foreign Host header without TLS'],
   }),
   mutant('console-opens-debug-to-pages', {
     rule: "no site can use a browser's admin certificate",
@@ -42,7 +42,7 @@ export const CONSOLE_MUTANTS: readonly Mutant[] = [
     file: 'console/traffic.ts',
     from: 'isPartial && figure === 0',
     to: 'false',
-    test: ['console/overview.test.ts', 'zero errors'],
+    test: ['console/overview.test.ts', 'reports the error rate as unknown, not zero, while an owner is unreachable'],
   }),
   mutant('console-load-misses-disorder', {
     rule: 'the checker counts a number that goes back',

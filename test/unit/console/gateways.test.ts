@@ -14,8 +14,8 @@ const G1: GatewayStatus = {
 };
 const ALARM = { kind: 'TOKENS', what: 'invalid', sinceUnixMs: 1n, lastUnixMs: 1n };
 
-describe("a store's list of gateways", () => {
-  it('keeps the last report of each name and host, with its age, until the gateway signs off or is long silent', () => {
+describe('GatewayList', () => {
+  it('keeps the latest report per name and host, with its age, until forget or FORGET_AFTER_MS', () => {
     const clock = new VirtualClock();
     const gateways = new GatewayList(clock);
     const listed = (): string[] => gateways.list().map(({ host, heardMsAgo }) => `${host} ${heardMsAgo}`);
@@ -28,7 +28,7 @@ describe("a store's list of gateways", () => {
     expect(listed()).to.deep.equal([`h1 ${FORGET_AFTER_MS - 1}`]);
   });
 
-  it('makes room at its limit only by dropping a silent gateway', () => {
+  it('accepts a new gateway at GATEWAYS_MAX only by evicting one that stopped reporting', () => {
     const clock = new VirtualClock();
     const gateways = new GatewayList(clock);
     for (let index = 0; index < GATEWAYS_MAX; index += 1) gateways.record({ ...G1, name: `g${index}` });
@@ -39,7 +39,7 @@ describe("a store's list of gateways", () => {
     expect(gateways.list()).to.have.length(GATEWAYS_MAX);
   });
 
-  it('drops the alarms of a silent gateway', () => {
+  it('drops the alarms of a gateway that has not reported for SILENT_AFTER_MS', () => {
     const clock = new VirtualClock();
     const gateways = new GatewayList(clock);
     gateways.record({ ...G1, alarms: [ALARM] });

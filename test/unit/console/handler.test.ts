@@ -28,7 +28,7 @@ describe('ConsoleHandler', () => {
     expect(await statusOf('GET /console/api/overview', {}, () => undefined)).to.equal(401);
   });
 
-  it('serves the page to anyone, under a strict policy', async () => {
+  it('serves the page without authentication, with a strict Content-Security-Policy', async () => {
     const { status, headers } = await handler.answer(requestOf('GET /console/'), () => undefined);
     expect(status).to.equal(200);
     expect(headers?.['content-security-policy'])
@@ -37,18 +37,18 @@ describe('ConsoleHandler', () => {
       .and.not.include('unsafe');
   });
 
-  it('serves no other files', async () => {
+  it('returns 404 for path traversal and unknown files', async () => {
     for (const path of ['../handler.js', '%2e%2e/handler.js', 'missing.css', 'a.constructor'])
       expect(await statusOf(`GET /console/${path}`), path).to.equal(404);
   });
 
-  it('answers only under its own host names without TLS', async () => {
+  it('returns 403 for a foreign Host header without TLS', async () => {
     for (const host of ['localhost:1', '[::1]:1', 's1.test:7072'])
       expect(await statusOf('GET /console/api/overview', { host }), host).to.equal(200);
     expect(await statusOf('GET /console/api/overview', { host: 'other.test:7072' })).to.equal(403);
   });
 
-  it('acts only on a POST from its own origin', async () => {
+  it('runs an action only for a same-origin POST', async () => {
     for (const origin of ['http://127.0.0.1:8000', 'http://other.test', 'null'])
       expect(await statusOf('POST /console/api/kill?node=a1', { origin }), origin).to.equal(403);
     expect(await statusOf('GET /console/api/kill?node=a1')).to.equal(405);

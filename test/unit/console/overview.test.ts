@@ -20,7 +20,7 @@ async function overviewAfter(...samples: SampleOptions[]): Promise<Overview> {
   return monitor.overview();
 }
 
-describe('the overview', () => {
+describe('the console overview', () => {
   const alarms = [{ kind: 'NOSPACE', what: 'full', sinceUnixMs: ago(0), lastUnixMs: ago(0) }];
   const rows: readonly [string, string, string, SampleOptions][] = [
     ['Not served', 'no uids', 'ok', { silent: ['a1'], heardMsAgo: 300n }],
@@ -70,7 +70,7 @@ describe('the overview', () => {
     });
   }
 
-  it('names only runbooks that the console carries', () => {
+  it('references only runbooks that are bundled with the console', () => {
     const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8');
     const named = new Set(read('src/console/overview.ts').match(/Seqsvr\w+/g));
     expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^### )\w+/gm)).to.include.members([
@@ -79,11 +79,11 @@ describe('the overview', () => {
     ]);
   });
 
-  it('does not call every uid served if no AllocSvr responds', async () => {
+  it('reports in the summary that no AllocSvr responds', async () => {
     expect((await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n })).summary).to.include('none responds here');
   });
 
-  it('does not call the cluster unavailable if its AllocSvrs are only out of reach', async () => {
+  it('reports unknown, not unavailable, if only the console cannot reach the AllocSvrs', async () => {
     const hidden = await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n });
     expect([hidden.health, hidden.next?.command]).to.deep.equal(['unknown', 'seqctl cluster status']);
     expect(await overviewAfter({ silent: ['s1', 's2', 'a1', 'a2'] })).to.include({
@@ -97,7 +97,7 @@ describe('the overview', () => {
     });
   });
 
-  describe('of the calls', () => {
+  describe('traffic figures', () => {
     const calls = (servedCount: number, refusedCount: number, waitingCount = 0) => ({
       servedCount,
       refusedCount,
@@ -115,7 +115,7 @@ describe('the overview', () => {
       calls: calls(0, 0),
     };
 
-    it('has an error rate, and the refused and the waiting calls', async () => {
+    it('reports the error rate, refused calls per second and waiting calls', async () => {
       const { traffic } = await overviewAfter(
         { vitals: { calls: calls(10, 10) } },
         { status: later, vitals: { calls: calls(40, 20, 3) } },
@@ -123,14 +123,14 @@ describe('the overview', () => {
       expect(traffic).to.include({ errorRate: 0.25, refusedPerSecond: 10, waitingCount: 6, isPartial: false });
     });
 
-    it('takes no quick refusal for a good latency', async () => {
+    it('reports no latency when all calls are refused', async () => {
       const alloc = { isServing: false };
       const refusing = { alloc, status: later, vitals: { calls: calls(0, 50), replyCounts: [50] } };
       const { traffic } = await overviewAfter({ alloc, vitals: { calls: calls(0, 0) } }, refusing);
       expect(traffic).to.include({ errorRate: 1, latencyP99Ms: undefined, stableLagMs: undefined });
     });
 
-    it('does not report zero errors while an owner is silent', async () => {
+    it('reports the error rate as unknown, not zero, while an owner is unreachable', async () => {
       const silent = ['a1'];
       const { traffic } = await overviewAfter(
         { silent, vitals: { calls: calls(0, 0) } },
@@ -144,7 +144,7 @@ describe('the overview', () => {
       });
     });
 
-    it('sees through the gateways when all AllocSvrs are dead, and keeps their rates between two reports', async () => {
+    it('uses gateway figures when all AllocSvrs are down, and keeps the rates between reports', async () => {
       const silent = ['a1', 'a2'];
       const failing = { silent, vitals: { gateways: [{ ...gateway, ...later, calls: calls(0, 8, 5) }] } };
       const { traffic, gateways } = await overviewAfter({ silent, vitals: { gateways: [gateway] } }, failing, failing);
@@ -152,7 +152,7 @@ describe('the overview', () => {
       expect(gateways.map(({ name, state }) => [name, state])).to.deep.equal([['g1', 'failing']]);
     });
 
-    it('warns of a silent gateway, and drops its old figures', async () => {
+    it('warns about a gateway that stopped reporting, and drops its stale figures', async () => {
       const { gateways, warnings } = await overviewAfter({
         vitals: { gateways: [{ ...gateway, heardMsAgo: 6_000, calls: calls(0, 0, 5) }] },
       });
@@ -187,7 +187,7 @@ describe('the overview', () => {
     expect(traffic.numbersPerSecond).to.equal(undefined);
   });
 
-  it('links to an admin port on a wildcard by the host of its node', async () => {
+  it("replaces the wildcard host of an admin address with the node's host", async () => {
     expect((await overviewAfter({ status: { adminAddress: '0.0.0.0:9' } })).stores[1]?.adminAddress).to.equal(
       's2.test:9',
     );
@@ -223,7 +223,7 @@ describe('seqctl top', () => {
     expect(topText(await overviewAfter({ owners }), false)).to.match(/^uids \[!A{35}B{36}\]$/m);
   });
 
-  it('lists AllocSvrs in trouble first if not all fit', async () => {
+  it('lists unhealthy AllocSvrs first when the list is truncated', async () => {
     const overview = await overviewAfter({ allocCount: 300, silent: ['a299'] });
     expect(topText(overview, false))
       .to.match(/^A a299 +unreachable/m)
@@ -231,7 +231,7 @@ describe('seqctl top', () => {
     expect(topText(overview, true)).to.match(/^\+ a300 +serving/m);
   });
 
-  it('hides no problem, and marks uids of unknown service', async () => {
+  it("lists all problems, and marks uids whose status is unknown with '?'", async () => {
     const overview = await overviewAfter({ allocCount: 5, silent: ['s1', 'a2', 'a3', 'a4', 'a5'] });
     expect(topText(overview, false))
       .to.match(/^uids \[A{36}\?{36}\]$/m)
