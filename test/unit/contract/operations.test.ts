@@ -92,11 +92,11 @@ const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
 const FRAME = messageOf(frameOf([{ uid: LAST_UID, count: 0 }]));
 const EXCHANGES: readonly (readonly [string, Buffer, status])[] = [
   ['whole frames', Buffer.concat([FRAME, messageOf(frameOf([{ uid: LAST_UID, count: 0 }], { id: 2 }))]), status.OK],
-  ['a message that is cut off', FRAME.subarray(0, -1), status.INTERNAL],
+  ['a truncated message', FRAME.subarray(0, -1), status.INTERNAL],
   ['a frame and half a prefix', Buffer.concat([FRAME, FRAME.subarray(0, 3)]), status.INTERNAL],
   ['a message that is marked as compressed', Buffer.concat([Buffer.of(1), FRAME.subarray(1)]), status.INTERNAL],
   ['a frame with the tag 0', messageOf(Buffer.concat([FRAME.subarray(PREFIX_BYTES), Buffer.of(0)])), status.INTERNAL],
-  ['a message that is no frame', messageOf(Buffer.of(0x0f)), status.INTERNAL],
+  ['a message that is not a valid frame', messageOf(Buffer.of(0x0f)), status.INTERNAL],
 ];
 
 for (const [serverName, start] of Object.entries(SERVERS)) {
@@ -164,7 +164,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           expect(String(answer['token'])).not.to.equal(String(token));
         });
 
-        it('reserves, settles, cancels and polls 600 counters in one request each, where it can', async () => {
+        it('reserves, settles, cancels and polls 600 counters per request if the protocol has batches', async () => {
           const many = protocol.performMany?.bind(protocol);
           if (many === undefined) return;
           const counters = Array.from({ length: 600 }, (_, at) => newName(at % 10 === 0 ? 'uid' : 'key'));
@@ -186,7 +186,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           expect(valuesOf(await many(all(stable())), 'stable')).to.deep.equal([600, '2']);
         });
 
-        it('fails the items of such a request individually, without a wait, and refuses 1,001 items', async () => {
+        it('fails batch items individually without waiting, and rejects a batch of 1,001 items', async () => {
           const many = protocol.performMany?.bind(protocol);
           if (many === undefined) return;
           for (const fields of [stable(), reserve('a'), settle('a')]) {
@@ -203,7 +203,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           }
         });
 
-        it('counts a key apart from the uid with the same digits, and only the uid exactly', async () => {
+        it('keeps a key separate from the uid with the same digits, and marks only the uid exact', async () => {
           const uid = newName('uid');
           await play(uid, [[next(5), { last: '5' }]]);
           await play(String(uid), [[current(), { seq: '0', exact: 'false' }]]);
@@ -217,7 +217,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
       });
     }
 
-    it('does not know the stable number for the first reader of a plain number', async () => {
+    it('omits stable from the first stability() result after next()', async () => {
       await using client = SeqClient.lazy({ endpoints: [server.address], timeoutMs: 20_000 });
       const counter = client.uid(newName('uid'));
       await counter.next();
@@ -232,7 +232,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
       });
     }
 
-    it('closes an Exchange stream that it has refused, although its caller keeps it open', async () => {
+    it('closes an Exchange stream after an invalid frame even if the caller keeps it open', async () => {
       const bytes = Buffer.concat([FRAME, messageOf(Buffer.of(0x0f))]);
       expect(await statusOfExchange(server.address, (stream) => stream.write(bytes))).to.equal(status.INTERNAL);
     });
