@@ -173,7 +173,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/tracing.ts',
     from: ': hashOf(target)',
     to: ': String(target)',
-    test: ['daemon/tracing.test.ts', 'name a uid by its hash alone'],
+    test: ['daemon/tracing.test.ts', 'contain only the hash of a uid, never the uid'],
   }),
   mutant('whole-frame-below-the-floor', {
     rule: 'H6: no number at or below one that was seen is believed',

@@ -7,7 +7,7 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     file: 'daemon/debug-pages.ts',
     from: 'isSecret(key) || paths.has(key)',
     to: 'isSecret(key)',
-    test: ['daemon/debug-pages.test.ts', 'without paths'],
+    test: ['daemon/debug-pages.test.ts', 'redacts dataDir and the nested TLS file paths'],
   }),
   mutant('store-stops-before-its-alloc', {
     rule: 'a combined process hands off its sections before its leadership',
@@ -42,7 +42,10 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     file: 'daemon/incarnations.ts',
     from: 'this.#server.cut();',
     to: '',
-    test: ['daemon/incarnations.test.ts', 'cuts an ended incarnation'],
+    test: [
+      'daemon/incarnations.test.ts',
+      'closes an ended incarnation, retries a failed start, and drains only the newest',
+    ],
   }),
   mutant('incarnation-starts-during-stop', {
     rule: 'a stopping process registers no new incarnation',
@@ -56,7 +59,10 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     file: 'daemon/tls-files.ts',
     from: 'throw invalidMaterial(flaw);',
     to: ';',
-    test: ['daemon/tls-files.test.ts', 'against one of another root'],
+    test: [
+      'daemon/tls-files.test.ts',
+      'certificate files of a node are not reloaded with a certificate of another root, which is reported',
+    ],
   }),
   mutant('stop-ignores-certificate', {
     rule: 'no node may stop while one could not connect anew',
@@ -98,28 +104,37 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     file: 'daemon/gateways.ts',
     from: 'await running.stop(); if',
     to: 'await stopAll(); await running.stop(); if',
-    test: ['daemon/gateway.test.ts', 'serves over HTTP until'],
+    test: [
+      'daemon/gateway.test.ts',
+      'returns 503 for /readyz once stop is called, and serves HTTP until the handoff ends',
+    ],
   }),
   mutant('deaths-never-forgotten', {
     rule: 'a child that served for long is started again at once',
     file: 'daemon/supervisor.ts',
     from: 'livedMs >= STABLE_AFTER_MS ? 0 : (this.#crashCounts.get(name) ?? 0)',
     to: '(this.#crashCounts.get(name) ?? 0)',
-    test: ['daemon/supervisor.test.ts', 'starts it again as soon as after its first death when it has served for long'],
+    test: ['daemon/supervisor.test.ts', 'stays at 200 ms if the child runs for a minute between crashes'],
   }),
   mutant('admin-port-asks-nobody', {
     rule: 'with TLS the admin port asks who looks inside, on the same machine, too',
     file: 'telemetry/admin-server.ts',
     from: 'identify: security === undefined ? undefined :',
     to: 'identify: security !== undefined ? undefined :',
-    test: ['daemon/tls-cluster.test.ts', 'metrics to who operates or watches it'],
+    test: [
+      'daemon/tls-cluster.test.ts',
+      'serves probes without a certificate, /metrics to admins and monitors, /debug to admins',
+    ],
   }),
   mutant('metrics-for-everybody', {
     rule: 'with TLS metrics are for who operates or watches',
     file: 'telemetry/admin-server.ts',
     from: 'if (denied !== undefined) return denied;',
     to: '',
-    test: ['daemon/tls-cluster.test.ts', 'metrics to who operates or watches it'],
+    test: [
+      'daemon/tls-cluster.test.ts',
+      'serves probes without a certificate, /metrics to admins and monitors, /debug to admins',
+    ],
   }),
   mutant('debug-known-is-enough', {
     rule: 'what is below /debug is for admins alone: to be known is not enough',

@@ -232,7 +232,10 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     file: 'gateway/port.ts',
     from: 'if (drain.isDraining)',
     to: 'if (false)',
-    test: ['daemon/gateway.test.ts', 'is not ready from the first moment'],
+    test: [
+      'daemon/gateway.test.ts',
+      'returns 503 for /readyz once stop is called, and serves HTTP until the handoff ends',
+    ],
   }),
   mutant('http-headers-left-out', {
     rule: 'no header is left out in silence: the length of the body is one',

@@ -42,6 +42,9 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
     file: 'daemon/supervisor.ts',
     from: 'for (;;) { const startedMs = this.#options.clock.nowMs();',
     to: 'const startedMs = this.#options.clock.nowMs(); for (;;) {',
-    test: ['daemon/supervisor.test.ts', 'backs off from a crash loop'],
+    test: [
+      'daemon/supervisor.test.ts',
+      'doubles in a crash loop that follows a long run, and resets after another long run',
+    ],
   }),
 ];

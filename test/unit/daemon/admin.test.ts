@@ -58,7 +58,7 @@ class TestContext implements ProcessContext {
 }
 
 describe('a node with an admin port', () => {
-  describe('of its own', () => {
+  describe('withAdmin', () => {
     const admin = (context: TestContext, start: () => Promise<Running>, address = '127.0.0.1:0'): Promise<Running> =>
       withAdmin({
         address,
@@ -74,7 +74,7 @@ describe('a node with an admin port', () => {
         start,
       });
 
-    it('answers probes while it starts and while it stops, and is not ready from the wish to stop on', async () => {
+    it('serves /livez during start and stop, and returns 503 for /readyz once stop is called', async () => {
       const context = new TestContext();
       let stopped: () => void = () => undefined;
       const stopping = new Promise<void>((resolve) => {
@@ -93,7 +93,7 @@ describe('a node with an admin port', () => {
       expect(await isRefused(context)).to.equal(true);
     });
 
-    it('closes it when the node cannot start', async () => {
+    it('closes the admin port when the node fails to start', async () => {
       const context = new TestContext();
       const failure = new SeqError('INVALID_ARGUMENT', 'no');
       const error = await admin(context, () => Promise.reject(failure)).catch((caught: unknown) => caught);
@@ -112,7 +112,7 @@ describe('a node with an admin port', () => {
     });
   });
 
-  describe('of a store and of an AllocSvr that serve', () => {
+  describe('on a running store and AllocSvr', () => {
     const [storeContext, allocContext] = [new TestContext(), new TestContext()];
     let folder: string;
     let storePeerPort: number;
@@ -143,7 +143,7 @@ describe('a node with an admin port', () => {
       await rm(folder, { recursive: true });
     });
 
-    it('is ready, check by check', async () => {
+    it('lists each passed check in /readyz?verbose', async () => {
       expect((await storeContext.get('/readyz?verbose')).text).to.equal(
         '[+] leader known ok\n[+] cluster founded ok\n[+] not stopping ok\nok\n',
       );
@@ -153,7 +153,7 @@ describe('a node with an admin port', () => {
       );
     });
 
-    it('shows what is true of a store', async () => {
+    it('exports the Raft, arbiter and fsync metrics of a store', async () => {
       const metrics = await storeContext.metrics();
       for (const name of ['seqsvr_raft_has_leader', 'seqsvr_raft_is_leader', 'seqsvr_arbiter_active'])
         expect(sampleOf(metrics, name), name).to.equal(1);
@@ -175,7 +175,7 @@ describe('a node with an admin port', () => {
       ).to.be.greaterThan(2);
     });
 
-    it('counts a connection that speaks something else, on whichever of its ports', async () => {
+    it('counts a non-HTTP/2 connection as refused on every gRPC port', async () => {
       const counted = async (): Promise<(number | undefined)[]> => {
         const pages = [await storeContext.metrics(), await allocContext.metrics()];
         return pages.map((page) => sampleOf(page, 'seqsvr_connections_refused_total', '{reason="not_http2"}'));
@@ -188,7 +188,7 @@ describe('a node with an admin port', () => {
       expect(await counted()).to.deep.equal([2, 1]);
     });
 
-    it('shows what is true of an AllocSvr', async () => {
+    it('exports the allocation, lease and routing metrics of an AllocSvr', async () => {
       const metrics = await allocContext.metrics();
       expect(sampleOf(metrics, 'seqsvr_alloc_sequences_total')).to.equal(3);
       expect(sampleOf(metrics, 'seqsvr_alloc_requests_total', '{result="ok"}')).to.equal(1);
@@ -202,7 +202,7 @@ describe('a node with an admin port', () => {
       );
     });
 
-    it('counts what its HTTP gateway answers', async () => {
+    it('counts the requests of its HTTP gateway by status class', async () => {
       const ask = async (path: string): Promise<unknown> =>
         (await fetch(`http://${allocContext.gatewayAddress}${path}`)).json();
       expect(await ask('/v1/uids/5')).to.deep.equal({ uid: '5', seq: '3', exact: true });
@@ -269,7 +269,7 @@ describe('a node with an admin port', () => {
       expect(told.toSorted()).to.deep.equal(shown.toSorted());
     });
 
-    it('shows its inside to who is on this machine', async () => {
+    it('serves status, raft, routes, sections and config to a local debugShow', async () => {
       const show = async (context: TestContext, page: string) => {
         let text = '';
         const output = { out: (part: string) => void (text += part), talk: () => undefined };
@@ -309,7 +309,7 @@ describe('a node with an admin port', () => {
       expect(config).to.include({ role: 'store', name: 's1', dataDir: '(redacted)' });
     });
 
-    it('records where its CPU time goes, and overwrites nothing', async () => {
+    it('debugRecord saves a CPU profile, and never overwrites a file', async () => {
       const output = { out: () => undefined, talk: () => undefined };
       const out = join(folder, 'busy.cpuprofile');
       const args = {
@@ -329,7 +329,7 @@ describe('a node with an admin port', () => {
       expect(existsSync(bad.out)).to.equal(false);
     });
 
-    it('changes its log level, and says a bad one as the node does', async () => {
+    it('debugLogLevel sets the level, and rejects an unknown one with INVALID_ARGUMENT', async () => {
       let text = '';
       const output = { out: (part: string) => void (text += part), talk: () => undefined };
       const args = {
@@ -348,7 +348,7 @@ describe('a node with an admin port', () => {
       expect(String(error)).to.include("level must be one of debug, info, warn, error, got 'loud'");
     });
 
-    it('names metrics by the rules: `_total` on counters only, and no uid, section or address label', async () => {
+    it('uses the suffix _total only for counters, and no uid, section or address label', async () => {
       for (const context of [storeContext, allocContext]) {
         for (const [name, { type, samples }] of await context.metrics()) {
           expect(name.endsWith('_total'), name).to.equal(type === 'counter');

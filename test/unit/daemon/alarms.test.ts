@@ -9,7 +9,7 @@ import { VirtualClock } from '../../harness/virtual-clock.js';
 const GIB = 1_073_741_824;
 
 describe('DiskMonitor', () => {
-  it('tells of a disk without room each time that it gets there, and not while it stays so', async () => {
+  it('raises NOSPACE each time free space becomes low, but not again while it stays low', async () => {
     const alarms = new ActiveAlarms();
     const clock = new VirtualClock();
     let freeBytes: number | undefined = 9 * GIB;
@@ -54,7 +54,7 @@ describe('DiskMonitor', () => {
     watch.stop();
   });
 
-  it('adds up what is in the folder and below it', async () => {
+  it('bytesIn sums file sizes recursively, and returns 0 for a missing folder', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-disk-'));
     try {
       mkdirSync(join(folder, 'db'));
@@ -66,7 +66,7 @@ describe('DiskMonitor', () => {
     }
   });
 
-  it('counts what it may read beside a folder that it may not, as lost+found is one', async function () {
+  it('bytesIn skips an unreadable subfolder such as lost+found', async function () {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-disk-watch-'));
     const isRoot = process.getuid?.() === 0;
     try {

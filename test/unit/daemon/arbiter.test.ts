@@ -10,8 +10,8 @@ import { INIT, raiseOf, run, TestReplica } from '../../harness/fixtures/store.js
 
 const [A, B] = [run('a1'), run('a2')];
 
-describe('arbiter port', () => {
-  it('cuts a decision short at a limit on its different windows, not on its sections', async () => {
+describe('arbiterPortOf', () => {
+  it('assign truncates a decision at WINDOWS_PER_DECISION_MAX windows, not by section count', async () => {
     const set = new ScaledSet(1);
     set.dealOut();
     const { sections } = set.state;
@@ -30,14 +30,14 @@ describe('arbiter port', () => {
     expect(counts).to.deep.equal([sections.length, WINDOWS_PER_DECISION_MAX]);
   });
 
-  it('shows nothing while the node does not lead, or before the bootstrap', () => {
+  it('view returns undefined on a follower and before the bootstrap', () => {
     const { node, port } = join(TestReplica.with(A));
     node.isLeading = false;
     expect(port.view()).to.equal(undefined);
     expect(join(new TestReplica()).port.view()).to.equal(undefined);
   });
 
-  it('shows the applied state under this term: who may take sections, and who holds them', () => {
+  it('view returns the term, the eligible AllocSvrs and the owners of the applied state', () => {
     const store = TestReplica.with(A, B, run('a3'));
     store.assign(A, 0, 20);
     store.assign(B, 20, 10);
@@ -93,7 +93,7 @@ describe('arbiter port', () => {
     ]);
   });
 
-  it('works the holdings out again only when the version changed: a raise moves nobody', () => {
+  it('view recomputes ownedRanges after an assignment, but not after a raise', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     const { port } = join(store);
@@ -117,7 +117,7 @@ describe('arbiter port', () => {
     });
   }
 
-  it('lets the wait follow the lease that this leader has waited for', async () => {
+  it('settleWait succeeds for the current leaseNumber and returns a refusal for another', async () => {
     const { node, port } = join(TestReplica.with(A));
     const settled = { arbiterTerm: 5, leaseNumber: 0 };
     expect(await port.settleWait(settled)).to.equal(undefined);
@@ -125,7 +125,7 @@ describe('arbiter port', () => {
     expect(node.proposed[0]).to.deep.include({ type: 'settleWait', ...settled });
   });
 
-  it("shows the readers' old wait while the write timeout is being lowered", async () => {
+  it('view includes oldWriteWaitMs until a lowered write timeout is settled', async () => {
     const store = TestReplica.with(A);
     store.state.setLevel(3);
     store.run({ type: 'lowerWriteTimeout', writeTimeoutMs: 1_000, reason: '', atMs: 0 });
@@ -135,7 +135,7 @@ describe('arbiter port', () => {
     expect(port.view()?.oldWriteWaitMs).to.equal(undefined);
   });
 
-  it('resolves with a refusal, which is a fate too, and rejects when the fate is that the term ended', async () => {
+  it('assign resolves with a refusal for a stale term, and rejects if leadership is lost', async () => {
     const { node, port } = join(TestReplica.with(A));
     const decision = {
       arbiterTerm: 4,

@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { parseConfig } from '../../../src/config/config.js';
 import { configPage } from '../../../src/daemon/debug-pages.js';
 
-describe('the settings that a node shows below /debug', () => {
-  it('come without paths, wherever these stand in the file', () => {
+describe('configPage', () => {
+  it('redacts dataDir and the nested TLS file paths', () => {
     const tls = 'tls: {cert: /private/a.crt, key: /private/a.key, ca: /private/ca.crt, tokens: /private/tokens}';
     const config = parseConfig(
       `role: alloc\nname: a1\nlisten: '127.0.0.1:1'\nstores: ['127.0.0.1:2']\ndataDir: /private/a1\n${tls}\n`,

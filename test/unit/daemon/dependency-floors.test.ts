@@ -19,17 +19,17 @@ describe('minimum dependency versions', () => {
     ['1.14.5-rc.1', '1.14.4', true],
     ['8.0.0', '7.6.3', true],
   ] as const) {
-    it(`say that ${version} is ${is ? '' : 'not '}at least ${least}`, () =>
+    it(`isAtLeast finds that ${version} is ${is ? '' : 'not '}at least ${least}`, () =>
       expect(isAtLeast(version, least)).to.equal(is));
   }
 
-  it('are kept by what is installed here, and each is found', () => {
+  it('are met by the installed packages, all of which are found', () => {
     const findings = dependencyFindings();
     expect(findings.filter(({ isHighEnough, version }) => !isHighEnough || version === undefined)).to.deep.equal([]);
     requireDependencies(findings);
   });
 
-  it('are not above what package.json asks npm for, or a fresh install could be refused', () => {
+  it('do not exceed the lowest versions that package.json allows', () => {
     const { dependencies, engines } = JSON.parse(readFileSync('package.json', 'utf8'));
     const asked: Readonly<Record<string, string>> = { ...dependencies, node: engines.node };
     for (const { name, least } of MINIMUM_VERSIONS) {
@@ -38,7 +38,7 @@ describe('minimum dependency versions', () => {
     }
   });
 
-  it('refuse to serve with a version below, naming it, the rule and why', () => {
+  it('requireDependencies throws RefusedError for an older version, with the minimum and reason', () => {
     const findings = dependencyFindings(({ name }) => (name === '@grpc/grpc-js' ? '1.14.3' : undefined));
     expect(() => requireDependencies(findings))
       .to.throw(
@@ -49,7 +49,7 @@ describe('minimum dependency versions', () => {
       .that.includes('npm ls @grpc/grpc-js');
   });
 
-  it('say nothing of what is not installed', () => {
+  it('requireDependencies ignores packages that are not installed', () => {
     requireDependencies(dependencyFindings(() => undefined));
   });
 });

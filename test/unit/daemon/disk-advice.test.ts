@@ -15,7 +15,7 @@ describe('advice on a disk error', () => {
     [ofLevelDb('Input/output error'), 'the disk is failing (EIO)', 'seqctl member config'],
     [ofLevelDb('Read-only file system'), 'read-only (EROFS)', 'mount it writable'],
   ] as const) {
-    it(`says '${cause}' and what to do`, () => {
+    it(`explain prints '${cause}' and a remedy`, () => {
       expect(explain(error, { debug: false }))
         .to.include(cause)
         .and.include(cure)
@@ -23,7 +23,7 @@ describe('advice on a disk error', () => {
     });
   }
 
-  it('does not blame the disk for other errors', () => {
+  it('diskAdvice returns undefined for a permission error', () => {
     expect(diskAdvice(ofLevelDb('Permission denied'))).to.equal(undefined);
   });
 });

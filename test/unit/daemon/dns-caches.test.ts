@@ -29,13 +29,13 @@ const STARTS: readonly (readonly [string, Start, waits: boolean])[] = [
   ['with the counters of a whole cluster that has stopped', { former: ['10.0.0.1'], hasCounters: true }, false],
 ];
 
-describe('an AllocSvr that is known by a name', () => {
+describe('outlastDnsCaches for an AllocSvr', () => {
   let dataDir: string;
   beforeEach(() => void (dataDir = mkdtempSync(join(tmpdir(), 'seqsvr-dns-'))));
   afterEach(() => rmSync(dataDir, { recursive: true }));
 
   for (const [title, start, waits] of STARTS) {
-    it(`${waits ? 'waits for DNS caches' : 'joins at once'} when it starts ${title}`, async () => {
+    it(`${waits ? 'waits for DNS caches' : 'joins immediately'} when it starts ${title}`, async () => {
       const { listen = '0.0.0.0:7091', advertise = 'alloc-0.example:7091', former, isPod = false } = start;
       await new KnownStoresFile(dataDir).write({ clusterId: 'a'.repeat(32), stores: [], hostAddresses: former });
       if (start.hasCounters) writeFileSync(join(dataDir, 'counters'), '');

@@ -5,7 +5,7 @@ import { EXIT, exitCodeOf, explain, RefusedError } from '../../../src/daemon/exi
 import { cannotListen } from '../../../src/model/address.js';
 import { CorruptionError } from '../../../src/store/storage/errors.js';
 
-describe('exit', () => {
+describe('exitCodeOf and explain', () => {
   const rows = [
     ['INVALID_ARGUMENT', EXIT.usage],
     ['UNAVAILABLE', EXIT.unreachable],
@@ -17,11 +17,11 @@ describe('exit', () => {
     ['WOULD_LOSE_QUORUM', EXIT.unsafe],
   ] as const;
   for (const [code, exit] of rows)
-    it(`ends with ${exit} after ${code}`, () => expect(exitCodeOf(new SeqError(code, 'x'))).to.equal(exit));
-  it('ends with 5 when it was refused for safety', () => expect(exitCodeOf(new RefusedError('x'))).to.equal(5));
-  it('ends with 1 after a bug', () => expect(exitCodeOf(new InvariantError('x'))).to.equal(1));
+    it(`returns ${exit} for ${code}`, () => expect(exitCodeOf(new SeqError(code, 'x'))).to.equal(exit));
+  it('returns 5 for a RefusedError', () => expect(exitCodeOf(new RefusedError('x'))).to.equal(5));
+  it('returns 1 for an InvariantError', () => expect(exitCodeOf(new InvariantError('x'))).to.equal(1));
 
-  it('says what, why and what to do', () => {
+  it('prints the error code, the message and a line of advice', () => {
     expect(
       explain(new SeqError('UNAVAILABLE', 'nobody at 127.0.0.1:7070', { definite: true }), { debug: false }).split(
         '\n',
@@ -41,7 +41,7 @@ describe('exit', () => {
     expect(adviceOn(fromServer, 'npm start')).not.to.include('npm start');
   });
 
-  it('asks whether the cluster runs when the time ended because nobody listens, however deep that is', () => {
+  it('asks whether the cluster is running if any cause of a TIMEOUT is a refused connection', () => {
     const refused = new SeqError('UNAVAILABLE', 'any text', { connectionFault: 'refused' });
     for (const cause of [refused, new Error('between', { cause: refused })]) {
       const text = explain(new SeqError('TIMEOUT', 'x', { cause, definite: true }), { debug: false });
@@ -63,7 +63,7 @@ describe('exit', () => {
     }
   });
 
-  it('speaks of TLS when one side spoke it and the other did not, and of a longer time no more', () => {
+  it('suggests TLS flags instead of --timeout when only one side uses TLS', () => {
     const adviceOn = (connectionFault: ConnectionFault): string => {
       const cause = new SeqError('UNAVAILABLE', 'any text', { connectionFault });
       return explain(new SeqError('TIMEOUT', 'x', { cause, definite: true }), { debug: false });
@@ -72,7 +72,7 @@ describe('exit', () => {
     expect(adviceOn('closed')).to.include('give --ca, --cert and --key').and.not.to.include('--timeout');
   });
 
-  it('shows a stack trace, with its causes, only to whoever asked for it', () => {
+  it('prints the stack trace and its causes only with debug', () => {
     const error = new SeqError('PROTOCOL', 'outer', { cause: new Error('inner') });
     expect(explain(error, { debug: false })).not.to.include('    at ');
     expect(explain(error, { debug: true }))
@@ -80,7 +80,7 @@ describe('exit', () => {
       .and.to.include('caused by Error: inner');
   });
 
-  it('calls damage by its name, and not a bug', () => {
+  it('prints a CorruptionError as DamageError with recovery advice, and returns 1', () => {
     expect(explain(new CorruptionError('the log has a hole'), { debug: false }).split('\n')).to.deep.equal([
       'error DamageError: the log has a hole',
       'keep a copy of the data directory; OPERATIONS.md explains how to recover the node',
@@ -88,18 +88,18 @@ describe('exit', () => {
     expect(exitCodeOf(new CorruptionError('x'))).to.equal(EXIT.failed);
   });
 
-  it('calls what the system refuses no bug', () => {
+  it("prints 'may be a bug' for an unknown error, but not for a system call error", () => {
     const full = Object.assign(new Error('ENOSPC: no space left on device, write'), { syscall: 'write' });
     expect(explain(full, { debug: false })).to.equal('error: ENOSPC: no space left on device, write');
     expect(explain(new Error('x'), { debug: false })).to.include('may be a bug');
   });
 
-  it('says of a change whose answer was lost where to look, and nothing of numbers', () => {
+  it('prints the changes hint instead of the gap warning when a change times out', () => {
     const text = explain(new SeqError('TIMEOUT', 'x'), { debug: false, changes: 'look there' });
     expect(text).to.include('look there').and.not.to.include('a gap');
   });
 
-  it('says when a number may have been lost', () => {
+  it('warns of a possible gap only if a TIMEOUT is not definite', () => {
     expect(explain(new SeqError('TIMEOUT', 'x'), { debug: false })).to.include('a gap, never a repeat');
     expect(explain(new SeqError('TIMEOUT', 'x', { definite: true }), { debug: false })).not.to.include('a gap');
   });

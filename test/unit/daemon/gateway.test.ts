@@ -9,7 +9,7 @@ import { backendTo } from '../../harness/fixtures/backend.js';
 import { ask } from '../gateway/http/client.js';
 
 describe('an AllocSvr with an HTTP gateway', () => {
-  it('is not ready from the first moment of its stop, and serves over HTTP until the handoff ends', async () => {
+  it('returns 503 for /readyz once stop is called, and serves HTTP until the handoff ends', async () => {
     const memory = await MemorySeqServer.start();
     let address = '';
     let handOver = (): void => undefined;

@@ -20,7 +20,7 @@ const MARKS_MAX = 7;
 describe('the heap of a server', function () {
   this.timeout(60_000);
 
-  it('is not marked whole for the buffers of frames', async () => {
+  it('needs at most 7 major garbage collections for 30,000 frames', async () => {
     const [port] = await freePorts(1);
     const adminListen = `127.0.0.1:${port}`;
     const cluster = await TestCluster.start({ stores: 1, allocs: 1, allocConfig: { adminListen } });
@@ -40,7 +40,7 @@ describe('the heap of a server', function () {
 describe('the heap of an idle node', function () {
   this.timeout(30_000);
 
-  it('is tidied once a minute, and not while the node is busy', async () => {
+  it('collectWhenIdle collects once a minute, but not while the node is busy', async () => {
     const clock = new VirtualClock();
     let busyMs = 5_000;
     let collectedCount = 0;
@@ -60,7 +60,7 @@ describe('the heap of an idle node', function () {
     expect(await countAfter(0)).to.equal(2);
   });
 
-  it('gives back what is no longer needed, without a word to V8 but that', async () => {
+  it('collectIncrementally frees unreachable objects without exposing a global gc', async () => {
     const usedMb = (): number => getHeapStatistics().used_heap_size / 1e6;
     let needed: object[] | undefined = Array.from({ length: 600_000 }, (_, at) => ({ at, text: `number ${at}` }));
     // Whole, and at once: V8 has nothing more to do by itself, and what is left is too old to go with the young ones.

@@ -28,7 +28,7 @@ describe('Incarnations', () => {
     return { clock, steps, ends, incarnations };
   }
 
-  it('cuts an ended incarnation, retries a failed start, and drains only the newest', async () => {
+  it('closes an ended incarnation, retries a failed start, and drains only the newest', async () => {
     const { clock, steps, incarnations } = await afterFirstEnd(new SeqError('INVALID_ARGUMENT', 'the port is in use'));
     await clock.elapse(3 * RESTART_AFTER_MS);
     await Promise.all([incarnations.stop(20_000), clock.elapse(20_000)]);
@@ -41,7 +41,7 @@ describe('Incarnations', () => {
     expect(ends).to.have.length(1);
   });
 
-  it('ends the process if a start hits a bug', async () => {
+  it('exits the process if a restart throws an unexpected error', async () => {
     const { clock, steps } = await afterFirstEnd(new TypeError('a bug'));
     await clock.elapse(2 * RESTART_AFTER_MS);
     expect(steps).to.deep.equal(['cut 1', 'exit']);

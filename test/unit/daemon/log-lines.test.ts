@@ -4,8 +4,8 @@ import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import { createLog } from '../../../src/telemetry/log.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
-describe('the log of a node', () => {
-  it('takes a line that is documented, and the compiler refuses every other', () => {
+describe('NodeLog', () => {
+  it('writes a documented event, and undocumented events, levels or fields do not compile', () => {
     const lines: string[] = [];
     const threshold = new LogThreshold({ level: 'debug', clock: new VirtualClock() });
     const log: NodeLog = createLog({ node: 'a', threshold, sink: { write: (line) => void lines.push(line) } });

@@ -15,12 +15,12 @@ describe('isForwardedTo', () => {
   });
   afterEach(() => door.close());
 
-  it('finds the way through what forwards, and leaves nothing behind', async () => {
+  it('returns true if a proxy forwards the address to the port, and frees the port again', async () => {
     expect(await isForwardedTo(door.address, listen)).to.equal(true);
     expect(await isForwardedTo(door.address, listen)).to.equal(true);
   });
 
-  it('succeeds although the lookup of the address takes 30 s', async () => {
+  it('returns true even if the DNS lookup takes 30 s', async () => {
     const clock = new VirtualClock();
     const { lookup } = dns;
     let answer: (() => void) | undefined;
@@ -41,7 +41,7 @@ describe('isForwardedTo', () => {
     }
   });
 
-  it('finds none where nobody listens, and none where somebody else does', async () => {
+  it('returns false for a closed port and for a proxy to another port', async () => {
     expect(await isForwardedTo(`127.0.0.1:${await freePort()}`, listen)).to.equal(false);
     const other = await FaultyProxy.open({ swallowed: 0, target: `127.0.0.1:${await freePort()}` });
     try {

@@ -49,7 +49,7 @@ function fakeHost(isSupervised: boolean, hasTerminal = true) {
 const silent: Log = { write: () => undefined, component: () => silent };
 const logThreshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
 
-describe('process life cycle', () => {
+describe('runProcess', () => {
   async function running(isSupervised = false, isNeededByOthers = false, hasTerminal = true, sameSignalMs = 0) {
     const clock = new VirtualClock();
     const fake = fakeHost(isSupervised, hasTerminal);
@@ -89,13 +89,13 @@ describe('process life cycle', () => {
     };
   }
 
-  it('tells its supervisor where it serves', async () => {
+  it('sends a ready message with its address to the supervisor', async () => {
     const { sent } = await running(true);
     expect(sent).to.deep.equal([{ type: 'ready', address: '127.0.0.1:1' }]);
   });
 
   for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP']) {
-    it(`stops on ${signal} and exits 0 only when stopped`, async () => {
+    it(`stops on ${signal}, and exits with 0 only after the stop completes`, async () => {
       const node = await running();
       node.raise(signal);
       await nextTurn();
@@ -106,7 +106,7 @@ describe('process life cycle', () => {
     });
   }
 
-  it('runs on after SIGHUP when it was started without a terminal, as nohup does it', async () => {
+  it('ignores SIGHUP when started without a terminal, as under nohup', async () => {
     const node = await running(false, false, false);
     node.raise('SIGHUP');
     node.raise('SIGHUP');
@@ -116,7 +116,7 @@ describe('process life cycle', () => {
     expect(node.stops()).to.equal(1);
   });
 
-  it('ends with 5 when it must not run again, however long it served, and with 1 for any other end', async () => {
+  it('exits with 5 when a running node fails with a RefusedError, and with 1 for other errors', async () => {
     for (const [error, code] of [
       [new RefusedError('removed from its cluster'), 5],
       [new SeqError('PERMISSION_DENIED', 'no'), 1],
@@ -128,7 +128,7 @@ describe('process life cycle', () => {
     }
   });
 
-  it('cuts on a second signal', async () => {
+  it('exits immediately with 130 on a second SIGINT', async () => {
     const node = await running();
     node.raise('SIGINT');
     node.raise('SIGINT');
@@ -145,7 +145,7 @@ describe('process life cycle', () => {
     expect(node.exits).to.deep.equal([130]);
   });
 
-  it('exits 1 when stopping takes too long', async () => {
+  it('exits with 1 when the stop exceeds STOP_LIMIT_MS', async () => {
     const node = await running();
     node.raise('SIGTERM');
     try {
@@ -156,7 +156,7 @@ describe('process life cycle', () => {
     expect(node.exits).to.deep.equal([1]);
   });
 
-  it('leaves Ctrl-C to its supervisor, and stops when that says so', async () => {
+  it('when supervised, ignores SIGINT and SIGHUP, and stops on the stop message', async () => {
     const node = await running(true, true);
     node.raise('SIGINT');
     node.raise('SIGHUP');
@@ -166,7 +166,7 @@ describe('process life cycle', () => {
     expect(node.stops()).to.equal(1);
   });
 
-  it('supervised, takes a SIGTERM to the whole group for one: a second one does not cut', async () => {
+  it('when supervised, stops once and does not exit early on a second SIGTERM', async () => {
     const node = await running(true);
     node.raise('SIGTERM');
     node.clock.advance(1_000);
@@ -175,7 +175,7 @@ describe('process life cycle', () => {
     expect([node.stops(), node.exits]).to.deep.equal([1, []]);
   });
 
-  it('as a supervised store, lets the AllocSvrs of its group stop before it', async () => {
+  it('as a supervised store, waits GROUP_GRACE_MS after SIGTERM so that AllocSvrs stop first', async () => {
     const node = await running(true, true);
     node.raise('SIGTERM');
     node.clock.advance(GROUP_GRACE_MS - 1);
@@ -184,13 +184,13 @@ describe('process life cycle', () => {
     expect(node.stops()).to.equal(1);
   });
 
-  it('ends at once when its supervisor dies', async () => {
+  it('exits immediately with 1 when its supervisor disconnects', async () => {
     const node = await running(true);
     node.raise('disconnect');
     expect([node.stops(), node.exits]).to.deep.equal([0, [1]]);
   });
 
-  it('does not even start when its supervisor died before', async () => {
+  it('exits with 1 without serving if its supervisor has already disconnected', async () => {
     const fake = fakeHost(true);
     fake.disconnectBefore();
     let isServed = false;
@@ -210,20 +210,20 @@ describe('process life cycle', () => {
   });
 
   for (const event of ['uncaughtException', 'unhandledRejection']) {
-    it(`ends at once on an ${event}, without stopping in order`, async () => {
+    it(`exits immediately with 1 on an ${event}, without a graceful stop`, async () => {
       const node = await running();
       node.raise(event, new Error('bug'));
       expect([node.stops(), node.exits]).to.deep.equal([0, [1]]);
     });
   }
 
-  it('ends at once when a part says that it must', async () => {
+  it('exits immediately with 1 when a component calls context.fail', async () => {
     const node = await running();
     expect(() => node.context.fail(new SeqError('CLOSED', 'superseded'))).to.throw(Exited);
     expect(node.exits).to.deep.equal([1]);
   });
 
-  it('says what ended it in a plain sentence too, with the exit code of a refusal while it starts', async () => {
+  it('prints the error to stderr and exits with 2 on INVALID_ARGUMENT during startup', async () => {
     const fake = fakeHost(false);
     const refusal = new SeqError('INVALID_ARGUMENT', 'the geometry differs');
     const serve = async ({ fail }: ProcessContext): Promise<Running> => fail(refusal);
@@ -239,7 +239,7 @@ describe('process life cycle', () => {
     expect(fake.exits).to.deep.equal([2]);
   });
 
-  it('rejects with what kept the node from serving', async () => {
+  it('rejects with the error of serve, without exiting', async () => {
     const fake = fakeHost(false);
     const refusal = new SeqError('INVALID_ARGUMENT', 'port in use');
     const serve = (): Promise<Running> => Promise.reject(refusal);

@@ -2,11 +2,11 @@ import { expect } from 'chai';
 import { listenForShutdown } from '../../../src/daemon/signals.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
-describe('shutdown signals', () => {
+describe('listenForShutdown', () => {
   /** Raises a signal for the listeners only: SIGINT would reach mocha as well. */
   const raise = (signal: 'SIGHUP' | 'SIGTERM'): void => void process.emit(signal);
 
-  it('settles at the first signal, and cuts at a second one', async () => {
+  it('resolves requested on the first signal, and calls onSecondSignal on a later one', async () => {
     const clock = new VirtualClock();
     let cuts = 0;
     const quit = listenForShutdown({ clock, onSecondSignal: () => (cuts += 1), isAtTerminal: true });
@@ -21,7 +21,7 @@ describe('shutdown signals', () => {
     }
   });
 
-  it('takes a signal that npm passes on for the same key press', () => {
+  it('ignores a duplicate signal within 500 ms, such as one that npm forwards', () => {
     const clock = new VirtualClock();
     let cuts = 0;
     const quit = listenForShutdown({ clock, onSecondSignal: () => (cuts += 1), isAtTerminal: true });
@@ -35,7 +35,7 @@ describe('shutdown signals', () => {
     }
   });
 
-  it('without a terminal outlives SIGHUP, as nohup wants it, and the npm that started it and does not', async () => {
+  it('without a terminal, ignores SIGHUP and the resulting exit of its npm parent', async () => {
     const clock = new VirtualClock();
     const variable = process.env['npm_lifecycle_event'];
     process.env['npm_lifecycle_event'] = 'start';
@@ -68,7 +68,7 @@ describe('shutdown signals', () => {
     }
   });
 
-  it('leaves no listener behind', () => {
+  it('removes its SIGTERM listener on dispose', () => {
     const before = process.listenerCount('SIGTERM');
     listenForShutdown({ clock: new VirtualClock(), onSecondSignal: () => undefined }).dispose();
     expect(process.listenerCount('SIGTERM')).to.equal(before);

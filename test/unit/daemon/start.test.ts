@@ -59,7 +59,7 @@ describe('seqsvr start with config warnings', () => {
     return exit;
   }
 
-  it('refuses to start a new store with an address that cannot work', async () => {
+  it('exits with 2 for a new store whose address contains an unexpanded variable', async () => {
     const { child, said } = await start(storeText('b', "adminListen: '$HOST:7171'\ninsecure: true\n"));
     expect(await ended(child)).to.equal(2);
     expect(said).to.include('node.yaml:9: adminListen: is used literally');

@@ -53,7 +53,7 @@ describe('storeTelemetry', () => {
       },
     }) as unknown as StoreServer;
 
-  it('counts a decision on the node that made it only, so that the sum over all stores is right', async () => {
+  it('counts moved sections only on the leader, so that the sum over all stores is correct', async () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     for (const isLeading of [false, true]) {
       telemetry.watch(serverThat(isLeading));
@@ -65,7 +65,7 @@ describe('storeTelemetry', () => {
     expect(samples?.get('seqsvr_arbiter_moves_total{reason="spread"}')).to.equal(2);
   });
 
-  it('shows what the gates of its ports have counted, 0 before the node serves', async () => {
+  it('exports the counts of open and refused connections and calls, 0 before the node serves', async () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const shown = async (): Promise<Record<string, number>> => {
       const page = readPage(await telemetry.metrics.render());
@@ -96,7 +96,7 @@ describe('storeTelemetry', () => {
     expect(await shown()).to.deep.equal(of([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]));
   });
 
-  it('shows what the gates of a quarantined node have counted, and that it is one, until a StoreSvr runs', async () => {
+  it('exports seqsvr_store_quarantined and connection counts until the quarantine ends', async () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const shown = async (): Promise<(number | undefined)[]> => {
       const page = readPage(await telemetry.metrics.render());
@@ -111,7 +111,7 @@ describe('storeTelemetry', () => {
     expect(await shown()).to.deep.equal([0, 1]);
   });
 
-  it('shows the members, and what only a leader knows of them on the leader alone', async () => {
+  it('exports the member count on every store, and activity and lag only on the leader', async () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const names = [
       'raft_is_learner',
@@ -130,7 +130,7 @@ describe('storeTelemetry', () => {
     expect(await shown()).to.deep.equal([1, 3, 2, 7, 7]);
   });
 
-  it('shows the heartbeats to the others under their names, and keeps when a backup was taken', async () => {
+  it('exports heartbeat failures by peer name, pending proposals and the last backup time', async () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     telemetry.watch(serverThat(true));
     tally.heartbeatSent(3, 0);
@@ -143,7 +143,7 @@ describe('storeTelemetry', () => {
     expect(sample('seqsvr_store_backup_timestamp_seconds')).to.equal(1_700_000_000.5);
   });
 
-  it('is not ready before the node runs, nor while the cluster is not founded', () => {
+  it('fails readiness before the node runs and before the cluster is bootstrapped', () => {
     const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const passed = () =>
       telemetry.checks.filter(({ onlyFor }) => onlyFor === undefined).map((check) => check.isPassed());

@@ -89,7 +89,7 @@ describe('supervisor', () => {
     });
   }
 
-  it('runs every node as a process of its own, with its config and its own log', async () => {
+  it('runs each node in a separate process with its config file and log file', async () => {
     const nodes = make({ restart: true });
     await nodes.start('store');
     expect(nodes.serving('alloc')).to.deep.equal([]);
@@ -102,7 +102,7 @@ describe('supervisor', () => {
     expect(readFileSync(join(folder, 'logs', 'alloc-1.log'), 'utf8')).to.equal('1 start --config\n');
   });
 
-  it('stops AllocSvrs before stores, so that they can release', async () => {
+  it('stops AllocSvrs before stores, so that they can release their sections', async () => {
     const nodes = make({ restart: true });
     await nodes.start('store');
     await nodes.start('alloc');
@@ -113,7 +113,7 @@ describe('supervisor', () => {
     expect(events).to.deep.equal([]);
   });
 
-  it('starts a child that was killed again, under a new pid, and keeps its old log', async () => {
+  it('restarts a killed child with a new pid, and keeps its old log', async () => {
     const nodes = make({ restart: true });
     await nodes.start('alloc');
     const victim = nodes.serving('alloc')[0]!;
@@ -130,7 +130,7 @@ describe('supervisor', () => {
     expect(existsSync(`${victim.spec.logFile}.1`)).to.equal(true);
   });
 
-  describe('what may be reported as a death', () => {
+  describe('the exit report of a child', () => {
     /** The incarnations that the children of one name were given, in the order of their runs. */
     function runsOf(name: string): string[] {
       const lines = readFileSync(`${program}.runs`, 'utf8').trim().split('\n');
@@ -139,7 +139,7 @@ describe('supervisor', () => {
 
     const gone = (): ChildEvent[] => events.filter(({ type }) => type === 'gone');
 
-    it('carries the incarnation that was fixed when this very run was spawned; each run has its own', async () => {
+    it('carries the incarnation of the process that exited, which is unique per spawn', async () => {
       const nodes = make({ restart: true });
       await nodes.start('alloc');
       for (const heardCount of [2, 4]) {
@@ -151,7 +151,7 @@ describe('supervisor', () => {
       expect(gone().map(({ child }) => child.incarnation)).to.deep.equal(runs.slice(0, 2));
     });
 
-    it('comes only from the wait for the child, not from a lost channel or a failed signal', async () => {
+    it('is emitted only on process exit, not on an IPC disconnect or a failed signal', async () => {
       const nodes = make({ restart: true });
       await nodes.start('alloc');
       const [victim] = processes;
@@ -167,7 +167,7 @@ describe('supervisor', () => {
       expect(gone().map(({ child }) => child.spec.name)).to.deep.equal(['alloc-1']);
     });
 
-    it('has no pid when there never was a process', async () => {
+    it('has pid 0 when the spawn failed', async () => {
       const spec = { name: 'x', role: 'alloc', id: 1, configFile: 'x', logFile: undefined } as const;
       const child = new Child({
         spec,
@@ -180,7 +180,7 @@ describe('supervisor', () => {
     });
   });
 
-  it('leaves a child down that must not run again, as a store is that the cluster removed', async () => {
+  it('does not restart a child that exits with 5, such as a removed store', async () => {
     const nodes = make({ restart: true });
     await nodes.start('store');
     processes[0]!.send({ type: 'removed' });
@@ -189,7 +189,7 @@ describe('supervisor', () => {
     expect(childEventText(events[0]!)).to.include('it stays down (it must not run again, as its log says)');
   });
 
-  it('leaves a dead child down when it was told so', async () => {
+  it('does not restart a killed child with restart: false', async () => {
     const nodes = make({ restart: false });
     await nodes.start('alloc');
     process.kill(nodes.serving('alloc')[1]!.pid, 'SIGKILL');
@@ -201,7 +201,7 @@ describe('supervisor', () => {
     expect(nodes.serving('alloc').map(({ spec }) => spec.name)).to.deep.equal(['alloc-1']);
   });
 
-  it('says with the end of its log which child could not start', async () => {
+  it('start rejects with UNAVAILABLE and the name and log tail of a child that fails to start', async () => {
     const error = await make({ restart: true, refusing: 'alloc-2' })
       .start('alloc')
       .then(
@@ -214,7 +214,7 @@ describe('supervisor', () => {
       .and.to.include('this node refuses');
   });
 
-  it('starts nothing once it was stopped', async () => {
+  it('start rejects with CLOSED after stop', async () => {
     const nodes = make({ restart: true });
     await nodes.stop();
     const error = await nodes.start('alloc').catch((thrown: unknown) => thrown);
@@ -222,12 +222,12 @@ describe('supervisor', () => {
   });
 });
 
-describe('supervisor of a child that dies now and then', () => {
-  it('starts it again as soon as after its first death when it has served for long', async () => {
+describe('restart backoff of the supervisor', () => {
+  it('stays at 200 ms if the child runs for a minute between crashes', async () => {
     expect(await restartDelaysAfter([60_000, 60_000, 60_000])).to.deep.equal([200, 200, 200]);
   });
 
-  it('backs off from a crash loop that begins long after the first start', async () => {
+  it('doubles in a crash loop that follows a long run, and resets after another long run', async () => {
     expect(await restartDelaysAfter([60_000, 10, 10, 10, 60_000])).to.deep.equal([200, 400, 800, 1_600, 200]);
   });
 

@@ -6,7 +6,7 @@ import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('allocTelemetry', () => {
-  it('walks over all sections once a page', async () => {
+  it('calls sectionStats only once per scrape', async () => {
     let walkCount = 0;
     /** As much of a node as metrics look at. */
     const server = {

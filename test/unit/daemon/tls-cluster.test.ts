@@ -157,13 +157,13 @@ describe('a cluster with TLS', function () {
     }
   }
 
-  it('founds itself over its peer ports and hands out numbers to who has a certificate', async () => {
+  it('bootstraps over its peer ports and allocates numbers for a client with a certificate', async () => {
     await using client = connect(await leaf('client', 'alice'));
     expect(await client.next(42n)).to.equal(1n);
     expect(await client.next(42n)).to.equal(2n);
   });
 
-  it('goes on with a client whose certificates are exchanged while it calls', async () => {
+  it('replaceTls validates the credentials and applies them only to new connections', async () => {
     await using client = connect(await leaf('client', 'alice'));
     const before = await client.next(43n);
     expect(() => client.replaceTls({ ca: roots.callers.cert, cert: 'x', key: 'y' })).to.throw(
@@ -178,7 +178,7 @@ describe('a cluster with TLS', function () {
     });
   });
 
-  it('is seen whole by an operator', async () => {
+  it('inspectCluster reaches every node with an admin certificate', async () => {
     const tls = {
       ca: join(folder, 'admin.ca'),
       cert: join(folder, 'admin.crt'),
@@ -191,7 +191,7 @@ describe('a cluster with TLS', function () {
     expect(answers.map(({ status }) => status?.name)).to.have.members(['a1', 's1', 's2', 's3']);
   });
 
-  it('is seen to live by who has none of its certificates, so that nothing is restored beside it', async () => {
+  it('liveNodes detects its nodes without a certificate, and filters by cluster id with one', async () => {
     const [port = 0] = await freePorts(1);
     const addresses = [`127.0.0.1:${stores[0]}`, allocAddress, `127.0.0.1:${port}`];
     const all = [`s1 at ${addresses[0]}`, `a1 at ${allocAddress}`];
@@ -208,19 +208,19 @@ describe('a cluster with TLS', function () {
     expect(await liveNodes(addresses, { clusterId: other, tls, clock })).to.deep.equal([]);
   });
 
-  it('lets no client operate it, and nobody in without a certificate', async () => {
+  it('rejects an admin call with a client certificate or without a certificate', async () => {
     expect(await refusal(await leaf('client', 'alice'), stores[0] ?? 0)).to.equal('PERMISSION_DENIED');
     expect(await refusal(undefined, stores[0] ?? 0)).to.equal('UNAVAILABLE');
   });
 
-  it('admits only stores of the peers’ root at a peer port, not even an admin of the callers’ root', async () => {
+  it('accepts only store certificates of the peer CA on a peer port', async () => {
     const port = peers[0] ?? 0;
     expect(await refusal(await leaf('admin', 'carol'), port, true)).to.equal('UNAVAILABLE');
     expect(await refusal(await leaf('store', 's2'), port, true)).to.equal('UNAVAILABLE');
     expect(await refusal(await leaf('alloc', 'a1', roots.peers), port, true)).to.equal('PERMISSION_DENIED');
   });
 
-  it('hands out numbers over HTTP, and counts each caller by name across HTTP and gRPC', async () => {
+  it('allocates over HTTP, and applies one quota per caller name across HTTP and gRPC', async () => {
     const post = (own: KeyedCertificate, path: string, body = ''): Promise<string> =>
       new Promise((resolve, reject) => {
         const headers = body === '' ? {} : { 'content-type': 'application/json' };
@@ -273,7 +273,7 @@ describe('a cluster with TLS', function () {
     expect(await errorOf(monitor.next(44n))).to.include({ code: 'PERMISSION_DENIED' });
   });
 
-  it('tells who may not operate it so, and not that nobody answers', async () => {
+  it('StoreFinder.search rejects with PERMISSION_DENIED for a client certificate', async () => {
     const pool = await poolOf(await leaf('client', 'alice'));
     const finder = new StoreFinder({
       endpoints: stores.map((port) => `127.0.0.1:${port}`),
@@ -314,7 +314,7 @@ describe('a cluster with TLS', function () {
     }
   });
 
-  it('believes a store under the name of its certificate alone', async () => {
+  it('rejects a peer whose hello has a name or node id that does not match its certificate', async () => {
     const hello = (nodeId: number, name: string): Hello => ({
       clusterId: 'c'.repeat(32),
       nodeId,
@@ -349,7 +349,7 @@ describe('a cluster with TLS', function () {
     expect(await said(2, 's2')).to.contain('a wiped or replaced directory is not the old node');
   });
 
-  it('answers probes without a certificate on its admin port, and metrics to who operates or watches it', async () => {
+  it('serves probes without a certificate, /metrics to admins and monitors, /debug to admins', async () => {
     let page = '';
     const get = (path: string, own?: KeyedCertificate): Promise<number> =>
       new Promise((resolve, reject) => {

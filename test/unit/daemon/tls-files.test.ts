@@ -49,7 +49,7 @@ describe('the certificate files of a node', () => {
     put(await made(100));
   });
 
-  it('are taken over when they change, and only then', async () => {
+  it('are reloaded only when they change', async () => {
     const { identity, close } = watchTlsFiles(files, { clock, log });
     const first = identity.context;
     clock.advance(RELOAD_EVERY_MS);
@@ -63,7 +63,7 @@ describe('the certificate files of a node', () => {
     close();
   });
 
-  it('change nothing and warn once while they are invalid, and are loaded when they are valid again', async () => {
+  it('are ignored with one logged error while invalid, and are loaded once valid again', async () => {
     const { identity, close } = watchTlsFiles(files, { clock, log });
     const first = identity.context;
     const next = await made(100);
@@ -76,7 +76,7 @@ describe('the certificate files of a node', () => {
     close();
   });
 
-  it('change nothing with roots that OpenSSL would pass over in silence', async () => {
+  it('are not reloaded if the CA file is quoted, truncated, empty or has no root', async () => {
     const { identity, close } = watchTlsFiles(files, { clock, log });
     const { ca } = identity.material;
     const next = await made(100);
@@ -103,7 +103,7 @@ describe('the certificate files of a node', () => {
     ['of another node', { principal: { role: 'alloc', name: 'b' } }, 'lacks the URI seqsvr://alloc/a'],
     ['that no server may use', { isServer: false }, 'both server and client'],
   ] as const) {
-    it(`keep their certificate against one ${what}, and report the trouble until it is mended`, async () => {
+    it(`are not reloaded with a certificate ${what}, which is reported until fixed`, async () => {
       const { ca } = await made(100);
       const validity = { fromMs: clock.wallMs() - DAY_MS, toMs: clock.wallMs() + 99 * DAY_MS };
       const principal = { role: 'alloc', name: 'a' } as const;
@@ -123,7 +123,7 @@ describe('the certificate files of a node', () => {
     });
   }
 
-  it('let a node start with roots that it always started with, and say which ones are not believed', async () => {
+  it('log certificatePassedOver at startup for a malformed root, but do not prevent the start', async () => {
     const next = await made(100);
     writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
     const { identity, close } = watchTlsFiles(files, { clock, log });
@@ -144,13 +144,13 @@ describe('the certificate files of a node', () => {
     expect(() => requireTls(undefined)).not.to.throw();
   });
 
-  it('warn when they end within two weeks', async () => {
+  it('log certificateEndsSoon when they expire within two weeks', async () => {
     put(await made(13));
     watchTlsFiles(files, { clock, log }).close();
     expect(said).to.deep.equal(['warn certificateEndsSoon']);
   });
 
-  it('must be there and good to begin with', () => {
+  it('make watchTlsFiles throw if they are missing or invalid at startup', () => {
     writeFileSync(files.key, 'no key');
     expect(() => watchTlsFiles(files, { clock, log })).to.throw('invalid TLS credentials');
     expect(() => watchTlsFiles({ ...files, ca: join(folder, 'none') }, { clock, log })).to.throw('none');

@@ -12,14 +12,14 @@ const hashOf = (token: string): string => createHash('sha256').update(token).dig
 const line = (token: string, who = 'client bob'): string => `${hashOf(token)} ${who}\n`;
 
 describe('a token file', () => {
-  it('says whose token it is by its hash, and knows no other', () => {
+  it('maps a token to its role and name by its hash, and an unknown token to undefined', () => {
     const lines = parseTokens(`# ours\n\n${line('one')}${line('two', 'monitor   scraper ')}`, 'tokens');
     expect(lookupIn(lines, 'one')).to.deep.equal({ role: 'client', name: 'bob' });
     expect(lookupIn(lines, 'two')).to.deep.equal({ role: 'monitor', name: 'scraper' });
     for (const other of ['', 'thr', 'onee', hashOf('one')]) expect(lookupIn(lines, other), other).to.equal(undefined);
   });
 
-  it('may have capitals in a hash, commas between the words, and comments', () => {
+  it('may contain uppercase hashes, comma separators and comments', () => {
     const lines = parseTokens(
       `${hashOf('one').toUpperCase()},Client,bob\n${hashOf('two')} monitor scraper # of Prometheus\n`,
       'tokens',
@@ -30,7 +30,7 @@ describe('a token file', () => {
     ]);
   });
 
-  it('shows no token that stands in the wrong place', () => {
+  it('does not leak a misplaced token in its parse error', () => {
     const token = 'a0'.repeat(32);
     for (const text of [
       `${hashOf('x')} ${token} bob`,
@@ -47,22 +47,22 @@ describe('a token file', () => {
       'secret-token client bob',
       /^tokens:1: must be the SHA-256 of a token \(64 hex digits\), a role and a name$/,
     ],
-    ['a word too many', line('x', 'client bob jr'), /^tokens:1: must be/],
+    ['an extra field', line('x', 'client bob jr'), /^tokens:1: must be/],
     [
-      'a role that there is not',
+      'an unknown role',
       `\n${line('x', 'root bob')}`,
       /^tokens:2: the role of a token must be client, admin or monitor, got 'root'/,
     ],
     ['a role of a node', line('x', 'store s1'), /got 'store'/],
     ['no name', line('x', 'client'), /the name must be 1 to 63/],
-    ['too many', line('x').repeat(TOKENS_MAX + 1), /at most 256 tokens, got 257/],
+    ['too many tokens', line('x').repeat(TOKENS_MAX + 1), /at most 256 tokens, got 257/],
   ] as const) {
     it(`is refused with ${why}`, () => {
       expect(() => parseTokens(text, 'tokens')).to.throw(rule);
     });
   }
 
-  it('is taken over when it changes, and changes nothing while it is no good, which is said once', () => {
+  it('is reloaded when it changes, and is ignored with one logged error while invalid', () => {
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-tokens-'));
     const file = join(folder, 'tokens');
     const clock = new VirtualClock();
@@ -86,36 +86,36 @@ describe('a token file', () => {
   });
 });
 
-describe('the token of a caller', () => {
+describe('readToken', () => {
   const TOKEN = 'Secret-token.of~bob+/==';
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-token-'));
   const file = join(folder, 'token');
   after(() => rmSync(folder, { recursive: true }));
 
   for (const [how, bytes] of [
-    ['alone', TOKEN],
-    ['with a line end', `${TOKEN}\n`],
-    ['with a line end of Windows and a byte-order mark', `\uFEFF${TOKEN}\r\n`],
+    ['with no other text', TOKEN],
+    ['with a trailing newline', `${TOKEN}\n`],
+    ['with CRLF and a byte-order mark', `\uFEFF${TOKEN}\r\n`],
     ['in UTF-16, as PowerShell writes it', Buffer.from(`\uFEFF${TOKEN}\r\n`, 'utf16le')],
     ['below a comment', `# of bob, until May\n\n${TOKEN}\n`],
     ['before a comment', `${TOKEN} # of bob\n`],
     ['in quotes', `"${TOKEN}"\n`],
-    ['as the header has it', `Authorization: Bearer ${TOKEN}\n`],
+    ['written as an Authorization header', `Authorization: Bearer ${TOKEN}\n`],
   ] as const) {
-    it(`is read ${how}`, () => {
+    it(`reads a token ${how}`, () => {
       writeFileSync(file, bytes);
       expect(readToken(file)).to.equal(TOKEN);
     });
   }
 
   for (const [why, text, rule] of [
-    ['nothing', '\n# none\n', 'it holds none'],
+    ['no token', '\n# none\n', 'it holds none'],
     ['two tokens', `${TOKEN}\n${TOKEN}\n`, '2 lines have content'],
-    ['words beside it', `${TOKEN} of bob\n`, 'a token must be 1 to 256 of'],
+    ['text after the token', `${TOKEN} of bob\n`, 'a token must be 1 to 256 of'],
     ['an assignment', `TOKEN="${TOKEN}"\n`, 'a token must be 1 to 256 of'],
-    ['letters that no header carries', `${TOKEN}ü\n`, 'a token must be 1 to 256 of'],
+    ['non-ASCII characters', `${TOKEN}ü\n`, 'a token must be 1 to 256 of'],
   ] as const) {
-    it(`is not taken from a file with ${why}, which is named, and its words are not`, () => {
+    it(`throws for a file with ${why}, naming the file but not its content`, () => {
       writeFileSync(file, text);
       expect(() => readToken(file))
         .to.throw(`the token file '${file}' must hold one token and nothing else: ${rule}`)

@@ -34,7 +34,7 @@ const SPANS_LIMIT_MS = 20_000;
  * A whole cluster in a process with an SDK. Each part looks for one when it is made, so the SDK is there first, and
  * gone for the tests after.
  */
-describe('spans', function () {
+describe('tracing spans', function () {
   this.timeout(30_000);
   const exporter = new InMemorySpanExporter();
   /** After the exporter, so that it has what it breaks on. */
@@ -113,7 +113,7 @@ describe('spans', function () {
     }
   }
 
-  it('lead from a call to the disk: client, AllocSvr, raise, StoreSvr, proposal, synced write', async () => {
+  it('form one chain from the client call through the AllocSvr and Raft to store.fsync', async () => {
     const spans = await traced(
       () => client.nextRange(UID, 990),
       (all) => all.some(({ name }) => name === 'alloc.advance'),
@@ -140,7 +140,7 @@ describe('spans', function () {
     ]);
   });
 
-  it('name a uid by its hash alone', async () => {
+  it('contain only the hash of a uid, never the uid', async () => {
     const spans = await traced(
       () => client.next(UID),
       (all) => all.some(({ name }) => name.endsWith('Exchange')),
@@ -151,7 +151,7 @@ describe('spans', function () {
     expect(JSON.stringify(told)).to.not.include(String(UID));
   });
 
-  it('share the server span of their frame, whose parent is the first attempt; the others link to it', async () => {
+  it('of one frame share a server span under the first attempt, to which the others link', async () => {
     const spans = await traced(
       () => Promise.all([client.next(UID + 1n), client.next(UID + 2n), client.next(UID + 3n)]),
       (all) => all.some(({ name }) => name.endsWith('Exchange')),
@@ -166,13 +166,13 @@ describe('spans', function () {
     ]);
   });
 
-  it('are made for nobody who did not ask: calls outside of a span have none, at no server either', async () => {
+  it('are not created on the client or servers for calls without an active span', async () => {
     exporter.reset();
     await Promise.all([client.next(UID), client.nextMany([UID, UID + 1n]), client.current(UID)]);
     expect(exporter.getFinishedSpans().map(({ name }) => name)).to.deep.equal([]);
   });
 
-  it('do not hold on to what comes later: the next raise begins a trace of its own', async () => {
+  it('do not leak their context: a later raise starts a new trace', async () => {
     const raisesSeen = () => exporter.getFinishedSpans().filter(({ name }) => name === 'alloc.advance');
     // A raise may have gone further than it had to, and then the next range needs none.
     const untilRaised = async (): Promise<void> => {
@@ -192,7 +192,7 @@ describe('spans', function () {
     }
   });
 
-  it('belong to the trace that a unary caller brings, and say what it failed with', async () => {
+  it('join the trace of a unary caller, and record its error code in error.type', async () => {
     const channel = new GrpcChannel({ address: running[0]?.address ?? '', clock });
     const ask = { uid: 5n, count: 1, floor: 0n, strict: false, routingVersion: undefined, heardVersion: undefined };
     const spans = await traced(
@@ -231,7 +231,7 @@ describe('spans', function () {
     expect(told.length).to.equal(1);
   });
 
-  it('are there with the file that docs/operations/monitoring.md names, given to Node before the program', () => {
+  it('are exported when Node is started with --import deploy/tracing.mjs', () => {
     const program = `
       import { trace } from '@opentelemetry/api';
       import { SeqClient } from './dist/src/client/client.js';

@@ -33,7 +33,7 @@ function fixture(answer: () => Promise<void>) {
 }
 
 describe('ExitReporter', () => {
-  it('name the run that ended and say how, and are tried for longer than a lease', async () => {
+  it('calls reportDeath with the incarnation, the reason and a timeout longer than a lease', async () => {
     const { asked, events, reports } = fixture(() => Promise.resolve());
     await reports.report(CHILD, 'was killed by SIGKILL');
     const [who, { timeoutMs }] = asked[0]!;
@@ -46,20 +46,20 @@ describe('ExitReporter', () => {
     expect(events).to.deep.equal([{ type: 'deathReported', allocId: name, incarnation, tookMs: 0 }]);
   });
 
-  it('are not made of what never ran', async () => {
+  it('does not report a child that was never spawned', async () => {
     const { asked, reports } = fixture(() => Promise.resolve());
     await reports.report({ ...CHILD, pid: 0 }, 'could not be started');
     expect(asked).to.deep.equal([]);
   });
 
-  it('that are refused or come too late are told, and harm nobody: the lease is waited out', async () => {
+  it('emits deathNotReported instead of throwing when the store rejects the report', async () => {
     const error = new SeqError('INVALID_ARGUMENT', 'there is no AllocSvr a1', { definite: true });
     const { events, reports } = fixture(() => Promise.reject(error));
     await reports.report(CHILD, 'ended with exit code 2');
     expect(events).to.deep.equal([{ type: 'deathNotReported', allocId: name, incarnation, error }]);
   });
 
-  it('are given up in silence once nobody is to hear of them', async () => {
+  it('aborts a pending report on close without emitting an event', async () => {
     let refuse: (error: SeqError) => void = () => undefined;
     const { asked, events, reports } = fixture(() => new Promise((_resolve, reject) => (refuse = reject)));
     const done = reports.report(CHILD, 'was killed by SIGKILL');
@@ -70,12 +70,12 @@ describe('ExitReporter', () => {
     expect(events).to.deep.equal([]);
   });
 
-  it('do not hide a bug', async () => {
+  it('rethrows an error that is not a SeqError', async () => {
     const { reports } = fixture(() => Promise.reject(new Error('bug')));
     expect(await reports.report(CHILD, 'x').catch((error: unknown) => (error as Error).message)).to.equal('bug');
   });
 
-  it('are limited in number', async () => {
+  it('limits pending reports to 256', async () => {
     const { asked, reports } = fixture(() => new Promise(() => undefined));
     for (let count = 0; count < 300; count += 1) void reports.report(CHILD, 'was killed by SIGKILL');
     expect(asked).to.have.length(256);
