@@ -5,17 +5,17 @@ const ENTRY = { seq: 101n, id: 'a' };
 const RANGE = { after: 100n, upTo: 101n };
 
 describe('examples/fence as a conditional write', () => {
-  it('refuses a writer that a reader overtakes between its check and its write', async () => {
+  it('rejects an append when a reader raises the mark between its check and its write', async () => {
     const item = memoryItem();
     expect(await Promise.all([read(item, RANGE), append(item, ENTRY)])).to.deep.equal([[], false]);
   });
 
-  it('loses that record if the write has no condition', async () => {
+  it('lets a reader miss a concurrent append if the write is unconditional', async () => {
     const item = memoryItem({ isConditional: false });
     expect(await Promise.all([read(item, RANGE), append(item, ENTRY)])).to.deep.equal([[], true]);
   });
 
-  it('shows a reader the record that overtakes its raise', async () => {
+  it('returns a record that is appended just before the reader raises the mark', async () => {
     const item = memoryItem();
     expect(await Promise.all([append(item, ENTRY), read(item, RANGE)])).to.deep.equal([true, [ENTRY]]);
   });
@@ -35,7 +35,7 @@ describe('examples/fence as a conditional write', () => {
     ]);
   });
 
-  it('gives up on endless conflicts', async () => {
+  it('rejects after 100 conflicting attempts', async () => {
     expect(await append({ ...memoryItem(), putIf: async () => false }, ENTRY).catch(String)).to.include('100 attempts');
   });
 });

@@ -18,7 +18,7 @@ describe('a device of examples/inbox-sync', () => {
     expect(holding(a, b).cursor).to.equal(9n);
   });
 
-  it('holds a message that was sent again once, in its first place', () => {
+  it('stores a resent message once, at its original position', () => {
     const resent = { ...a, seq: 3_000n };
     expect([holding(a, b, resent).messages, holding(b, resent).messages]).to.deep.equal([
       [resent, b],
