@@ -14,7 +14,7 @@ export const BASE_MUTANTS: readonly Mutant[] = [
     file: 'base/request-target.ts',
     from: 'return { host, path',
     to: 'return { host: headers.host, path',
-    test: ['gateway/http/server.test.ts', 'takes a whole address'],
+    test: ['gateway/http/server.test.ts', 'accepts an absolute URL as target, and prefers its host to the Host header'],
   }),
   mutant('http-turn-without-end', {
     rule: 'a turn of the event loop begins so many requests, and no more',

@@ -26,7 +26,7 @@ const next = (counter: string, floor = 0n) => ({ type: 'next', counter, count: 1
 const advance = (counter: string) => ({ type: 'advance', counter, to: 5n }) as const;
 
 describe("a gateway's backend", () => {
-  describe('in front of an owner that has paused', () => {
+  describe('with an unresponsive owner', () => {
     let clock: VirtualClock;
     let sent: { readonly counter: unknown; readonly terms: OperationTerms; readonly answer: () => void }[];
     const start = (limits = {}) =>
@@ -42,7 +42,7 @@ describe("a gateway's backend", () => {
       [clock, sent] = [new VirtualClock(), []];
     });
 
-    it('makes the caller with the most calls wait, and sends those of another', async () => {
+    it("queues the calls of a caller above its share of callsMax, and forwards another caller's", async () => {
       const backend = start({ callsMax: 160 });
       const batch = Array.from({ length: 60 }, () => next('many'));
       const batches = [1, 2, 3].map(() => backend.performAll<'next'>(batch, callOf('ada')));
@@ -57,7 +57,7 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
-    it('lets large batches take turns in slices, and a small call pass them', async () => {
+    it('interleaves large batches in slices, and lets a small call overtake them', async () => {
       const backend = start({ batchedCallsMax: 10_000 });
       const calls = ['ada', 'bob'].map((name) =>
         backend.performAll<'next'>(Array(4 * SLICE_OPERATIONS).fill(next(name)), callOf(name)),
@@ -74,7 +74,7 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
-    it('starts a batch of one slice without waiting for the turns of other connections', async () => {
+    it('starts a single-slice batch without queueing behind large batches of other connections', async () => {
       const backend = start({ batchedCallsMax: 100_000 });
       const send = (name: string, count: number) =>
         backend.performAll<'next'>(Array(count).fill(next(name)), callOf(name));
@@ -89,7 +89,7 @@ describe("a gateway's backend", () => {
       await Promise.all(calls);
     });
 
-    it('gives an address with a hundred connections no more turns than one with a single one', async () => {
+    it('schedules a caller with one connection fairly against a caller with 100 connections', async () => {
       const backend = start({ callsMax: 1e6, batchedCallsMax: 1e6 });
       const send = (name: string, connection: string) =>
         backend.performAll<'next'>(
@@ -103,7 +103,7 @@ describe("a gateway's backend", () => {
       await Promise.all(calls);
     });
 
-    it('keeps the operations of large batches within their share, and refuses those that wait too long', async () => {
+    it('limits a large batch to its share, and fails the rest with RESOURCE_EXHAUSTED at timeout', async () => {
       const backend = start();
       const outcomes = backend.performAll<'next'>(Array(10_000).fill(next('a')), callOf('ada'));
       await clock.elapse(4_999);
@@ -115,7 +115,7 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
-    it('ends only the wait of a caller that abandons its advance, or whose time is short', async () => {
+    it('keeps a forwarded advance running when its caller aborts or times out', async () => {
       const backend = start();
       const signal = new Canceller();
       const errors = [callOf('ada', { signal }), callOf('ada', { timeoutMs: 1 })].map((call) =>
@@ -132,7 +132,7 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
-    it('frees the room of advances after a second, so that other calls of their caller are sent', async () => {
+    it('releases the budget of pending advances after ATTEMPT_MAX_MS, so other calls are sent', async () => {
       const backend = start({ callsMax: 160 });
       const send = (operation: Operation<string>) => backend.performAll(Array(60).fill(operation), callOf('ada'));
       const batches = [send(advance('hung')), send(advance('hung')), send(next('healthy'))];
@@ -146,7 +146,7 @@ describe("a gateway's backend", () => {
       await expectIdle(backend, clock);
     });
 
-    it("keeps streams of the owner's connection free of one caller's advances", async () => {
+    it("limits one caller's concurrent advances, and still forwards another caller's", async () => {
       const backend = start();
       void backend.performAll<'advance'>(
         Array.from({ length: 500 }, () => advance('many')),
@@ -159,7 +159,7 @@ describe("a gateway's backend", () => {
   });
 
   for (const size of [1, 100]) {
-    it(`serves a healthy owner at once while batches of ${size} fill the budgets for a hung one`, async () => {
+    it(`forwards to a healthy owner while batches of ${size} for a hung owner fill the budgets`, async () => {
       const cluster = new ScriptedCluster();
       const { clock } = cluster;
       let seq = 0n;
@@ -183,7 +183,7 @@ describe("a gateway's backend", () => {
     });
   }
 
-  it('ends a call whose floor a quorum has confirmed as too high, without a further retry', async () => {
+  it('fails with UNAVAILABLE and does not retry when a floor is confirmed as too high', async () => {
     const server = await SERVERS['an AllocSvr']!();
     const backend = backendTo(server.address);
     try {
@@ -200,7 +200,7 @@ describe("a gateway's backend", () => {
     }
   });
 
-  it('tells a caller nothing about the node behind it, and never that a client was closed', async () => {
+  it('strips endpoint and misdirected from errors, and maps CLOSED to UNAVAILABLE', async () => {
     const errors = [
       new SeqError('UNAVAILABLE', 'elsewhere', { misdirected: 'cluster', endpoint: 'a:1', retryAfterMs: 7 }),
       new SeqError('CLOSED', 'the client was closed'),

@@ -26,13 +26,13 @@ describe('Budget', () => {
     );
   }
 
-  it('refuses a caller whose share is full, names it, and counts that', () => {
+  it("throws with the caller's name and calls onShareFull when its share is used up", () => {
     expect(() => budget.take(ADA, 1)).to.throw('ada has used up its share of the 160 operations in flight');
     budget.take(BOB, 10);
     expect([refusals, budget.total]).to.deep.equal([['calls ada'], 130]);
   });
 
-  it("serves one caller's waits in order, and lets another overtake them", async () => {
+  it("grants one caller's queued requests in order, and lets another caller overtake them", async () => {
     for (const [holder, amount] of [
       [ADA, 50],
       [ADA, 1],
@@ -47,7 +47,7 @@ describe('Budget', () => {
     expect([ends, clock.timerCount]).to.deep.equal([['bob 10', 'ada 50', 'ada 1'], 0]);
   });
 
-  it('ends a wait at its time, when its caller leaves and when too much waits, and then holds nothing', async () => {
+  it('rejects acquire on timeout, on abort and on a full queue, and leaks no budget or timer', async () => {
     const leaving = new Canceller();
     wait(ADA, 60);
     wait(ADA, 60, leaving);

@@ -67,7 +67,7 @@ describe("long polls on a gateway's watches", () => {
 
   beforeEach(() => start());
 
-  it('costs the owners no operation for a message, however many counters it names', async () => {
+  it('reuses the watches of 1,000 counters across polls, and sends the owners no operation', async () => {
     const cursors = cursorsOf(1_000);
     for (let seq = 1n; seq <= 3n; seq++) {
       const states = poll({ ...cursors, k7: seq - 1n }).all();
@@ -81,7 +81,7 @@ describe("long polls on a gateway's watches", () => {
     expect(watches.size).to.equal(0);
   });
 
-  it("watches a counter once for all callers, from 0, and tells none another's cursor", async () => {
+  it('shares one watch from 0 among callers, and evaluates each cursor separately', async () => {
     const ahead = poll({ a: 9n }).known();
     const fresh = poll({ a: 0n }, { name: 'bob' }).known();
     expect([subscribeCount, watches.get('a')?.after, watches.get('a')?.early]).to.deep.equal([1, 0n, true]);
@@ -91,7 +91,7 @@ describe("long polls on a gateway's watches", () => {
     expect(shown(await ahead)).to.deep.equal(['OUT_OF_RANGE']);
   });
 
-  it('leaves a cursor above the known number to the owner, and waits on if that accepts it', async () => {
+  it('checks a cursor above the cached number with the owner, and keeps waiting if it is valid', async () => {
     const states = poll({ a: 5n }).known();
     tell('a', stateOf(4n));
     questions[0]!.answer(stateOf(5n));
@@ -100,7 +100,7 @@ describe("long polls on a gateway's watches", () => {
     expect([shown(await states), questions.length]).to.deep.equal([[6n], 1]);
   });
 
-  it('counts the wait of a remembered answer from its arrival', async () => {
+  it('reduces a cached latestStableInMs by the time since the state arrived', async () => {
     const first = poll({ a: 0n }).all();
     tell('a', stateOf(2n, { stable: 1n, latestStableInMs: 3_000 }));
     await first;
@@ -110,7 +110,7 @@ describe("long polls on a gateway's watches", () => {
     expect((await poll({ a: 1n }).all())[0]).to.include({ stable: 2n, latestStableInMs: 0 });
   });
 
-  it('takes the answers of a STRICT poll from the owner', async () => {
+  it('fetches the result of a strict poll from the owner instead of the cache', async () => {
     const states = poll({ a: 0n }, { strict: true }).all();
     tell('a', stateOf(1n));
     await clock.settle();
@@ -118,7 +118,7 @@ describe("long polls on a gateway's watches", () => {
     expect(shown(await states)).to.deep.equal([2n]);
   });
 
-  it('reports an outage after the wait, and news of other counters while it asks', async () => {
+  it('reports an outage after waitMs, unless another counter advances during the check', async () => {
     const quiet = poll({ down: 0n, up: 0n }).known();
     for (const counter of ['down', 'up']) tell(counter, stateOf(0n));
     watches.get('down')!.onRetry!(new SeqError('UNAVAILABLE', 'no owner'));
@@ -132,7 +132,7 @@ describe("long polls on a gateway's watches", () => {
     expect(shown(await busy)).to.deep.equal([undefined, 1n]);
   });
 
-  it('keeps an error for the next poll of a reader that always has other news', async () => {
+  it('returns a watch error that arrived between polls with the next poll', async () => {
     const first = poll({ busy: 0n, wrong: 0n }).known();
     tell('busy', stateOf(1n));
     expect(shown(await first)).to.deep.equal([1n, undefined]);
@@ -141,13 +141,13 @@ describe("long polls on a gateway's watches", () => {
     await expectIdle(backend, clock);
   });
 
-  it('fails a watch for which its owner has no room', async () => {
+  it('fails with RESOURCE_EXHAUSTED and drops the watch when the owner is at its watch limit', async () => {
     const states = poll({ a: 0n }).known();
     watches.get('a')!.onRetry!(new SeqError('RESOURCE_EXHAUSTED', 'an AllocSvr has at most 200000 watches'));
     expect([shown(await states), watches.size]).to.deep.equal([['RESOURCE_EXHAUSTED'], 0]);
   });
 
-  it('refuses the caller that watches the most, whose lingering watches make room for others', async () => {
+  it('rejects a caller above its share of watchesMax, and evicts idle watches for new ones', async () => {
     start({ watchesMax: 160 });
     const greedy = poll(cursorsOf(120)).known();
     expect(await errorOf(poll({ more: 0n }).known())).to.include({ code: 'RESOURCE_EXHAUSTED', retryAfterMs: 1_000 });
@@ -158,7 +158,7 @@ describe("long polls on a gateway's watches", () => {
     expect([watches.size, watches.has('other119')]).to.deep.equal([160, true]);
   });
 
-  it('limits the subscriptions of a caller to counters that are watched anyway', async () => {
+  it('applies subscriptionsMax even to counters that are already watched', async () => {
     start({ subscriptionsMax: 160 });
     for (let count = 0; count < 2; count++) void poll(cursorsOf(60)).known();
     expect((await errorOf(poll(cursorsOf(60)).known())).message).to.include('160 subscriptions');

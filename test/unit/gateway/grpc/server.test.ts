@@ -25,7 +25,7 @@ import { startGateway } from '../role.js';
 const LIMIT_MS = 20_000;
 const NO_BYTES = Buffer.alloc(0);
 
-describe('the role gateway', function () {
+describe('the gateway role', function () {
   this.timeout(2 * LIMIT_MS);
   const cleanUps: (() => unknown)[] = [];
   afterEach(() => Promise.all(cleanUps.splice(0).map((cleanUp) => cleanUp())));
@@ -89,7 +89,7 @@ describe('the role gateway', function () {
     expect(client.status().allocs.map(({ address }) => address)).to.deep.equal([port.address]);
   });
 
-  it('shows an early reader a record behind an open write', async () => {
+  it('reports showUpTo beyond an open reservation to a follower with early: true', async () => {
     const counter = clientOf([await gatewayTo(await memoryOf())]).key('ada');
     await counter.reserve();
     const ranges = counter.follow(0n, { early: true });
@@ -145,7 +145,7 @@ describe('the role gateway', function () {
     expect(await errorOf(client.next(5_000n))).to.include({ code: 'INVALID_ARGUMENT' });
   });
 
-  it('passes on STRICT, in frames and in unary calls', async () => {
+  it('forwards the strict flag in frames and in unary calls', async () => {
     const store = new FakeStore();
     store.leaseMs = 600_000;
     store.assign('a', 0, 1, 2, 3);
@@ -175,7 +175,7 @@ describe('the role gateway', function () {
     expect([...new Set(store.confirms.flat().map(({ section }) => section))]).to.deep.equal([1, 2]);
   });
 
-  it('confirms its table to a strict caller only while the cluster does', async () => {
+  it('marks a strict GetRoute response as unconfirmed when the cluster is unreachable', async () => {
     const memory = await memoryOf();
     const call = stubOf(await gatewayTo(memory));
     const strictly = () => call(Route.getRoute, { setsVersion: 0n, strict: true });
@@ -184,7 +184,7 @@ describe('the role gateway', function () {
     expect((await strictly()).unconfirmed).to.equal(true);
   });
 
-  it('never answers at or below a floor', async () => {
+  it('fails next and reserve without allocating when the floor is above the counter', async () => {
     const memory = await memoryOf();
     const gateway = await gatewayTo(memory);
     const [client, call] = [clientOf([gateway]), stubOf(gateway)];
@@ -198,7 +198,7 @@ describe('the role gateway', function () {
     expect(memory.lastSeqOf(1n)).to.equal(0n);
   });
 
-  it('tells a writer that sends no number which one the owner has settled', async () => {
+  it('returns the settled number when the Settle request has no seq', async () => {
     const call = stubOf(await gatewayTo(await memoryOf()));
     const claim = { counter: { $case: 'key', value: 'ada' }, id: 'a' } as const;
     await call(Seq.reserve, claim);
@@ -227,7 +227,7 @@ describe('the role gateway', function () {
     expect(await (await fetch(`http://${admin}/metrics`)).text()).to.include('\nseqsvr_gateway_cluster_reachable 1\n');
   });
 
-  it('serves no client that expects another cluster', async () => {
+  it('rejects a client that expects a different cluster id', async () => {
     const memory = await memoryOf('a');
     const [balancer, foreign] = [await forwardedPort(await gatewayTo(memory)), await memoryOf('b')];
     const client = clientOf([balancer]);
@@ -270,7 +270,7 @@ describe('the role gateway', function () {
     await (await running).stop();
   });
 
-  it('fails the health checks of all ports when it is cut off', async () => {
+  it('fails the HTTP and Redis health checks when the cluster is unreachable', async () => {
     const memory = await memoryOf();
     const ports = { httpListen: '127.0.0.1:0', redisListen: '127.0.0.1:0' };
     const { running, lines } = startGateway(memory.address, ports);
@@ -301,7 +301,7 @@ describe('the role gateway', function () {
     expect(await poll).to.include({ stable: 0n, latest: 0n });
   });
 
-  it('tells an operator that it is no node of the cluster', async () => {
+  it('makes fetchTable fail with an error that identifies the address as a gateway', async () => {
     const { address } = await gatewayTo(await memoryOf());
     const pool = new ChannelPool({ clock });
     cleanUps.push(() => pool.close());

@@ -51,7 +51,7 @@ describe("a gateway's streams", () => {
       });
     });
 
-    it('does not keep results waiting for a dead owner', async () => {
+    it('sends completed results after GATHER_MS without waiting for an unresponsive owner', async () => {
       stream.receive(frameOf([{ uid: 1n }, { uid: 2n }, { uid: 3n }]));
       stream.receive('end');
       owners[2]!(numberOf(30n));
@@ -63,7 +63,7 @@ describe("a gateway's streams", () => {
       expect([shown(stream.replies[1]!), stream.ended, clock.timerCount]).to.deep.equal([{ 1: 'TIMEOUT' }, 'well', 0]);
     });
 
-    it('acknowledges a waiting frame only for a caller that has asked', async () => {
+    it('acknowledges a pending frame only if the frame sets acknowledge', async () => {
       stream.receive(frameOf([{ uid: 1n }], { id: 1 }));
       stream.receive(frameOf([{ uid: 1n }], { id: 2, acknowledge: true }));
       await clock.elapse(10 * GATHER_MS);
@@ -81,7 +81,7 @@ describe("a gateway's streams", () => {
       expect(stream.heldCount).to.equal(0);
     });
 
-    it('answers the frames that have begun before it ends for a stop, and begins no other', async () => {
+    it('on drain answers the frames in flight, starts no new frame and ends the stream', async () => {
       stream.receive(frameOf([{ uid: 1n }], { id: 1 }));
       relay.drain(new SeqError('UNAVAILABLE', 'closing'));
       stream.receive(frameOf([{ uid: 1n }], { id: 2 }));
@@ -98,7 +98,7 @@ describe("a gateway's streams", () => {
       expect(stream.ended).to.have.property('details').that.includes('sent again');
     });
 
-    it('rejects a reservation id that is not UTF-8, which would equal another', () => {
+    it('rejects a reservation id that is not UTF-8 with INVALID_ARGUMENT', () => {
       const outcome = withTextId({ type: 'reserve', counter: parseUid(1), id: '\xfe', floor: 0n });
       expect(outcome).to.include({ code: 'INVALID_ARGUMENT' });
     });
@@ -126,7 +126,7 @@ describe("a gateway's streams", () => {
       void new WatchRelay(stream as never, { ...options, admit: (counter) => parseUid(counter?.value) });
     });
 
-    it("never gives a watch the event of its id's former counter", async () => {
+    it('drops the pending event of the previous counter when a watch id is reused', async () => {
       add(1n);
       tell(9n, 9n);
       add(2n);
@@ -146,7 +146,7 @@ describe("a gateway's streams", () => {
       expect(stream.take()).to.deep.equal(['1: 2 of 3']);
     });
 
-    it('sends heartbeats only while the gateway reaches its cluster, and leaves nothing behind', async () => {
+    it('sends heartbeats only while ready, and releases subscriptions and timers on cancel', async () => {
       add(1n);
       await clock.elapse(WATCH_HEARTBEAT_EVERY_MS);
       isReady = false;

@@ -145,7 +145,7 @@ describe('the HTTP gateway with TLS', () => {
   }
   const failure = (asking: TestRequest): Promise<string> => ask(asking).then(({ text }) => `answered ${text}`, String);
 
-  it('lets each role ask for what its table says, and nobody else for anything: the whole matrix', async () => {
+  it('returns 200, 401 or 403 for each role and endpoint according to the access matrix', async () => {
     const callers: readonly [Role | undefined, KeyedCertificate | undefined][] = [
       [undefined, undefined],
       [undefined, await leaf({ role: 'root' as 'admin', name: 'x' })],
@@ -177,11 +177,11 @@ describe('the HTTP gateway with TLS', () => {
     expect(memory.lastSeqOf(42)).to.equal(5_015n);
   });
 
-  it('has no route whose gRPC method has no rule, or is written to the audit trail: that is not done here', () => {
+  it('maps every endpoint to a gRPC method that has an access rule and is not audited', () => {
     for (const { rpc } of ALL_ENDPOINTS) expect(ACCESS.get(rpc)?.isAudited, rpc).to.equal(false);
   });
 
-  it('knows a caller without a certificate by a token, as the gRPC ports do', async () => {
+  it('authenticates by bearer token, and prefers a certificate to a token', async () => {
     expect((await ask({ token: 'token-of-bob' })).status).to.equal(200);
     expect((await ask({ token: 'token-of-a-scraper' })).json.error?.['message']).to.include(
       "monitor 'scraper' may not call /seqsvr.v1.SeqService/Current",
@@ -196,13 +196,13 @@ describe('the HTTP gateway with TLS', () => {
     expect((await ask({ token: 'token-of-a-scraper', own: alice })).status).to.equal(200);
   });
 
-  it('denies before it looks into a request, and asks for no body that it will not take', async () => {
+  it('returns 401 before it validates the request', async () => {
     const { status } = await ask({ method: 'POST', path: '/v1/uids/x:next?count=1', body: 'x' });
     expect(status).to.equal(401);
     expect(memory.callCounts.next).to.equal(0);
   });
 
-  it('counts a call against the name of its caller, whose address says nothing', async () => {
+  it("charges the quota to the authenticated caller's name", async () => {
     await ask({ method: 'POST', path: '/v1/uids/42:next', own: alice, body: '{"count":7}' });
     await ask({ method: 'POST', path: '/v1/uids:nextMany', token: 'token-of-bob', body: '{"uids":["1","2"]}' });
     await ask({ own: alice });
@@ -217,18 +217,18 @@ describe('the HTTP gateway with TLS', () => {
   for (const [why, making, word] of [
     ['has expired', leaf({ role: 'client', name: 'x' }, { validity: yesterday }), 'CERT_HAS_EXPIRED'],
     [
-      'is of another root of the same name',
+      'is signed by another root with the same name',
       leaf({ role: 'admin', name: 'x' }, { by: strangers }),
       /UNABLE_TO|SIGNATURE/,
     ],
   ] as const) {
-    it(`cuts a caller whose certificate ${why}, whatever token it shows`, async () => {
+    it(`disconnects a caller whose certificate ${why}, even with a valid token`, async () => {
       expect(await failure({ own: await making, token: 'token-of-bob' })).to.match(/ECONNRESET|socket hang up/);
       expect(refused[0]).to.match(new RegExp(word));
     });
   }
 
-  it('shows a certificate that was replaced to connections that begin later, and believes the new roots', async () => {
+  it('uses a replaced certificate and root for new connections', async () => {
     const newRoot = await makeCa({ name: 'new root', validity: today, random });
     const newClient = await leaf({ role: 'client', name: 'alice' }, { by: newRoot, isServer: false });
     expect((await ask({ own: alice })).status).to.equal(200);
@@ -237,7 +237,7 @@ describe('the HTTP gateway with TLS', () => {
     expect(await failure({ own: alice, roots: newRoot.cert })).to.match(/ECONNRESET|socket hang up/);
   });
 
-  it('ends the connections of a root that was taken away: idle ones at once, others after the answer', async () => {
+  it('closes connections when their root is removed, after answering a request in flight', async () => {
     const port = Number(gateway.address.split(':')[1]);
     const initialData = 'POST /v1/uids/42:next HTTP/1.1\r\nhost: localhost\r\n\r\n';
     const lines = await Promise.all(
@@ -262,7 +262,7 @@ describe('the HTTP gateway with TLS', () => {
     expect(busy.received).to.include('HTTP/1.1 200').and.to.include('"seq":"2"');
   });
 
-  it('speaks TLS 1.2 and 1.3, nothing older and nothing plain', async () => {
+  it('accepts TLS 1.2 and 1.3, and rejects TLS 1.1 and plaintext', async () => {
     const port = Number(gateway.address.split(':')[1]);
     const handshake = async (options: ConnectionOptions): Promise<string | null> => {
       const socket = connect({ port, host: '127.0.0.1', ca: ca.cert, ...options });
@@ -284,7 +284,7 @@ describe('the HTTP gateway with TLS', () => {
     expect(received).to.not.include('HTTP/1.1');
   });
 
-  it('counts a connection until it closes, also before its handshake, and cuts silent ones at a stop', async () => {
+  it('counts a connection as open before its handshake, and closes it on stop', async () => {
     await ask({ own: alice });
     await untilTrue(() => gateway.stats.openCount === 0);
     const silent = connectPlain(Number(gateway.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);

@@ -7,7 +7,7 @@ import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('the connections of an HTTP port', () => {
   // Whether a response that is queued behind another reports the close depends on the version of Node.
-  it('end their requests with the socket, even if no response reports that', () => {
+  it('release their requests when the socket closes, even if no response emits close', () => {
     const listener = { penalize: () => expect.fail('penalized'), expel: () => expect.fail('expelled') };
     const connections = new Connections(GATEWAY_LIMITS, { clock: new VirtualClock() }, listener);
     const socket = new Socket();

@@ -79,7 +79,7 @@ describe('keys and readers over HTTP', () => {
     }
   });
 
-  it('delivers a settle whose caller has left', async () => {
+  it('forwards a settle even if its caller has aborted', async () => {
     await post('uids/1:reserve', { id: 'a' });
     const call = { holder: { name: 'a' }, timeoutMs: 10_000, strict: false, signal: AbortSignal.abort() };
     const settled = await opened[0]!.backend.perform({ type: 'settle', counter: parseUid(1), id: 'a' }, call);
@@ -111,7 +111,7 @@ describe('keys and readers over HTTP', () => {
     });
   }
 
-  it('charges operations and numbers', async () => {
+  it("charges each endpoint's operation count and number count to the quota", async () => {
     await post('keys:next', { key: 'a', count: 7 });
     await post('keys:nextMany', { keys: ['a', 'b'] });
     await post('keys:advance', { key: 'a', to: '99' });
@@ -147,13 +147,13 @@ describe('keys and readers over HTTP', () => {
     });
   }
 
-  it('does not vouch for an unknown id, or for a record under another number', async () => {
+  it("returns the outcome 'unknown' for a settle with an unknown id or a different seq", async () => {
     await post('uids/42:reserve', { id: 'a' });
     for (const body of [{ id: 'b' }, { id: 'a', seq: '9' }])
       expect((await post('uids/42:settle', body)).json).to.deep.equal({ outcome: 'unknown' });
   });
 
-  it('leaves out a stable number that the owner does not know', async () => {
+  it('omits stable from the response when the owner reports none', async () => {
     gateway.serve(fakeBackend({ perform: () => Promise.resolve({ latest: 102n, latestStableInMs: 9_799.5 }) }));
     expect((await post('uids/42:stable', { after: '100' })).json).to.deep.equal({
       uid: '42',

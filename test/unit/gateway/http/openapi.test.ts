@@ -12,7 +12,7 @@ import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
 import { ask, type Reply } from './client.js';
 import { faultsOf, resolve } from '../../../harness/interfaces/json-schema.js';
 
-describe('the description of the HTTP gateway', () => {
+describe("the HTTP gateway's OpenAPI document", () => {
   let memory: MemorySeqServer;
   let core: ClientCore;
   let gateway: HttpGateway;
@@ -36,12 +36,12 @@ describe('the description of the HTTP gateway', () => {
     await memory.close();
   });
 
-  it('is answered as it is', async () => {
+  it('is served unchanged at /openapi.json', async () => {
     const { status, json } = await ask(gateway.address, { path: '/openapi.json' });
     expect([status, json]).to.deep.equal([200, JSON.parse(JSON.stringify(OPENAPI))]);
   });
 
-  it('has every route once, each with a name of its own, every value of its path, and schemas that are there', () => {
+  it('lists every endpoint once, with a unique name, all path parameters and resolvable schemas', () => {
     const names = ALL_ENDPOINTS.map(({ name }) => name);
     expect(new Set(names).size).to.equal(names.length);
     const described = Object.entries(OPENAPI.paths).flatMap(([path, methods]) =>
@@ -59,7 +59,7 @@ describe('the description of the HTTP gateway', () => {
     for (const [, name] of refs) resolve(name!, SCHEMAS);
   });
 
-  it('has examples that are true: each is asked for, in their order, and answered as they say', async () => {
+  it('has examples that match the schemas and the actual responses', async () => {
     expect(ENDPOINTS.length).to.be.greaterThan(3);
     for (const { method, path, isCall, responseSchema: answers, example } of ENDPOINTS) {
       const asked = path.replaceAll(/\{(\w+)\}/g, (_whole, key: string) => example!.path[key] ?? '');
@@ -77,7 +77,7 @@ describe('the description of the HTTP gateway', () => {
     }
   });
 
-  it('says of bodies what is taken: whatever its schema refuses is refused', async () => {
+  it('has body schemas that reject exactly the values that the gateway rejects', async () => {
     const values = [
       0,
       1,
@@ -121,12 +121,12 @@ describe('the description of the HTTP gateway', () => {
     expect(refusedCount).to.be.greaterThan(80);
   });
 
-  it('refuses a request without what it must have', async () => {
+  it('is enforced with 400 when a required field is missing', async () => {
     const { status, json } = await ask(gateway.address, { method: 'POST', path: '/v1/uids:nextMany', body: {} });
     expect([status, json.error?.['message']]).to.deep.equal([400, 'uids must be an array, got undefined']);
   });
 
-  it('has the shape of every error', async () => {
+  it('has an ErrorAnswer schema that matches the response for every error code', async () => {
     const check = ({ json }: Reply): void => {
       expect(faultsOf(json, ref('ErrorAnswer'), SCHEMAS)).to.deep.equal([]);
     };
@@ -141,7 +141,7 @@ describe('the description of the HTTP gateway', () => {
     }
   });
 
-  it('tells which status comes with which code', () => {
+  it('documents the HTTP status of error codes, and omits NOT_OWNER', () => {
     const { description } = OPENAPI.components.responses.Error;
     expect(description)
       .to.include('- 429 `RESOURCE_EXHAUSTED`')
@@ -149,8 +149,8 @@ describe('the description of the HTTP gateway', () => {
       .and.not.include('NOT_OWNER');
   });
 
-  describe('in particular', () => {
-    it('lets each uid of a nextMany fail alone', async () => {
+  describe('endpoints', () => {
+    it('nextMany returns a separate result or error for each uid', async () => {
       memory.setLastSeq(7, 2n ** 63n - 1n);
       const { status, json } = await ask(gateway.address, {
         method: 'POST',
@@ -171,7 +171,7 @@ describe('the description of the HTTP gateway', () => {
       ]);
     });
 
-    it('names the place of a uid that is none', async () => {
+    it('nextMany reports the index of an invalid uid, and allocates nothing', async () => {
       const { json } = await ask(gateway.address, {
         method: 'POST',
         path: '/v1/uids:nextMany',
@@ -181,7 +181,7 @@ describe('the description of the HTTP gateway', () => {
       expect(memory.callCounts.nextMany).to.equal(0);
     });
 
-    it('tells of routes in pages', async () => {
+    it('/v1/routes paginates by limit and fromSection, and rejects invalid parameters', async () => {
       const { table } = memory;
       const [run] = table.runs;
       memory.setTable({
@@ -210,7 +210,7 @@ describe('the description of the HTTP gateway', () => {
       }
     });
 
-    it('tells of no routes before there is a table', async () => {
+    it('/v1/routes returns 503 before there is a routing table', async () => {
       gateway.serve(backendTo(memory.address, { core, table: () => undefined }));
       expect((await ask(gateway.address, { path: '/v1/routes' })).status).to.equal(503);
     });

@@ -2,12 +2,12 @@ import { expect } from 'chai';
 import { ERRORS, SeqError } from '../../../../src/base/errors.js';
 import { errorResponse, HTTP_STATUS, HttpError } from '../../../../src/gateway/http/response.js';
 
-describe('the HTTP status of an error', () => {
-  it('is there for every code', () => {
+describe('errorResponse', () => {
+  it('has an HTTP status for every error code', () => {
     expect(Object.keys(HTTP_STATUS)).to.have.members(Object.keys(ERRORS));
   });
 
-  it('uses the statuses 429, 5xx and 499 only for retryable errors and callers that gave up', () => {
+  it('uses 429, 499 and 5xx only for retryable codes, ABORTED, CLOSED and PROTOCOL', () => {
     const comesAgain = Object.entries(HTTP_STATUS)
       .filter(([, status]) => status === 429 || status >= 499)
       .map(([code]) => code);
@@ -16,7 +16,7 @@ describe('the HTTP status of an error', () => {
     expect(comesAgain).to.have.members([...retryable.map(([code]) => code), 'ABORTED', 'CLOSED', 'PROTOCOL']);
   });
 
-  it('comes with code, message and what the error knows', () => {
+  it('includes code, message, retryable, definite and the retry delay', () => {
     const error = new SeqError('RESOURCE_EXHAUSTED', 'the queue is full', { retryAfterMs: 1_001 });
     expect(errorResponse(error)).to.deep.equal({
       status: 429,
@@ -33,18 +33,18 @@ describe('the HTTP status of an error', () => {
     });
   });
 
-  it('says when a number may have been taken', () => {
+  it('reports definite: false for TIMEOUT', () => {
     expect(errorResponse(new SeqError('TIMEOUT', 'x')).body).to.deep.include({
       error: { code: 'TIMEOUT', message: 'x', retryable: true, definite: false },
     });
   });
 
-  it('is that of HTTP where the request was no request', () => {
+  it('uses the status and headers of an HttpError', () => {
     const refused = new HttpError(405, new SeqError('INVALID_ARGUMENT', 'x'), { allow: 'GET' });
     expect(errorResponse(refused)).to.deep.include({ status: 405, headers: { allow: 'GET' } });
   });
 
-  it('tells nothing of a bug', () => {
+  it('returns 500 INTERNAL for an unexpected error, without its message', () => {
     const { status, body } = errorResponse(new Error('the secret'));
     expect(status).to.equal(500);
     expect(JSON.stringify(body)).to.include('INTERNAL').and.not.include('secret');

@@ -76,7 +76,7 @@ describe('HttpGateway', () => {
     expect(bugs).to.deep.equal([]);
   });
 
-  it('hands out the next number, whose digits are text', async () => {
+  it('allocates the next number and returns it as a decimal string', async () => {
     memory.setLastSeq(42, 2n ** 62n);
     const { status, headers, json } = await post('/v1/uids/42:next');
     expect([status, json]).to.deep.equal([
@@ -91,7 +91,7 @@ describe('HttpGateway', () => {
     expect(headers).to.not.have.property('access-control-allow-origin');
   });
 
-  it('hands out a run of neighbouring numbers, above the floor that the caller has stored', async () => {
+  it('allocates count consecutive numbers, and fails if floor is above the counter', async () => {
     expect((await post('/v1/uids/7:next', { count: 5 })).json).to.deep.equal({
       uid: '7',
       seq: '5',
@@ -104,7 +104,7 @@ describe('HttpGateway', () => {
     expect(above.json.error).to.include({ retryable: true });
   });
 
-  it('shows the last number handed out, and hands none out', async () => {
+  it('returns the current number on GET without allocating', async () => {
     await post('/v1/uids/7:next', { count: 3 });
     expect((await get('/v1/uids/7')).json).to.deep.equal({ uid: '7', seq: '3', exact: true });
     expect((await get('/v1/uids/7?floor=3&strict=true&timeout=2s')).json).to.deep.equal({
@@ -115,12 +115,12 @@ describe('HttpGateway', () => {
     expect(memory.lastSeqOf(7)).to.equal(3n);
   });
 
-  it('takes a path whose colon is encoded, as some clients send it', async () => {
+  it('accepts a percent-encoded colon in the path', async () => {
     expect((await post('/v1/uids/7%3Anext')).json).to.include({ seq: '1' });
   });
 
   const wrong: readonly [string, TestRequest, number, readonly string[]][] = [
-    ['a uid that is no number', { path: '/v1/uids/x:next', method: 'POST' }, 400, ['uid', 'decimal', "'x'"]],
+    ['a non-numeric uid', { path: '/v1/uids/x:next', method: 'POST' }, 400, ['uid', 'decimal', "'x'"]],
     ['a uid without digits', { path: '/v1/uids/:next', method: 'POST' }, 400, ['uid', "''"]],
     ['a negative uid', { path: '/v1/uids/-1' }, 400, ['uid must be in [0, 18446744073709551615]', '-1']],
     [
@@ -137,30 +137,30 @@ describe('HttpGateway', () => {
     ['a floor that is a bare number', next({ floor: 5 }), 400, ['floor must be a decimal number as text', '5']],
     ['a negative floor', next({ floor: '-1' }), 400, ['floor must be in [0, 9223372036854775807]', '-1']],
     ['a floor of 2^63', next({ floor: '9223372036854775808' }), 400, ['9223372036854775807', '9223372036854775808']],
-    ['strict that is neither true nor false', next({ strict: 1 }), 400, ['strict must be true or false, got 1']],
+    ['a non-boolean strict in the body', next({ strict: 1 }), 400, ['strict must be true or false, got 1']],
     [
-      'strict of a query that is neither',
+      'a non-boolean strict in the query',
       { path: '/v1/uids/1?strict=1' },
       400,
       ["strict must be true or false, got '1'"],
     ],
     ['an unknown key', next({ cuont: 5 }), 400, ["the body has an unknown key 'cuont'", 'count, floor, strict']],
-    ['a key of every object', next('{"__proto__":{"count":5}}', JSON_TYPE), 400, ["unknown key '__proto__'"]],
+    ['a __proto__ key', next('{"__proto__":{"count":5}}', JSON_TYPE), 400, ["unknown key '__proto__'"]],
     [
       'an unknown parameter',
       { path: '/v1/uids/1?flor=5' },
       400,
       ["the query has an unknown key 'flor'", 'floor, strict'],
     ],
-    ['a parameter of every object', { path: '/v1/uids/1?__proto__=5' }, 400, ["unknown key '__proto__'"]],
+    ['a __proto__ parameter', { path: '/v1/uids/1?__proto__=5' }, 400, ["unknown key '__proto__'"]],
     ['a parameter twice', { path: '/v1/uids/1?floor=5&floor=6' }, 400, ["'floor' twice"]],
-    ['a body that is no JSON', next('{', JSON_TYPE), 400, ['is not JSON']],
-    ['a body that is no UTF-8', next(Buffer.of(0x22, 0xff, 0x22), JSON_TYPE), 400, ['is not JSON']],
+    ['a body that is not JSON', next('{', JSON_TYPE), 400, ['is not JSON']],
+    ['a body that is not UTF-8', next(Buffer.of(0x22, 0xff, 0x22), JSON_TYPE), 400, ['is not JSON']],
     ['a body that is an array', next('[]', JSON_TYPE), 400, ['must be a JSON object, got an array']],
     ['a body that is null', next('null', JSON_TYPE), 400, ['must be a JSON object, got null']],
-    ['a body without a type', next('{"count":5}'), 415, ['application/json', 'none']],
+    ['a body without a content type', next('{"count":5}'), 415, ['application/json', 'none']],
     [
-      'a form',
+      'a form-encoded body',
       next('{"count":5}', { 'content-type': 'application/x-www-form-urlencoded' }),
       415,
       ['application/json', 'x-www-form-urlencoded'],
@@ -169,61 +169,56 @@ describe('HttpGateway', () => {
     ['a compressed body', next('{}', { ...JSON_TYPE, 'content-encoding': 'gzip' }), 415, ['gzip']],
     ['a body that is too long', next(`{"floor":"${'1'.repeat(70_000)}"}`, JSON_TYPE), 413, ['at most 65536 bytes']],
     [
-      'a body that does not say how long it is',
+      'an oversized chunked body',
       next('x'.repeat(70_000), { ...JSON_TYPE, 'transfer-encoding': 'chunked' }),
       413,
       ['at most 65536 bytes'],
     ],
     [
-      'a body where none is taken',
+      'a GET with a body',
       { path: '/v1/uids/1', body: '{}', headers: { 'content-length': '2' } },
       400,
       ['GET /v1/uids/{uid} takes no body'],
     ],
-    ['a wait without a unit', { path: '/v1/uids/1?timeout=500' }, 400, ['timeout must be 1ms to 30s', "'500'"]],
-    ['a wait of nothing', { path: '/v1/uids/1?timeout=0s' }, 400, ['1ms to 30s', "'0s'"]],
+    ['a unitless timeout', { path: '/v1/uids/1?timeout=500' }, 400, ['timeout must be 1ms to 30s', "'500'"]],
+    ['a timeout of 0s', { path: '/v1/uids/1?timeout=0s' }, 400, ['1ms to 30s', "'0s'"]],
+    ['a timeout above 30s', { path: '/v1/uids/1', headers: { 'seqsvr-timeout': '31s' } }, 400, ['1ms to 30s', "'31s'"]],
     [
-      'a wait that is too long',
-      { path: '/v1/uids/1', headers: { 'seqsvr-timeout': '31s' } },
-      400,
-      ['1ms to 30s', "'31s'"],
-    ],
-    [
-      'a wait that is said twice',
+      'a timeout in both the query and a header',
       { path: '/v1/uids/1?timeout=1s', headers: { 'seqsvr-timeout': '1s' } },
       400,
       ['not with both'],
     ],
-    ['another path', { path: '/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'", '/openapi.json']],
-    ['a path that goes up', { path: '/v1/uids/../uids/1' }, 404, ['unknown path']],
+    ['an unknown path', { path: '/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'", '/openapi.json']],
+    ['a path with a .. segment', { path: '/v1/uids/../uids/1' }, 404, ['unknown path']],
     ['an encoded path', { path: '/v1/uids/%31' }, 400, ["'%31'"]],
-    ['a whole address of another machine', { path: 'http://other/v1/uids/1' }, 403, ['localhost', 'other']],
-    ['a whole address without such a path', { path: 'http://localhost/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'"]],
-    ['something else that it is to expect', next('', { expect: 'a wonder' }), 417, ['100-continue', "'a wonder'"]],
-    ['another method', { path: '/v1/uids/1:next' }, 405, ['takes POST', 'GET']],
+    ['an absolute URL with a foreign host', { path: 'http://other/v1/uids/1' }, 403, ['localhost', 'other']],
+    ['an unknown absolute URL', { path: 'http://localhost/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'"]],
+    ['an unsupported Expect header', next('', { expect: 'a wonder' }), 417, ['100-continue', "'a wonder'"]],
+    ['GET on a POST endpoint', { path: '/v1/uids/1:next' }, 405, ['takes POST', 'GET']],
     ['a method of WebDAV', { path: '/v1/uids/1', method: 'PROPFIND' }, 405, ['takes GET', 'PROPFIND']],
-    ['a question of a browser before it asks', { path: '/v1/uids/1:next', method: 'OPTIONS' }, 405, ['takes POST']],
+    ['an OPTIONS preflight request', { path: '/v1/uids/1:next', method: 'OPTIONS' }, 405, ['takes POST']],
     [
-      'a page of a browser',
+      'a cross-origin POST from a browser',
       { path: '/v1/uids/1:next', method: 'POST', headers: { origin: 'http://evil.example' } },
       403,
       ['browser', 'evil'],
     ],
     [
-      'a page that only reads',
+      'a cross-site GET from a browser',
       { path: '/v1/uids/1', headers: { 'sec-fetch-site': 'cross-site' } },
       403,
       ['browser', 'cross-site'],
     ],
     [
-      'a name that was made to point here',
+      'a foreign Host header (DNS rebinding)',
       { path: '/v1/uids/1', headers: { host: 'evil.example:80' } },
       403,
       ['localhost', 'evil.example'],
     ],
   ];
   for (const [what, question, status, words] of wrong) {
-    it(`refuses ${what} with ${status}, naming value and rule`, async () => {
+    it(`rejects ${what} with ${status} and the reason`, async () => {
       const reply = await ask(gateway.address, question);
       expect(reply.status, reply.text).to.equal(status);
       expect(reply.json.error).to.include({
@@ -236,7 +231,7 @@ describe('HttpGateway', () => {
     });
   }
 
-  it('names the allowed methods where another was used', async () => {
+  it('sets the Allow header when the method is not allowed', async () => {
     expect((await get('/v1/uids/1:next')).headers['allow']).to.equal('POST');
     expect((await post('/v1/uids/1')).headers['allow']).to.equal('GET, HEAD');
   });
@@ -262,7 +257,7 @@ describe('HttpGateway', () => {
     expect(post.received).to.include('HTTP/1.1 405');
   });
 
-  it('takes a whole address, as a proxy sends it, whose host counts before the header', async () => {
+  it('accepts an absolute URL as target, and prefers its host to the Host header', async () => {
     const [, port] = gateway.address.split(':');
     for (const start of [`http://localhost:${port}`, 'HTTP://LocalHost', 'https://127.0.0.1:1']) {
       const { status, json } = await get(`${start}/v1/uids/7?floor=0`, { host: 'proxy.example' });
@@ -271,7 +266,7 @@ describe('HttpGateway', () => {
     expect((await get('http://evil.example/v1/uids/7', { host: 'localhost' })).status).to.equal(403);
   });
 
-  it('takes a request that offers another protocol, body and all, and goes on with this one', async () => {
+  it('ignores an h2c Upgrade header and serves the request, with its body, over HTTP/1.1', async () => {
     const offer = 'connection: Upgrade, HTTP2-Settings\r\nupgrade: h2c\r\nhttp2-settings: AAMAAABkAAQAAP__\r\n';
     const connection = new RawConnection(
       gateway.address,
@@ -292,7 +287,7 @@ describe('HttpGateway', () => {
       );
     };
 
-    it('reads all of them up to the bound: the length of the body, too', async () => {
+    it('reads all of headerCountMax headers, including a final Content-Length', async () => {
       memory.setLastSeq(7, 20n);
       const connection = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax));
       await connection.answers();
@@ -308,7 +303,7 @@ describe('HttpGateway', () => {
       expect(wrong.received).to.include('HTTP/1.1 400');
     });
 
-    it('refuses more, and takes no number for them', async () => {
+    it('returns 431 above headerCountMax, and allocates nothing', async () => {
       const connection = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax + 1));
       await connection.answers();
       connection.socket.destroy();
@@ -319,7 +314,7 @@ describe('HttpGateway', () => {
     });
   });
 
-  it('says what is missing in a request of HTTP/1.1 that does not say its host, which HTTP/1.0 need not', async () => {
+  it('returns 400 without a Host header in HTTP/1.1, but not in HTTP/1.0', async () => {
     const connection = new RawConnection(gateway.address, 'GET /v1/uids/7 HTTP/1.1\r\nconnection: close\r\n\r\n');
     await connection.closed;
     expect(connection.received).to.include('HTTP/1.1 400').and.to.include('an HTTP/1.1 request requires a host header');
@@ -328,13 +323,13 @@ describe('HttpGateway', () => {
     expect(old.received).to.include('HTTP/1.1 200');
   });
 
-  it('serves by the names of this machine on loopback', async () => {
+  it('accepts localhost and loopback addresses in the Host header', async () => {
     for (const host of ['localhost', 'localhost:80', '127.0.0.1:1', '[::1]', '[::1]:80']) {
       expect((await get('/v1/uids/1', { host })).status, host).to.equal(200);
     }
   });
 
-  it('says what the cluster says, with its status', async () => {
+  it('maps errors from the cluster to their HTTP statuses', async () => {
     memory.setLastSeq(9, 2n ** 63n - 1n);
     const end = await post('/v1/uids/9:next');
     expect([end.status, end.json.error?.['code']]).to.deep.equal([409, 'OUT_OF_RANGE']);
@@ -345,14 +340,14 @@ describe('HttpGateway', () => {
     expect(busy.status).to.be.oneOf([429, 504]);
   });
 
-  it('waits no longer than its caller does, and says that a number may be lost', async () => {
+  it("returns 504 with definite: false when the seqsvr-timeout header's time expires", async () => {
     memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
     const { status, json } = await post('/v1/uids/1:next', '', { 'seqsvr-timeout': '300ms' });
     expect(status).to.equal(504);
     expect(json.error).to.include({ code: 'TIMEOUT', definite: false, retryable: true });
   });
 
-  it('answers UNAVAILABLE until its node serves', async () => {
+  it('returns 503 UNAVAILABLE until serve is called', async () => {
     const early = await HttpGateway.start({
       address: '127.0.0.1:0',
       clock,
@@ -371,14 +366,14 @@ describe('HttpGateway', () => {
     expect((await ask(early.address, { path: '/v1/uids/1' })).status).to.equal(200);
   });
 
-  it('tells of each answer', async () => {
+  it('reports the status and duration of each response to observe', async () => {
     await post('/v1/uids/1:next');
     await get('/nowhere');
     expect(events.map(({ status }) => status)).to.deep.equal([200, 404]);
     expect(events.every(({ tookMs }) => tookMs >= 0)).to.equal(true);
   });
 
-  it('answers 500 to a bug, tells the process, and shows nothing of it', async () => {
+  it('returns 500 for an unexpected error, hides its message and calls onBug', async () => {
     const bug = new Error('the secret');
     const fail = (): Promise<never> => Promise.reject(bug);
     gateway.serve(fakeBackend({ perform: fail }));
@@ -387,7 +382,7 @@ describe('HttpGateway', () => {
     expect(bugs.splice(0)).to.deep.equal([bug]);
   });
 
-  it('says which port is in use, and leaves no timer behind', async () => {
+  it('fails to start with INVALID_ARGUMENT if the port is in use, and leaves no timer', async () => {
     const stopped = new VirtualClock();
     const error = await start({ address: gateway.address, clock: stopped }).catch((reason: unknown) => reason);
     expect(stopped.timerCount).to.equal(0);
@@ -398,7 +393,7 @@ describe('HttpGateway', () => {
   describe('with many clients behind one address', () => {
     const NEXT = 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n';
 
-    it('serves 5,000 keep-alive clients, even when all call at once', async function () {
+    it('serves 5,000 keep-alive clients that call concurrently', async function () {
       this.timeout(120_000);
       // The clients share this process with the gateway, so they may be slow to send their first request.
       const shared = await start({ limits: { headersMaxMs: 60_000, requestMaxMs: 60_000, timeoutDefaultMs: 30_000 } });
@@ -420,7 +415,7 @@ describe('HttpGateway', () => {
       { what: 'small chunked bodies', count: 64, body: 'transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n' },
       { what: 'bodies of the maximum size', count: 16, body: `content-length: 65536\r\n\r\n${'{}'.padEnd(65_536)}` },
     ]) {
-      it(`serves ${count} callers that send ${what} at once`, async () => {
+      it(`serves ${count} callers that send ${what} concurrently`, async () => {
         memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 20 }, times: count });
         const text = `POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n${body}`;
         const connections = Array.from({ length: count }, () => new RawConnection(gateway.address, text));
@@ -437,7 +432,7 @@ describe('HttpGateway', () => {
       expect(connection.received.match(/HTTP\/1\.1 200/g)).to.have.length(16);
     });
 
-    it('keeps serving the others when one client pipelines too far', async () => {
+    it('keeps serving other clients when one exceeds the pipeline depth', async () => {
       const greedy = new RawConnection(gateway.address, NEXT.repeat(500));
       await greedy.closed;
       expect((await get('/v1/uids/1')).status).to.equal(200);
@@ -466,7 +461,7 @@ describe('HttpGateway', () => {
     const NEXT = 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n';
     const FLOOD = 'GET /readyz HTTP/1.1\r\nhost: localhost\r\n\r\n'.repeat(500);
 
-    it('cuts who does not say a word, who trickles headers, and who trickles a body, each with 408', async () => {
+    it('returns 408 and disconnects a client that sends nothing, partial headers or a partial body', async () => {
       const slow = await start({ limits: { headersMaxMs: 40, requestMaxMs: 60, lateCheckEveryMs: 10 } });
       const connections = [
         '',
@@ -480,14 +475,14 @@ describe('HttpGateway', () => {
       expect(memory.callCounts.next).to.equal(0);
     });
 
-    it('cuts idle connections', async () => {
+    it('closes an idle connection after keepAliveMs', async () => {
       const brief = await start({ limits: { keepAliveMs: 20 } });
       const connection = new RawConnection(brief.address, `${NEXT}\r\n`);
       await connection.closed;
       expect(connection.received).to.include('HTTP/1.1 200');
     });
 
-    it('cuts who does not read', async () => {
+    it('disconnects a client that does not read its responses', async () => {
       const minute = 60_000;
       const others = { headersMaxMs: minute, requestMaxMs: minute, pipelineDepthMax: minute, startsPerTurnMax: minute };
       const strict = await start({ limits: { ...others, lateCheckEveryMs: 5, lateChecksMax: 2 } });
@@ -505,7 +500,7 @@ describe('HttpGateway', () => {
       expect(strict.stats).to.include({ unreadCount: 1, lateCount: 0 });
     });
 
-    it('asks for a body only where it will take it', async () => {
+    it('sends 100 Continue for an acceptable Content-Length, and 413 for an oversized one', async () => {
       const head = (lengthBytes: number): string =>
         `${NEXT}content-type: application/json\r\nexpect: 100-continue\r\ncontent-length: ${lengthBytes}\r\n\r\n`;
       const long = new RawConnection(gateway.address, head(70_000));
@@ -520,7 +515,7 @@ describe('HttpGateway', () => {
       fine.socket.destroy();
     });
 
-    it('refuses headers that are too long, and what is no HTTP', async () => {
+    it('returns 431 for oversized headers and 400 for an HTTP/2 preface', async () => {
       const long = new RawConnection(gateway.address, `${NEXT}x: ${'y'.repeat(9_000)}\r\n\r\n`);
       await long.closed;
       expect(long.received).to.include('HTTP/1.1 431').and.to.include('at most 8192 bytes');
@@ -530,7 +525,7 @@ describe('HttpGateway', () => {
       expect(gateway.stats.brokenCount).to.equal(2);
     });
 
-    it('refuses a request whose length is said in two ways: it could hide another (smuggling)', async () => {
+    it('returns 400 for both Content-Length and Transfer-Encoding (request smuggling)', async () => {
       const connection = new RawConnection(
         gateway.address,
         `${NEXT}content-length: 4\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n${NEXT}\r\n`,
@@ -540,7 +535,7 @@ describe('HttpGateway', () => {
       expect(memory.callCounts.next).to.equal(0);
     });
 
-    it('takes as many connections as it has room for, in all and per address, and more after a close', async () => {
+    it('refuses connections above the total or per-address limit until one closes', async () => {
       for (const limits of [{ connectionsMax: 2 }, { connectionsPerAddressMax: 2 }]) {
         const small = await start({ limits });
         const two = [0, 1].map(() => new RawConnection(small.address, `${NEXT}\r\n`));
@@ -564,7 +559,7 @@ describe('HttpGateway', () => {
       }
     });
 
-    it('refuses requests beyond those in flight', async () => {
+    it("returns 429 for pipelined requests above a caller's share of inFlightMax", async () => {
       const small = await start({ limits: { inFlightMax: 3 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 100 }, times: 2 });
       const connection = new RawConnection(small.address, `${NEXT}\r\n`.repeat(3));
@@ -578,7 +573,7 @@ describe('HttpGateway', () => {
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
     });
 
-    it('cuts a connection whose requests run too far ahead of their answers, and drops the rest', async () => {
+    it('closes a connection above pipelineDepthMax and drops its requests, but blocks no address', async () => {
       const small = await start({ limits: { pipelineDepthMax: 2 } });
       const bystander = new RawConnection(small.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await bystander.answers();
@@ -602,7 +597,7 @@ describe('HttpGateway', () => {
       bystander.socket.destroy();
     });
 
-    it('closes only the connections that flood, however many of one address do', async () => {
+    it('closes only the flooding connections, even if many share one address', async () => {
       const flooded = await start({ limits: { pipelineDepthMax: 8 } });
       const connections = Array.from({ length: 30 }, () => new RawConnection(flooded.address, `${NEXT}\r\n`));
       for (const connection of connections) await connection.answers();
@@ -619,7 +614,7 @@ describe('HttpGateway', () => {
       expect(flooded.stats.refusedCount).to.equal(20);
     });
 
-    it('refuses the only request of a connection while too many are being processed', async () => {
+    it('returns 429 for the first request of a connection while inFlightMax is reached', async () => {
       const small = await start({ limits: { inFlightMax: 1 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const slow = new RawConnection(small.address, `${NEXT}\r\n`);
@@ -628,7 +623,7 @@ describe('HttpGateway', () => {
       slow.socket.destroy();
     });
 
-    it('gives the room of a request that waits for an unavailable owner to another', async () => {
+    it('does not count a request that waits for an unavailable owner toward inFlightMax', async () => {
       const small = await start({ limits: { inFlightMax: 1 } });
       let callCount = 0;
       small.serve(
@@ -654,7 +649,7 @@ describe('HttpGateway', () => {
       await expectRecovered(gateway);
     });
 
-    it("rejects a body that finds no room within its timeout, but neither another's nor a later one", async () => {
+    it('queues a body above bodyBytesInFlightMax until space is free, or returns 429 at timeout', async () => {
       const small = await start({ limits: { bodyBytesInFlightMax: 148 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const json = `${NEXT}content-type: application/json\r\n`;
@@ -677,7 +672,7 @@ describe('HttpGateway', () => {
       expect(await waiting).to.equal('200');
     });
 
-    it('ends the call of who has gone away, whose place is free again', async () => {
+    it('aborts the call of a disconnected client, reports 499 and frees its slot', async () => {
       const small = await start({ limits: { inFlightMax: 1 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const connection = new RawConnection(small.address, `${NEXT}\r\n`);
@@ -704,7 +699,7 @@ describe('HttpGateway', () => {
       expect(kept.received).to.include('"seq":"1"');
     });
 
-    it('ends after a time without calls, at once if there were none, and at a limit in any case', async () => {
+    it('untilQuiet resolves immediately if idle, after quietMs without calls, or at quietWaitMaxMs', async () => {
       const time = new VirtualClock();
       const asked = await start({ clock: time, limits: { quietMs: 100, quietWaitMaxMs: 500 } });
       asked.drain();
@@ -737,7 +732,7 @@ describe('HttpGateway', () => {
   });
 
   describe('when it stops', () => {
-    it('answers the requests under way, as the last of their connections, and takes no other', async () => {
+    it('answers requests in flight with Connection: close, and refuses new connections', async () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 50 } });
       const underWay = new RawConnection(gateway.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await untilTrue(() => memory.callCounts.next > 0);
@@ -756,7 +751,7 @@ describe('HttpGateway', () => {
       expect(String(error)).to.include('ECONNREFUSED');
     });
 
-    it('cuts what takes too long', async () => {
+    it('closes a connection whose request outlasts drainMs', async () => {
       const impatient = await start({ limits: { drainMs: 10 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const connection = new RawConnection(

@@ -74,7 +74,7 @@ describe('the Redis port with TLS', () => {
     ['a token in HELLO', 'HELLO 3 AUTH default token-of-bob', {}, '-TRYAGAIN', "client 'bob'"],
     ['a certificate', 'PING', alice, '-TRYAGAIN', "client 'alice'"],
   ] as const) {
-    it(`authorizes and charges every call of a caller with ${who}`, async () => {
+    it(`applies authorization and the quota to every command of a caller with ${who}`, async () => {
       const { charged, dial } = await startSecure();
       const [, ...prefixes] = await prefixesOf(dial(certificate), [greeting, ...CALLS.map(([command]) => command)]);
       expect(prefixes).to.deep.equal(CALLS.map(() => prefix));
@@ -84,7 +84,7 @@ describe('the Redis port with TLS', () => {
     });
   }
 
-  it('rejects an unknown token without repeating it, and forgets a known one at RESET', async () => {
+  it('rejects an unknown token without echoing it, and clears authentication on RESET', async () => {
     const redis = (await startSecure()).dial();
     expect(await redis.say('AUTH secret')).to.match(/^-WRONGPASS (?!.*secret)/);
     const commands = ['HELLO 3 AUTH default secret', 'INCR a', 'AUTH token-of-bob', 'INCR a', 'RESET', 'INCR a'];
@@ -130,7 +130,7 @@ describe('the Redis port with TLS', () => {
     await redis.closed;
   });
 
-  it('keeps no large command of a caller without credentials', async () => {
+  it('returns NOAUTH and disconnects when an unauthenticated caller sends a large command', async () => {
     const redis = (await startSecure()).dial();
     const partial = encode('ECHO', 'x'.repeat(100_000)).subarray(0, REDIS_LIMITS.freeBytesPerConnection + 1);
     expect(plain(await redis.send(partial))).to.match(/^-NOAUTH .* needs AUTH first/);

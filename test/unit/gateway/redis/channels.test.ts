@@ -55,7 +55,7 @@ describe('subscriptions on the Redis port', () => {
   }
   const isMark = (value: unknown): boolean => String(value).endsWith('-mark');
 
-  it('tells the stable number once it is known, whenever it rises, and again for each SUBSCRIBE', async () => {
+  it('publishes the stable number once it is known, on each increase and on each SUBSCRIBE', async () => {
     const { redis } = await open();
     expect(await heard(redis, 'SUBSCRIBE stable:key:é stable:uid:7')).to.deep.equal([
       'subscribe stable:key:é 1',
@@ -73,7 +73,7 @@ describe('subscriptions on the Redis port', () => {
     ]);
   });
 
-  it('tells an early reader of each commit behind an open number, although the messages are equal', async () => {
+  it('publishes on an early channel whenever the token changes, even if the message is the same', async () => {
     const { redis } = await open();
     await heard(redis, 'SUBSCRIBE early:key:a');
     const seen: string[] = [];
@@ -89,7 +89,7 @@ describe('subscriptions on the Redis port', () => {
     expect(seen).to.deep.equal(['0 99', '99 102', '99 102'].map((text) => `message early:key:a ${text}`));
   });
 
-  it('watches a counter once for all subscribers, and holds nothing once they have left', async () => {
+  it('shares one watch per counter, and releases it when the last subscriber leaves', async () => {
     const { redis, connect, backend, gateway } = await open();
     const other = connect();
     await heard(redis, 'SUBSCRIBE stable:key:a stable:key:b');
@@ -106,7 +106,7 @@ describe('subscriptions on the Redis port', () => {
     expect(backend.underWay).to.include({ watches: 0, listeners: 0 });
   });
 
-  it('ends only the channel that fails', async () => {
+  it('publishes an error only on the failing channel, and keeps serving the others', async () => {
     const { redis } = await open();
     expect((await heard(redis, 'SUBSCRIBE stable:uid:x stable:uid:1 stable:key:a')).at(-1)).to.match(
       /^message stable:uid:x error INVALID_ARGUMENT /,
@@ -119,7 +119,7 @@ describe('subscriptions on the Redis port', () => {
     ]);
   });
 
-  it('reports an outage after 10 s, also to a newcomer, and the state when the owner is back', async () => {
+  it('publishes an outage after OUTAGE_MS, also to new subscribers, and the state on recovery', async () => {
     const { redis, connect } = await open();
     await heard(redis, 'SUBSCRIBE stable:key:a');
     tell('a', 3n);
@@ -137,7 +137,7 @@ describe('subscriptions on the Redis port', () => {
     expect(await heard(redis)).to.deep.equal(['message stable:key:a 3']);
   });
 
-  it('repeats the outage after a state that only time has raised, and the state when the owner is back', async () => {
+  it('repeats the outage error after a timer raises the stable number, and the state on recovery', async () => {
     const { redis } = await open();
     await heard(redis, 'SUBSCRIBE stable:key:a');
     tell('a', 3n, 5n);
@@ -187,7 +187,7 @@ describe('subscriptions on the Redis port', () => {
     expect(redis.unasked.findIndex((it) => lineOf(it).startsWith('message'))).to.equal(5_000);
   });
 
-  it('closes a connection whose unfinished SUBSCRIBE holds back more errors than fit its buffer', async () => {
+  it('closes a connection when errors buffered during a SUBSCRIBE exceed bytesPerConnectionMax', async () => {
     const { redis } = await open({}, { limits: { bytesPerConnectionMax: 100_000 } });
     const names = Array.from({ length: 2_001 }, (_, at) => `stable:uid:x${at}`);
     redis.socket.write(encode('SUBSCRIBE', ...names).subarray(0, -5));
@@ -195,7 +195,7 @@ describe('subscriptions on the Redis port', () => {
     expect(lineOf(redis.unasked.at(-1)!)).to.match(/^-TRYAGAIN RESOURCE_EXHAUSTED/);
   });
 
-  it('tells a channel that finds no quota or no share so, and the others their state', async () => {
+  it('publishes RESOURCE_EXHAUSTED on channels above the quota or the share of watchesMax', async () => {
     let leftCount = 9;
     const charge = (): void => {
       if (leftCount-- <= 0) throw new SeqError('RESOURCE_EXHAUSTED', 'over quota', { retryAfterMs: 50 });
@@ -208,7 +208,7 @@ describe('subscriptions on the Redis port', () => {
     expect(gateway.stats.failedCounts.get('RESOURCE_EXHAUSTED')).to.equal(names.length - watches.size);
   });
 
-  it('follows 50,000 counters that one command names', async () => {
+  it('subscribes to 50,000 channels in one command, and publishes on each', async () => {
     const { redis, gateway, backend } = await open({ clock: WITHOUT_TIMERS });
     const names = Array.from({ length: 50_000 }, (_, at) => `stable:key:inbox/${at}`);
     const confirmations = await heard(redis, `SUBSCRIBE ${names.join(' ')}`);
@@ -220,7 +220,7 @@ describe('subscriptions on the Redis port', () => {
     await backend.close();
   });
 
-  it('keeps only the newest message for a reader that does not read, and does not cut it off', async () => {
+  it('keeps only the newest message per channel for a stalled subscriber, without disconnecting', async () => {
     const { redis, gateway } = await open({}, OFTEN);
     const keys = Array.from({ length: 500 }, (_, at) => `${at}`.padEnd(500, 'k'));
     for (const key of keys) redis.socket.write(encode('SUBSCRIBE', `stable:key:${key}`));
@@ -249,7 +249,7 @@ describe('subscriptions on the Redis port', () => {
     expect(lines.slice(2)).to.deep.equal(['pong ', 'RESET', '1']);
   });
 
-  it('pushes in RESP3, beside other commands but never inside the reply to EXEC', async () => {
+  it('sends RESP3 push messages between replies, but never inside the reply to EXEC', async () => {
     const { redis } = await open();
     const chunks: Buffer[] = [];
     redis.socket.on('data', (chunk: Buffer) => chunks.push(chunk));
@@ -274,7 +274,7 @@ describe('subscriptions on the Redis port', () => {
     });
   }
 
-  it('refuses SUBSCRIBE in MULTI, and closes the connection after a long one that is refused', async () => {
+  it('rejects SUBSCRIBE in MULTI, and closes the connection after a long invalid SUBSCRIBE', async () => {
     const { redis } = await open();
     expect((await heard(redis, 'MULTI', 'SUBSCRIBE stable:key:a', 'EXEC')).join()).to.match(/not allowed.*EXECABORT/);
     expect(await redis.say(`SUBSCRIBE${' wrong'.repeat(3_000)}`)).to.include("got 'wrong'");
@@ -291,7 +291,7 @@ describe('subscriptions on the Redis port', () => {
   });
 
   for (const reason of ['is cut off', 'drains']) {
-    it(`closes its subscribers, and no other connection, when it ${reason}`, async () => {
+    it(`closes only subscriber connections when the gateway ${reason}`, async () => {
       let isCutOff = false;
       const { redis, connect, gateway } = await open({ isCutOff: () => isCutOff }, OFTEN);
       const writer = connect();
@@ -303,7 +303,7 @@ describe('subscriptions on the Redis port', () => {
     });
   }
 
-  it('closes a connection that subscribed while it was starting', async () => {
+  it('closes a connection that subscribed while the gateway was starting', async () => {
     const { gateway, connect } = await start(undefined, { limits: { lateCheckEveryMs: 200 } });
     const redis = connect();
     expect(await redis.say('SUBSCRIBE stable:key:a')).to.deep.equal(['subscribe', 'stable:key:a', 1n]);

@@ -27,13 +27,13 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['SEQ.NEXT KEY a count 2 strict', '1000005'],
     ['SEQ.CURRENT key a', ['1000005', 'upperBound']],
   ],
-  'rejects a count that is not in [1, 1000000], and takes no number': [
+  'rejects a count outside [1, 1000000], and allocates nothing': [
     ...['0', '-1', '1.5', '1e3', '1000001', '+1', ''].map(
       (count): Line => [`INCRBY b ${count}`, /^-REFUSED INVALID_ARGUMENT: .* in \[1, 1000000\]/],
     ),
     ['INCR b', 1n],
   ],
-  'names the syntax of a command that is used wrongly': [
+  'rejects invalid arguments with the expected syntax': [
     ['INCR', "-REFUSED wrong number of arguments for 'incr' command: INCR key"],
     ['INCR c d', /^-REFUSED wrong number/],
     ['SEQ.NEXT 42 43', /KEY or UID must come before the name of a counter, got '42'/],
@@ -46,7 +46,7 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['SEQ.SETTLE 17 0', /a ticket must be the first item of a reply to SEQ.RESERVE, got '17'/],
     ['INCR c', 1n],
   ],
-  'refuses what a sequence cannot do, with the command to use': [
+  'rejects unsupported commands, and suggests an alternative': [
     ['GET e', /^-REFUSED GET is not supported: .*gaps.*SEQ\.CURRENT/],
     ['SET e 5', /^-REFUSED SET is not supported: .*SEQ\.ADVANCE/],
     ...['SET e 5 NX EX 10', 'EXPIRE e 1', 'TTL e'].map(
@@ -60,7 +60,7 @@ const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
     ['__proto__', /^-ERR unknown command/],
     ['INCR e', 1n],
   ],
-  'takes "set if absent" as a seed, and never answers that it was set': [
+  'advances the counter on SETNX and SET NX, and always replies as if the key existed': [
     ['SETNX f 100', 0n],
     ['SET f 7 NX', null],
     ['SET f 0 nx', null],
@@ -169,12 +169,12 @@ describe('the commands of the Redis port', () => {
   for (const [title, lines] of Object.entries(DIALOGUES))
     it(title, async () => play((await startAtOwner()).connect(), lines));
 
-  it('lets an expiry succeed and do nothing if it is told to', async () => {
+  it('accepts expiry commands as no-ops when ignoresExpire is set', async () => {
     const { connect } = await start(backend, { limits: { holdMs: 15_000 }, ignoresExpire: true });
     await play(connect(), WITHOUT_EXPIRY);
   });
 
-  it('counts a key on the counter that the other protocols use, and holds its readers', async () => {
+  it("INCR shares a key's counter with gRPC, and its numbers are not immediately stable", async () => {
     const redis = (await startAtOwner()).connect();
     const counter = client.key('\ufeffкл\u{1f511}');
     await counter.write(() => undefined);
@@ -186,7 +186,7 @@ describe('the commands of the Redis port', () => {
     expect((await client.key('unread').stability()).stable ?? 0n).to.satisfy((stable: bigint) => stable < 2n);
   });
 
-  it('takes no number at the owner after its lease, by the clock reading of the command', async () => {
+  it("takeKey allocates nothing when the command's timestamp is after the lease expiry", async () => {
     const key = { bytes: Buffer.from('leased'), from: 0, to: 6 };
     const own = await SERVERS['an AllocSvr']!();
     const take = (laterMs: number) => {
@@ -209,7 +209,7 @@ describe('the commands of the Redis port', () => {
     }
   });
 
-  it('rejects a key that is not UTF-8, and names the cure for a serialized Java string', async () => {
+  it('rejects a non-UTF-8 key, and suggests StringRedisTemplate for a serialized Java string', async () => {
     const redis = (await startAtOwner()).connect();
     for (const name of ['INCR', 'SEQ.NEXT KEY', 'SEQ.RESERVE KEY']) {
       expect(plain(await redis.call(...name.split(' '), Buffer.of(0xfe)))).to.include('well-formed UTF-8');
@@ -217,7 +217,7 @@ describe('the commands of the Redis port', () => {
     expect(plain(await redis.call('INCR', Buffer.from('aced000574000161', 'hex')))).to.include('StringRedisTemplate');
   });
 
-  it('runs nothing of an HTTP request, and closes its connection', async () => {
+  it('rejects an HTTP request without running its body, and closes the connection', async () => {
     const { gateway, connect } = await startAtOwner();
     const page = connect();
     const reply = await page.send(`POST / HTTP/1.1\r\nHost: localhost\r\n\r\n${encode('INCR', 'by-page').toString()}`);
@@ -238,7 +238,7 @@ describe('the commands of the Redis port', () => {
     await check.closed;
   });
 
-  it('keeps a connection open for weeks, and has TCP probe it while it is idle', async () => {
+  it('keeps an idle connection open for 14 days, with TCP keepalive enabled', async () => {
     const clock = new VirtualClock();
     const { gateway, connect } = await start(fakeBackend({}), { clock, limits: { lateCheckEveryMs: 3_600_000 } });
     const redis = connect();
@@ -252,7 +252,7 @@ describe('the commands of the Redis port', () => {
     await untilTrue(() => row.test(readFileSync('/proc/net/tcp', 'latin1')));
   });
 
-  it('tells balancers that it is starting or draining, and serves clients while it drains', async () => {
+  it('answers an inline PING with LOADING while starting or draining, but serves during a drain', async () => {
     const { gateway, connect } = await start(undefined);
     const redis = connect();
     expect([plain(await redis.send('PING\r\n')), await redis.say('INCR i')]).to.deep.equal(
@@ -287,7 +287,7 @@ describe('the commands of the Redis port', () => {
     await expectInfo(0, 0);
   });
 
-  it('fails the PING of a health check, and of no working client, while it is cut off', async () => {
+  it('fails PING for health checks, but not for regular clients, while the cluster is unreachable', async () => {
     let isCutOff = false;
     const { gateway, connect } = await start(fakeBackend({}, { isCutOff: () => isCutOff }));
     const [probe, pooled] = [connect(), connect()];
@@ -305,7 +305,7 @@ describe('the commands of the Redis port', () => {
     expect(await probe.say('PING')).to.equal('PONG');
   });
 
-  it('counts every call as activity while it drains, and no health check', async () => {
+  it('counts INCR, but not PING, as activity while draining', async () => {
     const clock = new VirtualClock();
     const local = { takeKey: () => 1, tryServe: () => undefined };
     const { gateway, connect } = await start(fakeBackend({}, { local }), { clock });

@@ -24,7 +24,7 @@ const wordsOf = (parser: CommandParser): string[] =>
   Array.from({ length: parser.count }, (_word, at) => parser.text(at));
 
 describe('CommandParser', () => {
-  it('returns the same commands wherever the input is cut', () => {
+  it('returns the same commands wherever the input is split into chunks', () => {
     const input = Buffer.concat([
       encode('INCR', 'a\r\nb'),
       Buffer.from('\r\nping\r\n*0\r\n auth\t"a b" \'\' c\n'),

@@ -65,7 +65,7 @@ describe('the pipeline of a Redis connection', () => {
     expect(backend.underWay).to.include({ operations: 0 });
   });
 
-  it('merges no more than 1,000 numbers, which every AllocSvr hands out at once', async () => {
+  it('merges queued increments into requests of at most 1,000 numbers', async () => {
     const { client, taken } = await startManual();
     const replies = client.pipeline(['INCR a', 'INCRBY a 999', 'INCR a', 'INCR a']);
     for (const wanted of ['next a 1', 'next a 1000', 'next a 1']) {
@@ -94,7 +94,7 @@ describe('the pipeline of a Redis connection', () => {
     expect(await Promise.all(replies)).to.deep.equal([1n, 2n, '3', 77n]);
   });
 
-  it('holds a command for 4.5 s, then answers LOADING and goes on with the next', async () => {
+  it('forwards with a 4.5 s timeout, replies LOADING on TIMEOUT and runs the next command', async () => {
     const { client, taken } = await startManual();
     const replies = client.pipeline(['INCR a', 'INCR a']);
     const [first] = await taken(1);
@@ -104,7 +104,7 @@ describe('the pipeline of a Redis connection', () => {
     expect(await Promise.all(replies)).to.deep.equal(['-LOADING TIMEOUT: no  owner', 1n]);
   });
 
-  it('slows a pipeline that is deeper than its limit, and answers all of it', async () => {
+  it('applies backpressure above pipelineDepthMax, and answers every command', async () => {
     const { gateway, client, taken } = await startManual({}, { limits: { pipelineDepthMax: 4 } });
     const replies = client.pipeline(Array.from({ length: 20 }, (_command, at) => `INCR k${at}`));
     for (let round = 0; round < 5; round++) {
@@ -130,7 +130,7 @@ describe('the pipeline of a Redis connection', () => {
     expect(await Promise.all([...replies, ...stuckReplies])).to.deep.equal([1n, 1n, 1n, 1n]);
   });
 
-  it('gives the room of a pipeline that waits for an unavailable owner to other connections', async () => {
+  it('does not count a pipeline that waits for an unavailable owner toward inFlightMax', async () => {
     const { gateway, client, connect, taken } = await startManual({}, { limits: { inFlightMax: 3 } });
     const stuckReplies = client.pipeline(['INCR a', 'INCR b']);
     const stuck = await taken(2);
@@ -177,7 +177,7 @@ describe('the pipeline of a Redis connection', () => {
       return Array.from({ length: ECHO_COUNT }, () => client.send(echo));
     }
 
-    it('stops reading from a client that does not read, and goes on when it does', async () => {
+    it('pauses reading from a client that does not read its replies, and resumes when it does', async () => {
       const { gateway, client } = await startManual({}, { limits: LIMITS });
       const replies = sendUnread(client);
       await untilTrue(() => (gateway.underWay['heldBytes'] ?? 0) > 500 * KIB);
@@ -218,7 +218,7 @@ describe('the pipeline of a Redis connection', () => {
       expect(await connect().say('ECHO small')).to.equal('small');
     });
 
-    it('discards a MULTI that outgrows its memory', async () => {
+    it("aborts a MULTI whose queued commands exceed the connection's memory limit", async () => {
       const { client, requests } = await startManual({}, { limits: LIMITS });
       const replies = await Promise.all(
         client.pipeline(['MULTI', 'INCR a', `ECHO ${BIG}`, `ECHO ${BIG}`, 'INCR a', 'EXEC']),

@@ -29,7 +29,7 @@ describe('writers and readers on the Redis port', () => {
   const reserve = async (redis: RespClient, names: string) =>
     (await redis.say(`SEQ.RESERVE ${names}`)) as [string, ...string[]];
 
-  it('reserves many counters at once, and settles them at another gateway', async () => {
+  it('reserves several counters in one command, and settles them at another gateway', async () => {
     const [one, other] = [await open(), await open()];
     await client.key('b').write(() => undefined);
     const [ticket, ...seqs] = await reserve(one, 'KEY a b a é:.');
@@ -44,7 +44,7 @@ describe('writers and readers on the Redis port', () => {
     ]);
   });
 
-  it("gives a resend with the writer's id the same numbers, also after a hang-up", async () => {
+  it('returns the same numbers when SEQ.RESERVE is resent with the same ID after a disconnect', async () => {
     const [gone, redis] = [await open(), await open()];
     gone.socket.end(encode('SEQ.RESERVE', 'ID', 'own-1', 'KEY', 'resent/a', 'resent/b'));
     await gone.closed;
@@ -54,7 +54,7 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say(`SEQ.SETTLE ${ticket} 5`)).to.deep.equal([]);
   });
 
-  it("cancels nothing under the writer's id when one of the names fails", async () => {
+  it('cancels no reservation when one counter of a SEQ.RESERVE with ID fails', async () => {
     const asked: string[] = [];
     const perform: FakeOwners['perform'] = ({ type, counter }) => {
       asked.push(type);
@@ -65,7 +65,7 @@ describe('writers and readers on the Redis port', () => {
     expect(asked).to.deep.equal(['reserve', 'reserve']);
   });
 
-  it('frees the valid members of a failed reserve when the writer cancels by its id', async () => {
+  it('releases the remaining reservations of a failed SEQ.RESERVE on SEQ.CANCEL ID', async () => {
     const redis = await open();
     const group = `ID failed UID 71 ${2n ** 40n} 72`;
     expect(await redis.say(`SEQ.RESERVE ${group}`)).to.match(/^-REFUSED/);
@@ -78,7 +78,7 @@ describe('writers and readers on the Redis port', () => {
     ]);
   });
 
-  it('gives no time to a reserve that the cancel of its id has overtaken', async () => {
+  it('returns a ticket that lasts 0 ms when SEQ.CANCEL ID arrived before SEQ.RESERVE', async () => {
     const redis = await open();
     await redis.say('SEQ.CANCEL ID overtaken KEY overtaken');
     expect((await reserve(redis, 'ID overtaken KEY overtaken'))[0]).to.match(/^overtaken\.0:/);
@@ -90,7 +90,7 @@ describe('writers and readers on the Redis port', () => {
       expect(await redis.say(`SEQ.CANCEL ${words}`)).to.match(/^-REFUSED INVALID_ARGUMENT/);
   });
 
-  it('settles a ticket without time as late, although the owner remembers its id as in time', async () => {
+  it('reports a settle as late when its ticket reuses an ID that was already settled', async () => {
     const redis = await open();
     const [first] = await reserve(redis, 'ID used KEY reused');
     expect(await redis.say(`SEQ.SETTLE ${first} 5`)).to.deep.equal([]);
@@ -98,13 +98,13 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say(`SEQ.SETTLE ${second} 5`)).to.deep.equal(['reused']);
   });
 
-  it('rejects an id that no ticket can hold', async () => {
+  it('rejects an ID that contains a dot or exceeds 128 characters', async () => {
     const redis = await open();
     for (const id of ['a.b', 'x'.repeat(129)])
       expect(await redis.say(`SEQ.RESERVE ID ${id} KEY a`)).to.include('1 to 128 letters');
   });
 
-  it('frees the numbers of a cancelled ticket, and calls a record under them late', async () => {
+  it('releases the numbers of a cancelled ticket, and reports a later settle as late', async () => {
     const redis = await open();
     const [ticket] = await reserve(redis, 'UID 1 2');
     expect(await redis.say(`SEQ.CANCEL ${ticket}`)).to.equal('OK');
@@ -112,7 +112,7 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say(`SEQ.SETTLE ${ticket} 0`)).to.deep.equal(['1', '2']);
   });
 
-  it("judges each counter alone, and by the writer's time if its owner gives no verdict", async () => {
+  it("SEQ.SETTLE uses the owner's outcome for each counter, or else the writer's elapsed time", async () => {
     const perform: FakeOwners['perform'] = ({ counter: outcome }) =>
       outcome === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve({ outcome });
     const redis = (await start(fakeBackend({ perform }))).connect();
@@ -125,13 +125,13 @@ describe('writers and readers on the Redis port', () => {
     expect(await redis.say(`SEQ.SETTLE ${ticket} 1000`)).to.deep.equal(['late', 'unknown', 'down']);
   });
 
-  it('makes tickets whose ids say nothing about each other', async () => {
+  it('generates ticket ids without a common prefix', async () => {
     const redis = await open();
     const ids = [await reserve(redis, 'KEY t'), await reserve(redis, 'KEY t')].map(([text]) => parseTicket(text).id);
     expect(new Set(ids.map((id) => id.slice(0, 8))).size).to.equal(2);
   });
 
-  it('frees no other number than the one in the ticket', async () => {
+  it('keeps a reservation open when the cancelled ticket has a different number', async () => {
     const redis = await open();
     const ticket = parseTicket((await reserve(redis, 'KEY c'))[0]);
     await redis.say(`SEQ.CANCEL ${formatTicket({ ...ticket, seqs: new Map([['c', 2n]]) })}`);
@@ -156,7 +156,7 @@ describe('writers and readers on the Redis port', () => {
     expect(cancels).to.deep.equal([{ type: 'settle', counter: 'd', id: 'x', seq: 7n, cancel: true }]);
   });
 
-  it('shows a record early, once for each settle, and keeps the cursor below the open number', async () => {
+  it('SEQ.STABLE EARLY returns once per settle, and keeps the cursor below an open reservation', async () => {
     const [writer, reader] = [await open(), await open()];
     const [[first], [second]] = [await reserve(writer, 'KEY e'), await reserve(writer, 'KEY e')];
     const read = async (token: string, block = 60_000) =>
@@ -171,14 +171,14 @@ describe('writers and readers on the Redis port', () => {
     expect((await read(newToken)).slice(0, 3)).to.deep.equal(['e', '2', '2']);
   });
 
-  it('reports a cursor above its counter in its own row, beside the news of others', async () => {
+  it('SEQ.STABLE returns OUT_OF_RANGE only in the row whose cursor is above its counter', async () => {
     await client.key('f').write(() => undefined);
     const [ahead, news] = (await (await open()).say('SEQ.STABLE BLOCK 60000 KEY g 9 f 0')) as string[][];
     expect([ahead?.[0], news]).to.deep.equal(['g', ['f', '1']]);
     expect(ahead?.[1]).to.match(/^-REFUSED OUT_OF_RANGE: .*9/);
   });
 
-  it('reports an outage only if no other counter has news', async () => {
+  it('SEQ.STABLE reports an outage only if no other counter has advanced', async () => {
     const perform: FakeOwners['perform'] = ({ counter }) =>
       counter === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve({ stable: 1n });
     const redis = (await start(fakeBackend({ perform }))).connect();
