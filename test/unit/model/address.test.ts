@@ -3,7 +3,7 @@ import { SeqError } from '../../../src/base/errors.js';
 import { cannotListen, isDialable, isWildcard, splitAddress } from '../../../src/model/address.js';
 
 describe('address', () => {
-  it('takes host:port, IPv6 in brackets, and refuses the rest with the value', () => {
+  it('splitAddress parses host:port and bracketed IPv6, and quotes invalid input in its error', () => {
     expect(splitAddress('localhost:7070')).to.deep.equal({ host: 'localhost', port: 7070 });
     expect(splitAddress('[::1]:0')).to.deep.equal({ host: '[::1]', port: 0 });
     for (const bad of [
@@ -22,17 +22,17 @@ describe('address', () => {
     }
   });
 
-  it('tells what can be dialled from what cannot', () => {
+  it('isDialable requires a host and a non-zero port', () => {
     expect(['a:1', '[::1]:65535'].map(isDialable)).to.deep.equal([true, true]);
     expect(['a:0', 'a', ''].map(isDialable)).to.deep.equal([false, false, false]);
   });
 
-  it('knows a wildcard, which only a listener can use', () => {
+  it('isWildcard is true for 0.0.0.0 and [::], and false for loopback addresses', () => {
     expect(['0.0.0.0:1', '[::]:1'].map(isWildcard)).to.deep.equal([true, true]);
     expect(['127.0.0.1:1', '[::1]:1'].map(isWildcard)).to.deep.equal([false, false]);
   });
 
-  it('says what to do when nobody can listen on an address, and keeps what the system said', () => {
+  it('cannotListen suggests a fix for EADDRINUSE and EACCES, and keeps the system error as cause', () => {
     const rows: readonly [string, string][] = [
       [
         'listen EADDRINUSE: address already in use',

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { ActiveAlarms, parseAlarmKind } from '../../../src/model/alarms.js';
 
 describe('alarms', () => {
-  it('are at most one of each kind: since when it is so, and what happened last', () => {
+  it('raise keeps one alarm per kind, with its first time and its latest message and time', () => {
     const board = new ActiveAlarms();
     board.raise('ORDER', 'x', 1);
     board.raise('CORRUPT', 'one', 5);
@@ -13,7 +13,7 @@ describe('alarms', () => {
     ]);
   });
 
-  it('are gone when they are disarmed, one or all, until they happen again', () => {
+  it('disarm clears one kind or all kinds, and a later raise starts a new alarm', () => {
     const board = new ActiveAlarms();
     board.raise('NOSPACE', 'full', 1);
     board.raise('CLOCK_JUMP', 'hop', 2);
@@ -24,7 +24,7 @@ describe('alarms', () => {
     expect(board.alarms).to.deep.equal([{ kind: 'NOSPACE', what: 'full again', sinceMs: 7, lastMs: 7 }]);
   });
 
-  it('have names that are checked', () => {
+  it('parseAlarmKind accepts a known or empty name and throws for an unknown one', () => {
     expect([parseAlarmKind(''), parseAlarmKind('ORDER')]).to.deep.equal([undefined, 'ORDER']);
     expect(() => parseAlarmKind('FIRE')).to.throw(
       "an alarm must be one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, CERTIFICATE, TOKENS, got 'FIRE'",

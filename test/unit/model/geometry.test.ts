@@ -15,14 +15,14 @@ import { parseUid, toSectionId, UID_MAX } from '../../../src/model/ids.js';
 import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('geometry', () => {
-  it("cuts the article's 2^32 users into 42,950 sections of 100,000, the last one shorter", () => {
+  it('splits 2^32 uids into 42,950 sections of 100,000 by default, the last one shorter', () => {
     checkGeometry(DEFAULT_GEOMETRY);
     expect(sectionCountOf(DEFAULT_GEOMETRY)).to.equal(42_950);
     expect(uidCountOf(DEFAULT_GEOMETRY, toSectionId(0))).to.equal(100_000);
     expect(uidCountOf(DEFAULT_GEOMETRY, toSectionId(42_949))).to.equal(2 ** 32 - 42_949 * 100_000);
   });
 
-  it('puts each uid in exactly one section and slot, and neighbours side by side', () => {
+  it('locate maps consecutive uids to consecutive slots and sections', () => {
     const geometry = { firstUid: 10n, lastUid: 34n, uidsPerSection: 10 };
     const places = Array.from({ length: 25 }, (_, at) => locate(geometry, parseUid(10 + at)));
     expect(places.map(({ section }) => section)).to.deep.equal([
@@ -34,7 +34,7 @@ describe('geometry', () => {
     expect(uidCountOf(geometry, toSectionId(2))).to.equal(5);
   });
 
-  it('divides exactly up to the last uid of 64 bits', () => {
+  it('locate loses no precision for 64-bit uids', () => {
     const random = new SeededRandom(3);
     for (let turn = 0; turn < 2_000; turn++) {
       const firstUid = random.pick([0n, 2n ** 63n, UID_MAX - 10n ** 12n]);
@@ -56,7 +56,7 @@ describe('geometry', () => {
     expect(contains(geometry, parseUid(10)) && contains(geometry, parseUid(19))).to.equal(true);
   });
 
-  it('refuses numbers that make no sense', () => {
+  it('checkGeometry rejects an invalid uid range, section size or section count', () => {
     const good = { firstUid: 0n, lastUid: 999n, uidsPerSection: 10 };
     checkGeometry(good);
     checkGeometry({ firstUid: 7n, lastUid: 7n, uidsPerSection: 1 });
@@ -75,7 +75,7 @@ describe('geometry', () => {
       expect(() => checkGeometry({ ...good, ...change }), message).to.throw(SeqError, message);
   });
 
-  it('tells equal from different', () => {
+  it('isSameGeometry is false if any field differs', () => {
     const one = { firstUid: 0n, lastUid: 9n, uidsPerSection: 5 };
     expect(isSameGeometry(one, { ...one })).to.equal(true);
     for (const change of [{ firstUid: 1n }, { lastUid: 8n }, { uidsPerSection: 4 }]) {

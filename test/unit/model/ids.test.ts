@@ -14,7 +14,7 @@ import {
 } from '../../../src/model/ids.js';
 
 describe('ids', () => {
-  it('takes a uid as a bigint, a safe integer or a decimal string, up to 2^64-1', () => {
+  it('parseUid accepts a bigint, a safe integer or a decimal string up to 2^64-1', () => {
     for (const [value, uid] of [
       [0, 0n],
       [42, 42n],
@@ -28,7 +28,7 @@ describe('ids', () => {
     }
   });
 
-  it('refuses every other uid with the value and the rule', () => {
+  it('parseUid rejects invalid input with the value and the rule in the message', () => {
     const rows: readonly (readonly [unknown, string])[] = [
       [-1, 'must be in [0, 18446744073709551615], got -1'],
       [-1n, 'got -1'],
@@ -55,7 +55,7 @@ describe('ids', () => {
     for (const [value, message] of rows) expectInvalid(() => parseUid(value), message);
   });
 
-  it('takes a count in [1, limit] and refuses the rest', () => {
+  it('parseCount accepts only integers in [1, limit]', () => {
     expect(parseCount(1, 10)).to.equal(1);
     expect(parseCount(10, 10)).to.equal(10);
     for (const value of [0, -1, 11, 1.5, NaN, Infinity, '5', 5n, undefined, null]) {
@@ -63,19 +63,19 @@ describe('ids', () => {
     }
   });
 
-  it('takes names that a file, a metric label and a terminal can carry', () => {
+  it('parseAllocId accepts only names that are safe in paths, metric labels and terminals', () => {
     for (const name of ['a', 'alloc-1', 'A.b_c-9', 'x'.repeat(63)]) expect(parseAllocId(name)).to.equal(name);
     for (const name of ['', '-a', '.a', 'a b', 'a/b', 'ä', 'x'.repeat(64), 'a\n'])
       expectInvalid(() => parseAllocId(name), 'alloc id must be');
   });
 
-  it('takes an incarnation of exactly 32 lower-case hex digits', () => {
+  it('parseIncarnation accepts only 32 lower-case hex digits', () => {
     expect(parseIncarnation('0123456789abcdef'.repeat(2))).to.have.length(32);
     for (const text of ['', 'a'.repeat(31), 'a'.repeat(33), 'A'.repeat(32), 'g'.repeat(32)])
       expectInvalid(() => parseIncarnation(text), '32 hex');
   });
 
-  it('calls an impossible number of its own making a bug', () => {
+  it('toSeq, toEpoch and toSectionId throw InvariantError for an invalid value', () => {
     expect(toSeq(SEQ_MAX)).to.equal(2n ** 63n - 1n);
     expect(() => toSeq(SEQ_MAX + 1n)).to.throw(InvariantError);
     expect(() => toSeq(-1n)).to.throw(InvariantError);

@@ -21,7 +21,7 @@ const VECTORS = [
 ];
 
 describe('keys', () => {
-  it('are written as UTF-8 whatever their length and script, and never cut short', () => {
+  it('writeText encodes UTF-8, and throws instead of truncating if the buffer is too small', () => {
     for (const key of ['a', '\0\x7f', 'ab\x80', 'é-ada', 'inbox/🙂', 'x'.repeat(48), 'x'.repeat(49)]) {
       const target = Buffer.alloc(3 + Buffer.byteLength(key));
       expect(target.subarray(3, keys.writeText(key, target, 3))).to.deep.equal(Buffer.from(key));
@@ -29,13 +29,13 @@ describe('keys', () => {
     }
   });
 
-  it('hash like the reference implementation, wherever they lie in a buffer', () => {
+  it('sipHashLow matches the SipHash-2-4 reference vectors, also at a buffer offset', () => {
     const padded = Uint8Array.of(0xff, 0xff, 0xff, ...BYTES);
     expect(VECTORS.map((_, size) => keys.sipHashLow(SECRET, padded, 3, 3 + size) >>> 0)).to.deep.equal(VECTORS);
     expect(keys.sipHashLow(Buffer.alloc(16, 0xfe), Buffer.alloc(511, 0xf3), 0, 511) >>> 0).to.equal(0x89cb5a21);
   });
 
-  it('get the slot that the secret decides, in a section after those of the uids', () => {
+  it('locateKey derives the slot from the secret, in a section after the uid sections', () => {
     const key = BYTES.slice(0, 7);
     // The hash of this key is 0x8b01d137, which is 2332152119.
     expect(keys.locateKey({ geometry, keySlots: keys.makeKeySlots(1000, SECRET) }, key)).to.deep.equal({
@@ -46,13 +46,13 @@ describe('keys', () => {
     expect(keys.keySlotOf(keys.makeKeySlots(1000, BYTES.slice(1, 17)), key)).not.to.equal(119);
   });
 
-  it('are refused by a set without slots or with retired ones', () => {
+  it('locateKey throws if the set has no key slots or they are retired', () => {
     const keySlots = { ...keys.makeKeySlots(1000, SECRET), isRetired: true } as const;
     expect(() => keys.locateKey({ geometry }, BYTES)).to.throw(SeqError, 'seqctl keys enable');
     expect(() => keys.locateKey({ geometry, keySlots }, BYTES)).to.throw(SeqError, 'home set');
   });
 
-  it('are 1 to 512 bytes of well-formed text, never normalised', () => {
+  it('must be 1 to 512 bytes of well-formed Unicode, and are not normalised', () => {
     for (const key of ['\0', '42', 'e\u0301', '\u00e9', '\ufeffa', 'a'.repeat(512), '\u{1f600}'.repeat(128)])
       expect(keys.encodeKey(key).toString()).to.equal(key);
     for (const key of ['', 'a'.repeat(513), '\u20ac'.repeat(171), '\ud800', 'a\udc00', 42, undefined])
@@ -61,7 +61,7 @@ describe('keys', () => {
       expect(() => keys.checkKeyBytes(new Uint8Array(size))).to.throw(SeqError, `got ${size}`);
   });
 
-  it('accept exactly the bytes that are UTF-8', () => {
+  it('checkKeyBytes accepts only valid UTF-8', () => {
     const leads = [0x7f, 0x80, 0xc1, 0xc2, 0xdf, 0xe0, 0xed, 0xef, 0xf0, 0xf4, 0xf5];
     const samples = leads.flatMap((lead) =>
       [0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0].map((second) => Buffer.of(0xff, lead, second, 0x80, 0xbf)),
@@ -84,7 +84,7 @@ describe('keys', () => {
     ]);
   });
 
-  it('have slots of a sound size and secret', () => {
+  it('checkKeySlots rejects an invalid slot count, section size or secret length', () => {
     const good = keys.makeKeySlots(5000, SECRET);
     for (const change of [
       { slotCount: 0 },
@@ -96,7 +96,7 @@ describe('keys', () => {
       expect(() => keys.checkKeySlots({ ...good, ...change })).to.throw(SeqError);
   });
 
-  it('are suggested for a uid outside the range', () => {
+  it('locate suggests key() in its error for a uid outside the range', () => {
     expect(() => locate(geometry, toUid(95n))).to.throw(SeqError, 'key()');
   });
 });

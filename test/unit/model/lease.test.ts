@@ -20,7 +20,7 @@ import { SeededRandom } from '../../harness/seeded-random.js';
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('Lease', () => {
-  it('ends one lease after the renewal was sent, however late the reply', () => {
+  it('expires leaseMs after the renewal was sent, even if the reply is late', () => {
     const clock = new VirtualClock();
     const sentAt = clock.now();
     clock.advance(2_900);
@@ -37,7 +37,7 @@ describe('Lease', () => {
     ['the wall clock', (clock: VirtualClock) => clock.jumpWall(3_000)],
     ['uptime, after a suspend,', (clock: VirtualClock) => clock.suspend(3_000)],
   ] as const) {
-    it(`is over as soon as ${name} says so`, () => {
+    it(`expires as soon as ${name} has advanced by leaseMs`, () => {
       const clock = new VirtualClock();
       const lease = Lease.renewed({ sentAt: clock.now(), leaseMs: 3_000 });
       pass(clock);
@@ -45,7 +45,7 @@ describe('Lease', () => {
     });
   }
 
-  it('is over as soon as one clock says so, whatever the other two say', () => {
+  it('expires when any one of the three clocks reaches the deadline', () => {
     const sentAt = { monoMs: 10_000, wallMs: 20_000, uptimeMs: 30_000 };
     const lease = Lease.renewed({ sentAt, leaseMs: 3_000 });
     for (const clock of ['monoMs', 'wallMs', 'uptimeMs'] as const) {
@@ -70,13 +70,13 @@ describe('Lease', () => {
     expect(lease.isValidAt(clock.now())).to.equal(false);
   });
 
-  it('was never granted before the first renewal', () => {
+  it('Lease.none is invalid', () => {
     expect(Lease.none.isValidAt(new VirtualClock().now())).to.equal(false);
   });
 });
 
 describe('LeaseWait', () => {
-  it('ends only when all clocks say so', () => {
+  it('ends only when the wait has elapsed on all clocks', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
     clock.suspend(10_000);
@@ -100,7 +100,7 @@ describe('LeaseWait', () => {
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(0);
   });
 
-  it('starts again with each renewal heard', () => {
+  it('restarts on recordRenewal', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
     clock.advance(3_000);
@@ -108,7 +108,7 @@ describe('LeaseWait', () => {
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(3_161);
   });
 
-  it('listens to all of its clocks again once a renewal was heard after a step back', () => {
+  it('uses a clock that stepped back again after the next recordRenewal', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
     clock.jumpWall(-3_600_000);
@@ -144,11 +144,11 @@ describe('lease terms', () => {
       .and.to.equal(3_184);
   });
 
-  it('have a default drift that no clock exceeds while chrony corrects it as it does by default', () => {
+  it('have a default driftPpm above the default maximum slew rate of chrony', () => {
     expect(DEFAULT_LEASE_TERMS.driftPpm).to.be.above(1e6 / 12);
   });
 
-  it('are by default as long as the configured elections need', () => {
+  it('defaultLeaseMsOf returns two election timeouts plus 600 ms, and at least 2,600 ms', () => {
     for (const electionMaxMs of [30, 1_000, 1_001, 1_499, 4_000, 100_000]) {
       const leaseMs = defaultLeaseMsOf({ electionMaxMs });
       checkElection({ leaseMs, electionMaxMs });
@@ -156,7 +156,7 @@ describe('lease terms', () => {
     }
   });
 
-  it('take files that were made for the default lease of 3 s, where the lease is the default one of today', () => {
+  it('leaseMsForValidation keeps configs for the former 3 s default valid under the 2.6 s default', () => {
     for (const leaseMs of [2_600, 3_000]) {
       checkElection({ leaseMs: leaseMsForValidation(leaseMs), electionMaxMs: 1_499 });
       checkRenewal({ leaseMs: leaseMsForValidation(leaseMs), renewEveryMs: 750 });
@@ -164,7 +164,7 @@ describe('lease terms', () => {
     expect([leaseMsForValidation(2_599), leaseMsForValidation(5_000)]).to.deep.equal([2_599, 5_000]);
   });
 
-  it('have defaults that keep their own rules', () => {
+  it('have defaults that pass checkLeaseTerms, checkRenewal and checkElection', () => {
     checkLeaseTerms(DEFAULT_LEASE_TERMS);
     checkRenewal({ leaseMs: DEFAULT_LEASE_TERMS.leaseMs, renewEveryMs: DEFAULT_RENEW_EVERY_MS });
     checkElection({ leaseMs: DEFAULT_LEASE_TERMS.leaseMs, electionMaxMs: 1_000 });
@@ -208,7 +208,7 @@ describe('lease terms', () => {
     checkElection({ leaseMs: 2_001, electionMaxMs: 1_000 });
   });
 
-  it('measure time by the clock that says the most for a holder, the least for a waiter', () => {
+  it('longestMs and shortestMs return the largest and smallest elapsed time of the three clocks', () => {
     const from = { monoMs: 0, wallMs: 0, uptimeMs: 0 };
     const to = { monoMs: 5, wallMs: -2, uptimeMs: 9 };
     expect([longestMs(from, to), shortestMs(from, to)]).to.deep.equal([9, -2]);

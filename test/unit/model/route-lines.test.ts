@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
 import { routeRowsOf, type RoutingTable } from '../../../src/model/routing.js';
 
-describe('the rows of a routing table', () => {
+describe('routeRowsOf', () => {
   const table: RoutingTable = {
     version: { generation: 1, value: 1 },
     geometry: { firstUid: 1000n, lastUid: 1024n, uidsPerSection: 10 },
@@ -14,14 +14,14 @@ describe('the rows of a routing table', () => {
     ],
   };
 
-  it('give the uids of each range, the shorter last section and the unowned included', () => {
+  it('returns the uid range of each row, including a short, unowned last section', () => {
     expect(routeRowsOf(table)).to.deep.equal([
       { firstSection: 0, lastSection: 1, firstUid: 1000n, lastUid: 1019n, alloc: 'a', address: 'h:1', epoch: 4n },
       { firstSection: 2, lastSection: 2, firstUid: 1020n, lastUid: 1024n, alloc: '', address: '', epoch: 0n },
     ]);
   });
 
-  it('come in pages: from the range with a section on, and no more than asked', () => {
+  it('paginates with fromSection and limit', () => {
     const firsts = (page: { readonly fromSection?: number; readonly limit?: number }): number[] =>
       routeRowsOf(table, page).map(({ firstSection }) => firstSection);
     expect(firsts({ fromSection: 1 })).to.deep.equal([0, 2]);

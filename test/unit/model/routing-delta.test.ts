@@ -31,7 +31,7 @@ function tableOf(random: SeededRandom, value: number): RoutingTable {
 }
 
 describe('model/routing-delta', () => {
-  it('makes of the older table exactly the newer one, over the wire too, whatever they are', () => {
+  it('patchTable rebuilds the newer of two random tables from their encoded and decoded delta', () => {
     for (let seed = 0; seed < 2_000; seed += 1) {
       const random = new SeededRandom(seed);
       const [older, newer] = [tableOf(random, 1), tableOf(random, 2 + random.below(5))];
@@ -43,7 +43,7 @@ describe('model/routing-delta', () => {
     }
   });
 
-  it('is taken by the very table that it is based on, and by no other', () => {
+  it('applies a delta only to its base version, and makes none backwards or across generations', () => {
     const random = new SeededRandom(1);
     const [one, two, three] = [tableOf(random, 1), tableOf(random, 2), tableOf(random, 3)];
     expect(patchTable(one, diffTables(two, three)!)).to.equal(undefined);
@@ -57,7 +57,7 @@ describe('model/routing-delta', () => {
     );
   });
 
-  it('that does not fit is refused as a whole: an owner that is not there, sections past the end', () => {
+  it('patchTable returns undefined for an unknown owner or sections beyond the end', () => {
     const random = new SeededRandom(2);
     const [one, two] = [tableOf(random, 1), tableOf(random, 2)];
     const delta = diffTables(one, two)!;
@@ -71,7 +71,7 @@ describe('model/routing-delta', () => {
     ).to.equal(undefined);
   });
 
-  it('is made once for each table that callers have, from those that are still known', () => {
+  it('TableHistory caches deltas, and returns none for the newest or an evicted version', () => {
     const random = new SeededRandom(3);
     const history = new TableHistory();
     const tables = Array.from({ length: 40 }, (_, at) => {

@@ -28,7 +28,7 @@ describe('RoutingIndex', () => {
     }
   });
 
-  it('calls a table that does not cover the set once a bug', () => {
+  it('throws InvariantError if the ranges do not cover every section', () => {
     const table = tableOf([run(3, 0, 1)]);
     expect(() => new RoutingIndex({ ...table, runs: [run(2, 0, 1)] })).to.throw(
       InvariantError,

@@ -7,11 +7,11 @@ describe('the write timeout', () => {
     expect(stableAfterMsOf({ writeTimeoutMs: 1_000, driftPpm: 0, marginMs: 0 })).to.equal(1_000);
   });
 
-  it('has defaults for a table that says nothing', () => {
+  it('defaults to 10 s if the table does not specify it', () => {
     expect([writeTimeoutMsOf({}), stableAfterMsOf({})]).to.deep.equal([10_000, 11_958]);
   });
 
-  it('lies between 100 ms and 1 h', () => {
+  it('must be a whole number of milliseconds between 100 ms and 1 h', () => {
     for (const ms of [100, 3_600_000]) checkWriteTimeout(ms);
     for (const ms of [99, 100.5, 3_600_001]) expect(() => checkWriteTimeout(ms)).to.throw(`got ${ms}ms`);
   });

@@ -9,13 +9,13 @@ describe('appendRange', () => {
     return laid;
   };
 
-  it('joins neighbours that are alike', () => {
+  it('merges adjacent ranges with the same owner', () => {
     expect(
       lay({ firstSection: 0, sectionCount: 2, owner: 'a' }, { firstSection: 2, sectionCount: 3, owner: 'a' }),
     ).to.deep.equal([{ firstSection: 0, sectionCount: 5, owner: 'a' }]);
   });
 
-  it('keeps apart what differs or does not touch', () => {
+  it('does not merge ranges that have different owners or are not adjacent', () => {
     const differing = [
       { firstSection: 0, sectionCount: 2, owner: 'a' },
       { firstSection: 2, sectionCount: 1, owner: 'b' },
