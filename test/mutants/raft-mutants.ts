@@ -21,7 +21,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/state.ts',
     from: 'progress !== undefined && !progress.isLearner && !this.log.hasUnstableSnapshot',
     to: 'progress !== undefined && !this.log.hasUnstableSnapshot',
-    test: ['raft/learners.test.ts', 'does not campaign, however long it hears nobody'],
+    test: ['raft/learners.test.ts', 'does not campaign on an election timeout or on campaign()'],
   }),
   mutant('vote-before-disk', {
     rule: 'hazard 1, F11: a vote is spoken only once it is on disk',
@@ -153,7 +153,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/driver/driver.ts',
     from: "'this StoreSvr lost its leadership before the outcome was known', { definite: false",
     to: "'this StoreSvr lost its leadership before the outcome was known', { definite: true",
-    test: ['raft/driver/driver.test.ts', 'is unknown if leadership is lost first, since another leader may commit it'],
+    test: [
+      'raft/driver/driver.test.ts',
+      'rejects with an indefinite UNAVAILABLE if leadership is lost after the entry was sent',
+    ],
   }),
   mutant('leader-ready-before-its-no-op', {
     rule: 'a leader answers renewals and plans only after it has applied its own no-op',
@@ -167,14 +170,14 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/driver/pending.ts',
     from: 'this.#confirmed.filter(({ index }) => index <= appliedIndex)',
     to: 'this.#confirmed',
-    test: ['raft/driver/reads.test.ts', 'waits until what was committed is applied, when the own disk is the slow one'],
+    test: ['raft/driver/reads.test.ts', 'waits until committed entries are applied if the local disk is slow'],
   }),
   mutant('rejected-reads-counted-for-ever', {
     rule: 'a read that ended leaves its place to another, however it ended',
     file: 'raft/driver/pending.ts',
     from: 'this.#count -= reads.length; for (const { reject } of reads) reject(error);',
     to: 'for (const { reject } of reads) reject(error);',
-    test: ['raft/driver/pending.test.ts', 'has room for the next one, however many ended by answers that never came'],
+    test: ['raft/driver/pending.test.ts', 'a timeout'],
   }),
   mutant('late-tick-at-once', {
     rule: 'hazard 10: after a blocked event loop the messages that wait go before the tick',
@@ -188,14 +191,17 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/driver/ticker.ts',
     from: "lateMs <= tickMs && core.role === 'leader'",
     to: 'lateMs <= tickMs',
-    test: ['raft/driver/ticker.test.ts', 'reads what waits before a follower campaigns'],
+    test: [
+      'raft/driver/ticker.test.ts',
+      'handles pending messages before campaigning if a pause ends exactly at the election timeout',
+    ],
   }),
   mutant('sleep-counts-a-pause', {
     rule: 'hazard 10: who was paused gives its leader the time of a heartbeat',
     file: 'raft/driver/ticker.ts',
     from: "const graceTicks = isLate && core.role !== 'leader' ? core.options.heartbeatTicks : 0;",
     to: 'const graceTicks = 0;',
-    test: ['raft/driver/ticker.test.ts', 'gives the leader the time of a heartbeat after a pause, and no less'],
+    test: ['raft/driver/ticker.test.ts', 'waits one heartbeat interval after a process pause before campaigning'],
   }),
   mutant('two-writes-at-once', {
     rule: 'hazard 2: one ordered writer, one write under way',
@@ -256,7 +262,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/follower.ts',
     from: 'if (index <= log.commitIndex) return false;',
     to: '',
-    test: ['raft/snapshot.test.ts', 'one that is older than what it has committed, and tells how far it is'],
+    test: ['raft/snapshot.test.ts', 'is not beyond its commit index'],
   }),
   mutant('append-with-a-hole', {
     rule: 'hazard 17: entries with a hole, or of terms that no log can have, are dropped',
@@ -306,7 +312,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/leader.ts',
     from: 'if (isAlone || hasLease)',
     to: 'if (true)',
-    test: ['raft/reads.test.ts', 'asks all others at once, and is confirmed when a majority has answered that round'],
+    test: [
+      'raft/reads.test.ts',
+      'sends heartbeats immediately, and confirms the read when a majority replies to that round',
+    ],
     isForSim: true,
   }),
   mutant('late-answer-confirms-a-later-read', {
@@ -355,7 +364,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/log.ts',
     from: 'return this.termAt(index) === term;',
     to: 'return this.termAt(index) !== undefined;',
-    test: ['raft/log.test.ts', 'replaces from the conflict on'],
+    test: ['raft/log.test.ts', 'overwrites entries from the first conflict'],
     isForSim: true,
   }),
   mutant('acknowledged-write-of-replaced-entries', {
@@ -363,7 +372,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/log.ts',
     from: 'if (id.index < this.#offset || !this.has(id)) return;',
     to: 'if (id.index < this.#offset) return;',
-    test: ['raft/log.test.ts', 'does not take a write of replaced entries for one of those in their place'],
+    test: ['raft/log.test.ts', 'stay unstable when the write of the entries that they replaced completes'],
   }),
   mutant('applied-before-own-disk', {
     rule: 'hazard 19: a node applies nothing that its own disk does not have',
@@ -384,7 +393,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     file: 'raft/progress.ts',
     from: 'copy.pendingSnapshot = this.pendingSnapshot;',
     to: '',
-    test: ['raft/progress.test.ts', 'has a copy that knows of the snapshot on its way, and probes behind it'],
+    test: ['raft/progress.test.ts', 'clone keeps pendingSnapshot, so the copy probes after the snapshot'],
   }),
   mutant('joint-commit-by-one-half', {
     rule: 'Raft 6: while members change, both halves must hold an entry',

@@ -22,9 +22,9 @@ const anyChange: fc.Arbitrary<ConfChange> = fc.record({
   context: fc.uint8Array({ maxLength: 20 }),
 });
 
-describe('a change of members', () => {
-  describe('as bytes', () => {
-    it('comes back as it was, whatever it is', () => {
+describe('ConfChange', () => {
+  describe('encoding', () => {
+    it('round-trips any change', () => {
       fc.assert(
         fc.property(anyChange, (change) => {
           expect(decodeConfChange(encodeConfChange(change))).to.deep.equal(change);
@@ -32,24 +32,24 @@ describe('a change of members', () => {
       );
     });
 
-    it('is read from the middle of a larger buffer too', () => {
+    it('decodes from a subarray of a larger buffer', () => {
       const bytes = encodeConfChange(changeOf('v4 r1', 'explicit'));
       const frame = new Uint8Array([9, 9, 9, ...bytes, 9]);
       expect(decodeConfChange(frame.subarray(3, 3 + bytes.length))).to.deep.equal(changeOf('v4 r1', 'explicit'));
     });
 
-    it('that leaves a joint configuration is no bytes at all', () => {
+    it('encodes leaving a joint configuration as zero bytes', () => {
       expect(encodeConfChange(changeOf('')).length).to.equal(0);
       expect(decodeConfChange(new Uint8Array())).to.deep.equal(changeOf(''));
     });
 
-    it('cut off anywhere within its steps is refused', () => {
+    it('decodes truncated input as undefined', () => {
       const bytes = encodeConfChange(changeOf('v4 l5 r3'));
       for (let length = 1; length < bytes.length; length += 1)
         expect(decodeConfChange(bytes.subarray(0, length)), `${length} bytes`).to.equal(undefined);
     });
 
-    it('with an unknown transition or kind of step is refused', () => {
+    it('decodes an unknown transition or step type as undefined', () => {
       for (const at of [0, 3]) {
         const bytes = encodeConfChange(changeOf('v4'));
         bytes[at] = 17;
@@ -57,7 +57,7 @@ describe('a change of members', () => {
       }
     });
 
-    it('of anything is refused or read as something that is encoded alike: reading never throws', () => {
+    it('decodes random bytes as undefined or as a change that encodes to the same bytes', () => {
       fc.assert(
         fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
           const change = decodeConfChange(bytes);
@@ -85,7 +85,7 @@ describe('a change of members', () => {
       : autoLeave === undefined
         ? 'is simple'
         : autoLeave
-          ? 'is joint and left by itself'
+          ? 'is joint and left automatically'
           : 'is joint until it is left';
     it(`${transition} with the steps '${steps}' ${path}`, () => {
       const change = changeOf(steps, transition);

@@ -35,23 +35,23 @@ describe('conf-changer', () => {
   const rows: readonly Row[] = [
     { why: 'adds a voter', from: { voters: [1] }, steps: 'v2', to: '1 2' },
     { why: 'adds a learner', from: { voters: [1] }, steps: 'l2', to: '1 ~2' },
-    { why: 'adds any number of learners in one simple step', from: { voters: [1] }, steps: 'l2', to: '1 ~2' },
+    { why: 'adds a learner without entering a joint configuration', from: { voters: [1] }, steps: 'l2', to: '1 ~2' },
     { why: 'promotes a learner', from: { voters: [1], learners: [2] }, steps: 'v2', to: '1 2' },
     { why: 'demotes a voter', from: { voters: [1, 2] }, steps: 'l2', to: '1 ~2' },
     { why: 'removes a voter', from: { voters: [1, 2] }, steps: 'r2', to: '1' },
     { why: 'removes a learner', from: { voters: [1], learners: [2] }, steps: 'r2', to: '1' },
-    { why: 'adds a voter that is one: nothing changes', from: { voters: [1, 2] }, steps: 'v2', to: '1 2' },
+    { why: 'ignores adding an existing voter', from: { voters: [1, 2] }, steps: 'v2', to: '1 2' },
     {
-      why: 'adds a learner that is one: nothing changes',
+      why: 'ignores adding an existing learner',
       from: { voters: [1], learners: [2] },
       steps: 'l2',
       to: '1 ~2',
     },
-    { why: 'removes nobody it knows: nothing changes', from: { voters: [1] }, steps: 'r9', to: '1' },
-    { why: 'updates: nothing changes for Raft', from: { voters: [1, 2] }, steps: 'u2', to: '1 2' },
+    { why: 'ignores removing an unknown node', from: { voters: [1] }, steps: 'r9', to: '1' },
+    { why: 'ignores an update step', from: { voters: [1, 2] }, steps: 'u2', to: '1 2' },
     { why: 'ignores node 0', from: { voters: [1, 2] }, steps: 'v0', to: '1 2' },
-    { why: 'begins from nothing with one voter', from: {}, steps: 'v1', to: '1' },
-    { why: 'does not begin with a learner', from: {}, steps: 'l1', to: 'removedAllVoters' },
+    { why: 'adds the first voter to an empty configuration', from: {}, steps: 'v1', to: '1' },
+    { why: 'rejects a learner as the first member', from: {}, steps: 'l1', to: 'removedAllVoters' },
     {
       why: 'does not remove the last voter',
       from: { voters: [1], learners: [2] },
@@ -60,7 +60,7 @@ describe('conf-changer', () => {
     },
     { why: 'does not demote the last voter', from: { voters: [1] }, steps: 'l1', to: 'removedAllVoters' },
     {
-      why: 'is not simple within a joint configuration',
+      why: 'rejects a simple change in a joint configuration',
       from: { voters: [1, 2], votersOutgoing: [1] },
       steps: 'v3',
       to: 'isJoint',
@@ -74,7 +74,7 @@ describe('conf-changer', () => {
       to: '1 2&1 *',
     },
     {
-      why: 'enters joint explicitly: it is not left by itself',
+      why: 'enters joint explicitly, without autoLeave',
       from: { voters: [1] },
       steps: 'v2',
       transition: 'explicit',
@@ -86,25 +86,25 @@ describe('conf-changer', () => {
       steps: 'l2 v3',
       to: '1 3&1 2 >2 *',
     },
-    { why: 'adds learners at once within joint', from: { voters: [1] }, steps: 'l2 l3', to: '1&1 ~2 ~3 *' },
+    { why: 'adds learners immediately in joint', from: { voters: [1] }, steps: 'l2 l3', to: '1&1 ~2 ~3 *' },
     {
-      why: 'takes the last word on a node',
+      why: 'uses the last of several steps for one node',
       from: { voters: [1] },
       steps: 'v2 r2 l2',
       transition: 'explicit',
       to: '1&1 ~2',
     },
     { why: 'demotes and promotes again within joint', from: { voters: [1, 2] }, steps: 'l2 v2', to: '1 2&1 2 *' },
-    { why: 'removes whom it has just demoted', from: { voters: [1, 2] }, steps: 'l2 r2', to: '1&1 2 *' },
+    { why: 'removes a voter that it just demoted', from: { voters: [1, 2] }, steps: 'l2 r2', to: '1&1 2 *' },
     {
       why: 'does not enter joint twice',
       from: { voters: [1], votersOutgoing: [2] },
       steps: 'v3 v4',
       to: 'alreadyJoint',
     },
-    { why: 'does not enter joint from nothing', from: {}, steps: 'v1 v2', to: 'noVoters' },
-    { why: 'does not replace all by none', from: { voters: [1, 2] }, steps: 'r1 r2', to: 'removedAllVoters' },
-    { why: 'replaces all by others', from: { voters: [1, 2] }, steps: 'r1 r2 v3', to: '3&1 2 *' },
+    { why: 'rejects entering joint without voters', from: {}, steps: 'v1 v2', to: 'noVoters' },
+    { why: 'rejects removing all voters', from: { voters: [1, 2] }, steps: 'r1 r2', to: 'removedAllVoters' },
+    { why: 'replaces all voters', from: { voters: [1, 2] }, steps: 'r1 r2 v3', to: '3&1 2 *' },
     {
       why: 'leaves joint',
       from: { voters: [1, 3], votersOutgoing: [1, 2], learnersNext: [2], autoLeave: true },
@@ -112,12 +112,12 @@ describe('conf-changer', () => {
       to: '1 3 ~2',
     },
     {
-      why: 'leaves joint without whom it removed',
+      why: 'drops removed voters on leaving joint',
       from: { voters: [1, 3], votersOutgoing: [1, 2] },
       steps: '',
       to: '1 3',
     },
-    { why: 'does not leave what is not joint', from: { voters: [1] }, steps: '', to: 'notJoint' },
+    { why: 'rejects leaving a non-joint configuration', from: { voters: [1] }, steps: '', to: 'notJoint' },
   ];
   for (const { why, from, steps, transition, to } of rows) {
     it(`${why}: '${textOfConf(membersOf(from))}' with '${steps}' becomes '${to}'`, () => {
@@ -135,8 +135,8 @@ describe('conf-changer', () => {
     );
   });
 
-  describe('the progress', () => {
-    it('of a new member begins at the end of the log and counts as heard in the next quorum check', () => {
+  describe('progress tracking', () => {
+    it('starts a new member as active, probing at the end of the log', () => {
       const progress = tracked(applyChange(trackedOf({ voters: [1] }), changeOf('l2'), MADE)).progress.get(2)!;
       const { match, next, state, isActive, isLearner } = progress;
       expect({ match, next, state, isActive, isLearner }).to.deep.equal({
@@ -148,7 +148,7 @@ describe('conf-changer', () => {
       });
     });
 
-    it('of who stays is kept through promotion, demotion and joint', () => {
+    it('keeps the match index of a member through demotion, leaving joint and promotion', () => {
       const before = trackedOf({ voters: [1, 2] });
       before.progress.get(2)!.match = 7;
       const joint = tracked(applyChange(before, changeOf('l2 v3'), MADE));
@@ -159,19 +159,19 @@ describe('conf-changer', () => {
       expect([promoted.progress.get(2)!.match, promoted.progress.get(2)!.isLearner]).to.deep.equal([7, false]);
     });
 
-    it('of who is removed stays while it still votes, and goes when joint is left', () => {
+    it('keeps a removed voter until the joint configuration is left', () => {
       const joint = tracked(applyChange(trackedOf({ voters: [1, 2] }), changeOf('r2 v3'), MADE));
       expect([...joint.progress.keys()]).to.deep.equal([1, 2, 3]);
       expect([...tracked(leaveJoint(joint)).progress.keys()]).to.deep.equal([1, 3]);
     });
 
-    it('is in id order, in which messages are sent', () => {
+    it('orders members by id', () => {
       expect([
         ...tracked(applyChange(trackedOf({ voters: [3, 9] }), changeOf('v5'), MADE)).progress.keys(),
       ]).to.deep.equal([3, 5, 9]);
     });
 
-    it('is not touched by a change that is refused half-way', () => {
+    it('is unchanged if a change is rejected after its first step', () => {
       const before = trackedOf({ voters: [1, 2] });
       expect(resultOf(applySimple(before, changeOf('l2 r1').steps, MADE))).to.equal('removedAllVoters');
       expect([textOfConf(before.conf), before.progress.get(2)!.isLearner, [...before.progress.keys()]]).to.deep.equal([
@@ -182,24 +182,24 @@ describe('conf-changer', () => {
     });
   });
 
-  describe('which configurations there can be', () => {
+  describe('isValidConf', () => {
     const impossible: readonly [why: string, conf: Partial<ConfState>][] = [
       ['a learner that votes', { voters: [1, 2], learners: [2] }],
       ['a learner that votes in the outgoing half', { voters: [1], votersOutgoing: [1, 2], learners: [2] }],
-      ['one to become a learner that is no outgoing voter', { voters: [1], votersOutgoing: [1], learnersNext: [2] }],
-      ['one to become a learner that goes on voting', { voters: [1, 2], votersOutgoing: [1, 2], learnersNext: [2] }],
-      ['one to become a learner outside of joint', { voters: [1], learnersNext: [1] }],
-      ['auto leave outside of joint', { voters: [1], autoLeave: true }],
+      ['a learnersNext id that is no outgoing voter', { voters: [1], votersOutgoing: [1], learnersNext: [2] }],
+      ['a learnersNext id that is an incoming voter', { voters: [1, 2], votersOutgoing: [1, 2], learnersNext: [2] }],
+      ['learnersNext outside a joint configuration', { voters: [1], learnersNext: [1] }],
+      ['autoLeave outside a joint configuration', { voters: [1], autoLeave: true }],
     ];
     for (const [why, conf] of impossible)
-      it(`not with ${why}`, () => expect(isValidConf(membersOf(conf))).to.equal(false));
+      it(`rejects ${why}`, () => expect(isValidConf(membersOf(conf))).to.equal(false));
 
-    it('not with ids that are out of order, repeated, 0 or no whole numbers', () => {
+    it('rejects ids that are unsorted, duplicated, not positive or not safe integers', () => {
       for (const voters of [[2, 1], [1, 1], [0], [-1], [1.5], [2 ** 53]])
         expect(isValidConf({ ...membersOf({}), voters }), voters.join()).to.equal(false);
     });
 
-    it('all to which a change can lead', () => {
+    it('accepts every configuration that random changes produce', () => {
       fc.assert(
         fc.property(anyHistory(), (steps) => {
           let now = trackedOf({ voters: [1] });
@@ -218,7 +218,7 @@ describe('conf-changer', () => {
     });
   });
 
-  it('goes through joint to the same members as through simple steps one by one', () => {
+  it('produces the same members with one joint change as with a series of simple changes', () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.constantFrom('v', 'v', 'l', 'r'), fc.integer({ min: 1, max: 6 })), {

@@ -27,7 +27,7 @@ describe('election', () => {
       { role: 'leader', node: () => leading() },
     ];
     for (const { role, node: make } of rows) {
-      it(`a ${role} that hears a later term adopts it and follows`, () => {
+      it(`a ${role} that receives a later term adopts it and becomes a follower`, () => {
         const node = make();
         expect([node.core.role, node.core.term]).to.deep.equal([role, 1]);
         node.hear({ from: 2, term: 5, type: 'append', ...asLeader });
@@ -78,7 +78,7 @@ describe('election', () => {
       ]);
     });
 
-    it('a follower whose timeout ends asks for pre-votes about the next term and changes nothing', () => {
+    it('a follower that times out requests pre-votes for the next term, keeping its term and vote', () => {
       const node = new TestNode({ terms: [1, 2], hardState: { term: 2 } });
       node.timeOut();
       expect(stateOf(node.core)).to.deep.equal({
@@ -95,7 +95,7 @@ describe('election', () => {
       ]);
     });
 
-    it('a follower that hears its leader does not campaign', () => {
+    it('a follower that receives heartbeats does not campaign', () => {
       const node = new TestNode({ hardState: { term: 1 } });
       for (let round = 0; round < 20; round += 1) {
         node.tick(9);
@@ -168,7 +168,7 @@ describe('election', () => {
       expect(node.core.role).to.equal('candidate');
     });
 
-    it('a candidate that hears a leader of its term follows it, and keeps its vote', () => {
+    it('a candidate follows a leader of the same term, and keeps its vote', () => {
       for (const type of ['append', 'heartbeat'] as const) {
         const node = candidate();
         node.hear({ from: 3, term: 1, type, ...asLeader, readRound: 0 });
@@ -205,7 +205,7 @@ describe('election', () => {
       });
     }
 
-    it('one vote per term, also across a restart', () => {
+    it('grants only one vote per term, even after a restart', () => {
       const node = new TestNode();
       node.hear(voteFrom(2, 1));
       node.restart();
@@ -237,7 +237,7 @@ describe('election', () => {
       ]);
     });
 
-    it('a term is not led twice: who won it, crashed and forgot it never leads it again', () => {
+    it('a node that crashes before its campaign is persisted raises the term of no node', () => {
       const cluster = new Cluster({ size: 3 });
       const node = cluster.node(1);
       node.isDiskSlow = true;
@@ -269,8 +269,8 @@ describe('election', () => {
     });
   });
 
-  describe('who may be elected (Raft 5.4.1)', () => {
-    it('both rounds carry index and term of the last entry', () => {
+  describe('election restriction (Raft 5.4.1)', () => {
+    it('a preVote carries the index and term of the last entry', () => {
       const node = candidate({ terms: [1, 1, 3], hardState: { term: 3 } });
       node.timeOut();
       expect(node.sent('preVote').every(({ lastIndex, lastTerm }) => lastIndex === 3 && lastTerm === 3)).to.equal(true);
@@ -301,7 +301,7 @@ describe('election', () => {
   describe('timeouts (Raft 5.2)', () => {
     const whole = [10, 11, 12, 13, 14, 15, 16, 17, 18, 19];
 
-    it('Raft 5.2: a candidate draws from the whole of [T, 2T - 1], anew for each round', () => {
+    it('Raft 5.2: a candidate picks a new random timeout from all of [T, 2T - 1] in each round', () => {
       const seen = new Set<number>();
       const node = new TestNode({ random: new SeededRandom(7), preVote: false });
       for (let round = 0; round < 400; round += 1) {
@@ -312,7 +312,7 @@ describe('election', () => {
       expect([...seen].sort((one, other) => one - other)).to.deep.equal(whole);
     });
 
-    it('Raft 5.2: a follower draws from the whole of [T, 2T - 1], anew in each term', () => {
+    it('Raft 5.2: a follower picks a new random timeout from all of [T, 2T - 1] in each term', () => {
       const seen = new Set<number>();
       const node = new TestNode({ random: new SeededRandom(7) });
       for (let term = 1; term <= 400; term += 1) {
@@ -322,14 +322,14 @@ describe('election', () => {
       expect([...seen].sort((one, other) => one - other)).to.deep.equal(whole);
     });
 
-    it('stay as drawn while a node only asks for pre-votes', () => {
+    it('do not change between pre-vote rounds', () => {
       const node = new TestNode();
       const drawn = node.core.electionTimeoutTicks;
       for (let round = 0; round < 20; round += 1) node.timeOut();
       expect([node.core.role, node.core.electionTimeoutTicks]).to.deep.equal(['preCandidate', drawn]);
     });
 
-    it('seldom end together: of five nodes the first two coincide in less than 3 of 10 rounds', () => {
+    it('tie for the shortest among five nodes in fewer than 30 % of rounds', () => {
       const random = new SeededRandom(3);
       let conflicts = 0;
       for (let round = 0; round < 1_000; round += 1) {
@@ -345,7 +345,7 @@ describe('election', () => {
 
   describe('in a cluster', () => {
     for (const size of [1, 2, 3, 5]) {
-      it(`of ${size}, one node comes to lead, and the others follow it`, () => {
+      it(`of ${size}, exactly one leader is elected and all other nodes follow it`, () => {
         const cluster = new Cluster({ size });
         const leader = cluster.awaitLeader();
         cluster.tick(5);

@@ -3,16 +3,16 @@ import { Cluster } from '../../harness/fixtures/raft-cluster.js';
 import { entriesOf } from '../../harness/fixtures/raft-storage.js';
 import { TestNode } from '../../harness/fixtures/raft-node.js';
 
-describe('the figures of the paper', () => {
-  describe('figure 7: the leader of term 8 makes every log its own (Raft 5.3)', () => {
+describe('the figures of the Raft paper', () => {
+  describe('figure 7: the leader of term 8 makes every follower log match its log (Raft 5.3)', () => {
     const leaderLog = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     const followers: Readonly<Record<string, readonly number[]>> = {
       'a, that lacks an entry': [1, 1, 1, 4, 4, 5, 5, 6, 6],
-      'b, that lacks many': [1, 1, 1, 4],
-      'c, with an entry more': [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6],
-      'd, with two of a later term': [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7],
-      'e, that lacks some and has others': [1, 1, 1, 4, 4, 4, 4],
-      'f, with two terms that nobody else has': [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
+      'b, that lacks several entries': [1, 1, 1, 4],
+      'c, with one extra entry': [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6],
+      'd, with two extra entries of a later term': [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7],
+      'e, with missing and conflicting entries': [1, 1, 1, 4, 4, 4, 4],
+      'f, with conflicting entries of two terms': [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
     };
     for (const [who, terms] of Object.entries(followers)) {
       it(`follower ${who}`, () => {
@@ -83,7 +83,7 @@ describe('the figures of the paper', () => {
       expect(leader.core.log.commitIndex).to.equal(0);
     });
 
-    it('(d) so S5 may still be elected and replace it', () => {
+    it('(d) S5 can still be elected and overwrite entry 2', () => {
       const cluster = atC();
       cluster.heal();
       cluster.isolate(1);

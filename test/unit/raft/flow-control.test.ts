@@ -25,7 +25,7 @@ describe('flow control', () => {
       return leader;
     }
 
-    it('one append is under way, and each heartbeat answer lets one more out', () => {
+    it('keeps one append in flight, and sends another for each heartbeat reply', () => {
       const leader = probing();
       proposeAll(leader, 'abc');
       expect([toTwo(leader), leader.core.progressOf(2).isPaused]).to.deep.equal([[[1, ['a']]], true]);
@@ -35,7 +35,7 @@ describe('flow control', () => {
       }
     });
 
-    it('heartbeats go on', () => {
+    it('keeps sending heartbeats', () => {
       const leader = probing();
       leader.propose('a');
       leader.sent();
@@ -43,7 +43,7 @@ describe('flow control', () => {
       expect(leader.sent('heartbeat').filter(({ to }) => to === 2)).to.have.length(3);
     });
 
-    it('an acknowledgement opens the pipeline', () => {
+    it('switches to replicate on an acknowledgement', () => {
       const leader = probing();
       proposeAll(leader, 'ab');
       leader.sent();
@@ -51,7 +51,7 @@ describe('flow control', () => {
       expect([leader.core.progressOf(2).state, toTwo(leader)]).to.deep.equal(['replicate', [[2, ['b']]]]);
     });
 
-    it('one that says nothing new opens it too, when it agrees with what is known', () => {
+    it('switches to replicate on an acknowledgement of the current match index', () => {
       const leader = probing();
       acknowledge(leader, { from: 2, index: 1 });
       expect(leader.core.progressOf(2).state).to.equal('replicate');
@@ -59,7 +59,7 @@ describe('flow control', () => {
   });
 
   describe('in the pipeline (replicate)', () => {
-    it('all appends go out at once, and next runs ahead', () => {
+    it('sends appends without waiting for replies, and advances next beyond match', () => {
       const leader = settled();
       proposeAll(leader, 'abc');
       expect([toTwo(leader).length, leader.core.progressOf(2).next, leader.core.progressOf(2).match]).to.deep.equal([
@@ -67,7 +67,7 @@ describe('flow control', () => {
       ]);
     });
 
-    it('messages that were lost are asked for from match on', () => {
+    it('reportUnreachable switches to probe and resends the entries after match', () => {
       const leader = settled();
       proposeAll(leader, 'abc');
       leader.sent();
@@ -78,7 +78,7 @@ describe('flow control', () => {
       expect(toTwo(leader)).to.deep.equal([[1, ['a', 'b', 'c']]]);
     });
 
-    it('a report about who is no member, or by who does not lead, changes nothing', () => {
+    it('reportUnreachable is ignored for a non-member or on a follower', () => {
       const leader = settled();
       leader.do((core) => core.reportUnreachable(99));
       const node = new TestNode();
@@ -104,7 +104,7 @@ describe('flow control', () => {
       expect([leader.core.progressOf(2).inflightCount, toTwo(leader)]).to.deep.equal([2, []]);
     });
 
-    it('a full one lets one empty append out for each heartbeat answer', () => {
+    it('sends one empty append per heartbeat reply while the pipeline is full', () => {
       const leader = settled({ maxInflightMessages: 1 });
       proposeAll(leader, 'ab');
       leader.sent();
@@ -115,7 +115,7 @@ describe('flow control', () => {
       }
     });
 
-    it('bytes are bounded too; 0 is no bound', () => {
+    it('maxInflightBytes limits the appends in flight, and 0 disables the limit', () => {
       const bounded = settled({ maxInflightBytes: 2 });
       proposeAll(bounded, 'abcd');
       expect(toTwo(bounded).map(([, texts]) => texts)).to.deep.equal([['a'], ['b']]);
@@ -125,7 +125,7 @@ describe('flow control', () => {
     });
   });
 
-  it('with a largest append of 0 bytes each carries one entry', () => {
+  it('sends one entry per append if maxAppendBytes is 0', () => {
     const leader = settled({ maxAppendBytes: 0 });
     leader.propose('a', 'b', 'c');
     for (const index of [2, 3]) acknowledge(leader, { from: 2, index });
@@ -136,23 +136,23 @@ describe('flow control', () => {
     ]);
   });
 
-  describe('of what is proposed', () => {
+  describe('maxUncommittedBytes', () => {
     const command = 'x'.repeat(10);
 
-    it('counts the bytes of commands; entries without any always pass', () => {
+    it('counts command bytes, and always accepts empty entries', () => {
       const leader = leading({ maxUncommittedBytes: 20 });
       expect([1, 2, 3].map(() => leader.propose(command).type)).to.deep.equal(['accepted', 'accepted', 'refused']);
       expect(leader.do((core) => core.propose([{ type: 'normal', data: new Uint8Array() }])).type).to.equal('accepted');
       expect(leader.core.uncommittedBytes).to.equal(20);
     });
 
-    it('refuses a batch as a whole: nothing of it is in the log', () => {
+    it('rejects a whole batch that exceeds the limit, appending none of it', () => {
       const leader = leading({ maxUncommittedBytes: 20 });
       leader.propose(command);
       expect([leader.propose(command, command).type, leader.core.log.lastIndex]).to.deep.equal(['refused', 2]);
     });
 
-    it('makes room when entries are applied, and never counts below nothing', () => {
+    it('releases bytes when entries are applied, and never counts below 0', () => {
       const leader = leading({ maxUncommittedBytes: 20, terms: [1], hardState: { term: 1 } });
       leader.propose(command);
       // Entry 1 was found, not proposed here: its three bytes were never counted.
@@ -160,7 +160,7 @@ describe('flow control', () => {
       expect([leader.core.uncommittedBytes, leader.appliedTexts.length]).to.deep.equal([0, 2]);
     });
 
-    it('tells who passes a proposal on that it was dropped', () => {
+    it('returns proposalDropped for a forwarded proposal beyond the limit', () => {
       const leader = leading({ maxUncommittedBytes: 20 });
       const forwarded = {
         from: 2,
@@ -176,8 +176,8 @@ describe('flow control', () => {
     });
   });
 
-  describe('of what is applied', () => {
-    it('bounds what is handed out and not applied, message by message', () => {
+  describe('maxApplyBytes', () => {
+    it('limits the entries that takeReady returns until earlier ones are applied', () => {
       const { core } = new TestNode({ terms: [1, 1, 1, 1], hardState: { commitIndex: 4 }, maxApplyBytes: 22 });
       const first = core.takeReady().apply;
       expect([first.length, core.hasReady]).to.deep.equal([2, false]);
@@ -189,8 +189,8 @@ describe('flow control', () => {
     });
   });
 
-  describe('passing proposals on (off unless asked for)', () => {
-    it('goes to the leader in the name of who proposed; without one it is refused', () => {
+  describe('forwardsProposals', () => {
+    it('forwards to the leader with the original sender, and refuses if no leader is known', () => {
       const node = new TestNode({ id: 2, hardState: { term: 1 }, forwardsProposals: true });
       expect(node.propose('a')).to.deep.equal({ type: 'refused', why: 'notLeader' });
       node.hear({ from: 1, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -205,7 +205,7 @@ describe('flow control', () => {
       ]);
     });
 
-    it('is not done by who was not asked to: nobody would hear what became of it', () => {
+    it('is off by default, so a follower drops a forwarded proposal', () => {
       const node = new TestNode({ id: 2, hardState: { term: 1 } });
       node.hear({ from: 1, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
       node.hear({ from: 3, term: 0, type: 'propose', entries: [{ type: 'normal', data: bytesOf('b') }] });

@@ -41,7 +41,7 @@ function following(options: TestNodeOptions = {}): TestNode {
 }
 
 describe('a follower', () => {
-  describe('checks that the leader and it agree up to previous (Raft 5.3)', () => {
+  describe('checks previousIndex and previousTerm of an append (Raft 5.3)', () => {
     type Row = { why: string; previous: [Index, Term]; answer: object; hint?: [Index, Term] };
     // Its log is 1, 2, 2; entry 1 is committed.
     const rows: readonly Row[] = [
@@ -49,18 +49,18 @@ describe('a follower', () => {
       { why: 'accepts at a committed entry', previous: [1, 1], answer: { index: 1, rejected: false } },
       { why: 'accepts at its last entry', previous: [3, 2], answer: { index: 3, rejected: false } },
       {
-        why: 'rejects another term in that place',
+        why: 'rejects an earlier term at that index',
         previous: [2, 1],
         answer: { index: 2, rejected: true },
         hint: [1, 1],
       },
       {
-        why: 'rejects a later term in that place',
+        why: 'rejects a later term at that index',
         previous: [3, 3],
         answer: { index: 3, rejected: true },
         hint: [3, 2],
       },
-      { why: 'rejects what lies past its end', previous: [9, 3], answer: { index: 9, rejected: true }, hint: [3, 2] },
+      { why: 'rejects an index past its end', previous: [9, 3], answer: { index: 9, rejected: true }, hint: [3, 2] },
     ];
     for (const { why, previous, answer, hint = [0, 0] } of rows) {
       it(why, () => {
@@ -120,7 +120,7 @@ describe('a follower', () => {
   });
 
   describe('commits (Raft 5.3)', () => {
-    it('what it is told, and applies it in order', () => {
+    it('up to the commit index of the leader, and applies the entries in order', () => {
       const node = following();
       node.hear(append({ previous: [0, 0], terms: [4, 4, 4], commit: 2 }));
       expect(node.appliedTexts).to.deep.equal(['1@4', '2@4']);
@@ -134,7 +134,7 @@ describe('a follower', () => {
       expect(node.core.log.commitIndex).to.equal(1);
     });
 
-    it('by heartbeat too, and an old one takes nothing back', () => {
+    it('on a heartbeat, and ignores the lower commit index of a stale one', () => {
       const node = following({ terms: [4, 4] });
       node.hear({ from: 2, term: 4, type: 'heartbeat', commitIndex: 2, readRound: 0 });
       node.hear({ from: 2, term: 4, type: 'heartbeat', commitIndex: 1, readRound: 0 });
@@ -148,13 +148,13 @@ describe('a follower', () => {
     expect(node.sent()).to.deep.equal([{ from: 1, to: 2, term: 4, type: 'heartbeatReply', readRound: 17 }]);
   });
 
-  it('refuses proposals and reads: it does not lead', () => {
+  it('refuses proposals and reads while it has no leader', () => {
     const node = following();
     expect(node.propose('a')).to.deep.equal({ type: 'refused', why: 'notLeader' });
     expect([node.readIndex(1), node.terms]).to.deep.equal([false, []]);
   });
 
-  it('does not believe a second leader of one term', () => {
+  it('ignores messages from a second leader of the same term', () => {
     const node = following();
     node.hear(append({ previous: [0, 0] }));
     node.sent();
@@ -176,7 +176,7 @@ describe('a follower', () => {
       expect([answerOf(node), node.appliedTexts]).to.deep.equal([{ index: 2, rejected: false }, ['1@4', '2@4']]);
     });
 
-    it('forgets in a crash what it did not acknowledge', () => {
+    it('loses entries that were neither written nor acknowledged in a crash', () => {
       const node = following({ isDiskSlow: true });
       node.hear(append({ previous: [0, 0], terms: [4] }));
       node.persist();
@@ -203,7 +203,7 @@ describe('a follower', () => {
       ]);
     });
 
-    it('knows that its entries are written although the term changed while the disk worked', () => {
+    it('marks entries as stable even if the term changed during their write', () => {
       const node = following({ isDiskSlow: true });
       node.hear(append({ previous: [0, 0], terms: [4] }));
       node.hear({ from: 3, term: 5, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -237,7 +237,7 @@ describe('a follower', () => {
       expect(node.appliedTexts).to.deep.equal(['3@1']);
     });
 
-    it('refuses a disk that has lost what was committed', () => {
+    it('throws if the stored commit index is beyond the end of the log', () => {
       const node = new TestNode({ terms: [1, 1] });
       node.disk.hardState = { term: 1, votedFor: undefined, commitIndex: 3 };
       expect(() => node.restart()).to.throw('its disk was lost or is an old copy');

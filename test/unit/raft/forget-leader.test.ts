@@ -8,8 +8,8 @@ function following(options: TestNodeOptions = {}): TestNode {
   return node;
 }
 
-describe('a follower that is told to forget its leader', () => {
-  it('knows none, in the same term and with the same vote', () => {
+describe('forgetLeader', () => {
+  it('clears leaderId on a follower, and keeps its term and vote', () => {
     const node = following();
     node.do((core) => core.forgetLeader());
     const { role, term, leaderId, votedFor } = node.core;
@@ -21,7 +21,7 @@ describe('a follower that is told to forget its leader', () => {
     });
   });
 
-  it('grants a pre-vote at once, which it refused to answer before', () => {
+  it('lets a follower immediately grant a pre-vote that it ignored before', () => {
     const node = following();
     const ask = { from: 3, term: 2, type: 'preVote', lastIndex: 0, lastTerm: 0 } as const;
     node.hear(ask);
@@ -31,20 +31,20 @@ describe('a follower that is told to forget its leader', () => {
     expect(node.sent('preVoteReply').map(({ granted }) => granted)).to.deep.equal([true]);
   });
 
-  it('follows it again when it speaks', () => {
+  it('is undone by the next heartbeat from the leader', () => {
     const node = following();
     node.do((core) => core.forgetLeader());
     node.hear({ from: 2, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
     expect(node.core.leaderId).to.equal(2);
   });
 
-  it('does not where leases answer reads: a leader relies on who heard it', () => {
+  it('has no effect if lease reads are enabled', () => {
     const node = following({ readOnly: 'lease' });
     node.do((core) => core.forgetLeader());
     expect(node.core.leaderId).to.equal(2);
   });
 
-  it('means nothing to a leader', () => {
+  it('has no effect on a leader', () => {
     const leader = leading();
     leader.do((core) => core.forgetLeader());
     expect([leader.core.role, leader.core.leaderId]).to.deep.equal(['leader', 1]);

@@ -8,7 +8,7 @@ function filled({ messages = 10, bytes = 0 }, lastIndexes: readonly number[]): I
 }
 
 describe('Inflights', () => {
-  it('is full at its limit of messages, and takes no more', () => {
+  it('is full at the message limit, and then throws on add', () => {
     const inflights = filled({ messages: 3 }, [1, 2, 3]);
     expect([inflights.isFull, inflights.count]).to.deep.equal([true, 3]);
     expect(() => inflights.add({ lastIndex: 4, bytes: 1 })).to.throw('nothing is added to a full pipeline');
@@ -40,14 +40,14 @@ describe('Inflights', () => {
     [99, 0],
   ];
   for (const [index, left] of frees) {
-    it(`of appends that end at 2, 4, 6, 8 and 10 frees those up to ${index}: ${left} stay`, () => {
+    it(`free(${index}) leaves ${left} of the appends that end at 2, 4, 6, 8 and 10`, () => {
       const inflights = filled({}, [2, 4, 6, 8, 10]);
       inflights.free(index);
       expect(inflights.count).to.equal(left);
     });
   }
 
-  it('gives back the bytes of what it frees', () => {
+  it('releases the bytes of freed appends', () => {
     const inflights = filled({ bytes: 30 }, [1, 2, 3]);
     inflights.free(1);
     expect(inflights.isFull).to.equal(false);
@@ -55,7 +55,7 @@ describe('Inflights', () => {
     expect(inflights.isFull).to.equal(true);
   });
 
-  it('stays small while appends come and go for ever', () => {
+  it('keeps a constant count over many add and free calls', () => {
     const inflights = filled({ messages: 4 }, [1, 2, 3]);
     for (let lastIndex = 4; lastIndex < 10_000; lastIndex += 1) {
       inflights.add({ lastIndex, bytes: 10 });
@@ -64,7 +64,7 @@ describe('Inflights', () => {
     }
   });
 
-  it('has a copy that goes its own way', () => {
+  it('clone returns an independent copy', () => {
     const inflights = filled({ messages: 2 }, [1, 2]);
     const copy = inflights.clone();
     copy.free(1);

@@ -4,7 +4,7 @@ import { checkInvariants, type RaftView } from '../../harness/fixtures/raft-inva
 const good: RaftView = { term: 3, votedFor: 1, leaderId: 2, lastIndex: 9, commitIndex: 7, appliedIndex: 6 };
 
 describe('checkInvariants', () => {
-  it('has nothing to say about a node that goes forward', () => {
+  it('accepts valid state transitions', () => {
     checkInvariants(good, undefined);
     checkInvariants(good, good);
     checkInvariants({ ...good, commitIndex: 8, appliedIndex: 8, lastIndex: 8 }, good);
@@ -24,7 +24,7 @@ describe('checkInvariants', () => {
     { why: 'one leader per term', now: { leaderId: 3 } },
   ];
   for (const { why, now } of rows) {
-    it(`stops the process: ${why} (${JSON.stringify(now)})`, () => {
+    it(`throws '${why}' for ${JSON.stringify(now)}`, () => {
       expect(() => checkInvariants({ ...good, ...now }, good)).to.throw(why);
     });
   }

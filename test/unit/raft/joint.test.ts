@@ -74,7 +74,7 @@ describe('joint consensus (Raft 6)', () => {
     expect(leader.core.log.commitIndex).to.equal(1);
   });
 
-  describe('explicit', () => {
+  describe('with an explicit transition', () => {
     it('stays joint until it is left by a change without steps', () => {
       const cluster = new Cluster({ size: 3, joiners: 1 });
       const leader = cluster.elect(1);
@@ -86,7 +86,7 @@ describe('joint consensus (Raft 6)', () => {
       expect([1, 2, 4].map((id) => cluster.node(id).members)).to.deep.equal(Array<string>(3).fill('1 2 4'));
     });
 
-    it('admits no other change before it is left (out of joint first)', () => {
+    it('replaces other changes with empty entries until the joint configuration is left', () => {
       const leader = settled(JOINT);
       for (const steps of ['v6', 'v6 v7', 'r2']) {
         leader.change(steps);
@@ -97,7 +97,7 @@ describe('joint consensus (Raft 6)', () => {
     });
   });
 
-  describe('that leaves itself', () => {
+  describe('with autoLeave', () => {
     for (const [name, steps, transition] of [
       ['implicit', 'v4', 'implicit'],
       ['auto with several steps', 'v4 r3', 'auto'],
@@ -113,7 +113,7 @@ describe('joint consensus (Raft 6)', () => {
       });
     }
 
-    it('is not left until the change that entered it is committed (Raft hazard 23)', () => {
+    it('stays joint until the entry that leaves it is committed (Raft hazard 23)', () => {
       const leader = settled();
       leader.change('v4 r3');
       acknowledge(leader, { from: 2 });
@@ -149,7 +149,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(cluster.nodes.map(({ members }) => members)).to.deep.equal(['1 2 ~3', '1 2 ~3', '1 2 ~3']);
     });
 
-    it('is left by a leader that finds it on its disk', () => {
+    it('is left by a leader that loads the joint configuration from disk', () => {
       const cluster = new Cluster({
         size: 3,
         options: { confState: membersOf({ voters: [1, 2], votersOutgoing: [1, 2, 3], autoLeave: true }) },
@@ -178,7 +178,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(leader.members).to.equal('1 2 4');
     });
 
-    it('is left once: no second entry while the first is under way', () => {
+    it('appends only one entry to leave the joint configuration', () => {
       const leader = settled();
       leader.change('v4 r3');
       acknowledge(leader, { from: 2 });
@@ -204,7 +204,7 @@ describe('joint consensus (Raft 6)', () => {
     expect([cluster.node(3).members, cluster.node(3).core.isPromotable]).to.deep.equal(['1 2 ~3', false]);
   });
 
-  it('one group becomes another one with no member in common', () => {
+  it('replaces all voters with a disjoint set, and keeps the committed entries', () => {
     const cluster = new Cluster({ size: 3, joiners: 3 });
     const leader = cluster.elect(1);
     leader.change('l4 l5 l6');

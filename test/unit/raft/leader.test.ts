@@ -26,14 +26,14 @@ function reject(
 }
 
 describe('a leader', () => {
-  it('begins its term with an entry without data, and sends it to all at once (Raft 5.4.2, 8)', () => {
+  it('appends a no-op entry and initialises the next indexes when its term begins (Raft 5.4.2, 8)', () => {
     const leader = leading({ terms: [1, 2], hardState: { term: 2 } });
     expect(leader.entries.at(-1)).to.deep.equal({ index: 3, term: 3, type: 'normal', data: new Uint8Array() });
     expect([...leader.core.progress.values()].map(({ next }) => next)).to.deep.equal([4, 3, 3]);
   });
 
   describe('replicates (Raft 5.3)', () => {
-    it('appends a proposal at once and sends it to all with what precedes it and the commit index', () => {
+    it('appends a proposal and sends it to all with previousIndex, previousTerm and commitIndex', () => {
       const leader = leading();
       for (const from of [2, 3]) acknowledge(leader, { from });
       leader.sent();
@@ -50,14 +50,14 @@ describe('a leader', () => {
       expect(leader.entries.slice(1).map(textOf)).to.deep.equal(['a', 'b']);
     });
 
-    it('sends while its own disk still works (thesis 10.2.1)', () => {
+    it('sends entries before its local write completes (thesis 10.2.1)', () => {
       const leader = pipelining();
       leader.isDiskSlow = true;
       leader.propose('a');
       expect([carriedOf(leader)[0], leader.disk.lastIndex]).to.deep.equal([[2, 1, ['a']], 1]);
     });
 
-    it('commits what a majority has on disk, tells the others and applies it', () => {
+    it('commits and applies an entry that a majority has persisted, and sends the commit index', () => {
       const leader = leading();
       acknowledge(leader, { from: 2 });
       leader.propose('a');
@@ -100,7 +100,7 @@ describe('a leader', () => {
       expect(leader.core.log.commitIndex).to.equal(2);
     });
 
-    it('tells a follower that was too busy to hear of a commit as soon as it answers', () => {
+    it('sends the commit index to a follower with a full pipeline as soon as it replies', () => {
       const leader = leading({ maxInflightMessages: 1 });
       for (const from of [2, 3]) acknowledge(leader, { from });
       leader.propose('a');
@@ -123,7 +123,7 @@ describe('a leader', () => {
       expect(leader.appliedTexts).to.deep.equal(['a']);
     });
 
-    it('does not count its own write of a term that is over', () => {
+    it('does not commit on a local write that completes after it stepped down', () => {
       const leader = leading({ isDiskSlow: true });
       leader.propose('a');
       leader.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -131,7 +131,7 @@ describe('a leader', () => {
       expect([leader.core.role, leader.core.log.commitIndex]).to.deep.equal(['follower', 0]);
     });
 
-    it('takes no acknowledgement for what it never wrote', () => {
+    it('ignores an acknowledgement beyond its last index', () => {
       const leader = leading();
       for (const from of [2, 3]) acknowledge(leader, { from, index: 99 });
       expect([leader.core.log.commitIndex, leader.core.progressOf(2).match]).to.deep.equal([0, 0]);
@@ -153,8 +153,8 @@ describe('a leader', () => {
     }
   });
 
-  describe('finds where a follower agrees', () => {
-    it('sends one append at a time until then, and again after each heartbeat answer', () => {
+  describe('finds the match index of a follower', () => {
+    it('sends one append at a time while probing, and another after each heartbeat reply', () => {
       const leader = leading();
       leader.propose('a');
       leader.propose('b');
@@ -163,7 +163,7 @@ describe('a leader', () => {
       expect(carriedOf(leader)).to.deep.equal([[2, 0, ['', 'a', 'b']]]);
     });
 
-    it('pipelines once a follower has agreed: it does not wait for answers', () => {
+    it('pipelines appends once the follower has acknowledged one', () => {
       const leader = pipelining();
       leader.propose('a');
       leader.propose('b');
@@ -175,7 +175,7 @@ describe('a leader', () => {
       ]);
     });
 
-    it('goes back to asking when a pipelined append is refused, and sends again what was lost', () => {
+    it('returns to probe and resends the entries if a pipelined append is rejected', () => {
       const leader = pipelining();
       for (const text of ['a', 'b', 'c']) leader.propose(text);
       leader.sent();
@@ -183,7 +183,7 @@ describe('a leader', () => {
       expect([leader.core.progressOf(2).state, carriedOf(leader)]).to.deep.equal(['probe', [[2, 1, ['a', 'b', 'c']]]]);
     });
 
-    it('hears a refusal once: what is stale or repeated is not answered', () => {
+    it('ignores a stale rejection', () => {
       const leader = pipelining();
       leader.propose('a');
       leader.sent();
@@ -203,7 +203,7 @@ describe('a leader', () => {
       { leader: [4, 4, 4, 4], follower: [1, 1, 2, 2, 3, 3], asks: [4, 0] },
     ];
     for (const { leader: terms, follower, asks } of rows) {
-      it(`${follower.join('') || 'an empty log'} under ${terms.join('')} agrees after asks ${asks.join()}`, () => {
+      it(`${follower.join('') || 'an empty log'} matches ${terms.join('')} after probes at ${asks.join()}`, () => {
         const { asked, ends } = reconcile(terms, follower);
         expect(asked).to.deep.equal(asks);
         expect(ends).to.deep.equal([...terms, 10]);
@@ -211,7 +211,7 @@ describe('a leader', () => {
     }
   });
 
-  describe('bounds what is under way', () => {
+  describe('limits appends in flight', () => {
     it('by messages: a full pipeline waits for an answer', () => {
       const leader = pipelining({ maxInflightMessages: 2 });
       for (const text of ['a', 'b', 'c', 'd']) leader.propose(text);
@@ -241,7 +241,7 @@ describe('a leader', () => {
       expect(carriedOf(leader)).to.deep.equal([[2, 2, []]]);
     });
 
-    it('one append carries no more bytes than it may, and at least one entry', () => {
+    it('an append carries at most maxAppendBytes, but at least one entry', () => {
       // An entry of one letter has nine bytes, one of a hundred 108.
       const leader = pipelining({ maxAppendBytes: 18 });
       leader.propose('a', 'b', 'c', 'x'.repeat(100));
@@ -254,7 +254,7 @@ describe('a leader', () => {
     });
   });
 
-  describe('bounds what is not committed', () => {
+  describe('limits uncommitted bytes', () => {
     const command = 'x'.repeat(100);
 
     it('rejects proposals beyond the limit, and accepts them again when there is room', () => {
@@ -265,12 +265,12 @@ describe('a leader', () => {
       expect(leader.propose(command).type).to.equal('accepted');
     });
 
-    it('takes one that alone is beyond the limit, when nothing else waits', () => {
+    it('accepts a single oversized proposal if no other is uncommitted', () => {
       const leader = leading({ maxUncommittedBytes: 10 });
       expect(leader.propose(command).type).to.equal('accepted');
     });
 
-    it('starts at nothing with each term', () => {
+    it('resets the count when the term changes', () => {
       const leader = leading({ maxUncommittedBytes: 300 });
       leader.propose(command, command);
       leader.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -290,7 +290,7 @@ describe('a leader', () => {
     ]);
   });
 
-  it('sends in the order of the ids', () => {
+  it('sends heartbeats in node id order', () => {
     const leader = leading({ voters: [5, 3, 1, 4, 2] });
     leader.tick();
     expect(leader.sent('heartbeat').map(({ to }) => to)).to.deep.equal([2, 3, 4, 5]);

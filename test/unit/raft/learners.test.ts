@@ -49,14 +49,14 @@ describe('a learner (thesis 4.2.1)', () => {
     expect(leader.reads.map(({ context }) => context)).to.deep.equal([7]);
   });
 
-  it('does not campaign, however long it hears nobody', () => {
+  it('does not campaign on an election timeout or on campaign()', () => {
     const node = new TestNode({ ...MEMBERS, id: 3 });
     node.tick(100);
     node.campaign();
     expect([node.core.role, node.core.isPromotable, node.sent()]).to.deep.equal(['follower', false, []]);
   });
 
-  it('does not campaign because a leader tells it to', () => {
+  it('ignores timeoutNow', () => {
     const node = new TestNode({ ...MEMBERS, id: 3, hardState: { term: 1 } });
     node.hear({ from: 1, term: 1, type: 'timeoutNow' });
     expect([node.core.role, node.core.term, node.sent()]).to.deep.equal(['follower', 1, []]);
@@ -72,7 +72,7 @@ describe('a learner (thesis 4.2.1)', () => {
     });
   }
 
-  it('may ask for the read index as every member', () => {
+  it('can request a read index', () => {
     const cluster = new Cluster({ size: 2, learners: 1 });
     cluster.elect(1);
     cluster.tick(2);
@@ -101,7 +101,7 @@ describe('a learner (thesis 4.2.1)', () => {
     expect(cluster.node(2).core.role).to.equal('leader');
   });
 
-  it('that was a voter has no vote any more, and a leader that is demoted leads no more', () => {
+  it('is not promotable after demotion from voter, and steps down if it was the leader', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     leader.change('l2');
@@ -114,7 +114,7 @@ describe('a learner (thesis 4.2.1)', () => {
     expect(cluster.awaitLeader().id).to.equal(3);
   });
 
-  it('keeps its lease for the leader as a voter does', () => {
+  it('ignores a vote request shortly after a heartbeat from the leader', () => {
     const node = new TestNode({ ...MEMBERS, id: 3, hardState: { term: 1 } });
     node.hear({ from: 1, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
     node.sent();

@@ -38,7 +38,7 @@ describe('RaftLog', () => {
     expect([log.last, log.termAt(0), log.termAt(1)]).to.deep.equal([{ index: 0, term: 0 }, 0, undefined]);
   });
 
-  it('is what is on disk, then what is on its way there', () => {
+  it('combines stored and unstable entries into one log', () => {
     const { log } = logOf([1, 1], [2, 3]);
     expect([log.lastIndex, termsOf(log), log.last]).to.deep.equal([4, [1, 1, 2, 3], { index: 4, term: 3 }]);
     expect([0, 2, 3, 4, 5].map((index) => log.termAt(index))).to.deep.equal([0, 1, 2, 3, undefined]);
@@ -97,7 +97,7 @@ describe('RaftLog', () => {
     // The log is 1, 2, 3 (one entry of each term), committed up to 1.
     const rows: readonly Row[] = [
       {
-        why: 'refuses: another term at previous',
+        why: 'rejects a mismatched previous term',
         previous: [3, 2],
         terms: [4],
         commit: 3,
@@ -106,7 +106,7 @@ describe('RaftLog', () => {
         committed: 1,
       },
       {
-        why: 'refuses: previous is past the end',
+        why: 'rejects a previous index beyond the end',
         previous: [4, 3],
         terms: [4],
         commit: 3,
@@ -115,7 +115,7 @@ describe('RaftLog', () => {
         committed: 1,
       },
       {
-        why: 'takes nothing and commits',
+        why: 'advances the commit index on an empty append',
         previous: [3, 3],
         terms: [],
         commit: 3,
@@ -133,7 +133,7 @@ describe('RaftLog', () => {
         committed: 2,
       },
       {
-        why: 'never takes a commit back',
+        why: 'never lowers the commit index',
         previous: [3, 3],
         terms: [],
         commit: 0,
@@ -143,7 +143,7 @@ describe('RaftLog', () => {
       },
       { why: 'appends', previous: [3, 3], terms: [4, 4], commit: 4, lastNew: 5, log: [1, 2, 3, 4, 4], committed: 4 },
       {
-        why: 'keeps what it has when an overtaken append comes',
+        why: 'does not truncate for a stale append',
         previous: [1, 1],
         terms: [2],
         commit: 1,
@@ -152,7 +152,7 @@ describe('RaftLog', () => {
         committed: 1,
       },
       {
-        why: 'replaces from the conflict on',
+        why: 'overwrites entries from the first conflict',
         previous: [1, 1],
         terms: [4, 4, 4],
         commit: 2,
@@ -161,7 +161,7 @@ describe('RaftLog', () => {
         committed: 2,
       },
       {
-        why: 'replaces the end only',
+        why: 'overwrites only the conflicting suffix',
         previous: [1, 1],
         terms: [2, 5],
         commit: 1,
@@ -170,7 +170,7 @@ describe('RaftLog', () => {
         committed: 1,
       },
       {
-        why: 'takes everything from the beginning',
+        why: 'accepts an append that starts at index 1',
         previous: [0, 0],
         terms: [1, 2, 3, 4],
         commit: 4,
@@ -198,7 +198,7 @@ describe('RaftLog', () => {
       }
     }
 
-    it('stops the process before a committed entry changes', () => {
+    it('throws instead of overwriting a committed entry', () => {
       const { log } = logOf([1, 2, 3]);
       log.commitTo(2);
       expect(() => log.accept({ index: 1, term: 1 }, entriesOf([4], 2), 2)).to.throw('committed entries never change');
@@ -222,8 +222,8 @@ describe('RaftLog', () => {
     }
   });
 
-  describe('on its way to the disk', () => {
-    it('hands each entry to the storage once', () => {
+  describe('unstable entries', () => {
+    it('are returned by unsaved() only until saving() is called', () => {
       const { log } = logOf([1], [1, 1]);
       expect(log.unsaved().map(({ index }) => index)).to.deep.equal([2, 3]);
       log.saving();
@@ -232,21 +232,21 @@ describe('RaftLog', () => {
       expect(log.unsaved().map(({ index }) => index)).to.deep.equal([4]);
     });
 
-    it('hands out again from where a conflict cut, and only that', () => {
+    it('are returned by unsaved() again from the index of a conflict', () => {
       const { log } = logOf([1], [1, 1, 1]);
       log.saving();
       log.accept({ index: 2, term: 1 }, entriesOf([2], 3), 0);
       expect(log.unsaved()).to.deep.equal(entriesOf([2], 3));
     });
 
-    it('reads what is on disk from there once it is written', () => {
+    it('are read from storage after stableTo', () => {
       const { log, disk } = logOf([1], [1, 1]);
       save(log, disk);
       log.stableTo({ index: 3, term: 1 });
       expect([log.hasUnstable, termsOf(log)]).to.deep.equal([false, [1, 1, 1]]);
     });
 
-    it('keeps in memory what came after the write', () => {
+    it('stay in memory if they were appended after the write began', () => {
       const { log, disk } = logOf([], [1, 1]);
       save(log, disk);
       log.append(entriesOf([1], 3));
@@ -254,7 +254,7 @@ describe('RaftLog', () => {
       expect([log.unsaved().map(({ index }) => index), termsOf(log)]).to.deep.equal([[3], [1, 1, 1]]);
     });
 
-    it('does not take a write of replaced entries for one of those in their place', () => {
+    it('stay unstable when the write of the entries that they replaced completes', () => {
       const { log } = logOf([], [1, 1]);
       log.saving();
       log.accept({ index: 1, term: 1 }, entriesOf([2], 2), 0);
@@ -262,19 +262,19 @@ describe('RaftLog', () => {
       expect([log.hasUnstable, log.unsaved().map(({ index }) => index)]).to.deep.equal([true, [2]]);
     });
 
-    it('hides the end of the disk that a conflict has replaced and not yet overwritten', () => {
+    it('hide stored entries that a conflict has truncated', () => {
       const { log } = logOf([1, 1, 1, 1]);
       log.accept({ index: 1, term: 1 }, entriesOf([2], 2), 0);
       expect([log.lastIndex, log.termAt(3), termsOf(log)]).to.deep.equal([2, undefined, [1, 2]]);
     });
   });
 
-  describe('what may be applied', () => {
+  describe('applying entries', () => {
     function indexesOf(entries: readonly Entry[]): readonly Index[] {
       return entries.map(({ index }) => index);
     }
 
-    it('is what is committed and on this disk', () => {
+    it('applicable() returns only entries that are committed and stable', () => {
       const { log, disk } = logOf([1], [1, 1]);
       log.commitTo(2);
       expect(indexesOf(log.applicable())).to.deep.equal([1]);
@@ -283,13 +283,13 @@ describe('RaftLog', () => {
       expect(indexesOf(log.applicable())).to.deep.equal([1, 2]);
     });
 
-    it('is all that is committed, for a driver that persists before it applies', () => {
+    it('applicable() includes committed unstable entries with appliesUnstable', () => {
       const { log } = logOf([1], [1, 1], { appliesUnstable: true });
       log.commitTo(2);
       expect(indexesOf(log.applicable())).to.deep.equal([1, 2]);
     });
 
-    it('is handed out once', () => {
+    it('applicable() omits entries that were passed to applying()', () => {
       const { log } = logOf([1, 1, 1]);
       log.commitTo(2);
       log.applying(log.applicable());
@@ -298,7 +298,7 @@ describe('RaftLog', () => {
       expect(indexesOf(log.applicable())).to.deep.equal([3]);
     });
 
-    it('is handed out in portions: what is not applied yet counts, and at least one entry always goes', () => {
+    it('maxApplyBytes limits applicable(), counting entries that are still being applied', () => {
       const size = sizeOf(entriesOf([1])[0]!);
       const { log } = logOf([1, 1, 1, 1, 1], [], { maxApplyBytes: size * 2 });
       log.commitTo(5);
@@ -314,7 +314,7 @@ describe('RaftLog', () => {
       expect(indexesOf(log.applicable())).to.deep.equal([4, 5]);
     });
 
-    it('is one entry at a time, when even that is more than the limit', () => {
+    it('applicable() returns one entry at a time if each exceeds maxApplyBytes', () => {
       const { log } = logOf([1, 1, 1], [], { maxApplyBytes: 1 });
       log.commitTo(3);
       for (const index of [1, 2, 3]) {
@@ -325,7 +325,7 @@ describe('RaftLog', () => {
       }
     });
 
-    it('is applied in order, and nothing that is not committed', () => {
+    it('throws for uncommitted or out-of-order entries', () => {
       const { log } = logOf([1, 1, 1]);
       log.commitTo(2);
       expect(() => log.applying(entriesOf([1, 1, 1]))).to.throw('only committed entries are applied');
@@ -335,17 +335,17 @@ describe('RaftLog', () => {
       expect(() => log.applied(entriesOf([1]))).to.throw('applied in order');
     });
 
-    it('says how many bytes of commands were applied', () => {
+    it('applied() returns the size of the applied commands in bytes', () => {
       const { log } = logOf([1, 1]);
       log.commitTo(2);
       expect(log.applied(log.applicable())).to.equal('1@1'.length + '2@1'.length);
     });
   });
 
-  describe('after what was compacted away (start at index 3, term 2)', () => {
+  describe('after compaction up to index 3, term 2', () => {
     const START = { index: 3, term: 2 };
 
-    it('knows the term of the last compacted entry, but of no earlier one (Raft hazard 16)', () => {
+    it('returns the term of the last compacted entry, but of no earlier one (Raft hazard 16)', () => {
       const { log } = logOf([2, 3], [3], { start: START });
       expect([log.firstIndex, log.lastIndex]).to.deep.equal([4, 6]);
       expect([0, 1, 2, 3, 4, 5, 6, 7].map((index) => log.termAt(index))).to.deep.equal([
@@ -360,7 +360,7 @@ describe('RaftLog', () => {
       ]);
     });
 
-    it('ends there when nothing follows', () => {
+    it('uses the last compacted entry as its last entry if it is empty', () => {
       const { log } = logOf([], [], { start: START });
       expect([log.last, log.commitIndex, log.appliedIndex, log.isUpToDate(START)]).to.deep.equal([START, 3, 3, true]);
     });
@@ -373,20 +373,20 @@ describe('RaftLog', () => {
       expect([termsOf(log), log.commitIndex]).to.deep.equal([[2, 3], 5]);
     });
 
-    it('finds a conflict no further back than what was compacted: everything there was committed', () => {
+    it('findConflictByTerm stops at the compaction boundary', () => {
       const { log } = logOf([4, 4], [], { start: START });
       expect(log.findConflictByTerm(5, 3)).to.deep.equal({ index: 3, term: 2 });
       expect(log.findConflictByTerm(5, 1)).to.deep.equal({ index: 2, term: 0 });
     });
 
-    it('begins with everything compacted committed and applied', () => {
+    it('begin() treats compacted entries as committed, and throws if they are not applied', () => {
       const { log } = logOf([2, 2], [], { start: START });
       log.begin({ commitIndex: 1, appliedIndex: 3 });
       expect([log.commitIndex, log.appliedIndex]).to.deep.equal([3, 3]);
       expect(() => log.begin({ commitIndex: 4, appliedIndex: 2 })).to.throw('compacted entries are applied');
     });
 
-    it('shows a compaction as soon as the disk does', () => {
+    it('reflects a further compaction of the storage immediately', () => {
       const { log, disk } = logOf([2, 2, 2], [2], { start: START });
       disk.save({
         entries: [],
@@ -399,7 +399,7 @@ describe('RaftLog', () => {
     });
   });
 
-  describe('with a snapshot on its way to the disk', () => {
+  describe('with an unstable snapshot', () => {
     const SNAPSHOT = snapshotAt({ index: 9, term: 5 }, EMPTY_CONF_STATE);
 
     function restored(): { log: RaftLog; disk: MemoryStorage } {
@@ -408,7 +408,7 @@ describe('RaftLog', () => {
       return made;
     }
 
-    it('is nothing but the snapshot', () => {
+    it('drops all entries, and takes its last index and commit index from the snapshot', () => {
       const { log } = restored();
       expect([log.firstIndex, log.last, log.commitIndex, log.termAt(2), log.termAt(8), termsOf(log)]).to.deep.equal([
         10,
@@ -420,14 +420,14 @@ describe('RaftLog', () => {
       ]);
     });
 
-    it('hands it to the storage once', () => {
+    it('returns it as unsavedSnapshot only until saving() is called', () => {
       const { log } = restored();
       expect(log.unsavedSnapshot).to.equal(SNAPSHOT);
       log.saving();
       expect([log.unsavedSnapshot, log.hasUnstableSnapshot]).to.deep.equal([undefined, true]);
     });
 
-    it('takes entries after it', () => {
+    it('accepts entries that follow the snapshot', () => {
       const { log } = restored();
       expect(log.accept({ index: 9, term: 5 }, entriesOf([5, 6], 10), 10)).to.equal(11);
       expect([log.unsaved().map(({ index }) => index), log.commitIndex, log.termAt(9), log.termAt(11)]).to.deep.equal([
@@ -438,7 +438,7 @@ describe('RaftLog', () => {
       ]);
     });
 
-    it('applies nothing, and everything after it once it is there', () => {
+    it('applies later entries only once the snapshot is stable', () => {
       const { log, disk } = restored();
       log.accept({ index: 9, term: 5 }, entriesOf([5], 10), 10);
       log.saving();
@@ -451,14 +451,14 @@ describe('RaftLog', () => {
       expect(log.applicable().map(({ index }) => index)).to.deep.equal([10]);
     });
 
-    it('does not take the news of an older one for its own', () => {
+    it('keeps it unstable when the write of an older snapshot completes', () => {
       const { log } = restored();
       log.saving();
       log.snapshotStable(7);
       expect([log.hasUnstableSnapshot, log.appliedIndex]).to.deep.equal([true, 7]);
     });
 
-    it('takes a newer one in its place', () => {
+    it('replaces it with a newer snapshot', () => {
       const { log } = restored();
       log.saving();
       const newer = snapshotAt({ index: 20, term: 6 }, EMPTY_CONF_STATE);
@@ -468,7 +468,7 @@ describe('RaftLog', () => {
       expect(log.hasUnstableSnapshot).to.equal(true);
     });
 
-    it('does not take the write of entries it replaced for one of its own', () => {
+    it('ignores stableTo for entries that the snapshot replaced', () => {
       const { log } = logOf([1, 1], [1]);
       log.saving();
       log.restore(SNAPSHOT);
@@ -477,7 +477,7 @@ describe('RaftLog', () => {
     });
   });
 
-  it('stops the process when something is committed that this log has lost', () => {
+  it('throws LogLostError on commitTo beyond the last index', () => {
     expect(() => logOf([1, 1]).log.commitTo(3)).to.throw(LogLostError, 'its disk was lost or is an old copy');
   });
 });

@@ -14,7 +14,7 @@ const REFUSED = { type: 'normal', isEmpty: true };
 const TAKEN = { type: 'confChange', isEmpty: false };
 
 describe('a membership change', () => {
-  describe('that may not be made now becomes an empty entry in its place', () => {
+  describe('is replaced with an empty entry', () => {
     it('while another change is not yet applied', () => {
       const leader = settled();
       leader.change('v4');
@@ -25,7 +25,7 @@ describe('a membership change', () => {
       expect([leader.members, lastOf(leader)]).to.deep.equal(['1 2 3 4', TAKEN]);
     });
 
-    it('while one is committed and not applied, because the own disk is slow', () => {
+    it('while another change is committed but not applied because the local disk is slow', () => {
       const leader = settled();
       leader.isDiskSlow = true;
       leader.change('v4');
@@ -45,7 +45,7 @@ describe('a membership change', () => {
       expect(lastOf(leader)).to.deep.equal(TAKEN);
     });
 
-    it('second of one batch', () => {
+    it('when it is the second change in a batch', () => {
       const leader = settled();
       const of = (steps: string) => ({ type: 'confChange', data: encodeConfChange(changeOf(steps)) }) as const;
       const proposed = leader.do((core) => core.propose([of('v4'), { type: 'normal', data: bytesOf('a') }, of('v5')]));
@@ -74,13 +74,13 @@ describe('a membership change', () => {
       expect(leader.members).to.equal('1 2 3');
     });
 
-    it('when its bytes are no change', () => {
+    it('when its data cannot be decoded', () => {
       const leader = settled();
       leader.do((core) => core.propose([{ type: 'confChange', data: Uint8Array.of(77, 1, 2, 3) }]));
       expect(lastOf(leader)).to.deep.equal(REFUSED);
     });
 
-    it('but not when the option says that the proposer knows what it does', () => {
+    it('unless validatesConfChanges is false', () => {
       const leader = settled({ validatesConfChanges: false });
       leader.change('v4');
       leader.change('v5');
@@ -88,7 +88,7 @@ describe('a membership change', () => {
     });
   });
 
-  it('is refused by a leader of which nobody will ever hear again: one that is no member', () => {
+  it('is refused with notMember, like any proposal, by a leader that was removed', () => {
     const leader = settled({ voters: [1, 2], stepsDownOnRemoval: false });
     leader.change('r1');
     acknowledge(leader, { from: 2 });
@@ -99,7 +99,7 @@ describe('a membership change', () => {
     ]);
   });
 
-  it('counts from when it is applied: the entry that removes a voter still needs the old majority', () => {
+  it('takes effect when applied, so removing a voter still needs the old majority', () => {
     const leader = settled({ voters: [1, 2, 3, 4] });
     leader.change('r4');
     acknowledge(leader, { from: 2 });
@@ -108,7 +108,7 @@ describe('a membership change', () => {
     expect([leader.core.log.commitIndex, leader.members]).to.deep.equal([2, '1 2 3']);
   });
 
-  it('that removes a voter commits what waited for that voter alone', () => {
+  it('that removes a voter commits the entries that lacked only its acknowledgement', () => {
     const leader = settled({ voters: [1, 2] });
     leader.change('r2');
     leader.propose('a');
@@ -125,7 +125,7 @@ describe('a membership change', () => {
     expect(leader.reads).to.deep.equal([{ context: 7, index: 1 }]);
   });
 
-  it('makes the new member hear from the leader at once', () => {
+  it('makes the leader send an append to the new member immediately', () => {
     const leader = settled();
     leader.change('v4');
     leader.sent();
@@ -133,7 +133,7 @@ describe('a membership change', () => {
     expect(leader.sent('append').some(({ to }) => to === 4)).to.equal(true);
   });
 
-  it('that adds a member does not make the next quorum check fail: it counts as heard', () => {
+  it('counts a new member as active in the next quorum check', () => {
     const leader = settled({ voters: [1] });
     leader.tick(9);
     leader.change('v2');
@@ -141,7 +141,7 @@ describe('a membership change', () => {
     expect([leader.core.role, leader.members]).to.deep.equal(['leader', '1 2']);
   });
 
-  it('is told to who asked only by the members it made: progress ends with membership', () => {
+  it('drops the progress of a removed member, whose replies then return unknownPeer', () => {
     const leader = settled();
     leader.change('r3');
     acknowledge(leader, { from: 2 });
@@ -150,7 +150,7 @@ describe('a membership change', () => {
     expect(leader.stepped).to.equal('unknownPeer');
   });
 
-  describe('the guard of a campaign (Raft hazard 26)', () => {
+  describe('and campaigning (Raft hazard 26)', () => {
     const change: Entry = { index: 2, term: 1, type: 'confChange', data: encodeConfChange(changeOf('v4')) };
 
     /** Its log ends with a change that is committed; the state machine is at entry 1. */
@@ -186,7 +186,7 @@ describe('a membership change', () => {
       expect([node.core.role, node.core.term]).to.deep.equal(['follower', 1]);
     });
 
-    it('and does so once it is applied', () => {
+    it('campaigns once the change is applied', () => {
       const node = lagging();
       node.persist();
       expect(node.members).to.equal('1 2 3 4');
@@ -194,7 +194,7 @@ describe('a membership change', () => {
       expect(node.core.role).to.equal('preCandidate');
     });
 
-    it('looks at everything that is not applied, page by page', () => {
+    it('does not campaign if the unapplied change lies beyond the first maxApplyBytes', () => {
       const node = new TestNode({
         terms: [1],
         hardState: { term: 1, commitIndex: 1 },
@@ -208,7 +208,7 @@ describe('a membership change', () => {
       expect(node.core.role).to.equal('follower');
     });
 
-    it('a change that is not committed is no reason: the old members decide', () => {
+    it('campaigns if the change is not yet committed', () => {
       const node = new TestNode({ terms: [1], hardState: { term: 1, commitIndex: 1 }, appliedIndex: 1 });
       node.hear({
         from: 2,
@@ -241,7 +241,7 @@ describe('a membership change', () => {
         expect([next.id > 1, [2, 3].map((id) => cluster.node(id).appliedTexts)]).to.deep.equal([true, [['a'], ['a']]]);
       });
 
-      it(`${what} leaves it leader when the option is off (etcd's default)`, () => {
+      it(`${what} keeps it the leader if stepsDownOnRemoval is false (etcd's default)`, () => {
         const cluster = new Cluster({ size: 3, options: { stepsDownOnRemoval: false } });
         const leader = cluster.elect(1);
         leader.change(steps);
@@ -276,7 +276,7 @@ describe('a membership change', () => {
     expect(cluster.node(3).core.role).to.equal('preCandidate');
   });
 
-  it('survives a restart with the entry that made it', () => {
+  it('survives a restart', () => {
     const leader = settled({ voters: [1] });
     leader.change('v2');
     expect(leader.members).to.equal('1 2');
@@ -285,7 +285,7 @@ describe('a membership change', () => {
     expect(leader.members).to.equal('1 2');
   });
 
-  it('of an impossible configuration on disk stops the process', () => {
+  it('throws at startup if the stored configuration is invalid', () => {
     expect(() => new TestNode({ confState: membersOf({ voters: [1, 2], learners: [2] }) })).to.throw(
       'valid configuration',
     );

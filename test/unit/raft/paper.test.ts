@@ -31,7 +31,7 @@ function append(term: number, parts: Partial<Extract<Heard, { type: 'append' }>>
 
 const ROLES = ['follower', 'candidate', 'leader'] as const;
 
-describe('what the Raft paper says, statement by statement', () => {
+describe('conformance to the Raft paper', () => {
   for (const role of ROLES) {
     it(`Raft 5.1: a ${role} that sees a later term adopts it and is a follower`, () => {
       const node = nodeAs(role);
@@ -113,7 +113,7 @@ describe('what the Raft paper says, statement by statement', () => {
   }
 
   for (const term of [1, 2]) {
-    it(`Raft 5.2: a candidate of term 1 that hears a leader of term ${term} is a follower`, () => {
+    it(`Raft 5.2: a candidate of term 1 becomes a follower on an append of term ${term}`, () => {
       const node = candidate(PLAIN);
       node.hear(append(term));
       expect([node.core.role, node.core.term, node.core.leaderId]).to.deep.equal(['follower', term, 2]);
@@ -154,7 +154,7 @@ describe('what the Raft paper says, statement by statement', () => {
     });
   }
 
-  it('Raft 5.3: a leader appends a proposal, and sends it to all with what precedes it and its commit index', () => {
+  it('Raft 5.3: a leader sends a new entry to all with previousIndex, previousTerm and commitIndex', () => {
     const leader = settled({ ...PLAIN, isDiskSlow: true });
     leader.persist();
     leader.propose('a');
@@ -175,7 +175,7 @@ describe('what the Raft paper says, statement by statement', () => {
     expect([leader.core.log.lastIndex, leader.disk.lastIndex, leader.core.log.hasUnstable]).to.deep.equal([2, 1, true]);
   });
 
-  it('Raft 5.3: a leader commits and applies what a majority has, and tells it with the next append', () => {
+  it('Raft 5.3: a leader commits and applies an entry on a majority, and sends the commit index', () => {
     const leader = settled(PLAIN);
     leader.propose('a');
     leader.sent();
@@ -216,7 +216,7 @@ describe('what the Raft paper says, statement by statement', () => {
   }
 
   for (const commitIndex of [1, 2, 3]) {
-    it(`Raft 5.3: a follower applies, in order, up to the commit index ${commitIndex} that it is told`, () => {
+    it(`Raft 5.3: a follower applies entries in order up to the leader's commit index ${commitIndex}`, () => {
       const node = new TestNode({ ...PLAIN, hardState: { term: 1 } });
       node.hear(append(1, { commitIndex, entries: entriesOf([1, 1, 1]) }));
       expect(node.appliedTexts).to.deep.equal(['1@1', '2@1', '3@1'].slice(0, commitIndex));
@@ -261,7 +261,7 @@ describe('what the Raft paper says, statement by statement', () => {
     });
   }
 
-  it('Raft 5.3, figure 7: a leader brings the log of every follower to its own', () => {
+  it('Raft 5.3, figure 7: a leader makes every follower log match its log', () => {
     const log = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     const followers = [
       [1, 1, 1, 4, 4, 5, 5, 6, 6],
@@ -285,7 +285,7 @@ describe('what the Raft paper says, statement by statement', () => {
   });
 
   for (const terms of [[1], [1, 2]]) {
-    it(`Raft 5.4.1: a vote request tells all others the last index and term of the log ${terms.join()}`, () => {
+    it(`Raft 5.4.1: vote requests carry the last index and term of the log ${terms.join()}`, () => {
       const node = new TestNode({ ...PLAIN, terms });
       node.timeOut();
       const last = [terms.length, terms.at(-1)];

@@ -5,7 +5,7 @@ import { acknowledge, candidate, leading, TestNode } from '../../harness/fixture
 describe('PreVote and CheckQuorum', () => {
   describe('the lease of a leader (thesis 4.2.3)', () => {
     for (const type of ['vote', 'preVote'] as const) {
-      it(`a follower that heard its leader within an election timeout ignores a ${type} of a later term`, () => {
+      it(`a follower ignores a ${type} of a later term within an election timeout of a heartbeat`, () => {
         const node = new TestNode({ hardState: { term: 1 } });
         node.hear({ from: 2, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
         node.sent();
@@ -14,7 +14,7 @@ describe('PreVote and CheckQuorum', () => {
         expect([node.core.term, node.core.leaderId, node.sent()]).to.deep.equal([1, 2, []]);
       });
 
-      it(`after an election timeout without its leader it answers a ${type}`, () => {
+      it(`a follower grants a ${type} after an election timeout without a heartbeat`, () => {
         const node = new TestNode({ hardState: { term: 1 } });
         node.hear({ from: 2, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
         node.sent();
@@ -48,7 +48,7 @@ describe('PreVote and CheckQuorum', () => {
       expect(node.disk.batches.slice(before).every(({ hardState }) => hardState === undefined)).to.equal(true);
     });
 
-    it('may be granted to several at once', () => {
+    it('can be granted to several nodes in the same term', () => {
       const node = new TestNode();
       for (const from of [2, 3]) node.hear({ from, term: 1, type: 'preVote', lastIndex: 0, lastTerm: 0 });
       expect(node.sent('preVoteReply').map(({ granted }) => granted)).to.deep.equal([true, true]);
@@ -86,7 +86,7 @@ describe('PreVote and CheckQuorum', () => {
       ]);
     });
 
-    it('a majority of refusals sends the pre-candidate back, in its term', () => {
+    it('a pre-candidate that a majority rejects becomes a follower in the same term', () => {
       const node = new TestNode({ hardState: { term: 2 } });
       node.campaign();
       for (const from of [2, 3]) node.hear({ from, term: 2, type: 'preVoteReply', granted: false });
@@ -100,14 +100,14 @@ describe('PreVote and CheckQuorum', () => {
     });
   });
 
-  describe('a leader that its majority does not answer (thesis 6.2)', () => {
-    it('steps down within two election timeouts and keeps its term', () => {
+  describe('the quorum check of a leader (thesis 6.2)', () => {
+    it('steps down within two election timeouts without replies, and keeps its term', () => {
       const leader = leading();
       leader.tick(20);
       expect([leader.core.role, leader.core.term, leader.core.leaderId]).to.deep.equal(['follower', 1, undefined]);
     });
 
-    it('leads on as long as a majority answers', () => {
+    it('stays leader only while a majority replies', () => {
       const leader = leading({ voters: [1, 2, 3, 4, 5] });
       for (let round = 0; round < 20; round += 1) {
         leader.tick(5);
@@ -122,7 +122,7 @@ describe('PreVote and CheckQuorum', () => {
       expect(leader.core.role).to.equal('follower');
     });
 
-    it('takes an acknowledgement for a sign of life', () => {
+    it('counts a follower that acknowledges an append as active', () => {
       const leader = leading();
       for (let round = 0; round < 20; round += 1) {
         leader.tick(5);
@@ -131,7 +131,7 @@ describe('PreVote and CheckQuorum', () => {
       expect(leader.core.role).to.equal('leader');
     });
 
-    it('takes a refusal for a sign of life too', () => {
+    it('counts a follower that rejects an append as active', () => {
       const leader = leading();
       for (let round = 0; round < 20; round += 1) {
         leader.tick(5);
@@ -142,7 +142,7 @@ describe('PreVote and CheckQuorum', () => {
   });
 
   describe('in a cluster', () => {
-    it('a node that was cut off for long comes back without disturbing anybody', () => {
+    it('a node rejoins after a long partition without changing the leader or term', () => {
       const cluster = new Cluster({ size: 3 });
       const leader = cluster.elect(1);
       cluster.isolate(3);
@@ -177,7 +177,7 @@ describe('PreVote and CheckQuorum', () => {
       ]);
     });
 
-    it('it answers a heartbeat of a former term with its own term', () => {
+    it('a node replies to a heartbeat of an earlier term with its current term', () => {
       const node = new TestNode({ hardState: { term: 5 } });
       node.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
       expect(node.sent().map(({ to, term, type }) => [to, term, type])).to.deep.equal([[2, 5, 'appendReply']]);

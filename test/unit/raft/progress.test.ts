@@ -26,7 +26,7 @@ describe('Progress', () => {
     expect({ state, isPaused, match, next }).to.deep.equal({ state: 'probe', isPaused: false, match: 0, next: 5 });
   });
 
-  it('as a probe waits after one append with entries, and does not run ahead', () => {
+  it('pauses in probe state after one non-empty append, without advancing next', () => {
     const progress = probing({ match: 0, next: 5 });
     progress.sent({ count: 0, bytes: 0 });
     expect(progress.isPaused).to.equal(false);
@@ -34,7 +34,7 @@ describe('Progress', () => {
     expect([progress.isPaused, progress.next]).to.deep.equal([true, 5]);
   });
 
-  it('pipelines when it replicates: next runs ahead of the answers', () => {
+  it('advances next without waiting for replies in replicate state', () => {
     const progress = replicating({ match: 4, next: 5 });
     progress.sent({ count: 2, bytes: 100 });
     progress.sent({ count: 1, bytes: 100 });
@@ -67,7 +67,7 @@ describe('Progress', () => {
     expect(progress.inflightCount).to.equal(1);
   });
 
-  it('takes an acknowledgement once; old news moves nothing back', () => {
+  it('ignores duplicate and stale acknowledgements', () => {
     const progress = replicating({ match: 3, next: 8 });
     expect([progress.acknowledged(5), progress.match, progress.next]).to.deep.equal([true, 5, 8]);
     expect([progress.acknowledged(5), progress.acknowledged(2), progress.match]).to.deep.equal([false, false, 5]);
@@ -83,7 +83,7 @@ describe('Progress', () => {
     next: number;
   }[] = [
     {
-      why: 'replicating: stale at match',
+      why: 'replicating: ignores it at match',
       progress: replicating({ match: 5, next: 10 }),
       rejected: 5,
       hint: 5,
@@ -91,7 +91,7 @@ describe('Progress', () => {
       next: 10,
     },
     {
-      why: 'replicating: stale below match',
+      why: 'replicating: ignores it below match',
       progress: replicating({ match: 5, next: 10 }),
       rejected: 4,
       hint: 4,
@@ -99,7 +99,7 @@ describe('Progress', () => {
       next: 10,
     },
     {
-      why: 'replicating: back to match',
+      why: 'replicating: resets next to match + 1',
       progress: replicating({ match: 5, next: 10 }),
       rejected: 9,
       hint: 9,
@@ -107,7 +107,7 @@ describe('Progress', () => {
       next: 6,
     },
     {
-      why: 'probing: stale, it was about another place',
+      why: 'probing: ignores it for another index',
       progress: probing({ match: 0, next: 10 }),
       rejected: 8,
       hint: 7,
@@ -115,7 +115,7 @@ describe('Progress', () => {
       next: 10,
     },
     {
-      why: 'probing: to the hint',
+      why: 'probing: sets next to hint + 1',
       progress: probing({ match: 0, next: 10 }),
       rejected: 9,
       hint: 2,
@@ -123,7 +123,7 @@ describe('Progress', () => {
       next: 3,
     },
     {
-      why: 'probing: one back',
+      why: 'probing: decrements next',
       progress: probing({ match: 0, next: 10 }),
       rejected: 9,
       hint: 9,
@@ -131,7 +131,7 @@ describe('Progress', () => {
       next: 9,
     },
     {
-      why: 'probing: a hint beyond what was refused',
+      why: 'probing: caps next at the rejected index',
       progress: probing({ match: 0, next: 10 }),
       rejected: 9,
       hint: 99,
@@ -139,7 +139,7 @@ describe('Progress', () => {
       next: 9,
     },
     {
-      why: 'probing: not before 1',
+      why: 'probing: keeps next at 1 or above',
       progress: probing({ match: 0, next: 2 }),
       rejected: 1,
       hint: 0,
@@ -147,7 +147,7 @@ describe('Progress', () => {
       next: 1,
     },
     {
-      why: 'probing: not to what it has',
+      why: 'probing: keeps next above match',
       progress: probing({ match: 4, next: 10 }),
       rejected: 9,
       hint: 1,
@@ -156,13 +156,13 @@ describe('Progress', () => {
     },
   ];
   for (const { why, progress, rejected, hint, isNews, next } of rows) {
-    it(`hears a refusal of ${rejected} (hint ${hint}) when ${why}`, () => {
+    it(`handles a rejection of ${rejected} (hint ${hint}) when ${why}`, () => {
       expect([progress.refused(rejected, hint), progress.next]).to.deep.equal([isNews, next]);
       expect(progress.match).to.be.below(progress.next);
     });
   }
 
-  it('forgets what is under way when it becomes a probe, and asks from match on', () => {
+  it('becomeProbe clears the appends in flight and resets next to match + 1', () => {
     const progress = replicating({ match: 4, next: 5 });
     progress.sent({ count: 3, bytes: 10 });
     progress.sentCommit = 7;
@@ -175,7 +175,7 @@ describe('Progress', () => {
     ]);
   });
 
-  it('tells a commit index only when the follower can use it', () => {
+  it('canBumpCommit is true only if the follower could advance its commit index', () => {
     const progress = replicating({ match: 4, next: 6 });
     progress.sentCommit = 3;
     expect([progress.canBumpCommit(3), progress.canBumpCommit(4)]).to.deep.equal([false, true]);
@@ -184,7 +184,7 @@ describe('Progress', () => {
     expect(progress.canBumpCommit(9)).to.equal(false);
   });
 
-  describe('while a snapshot is under way', () => {
+  describe('in snapshot state', () => {
     function installing(): Progress {
       const progress = replicating({ match: 4, next: 5 });
       progress.sent({ count: 2, bytes: 10 });
@@ -192,7 +192,7 @@ describe('Progress', () => {
       return progress;
     }
 
-    it('is paused, forgets what was under way, and goes on behind the snapshot', () => {
+    it('is paused, clears the appends in flight, and sets next after the snapshot', () => {
       const { state, isPaused, inflightCount, pendingSnapshot, next, match } = installing();
       expect({ state, isPaused, inflightCount, pendingSnapshot, next, match }).to.deep.equal({
         state: 'snapshot',
@@ -207,7 +207,7 @@ describe('Progress', () => {
       );
     });
 
-    it('asks behind the snapshot as a probe; from match on when it never came', () => {
+    it('becomeProbe resumes after the snapshot, or after match if the snapshot failed', () => {
       const there = installing();
       there.becomeProbe();
       const lost = installing();
@@ -216,7 +216,7 @@ describe('Progress', () => {
       expect([there.next, there.pendingSnapshot, lost.next]).to.deep.equal([21, 0, 5]);
     });
 
-    it('pipelines from match on', () => {
+    it('becomeReplicate resumes after match and clears pendingSnapshot', () => {
       const progress = installing();
       progress.acknowledged(22);
       progress.becomeReplicate();
@@ -224,7 +224,7 @@ describe('Progress', () => {
     });
   });
 
-  it('has a copy that goes its own way', () => {
+  it('clone returns an independent copy', () => {
     const progress = replicating({ match: 4, next: 5 });
     progress.isActive = true;
     const copy = progress.clone();
@@ -240,7 +240,7 @@ describe('Progress', () => {
     ]);
   });
 
-  it('has a copy that knows of the snapshot on its way, and probes behind it', () => {
+  it('clone keeps pendingSnapshot, so the copy probes after the snapshot', () => {
     const progress = new Progress(1, { messages: 3, bytes: 1_000 });
     progress.becomeSnapshot(30);
     const copy = progress.clone();

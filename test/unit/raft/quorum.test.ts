@@ -12,7 +12,7 @@ import {
 import { SeededRandom } from '../../harness/seeded-random.js';
 
 describe('quorum', () => {
-  it('is more than half', () => {
+  it('majorityOf returns the smallest count above half', () => {
     expect([1, 2, 3, 4, 5, 6, 7].map(majorityOf)).to.deep.equal([1, 2, 2, 3, 3, 4, 4]);
   });
 
@@ -104,7 +104,7 @@ describe('quorum', () => {
       });
     }
 
-    it('asks each voter of either half once, in order', () => {
+    it('jointIds returns the sorted union of both voter sets', () => {
       expect([
         jointIds([
           [1, 4],
@@ -118,7 +118,7 @@ describe('quorum', () => {
     });
   });
 
-  describe('beside another way of counting, on any configuration (property)', () => {
+  describe('on random configurations (property tests)', () => {
     const half = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { maxLength: 9 });
     const indexes = fc.array(fc.option(fc.integer({ min: 0, max: 20 }), { nil: undefined }), {
       minLength: 10,

@@ -6,7 +6,7 @@ const [FIRST = 1, LAST = 200] = process.env['SEQSVR_SEEDS']?.split('-').map(Numb
 const SEEDS = LAST - FIRST + 1;
 const STEPS = 5_000;
 
-describe('random worlds (member changes, snapshots, unreliable links, slow disks, crashes)', function () {
+describe('random simulations (member changes, snapshots, lossy links, slow disks, crashes)', function () {
   this.timeout(Math.max(60_000, SEEDS * 300));
 
   for (const size of [3, 5]) {

@@ -23,7 +23,7 @@ function acknowledge(queue: ReadQueue, voter: number, position: number, voters =
 }
 
 describe('ReadQueue', () => {
-  it('has no position while nothing waits', () => {
+  it('has a lastPosition of 0 when empty', () => {
     expect([queueOf().lastPosition, queueOf().size]).to.deep.equal([0, 0]);
   });
 
@@ -38,7 +38,7 @@ describe('ReadQueue', () => {
     expect([queue.size, queue.takeConfirmed(VOTERS)]).to.deep.equal([0, []]);
   });
 
-  it('confirms what a majority has in common', () => {
+  it('confirms reads only up to the highest position that a majority has acknowledged', () => {
     const queue = queueOf(1, 2, 3);
     acknowledge(queue, 2, 1);
     expect(acknowledge(queue, 3, 3)).to.deep.equal([1]);
@@ -61,7 +61,7 @@ describe('ReadQueue', () => {
     expect(acknowledge(queueOf(1), 2, 1, [[], []])).to.deep.equal([]);
   });
 
-  it('counts voters, not answers', () => {
+  it('counts duplicate acknowledgements from a voter once', () => {
     const queue = queueOf(1);
     acknowledge(queue, 2, 1);
     expect(acknowledge(queue, 2, 1)).to.deep.equal([]);
@@ -77,7 +77,7 @@ describe('ReadQueue', () => {
     expect(queue.size).to.equal(1);
   });
 
-  it('takes no answer to a question that was never asked', () => {
+  it('does not confirm a later read by an acknowledgement beyond lastPosition', () => {
     const queue = queueOf(1);
     acknowledge(queue, 2, 1_000);
     acknowledge(queue, 3, 1_000);
@@ -85,7 +85,7 @@ describe('ReadQueue', () => {
     expect([queue.takeConfirmed(VOTERS), queue.size]).to.deep.equal([[], 1]);
   });
 
-  it('does not take an answer back', () => {
+  it('keeps the highest position of a voter when a stale acknowledgement arrives', () => {
     const queue = queueOf(1, 2);
     acknowledge(queue, 2, 2);
     acknowledge(queue, 2, 1);

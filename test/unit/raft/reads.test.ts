@@ -8,7 +8,7 @@ function answer(leader: TestNode, { from, readRound }: { from: number; readRound
 }
 
 describe('ReadIndex (Raft 8, thesis 6.4)', () => {
-  it('asks all others at once, and is confirmed when a majority has answered that round', () => {
+  it('sends heartbeats immediately, and confirms the read when a majority replies to that round', () => {
     const leader = settled({ voters: [1, 2, 3, 4, 5] });
     expect(leader.readIndex(7)).to.equal(true);
     const rounds = leader.sent('heartbeat').map(({ to, readRound }) => [to, readRound]);
@@ -19,7 +19,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.reads).to.deep.equal([{ context: 7, index: 1 }]);
   });
 
-  it('takes the place of the next heartbeat: the one after it is as far away as ever', () => {
+  it('restarts the heartbeat interval only if readsAreHeartbeats is set', () => {
     for (const readsAreHeartbeats of [true, false]) {
       const leader = settled({ heartbeatTicks: 2, readsAreHeartbeats });
       leader.tick(2);
@@ -34,7 +34,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     }
   });
 
-  it('gives the commit index of the moment it was asked', () => {
+  it('returns the commit index at the time of the request', () => {
     const leader = settled();
     leader.readIndex(1);
     leader.propose('a');
@@ -63,7 +63,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect([before!.readRound, leader.reads]).to.deep.equal([0, []]);
   });
 
-  it('a lost round is asked again by the next heartbeat, which confirms all that wait', () => {
+  it('retries a lost round with the next heartbeat, which confirms all pending reads', () => {
     const leader = settled();
     leader.readIndex(1);
     leader.readIndex(2);
@@ -93,7 +93,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.reads).to.deep.equal([{ context: 1, index: 3 }]);
   });
 
-  it('is dropped when the leader steps down, and does not come back with the next term', () => {
+  it('drops pending reads when the leader steps down, and ignores late replies', () => {
     const leader = settled();
     leader.readIndex(1);
     leader.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -102,7 +102,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.reads).to.deep.equal([]);
   });
 
-  it('an early one is dropped too', () => {
+  it('drops reads that wait for the first commit of the term when the leader steps down', () => {
     const leader = leading();
     leader.readIndex(1);
     leader.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -139,7 +139,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
 });
 
 describe('reads on a follower', () => {
-  it('are passed on to the leader, in the name of who asks', () => {
+  it('are forwarded to the leader, or refused if no leader is known', () => {
     const node = new TestNode({ id: 2, hardState: { term: 1 } });
     expect(node.readIndex(7), 'it knows no leader').to.equal(false);
     node.hear({ from: 1, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -149,7 +149,7 @@ describe('reads on a follower', () => {
     expect(node.sent()).to.deep.equal([{ from: 2, to: 1, term: 0, type: 'readIndex', context: 7 }]);
   });
 
-  it('are answered to who asked, when a majority has confirmed the leader', () => {
+  it('get a readIndexReply once a majority has confirmed the leader', () => {
     const leader = settled();
     leader.hear({ from: 2, term: 0, type: 'readIndex', context: 7 });
     leader.propose('a');
@@ -161,7 +161,7 @@ describe('reads on a follower', () => {
     ]);
   });
 
-  it('give the index to the caller there', () => {
+  it('return the commit index of the leader', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     leader.propose('a');
@@ -171,7 +171,7 @@ describe('reads on a follower', () => {
     expect(cluster.node(3).reads).to.deep.equal([{ context: 9, index: 2 }]);
   });
 
-  it('are passed on by one that led when they were sent, still in the name of who asked', () => {
+  it('keep their original sender when another follower forwards them', () => {
     const node = new TestNode({ id: 2, hardState: { term: 1 } });
     node.hear({ from: 1, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
     node.sent();
@@ -189,7 +189,7 @@ describe('reads on a follower', () => {
     expect(leader.sent('readIndexReply').map(({ to, index }) => [to, index])).to.deep.equal([[2, 2]]);
   });
 
-  it('a reply of a former term, or to one that leads meanwhile, confirms nothing', () => {
+  it('ignore a readIndexReply of an earlier term, or one that reaches a leader', () => {
     const node = new TestNode({ id: 2, hardState: { term: 5 } });
     node.hear({ from: 1, term: 4, type: 'readIndexReply', context: 7, index: 9 });
     const leader = settled();
@@ -197,14 +197,14 @@ describe('reads on a follower', () => {
     expect([node.reads, leader.reads]).to.deep.equal([[], []]);
   });
 
-  it('a reply of somebody who is no member confirms nothing', () => {
+  it('ignore a readIndexReply from a non-member', () => {
     const node = new TestNode({ id: 2, hardState: { term: 5 } });
     node.hear({ from: 99, term: 5, type: 'readIndexReply', context: 7, index: 9 });
     expect([node.stepped, node.reads]).to.deep.equal(['unknownPeer', []]);
   });
 });
 
-describe('the reads that wait', () => {
+describe('pending reads', () => {
   it('are limited to 10,000, including forwarded and early reads', () => {
     for (const leader of [settled(), leading()]) {
       for (let context = 1; context <= 9_999; context += 1) leader.core.readIndex(context);
@@ -215,7 +215,7 @@ describe('the reads that wait', () => {
     }
   });
 
-  it('leave nothing behind when they are answered (Raft hazard 48)', () => {
+  it('are removed from the queue once confirmed (Raft hazard 48)', () => {
     const leader = settled();
     for (let round = 1; round <= 100; round += 1) {
       leader.readIndex(round);
@@ -226,7 +226,7 @@ describe('the reads that wait', () => {
 });
 
 describe('lease reads (off by default)', () => {
-  it('are answered at once, without a round', () => {
+  it('are confirmed immediately, without a heartbeat round', () => {
     const leader = settled({ readOnly: 'lease' });
     leader.readIndex(7);
     expect([leader.reads, leader.sent()]).to.deep.equal([[{ context: 7, index: 1 }], []]);

@@ -49,7 +49,7 @@ function behind(leader: TestNode, index = 5): void {
 
 describe('snapshots (Raft 7)', () => {
   describe('a leader', () => {
-    it('sends one when what the follower needs was compacted away, and nothing else until it is there', () => {
+    it('sends a snapshot and pauses appends if the follower needs compacted entries', () => {
       const leader = compacted();
       behind(leader);
       const [message] = leader.sent('snapshot');
@@ -68,13 +68,13 @@ describe('snapshots (Raft 7)', () => {
       expect(leader.sent().filter(({ to, type }) => to === 2 && type !== 'heartbeat')).to.deep.equal([]);
     });
 
-    it('sends appends, not a snapshot, to who needs only what is in the log', () => {
+    it('sends no snapshot if the log still has the entries that the follower needs', () => {
       const leader = compacted();
       behind(leader, 11);
       expect([leader.sent('snapshot'), leader.core.progressOf(2).state]).to.deep.equal([[], 'probe']);
     });
 
-    it('sends none to a follower that it has not heard lately', () => {
+    it('sends no snapshot to an inactive follower', () => {
       const leader = compacted();
       leader.core.progressOf(2).next = 5;
       leader.core.progressOf(2).isActive = false;
@@ -82,7 +82,7 @@ describe('snapshots (Raft 7)', () => {
       expect([leader.sent('snapshot'), leader.core.progressOf(2).state]).to.deep.equal([[], 'probe']);
     });
 
-    it('waits while none is available, and asks again with the next answer', () => {
+    it('retries on the next heartbeat reply if no snapshot is available', () => {
       let snapshot: Snapshot | undefined;
       const leader = compacted({ snapshot: () => snapshot });
       behind(leader);
@@ -92,7 +92,7 @@ describe('snapshots (Raft 7)', () => {
       expect(leader.sent('snapshot').map(({ to }) => to)).to.deep.equal([2]);
     });
 
-    it('goes on after it when the follower acknowledges it', () => {
+    it('resumes replication when the follower acknowledges the snapshot', () => {
       const leader = compacted();
       behind(leader);
       leader.propose('a');
@@ -105,7 +105,7 @@ describe('snapshots (Raft 7)', () => {
       ).to.deep.equal([[2, 11, 3]]);
     });
 
-    it('goes on as soon as the log of the follower meets its own, whichever snapshot brought it there', () => {
+    it('resumes replication on an acknowledgement within its log, even below pendingSnapshot', () => {
       const leader = compacted();
       behind(leader);
       leader.core.progressOf(2).pendingSnapshot = 99;
@@ -113,14 +113,14 @@ describe('snapshots (Raft 7)', () => {
       expect(leader.core.progressOf(2).state).to.equal('replicate');
     });
 
-    it('does not go on for an acknowledgement that leaves a gap', () => {
+    it('stays in snapshot state on an acknowledgement of a compacted index', () => {
       const leader = compacted();
       behind(leader);
       acknowledge(leader, { from: 2, index: 8 });
       expect([leader.core.progressOf(2).state, leader.core.progressOf(2).match]).to.deep.equal(['snapshot', 8]);
     });
 
-    it('asks behind it when the transport says that it is there, after the next sign of life', () => {
+    it('probes after the snapshot on the next heartbeat reply if reportSnapshot reports success', () => {
       const leader = compacted();
       behind(leader);
       leader.sent();
@@ -131,7 +131,7 @@ describe('snapshots (Raft 7)', () => {
       expect(leader.sent('append').map(({ to, previousIndex }) => [to, previousIndex])).to.deep.equal([[2, 11]]);
     });
 
-    it('sends another one when the transport says that it will not come', () => {
+    it('resends the snapshot if reportSnapshot reports failure', () => {
       const leader = compacted();
       behind(leader);
       leader.sent();
@@ -142,7 +142,7 @@ describe('snapshots (Raft 7)', () => {
       expect(leader.sent('snapshot').map(({ to }) => to)).to.deep.equal([2]);
     });
 
-    it('takes no report about who gets none, is unknown, or when it does not lead', () => {
+    it('ignores reportSnapshot without a pending snapshot, for an unknown node, or as a follower', () => {
       const leader = settled();
       for (const id of [2, 99]) leader.do((core) => core.reportSnapshot(id, false));
       expect(leader.core.progressOf(2).state).to.equal('replicate');
@@ -151,7 +151,7 @@ describe('snapshots (Raft 7)', () => {
       expect(node.core.hasReady).to.equal(false);
     });
 
-    it('does not take a lost message for a lost snapshot', () => {
+    it('stays in snapshot state on reportUnreachable', () => {
       const leader = compacted();
       behind(leader);
       leader.do((core) => core.reportUnreachable(2));
@@ -160,7 +160,7 @@ describe('snapshots (Raft 7)', () => {
   });
 
   describe('a follower', () => {
-    it('becomes what the snapshot says: log, commit index, members; and says so once that is on disk', () => {
+    it('restores log, commit index and members from a snapshot, and acknowledges after the write', () => {
       const node = following({ terms: [1, 1, 1], isDiskSlow: true });
       const confState = membersOf({ voters: [1, 2, 4], learners: [5] });
       node.hear(install(11, { confState }));
@@ -197,7 +197,7 @@ describe('snapshots (Raft 7)', () => {
       ]);
     });
 
-    it('goes on after it', () => {
+    it('appends and applies entries that follow a snapshot', () => {
       const node = following();
       node.hear(install(11));
       node.hear({
@@ -212,7 +212,7 @@ describe('snapshots (Raft 7)', () => {
       expect([node.core.log.appliedIndex, node.appliedTexts, node.disk.log.length]).to.deep.equal([12, ['a'], 1]);
     });
 
-    it('takes entries after it while it is not on disk yet, and applies nothing before', () => {
+    it('accepts entries while a snapshot is being written, but applies them only afterwards', () => {
       const node = following({ isDiskSlow: true });
       node.hear(install(11));
       node.hear({
@@ -248,14 +248,14 @@ describe('snapshots (Raft 7)', () => {
       expect(node.core.role).to.equal('preCandidate');
     });
 
-    it('forgets it in a crash before it is on disk, and its log is as it was', () => {
+    it('keeps its old log if it crashes before the snapshot is written', () => {
       const node = following({ terms: [1, 1, 1], isDiskSlow: true });
       node.hear(install(11));
       node.restart();
       expect([node.terms, node.core.log.commitIndex, node.members]).to.deep.equal([[1, 1, 1], 0, '1 2 3']);
     });
 
-    it('has it after a crash when it was on disk', () => {
+    it('keeps a written snapshot across a crash', () => {
       const node = following({ terms: [1, 1, 1] });
       node.hear(install(11, { confState: membersOf({ voters: [1, 2] }) }));
       node.restart();
@@ -268,13 +268,13 @@ describe('snapshots (Raft 7)', () => {
     });
 
     const ignored: readonly [why: string, message: Heard, commitIndex: number][] = [
-      ['is older than what it has committed', install(2), 2],
+      ['is not beyond its commit index', install(2), 2],
       ['does not have it as a member', install(11, { confState: membersOf({ voters: [2, 3], learners: [4] }) }), 2],
-      ['has members that cannot be', install(11, { confState: membersOf({ voters: [1, 2], learners: [2] }) }), 2],
+      ['has an invalid configuration', install(11, { confState: membersOf({ voters: [1, 2], learners: [2] }) }), 2],
       ['has no voters', install(11, { confState: membersOf({ learners: [1] }) }), 2],
     ];
     for (const [why, message, commitIndex] of ignored) {
-      it(`ignores one that ${why}, and tells how far it is`, () => {
+      it(`ignores a snapshot that ${why}, and replies with its commit index`, () => {
         const node = following({ terms: [1, 1, 1], hardState: { commitIndex: 2 } });
         node.hear(message);
         expect([node.terms, node.core.log.commitIndex, node.members, node.disk.installs]).to.deep.equal([
@@ -289,14 +289,14 @@ describe('snapshots (Raft 7)', () => {
       });
     }
 
-    it('that has its last entry keeps its log, and knows now that it is committed', () => {
+    it('only advances its commit index if its log has the last entry of the snapshot', () => {
       const node = following({ terms: [1, 1, 1, 1] });
       node.hear(install(3, { term: 1 }));
       expect([node.terms, node.core.log.commitIndex, node.disk.installs]).to.deep.equal([[1, 1, 1, 1], 3, []]);
       expect(node.sent('appendReply').map(({ index }) => index)).to.deep.equal([3]);
     });
 
-    it('takes one although it is a learner, or an outgoing voter', () => {
+    it('accepts a snapshot in which it is a learner or an outgoing voter', () => {
       for (const confState of [
         membersOf({ voters: [2], learners: [1] }),
         membersOf({ voters: [2], votersOutgoing: [1, 2] }),
@@ -307,13 +307,13 @@ describe('snapshots (Raft 7)', () => {
       }
     });
 
-    it('is not asked to forget what it committed by one of a former term', () => {
+    it('ignores a snapshot message of an earlier term', () => {
       const node = following({ hardState: { term: 6 } });
       node.hear(install(11));
       expect([node.core.log.lastIndex, node.core.term]).to.deep.equal([0, 6]);
     });
 
-    it('that campaigns follows who sends it one', () => {
+    it('abandons its campaign and follows the sender of a snapshot', () => {
       const node = new TestNode({ hardState: { term: 3 } });
       node.campaign();
       node.hear(install(11));
@@ -325,7 +325,7 @@ describe('snapshots (Raft 7)', () => {
       ]);
     });
 
-    it('takes a newer one while an older one is on its way to the disk', () => {
+    it('accepts a newer snapshot while an older one is being written', () => {
       const node = following({ isDiskSlow: true });
       node.hear(install(11));
       node.hear(install(20));
@@ -341,7 +341,7 @@ describe('snapshots (Raft 7)', () => {
   });
 
   describe('in a cluster', () => {
-    it('a follower that was away past compaction has the same state in the end', () => {
+    it('a follower that fell behind compaction catches up through a snapshot', () => {
       const cluster = new Cluster({ size: 3 });
       const leader = cluster.elect(1);
       cluster.isolate(3);
@@ -361,7 +361,7 @@ describe('snapshots (Raft 7)', () => {
       expect(cluster.node(3).core.log.last).to.deep.equal(leader.core.log.last);
     });
 
-    it('a node with an empty disk joins by way of one', () => {
+    it('a node with an empty disk joins through a snapshot', () => {
       const cluster = new Cluster({ size: 3, joiners: 1 });
       const leader = cluster.elect(1);
       leader.propose('a');
@@ -374,7 +374,7 @@ describe('snapshots (Raft 7)', () => {
       ]).to.deep.equal([['a'], '1 2 3 ~4', 1]);
     });
 
-    it('every snapshot that is lost is followed by another one', () => {
+    it('a lost snapshot is resent until one arrives', () => {
       const cluster = new Cluster({ size: 3, joiners: 1 });
       const leader = cluster.elect(1);
       leader.change('l4');

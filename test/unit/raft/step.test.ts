@@ -20,9 +20,9 @@ const CALLS: readonly Body[] = [
   ...REPLIES,
 ];
 
-describe('a message', () => {
+describe('RaftCore.step', () => {
   for (const body of REPLIES) {
-    it(`of type ${body.type} from who is no member is told so, and changes nothing, whatever its term`, () => {
+    it(`returns unknownPeer and ignores ${body.type} from a non-member in any term`, () => {
       for (const term of [0, 1, 99]) {
         const leader = settled();
         leader.hear({ from: 42, term, ...body });
@@ -36,14 +36,14 @@ describe('a message', () => {
     });
   }
 
-  it('for another node is a bug of the driver, and stops the process', () => {
+  it('throws for a message that is addressed to another node', () => {
     expect(() => new TestNode().core.step({ from: 2, to: 3, term: 1, type: 'timeoutNow' })).to.throw(
       'a message for this node',
     );
   });
 
   for (const body of CALLS) {
-    it(`of type ${body.type} and of its own term never makes a leader follow or forget`, () => {
+    it(`keeps the role, term and log of a leader on ${body.type} of the same term`, () => {
       const leader = settled();
       leader.propose('a');
       leader.hear({ from: 2, term: 1, ...body });
@@ -51,7 +51,7 @@ describe('a message', () => {
     });
   }
 
-  it('that overtakes another one is never taken for it: acknowledgements may come in any order and twice', () => {
+  it('tolerates reordered and duplicate acknowledgements', () => {
     const leader = settled();
     for (const text of ['a', 'b', 'c']) leader.propose(text);
     for (const index of [4, 2, 3, 4, 1]) acknowledge(leader, { from: 2, index });
@@ -62,13 +62,13 @@ describe('a message', () => {
     ]);
   });
 
-  it('with a vote request goes out at once where each Ready is persisted before it is sent (the order of etcd)', () => {
+  it("sends vote requests before the term is persisted if voteRequests is 'atOnce', as etcd does", () => {
     const node = new TestNode({ preVote: false, voteRequests: 'atOnce', isDiskSlow: true });
     node.campaign();
     expect([node.sent('vote').map(({ to }) => to), node.disk.hardState.term]).to.deep.equal([[2, 3], 0]);
   });
 
-  it('that deposes a leader of a former term is its answer, unless both checks are off', () => {
+  it('replies to an append of an earlier term unless checkQuorum and preVote are both off', () => {
     for (const [checkQuorum, preVote, answers] of [
       [true, true, 1],
       [true, false, 1],
@@ -83,7 +83,7 @@ describe('a message', () => {
     }
   });
 
-  it('from a voter to a candidate that lost counts no more', () => {
+  it('ignores a granted vote on a node that has become a follower', () => {
     const leader = leading();
     leader.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
     leader.hear({ from: 3, term: 2, type: 'voteReply', granted: true });
@@ -92,7 +92,7 @@ describe('a message', () => {
 });
 
 describe('a candidate', () => {
-  it('that lost its election before its own vote was on disk does not win by it', () => {
+  it('stays a follower if its self-vote is persisted after it lost the election', () => {
     const node = new TestNode({ voters: [1, 2], preVote: false, isDiskSlow: true });
     node.campaign();
     node.hear({ from: 2, term: 2, type: 'heartbeat', commitIndex: 0, readRound: 0 });
@@ -100,7 +100,7 @@ describe('a candidate', () => {
     expect([node.core.role, node.core.term, node.core.votedFor]).to.deep.equal(['follower', 2, undefined]);
   });
 
-  it('with preVote: a self-vote of a round that was lost does not begin the next one', () => {
+  it('stays a follower if its pre-vote for itself arrives after it lost the round', () => {
     const node = new TestNode({ voters: [1], isDiskSlow: true, hardState: { term: 1 } });
     node.campaign();
     expect(node.core.role).to.equal('preCandidate');

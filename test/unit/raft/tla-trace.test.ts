@@ -43,7 +43,7 @@ function namesOf(lines: readonly Event[]): readonly string[] {
 }
 
 describe('the TLA+ trace of etcd', () => {
-  it('begins with one InitState that shows what was found on disk, and nothing else', () => {
+  it('begins with a single InitState that has the stored state', () => {
     const { lines } = traced(fresh, { terms: [1, 2], hardState: { term: 2, votedFor: 3, commitIndex: 1 } });
     expect(lines).to.deep.equal([
       {
@@ -57,7 +57,7 @@ describe('the TLA+ trace of etcd', () => {
     ]);
   });
 
-  it('has another InitState after a restart, of what is there then', () => {
+  it('records a new InitState with the stored term and vote after a restart', () => {
     const { node, lines } = traced(fresh);
     node.hear({ from: 2, term: 4, type: 'vote', lastIndex: 0, lastTerm: 0, isTransfer: false });
     lines.length = 0;
@@ -73,7 +73,7 @@ describe('the TLA+ trace of etcd', () => {
     );
   });
 
-  it('tells an election step by step: the own vote takes the way of all', () => {
+  it('records each step of an election, including the self-vote as a message', () => {
     const { node, lines } = traced(fresh);
     node.campaign();
     node.hear({ from: 2, term: 1, type: 'voteReply', granted: true });
@@ -104,7 +104,7 @@ describe('the TLA+ trace of etcd', () => {
     ]);
   });
 
-  it('tells the fields of each kind of message', () => {
+  it('records the fields of MsgApp, MsgHeartbeat and MsgAppResp', () => {
     const { node, lines } = traced(settled, { terms: [1, 1], hardState: { term: 1 } });
     lines.length = 0;
     node.propose('a');
@@ -138,7 +138,7 @@ describe('the TLA+ trace of etcd', () => {
     });
   });
 
-  it('tells with an append what the sender knows of its own log', () => {
+  it('records the match and next indexes of the sender only for MsgApp', () => {
     const { node, lines } = traced(settled);
     lines.length = 0;
     node.propose('a');
@@ -153,7 +153,7 @@ describe('the TLA+ trace of etcd', () => {
     ).to.equal(true);
   });
 
-  it('tells of a vote request what the log ends with, and of a refusal that it is one', () => {
+  it('records the last index and term of a vote request, and the reject flag of its reply', () => {
     const { node, lines } = traced(fresh, { terms: [1, 2] });
     node.hear({ from: 3, term: 3, type: 'vote', lastIndex: 1, lastTerm: 1, isTransfer: false });
     const [request, reply] = lines.filter(({ msg }) => msg !== undefined).map(({ msg }) => msg!);
@@ -185,7 +185,7 @@ describe('the TLA+ trace of etcd', () => {
     expect({ entries, index, logTerm, commit }).to.deep.equal({ entries: 11, index: 0, logTerm: 0, commit: 0 });
   });
 
-  it('tells a change of members when it is proposed, and before it counts', () => {
+  it('records ChangeConf on proposal, and ApplyConfChange before the change takes effect', () => {
     const { node, lines } = traced(settled);
     lines.length = 0;
     node.change('v4');
@@ -201,7 +201,7 @@ describe('the TLA+ trace of etcd', () => {
     ).to.equal(false);
   });
 
-  it('names every action; an update alone is none', () => {
+  it('maps addLearner and remove to etcd actions, and omits an update', () => {
     const { core } = leading(PLAIN);
     const actionsOf = (type: 'addVoter' | 'addLearner' | 'remove' | 'update') =>
       tlaLineOf({ name: 'ChangeConf', steps: [{ type, nodeId: 2 }] }, core)?.event.prop;
@@ -212,7 +212,7 @@ describe('the TLA+ trace of etcd', () => {
     ]);
   });
 
-  it('leaves out what its model does not know', () => {
+  it('omits message types that the TLA+ model does not have', () => {
     const { core } = new TestNode();
     const ends = { from: 1, to: 2, term: 1 };
     const unknown: readonly TraceEvent[] = [
@@ -226,7 +226,7 @@ describe('the TLA+ trace of etcd', () => {
     expect(unknown.map((event) => tlaLineOf(event, core))).to.deep.equal(unknown.map(() => undefined));
   });
 
-  it('has a Commit for every look at what a majority holds, a fruitless one too', () => {
+  it('records a Commit for every commit attempt, even if the index does not advance', () => {
     const { node, lines } = traced(settled, { voters: [1, 2, 3, 4, 5] });
     node.propose('a');
     lines.length = 0;
@@ -234,7 +234,7 @@ describe('the TLA+ trace of etcd', () => {
     expect(lines.filter(({ name }) => name === 'Commit').map(({ state }) => state.commit)).to.deep.equal([1, 2]);
   });
 
-  it('shows what was done in causal order: what is received was sent before', () => {
+  it('records the Send of every message before its Receive', () => {
     const lines: Event[] = [];
     const trace: TestNodeOptions['trace'] = (event, core) => {
       const line = tlaLineOf(event, core);
@@ -253,7 +253,7 @@ describe('the TLA+ trace of etcd', () => {
     expect(sent.size).to.be.above(10);
   });
 
-  it('costs nothing without a listener: every call evaluates its arguments only if there is one', async () => {
+  it('guards every trace call in src/raft, so that no argument is evaluated without a listener', async () => {
     const calls: string[] = [];
     for (const file of (await readdir(SOURCES)).filter((name) => name.endsWith('.ts'))) {
       const lines = (await readFile(join(SOURCES, file), 'utf8')).split('\n');

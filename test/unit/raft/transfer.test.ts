@@ -7,13 +7,13 @@ describe('leader transfer (thesis 3.10)', () => {
     leader.do((core) => core.transferLeader(to));
   }
 
-  it('tells a target that has everything to campaign at once', () => {
+  it('sends timeoutNow immediately to an up-to-date target', () => {
     const leader = settled();
     transfer(leader, 2);
     expect(leader.sent()).to.deep.equal([{ from: 1, to: 2, term: 1, type: 'timeoutNow' }]);
   });
 
-  it('brings a target that lacks something up to date first', () => {
+  it('sends timeoutNow to a lagging target only after it has caught up', () => {
     const leader = settled();
     leader.propose('a');
     leader.sent();
@@ -23,7 +23,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect(leader.sent('timeoutNow').map(({ to }) => to)).to.deep.equal([2]);
   });
 
-  it('sends a target what it lacks, even if that was lost once', () => {
+  it('succeeds for a target that missed entries during a partition', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     cluster.isolate(3);
@@ -36,7 +36,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect([cluster.node(3).core.role, cluster.node(3).appliedTexts]).to.deep.equal(['leader', ['a']]);
   });
 
-  it('gives a target that needs a snapshot one, and hands over after it', () => {
+  it('succeeds for a target that first needs a snapshot', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     cluster.isolate(3);
@@ -56,7 +56,7 @@ describe('leader transfer (thesis 3.10)', () => {
     ]).to.deep.equal(['leader', 1, ['a', 'b']]);
   });
 
-  it('goes to a node that does not wait for its timeout, skips the pre-vote and is not refused for the lease', () => {
+  it('makes the target campaign immediately, bypassing pre-vote and the leader lease', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     cluster.tick(1);
@@ -77,14 +77,14 @@ describe('leader transfer (thesis 3.10)', () => {
     ]);
   });
 
-  it('refuses proposals meanwhile', () => {
+  it('refuses proposals while it is in progress', () => {
     const leader = settled();
     leader.propose('a');
     transfer(leader, 2);
     expect([leader.propose('b'), leader.entries.length]).to.deep.equal([{ type: 'refused', why: 'transferring' }, 2]);
   });
 
-  it('is given up after an election timeout, and proposals are welcome again', () => {
+  it('is aborted after an election timeout, and proposals are accepted again', () => {
     const leader = settled();
     leader.propose('a');
     transfer(leader, 2);
@@ -100,7 +100,7 @@ describe('leader transfer (thesis 3.10)', () => {
     ]);
   });
 
-  it('begins its own election timeout: one that ends soon does not cut it short', () => {
+  it('restarts the election timer, so that it is not aborted early', () => {
     const leader = settled();
     leader.tick(9);
     transfer(leader, 2);
@@ -111,7 +111,7 @@ describe('leader transfer (thesis 3.10)', () => {
   const ignored: readonly [why: string, to: number][] = [
     ['a learner', 4],
     ['itself', 1],
-    ['somebody unknown', 99],
+    ['an unknown node', 99],
   ];
   for (const [why, to] of ignored) {
     it(`to ${why} changes nothing`, () => {
@@ -125,7 +125,7 @@ describe('leader transfer (thesis 3.10)', () => {
     });
   }
 
-  it('to the same target again does not begin anew', () => {
+  it('does not restart its timeout if repeated for the same target', () => {
     const leader = settled();
     leader.propose('a');
     transfer(leader, 2);
@@ -134,7 +134,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect(leader.core.electionElapsed).to.equal(5);
   });
 
-  it('to another target takes the place of the first', () => {
+  it('to another target replaces the pending transfer', () => {
     const leader = settled();
     leader.propose('a');
     transfer(leader, 2);
@@ -143,7 +143,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect([leader.core.transferee, leader.sent('timeoutNow')]).to.deep.equal([3, []]);
   });
 
-  it('to itself ends one that is under way', () => {
+  it('to the leader itself cancels the pending transfer', () => {
     const leader = settled();
     leader.propose('a');
     transfer(leader, 2);
@@ -161,7 +161,7 @@ describe('leader transfer (thesis 3.10)', () => {
     }
   });
 
-  it('ends with the leadership', () => {
+  it('is cancelled when the leader steps down', () => {
     const leader = settled();
     leader.propose('a');
     transfer(leader, 2);
@@ -169,7 +169,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect(leader.core.transferee).to.equal(undefined);
   });
 
-  it('is passed on by a follower that is asked', () => {
+  it('is forwarded to the leader by a follower', () => {
     const node = new TestNode({ id: 2, hardState: { term: 1 } });
     transfer(node, 3);
     expect(node.sent(), 'it knows no leader').to.deep.equal([]);
@@ -179,7 +179,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect(node.sent()).to.deep.equal([{ from: 2, to: 1, term: 1, type: 'transferLeader', transferee: 3 }]);
   });
 
-  it('that is asked of a follower works', () => {
+  it('succeeds if it is requested on a follower', () => {
     const cluster = new Cluster({ size: 3 });
     cluster.elect(1);
     cluster.tick(1);
@@ -188,7 +188,7 @@ describe('leader transfer (thesis 3.10)', () => {
     expect(cluster.leader!.id).to.equal(3);
   });
 
-  it('says nothing to a target that leads already, is a candidate or was removed', () => {
+  it('ignores timeoutNow on a leader or a non-member', () => {
     const leader = leading();
     leader.hear({ from: 2, term: 1, type: 'timeoutNow' });
     expect([leader.core.role, leader.core.term]).to.deep.equal(['leader', 1]);
@@ -197,13 +197,13 @@ describe('leader transfer (thesis 3.10)', () => {
     expect([removed.core.role, removed.sent()]).to.deep.equal(['follower', []]);
   });
 
-  it('of a former term is not obeyed', () => {
+  it('ignores timeoutNow of an earlier term', () => {
     const node = new TestNode({ hardState: { term: 5 } });
     node.hear({ from: 2, term: 4, type: 'timeoutNow' });
     expect([node.core.role, node.core.term]).to.deep.equal(['follower', 5]);
   });
 
-  it('that fails leaves a leader with all its entries', () => {
+  it('to an unreachable target leaves the leader able to commit in the same term', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     cluster.isolate(3);

@@ -25,7 +25,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     await fixture.expectRecovery();
   });
 
-  it('lets it follow again when the disk is back', async () => {
+  it('lets the former leader catch up as a follower once the disk recovers', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     leader.storage.hold();
@@ -41,7 +41,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     await fixture.expectRecovery();
   });
 
-  it('makes a leader that nobody takes over from give up after two election timeouts', async () => {
+  it('makes the leader step down after two election timeouts if the transfer fails', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     fixture.isLost = ({ type }) => type === 'timeoutNow';
@@ -69,7 +69,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     await fixture.expectRecovery();
   });
 
-  it('of a follower is told of once, and disturbs nobody', async () => {
+  it('emits diskStalled once on a follower, while the leader keeps committing', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const follower = fixture.followerOf(leader);
@@ -86,7 +86,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     await fixture.expectRecovery();
   });
 
-  it('that hangs again is told of again', async () => {
+  it('emits diskStalled again for a second stall', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const follower = fixture.followerOf(leader);
@@ -101,7 +101,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     await fixture.expectRecovery();
   });
 
-  it('is no reason while it is idle: only a write under way counts', async () => {
+  it('is not reported while no write is in flight', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     await fixture.clock.elapse(ELECTION_MS * 5);

@@ -8,7 +8,7 @@ import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 describe('RaftDriver', () => {
   describe('leading', () => {
-    it('is ready once it has applied an entry of its own term, and says so once', async () => {
+    it('emits leaderReady once, and sets isReadyLeader only on the leader', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       await fixture.clock.elapse(TICK_MS * 5);
@@ -34,7 +34,7 @@ describe('RaftDriver', () => {
       expect(driver.isReadyLeader).to.equal(true);
     });
 
-    it('tells of every change of role', async () => {
+    it('emits roleChanged for every role change', async () => {
       const fixture = new DriverFixture(1);
       const leader = await fixture.begin();
       const roles = leader.events.flatMap((event) =>
@@ -54,7 +54,7 @@ describe('RaftDriver', () => {
       expect(outcomes.map(({ value }) => value?.result)).to.deep.equal(outcomes.map((_, index) => `C${index}`));
     });
 
-    it('puts what came while the disk worked into the next one', async () => {
+    it('batches proposals that arrive during a write into the next write', async () => {
       const fixture = new DriverFixture(1);
       const { driver, storage } = await fixture.begin();
       storage.hold();
@@ -67,7 +67,7 @@ describe('RaftDriver', () => {
       expect(storage.batches.map(({ entries }) => entries.length)).to.deep.equal([1, 2]);
     });
 
-    it('costs each node one write for a lone proposal: the news that it is committed needs none', async () => {
+    it('needs one write per node for a single proposal, and none for its commit index', async () => {
       const fixture = new DriverFixture(3);
       const { driver } = await fixture.begin();
       const before = fixture.nodes.map(({ storage }) => storage.begun);
@@ -91,7 +91,7 @@ describe('RaftDriver', () => {
   });
 
   describe('a commit index update', () => {
-    it('goes out alone after a moment, so that whoever waits for the commit is answered first', async () => {
+    it('is sent in an empty append shortly after the proposal resolves', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       await fixture.clock.elapse(TICK_MS / 2);
@@ -104,7 +104,7 @@ describe('RaftDriver', () => {
       expect(fixture.nodes.map(({ machine }) => machine.commands)).to.deep.equal([['a'], ['a'], ['a']]);
     });
 
-    it('travels with the next entries when they come first', async () => {
+    it('is piggybacked on the next entries if they are sent first', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       await fixture.clock.elapse(TICK_MS / 2);
@@ -119,7 +119,7 @@ describe('RaftDriver', () => {
       expect(appendsIn(fixture).slice(6)).to.deep.equal([0, 0]);
     });
 
-    it('is not sent by a node that has stopped, which leaves no timer behind', async () => {
+    it('is cancelled by stop(), together with its timer', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       await fixture.clock.elapse(TICK_MS / 2);
@@ -134,8 +134,8 @@ describe('RaftDriver', () => {
     });
   });
 
-  describe('the outcome of a proposal', () => {
-    it('is what applying it answered, and every replica has applied the same', async () => {
+  describe('propose', () => {
+    it('resolves with the result of the state machine, and all replicas apply the same commands', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       const one = watch(leader.driver.propose(bytesOf('a')));
@@ -152,7 +152,7 @@ describe('RaftDriver', () => {
       ]);
     });
 
-    it('is told only once a majority has it on disk', async () => {
+    it('resolves only after a majority has persisted the entry', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       for (const { storage } of fixture.nodes) if (storage !== leader.storage) storage.hold();
@@ -164,7 +164,7 @@ describe('RaftDriver', () => {
       expect(outcome.value?.result).to.equal('A');
     });
 
-    it('on a follower is a certain no', async () => {
+    it('rejects with a definite NOT_LEADER on a follower', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       const follower = fixture.nodes.find((node) => node !== leader)!;
@@ -174,7 +174,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('is unknown if leadership is lost first, since another leader may commit it', async () => {
+    it('rejects with an indefinite UNAVAILABLE if leadership is lost after the entry was sent', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       const outcome = watch(leader.driver.propose(bytesOf('a')));
@@ -187,7 +187,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('when it is replaced by another leader it is never said to be done', async () => {
+    it('rejects with an indefinite UNAVAILABLE if another leader overwrites the entry', async () => {
       const fixture = new DriverFixture(3);
       const old = await fixture.begin();
       fixture.isolate(old.id);
@@ -203,7 +203,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('is a definite failure if it was still queued when leadership was lost', async () => {
+    it('rejects with a definite NOT_LEADER if leadership is lost while the proposal is queued', async () => {
       const fixture = new DriverFixture(3);
       const { id, driver } = await fixture.begin();
       const outcome = watch(driver.propose(bytesOf('a')));
@@ -213,7 +213,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('that no peer could take is refused, and the next one commits', async () => {
+    it('rejects a command above COMMAND_BYTES_MAX, and commits the next one', async () => {
       const fixture = new DriverFixture(3);
       const { driver } = await fixture.begin();
       const refused = watch(driver.propose(new Uint8Array(COMMAND_BYTES_MAX + 1)));
@@ -225,7 +225,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('without data is refused: an empty entry is the no-op of a leader', async () => {
+    it('rejects an empty command with INVALID_ARGUMENT', async () => {
       const fixture = new DriverFixture(1);
       const { driver } = await fixture.begin();
       const outcome = watch(driver.propose(new Uint8Array()));
@@ -234,7 +234,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('resolves although the answer is nothing', async () => {
+    it('resolves if the state machine returns undefined', async () => {
       const fixture = new DriverFixture(1);
       const { driver, machine } = await fixture.begin();
       machine.apply = () => undefined as unknown as string;
@@ -263,7 +263,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('of the leader leaves its proposals unanswered, and it takes no more', async () => {
+    it('on the leader leaves pending proposals unanswered, and rejects new calls with CLOSED', async () => {
       const fixture = new DriverFixture(1);
       const { driver, storage, fatal, machine } = await fixture.begin();
       storage.failure = new Error('no space left');
@@ -293,7 +293,7 @@ describe('RaftDriver', () => {
     });
   });
 
-  it('a broken invariant is fatal once, ends the ticks and writes no more', async () => {
+  it('reports LogLostError once as fatal, then stops ticking and writing', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const { id, driver, fatal, storage } = fixture.followerOf(leader);
@@ -345,7 +345,7 @@ describe('RaftDriver', () => {
       expect([core.role, core.electionElapsed]).to.deep.equal(['follower', 1]);
     });
 
-    it('of no more than one tick is an ordinary one', async () => {
+    it('emits no lateTick if the delay is at most one tick', async () => {
       const fixture = new DriverFixture(1);
       const { events } = await fixture.begin();
       fixture.clock.stall(TICK_MS * 1.5);
@@ -355,7 +355,7 @@ describe('RaftDriver', () => {
   });
 
   describe('stop', () => {
-    it('answers what waits, finishes the write, saves what is applied and leaves no timer', async () => {
+    it('settles pending calls, finishes the write, saves the applied index and clears all timers', async () => {
       const fixture = new DriverFixture(1);
       const { driver, storage } = await fixture.begin();
       void driver.propose(bytesOf('a'));
@@ -383,7 +383,7 @@ describe('RaftDriver', () => {
       ]);
     });
 
-    it('takes nothing in after it', async () => {
+    it('makes the driver ignore later messages', async () => {
       const fixture = new DriverFixture(3);
       const { driver, id } = await fixture.begin();
       await driver.stop();
@@ -395,7 +395,7 @@ describe('RaftDriver', () => {
     });
   });
 
-  it('goes on after a restart where its disk ends, and applies nothing twice', async () => {
+  it('resumes from its stored log after a restart, and applies no entry twice', async () => {
     const fixture = new DriverFixture(1);
     const first = await fixture.begin();
     for (const text of ['a', 'b']) void first.driver.propose(bytesOf(text));

@@ -4,7 +4,7 @@ import { bytesOf } from '../../../harness/fixtures/raft-storage.js';
 import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 describe('RaftDriver, limits', () => {
-  it('10,000 proposals may wait; one more is refused, with a time to try again', async () => {
+  it('rejects more than 10,000 pending proposals with RESOURCE_EXHAUSTED and retryAfterMs', async () => {
     const fixture = new DriverFixture(1);
     const { driver, storage } = await fixture.begin();
     storage.hold();
@@ -25,7 +25,7 @@ describe('RaftDriver, limits', () => {
     await fixture.expectRecovery();
   });
 
-  it('so many bytes may wait to be committed; more are certainly not in the log', async () => {
+  it('rejects a proposal beyond maxUncommittedBytes with a definite RESOURCE_EXHAUSTED', async () => {
     const fixture = new DriverFixture(1, { raft: { maxUncommittedBytes: 100 } });
     const { driver, storage } = await fixture.begin();
     storage.hold();
@@ -40,7 +40,7 @@ describe('RaftDriver, limits', () => {
     await fixture.expectRecovery();
   });
 
-  it('10,000 reads may wait, in however many rounds', async () => {
+  it('rejects more than 10,000 pending reads across rounds with RESOURCE_EXHAUSTED', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     fixture.isolate(leader.id);

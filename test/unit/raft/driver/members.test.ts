@@ -16,8 +16,8 @@ function membersOf(fixture: DriverFixture): readonly string[] {
   return fixture.nodes.map(({ driver }) => textOfConf(driver.core.confState));
 }
 
-describe('RaftDriver, changes of members', () => {
-  it('resolve with what the state machine answered, and every node has the same members then', async () => {
+describe('RaftDriver, membership changes', () => {
+  it('resolve with the result of the state machine, and emit confChanged on every node', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const outcome = watch(leader.driver.changeMembers(change('l4')));
@@ -48,7 +48,7 @@ describe('RaftDriver, changes of members', () => {
     expect(states).to.deep.equal(['3 1 2 3 ~4', '3 1 2 3 ~4', '3 1 2 3 ~4']);
   });
 
-  it('are refused while another one is under way: certainly not made, with a time to try again', async () => {
+  it('reject with a definite UNAVAILABLE and retryAfterMs while another change is pending', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const one = watch(leader.driver.changeMembers(change('l4')));
@@ -66,7 +66,7 @@ describe('RaftDriver, changes of members', () => {
     await fixture.expectRecovery();
   });
 
-  it('are refused when they cannot be made at all', async () => {
+  it('reject with a definite UNAVAILABLE if they would remove the last voter', async () => {
     const fixture = new DriverFixture(1);
     const { driver } = await fixture.begin();
     const outcome = watch(driver.changeMembers(change('r1')));
@@ -75,7 +75,7 @@ describe('RaftDriver, changes of members', () => {
     await fixture.expectRecovery();
   });
 
-  it('on a follower are a certain no', async () => {
+  it('reject with a definite NOT_LEADER on a follower', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const outcome = watch(fixture.followerOf(leader).driver.changeMembers(change('l4')));
@@ -109,7 +109,7 @@ describe('RaftDriver, changes of members', () => {
     ]);
   });
 
-  it('through a joint configuration resolve when they count, and joint is left by itself', async () => {
+  it('replace a voter through a joint configuration that is left automatically', async () => {
     const fixture = new DriverFixture(3, { joiners: 1 });
     const leader = await fixture.begin();
     const gone = fixture.followerOf(leader).id;
@@ -147,7 +147,7 @@ describe('RaftDriver, changes of members', () => {
     expect(textOfConf(fixture.reopen(leader).driver.core.confState)).to.equal('1 ~2');
   });
 
-  it('that remove the leader make it step down: what waits then is unknown, what comes then a certain no', async () => {
+  it('that remove the leader make it step down and reject later proposals with NOT_LEADER', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const removed = watch(leader.driver.changeMembers(change(`r${leader.id}`)));
@@ -162,8 +162,8 @@ describe('RaftDriver, changes of members', () => {
   });
 });
 
-describe('RaftDriver, handing leadership over', () => {
-  it('makes the other one lead within a round, and the old one follows', async () => {
+describe('RaftDriver, transferLeader', () => {
+  it('makes the target the leader within one tick, and the old leader a follower', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const next = fixture.followerOf(leader);
@@ -176,7 +176,7 @@ describe('RaftDriver, handing leadership over', () => {
     ]);
   });
 
-  it('refuses proposals meanwhile: certainly not in the log, with a time to try again', async () => {
+  it('rejects proposals with a definite UNAVAILABLE and retryAfterMs until the transfer times out', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     fixture.isLost = ({ type }) => type === 'timeoutNow';
@@ -195,7 +195,7 @@ describe('RaftDriver, handing leadership over', () => {
     await fixture.expectRecovery();
   });
 
-  it('loses nothing that waits: the next leader commits it', async () => {
+  it('keeps a pending proposal, which the new leader applies', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const next = fixture.followerOf(leader);
@@ -206,7 +206,7 @@ describe('RaftDriver, handing leadership over', () => {
     expect([outcome.isDone, next.machine.commands]).to.deep.equal([true, ['a']]);
   });
 
-  it('stops with the driver', async () => {
+  it('does not block stop(), which rejects a pending change with CLOSED', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     fixture.isLost = ({ type }) => type === 'timeoutNow';

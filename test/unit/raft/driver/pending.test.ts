@@ -32,21 +32,21 @@ describe('PendingReads', () => {
   });
 
   const ENDS: Readonly<Record<string, () => void>> = {
-    'a leadership that was lost before they were asked': () => reads.rejectAll(),
-    'a leadership that was lost after they were asked': () => {
+    'loss of leadership before the request': () => reads.rejectAll(),
+    'loss of leadership after the request': () => {
       reads.request(core('leader'), 0);
       reads.rejectAll();
     },
-    'a leadership that was lost before they were applied': () => {
+    'loss of leadership after the confirmation': () => {
       reads.request(core('leader'), 0);
       reads.confirmed({ context: contexts.at(-1)!, index: 7 });
       reads.rejectAll();
     },
-    'answers that never came': () => {
+    'a timeout': () => {
       reads.request(core('leader'), 0);
       reads.expire(TICKS, TICKS);
     },
-    'nobody that leads': () => reads.request(core('follower', false), 0),
+    'the lack of a leader': () => reads.request(core('follower', false), 0),
     'good answers': () => {
       reads.request(core('leader'), 0);
       reads.confirmed({ context: contexts.at(-1)!, index: 7 });
@@ -54,7 +54,7 @@ describe('PendingReads', () => {
     },
   };
   for (const [name, end] of Object.entries(ENDS)) {
-    it(`has room for the next one, however many ended by ${name}`, async () => {
+    it(`frees the capacity of reads that ended with ${name}`, async () => {
       for (let round = 0; round < ROUNDS; round += 1) {
         const waiting = Array.from({ length: OF_ONE_ROUND }, (_, at) => reads.add({ mustLead: at % 2 === 0 }));
         end();

@@ -15,7 +15,7 @@ describe('RaftDriver, reads', () => {
       expect([read.value, machine.commands]).to.deep.equal([2, ['a']]);
     });
 
-    it('waits until what was committed is applied, when the own disk is the slow one', async () => {
+    it('waits until committed entries are applied if the local disk is slow', async () => {
       const fixture = new DriverFixture(3);
       const { driver, storage } = await fixture.begin();
       storage.hold();
@@ -54,7 +54,7 @@ describe('RaftDriver, reads', () => {
 });
 
 describe('RaftDriver, reads on any node', () => {
-  it('on a follower ask the leader, and resolve once that much is applied here', async () => {
+  it('on a follower resolve once the read index from the leader is applied locally', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const follower = fixture.followerOf(leader);
@@ -69,7 +69,7 @@ describe('RaftDriver, reads on any node', () => {
     expect([read.value, follower.machine.commands]).to.deep.equal([2, ['a']]);
   });
 
-  it('that must be answered by the leader itself are refused on a follower', async () => {
+  it('confirmLeadership rejects with NOT_LEADER on a follower', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const read = watch(fixture.followerOf(leader).driver.confirmLeadership());
@@ -78,7 +78,7 @@ describe('RaftDriver, reads on any node', () => {
     await fixture.expectRecovery();
   });
 
-  it('of one turn share one question', async () => {
+  it('share one readIndex message per event loop turn', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const { driver } = fixture.followerOf(leader);
@@ -91,7 +91,7 @@ describe('RaftDriver, reads on any node', () => {
   });
 
   for (const lost of ['readIndex', 'readIndexReply'] as const) {
-    it(`are given up after two election timeouts when a ${lost} is lost`, async () => {
+    it(`reject with NOT_LEADER after two election timeouts if a ${lost} is lost`, async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       fixture.isLost = ({ type }) => type === lost;
@@ -108,7 +108,7 @@ describe('RaftDriver, reads on any node', () => {
     });
   }
 
-  it('are refused at once where no leader is known', async () => {
+  it('reject with NOT_LEADER immediately if no leader is known', async () => {
     const fixture = new DriverFixture(3);
     const { driver } = fixture.node(1);
     driver.start();
@@ -119,7 +119,7 @@ describe('RaftDriver, reads on any node', () => {
     await fixture.expectRecovery();
   });
 
-  it('are not answered by what a former run of this process asked', async () => {
+  it('ignore the reply to a request from before a restart', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const follower = fixture.followerOf(leader);
@@ -139,7 +139,7 @@ describe('RaftDriver, reads on any node', () => {
     await fixture.expectRecovery();
   });
 
-  it('are refused at the stop', async () => {
+  it('reject with NOT_LEADER when the driver stops', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const { driver } = fixture.followerOf(leader);

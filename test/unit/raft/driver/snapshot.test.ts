@@ -42,7 +42,7 @@ async function holdAtSnapshot(fixture: DriverFixture, away: DriverNode): Promise
 }
 
 describe('RaftDriver, snapshots', () => {
-  it('bring back a node that was away past compaction: state, log, members and all', async () => {
+  it('restore the state and log of a node that fell behind compaction', async () => {
     const { fixture, leader, away } = await withOneAway();
     fixture.heal();
     await fixture.clock.elapse(TICK_MS * 30);
@@ -62,7 +62,7 @@ describe('RaftDriver, snapshots', () => {
     ]);
   });
 
-  it('that cannot be read are not taken: the node says so and stays as it is', async () => {
+  it('are ignored with a snapshotUnreadable event if they cannot be parsed', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const { id, driver, events, storage, fatal } = fixture.followerOf(leader);
@@ -95,7 +95,7 @@ describe('RaftDriver, snapshots', () => {
     expect(away.machine.commands.length).to.be.at.least(30);
   });
 
-  it('that were not on disk when the power went leave the node as it was, and another one comes', async () => {
+  it('leave the log unchanged if their write fails, and are sent again after a restart', async () => {
     const { fixture, leader, away } = await withOneAway();
     await holdAtSnapshot(fixture, away);
     const before = away.storage.lastIndex;
@@ -120,7 +120,7 @@ describe('RaftDriver, snapshots', () => {
     await fixture.expectRecovery();
   });
 
-  it('under way to the disk are finished by a stop', async () => {
+  it('finish being written before stop() resolves', async () => {
     const { fixture, away } = await withOneAway();
     await holdAtSnapshot(fixture, away);
     const stopped = watch(away.driver.stop());
@@ -132,7 +132,7 @@ describe('RaftDriver, snapshots', () => {
     expect(fixture.reopen(away).machine.commands.length).to.be.at.least(30);
   });
 
-  it('bring in a node with an empty disk', async () => {
+  it('initialise a new learner with an empty disk', async () => {
     const fixture = new DriverFixture(3, { joiners: 1 });
     const leader = await fixture.begin();
     await proposeMany(fixture, leader, 3);
@@ -151,7 +151,7 @@ describe('RaftDriver, snapshots', () => {
 });
 
 describe('RaftDriver, compaction', () => {
-  it('forgets what is applied, on disk, and held by all, but for the last entries', async () => {
+  it('discards applied and replicated entries, but retains keptEntries', async () => {
     const fixture = new DriverFixture(3, { driver: { keptEntries: 5 } });
     const leader = await fixture.begin();
     await proposeMany(fixture, leader, 40);
@@ -171,7 +171,7 @@ describe('RaftDriver, compaction', () => {
       if (compactTo !== undefined && applied !== undefined) expect(compactTo).to.be.below(applied.index + 1);
   });
 
-  it('of a leader keeps what a slow member needs, within bounds', async () => {
+  it('keeps up to 50,000 entries on the leader for a lagging member', async () => {
     const fixture = new DriverFixture(3, { driver: { keptEntries: 5 } });
     const leader = await fixture.begin();
     const slow = fixture.followerOf(leader);

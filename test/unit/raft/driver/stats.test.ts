@@ -7,7 +7,7 @@ describe('DriverStats', () => {
   const sumMs = (stats: DriverStats): number | undefined => stats.heartbeatsOf(PEER)?.roundTrips.sumMs;
   const missed = (stats: DriverStats): number | undefined => stats.heartbeatsOf(PEER)?.missedCount;
 
-  it('measures the way of a heartbeat to its answer', () => {
+  it('measures the round-trip time of heartbeats', () => {
     const stats = new DriverStats({ heartbeatMs: 100 });
     stats.heartbeatSent(PEER, 1_000);
     stats.heartbeatAnswered(PEER, 1_003);
@@ -24,7 +24,7 @@ describe('DriverStats', () => {
     expect([sumMs(stats), missed(stats)]).to.deep.equal([210, 2]);
   });
 
-  it('takes no answer for one that was not asked for, or to another role', () => {
+  it('ignores a heartbeat reply without a request, or after forgetUnanswered', () => {
     const stats = new DriverStats({ heartbeatMs: 100 });
     stats.heartbeatAnswered(PEER, 5);
     expect(stats.heartbeatsOf(PEER)).to.equal(undefined);

@@ -45,7 +45,7 @@ describe('Ticker', () => {
     return { node, core: node.core, ticker, hear };
   }
 
-  it('lets nodes campaign at the very tick at which they would if they woke up for each', () => {
+  it('keeps the same election timing as a node that wakes on every tick', () => {
     const dice = new SeededRandom(7);
     for (let seed = 1; seed <= 40; seed += 1) {
       clock = new VirtualClock();
@@ -69,7 +69,7 @@ describe('Ticker', () => {
     }
   });
 
-  it('wakes a follower that hears its leader once in an election timeout at most, and not with each tick', () => {
+  it('wakes a follower that receives heartbeats at most once per election timeout', () => {
     const { hear } = sleeper();
     for (let beat = 0; beat < 100; beat += 1) {
       clock.advance(2 * TICK_MS);
@@ -86,7 +86,7 @@ describe('Ticker', () => {
     expect([core.role, wakeUps]).to.deep.equal(['leader', 50]);
   });
 
-  it('wakes nobody less often than a heartbeat while something is watched', () => {
+  it('wakes a follower every heartbeat interval while hasTimeouts is true', () => {
     const { core, hear } = sleeper({ hasTimeouts: () => true });
     for (let beat = 0; beat < 10; beat += 1) {
       clock.advance(4 * TICK_MS);
@@ -95,7 +95,7 @@ describe('Ticker', () => {
     expect([core.role, wakeUps]).to.deep.equal(['follower', 20]);
   });
 
-  it('gives the leader the time of a heartbeat after a pause, and no less', () => {
+  it('waits one heartbeat interval after a process pause before campaigning', () => {
     const { core } = sleeper();
     clock.stall(100_000);
     clock.advance(0);
@@ -106,7 +106,7 @@ describe('Ticker', () => {
     expect(core.role).to.equal('preCandidate');
   });
 
-  it('reads what waits before a follower campaigns, also after a pause that ended just as its timer was due', () => {
+  it('handles pending messages before campaigning if a pause ends exactly at the election timeout', () => {
     const { core, hear } = sleeper();
     clock.stall(core.electionTimeoutTicks * TICK_MS);
     // Sockets are read between the timers and what these defer.
@@ -116,14 +116,14 @@ describe('Ticker', () => {
     expect([core.role, lags]).to.deep.equal(['follower', []]);
   });
 
-  it('counts a pause that a message finds out first no more than one that the timer does', () => {
+  it('catchUp leaves one heartbeat interval of the election timeout after a long pause', () => {
     const { core, ticker } = sleeper();
     clock.stall(100_000);
     ticker.catchUp();
     expect(core.electionElapsed).to.equal(core.electionTimeoutTicks - 1 - LIMITS.heartbeatTicks);
   });
 
-  it('that was stopped leaves no timer, and begins none', () => {
+  it('clears its timer on stop(), and ignores arm() afterwards', () => {
     const { ticker } = sleeper();
     ticker.stop();
     ticker.arm();

@@ -37,7 +37,7 @@ describe('ProposalSpans', () => {
       .sort();
   }
 
-  it('show the synced writes of all members, each follower from its append to its answer', async () => {
+  it('records store.fsync, and a raft.append span per follower that ends with its acknowledgement', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const [one, other] = fixture.nodes.filter((node) => node !== leader);
@@ -56,7 +56,7 @@ describe('ProposalSpans', () => {
     expect(seen()).to.deep.equal([`raft.append ${one?.id}`, `raft.append ${other?.id}`, 'store.fsync'].sort());
   });
 
-  it('of appends end with the answer that has them, and as failed with one of a later term', async () => {
+  it('ends an append span on its acknowledgement, or with UNAVAILABLE on a reply of a later term', async () => {
     const spans = ProposalSpans.find() as ProposalSpans;
     const commands = [1, 2, 3].map((index) => ({
       index,

@@ -81,7 +81,7 @@ function hard(commitIndex: number, mustSync: boolean): AppendWork {
   return work({ hardState: { term: 1, votedFor: 1, commitIndex }, mustSync });
 }
 
-describe('Writer', () => {
+describe('LogWriter', () => {
   it('keeps one write in flight, and batches the rest into the next (group commit)', async () => {
     const desk = new Desk();
     desk.storage.hold();
@@ -101,7 +101,7 @@ describe('Writer', () => {
     expect(desk.written).to.deep.equal([[works[0]], [works[1], works[2]]]);
   });
 
-  it('tells what each write took', async () => {
+  it('emits a written event with the entry count and duration of a write', async () => {
     const desk = new Desk();
     desk.storage.hold();
     desk.writer.push(appending([1, 1], 1));
@@ -112,8 +112,8 @@ describe('Writer', () => {
     expect(desk.events).to.deep.equal([{ type: 'written', entryCount: 2, tookMs: 7 }]);
   });
 
-  describe('replies that promise nothing new', () => {
-    it('go out at once while nothing is under way: what they speak of is on disk', async () => {
+  describe('replies that need no sync', () => {
+    it('are released immediately if no write is in flight', async () => {
       const desk = new Desk([1, 1, 1]);
       const empty = work({ mustSync: false, hardState: { term: 1, votedFor: 1, commitIndex: 2 } });
       const reply = work({
@@ -129,7 +129,7 @@ describe('Writer', () => {
       expect(desk.storage.hardState.commitIndex, 'its commit index rides on the next write').to.equal(2);
     });
 
-    it('wait for what is under way, and no longer', async () => {
+    it('wait for the write in flight, and cause no further write', async () => {
       const desk = new Desk();
       const reply = work({ mustSync: false, ack: { term: 1, last: { index: 1, term: 1 }, snapshot: undefined } });
       desk.storage.hold();
@@ -144,27 +144,27 @@ describe('Writer', () => {
     });
   });
 
-  describe('joins appends', () => {
+  describe('merges appends into one write', () => {
     const rows: readonly { why: string; works: readonly AppendWork[]; log: readonly string[] }[] = [
-      { why: 'one after the other', works: [appending([1], 3), appending([1], 4)], log: ['1@1', '2@1', '3@1', '4@1'] },
+      { why: 'if they are adjacent', works: [appending([1], 3), appending([1], 4)], log: ['1@1', '2@1', '3@1', '4@1'] },
       {
-        why: 'one replaces the end of another',
+        why: 'if one overwrites the end of another',
         works: [appending([1, 1, 1], 3), appending([2], 4)],
         log: ['1@1', '2@1', '3@1', '4@2'],
       },
       {
-        why: 'one replaces another',
+        why: 'if one overwrites all of another',
         works: [appending([1, 1], 3), appending([2, 2], 3)],
         log: ['1@1', '2@1', '3@2', '4@2'],
       },
-      { why: 'one begins before another', works: [appending([1, 1], 3), appending([2], 2)], log: ['1@1', '2@2'] },
+      { why: 'if the later starts lower', works: [appending([1, 1], 3), appending([2], 2)], log: ['1@1', '2@2'] },
       {
-        why: 'again and again',
+        why: 'if they overwrite each other repeatedly',
         works: [appending([1, 1], 3), appending([2], 4), appending([3, 3], 2), appending([4], 3)],
         log: ['1@1', '2@3', '3@4'],
       },
       {
-        why: 'with one that has none in between',
+        why: 'if a hard state update lies between them',
         works: [appending([1], 3), hard(0, true), appending([1], 4)],
         log: ['1@1', '2@1', '3@1', '4@1'],
       },
@@ -178,7 +178,7 @@ describe('Writer', () => {
       });
     }
 
-    it('never over a hole', async () => {
+    it('unless they leave a gap, which is a fatal InvariantError', async () => {
       const desk = new Desk();
       await desk.writeTogether(appending([1], 1), appending([1], 3));
       expect(desk.errors.map(String)).to.deep.equal(['InvariantError: appends are contiguous']);
@@ -187,13 +187,13 @@ describe('Writer', () => {
   });
 
   describe('the hard state', () => {
-    it('of the last work counts', async () => {
+    it('is taken from the last update in a batch', async () => {
       const desk = new Desk([1, 1, 1]);
       await desk.writeTogether(hard(1, true), hard(2, true), appending([1], 4));
       expect(desk.storage.hardState.commitIndex).to.equal(2);
     });
 
-    it('with nothing but a commit index waits for the next write', async () => {
+    it('is deferred to the next write if only the commit index changed', async () => {
       const desk = new Desk([1, 1, 1]);
       desk.writer.push(hard(1, false));
       desk.writer.kick();
@@ -205,7 +205,7 @@ describe('Writer', () => {
       expect([desk.storage.begun, desk.storage.hardState.commitIndex]).to.deep.equal([1, 1]);
     });
 
-    it('is the newest, whether it could wait or not', async () => {
+    it('is taken from the newest update regardless of mustSync', async () => {
       const desk = new Desk([1, 1, 1]);
       await desk.writeTogether(hard(1, false), hard(2, true));
       expect(desk.storage.hardState.commitIndex).to.equal(2);
@@ -213,7 +213,7 @@ describe('Writer', () => {
       expect(desk.storage.hardState.commitIndex).to.equal(3);
     });
 
-    it('that waits is saved at the stop', async () => {
+    it('is saved by stop() if it was deferred', async () => {
       const desk = new Desk([1, 1, 1]);
       desk.writer.push(hard(2, false));
       await desk.writer.stop();
@@ -221,7 +221,7 @@ describe('Writer', () => {
     });
   });
 
-  describe('what was applied', () => {
+  describe('applied state', () => {
     it('is written once with the next append, together with its index', async () => {
       const desk = new Desk([1, 1]);
       desk.apply(1, 'a');
@@ -250,7 +250,7 @@ describe('Writer', () => {
       expect([desk.storage.begun, desk.storage.appliedIndex]).to.deep.equal([1, 1_000]);
     });
 
-    it('is saved at the stop, after the write that is under way', async () => {
+    it('is saved by stop(), after the write in flight', async () => {
       const desk = new Desk([1]);
       desk.storage.hold();
       desk.writer.push(appending([1], 2));
@@ -266,7 +266,7 @@ describe('Writer', () => {
   });
 
   describe('a snapshot', () => {
-    it('is written on its own, in order with the appends around it', async () => {
+    it('gets a separate write, in order with the surrounding appends', async () => {
       const desk = new Desk([1, 1]);
       const works = [appending([1], 3), installing(11), appending([4], 12)];
       await desk.writeTogether(...works);
@@ -279,7 +279,7 @@ describe('Writer', () => {
       ]).to.deep.equal([12, 12, 4, 4]);
     });
 
-    it('installs log, members, applied index and hard state at once, with a commit index that it covers', async () => {
+    it('installs state, members and hard state atomically, capping the commit index at its index', async () => {
       const desk = new Desk([1, 1]);
       await desk.writeTogether(installing(11, { commitIndex: 13 }));
       const { state, ...rest } = desk.storage.installs[0]!;
@@ -298,7 +298,7 @@ describe('Writer', () => {
       expect([desk.storage.lastIndex, desk.storage.hardState.commitIndex]).to.deep.equal([12, 12]);
     });
 
-    it('takes what was applied before with it: it belongs to a state that is no longer there', async () => {
+    it('discards applied state that was not yet written', async () => {
       const desk = new Desk([1, 1]);
       desk.apply(2, 'old');
       await desk.writeTogether(installing(11));
@@ -309,7 +309,7 @@ describe('Writer', () => {
       ]);
     });
 
-    it('takes a compaction that waits with it', async () => {
+    it('cancels a pending compaction', async () => {
       const desk = new Desk([1, 1, 1], 3);
       desk.storage.hold();
       desk.writer.push(work());
@@ -338,7 +338,7 @@ describe('Writer', () => {
       ]);
     });
 
-    it('whose commit index is below it is a bug, and stops the process', async () => {
+    it('causes a fatal InvariantError if its index is above the commit index', async () => {
       const desk = new Desk();
       await desk.writeTogether(installing(11, { commitIndex: 10 }));
       expect(desk.errors.map(String)).to.deep.equal(['InvariantError: a snapshot contains only committed entries']);
@@ -346,7 +346,7 @@ describe('Writer', () => {
   });
 
   describe('a compaction', () => {
-    it('is a write of its own when nothing else waits, and goes once', async () => {
+    it('is written once, in a separate write if nothing else is pending', async () => {
       const desk = new Desk([1, 1, 1], 3);
       desk.writer.compact(2);
       desk.writer.kick();
@@ -358,7 +358,7 @@ describe('Writer', () => {
       expect(desk.storage.firstIndex).to.equal(3);
     });
 
-    it('rides on what waits', async () => {
+    it('shares the write of a pending append', async () => {
       const desk = new Desk([1, 1, 1], 3);
       desk.writer.push(appending([1], 4));
       desk.writer.compact(2);
@@ -368,8 +368,8 @@ describe('Writer', () => {
     });
   });
 
-  describe('how long the disk hangs', () => {
-    it('is counted from when the write under way began', async () => {
+  describe('stalledMs', () => {
+    it('is the age of the write in flight, and 0 when idle', async () => {
       const desk = new Desk();
       expect(desk.writer.stalledMs).to.equal(0);
       desk.storage.hold();
@@ -398,7 +398,7 @@ describe('Writer', () => {
       expect([desk.storage.begun, desk.written, desk.storage.batches]).to.deep.equal([1, [], []]);
     });
 
-    it('does not keep stop() waiting, and gets no last write', async () => {
+    it('does not block stop(), which skips the final write', async () => {
       const desk = new Desk([1]);
       desk.storage.failure = new Error('no space left');
       desk.apply(1, 'a');
