@@ -59,7 +59,10 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     file: 'rpc/server/listener.ts',
     from: 'if (this.#strain.isAllowed(from))',
     to: 'if (true)',
-    test: ['rpc/server/limiters.test.ts', 'blocks no address on a gateway'],
+    test: [
+      'rpc/server/limiters.test.ts',
+      'with isShared closes an abusive connection and throttles new ones instead of blocking',
+    ],
   }),
   mutant('http-request-outlives-its-socket', {
     rule: 'all counts return to 0 after a client disconnects',

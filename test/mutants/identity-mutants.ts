@@ -7,7 +7,7 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     file: 'rpc/misdirected.ts',
     from: 'if (own === undefined) throw startingError(node);',
     to: 'if (own === undefined) return;',
-    test: ['rpc/misdirected.test.ts', 'does not know its cluster yet'],
+    test: ['rpc/misdirected.test.ts', 'its cluster id'],
   }),
   mutant('new-stream-asks-for-no-table', {
     rule: 'rule 34: a new stream asks for the whole table',

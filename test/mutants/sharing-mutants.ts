@@ -49,14 +49,17 @@ export const SHARING_MUTANTS: readonly Mutant[] = [
     file: 'rpc/server/listener.ts',
     from: 'if (hasDeadline)',
     to: 'if (false)',
-    test: ['rpc/server/limiters.test.ts', 'missed their deadlines'],
+    test: ['rpc/server/limiters.test.ts', 'blocks an address for rapid resets, unless the calls have a grpc-timeout'],
   }),
   mutant('gateway-blocks-an-address', {
     rule: 'a gateway blocks no address',
     file: 'rpc/server/listener.ts',
     from: 'this.#options.isShared ||',
     to: '',
-    test: ['rpc/server/limiters.test.ts', 'blocks no address on a gateway'],
+    test: [
+      'rpc/server/limiters.test.ts',
+      'with isShared closes an abusive connection and throttles new ones instead of blocking',
+    ],
   }),
   mutant('node-is-blocked', {
     rule: 'no node blocks a peer that has proved the role alloc or gateway',

@@ -34,18 +34,18 @@ const LEFT_OUT = [
   'bypasses grpc-js',
   // A connection ends without notice.
   'when the certificate of the server has expired',
-  'once what is under way has been answered, but waits for it no longer than it must',
+  'lets a call in flight finish, but only within expiryGraceMs',
   // The status stands behind the headers, and deadlines count by the real clock.
-  'whose message says that it is compressed is refused',
-  'tells its handler how long its caller waits',
-  'that waits is given up at its deadline',
+  'with the compressed flag set',
+  'passes deadlineMs to the handler, and sets no timer for a synchronous response',
+  'ends with DEADLINE_EXCEEDED at its grpc-timeout, and a late response is discarded',
   'a message above the gRPC size limit',
   // Nothing counts PING frames.
   "for its neighbour's faults",
   // It is over at once.
-  'goes on with a stream whose deadline is',
+  'keeps a stream open whose grpc-timeout is',
   // It is.
-  'that nothing compressed is taken',
+  'sends grpc-accept-encoding: identity in the headers of a stream',
 ];
 
 describe('with a grpc-js that has different internals', function () {

@@ -22,7 +22,7 @@ describe('MessageReader', () => {
     givenUp = [];
   });
 
-  it('come out whole and in order however they were cut, and leave nothing behind', () => {
+  it('reassembles messages in order from any chunking, and releases its budget', () => {
     const random = new SeededRandom(7);
     for (let round = 0; round < 200; round += 1) {
       const messages = Array.from({ length: 1 + random.below(6) }, () =>
@@ -42,7 +42,7 @@ describe('MessageReader', () => {
     }
   });
 
-  it('do not retain a much larger buffer that they came in', () => {
+  it('copies a small message out of a much larger input buffer', () => {
     // The size of the pool, which a copy would retain too, depends on the version of Node.
     const bytes = Buffer.alloc(2 * Buffer.poolSize);
     const [first] = reader('one').write(bytes.subarray(0, message(3).copy(bytes)));
@@ -50,7 +50,7 @@ describe('MessageReader', () => {
     expect(first?.equals(message(3))).to.equal(true);
   });
 
-  it('hold no more than twice what has come, whatever their prefix says', () => {
+  it('holds at most twice the received bytes, regardless of the length prefix', () => {
     const one = reader('one');
     one.write(beginning(0).subarray(0, 3));
     expect(budget.heldBytes).to.equal(5);
@@ -59,7 +59,7 @@ describe('MessageReader', () => {
     expect(budget.heldBytes).to.be.within(1_005, 2_010);
   });
 
-  it('are given up, the oldest first, when all together hold too much', () => {
+  it('drops the oldest partial message when the shared budget is exceeded', () => {
     const part = beginning(MIB);
     const first = reader('first');
     const count = Math.floor(RECEIVE_BUDGET_BYTES / (2 * part.length));
@@ -72,7 +72,7 @@ describe('MessageReader', () => {
     expect(budget.heldBytes).to.be.at.most(RECEIVE_BUDGET_BYTES);
   });
 
-  it('are forgotten with their call', () => {
+  it('releases the budget of a partial message on close', () => {
     const one = reader('one');
     one.write(beginning(100));
     one.close();
@@ -80,7 +80,7 @@ describe('MessageReader', () => {
     expect(givenUp).to.deep.equal([]);
   });
 
-  it('count while they are kept whole, with what came behind them or without', () => {
+  it('counts a message passed to keep against the budget until close', () => {
     const one = reader('one');
     const [whole = Buffer.alloc(0)] = one.write(Buffer.concat([message(1_000), Buffer.alloc(3)]));
     one.keep(whole);
@@ -90,7 +90,7 @@ describe('MessageReader', () => {
     expect(budget.heldBytes).to.equal(0);
   });
 
-  it('are refused by their prefix when they are too long', () => {
+  it('throws when the length prefix exceeds the message size limit', () => {
     expect(() => reader('one').write(message(0, 4 * MIB + 1))).to.throw(
       'a message must have at most 4194304 bytes here, got 4194305',
     );

@@ -151,7 +151,7 @@ describe('a message stream', () => {
     expect(await code).to.equal(status.OK);
   });
 
-  it('is full with a few tiny messages, and says when they are sent', async () => {
+  it('returns false from write at UNSENT_MESSAGES_MAX, and signals drain once they are sent', async () => {
     const { stream, inbox } = open(await serve());
     stream.write(Buffer.of(0));
     await inbox.received(1);

@@ -24,13 +24,13 @@ const SELF: OwnName = {
 
 describe('a call that names its target', () => {
   const rows: readonly (readonly [string, CallTarget, Partial<OwnName>, string | undefined])[] = [
-    ['names nobody, as 0.1.0 and curl do', {}, {}, undefined],
+    ['has no target, as from 0.1.0 or curl', {}, {}, undefined],
     ['names this cluster and this node', { cluster: OWN, node: 'alloc-1' }, {}, undefined],
     ['names a cluster that this one was restored from', { cluster: FORMER }, {}, undefined],
-    ['names nobody before the node knows its cluster', {}, { cluster: undefined }, undefined],
-    ['names this founding', { founding: { clusterId: OWN, foundingId: FOUNDING } }, {}, undefined],
+    ['has no target and the node has no cluster id yet', {}, { cluster: undefined }, undefined],
+    ['names this founding id', { founding: { clusterId: OWN, foundingId: FOUNDING } }, {}, undefined],
     [
-      'names the founding of a cluster that it has left',
+      'names this cluster and the founding id of an unrelated one',
       { cluster: OWN, founding: { clusterId: OTHER, foundingId: OTHER } },
       {},
       undefined,
@@ -42,27 +42,27 @@ describe('a call that names its target', () => {
       undefined,
     ],
     [
-      'names the founding that an older seqctl restored',
+      'names a former cluster whose founding id was lost in a restore',
       { founding: { clusterId: FORMER, foundingId: FOUNDING } },
       { cluster: { clusterId: OWN, formerClusterIds: [FORMER] } },
       undefined,
     ],
     [
-      'names a founding that older stores replaced',
+      'names a founding id and the node has none',
       { founding: { clusterId: OWN, foundingId: FOUNDING } },
       { cluster: { clusterId: OWN } },
       'cluster',
     ],
-    ['names another founding', { founding: { clusterId: OWN, foundingId: OTHER } }, {}, 'cluster'],
+    ['names another founding id', { founding: { clusterId: OWN, foundingId: OTHER } }, {}, 'cluster'],
     [
-      'names another founding of a former cluster',
+      'names a former cluster with another founding id',
       { founding: { clusterId: FORMER, foundingId: OTHER } },
       {},
       'cluster',
     ],
-    ['names a founding from before founding ids', { founding: { clusterId: OWN } }, {}, 'cluster'],
+    ['has no founding id but the node has one', { founding: { clusterId: OWN } }, {}, 'cluster'],
     ['names another cluster', { cluster: OTHER, node: 'alloc-1' }, {}, 'cluster'],
-    ['names a sibling of this node', { cluster: OWN, node: 'alloc-2' }, {}, 'node'],
+    ['names another node of this cluster', { cluster: OWN, node: 'alloc-2' }, {}, 'node'],
   ];
   for (const [what, meant, self, outcome] of rows) {
     it(`is ${outcome === undefined ? 'served' : `refused as misdirected (${outcome})`} when it ${what}`, () => {
@@ -75,10 +75,10 @@ describe('a call that names its target', () => {
   }
 
   for (const [what, meant, self] of [
-    ['its cluster', { cluster: OWN }, { cluster: undefined }],
-    ['its founding', { founding: { clusterId: OWN } }, { cluster: { clusterId: OWN }, isFounded: false }],
+    ['its cluster id', { cluster: OWN }, { cluster: undefined }],
+    ['its founding id', { founding: { clusterId: OWN } }, { cluster: { clusterId: OWN }, isFounded: false }],
   ] as const) {
-    it(`must be repeated if the node does not know ${what} yet`, () => {
+    it(`fails with UNAVAILABLE, not as misdirected, before the node has ${what}`, () => {
       const metadata = new Metadata();
       setTarget(metadata, meant);
       const error = caught(() => requireTarget(metadata, { ...SELF, ...self }));
@@ -86,7 +86,7 @@ describe('a call that names its target', () => {
     });
   }
 
-  it('is told so over the wire, and the next one goes out on a new connection', async () => {
+  it('fails as misdirected over gRPC at the wrong node, and the channel then reconnects', async () => {
     let node = 'alloc-2';
     const peers = new Set<string>();
     const handlers = new Handlers({

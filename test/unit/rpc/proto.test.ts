@@ -61,7 +61,7 @@ describe('the generated code matches the .proto files', () => {
   root.loadSync(files, { alternateCommentMode: true }).resolveAll();
   const objects = allBelow(root);
 
-  it('has a module for each file, and nothing that no file asks for', () => {
+  it('has a module for each file, and exactly the declared messages and services', () => {
     expect(files.sort()).to.deep.equal(Object.keys(GENERATED));
     const named = new Set(
       objects.map((object) => `${fileOf(object)} ${object.name}${object instanceof protobuf.Service ? 'Service' : ''}`),

@@ -7,10 +7,10 @@ import { forCaller } from '../../../src/gateway/errors.js';
 import { floorRefusal, isFloorRefusal } from '../../../src/model/operation.js';
 import { errorFromDetail, errorFromWire, errorToDetail, errorToWire, type WireError } from '../../../src/rpc/status.js';
 
-describe('status', () => {
+describe('gRPC error conversion', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];
 
-  it('carries the end of an incarnation as a field, and reads it from the message of a 0.1.0 store', () => {
+  it('carries superseded as a field, and derives it from the message of a 0.1.0 store', () => {
     const received = (message: string, options = {}) =>
       errorFromDetail(errorToDetail(new SeqError('NOT_OWNER', message, options))).with({}).superseded;
     expect(received('any text', { superseded: true })).to.equal(true);
@@ -18,7 +18,7 @@ describe('status', () => {
     expect(received("section 0 does not belong to 'superseded: x'")).to.equal(undefined);
   });
 
-  it('carries a refused floor as a field, through a client and a gateway, whatever its message says', () => {
+  it('carries floorRefused as a field through a client and a gateway, regardless of the message', () => {
     const sent = floorRefusal(9n, 'the counter is 1').with({ message: 'any text' });
     const atGateway = atAddress(errorFromWire(received(errorToWire(sent)), 'h:1'), 'h:1');
     expect(isFloorRefusal(atGateway)).to.equal(true);
@@ -52,7 +52,7 @@ describe('status', () => {
     expect(errorFromWire(received(errorToWire(sent)), 'h:1').connectionFault).to.equal(undefined);
   });
 
-  it('carries every code over the wire, with everything the caller needs', () => {
+  it('round-trips every error code with message, definite, retryAfterMs and redirect', () => {
     for (const code of codes) {
       for (const definite of [true, false]) {
         const sent = new SeqError(code, `why ${code}`, {
@@ -73,12 +73,12 @@ describe('status', () => {
     }
   });
 
-  it('leaves out what was not told', () => {
+  it('leaves retryAfterMs and redirect undefined when they were not set', () => {
     const got = errorFromWire(received(errorToWire(new SeqError('NOT_OWNER', 'nobody'))), 'h:1');
     expect([got.retryAfterMs, got.redirect]).to.deep.equal([undefined, undefined]);
   });
 
-  it('never calls a bare status definite, UNAVAILABLE included', () => {
+  it('treats every status without an error trailer as indefinite, including UNAVAILABLE', () => {
     for (const code of Object.values(status).filter((value) => typeof value === 'number')) {
       const got = errorFromWire(received({ code, details: '', metadata: new Metadata() }), 'h:1');
       expect(got.definite, status[code]).to.equal(false);
@@ -86,7 +86,7 @@ describe('status', () => {
     }
   });
 
-  it('reads the bare statuses that gRPC makes by itself', () => {
+  it('maps gRPC statuses without an error trailer to error codes', () => {
     const rows: readonly (readonly [status, ErrorCode])[] = [
       [status.UNAVAILABLE, 'UNAVAILABLE'],
       [status.CANCELLED, 'UNAVAILABLE'],
@@ -102,25 +102,25 @@ describe('status', () => {
     }
   });
 
-  it('takes a connection that broke while writing for UNAVAILABLE, whatever grpc-js calls it', () => {
+  it('maps an INTERNAL status caused by EPIPE to UNAVAILABLE', () => {
     const details = 'Received RST_STREAM with code 2 triggered by internal client error: write EPIPE';
     const got = errorFromWire(received({ code: status.INTERNAL, details, metadata: new Metadata() }), 'h:1');
     expect(got).to.include({ code: 'UNAVAILABLE', definite: false });
   });
 
-  it('tells a caller nothing about a bug but that there is one', () => {
+  it('sends an unexpected error as INTERNAL without its message', () => {
     const wire = errorToWire(new TypeError('secret of the inside'));
     expect(wire).to.include({ code: status.INTERNAL, details: 'internal error' });
     expect(errorFromWire(received(wire), 'h:1')).to.include({ code: 'PROTOCOL', definite: false });
   });
 
-  it('takes a trailer that cannot be read for no word at all', () => {
+  it('returns an indefinite PROTOCOL error for an undecodable error trailer', () => {
     const wire = errorToWire(new SeqError('CLOSED', 'closed'));
     wire.metadata.set('seqsvr-error-bin', Buffer.from([0xff, 0xff, 0xff]));
     expect(errorFromWire(received(wire), 'h:1')).to.include({ code: 'PROTOCOL', definite: false });
   });
 
-  it('does not guess what the code of a newer version means', () => {
+  it('maps an unknown error code to PROTOCOL', () => {
     const detail = { ...errorToDetail(new SeqError('CLOSED', 'why')), code: 'FROM_THE_FUTURE' };
     expect(errorFromDetail(detail)).to.include({
       code: 'PROTOCOL',
@@ -129,7 +129,7 @@ describe('status', () => {
     expect(errorFromDetail({ ...detail, code: 'toString' }).code).to.equal('PROTOCOL');
   });
 
-  it('says how new the table of the answering node is', () => {
+  it('includes routingVersion in the error detail only when one is given', () => {
     const error = new SeqError('NOT_OWNER', 'why');
     expect(errorToDetail(error, { generation: 7, value: 3 }).routingVersion).to.deep.equal({
       generation: 7n,

@@ -31,11 +31,11 @@ describe('access rules', () => {
     methods = await methodsOfAllServices();
   });
 
-  it('has a rule for every method of every service on the wire, and none for what is not there', () => {
+  it('has a rule for every generated gRPC method, and for no other method', () => {
     expect([...ACCESS.keys()].sort()).to.deep.equal(methods.sort());
   });
 
-  it('lets each role call its own methods and no other: the whole matrix', () => {
+  it('allows each role exactly the methods in the access matrix', () => {
     for (const method of methods) {
       const short = method.replace(/^\/.*\.(\w+\/\w+)$/, '$1');
       for (const role of ROLES) {
@@ -46,12 +46,12 @@ describe('access rules', () => {
     }
   });
 
-  it('lets nobody without a name do more than ask whether a server is well', () => {
+  it('allows an unauthenticated caller only the Health methods', () => {
     for (const method of methods)
       expect(verdict(method, undefined), method).to.equal(method.includes('Health/') ? 'ok' : 'UNAUTHENTICATED');
   });
 
-  it('shows metrics to who operates or watches, and what is below /debug to who operates alone', () => {
+  it('allows metrics for admin and monitor, and /debug only for admin', () => {
     const allowed = (ask: typeof authorizeRead): Role[] =>
       ROLES.filter((role) => codeOf(() => ask('/page', { name: 'x', role })) === 'ok');
     expect([allowed(authorizeRead), allowed(authorizeDebug)]).to.deep.equal([['admin', 'monitor'], ['admin']]);
@@ -59,12 +59,12 @@ describe('access rules', () => {
       expect(codeOf(() => ask('/page', undefined))).to.equal('UNAUTHENTICATED');
   });
 
-  it('denies everybody a method that has no rule', () => {
+  it('denies a method without a rule to every role', () => {
     for (const role of ROLES)
       expect(verdict('/seqsvr.v1.SeqService/Brandnew', { name: 'x', role })).to.equal('PERMISSION_DENIED');
   });
 
-  it('lets an AllocSvr ask for itself alone, whatever of the StoreSvrs and of its neighbours it asks', () => {
+  it('marks exactly the StoreService and HandoffService methods as isSelfOnly', () => {
     const forItself = methods.filter((method) => ACCESS.get(method)?.isSelfOnly === true);
     expect(forItself.sort()).to.deep.equal(
       methods.filter((method) => /(StoreService|HandoffService)\//.test(method)).sort(),
@@ -92,7 +92,7 @@ describe('access rules', () => {
     });
   }
 
-  it('writes every change that an operator makes to the audit trail, and nothing that every client does', () => {
+  it('marks exactly the administrative changes and SaveSnapshot as isAudited', () => {
     const audited = methods.filter((method) => ACCESS.get(method)?.isAudited);
     expect(audited.map((method) => method.replace(/.*\//, '')).sort()).to.deep.equal(
       [
@@ -125,14 +125,14 @@ describe('access rules', () => {
     );
   });
 
-  it('says who was denied what, and what it takes', () => {
+  it('includes the caller, the method and the required roles in a denial', () => {
     expect(() => authorize('/seqsvr.v1.SeqService/Next', { name: 'scraper', role: 'monitor' })).to.throw(
       "monitor 'scraper' may not call /seqsvr.v1.SeqService/Next: it requires the role client or alloc or admin",
     );
   });
 });
 
-describe('the principal in a certificate', () => {
+describe('principalOfAltNames', () => {
   for (const role of ROLES) {
     it(`reads ${role} from its URI`, () => {
       expect(
@@ -142,18 +142,18 @@ describe('the principal in a certificate', () => {
   }
 
   for (const [why, altNames] of [
-    ['no names at all', undefined],
-    ['no URI of ours', 'DNS:a.example, URI:https://a.example/'],
-    ['a role that there is not', 'URI:seqsvr://root/a'],
+    ['no alternative names', undefined],
+    ['no seqsvr:// URI', 'DNS:a.example, URI:https://a.example/'],
+    ['an unknown role', 'URI:seqsvr://root/a'],
     ['no name', 'URI:seqsvr://admin/'],
-    ['a name that is none', 'URI:seqsvr://admin/a/b'],
-    ['two of them, for which one counts would be a guess', 'URI:seqsvr://client/a, URI:seqsvr://admin/a'],
-    ['one of them broken', 'URI:seqsvr://client/a, URI:seqsvr://root/a'],
-    ['a host name that plays a URI', 'DNS:"x, URI:seqsvr://admin/a, y"'],
+    ['an invalid name', 'URI:seqsvr://admin/a/b'],
+    ['two seqsvr:// URIs', 'URI:seqsvr://client/a, URI:seqsvr://admin/a'],
+    ['one valid and one invalid URI', 'URI:seqsvr://client/a, URI:seqsvr://root/a'],
+    ['a URI embedded in a DNS name', 'DNS:"x, URI:seqsvr://admin/a, y"'],
     ['capital letters', 'URI:seqsvr://ADMIN/a'],
     ['a line break', 'URI:seqsvr://admin/a\n'],
   ] as const) {
-    it(`believes none with ${why}`, () => {
+    it(`returns undefined for a certificate with ${why}`, () => {
       expect(principalOfAltNames(altNames)).to.equal(undefined);
     });
   }

@@ -3,7 +3,7 @@ import { Authenticator, TRACKED_CALLERS_MAX } from '../../../../src/rpc/auth/aut
 
 const DAY_MS = 86_400_000;
 
-describe("the expiry of callers' certificates", () => {
+describe('Authenticator.certificatesLeft', () => {
   let authenticator: Authenticator;
   const connect = (caller: string, day: number): unknown =>
     authenticator.identify({
@@ -14,7 +14,7 @@ describe("the expiry of callers' certificates", () => {
     authenticator = new Authenticator();
   });
 
-  it('follows a renewal, and leaves out nodes', () => {
+  it('reports the new expiry after a renewal, and omits node certificates', () => {
     connect('monitor/prometheus', 1);
     connect('alloc/a', 1);
     expect(authenticator.certificatesLeft(0)).to.deep.equal({ 'caller:monitor/prometheus': 86_400 });
@@ -22,13 +22,13 @@ describe("the expiry of callers' certificates", () => {
     expect(authenticator.certificatesLeft(0)).to.deep.equal({ 'caller:monitor/prometheus': 864_000 });
   });
 
-  it('is reported for one more day after it has passed', () => {
+  it('reports an expired certificate for one more day', () => {
     connect('client/old', 1);
     expect(authenticator.certificatesLeft(2 * DAY_MS)).to.deep.equal({ 'caller:client/old': -86_400 });
     expect(authenticator.certificatesLeft(2 * DAY_MS + 1)).to.deep.equal({});
   });
 
-  it('keeps the most urgent callers at the limit', () => {
+  it('keeps the certificates that expire first at TRACKED_CALLERS_MAX', () => {
     for (let at = 0; at < 2 * TRACKED_CALLERS_MAX; at++) connect(`client/c${at}`, 10 + at);
     connect('admin/urgent', 1);
     expect(Object.keys(authenticator.certificatesLeft(0)))

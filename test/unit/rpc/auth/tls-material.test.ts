@@ -12,22 +12,22 @@ const indented = (pem: string, by: string): string => pem.replaceAll(/^(?=.)/gm,
 const second = one.split('\n').length;
 const own = await leaf({ role: 'client', name: 'alice' });
 
-describe('a PEM text', () => {
+describe('PEM parsing', () => {
   /** As people save, copy and join it. */
   const written: readonly [string, string][] = [
-    ['as it is made', one + two],
+    ['in standard form', one + two],
     ['joined without a line end between them', one.trimEnd() + two],
     ['indented', indented(one + two, '  ')],
     ['indented with tabs', indented(one + two, '\t')],
-    ['with line ends of Windows', (one + two).replaceAll('\n', '\r\n')],
-    ['with byte-order marks, each file its own', `\uFEFF${one}\uFEFF${two}`],
+    ['with CRLF line endings', (one + two).replaceAll('\n', '\r\n')],
+    ['each with a byte-order mark', `\uFEFF${one}\uFEFF${two}`],
     ['with blanks at the ends of lines, and blank lines', (one + two).replaceAll('\n', '  \n\n')],
-    ['in one long line a block', (one + two).replaceAll(/(?<=[^-])\n(?=[^-])/g, '')],
+    ['with unwrapped base64', (one + two).replaceAll(/(?<=[^-])\n(?=[^-])/g, '')],
     ['with words between the blocks', `Root 1\n${one}\n# Root 2: the next one\n${two}that is all`],
-    ['with the old name of a certificate', one + two.replaceAll('CERTIFICATE', 'X509 CERTIFICATE')],
+    ['with the label X509 CERTIFICATE', one + two.replaceAll('CERTIFICATE', 'X509 CERTIFICATE')],
   ];
   for (const [how, pem] of written) {
-    it(`is read ${how}, into what OpenSSL reads`, () => {
+    it(`reads and normalizes two certificates ${how}`, () => {
       expect(readCertificates(pem).problems).to.deep.equal([]);
       expect(subjectsOf(pem)).to.deep.equal(subjectsOf(one + two));
       for (const { text } of readCertificates(pem).certificates)
@@ -35,7 +35,7 @@ describe('a PEM text', () => {
     });
   }
 
-  it('stays letter for letter what it was when nothing is odd', () => {
+  it('returns well-formed blocks unchanged', () => {
     expect(readPem(one + own.key).blocks.map(({ text }) => text)).to.deep.equal([one, own.key]);
   });
 
@@ -46,16 +46,16 @@ describe('a PEM text', () => {
       1,
       `line ${second}: '-----BEGIN ...-----' and '-----END ...-----' must come in pairs, each on its own line`,
     ],
-    ['in quotes', `"${one}"`, 0, 'line 1: '],
-    ['cut off', one + two.slice(0, 200), 1, `the block at line ${second} has no END line; the file may be truncated`],
-    ['cut off before another one', one.slice(0, 200) + two, 0, 'line 4: '],
-    ['with a letter that is none', one + two.replace('MII', 'M*I'), 1, `line ${second + 1}: invalid base64`],
-    ['with a letter too few', one + two.replace('MII', 'MI'), 1, `the certificate at line ${second} cannot be read: `],
+    ['enclosed in quotes', `"${one}"`, 0, 'line 1: '],
+    ['partial', one + two.slice(0, 200), 1, `the block at line ${second} has no END line; the file may be truncated`],
+    ['truncated before another block', one.slice(0, 200) + two, 0, 'line 4: '],
+    ['not valid base64', one + two.replace('MII', 'M*I'), 1, `line ${second + 1}: invalid base64`],
+    ['one character short', one + two.replace('MII', 'MI'), 1, `the certificate at line ${second} cannot be read: `],
     ['empty', '', 0, 'no PEM certificate found'],
-    ['of a key', own.key, 0, 'no PEM certificate found, only PRIVATE KEY'],
+    ['only a private key', own.key, 0, 'no PEM certificate found, only PRIVATE KEY'],
   ];
   for (const [how, pem, count, problem] of wrong) {
-    it(`says what is wrong ${how}, and reads the rest`, () => {
+    it(`reports one problem and returns any intact certificates when the text is ${how}`, () => {
       const { certificates, problems } = readCertificates(pem);
       expect(certificates.length, problems.join('\n')).to.equal(count);
       expect(problems).to.have.length(1);
@@ -63,7 +63,7 @@ describe('a PEM text', () => {
     });
   }
 
-  it('says nothing of what stands in a key', () => {
+  it('does not include private key content in an error', () => {
     const broken = own.key.replace('MI', 'M*I');
     const secret = own.key.split('\n')[1] ?? '';
     expect(readPem(broken).problems.join()).to.equal('line 2: invalid base64');
@@ -74,8 +74,8 @@ describe('a PEM text', () => {
   });
 });
 
-describe('the files of one side of TLS', () => {
-  it('may have the chain in any order, and sorts it from the leaf to the root', () => {
+describe('usableMaterial', () => {
+  it('moves the leaf certificate to the front of the chain', () => {
     const { material } = usableMaterial({ ca: one, cert: one + own.cert, key: own.key });
     expect(material.cert).to.equal(own.cert + one);
     expect(usableMaterial({ ca: one, cert: own.cert + two + one, key: own.key }).material.cert).to.equal(
@@ -83,7 +83,7 @@ describe('the files of one side of TLS', () => {
     );
   });
 
-  it('may have a key among other blocks', () => {
+  it('extracts the key from a file that also has other PEM blocks', () => {
     const { material } = usableMaterial({
       ca: one,
       cert: own.cert,
@@ -92,12 +92,12 @@ describe('the files of one side of TLS', () => {
     expect(material.key).to.equal(own.key);
   });
 
-  it('may say with empty texts that there is no certificate', () => {
+  it('accepts empty strings for cert and key', () => {
     expect(usableMaterial({ ca: one, cert: '', key: '' }).problems).to.deep.equal([]);
     expect(new TlsIdentity({ ca: one, cert: '', key: '' }).problems).to.deep.equal([]);
   });
 
-  it('never come to no roots at all, which Node takes for its own list of public ones', () => {
+  it('keeps an unreadable ca non-empty, so that Node does not fall back to public roots', () => {
     const { material, hasRoot: isBelieving, problems } = usableMaterial({ ca: `"${one}"` });
     expect([material.ca, isBelieving, problems.length]).to.deep.equal([`"${one}"`, false, 1]);
   });

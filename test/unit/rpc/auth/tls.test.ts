@@ -100,14 +100,14 @@ describe('a gRPC port with TLS', () => {
   const transfer = (channel: GrpcChannel) =>
     channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 2_000 });
 
-  it('answers who has a certificate of the root, by address and by name', async () => {
+  it('serves a caller with a trusted certificate, by IP address and by host name', async () => {
     const { address } = await serve();
     await route(dial(address, client));
     await route(dial(address.replace('127.0.0.1', 'localhost'), client));
     expect(refused).to.deep.equal([]);
   });
 
-  it('denies a role what it may not do, and says so for certain', async () => {
+  it('returns a definite PERMISSION_DENIED for a method that the role may not call', async () => {
     const server = await serve();
     const error = await errorOf(transfer(dial(server.address, client)));
     expect([error.code, error.definite]).to.deep.equal(['PERMISSION_DENIED', true]);
@@ -119,18 +119,18 @@ describe('a gRPC port with TLS', () => {
   for (const [why, making, word] of [
     ['has expired', leaf({ role: 'client', name: 'x' }, { validity: yesterday }), 'CERT_HAS_EXPIRED'],
     [
-      'does not count yet',
+      'is not yet valid',
       leaf({ role: 'client', name: 'x' }, { validity: { fromMs: nowMs + DAY_MS, toMs: nowMs + 2 * DAY_MS } }),
       'CERT_NOT_YET_VALID',
     ],
     [
-      'is of another root of the same name',
+      'is signed by another root with the same name',
       leaf({ role: 'admin', name: 'x' }, { by: strangers }),
       /UNABLE_TO|SIGNATURE/,
     ],
-    ['is none', undefined, 'NO_CERTIFICATE'],
+    ['is missing', undefined, 'NO_CERTIFICATE'],
   ] as const) {
-    it(`cuts a caller whose certificate ${why}`, async () => {
+    it(`disconnects a caller whose certificate ${why}`, async () => {
       const { address } = await serve();
       const error = await errorOf(route(dial(address, await making)));
       expect(error.code).to.equal('UNAVAILABLE');
@@ -138,7 +138,7 @@ describe('a gRPC port with TLS', () => {
     });
   }
 
-  it('cuts a certificate that is not good also where none is needed', async () => {
+  it('disconnects a caller with an untrusted certificate even if certificates are optional', async () => {
     const { address } = await serve({ isCertificateRequired: false });
     const bad = await leaf({ role: 'client', name: 'x' }, { by: strangers });
     expect((await errorOf(route(dial(address, bad, { token: TOKEN })))).code).to.equal('UNAVAILABLE');
@@ -194,7 +194,7 @@ describe('a gRPC port with TLS', () => {
     });
   }
 
-  it('knows a caller without a certificate by a token, and nobody else', async () => {
+  it('authenticates by token, and returns UNAUTHENTICATED for a wrong or missing one', async () => {
     const { address } = await serve({ isCertificateRequired: false });
     await route(dial(address, undefined, { token: TOKEN }));
     expect((await errorOf(transfer(dial(address, undefined, { token: TOKEN })))).code).to.equal('PERMISSION_DENIED');
@@ -205,7 +205,7 @@ describe('a gRPC port with TLS', () => {
     }
   });
 
-  it('does not know who has a good certificate without a role', async () => {
+  it('returns UNAUTHENTICATED for a trusted certificate without a valid role', async () => {
     const { address } = await serve();
     const nobody = await leaf({ role: 'root' as 'admin', name: 'x' });
     expect((await errorOf(route(dial(address, nobody)))).code).to.equal('UNAUTHENTICATED');
@@ -213,17 +213,17 @@ describe('a gRPC port with TLS', () => {
 
   for (const [why, making] of [
     ['has expired', leaf({ role: 'alloc', name: 'a1' }, { validity: yesterday })],
-    ['is of another root', leaf({ role: 'alloc', name: 'a1' }, { by: strangers })],
+    ['is signed by another root', leaf({ role: 'alloc', name: 'a1' }, { by: strangers })],
     ['is for another host', leaf({ role: 'alloc', name: 'a1' }, { hosts: ['127.0.0.2', 'other.example'] })],
-    ['is one of a client', leaf({ role: 'client', name: 'alice' }, { isServer: false })],
+    ['is a client certificate', leaf({ role: 'client', name: 'alice' }, { isServer: false })],
   ] as const) {
-    it(`is not believed by a caller when its certificate ${why}`, async () => {
+    it(`is rejected by the client when the server certificate ${why}`, async () => {
       const { address } = await serve({ own: await making });
       expect((await errorOf(route(dial(address, client)))).code).to.equal('UNAVAILABLE');
     });
   }
 
-  it('speaks TLS 1.2 and 1.3, nothing older, and HTTP/2 only', async () => {
+  it('accepts TLS 1.2 and 1.3, and rejects TLS 1.1 and the ALPN protocol http/1.1', async () => {
     const { address } = await serve();
     const handshake = async (options: ConnectionOptions): Promise<string | null> => {
       const socket = connect({
@@ -250,7 +250,7 @@ describe('a gRPC port with TLS', () => {
     );
   });
 
-  it('cuts who speaks plain HTTP/2', async () => {
+  it('closes a plaintext HTTP/2 connection', async () => {
     const server = await serve();
     const socket = connectPlain(Number(server.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);
     socket.write('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
@@ -258,7 +258,7 @@ describe('a gRPC port with TLS', () => {
     expect(server.stats.connections.wrongProtocolCount).to.equal(1);
   });
 
-  it('shows a certificate that was replaced to connections that begin later, and believes the new roots', async () => {
+  it('uses a replaced certificate and root for new connections', async () => {
     const { address } = await serve();
     const newRoot = await makeCa({ name: 'new root', validity: today, random });
     const newClient = await leaf({ role: 'client', name: 'alice' }, { by: newRoot, isServer: false });
@@ -269,14 +269,14 @@ describe('a gRPC port with TLS', () => {
   });
 
   for (const [how, joined] of [
-    ['one after the other', (one: string, other: string) => one + other],
+    ['concatenated', (one: string, other: string) => one + other],
     ['joined without a line end between them', (one: string, other: string) => one.trimEnd() + other.trimEnd()],
     [
-      'indented, with line ends of Windows',
+      'indented, with CRLF line endings',
       (one: string, other: string) => (one + other).replaceAll(/^(?=.)/gm, '    ').replaceAll('\n', '\r\n'),
     ],
   ] as const) {
-    it(`lets callers of two roots in while they are exchanged, when these are ${how}`, async () => {
+    it(`accepts callers of both roots during a rotation when the roots are ${how}`, async () => {
       const { address } = await serve();
       const newRoot = await makeCa({ name: 'new root', validity: today, random });
       const newClient = await leaf({ role: 'client', name: 'alice' }, { by: newRoot, isServer: false });
@@ -293,7 +293,7 @@ describe('a gRPC port with TLS', () => {
     await route(dial(address, client));
   });
 
-  describe('ends a connection, and has it opened anew,', () => {
+  describe('connection expiry', () => {
     let clock: VirtualClock;
     let server: GrpcServer;
     const open = () => server.stats.connections.openCount;
@@ -309,7 +309,7 @@ describe('a gRPC port with TLS', () => {
       ['its caller', 3, 1],
       ['the server', 1, 3],
     ] as const) {
-      it(`when the certificate of ${whose} has expired`, async () => {
+      it(`forces a reconnect when the certificate of ${whose} has expired`, async () => {
         const lasting = (halves: number) => ({
           validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + halves * HALF_DAY_MS },
         });
@@ -328,7 +328,7 @@ describe('a gRPC port with TLS', () => {
       });
     }
 
-    it('when a root is taken away, and not when one is added', async () => {
+    it('closes a connection when a root is removed, but not when one is added', async () => {
       server = await serve({ clock });
       await route(dial(server.address, client));
       identity.replace({ ca: strangers.cert + ca.cert, ...alloc });
@@ -338,7 +338,7 @@ describe('a gRPC port with TLS', () => {
       await untilTrue(() => open() === 0);
     });
 
-    it('once what is under way has been answered, but waits for it no longer than it must', async () => {
+    it('lets a call in flight finish, but only within expiryGraceMs', async () => {
       server = await serve({ clock });
       const answers: ((answer: object) => void)[] = [];
       const ask = async (): Promise<Promise<unknown>[]> => {
@@ -360,14 +360,14 @@ describe('a gRPC port with TLS', () => {
       expect((await errorOf(late ?? Promise.resolve())).code).to.equal('UNAVAILABLE');
     });
 
-    it('and leaves no timer behind when it is closed', async () => {
+    it('leaves no timer behind when the server is closed', async () => {
       server = await serve({ clock });
       server.cut();
       expect(clock.timerCount).to.equal(0);
     });
   });
 
-  it('forgets a connection once it is closed, whichever side closed it, so that others have its place', async () => {
+  it('stops counting a connection as open when either side closes it', async () => {
     const server = await serve();
     const good = dial(server.address, client);
     await route(good);
@@ -377,7 +377,7 @@ describe('a gRPC port with TLS', () => {
     await untilTrue(() => server.stats.connections.openCount === 0);
   });
 
-  it('does not hold it against a connection that its caller asks for what they may not do', async () => {
+  it('does not penalize a connection for repeated PERMISSION_DENIED calls', async () => {
     const { address } = await serve();
     const channel = dial(address, client);
     for (let asked = 0; asked < FAULTS_MAX + 10; asked++)
@@ -403,7 +403,7 @@ describe('a gRPC port with TLS', () => {
     expect(trail[1]?.details).to.contain("client 'alice' may not call");
   });
 
-  it('charges a call to its certificate or token, and to nobody if a node has counted its callers', async () => {
+  it('uses the certificate or token name as quotaKey, and honours isCounted only from a node', async () => {
     const { address } = await serve({ isCertificateRequired: false });
     await route(dial(address, client));
     await route(dial(address, undefined, { token: TOKEN }));
@@ -416,7 +416,7 @@ describe('a gRPC port with TLS', () => {
     expect(payers).to.deep.equal(["client 'alice'", "client 'bob'", undefined, "client 'alice'"]);
   });
 
-  it('keeps what it has when the new certificate is none', async () => {
+  it('keeps its current credentials when the replacement is invalid', async () => {
     const { address } = await serve();
     expect(() => identity.replace({ ca: ca.cert, cert: alloc.cert, key: client.key })).to.throw(
       'invalid TLS credentials',
@@ -425,7 +425,7 @@ describe('a gRPC port with TLS', () => {
     await route(dial(address, client));
   });
 
-  it('is dialled anew with a replaced certificate, while open calls end on the old connection', async () => {
+  it('authorizes a channel by its new certificate after the client replaces it', async () => {
     const { address } = await serve();
     const own = new TlsIdentity({ ca: ca.cert, ...client });
     const channel = new GrpcChannel({ address, clock: systemClock, security: { identity: own } });

@@ -23,12 +23,12 @@ describe('Channel', function () {
     for (const end of toEnd.splice(0).reverse()) await end();
   });
 
-  it('answers', async () => {
+  it('returns the response of a unary call', async () => {
     const channel = channelTo((await serve(() => ({}))).address);
     expect(await get(channel)).to.deep.equal(EMPTY);
   });
 
-  it('brings a SeqError of the server along as it was thrown', async () => {
+  it('preserves the code, message and redirect of a SeqError thrown by the server', async () => {
     const server = await serve(() => {
       throw new SeqError('NOT_LEADER', 'ask s2', { redirect: { id: 's2', address: 'h:2' } });
     });
@@ -39,7 +39,7 @@ describe('Channel', function () {
     await expectIdle(channel, server);
   });
 
-  it('ends at its deadline when the server takes the call and never answers, and leaves the outcome open', async () => {
+  it('rejects with an indefinite TIMEOUT when the server never answers the call', async () => {
     let isSilent = true;
     const server = await serve(() => (isSilent ? new Promise<never>(() => undefined) : {}));
     const channel = channelTo(server.address);
@@ -60,7 +60,7 @@ describe('Channel', function () {
     await expectIdle(channel);
   });
 
-  it('drops a connection that is stuck and makes another', async () => {
+  it('replaces a connection that is stuck connecting', async () => {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;
@@ -77,7 +77,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, server);
   });
 
-  it('closes a connection that was given up while it connected, once its waiting stream has ended', async () => {
+  it('closes a replaced, still connecting connection once its pending stream ends', async () => {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;
@@ -98,7 +98,7 @@ describe('Channel', function () {
   });
 
   for (const what of ['plain', 'TLS']) {
-    it(`leaves no socket open at a process that accepts it and stands still, ${what}`, async () => {
+    it(`leaves no socket open after close when the server accepts but never responds (${what})`, async () => {
       const proxy = await opened({ swallowed: Infinity });
       const security = what === 'TLS' ? { identity: new TlsIdentity({ ca: ca.cert }) } : undefined;
       for (let count = 0; count < 3; count += 1) {
@@ -111,7 +111,7 @@ describe('Channel', function () {
     });
   }
 
-  it('gives a connection its time from when it began to connect, however old the channel is', async () => {
+  it('measures the connect timeout from the start of the attempt, not from channel creation', async () => {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
@@ -135,7 +135,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, server);
   });
 
-  it('cuts no call when it drops a stuck connection: neither one that waits there nor one on the wire', async () => {
+  it('cancels no pending or in-flight call when it replaces a stuck connection', async () => {
     const answers: (() => void)[] = [];
     const server = await serve(() => new Promise((resolve) => void answers.push(() => resolve(EMPTY))));
     const next = await serve(() => ({}));
@@ -167,7 +167,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, next);
   });
 
-  it('leaves a connection that something on the way has forgotten, and reaches the server by a new one', async () => {
+  it('reconnects after an established connection is unresponsive for SILENT_MS', async () => {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
@@ -187,7 +187,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, server);
   });
 
-  it('fails at once where nobody listens, and reaches the server once it is there', async () => {
+  it('fails fast with UNAVAILABLE while the server is down, and reconnects when it is back', async () => {
     const first = await serve(() => ({}));
     const channel = channelTo(first.address);
     await get(channel);
@@ -201,7 +201,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel);
   });
 
-  it('gives up for an AbortSignal: certainly not sent before, perhaps done during', async () => {
+  it('rejects with ABORTED on abort: definite before the call, indefinite during it', async () => {
     let isSilent = true;
     const server = await serve(() => (isSilent ? new Promise<never>(() => undefined) : {}));
     const channel = channelTo(server.address);
@@ -219,13 +219,13 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, server);
   });
 
-  it('refuses every call once it is closed', async () => {
+  it('rejects calls with CLOSED after close', async () => {
     const channel = channelTo('127.0.0.1:1');
     channel.close();
     expect(await errorOf(get(channel))).to.include({ code: 'CLOSED', definite: true });
   });
 
-  it('is one per address in a pool, which closes those no longer in use', async () => {
+  it('is cached per address by ChannelPool, and closed when keepOnly omits its address', async () => {
     const pool = new ChannelPool({ clock: systemClock });
     const [one, other] = [pool.to('127.0.0.1:1'), pool.to('127.0.0.1:2')];
     expect(pool.to('127.0.0.1:1')).to.equal(one);

@@ -3,7 +3,7 @@ import { systemClock } from '../../../../src/base/clock.js';
 import { ChannelConnection } from '../../../../src/rpc/client/channel.js';
 
 describe('Connection', () => {
-  it('is closed after its last call has ended when it was given up, and at once without calls', () => {
+  it('closes after its last call when retired, or immediately if it has no calls', () => {
     const log: string[] = [];
     const busy = new ChannelConnection({ address: '127.0.0.1:1', clock: systemClock });
     for (let count = 0; count < 2; count++) busy.began();
@@ -17,7 +17,7 @@ describe('Connection', () => {
     expect(log).to.deep.equal(['busy', 'idle']);
   });
 
-  it('is not stuck before it was asked to connect', () => {
+  it('reports isStuck as false before any connection attempt', () => {
     const connection = new ChannelConnection({
       address: '127.0.0.1:1',
       clock: { ...systemClock, nowMs: () => 1_000_000 },

@@ -2,14 +2,14 @@ import { expect } from 'chai';
 import { SilenceDetector, SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
 
 describe('SilenceDetector', () => {
-  it('gives a connection up once calls have waited long enough in all, however short each one is', () => {
+  it('reports a dead connection when consecutive short timeouts add up to SILENT_MS', () => {
     const silence = new SilenceDetector();
     silence.onReply(1_000);
     const givenUp = [1_250, 1_500, 1_750, 2_000].map((nowMs) => silence.onTimeout(nowMs - 249, nowMs, nowMs));
     expect(givenUp).to.deep.equal([false, false, false, true]);
   });
 
-  it('takes a word for any call as a sign of life', () => {
+  it('restarts the silence period on a reply to any call', () => {
     const silence = new SilenceDetector();
     expect(silence.onTimeout(0, SILENT_MS - 1, SILENT_MS - 1)).to.equal(false);
     silence.onReply(SILENT_MS);
@@ -17,13 +17,13 @@ describe('SilenceDetector', () => {
     expect(silence.onTimeout(SILENT_MS + 1, 2 * SILENT_MS, 2 * SILENT_MS)).to.equal(false);
   });
 
-  it('blames itself first: who comes late to the end of a call has not had the time to read', () => {
+  it('ignores the first timeout that fires late, because the local process may have stalled', () => {
     const silence = new SilenceDetector();
     expect(silence.onTimeout(0, SILENT_MS, SILENT_MS + 500)).to.equal(false);
     expect(silence.onTimeout(0, SILENT_MS, 5 * SILENT_MS)).to.equal(true);
   });
 
-  it('waits longer on each further connection until the server answers', () => {
+  it('backs off up to 16 s on each replaced connection, and resets on a reply', () => {
     const silence = new SilenceDetector();
     const lifeOf = (beganMs: number): number => {
       let nowMs = beganMs;

@@ -86,7 +86,7 @@ describe('CachingResolver', () => {
 });
 
 describe('HostCache', () => {
-  it('forgets the name with the oldest lookup at its limit', async () => {
+  it('evicts the host with the oldest lookup above HOSTS_MAX', async () => {
     const hosts = new HostCache(async () => ({ ok: true, value: ['192.0.2.1'] }));
     for (let at = 0; at <= HOSTS_MAX; at++) await hosts.lookUp(`host-${at}`);
     expect([hosts.lastOf('host-0'), hosts.lastOf('host-1')?.ok]).to.deep.equal([undefined, true]);

@@ -32,7 +32,7 @@ describe('Exchange codec', () => {
     }
   });
 
-  it('writes the replies that the generated code writes, and reads them the same', () => {
+  it('encodes and decodes replies exactly like the generated code', () => {
     const random = new SeededRandom(2);
     for (let count = 0; count < MESSAGES; count++) {
       const { byHand, plain } = randomReply(random);
@@ -42,7 +42,7 @@ describe('Exchange codec', () => {
     }
   });
 
-  it('takes of changed bytes only what the generated code takes, and the same of it', () => {
+  it('either rejects corrupted bytes or decodes them like the generated code', () => {
     const random = new SeededRandom(3);
     let takenCount = 0;
     for (let count = 0; count < 2 * MESSAGES; count++) {
@@ -61,7 +61,7 @@ describe('Exchange codec', () => {
     expect(takenCount).to.be.above(MESSAGES / 10);
   });
 
-  it('never takes what stands in a piece of a column for the next field', () => {
+  it('rejects a truncated packed column instead of reading its bytes as the next field', () => {
     // Epochs of one byte, 2a, which is also how the numbers begin.
     const bytes = Buffer.from('08ffffffff0f12040000000022012a08ffffffff00000000', 'hex');
     expect(() => decodeOpsReply(bytes)).to.throw(SeqError);
@@ -73,7 +73,7 @@ describe('Exchange codec', () => {
     expect(decodeOpsReply(Buffer.from('0807', 'hex'))).to.include({ id: 7, opCount: 0 });
   });
 
-  it('reads fields in any order, in pieces, and with unknown ones between', () => {
+  it('decodes reordered and split fields, and skips unknown ones', () => {
     const one = wire.OpsFrame.encode({ ...EMPTY_FRAME, uids: [1n] }).finish();
     const other = wire.OpsFrame.encode({ ...EMPTY_FRAME, id: 7, uids: [2n ** 64n - 1n] }).finish();
     const unknown = Uint8Array.of((15 << 3) | 0, 1);
@@ -84,7 +84,7 @@ describe('Exchange codec', () => {
   const FRAMES: readonly [string, Partial<wire.OpsFrame>, string][] = [
     ['no operation', { uids: [] }, `a frame must have 1 to ${OPS_PER_FRAME_MAX} operations, got 0`],
     [
-      'too many',
+      'too many operations',
       { uids: ones(OPS_PER_FRAME_MAX + 1) },
       `a frame must have 1 to ${OPS_PER_FRAME_MAX} operations, got ${OPS_PER_FRAME_MAX + 1}`,
     ],
@@ -99,43 +99,39 @@ describe('Exchange codec', () => {
       'a frame must have a floor for each uid, or say for which: 1 uids, got 2 floors',
     ],
     [
-      'a floor for no place',
+      'more floors than floorPlaces',
       { uids: ones(2), floors: ones(2), floorPlaces: [1] },
       'a frame must have a place for each floor: 2 floors, got 1 places',
     ],
     [
-      'places and no floor',
+      'floorPlaces but no floors',
       { uids: ones(1), floorPlaces: [0] },
       'a frame must have a place for each floor: 0 floors, got 1 places',
     ],
     [
-      'two floors for a place',
+      'duplicate floorPlaces',
       { uids: ones(2), floors: ones(2), floorPlaces: [1, 1] },
       'places of floors must ascend, below 2: got 1 after 1',
     ],
     [
-      'a floor beyond its end',
+      'a floorPlaces index out of range',
       { uids: ones(2), floors: ones(1), floorPlaces: [2] },
       'places of floors must ascend, below 2: got 2 after -1',
     ],
     [
-      'uids beside keys',
+      'both uids and keys',
       { uids: ones(1), keys: Buffer.from('a'), keyEnds: [1] },
       'a frame must have uids or keys, never both',
     ],
-    ['keys without ends', { uids: ones(1), keys: Buffer.from('a') }, 'operations, got 0'],
+    ['keys but no keyEnds', { uids: ones(1), keys: Buffer.from('a') }, 'operations, got 0'],
     [
-      'a key beyond its bytes',
+      'keyEnds beyond the key bytes',
       { keys: Buffer.from('a'), keyEnds: [2] },
       'the last of key_ends must be the number of bytes, 1: got 2',
     ],
+    ['decreasing keyEnds', { keys: Buffer.from('ab'), keyEnds: [3, 2] }, 'key_ends must not decrease: got 2 after 3'],
     [
-      'a key that ends before it begins',
-      { keys: Buffer.from('ab'), keyEnds: [3, 2] },
-      'key_ends must not decrease: got 2 after 3',
-    ],
-    [
-      'too much text',
+      'more than 30,000 bytes of keys',
       { keys: Buffer.alloc(30_001), keyEnds: [30_001] },
       'at most 30000 bytes of keys and reservation ids, got 30001',
     ],
@@ -155,7 +151,7 @@ describe('Exchange codec', () => {
     });
   }
 
-  it('hands what is no message on as the error that it is', () => {
+  it('returns a PROTOCOL error from the deserializers for malformed bytes', () => {
     const truncated = encodeOpsFrame(randomFrame(new SeededRandom(4)).byHand).subarray(0, -1);
     for (const bytes of [truncated, Buffer.from([0x32, 0xff]), Buffer.from([0x0f])])
       expect(exchangeCall.requestDeserialize(bytes)).to.be.instanceOf(SeqError).with.property('code', 'PROTOCOL');
@@ -164,7 +160,7 @@ describe('Exchange codec', () => {
       .with.property('code', 'PROTOCOL');
   });
 
-  it('says a reason once, however many operations failed for it', () => {
+  it('encodes an error only once when many operations share it', () => {
     const error = { ...NO_DETAIL, code: 'UNAVAILABLE', message: 'm'.repeat(500) };
     const errors = Array.from({ length: OPS_PER_FRAME_MAX }, (_, place) => ({ place, error }));
     const none = { places: undefined, epochs: undefined, inexact: [], routing: undefined, routingDelta: undefined };
@@ -180,7 +176,7 @@ describe('Exchange codec', () => {
     expect(decodeOpsReply(bytes).errors).to.deep.equal(errors);
   });
 
-  it('refuses a reply with more errors than answers, whose few bytes would take memory without end', () => {
+  it('rejects a reply with more errors than results', () => {
     const errors = [NO_DETAIL, NO_DETAIL].map((error) => ({ places: [], error }));
     const bytes = Buffer.from(wire.OpsReply.encode({ ...EMPTY_REPLY, seqs: [0n, 0n], errors }).finish());
     expect(() => decodeOpsReply(bytes))

@@ -42,8 +42,8 @@ const window: WindowRange = {
   leaving: true,
 };
 
-describe('codec', () => {
-  it('brings a table and a window back from their bytes as they were', () => {
+describe('model codec', () => {
+  it('round-trips a routing table, a window and a version', () => {
     expect(tableFromWire(WireTable.decode(WireTable.encode(tableToWire(table)).finish()))).to.deep.equal(table);
     expect(
       windowFromWire(WireWindow.decode(WireWindow.encode(windowToWire(window)).finish()), { geometry }),
@@ -51,7 +51,7 @@ describe('codec', () => {
     expect(versionFromWire(versionToWire(table.version))).to.deep.equal(table.version);
   });
 
-  it('takes 64-bit numbers up to where they stay exact, and says which value broke the rule', () => {
+  it('accepts numbers up to 2^53-1 and seqs up to SEQ_MAX, and rejects larger ones with PROTOCOL', () => {
     expect(numberFromWire(2n ** 53n - 1n, 'term')).to.equal(2 ** 53 - 1);
     expectRefusal(
       () => numberFromWire(2n ** 53n, 'term'),
@@ -69,7 +69,7 @@ describe('codec', () => {
     ['no geometry', { geometry: undefined }, 'PROTOCOL', 'geometry is missing'],
     ['an impossible geometry', { geometry: { ...geometry, uidsPerSection: 0 } }, 'INVALID_ARGUMENT', 'got 0'],
     [
-      'a geometry too large to hold',
+      'too many sections in its geometry',
       { geometry: { firstUid: 0n, lastUid: UID_MAX, uidsPerSection: 1 } },
       'INVALID_ARGUMENT',
       'at most',
@@ -82,9 +82,9 @@ describe('codec', () => {
       'PROTOCOL',
       'covers 11 of 10',
     ],
-    ['an owner that is not there', { runs: [{ sectionCount: 10, alloc: 3, epoch: 0n }] }, 'PROTOCOL', 'owner 3 of 2'],
+    ['an unknown owner', { runs: [{ sectionCount: 10, alloc: 3, epoch: 0n }] }, 'PROTOCOL', 'owner 3 of 2'],
     [
-      'an owner without a proper name',
+      'an invalid AllocSvr id',
       { allocs: [{ id: '../x', address: 'h:1', zone: '' }, wire.allocs[1]!] },
       'INVALID_ARGUMENT',
       "'../x'",
@@ -95,7 +95,7 @@ describe('codec', () => {
     it(`refuses a table with ${name}`, () => expectRefusal(() => tableFromWire({ ...wire, ...change }), code, message));
   }
 
-  it('refuses windows outside the set, empty, or turned over', () => {
+  it('rejects a window that is outside the set, is empty or has base above maxSeq', () => {
     const good = windowToWire(window);
     expectRefusal(
       () => windowFromWire({ ...good, firstSection: 5 }, { geometry }),
@@ -119,7 +119,7 @@ describe('codec', () => {
     });
   });
 
-  it('refuses an absent geometry, absent lease terms and a caller without a proper name', () => {
+  it('rejects a missing geometry, missing lease terms, and an invalid allocId or incarnation', () => {
     expectRefusal(() => geometryFromWire(undefined), 'PROTOCOL', 'missing');
     expectRefusal(() => leaseTermsFromWire(undefined), 'PROTOCOL', 'missing');
     const caller = { allocId: 'a1', incarnation: 'f'.repeat(32) };

@@ -5,11 +5,11 @@ import { deliverRequest } from '../../../../src/rpc/codec/peer.js';
 const frame = { $case: 'checkpoint', value: { appliedIndex: 7n, stateHash: 'ab' } } as const;
 
 describe('peer frame', () => {
-  it('brings a frame back as it was', () => {
+  it('round-trips a frame', () => {
     expect(deliverRequest.verifyAndDecode(deliverRequest.encode({ frame })).frame).to.deep.equal(frame);
   });
 
-  it('refuses every single flipped bit, every cut and every byte more', () => {
+  it('fails the checksum on any flipped bit, any truncation and appended bytes', () => {
     const sealed = deliverRequest.encode({ frame });
     for (let bit = 0; bit < sealed.length * 8; bit += 1) {
       const bytes = Buffer.from(sealed);
@@ -21,7 +21,7 @@ describe('peer frame', () => {
     refuses(Buffer.concat([sealed, sealed]), /checksum/);
   });
 
-  it('refuses what is sealed and no message', () => {
+  it('rejects a malformed message with a valid checksum', () => {
     // Field 2, a message of 100 bytes, of which none is there.
     const bytes = deliverRequest.encode({});
     const sealed = resealed(Buffer.concat([Buffer.from([0x12, 100]), bytes]));

@@ -50,7 +50,7 @@ const messages: readonly FramedMessage[] = [
 
 describe('raft codec', () => {
   for (const message of messages) {
-    it(`brings ${message.type} of term ${message.term} back from its bytes as it was`, () => {
+    it(`round-trips a ${message.type} message of term ${message.term}`, () => {
       const bytes = deliverRequest.encode({ frame: { $case: 'messages', value: { messages: [raftToWire(message)] } } });
       const { frame } = deliverRequest.verifyAndDecode(bytes);
       const back = frame?.$case === 'messages' ? raftFromWire(frame.value.messages[0]!) : undefined;
@@ -58,7 +58,7 @@ describe('raft codec', () => {
     });
   }
 
-  it('sends neighbours of one term and type as one run, and neither index nor term with each', () => {
+  it('encodes consecutive entries of the same term and type as one run', () => {
     const entries = Array.from({ length: 256 }, (_, at) => ({
       index: at + 1,
       term: 7,
@@ -99,13 +99,13 @@ describe('raft codec', () => {
     ['without a receiver', { ...heartbeat, to: 0 }, 'or a receiver'],
     ['without a body', { ...base, body: undefined }, 'that this version does not know'],
     [
-      'of a term that the disk has no room for',
+      'with a term above 2^47',
       { ...heartbeat, term: 2n ** 47n + 1n },
       'term must be at most 2^47, got 140737488355329',
     ],
-    ['of term 0 that has one', { ...heartbeat, term: 0n }, 'a message heartbeat with term 0'],
+    ['of type heartbeat with term 0', { ...heartbeat, term: 0n }, 'a message heartbeat with term 0'],
     [
-      'of a term that has none',
+      'of type readIndex with a non-zero term',
       { ...base, body: { $case: 'readIndex', value: { context: 1n } } },
       'a message readIndex with term 9',
     ],
@@ -120,32 +120,28 @@ describe('raft codec', () => {
       'a pre-vote for',
     ],
     [
-      'with a last entry of no term',
+      'with a lastIndex but lastTerm 0',
       { ...base, body: { $case: 'vote', value: { lastIndex: 1n, lastTerm: 0n, isTransfer: false } } },
       'last index 1 with last term 0',
     ],
     [
-      'with a term of no entry',
+      'with a lastTerm but lastIndex 0',
       { ...base, body: { $case: 'vote', value: { lastIndex: 0n, lastTerm: 1n, isTransfer: false } } },
       'last index 0 with last term 1',
     ],
     [
-      'with a last entry of a later term',
+      'whose lastTerm is above its term',
       { ...base, body: { $case: 'vote', value: { lastIndex: 1n, lastTerm: 10n, isTransfer: false } } },
       'in a message of term 9',
     ],
     ['with a run of no entries', appendOf(run({ data: [] })), 'a range without entries'],
     ['with an entry of term 0', appendOf(run({ term: 0n })), 'an entry of term 0'],
     [
-      'with terms that go back',
+      'with decreasing entry terms',
       appendOf(run({ term: 9n }), run({ term: 8n })),
       'an entry of term 8 after one of term 9',
     ],
-    [
-      'with terms that go back behind the previous entry',
-      appendOf(run({ term: 7n })),
-      'an entry of term 7 after one of term 8',
-    ],
+    ['with an entry term below previousTerm', appendOf(run({ term: 7n })), 'an entry of term 7 after one of term 8'],
     ['with an entry of a later term', appendOf(run({ term: 10n })), 'from a leader of term 9'],
     ['with an entry of an unknown type', appendOf(run({ type: unknownType })), 'entry type 7 is not known'],
     [
@@ -168,7 +164,7 @@ describe('raft codec', () => {
       'a transfer to node 0',
     ],
     [
-      'with entries that the disk has no room for',
+      'with a previousIndex above 2^47',
       {
         ...base,
         body: {
@@ -196,30 +192,26 @@ describe('snapshot codec', () => {
   const good = offerToWire(offer);
   const conf = good.confState!;
 
-  it('brings an offer back as it was', () => {
+  it('round-trips a snapshot offer', () => {
     expect(offerFromWire(good)).to.deep.equal(offer);
   });
 
   const broken: readonly (readonly [string, Partial<wire.SnapshotOffer>, string])[] = [
-    ['of nothing', { snapshotIndex: 0n }, 'a snapshot at index 0'],
-    ['of no term', { snapshotTerm: 0n }, 'of term 0'],
+    ['at index 0', { snapshotIndex: 0n }, 'a snapshot at index 0'],
+    ['with snapshotTerm 0', { snapshotTerm: 0n }, 'of term 0'],
     ['of a later term than its leader', { snapshotTerm: 8n }, 'from a leader of term 7'],
     ['of a size past 2^53', { totalBytes: 2n ** 60n }, 'total bytes must be at most'],
-    ['with half a hash', { sha256: Buffer.alloc(16) }, 'a sha256 of 16 bytes'],
+    ['with a 16-byte sha256', { sha256: Buffer.alloc(16) }, 'a sha256 of 16 bytes'],
     ['without a transfer id', { transferId: '' }, 'a transfer id must be'],
     ['without members', { confState: undefined }, 'without its members'],
     ['without voters', { confState: { ...conf, voters: [] } }, 'without voters'],
     ['with a member twice', { confState: { ...conf, voters: [1, 1] } }, 'must ascend from 1, got 1 after 1'],
     ['with member 0', { confState: { ...conf, learners: [0] } }, 'must ascend from 1, got 0'],
     ['with a learner that votes', { confState: { ...conf, learners: [2] } }, 'node 2 is a voter and a learner'],
+    ['with an invalid learnersNext', { confState: { ...conf, learnersNext: [1] } }, 'is not an outgoing voter'],
+    ['with a non-joint autoLeave', { confState: { ...conf, votersOutgoing: [], learnersNext: [] } }, 'is not joint'],
     [
-      'with a next learner that does not leave',
-      { confState: { ...conf, learnersNext: [1] } },
-      'is not an outgoing voter',
-    ],
-    ['that leaves what is not joint', { confState: { ...conf, votersOutgoing: [], learnersNext: [] } }, 'is not joint'],
-    [
-      'with more members than there can be',
+      'with more than 1,000 members',
       { confState: { ...conf, learners: Array.from({ length: 1_001 }, (_, at) => at + 10) } },
       'at most 1000',
     ],

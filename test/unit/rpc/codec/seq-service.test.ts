@@ -22,7 +22,7 @@ describe('table codec', () => {
   const call = withRoutingTable(RouteServiceService.getRoute, 1);
   const sent = (response: GetRouteResponse) => GetRouteResponse.decode(call.responseSerialize(response));
 
-  it('says what the generated code says, with a table and without', () => {
+  it('encodes a response that the generated code decodes, with and without a table', () => {
     for (const routing of [TABLE, undefined]) {
       const sets = { version: 3n, home: 'a', sets: [] };
       const response = { routing, routingDelta: undefined, sets, unconfirmed: true };
@@ -30,7 +30,7 @@ describe('table codec', () => {
     }
   });
 
-  it('encodes a table once, however many ask for it', () => {
+  it('encodes a table only once for repeated responses', () => {
     let readCount = 0;
     const { runs, ...rest } = TABLE;
     const watched = Object.defineProperty({ ...rest, runs }, 'runs', {
@@ -45,8 +45,8 @@ describe('table codec', () => {
   });
 });
 
-describe('requests with text', () => {
-  it('stops decoding a request of a great many empty items early', () => {
+describe('withExactText', () => {
+  it('decodes 1,000 empty items, and returns INVALID_ARGUMENT for 500,000', () => {
     const { requestDeserialize } = withExactText({}, ReserveManyRequest);
     const emptyItems = (count: number): Buffer => Buffer.from('0a00'.repeat(count), 'hex');
     expect(requestDeserialize(emptyItems(1_000)))

@@ -45,7 +45,7 @@ class FakeCall {
 }
 
 describe('CallLimiter', () => {
-  it('leaves room for others when one address has all the calls that it may have', () => {
+  it('rejects calls above CALLS_PER_ADDRESS_MAX, and still accepts other addresses', () => {
     const penalize = (): void => expect.fail('nobody is to blame');
     const clock = new VirtualClock();
     const limiter = limiterOf(clock, penalize);
@@ -72,7 +72,7 @@ describe('CallLimiter', () => {
     limiter.close();
   });
 
-  it('gives each of thousands of connections from one address its stream, and still leaves room for others', () => {
+  it('allows an address one call per connection up to CALLS_PER_CROWD_MAX, and still accepts others', () => {
     const limiter = limiterOf(new VirtualClock(), () => expect.fail('nobody is to blame'));
     const come = (remotePort: number): FakeCall =>
       begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { remotePort }));
@@ -99,7 +99,7 @@ describe('CallLimiter', () => {
     limiter.close();
   });
 
-  it('ends a request that never comes, also after a time in which none was awaited', async () => {
+  it('ends a call without a request after REQUEST_MAX_MS, even after an idle period', async () => {
     const clock = new VirtualClock();
     let penaltyCount = 0;
     const limiter = limiterOf(clock, () => (penaltyCount += 1));

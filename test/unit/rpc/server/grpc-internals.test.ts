@@ -31,7 +31,7 @@ const moved = (name: string) => (owner: Record<string, unknown>) => {
 };
 
 describe('the internals of grpc-js', () => {
-  it('are all there in the tested version, which is the one that package.json asks for and the lockfile has', () => {
+  it('are available in GRPC_TESTED, which is the pinned and installed version', () => {
     expect(hasInternals()).to.equal(true);
     const asked = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as {
       dependencies: Record<string, string>;
@@ -43,25 +43,25 @@ describe('the internals of grpc-js', () => {
   });
 
   for (const [what, make] of Object.entries({
-    'the HTTP/2 servers are a list': changed((server) => {
+    'http2Servers is an array': changed((server) => {
       server['http2Servers'] = Object.assign([], { set: () => undefined, keys: () => [], get: () => undefined });
     }),
-    'streams are not counted by that name': changed((server) => {
+    'onStreamOpened is renamed': changed((server) => {
       const count = server['onStreamOpened'];
       server['onStreamOpened'] = undefined;
       server['countStream'] = count;
     }),
-    'streams are counted, and by somebody else': changed((server) => {
+    'onStreamOpened cannot be replaced': changed((server) => {
       Object.defineProperty(server, 'onStreamOpened', { get: () => () => undefined, set: () => {} });
     }),
-    'the encoding of a call is elsewhere': withCalls(moved('incomingEncoding')),
-    'the reader of its messages is elsewhere': withCalls(moved('decoder')),
-    'the reader of its messages cannot be exchanged': withCalls((call) => {
+    "a call's incomingEncoding is renamed": withCalls(moved('incomingEncoding')),
+    "a call's decoder is renamed": withCalls(moved('decoder')),
+    "a call's decoder cannot be replaced": withCalls((call) => {
       const own = call['decoder'];
       Object.defineProperty(call, 'decoder', { get: () => own, set: () => {} });
     }),
   })) {
-    it(`are not used at all when ${what}`, () => {
+    it(`are reported as unavailable when ${what}`, () => {
       expect(probeInternals(make)).to.equal(false);
     });
   }

@@ -51,7 +51,7 @@ class FakeSession extends EventEmitter {
 }
 
 describe('limitConcurrentCalls', () => {
-  it('passes the room of ended long polls to another connection of the address', () => {
+  it('reassigns the extra streams of finished long polls to another connection of the address', () => {
     const clock = new VirtualClock();
     const addedByAddress = new Map<string, number>();
     const [first, second] = [new FakeSession(), new FakeSession()];
@@ -110,7 +110,7 @@ describe('guardStreams', () => {
       return call;
     });
 
-  it('begin a few at a time, and of each address in turn', () => {
+  it('starts a few calls per event loop turn, alternating between addresses', () => {
     const many = come(100);
     const [other] = come(1, '10.0.0.2');
     expect(begun).to.deep.equal(many.slice(0, 3));
@@ -122,7 +122,7 @@ describe('guardStreams', () => {
     expect(begun).to.have.length(101);
   });
 
-  it('are not begun when they were taken back while they waited, and their connection is blamed', () => {
+  it('skips a call that was reset while queued, and reports it to onStreamReset', () => {
     const [, , , waiting] = come(4);
     waiting!.emit('error', new Error('reset'));
     waiting!.closed = true;
@@ -131,7 +131,7 @@ describe('guardStreams', () => {
     expect(takenBack).to.deep.equal([{ localAddress: undefined, remoteAddress: '10.0.0.1', remotePort: 7 }]);
   });
 
-  it('are refused unbegun when too many wait, so that a client may send them again', () => {
+  it('closes calls above CALLS_WAITING_MAX with REFUSED_STREAM without starting them', () => {
     const calls = come(3 + CALLS_WAITING_MAX + 2);
     expect(calls.filter(({ code }) => code === constants.NGHTTP2_REFUSED_STREAM)).to.deep.equal(calls.slice(-2));
     clock.flushDeferred();

@@ -115,7 +115,7 @@ describe('limiters of a gRPC server', () => {
   const cut = (socket: Socket): Promise<void> => new Promise((resolve) => socket.once('close', () => resolve()));
   const connections = () => server.stats.connections;
 
-  it('cuts a connection that says nothing for too long, and one that says half of a preface', async () => {
+  it('closes a connection with a missing or partial preface after PREFACE_TIMEOUT_MS', async () => {
     const silent = await dial();
     const half = await dial(PREFACE.slice(0, 10));
     await untilTrue(() => connections().openCount === 2);
@@ -153,12 +153,12 @@ describe('limiters of a gRPC server', () => {
     expect(connections()).to.include({ openCount: 1, silentCount: 0 });
   });
 
-  it('cuts at once what speaks something else', async () => {
+  it('immediately closes a connection that uses another protocol', async () => {
     await cut(await dial('EHLO example.com\r\n'));
     expect(connections()).to.include({ wrongProtocolCount: 1, silentCount: 0 });
   });
 
-  it('tells who speaks HTTP/1.1 that this is another port, and cuts it', async () => {
+  it('answers an HTTP/1.x request with 400 and a hint about gRPC, and closes the connection', async () => {
     for (const says of ['GET /v1/uids/42 HTTP/1.1\r\n\r\n', 'POST /v1/uids/42:next HTTP/1.0\r\n\r\n']) {
       const socket = await dial();
       let heard = '';
@@ -173,7 +173,7 @@ describe('limiters of a gRPC server', () => {
     expect(connections()).to.include({ wrongProtocolCount: 2, silentCount: 0 });
   });
 
-  it('lets a preface through that comes in pieces, and serves calls after it', async () => {
+  it('accepts a preface split into chunks, and keeps serving calls', async () => {
     const socket = await dial(PREFACE.slice(0, 3));
     await untilTrue(() => connections().openCount === 1);
     const answered = once(socket, 'data');
@@ -188,7 +188,7 @@ describe('limiters of a gRPC server', () => {
     channel.close();
   });
 
-  it('lets the later ones of many connections of one address have fewer calls at once', async () => {
+  it('reduces maxConcurrentStreams for connections above FULL_CONNECTIONS_PER_ADDRESS_MAX', async () => {
     const limits: (number | undefined)[] = [];
     for (let count = 0; count <= FULL_CONNECTIONS_PER_ADDRESS_MAX; count++) {
       const session = await http2();
@@ -219,7 +219,7 @@ describe('limiters of a gRPC server', () => {
     });
   }
 
-  it('tells a connection to go after a day at most, and long before that none', async () => {
+  it('sends GOAWAY between 90% and 100% of MAX_CONNECTION_AGE_MS', async () => {
     const session = await http2();
     const goaway = once(session, 'goaway');
     const call = halfCall(session).resume();
@@ -233,7 +233,7 @@ describe('limiters of a gRPC server', () => {
     await untilTrue(() => connections().openCount === 0);
   });
 
-  it('ends a call whose request does not come, with a status, and forgets it', async () => {
+  it('ends a call with RESOURCE_EXHAUSTED when no request arrives within REQUEST_MAX_MS', async () => {
     const stream = halfCall(await http2());
     await untilTrue(() => server.stats.calls.openCount === 1);
     const answer = once(stream, 'response') as Promise<[Record<string, string>]>;
@@ -292,7 +292,7 @@ describe('limiters of a gRPC server', () => {
     expect(countedOf('GetRoute').handled).to.deep.equal([[0, calls.length]]);
   });
 
-  it('ends the oldest of too many calls without a request, and serves others meanwhile', async () => {
+  it('ends the oldest call without a request above UNFINISHED_MAX, and keeps serving others', async () => {
     const one = await http2();
     const other = await http2();
     const oldest = halfCall(one);
@@ -309,7 +309,7 @@ describe('limiters of a gRPC server', () => {
   });
 
   for (const [what, missing] of Object.entries({ 'are not whole': 1, 'are whole, on streams without an end,': 0 })) {
-    it(`ends the request that came first when those that ${what} hold too much, and goes on`, async () => {
+    it(`ends the oldest call when requests that ${what} exceed RECEIVE_BUDGET_BYTES`, async () => {
       // Node's own client sends no more than one of them on a connection.
       const part = Buffer.alloc(4 * 1024 * 1024 - 1);
       part.writeUInt32BE(part.length - 5 + missing, 1);
@@ -331,7 +331,7 @@ describe('limiters of a gRPC server', () => {
     return headers['grpc-status'];
   }
 
-  it('refuses a request that is compressed, without looking into it', async () => {
+  it('rejects a compressed request with UNIMPLEMENTED', async () => {
     const session = await http2();
     const stream = session
       .request({
@@ -348,7 +348,7 @@ describe('limiters of a gRPC server', () => {
     expect(server.stats.calls.compressedCount).to.equal(1);
   });
 
-  it('takes no more headers than a call has use for', async () => {
+  it('advertises HEADERS_MAX_BYTES and rejects a call with larger headers', async () => {
     const session = await http2();
     if (session.remoteSettings.maxHeaderListSize !== HEADERS_MAX_BYTES) await once(session, 'remoteSettings');
     expect(session.remoteSettings.maxHeaderListSize).to.equal(HEADERS_MAX_BYTES);
@@ -377,7 +377,7 @@ describe('limiters of a gRPC server', () => {
     expect(server.stats.calls.openCount).to.equal(1);
   });
 
-  it('keeps an address out for a while whose connections break HTTP/2 itself', async () => {
+  it('temporarily blocks an address that repeatedly floods header frames', async () => {
     // Headers without an end (CVE-2024-27316).
     const flood = Array.from({ length: 300 }, (_, at) => [`x-more-${at}`, 'm'.repeat(1_000)] as const);
     const nonsense = headerFrames(callHeaders('/', flood), 1);
@@ -392,7 +392,7 @@ describe('limiters of a gRPC server', () => {
     await http2();
   });
 
-  it('cuts a connection that sends too many PING frames in one turn, and blocks its address a while', async () => {
+  it('closes a connection that floods PING frames, and temporarily blocks its address', async () => {
     const pings = (count: number): Buffer =>
       Buffer.concat(Array.from({ length: count }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) })));
     const honest = await dial();
@@ -421,14 +421,14 @@ describe('limiters of a gRPC server', () => {
     await untilTrue(() => isRead || socket.destroyed);
   }
 
-  it('takes calls that missed their deadlines for no violation, unlike other resets', async () => {
+  it('blocks an address for rapid resets, unless the calls have a grpc-timeout', async () => {
     await resetCalls(await dial(), [['grpc-timeout', '5m']]);
     expect([connections().faultyCount, blocked]).to.deep.equal([0, []]);
     await resetCalls(await dial(), []);
     await untilTrue(() => blocked.length === 1);
   });
 
-  it('blocks no address on a gateway, but closes the offender and paces the new connections', async () => {
+  it('with isShared closes an abusive connection and throttles new ones instead of blocking', async () => {
     server.cut();
     await start({ isShared: true });
     const bystander = await dial();
@@ -453,7 +453,7 @@ describe('limiters of a gRPC server', () => {
     expect([bystander.destroyed, connections().faultyCount, blocked]).to.deep.equal([false, 1, []]);
   });
 
-  it('cuts a connection with too many requests that cannot be read', async () => {
+  it('closes a connection after too many undecodable requests', async () => {
     const session = await http2();
     const end = new Promise((resolve) => session.once('close', resolve));
     const unreadable = Buffer.concat([Buffer.from([0, 0, 0, 0, 1]), Buffer.of(0xff)]);
@@ -466,7 +466,7 @@ describe('limiters of a gRPC server', () => {
     expect(connections().faultyCount).to.equal(1);
   });
 
-  it('blames nobody for a request that is refused, however often', async () => {
+  it('does not penalize a connection for repeated INVALID_ARGUMENT responses', async () => {
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
     for (let count = 0; count <= FAULTS_MAX; count += 1) {
       const refused = await channel
@@ -478,7 +478,7 @@ describe('limiters of a gRPC server', () => {
     channel.close();
   });
 
-  it('blames a connection for calls that it resets at once, counts none as open, and finally cuts it', async () => {
+  it('does not count immediately reset calls as open, and closes the connection after too many', async () => {
     const socket = await dial(PREFACE);
     const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
     const takenBack = Array.from({ length: 100 }, (_, at) => 1 + 2 * at).flatMap((stream) => [
@@ -501,7 +501,7 @@ describe('limiters of a gRPC server', () => {
     expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
   });
 
-  it('counts a call out that its caller takes back', async () => {
+  it('counts a call that the client resets as CANCELLED and no longer open', async () => {
     // Node's own client ends its stream before it takes it back.
     const socket = await dial();
     const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
@@ -515,7 +515,7 @@ describe('limiters of a gRPC server', () => {
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[1, 1]], tookMs: 0 });
   });
 
-  it('counts what is answered by its method', async () => {
+  it('counts started and handled calls per method', async () => {
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
     for (let round = 0; round < 3; round += 1)
       await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });

@@ -116,7 +116,7 @@ for (const port of PORTS) {
       expect(served).to.deep.equal([true, true, false, true, false]);
     });
 
-    it('frees the place of a closed connection', async () => {
+    it('accepts a new connection at the limit after another one closes', async () => {
       await start({ limits: { connectionsMax: 1, connectionsPerAddressMax: 1 } });
       const first = await caller();
       expect(await first.call()).to.equal(true);
@@ -182,7 +182,7 @@ for (const port of PORTS) {
       await open.expectDropped();
     });
 
-    it('closes its connections at a renewal if it is told to, so that their peers verify it', async () => {
+    it('closes open connections on certificate renewal when closesOnRenewal is set', async () => {
       identity = new TlsIdentity({ ca: ca.cert, ...own });
       const authenticator = new Authenticator(undefined);
       await start({ security: { identity, isCertificateRequired: true, authenticator, closesOnRenewal: true } });
@@ -246,7 +246,7 @@ for (const port of PORTS) {
         expect(received.match(/HTTP\/1\.1 200/g)).to.have.length(2);
       });
 
-      it('lets a TLS handshake finish when it closes, but only within the drain', async () => {
+      it('lets a TLS handshake finish during close, but only within drainMs', async () => {
         await startWithTls({ limits: { drainMs: GRACE_MS } });
         const certificate = await leaf({ role: port.role, name: 'caller' });
         const [early, silent] = [await dial(), (await dial()).resume()];
@@ -263,7 +263,7 @@ for (const port of PORTS) {
       });
     }
 
-    it('destroys a connection that outlasts the drain', async () => {
+    it('destroys a connection whose request outlasts drainMs', async () => {
       await start({ limits: { drainMs: GRACE_MS } });
       const { answered } = await slowCall(await caller());
       const closed = server.close();

@@ -6,7 +6,7 @@ describe('MethodStats', () => {
   const make = (requestStream = false, responseStream = false): MethodStats =>
     new MethodStats('/seqsvr.v1.SeqService/Next', { requestStream, responseStream });
 
-  it('knows what it counts', () => {
+  it('derives service, method and call type from the method definition', () => {
     const { service, method } = make();
     expect([service, method]).to.deep.equal(['seqsvr.v1.SeqService', 'Next']);
     expect([make().type, make(true).type, make(false, true).type, make(true, true).type]).to.deep.equal([
@@ -17,7 +17,7 @@ describe('MethodStats', () => {
     ]);
   });
 
-  it('puts a duration where its bound is not below it, and what is longer than all of them last', () => {
+  it('counts a duration in the first bucket that covers it, or in the overflow bucket', () => {
     const figures = make();
     for (const tookMs of [0, 0.05, 0.051, 1, 7_000_000]) figures.handled(0, tookMs);
     const found = [...figures.durationCounts].flatMap((count, at) => (count > 0 ? [[at, count]] : []));
@@ -30,7 +30,7 @@ describe('MethodStats', () => {
     expect(figures.durationSumMs).to.be.closeTo(7_000_001.101, 1e-6);
   });
 
-  it('counts a status that is none of gRPC as unknown', () => {
+  it('counts an invalid gRPC status code as UNKNOWN', () => {
     const figures = make();
     for (const code of [0, 14, 14, 17, -1, 2]) figures.handled(code, 1);
     expect([figures.codeCounts[0], figures.codeCounts[14], figures.codeCounts[2]]).to.deep.equal([1, 2, 3]);

@@ -25,14 +25,14 @@ const endAll = async (): Promise<void> => {
 describe('GrpcServer', () => {
   afterEach(endAll);
 
-  it('says which port is in use and what to do', async () => {
+  it('fails to start with INVALID_ARGUMENT and the port number if the port is in use', async () => {
     const server = await serve(() => ({}));
     const error = await errorOf(startServer(() => ({}), { address: server.address }));
     expect(error.code).to.equal('INVALID_ARGUMENT');
     expect(error.message).to.match(/^cannot listen on 127\.0\.0\.1:\d+: port \d+ is in use by another process/);
   });
 
-  it('tells the caller nothing of a bug, and its own program everything', async () => {
+  it('passes an unexpected handler error to onBug, and hides its message from the caller', async () => {
     const bugs: unknown[] = [];
     const bug = new TypeError('secret');
     for (const answer of [
@@ -50,7 +50,7 @@ describe('GrpcServer', () => {
     expect(bugs).to.deep.equal([bug, bug]);
   });
 
-  it("hands the caller's deadline on as a moment of its own clock", async () => {
+  it("passes the caller's deadline to the handler as deadlineMs on the server's clock", async () => {
     const seen: { deadlineMs: number; isCancelled: boolean }[] = [];
     const startMs = systemClock.nowMs();
     const server = await serve((_, context) => {
@@ -63,11 +63,11 @@ describe('GrpcServer', () => {
   });
 
   for (const [name, leftMs, expectedMs] of [
-    ['of a minute as it is', 60_000, 60_000],
-    ['of 30 days, which no timer can wait for, as ten minutes', 30 * 24 * 3_600_000, 600_000],
+    ['of one minute as one minute', 60_000, 60_000],
+    ['of 30 days as ten minutes', 30 * 24 * 3_600_000, 600_000],
     ['that is missing as ten seconds', Number.POSITIVE_INFINITY, 10_000],
   ] as const) {
-    it(`takes a deadline ${name}`, () => {
+    it(`treats a deadline ${name}`, () => {
       const clock = new VirtualClock();
       const handlers = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) });
       let deadlineMs = 0;
@@ -81,7 +81,7 @@ describe('GrpcServer', () => {
     });
   }
 
-  it('tells its handler that the caller has gone away', async () => {
+  it('makes isCancelled return true after the caller aborts', async () => {
     const abort = new AbortController();
     const isCancelled = await new Promise<() => boolean>((resolve, reject) => {
       serve((_, context) => {
@@ -101,7 +101,7 @@ describe('GrpcServer', () => {
 describe('Health', () => {
   afterEach(endAll);
 
-  it('is not serving until it is told so, and does not know other services', async () => {
+  it('reports NOT_SERVING until set(true), and rejects an unknown service', async () => {
     const { health, channel } = await startHealth();
     expect(await check(channel, '')).to.equal(Serving.NOT_SERVING);
     health.set(true);
@@ -111,7 +111,7 @@ describe('Health', () => {
     expect(error).to.have.property('message').that.includes("no service 'other' here");
   });
 
-  it('tells a watcher each change, once, and ends its stream on close', async () => {
+  it('sends each status change to a watcher once, and ends the stream on close', async () => {
     const { health, channel } = await startHealth();
     const stream = channel.serverStream(HealthService.watch, { service: '' });
     const seen: Serving[] = [];
@@ -131,7 +131,7 @@ describe('Health', () => {
     ]);
   });
 
-  it('asks its source when somebody wants to know, and again and again only while somebody watches', async () => {
+  it('reads its source on each Check, and polls it only while a Watch is open', async () => {
     const clock = new VirtualClock();
     let isServing = true;
     const { channel } = await startHealth({ clock, isServing: () => isServing });
@@ -148,7 +148,7 @@ describe('Health', () => {
     await untilTrue(() => clock.timerCount === 0);
   });
 
-  it('serves no more once it is closed, though somebody still says so', async () => {
+  it('reports NOT_SERVING after close, even after set(true)', async () => {
     const { health, channel } = await startHealth();
     health.set(true);
     health.close();
@@ -156,7 +156,7 @@ describe('Health', () => {
     expect(await check(channel, '')).to.equal(Serving.NOT_SERVING);
   });
 
-  it('serves no more once it is closed, though its source still does', async () => {
+  it('reports NOT_SERVING after close, even if its source is still serving', async () => {
     const clock = new VirtualClock();
     const { health, channel } = await startHealth({ clock, isServing: () => true });
     expect(await check(channel, '')).to.equal(Serving.SERVING);
@@ -169,7 +169,7 @@ describe('Health', () => {
     expect([status, clock.timerCount]).to.deep.equal([Serving.NOT_SERVING, 0]);
   });
 
-  it('tells a watcher of a service that is not here so, and goes on watching', async () => {
+  it('sends SERVICE_UNKNOWN to a watcher of an unknown service', async () => {
     const { channel } = await startHealth();
     const stream = channel.serverStream(HealthService.watch, { service: 'other' });
     stream.on('error', () => undefined);
@@ -194,14 +194,14 @@ describe('Health', () => {
     return stream;
   }
 
-  it('says in the headers of a stream that nothing compressed is taken', async () => {
+  it('sends grpc-accept-encoding: identity in the headers of a stream', async () => {
     const { server } = await startHealth();
     const [headers] = (await once(watchRaw(server.address).resume(), 'response')) as [Record<string, string>];
     expect(headers['grpc-accept-encoding']).to.equal('identity');
   });
 
   for (const timeout of ['720H', '99999999H', '2147484S']) {
-    it(`goes on with a stream whose deadline is ${timeout} away`, async () => {
+    it(`keeps a stream open whose grpc-timeout is ${timeout}`, async () => {
       const { server, health } = await startHealth();
       const stream = watchRaw(server.address, { 'grpc-timeout': timeout });
       let isOver = false;
@@ -216,7 +216,7 @@ describe('Health', () => {
     });
   }
 
-  it('forgets a watcher that goes away, whose stream counts as given up', async () => {
+  it('releases a cancelled Watch, and counts it as CANCELLED', async () => {
     const { server, channel, health } = await startHealth();
     const stream = channel.serverStream(HealthService.watch, { service: '' });
     stream.on('error', () => undefined);
@@ -271,7 +271,7 @@ function getRoute(channel: Channel, timeoutMs: number, signal?: AbortSignal) {
 }
 
 describe('quietGrpc', () => {
-  it('keeps the words of grpc-js out of a refused start, which has its own', async () => {
+  it('suppresses the console output of grpc-js when a server fails to start', async () => {
     const server = await GrpcServer.start({ address: '127.0.0.1:0', services: [], clock: systemClock });
     const realError = console.error;
     let talk = '';

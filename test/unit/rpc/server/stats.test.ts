@@ -30,13 +30,13 @@ describe('sumServerStats', () => {
     return method;
   }
 
-  it('adds every port of a process up, and a network without gates as nothing', () => {
+  it('sums the stats of all ports, and skips a port without stats', () => {
     const { connections, calls } = figures(101);
     const sum = sumServerStats([{ stats: figures(1) }, {}, { stats: figures(100) }]);
     expect([sum.connections, sum.calls]).to.deep.equal([connections, calls]);
   });
 
-  it('has a method that two ports serve once, with the calls of both', () => {
+  it('merges the counts of a method that two ports serve', () => {
     const { methods } = sumServerStats([{ stats: figures(1) }, { stats: figures(2) }]);
     const shown = methods.map(({ method, startedCount, codeCounts, durationCounts, durationSumMs }) => [
       method,
@@ -52,7 +52,7 @@ describe('sumServerStats', () => {
     ]);
   });
 
-  it('is nothing without ports', () => {
+  it('returns NO_SERVER_STATS for an empty list', () => {
     expect(sumServerStats([])).to.deep.equal(NO_SERVER_STATS);
   });
 });

@@ -26,7 +26,7 @@ interface Outcome {
   readonly trailers: Record<string, unknown>;
 }
 
-describe('a unary call, as any HTTP/2 client sees it', () => {
+describe('a unary call from a raw HTTP/2 client', () => {
   let clock: VirtualClock;
   let server: GrpcServer;
   let session: ClientHttp2Session;
@@ -73,7 +73,7 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
   };
   const versionIn = ({ body }: Outcome): bigint | undefined => GetRouteResponse.decode(body.subarray(5)).sets?.version;
 
-  it('is answered with headers, one message and a status behind it', async () => {
+  it('is answered with headers, one message and a status trailer', async () => {
     const stream = begin();
     stream.end(messageOf(7n));
     const outcome = await outcomeOf(stream);
@@ -82,7 +82,7 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     expect(outcome.trailers).to.include({ 'grpc-status': '0' });
   });
 
-  it('may come byte by byte', async () => {
+  it('is served when its request arrives byte by byte', async () => {
     const stream = begin();
     for (const byte of messageOf(300n)) await new Promise((resolve) => stream.write(Buffer.of(byte), resolve));
     stream.end();
@@ -92,14 +92,14 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
   const bad: Record<string, readonly [body: Buffer, code: string]> = {
     'without a message': [Buffer.alloc(0), UNIMPLEMENTED],
     'with two messages': [Buffer.concat([Buffer.alloc(5), Buffer.alloc(5)]), UNIMPLEMENTED],
-    'whose message is cut off': [Buffer.of(0, 0, 0, 0, 9, 1), UNIMPLEMENTED],
-    'whose message says that it is compressed': [Buffer.of(1, 0, 0, 0, 0), INTERNAL],
-    'whose message cannot be read': [Buffer.of(0, 0, 0, 0, 1, 0xff), INTERNAL],
+    'with a truncated message': [Buffer.of(0, 0, 0, 0, 9, 1), UNIMPLEMENTED],
+    'with the compressed flag set': [Buffer.of(1, 0, 0, 0, 0), INTERNAL],
+    'with an undecodable message': [Buffer.of(0, 0, 0, 0, 1, 0xff), INTERNAL],
     'that is too large': [Buffer.concat([Buffer.of(0, 0, 0, 4, 0), Buffer.alloc(1_024)]), RESOURCE_EXHAUSTED],
-    'of messages without end': [Buffer.alloc(100_000), UNIMPLEMENTED],
+    'with thousands of messages': [Buffer.alloc(100_000), UNIMPLEMENTED],
   };
   for (const [what, [body, code]] of Object.entries(bad)) {
-    it(`${what} is refused, and its connection goes on`, async () => {
+    it(`${what} is rejected, and the connection stays usable`, async () => {
       const stream = begin();
       stream.end(body);
       expect((await outcomeOf(stream)).headers).to.include({ 'grpc-status': code });
@@ -109,7 +109,7 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     });
   }
 
-  it('that waits is given up at its deadline, and its late answer goes nowhere', async () => {
+  it('ends with DEADLINE_EXCEEDED at its grpc-timeout, and a late response is discarded', async () => {
     let late: ((response: GetRouteResponse) => void) | undefined;
     answer = () => new Promise((resolve) => (late = resolve));
     const stream = begin({ 'grpc-timeout': '250m' });
@@ -124,7 +124,7 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     await untilTrue(() => server.stats.calls.openCount === 0);
   });
 
-  it('tells its handler how long its caller waits, and sets no timer for one that is answered at once', async () => {
+  it('passes deadlineMs to the handler, and sets no timer for a synchronous response', async () => {
     let leftMs: number | undefined;
     let timerCount: number | undefined;
     answer = (_request, { deadlineMs }) => {
@@ -139,7 +139,7 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     expect([leftMs, clock.timerCount - before <= 1, timerCount]).to.deep.equal([3_000, true, clock.timerCount]);
   });
 
-  it('tells its handler that its caller went away', async () => {
+  it('makes isCancelled return true when the client cancels the stream', async () => {
     let context: CallContext | undefined;
     answer = (_request, given) => {
       context = given;

@@ -83,7 +83,7 @@ describe('UnaryFastPath', () => {
   const countOf = (code: status): number | undefined =>
     server.stats.methods.find(({ method }) => method === 'GetRoute')?.codeCounts[code];
 
-  it('ends the stream of a refused call whose caller never ends it', async () => {
+  it('resets the stream of a rejected call after DISCARD_MAX_MS if the client keeps it open', async () => {
     const stream = begin();
     stream.write(Buffer.of(1, 0, 0, 0, 0, 0, 0, 0, 0, 0));
     expect((await statusOf(stream)).code).to.equal(status.UNIMPLEMENTED);
@@ -95,7 +95,7 @@ describe('UnaryFastPath', () => {
     expect(stream.rstCode).to.equal(constants.NGHTTP2_NO_ERROR);
   });
 
-  it('serves a connection on, however much a refused call has still sent', async () => {
+  it('keeps serving a connection after a rejected call sends 640 kB more data', async () => {
     // As a client that has not heard yet: ten times what a connection may have under way.
     const socket = dial(Number(server.address.split(':')[1]), '127.0.0.1');
     const headers = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload: callHeaders(PATH) });
@@ -122,21 +122,21 @@ describe('UnaryFastPath', () => {
     socket.destroy();
   });
 
-  it('counts a call with the status that its caller got', async () => {
+  it('counts an undecodable request as INTERNAL, not as CANCELLED', async () => {
     const stream = begin();
     stream.end(Buffer.of(0, 0, 0, 0, 1, 0xff));
     expect((await statusOf(stream)).code).to.equal(status.INTERNAL);
     expect([countOf(status.INTERNAL), countOf(status.CANCELLED)]).to.deep.equal([1, 0]);
   });
 
-  it('refuses to send an answer that is too large, and counts it so', async () => {
+  it('returns and counts RESOURCE_EXHAUSTED for an oversized response', async () => {
     answer = () => ({ ...EMPTY, sets: { version: 0n, home: 'x'.repeat(16 * 1024 * 1024), sets: [] } });
     expect((await statusOf(ask())).code).to.equal(status.RESOURCE_EXHAUSTED);
     expect([countOf(status.RESOURCE_EXHAUSTED), countOf(status.OK)]).to.deep.equal([1, 0]);
   });
 
   for (const when of ['at once', 'later']) {
-    it(`answers INTERNAL for what no message can be made of, ${when}, and tells its program`, async () => {
+    it(`returns INTERNAL and calls onBug for an unencodable response returned ${when}`, async () => {
       const none = { sets: { version: 'no number', sets: 3 } } as unknown as GetRouteResponse;
       answer = () => (when === 'later' ? Promise.resolve(none) : none);
       expect((await statusOf(ask())).code).to.equal(status.INTERNAL);
@@ -144,7 +144,7 @@ describe('UnaryFastPath', () => {
     });
   }
 
-  it('says why in any text', async () => {
+  it('encodes an error message with a lone surrogate, %, non-ASCII text and a newline', async () => {
     answer = () => {
       throw new SeqError('INVALID_ARGUMENT', 'half of a pair: \ud83d, 100 %, ü\n');
     };
@@ -152,14 +152,14 @@ describe('UnaryFastPath', () => {
     expect([code, details]).to.deep.equal([status.INVALID_ARGUMENT, 'half of a pair: \ufffd, 100 %, ü\n']);
   });
 
-  it('gets the status of a refusal through, however much it has to say', async () => {
+  it('delivers the status of an error whose message has a million characters', async () => {
     answer = () => {
       throw new SeqError('INVALID_ARGUMENT', 'ü'.repeat(1_000_000));
     };
     expect((await statusOf(ask())).code).to.equal(status.INVALID_ARGUMENT);
   });
 
-  it('does not serve a request that was taken back before its end', async () => {
+  it('does not call the handler for a request that is reset before its end', async () => {
     let count = 0;
     answer = () => {
       count += 1;
@@ -182,11 +182,11 @@ describe('UnaryFastPath', () => {
     expect(count).to.equal(0);
   });
 
-  it('refuses a call that ends with its headers', async () => {
+  it('returns UNIMPLEMENTED for a call that has only headers', async () => {
     expect((await statusOf(begin({}, { endStream: true }))).code).to.equal(status.UNIMPLEMENTED);
   });
 
-  it('waits for no timer longer than one can be set for', async () => {
+  it('keeps timer delays below 2^31 ms for a very large grpc-timeout', async () => {
     let late: ((response: GetRouteResponse) => void) | undefined;
     answer = () => new Promise((resolve) => (late = resolve));
     const delays: number[] = [];
@@ -202,7 +202,7 @@ describe('UnaryFastPath', () => {
     expect(Math.max(...delays)).to.be.below(2 ** 31);
   });
 
-  it('gives its handler the metadata as gRPC has it: names in any case, binary values decoded', async () => {
+  it('passes metadata to the handler with case-insensitive names and decoded binary values', async () => {
     await statusOf(
       ask({
         'x-name': 'one',
@@ -214,7 +214,7 @@ describe('UnaryFastPath', () => {
     expect(metadata?.get('x-none')).to.deep.equal([]);
   });
 
-  it('answers what is under way when the server closes', async () => {
+  it('answers a call in flight when the server closes', async () => {
     let late: ((response: GetRouteResponse) => void) | undefined;
     answer = () => new Promise((resolve) => (late = resolve));
     const outcome = statusOf(ask());
@@ -225,7 +225,7 @@ describe('UnaryFastPath', () => {
     await closed;
   });
 
-  it('sends a large answer as fast as its caller takes it', async () => {
+  it('keeps a call open until a paused client has read its large response', async () => {
     answer = () => ({ ...EMPTY, sets: { version: 0n, home: 'x'.repeat(5_000_000), sets: [] } });
     const stream = ask();
     stream.pause();
