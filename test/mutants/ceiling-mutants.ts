@@ -18,14 +18,14 @@ export const CEILING_MUTANTS: readonly Mutant[] = [
     file: 'model/ceilings.ts',
     from: 'own.ceiling > (bySlot.get(own.slot)?.ceiling ?? -1n)',
     to: 'true',
-    test: [STORE_TEST, 'keep the larger value'],
+    test: [STORE_TEST, 'keep the highest value, and survive a restart and a change of owner'],
   }),
   mutant('grant-drops-own-ceilings', {
     rule: 'rule 39: own ceilings outlast their epoch',
     file: 'store/state/state-machine.ts',
     from: "...optional('ceilings', before.ceilings),",
     to: '',
-    test: [STORE_TEST, 'outlast a restart and a takeover'],
+    test: [STORE_TEST, 'keep the highest value, and survive a restart and a change of owner'],
     isForSim: true,
   }),
   mutant('own-ceilings-merge-into-range', {
@@ -57,7 +57,7 @@ export const CEILING_MUTANTS: readonly Mutant[] = [
     file: 'model/ceilings.ts',
     from: 'return foldedMax > trueMax ? foldedMax : trueMax;',
     to: 'return trueMax;',
-    test: [STORE_TEST, 'keep a fold whose reply was lost'],
+    test: [STORE_TEST, 'keep a release from lowering maxSeq below a folded ceiling'],
     isForSim: true,
   }),
   mutant('own-ceilings-to-older-alloc', {
@@ -87,7 +87,7 @@ export const CEILING_MUTANTS: readonly Mutant[] = [
     file: 'store/snapshot/growth.ts',
     from: 'of slotsOf(section)',
     to: 'of [undefined]',
-    test: [STORE_TEST, 'show the growth of a busy key'],
+    test: [STORE_TEST, 'let GrowthMeter measure a busy key despite a larger, imported key in its section'],
   }),
   mutant('downgrade-drops-own-ceilings', {
     rule: 'rule 42: a snapshot for an older seqctl bounds every counter',

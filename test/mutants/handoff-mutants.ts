@@ -47,7 +47,7 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     file: 'store/state/records.ts',
     from: 'state.takeTouched(); return state;',
     to: 'state.takeTouched(); state.blocksChangedSince = () => []; return state;',
-    test: [CACHE_TEST, 'misses no change that a store made before it loaded its state'],
+    test: [CACHE_TEST, 'receives changes from before the store restored a snapshot'],
   }),
   mutant('sparse-pages-below-their-level', {
     rule: 'a new format is written only at its cluster level',

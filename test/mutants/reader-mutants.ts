@@ -126,7 +126,7 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'store/state/write-timeout.ts',
     from: 'cluster.leaseNumber + 1',
     to: 'cluster.leaseNumber || 1',
-    test: ['store/state/write-timeout.test.ts', 'if the leader waited for an earlier lowering'],
+    test: ['store/state/write-timeout.test.ts', 'at the settle step for an earlier lowering'],
     isForSim: true,
   }),
   mutant('raise-shortens-the-wait', {
@@ -142,13 +142,19 @@ export const READER_MUTANTS: readonly Mutant[] = [
     file: 'store/api/placement-service.ts',
     from: 'allowLower && writeTimeoutMs <',
     to: 'writeTimeoutMs <',
-    test: ['store/api/placement-service.test.ts', "only with the operator's word"],
+    test: [
+      'store/api/placement-service.test.ts',
+      'raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress',
+    ],
   }),
   mutant('lowering-below-level', {
     rule: 'no command reaches a member that cannot read it',
     file: 'store/api/placement-service.ts',
     from: "node.level.requireLevel(LOWERING_LEVEL, 'lowering the write timeout');",
     to: ';',
-    test: ['store/api/placement-service.test.ts', "only with the operator's word"],
+    test: [
+      'store/api/placement-service.test.ts',
+      'raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress',
+    ],
   }),
 ];

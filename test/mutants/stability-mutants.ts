@@ -205,14 +205,20 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     file: 'store/state/section-table.ts',
     from: '&& one.isQuiet === other.isQuiet',
     to: '',
-    test: ['store/state/handoff.test.ts', 'keeps a quiet section apart'],
+    test: [
+      'store/state/handoff.test.ts',
+      'keeps isQuiet per section across a restart, and clears it in a forced recovery',
+    ],
   }),
   mutant('quiet-spreads-to-neighbouring-window', {
     rule: 'sections that differ in being quiet do not share a window',
     file: 'store/state/state.ts',
     from: 'one.isQuiet === other.isQuiet &&',
     to: '',
-    test: ['store/state/handoff.test.ts', 'keeps a quiet section apart'],
+    test: [
+      'store/state/handoff.test.ts',
+      'keeps isQuiet per section across a restart, and clears it in a forced recovery',
+    ],
   }),
   mutant('quiet-spreads-to-neighbouring-release', {
     rule: 'sections that differ in being quiet do not share a release',

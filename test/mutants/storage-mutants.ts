@@ -26,14 +26,20 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/snapshot/restart-state.ts',
     from: 'return RECOVERY_RAISES * largest(raiseBy, RAISE_AHEAD_MAX);',
     to: 'return RECOVERY_RAISES * raiseBy;',
-    test: ['store/snapshot/bump.test.ts', 'is above what a hundred raises of the busiest section open'],
+    test: [
+      'store/snapshot/bump.test.ts',
+      'covers 100 raises of a busy section, or 100 times raiseBy if that is larger',
+    ],
   }),
   mutant('restore-in-the-old-cluster', {
     rule: 'section 5: a restored cluster has an id of its own',
     file: 'store/snapshot/restart-state.ts',
     from: '{ ...cluster, clusterId, sets,',
     to: '{ ...cluster, sets,',
-    test: ['store/snapshot/restart-state.test.ts', 'is that of another cluster'],
+    test: [
+      'store/snapshot/restart-state.test.ts',
+      'sets a new cluster id, generation and members, and allows old node ids to be reused',
+    ],
   }),
   mutant('recovery-keeps-runs', {
     rule: 'rule 8, H19: a recovery retires every run',
@@ -54,7 +60,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/snapshot/restart-state.ts',
     from: 'if (generation <= cluster.version.generation)',
     to: 'if (false)',
-    test: ['store/snapshot/restart-state.test.ts', 'refuses a generation that does not grow'],
+    test: [
+      'store/snapshot/restart-state.test.ts',
+      'throws for a generation that is not higher, a bump past SEQ_MAX, or an uninitialised state',
+    ],
   }),
   mutant('divergence-not-seen', {
     rule: 'invariant 6: a replica that is alone with its state stops',
@@ -63,7 +72,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     to: 'if (false) return { type: ',
     test: [
       'store/state/consistency-check.test.ts',
-      'is alone when a majority of the voters holds one other state at one place',
+      "returns 'alone' if a majority of voters shares another hash at the same index",
     ],
   }),
   mutant('level-newer-data-is-damage', {
@@ -71,7 +80,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/records.ts',
     from: 'cause instanceof CorruptionError || cause instanceof UnknownLevelError ?',
     to: 'cause instanceof CorruptionError ?',
-    test: ['store/state/records.test.ts', 'of a newer release are no damage'],
+    test: ['store/state/records.test.ts', 'fail to load with UnknownLevelError if their cluster level is too new'],
   }),
   mutant('unknown-entry-skipped', {
     rule: 'rule 28, H38, F16: an entry that this program does not know stops it',
@@ -110,7 +119,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'model/ceilings.ts',
     from: 'const maxSeq = raise.maxSeq > before.maxSeq ? raise.maxSeq : before.maxSeq;',
     to: 'const maxSeq = raise.maxSeq;',
-    test: ['store/state/state-machine.test.ts', 'is idempotent'],
+    test: [
+      'store/state/state-machine.test.ts',
+      'state machine: raise is idempotent: a repeated or late raise keeps and returns the higher maxSeq',
+    ],
     isForSim: true,
   }),
   mutant('raise-without-a-cap', {
@@ -118,10 +130,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'if (delta > RAISE_DELTA_MAX)',
     to: 'if (false)',
-    test: [
-      'store/state/state-machine.test.ts',
-      'lifts by at most 2^40, so that one wrong request does not burn the number space',
-    ],
+    test: ['store/state/state-machine.test.ts', 'refuses to increase maxSeq by more than 2^40'],
   }),
   mutant('grant-from-the-old-base', {
     rule: 'rule 3: a grant fixes base := maxSeq',
@@ -230,28 +239,31 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'const isDigestValid = range.digest === undefined || range.sectionCount === 1;',
     to: 'const isDigestValid = true;',
-    test: ['store/state/handoff.test.ts', 'is one section alone: a digest for a run of several is refused'],
+    test: ['store/state/handoff.test.ts', 'refuses a release that has one digest for several sections'],
   }),
   mutant('pin-lost-with-the-owner', {
     rule: 'a pin is of the section, whoever owns it',
     file: 'store/state/state-machine.ts',
     from: 'isPinned: before.isPinned,',
     to: 'isPinned: false,',
-    test: ['store/state/settings.test.ts', 'stay with their sections whoever owns them'],
+    test: ['store/state/settings.test.ts', 'survive changes of owner and a restart'],
   }),
   mutant('late-register-revives', {
     rule: 'rule 9: a register that was late does not bring a former run back',
     file: 'store/state/state-machine.ts',
     from: 'known?.former.includes(incarnation) || known?.dead.includes(incarnation)',
     to: 'known?.dead.includes(incarnation)',
-    test: ['store/state/state-machine.test.ts', 'refuses a late register of a former run, however many came between'],
+    test: ['store/state/state-machine.test.ts', 'refuses a late register of any of the last 8 superseded incarnations'],
   }),
   mutant('dead-run-registers', {
     rule: 'rule 10: everything of a run that was reported dead is refused',
     file: 'store/state/state-machine.ts',
     from: 'known?.former.includes(incarnation) || known?.dead.includes(incarnation)',
     to: 'known?.former.includes(incarnation)',
-    test: ['store/state/handoff.test.ts', 'and of a run whose register is still on its way'],
+    test: [
+      'store/state/handoff.test.ts',
+      'reportDeath of a superseded or unregistered incarnation does not affect the current one',
+    ],
   }),
   mutant('lowered-lease-shortens-the-wait', {
     rule: 'rule 23: a lowered lease leaves the wait, until a leader has waited it out',
@@ -268,7 +280,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: "if (arbiterTerm !== entryTerm) return refuse('UNAVAILABLE', `waited",
     to: "if (false) return refuse('UNAVAILABLE', `waited",
-    test: ['store/state/settings.test.ts', 'keeps the wait if its end is reported for another term or another lease'],
+    test: ['store/state/settings.test.ts', 'refuses settleWait for another term or leaseNumber, and keeps the wait'],
   }),
   mutant('set-map-without-compare', {
     rule: 'rule 1: the set map changes by compare-and-set',
@@ -282,7 +294,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state.ts',
     from: 'one.base === other.base && isSameCeiling(one, other) && one.next?.allocId',
     to: 'isSameCeiling(one, other) && one.next?.allocId',
-    test: ['store/state/state-machine-properties.test.ts', 'tells an owner of each section by itself'],
+    test: [
+      'store/state/state-machine-properties.test.ts',
+      'windowsOf does not merge adjacent sections that differ only in base',
+    ],
   }),
   mutant('missing-database-made-anew', {
     rule: 'H15: a database that is missing is damage, not an empty one',
@@ -307,7 +322,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/log.ts',
     from: 'if (!Buffer.from(chunk.previousHash).equals(this.lastHash))',
     to: 'if (false)',
-    test: ['store/storage/log.test.ts', 'or its first one does not follow what was before'],
+    test: ['store/storage/log.test.ts', 'makes load throw CorruptionError for a compacted chunk or a wrong hashBefore'],
   }),
   mutant('hole-not-checked', {
     rule: 'hazard 36: a log with a hole is damage, by its indexes and by its chain',
@@ -322,10 +337,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/marker.ts',
     from: 'if (slot.readUInt32BE(CRC_AT) !== crc32(slot.subarray(0, CRC_AT))) return undefined;',
     to: '',
-    test: [
-      'store/storage/marker.test.ts',
-      'notices every flipped bit of a slot: it never says something that was not written',
-    ],
+    test: ['store/storage/marker.test.ts', 'falls back to the previous mark if any bit of the newest slot is flipped'],
   }),
   mutant('snapshot-in-two-writes', {
     rule: 'hazard 31, F19: a snapshot goes in as one batch',
@@ -334,14 +346,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     to:
       'await this.#database.batch(operations.slice(0, 2), { sync: true }); ' +
       'await this.#database.batch(operations.slice(2), { sync: true });',
-    test: ['store/storage/open.test.ts', 'atomically, wherever a crash occurs'],
+    test: ['store/storage/open.test.ts', 'is atomic wherever a crash occurs'],
   }),
   mutant('unsynced-writes', {
     rule: 'hazards 34, 35, H17: every write of the log is synced',
     file: 'store/storage/raft-storage.ts',
     from: 'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);',
     to: 'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: false })]);',
-    test: ['store/storage/raft-storage.test.ts', 'because every write is synced, including the first'],
+    test: ['store/storage/raft-storage.test.ts', 'syncs every write, including the first'],
   }),
   mutant('vote-remembered-once', {
     rule: 'a vote is in the database and in the marker before it is spoken',
@@ -350,7 +362,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     to: 'if (false) await this.#markerWrite;',
     test: [
       'store/storage/raft-storage.test.ts',
-      'before a vote is sent: first the batch, then the marker, both synced',
+      'syncs the batch and then the marker before the write of a vote resolves',
     ],
   }),
   mutant('marker-leads-the-database', {
@@ -361,7 +373,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       'if (change !== undefined) await this.#marker.write({ ...this.#marker.mark, lastIndex: ' +
       'change.added.lastIndex, lastHash: change.added.hash }); ' +
       'await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);',
-    test: ['store/storage/raft-storage.test.ts', 'an append before its mark: the marker never leads'],
+    test: ['store/storage/raft-storage.test.ts', 'syncs an append before it writes the marker'],
   }),
   mutant('marker-not-stepped-back', {
     rule: 'where the log will be shorter for a moment, the marker steps back before',
@@ -370,7 +382,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       'if (change !== undefined && change.keptTo < ' +
       'this.#marker.mark.lastIndex) await this.#stepBackTo(change.keptTo);',
     to: '',
-    test: ['store/storage/raft-storage.test.ts', 'a marker that steps back before the cut that it steps back for'],
+    test: ['store/storage/raft-storage.test.ts', 'syncs the rewound marker before it truncates the log'],
   }),
   mutant('lost-end-not-told', {
     rule: 'hazard 36, F13: a log that is shorter than its marker is damage',
@@ -380,7 +392,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     also: [{ from: 'if (hash === undefined || !', to: 'if (hash !== undefined && !' }],
     test: [
       'store/storage/raft-storage.test.ts',
-      'when the end of the log is gone that was acknowledged and not yet applied',
+      'when acknowledged but unapplied entries are missing from the end of the log',
     ],
   }),
   mutant('lost-vote-not-told', {
@@ -402,13 +414,16 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/raft-storage.ts',
     from: 'if (!Buffer.from(applied.digest).equals(digest.value))',
     to: 'if (false)',
-    test: ['store/storage/raft-storage.test.ts', 'when a record of the state was changed'],
+    test: ['store/storage/raft-storage.test.ts', 'DiskStorage refuses to open when a state record was changed'],
   }),
   mutant('level-data-without-a-guard', {
     rule: 'levels: 0.1.0 must refuse the data of a cluster that has risen, and not call it damaged',
     file: 'store/storage/raft-storage.ts',
     from: "return [put('identity', encodeGuard(identity)),",
     to: "return [put('identity', encodeIdentity(identity)),",
-    test: ['store/storage/open.test.ts', 'looks to 0.1.0 like a format that it does not read'],
+    test: [
+      'store/storage/open.test.ts',
+      'has an identity record that 0.1.0 treats as an unsupported format, and still reopens',
+    ],
   }),
 ];

@@ -15,20 +15,14 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/api/store-service.ts',
     from: 'requireCurrent(node, caller); requireRenewable(authority, caller);',
     to: 'requireRenewable(authority, caller);',
-    test: [
-      'store/api/store-service.test.ts',
-      'is refused when the run is superseded, also when that happens while a quorum is being asked',
-    ],
+    test: ['store/api/store-service.test.ts', 'the incarnation is superseded'],
   }),
   mutant('renewal-while-disowned', {
     rule: 'rule 22: a renewal is not answered while its sections are given away; asked again after the wait',
     file: 'store/api/store-service.ts',
     from: 'requireCurrent(node, caller); requireRenewable(authority, caller);',
     to: 'requireCurrent(node, caller);',
-    test: [
-      'store/api/store-service.test.ts',
-      'is refused when the arbiter disowns the run, also when that happens while a quorum is being asked',
-    ],
+    test: ['store/api/store-service.test.ts', 'the arbiter forbids the renewal'],
   }),
   mutant('strict-without-a-quorum', {
     rule: 'rule 29: ownership for STRICT is confirmed by a quorum round',
@@ -50,28 +44,34 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/bootstrap.ts',
     from: 'Math.min(...members.map',
     to: 'Math.max(...members.map',
-    test: ['store/bootstrap.test.ts', 'begins at the newest level that every founder knows'],
+    test: ['store/bootstrap.test.ts', 'initialises the cluster at the highest level that all founding members support'],
   }),
   mutant('level-older-alloc-renews', {
     rule: 'levels: an AllocSvr that does not know the level gets no lease',
     file: 'store/cluster-level.ts',
     from: 'if (knownLevel < level)',
     to: 'if (false)',
-    test: ['store/cluster-level.test.ts', 'rejects AllocSvrs that do not support it, and says what to do'],
+    test: ['store/cluster-level.test.ts', 'rejects an AllocSvr that does not support it, with upgrade advice'],
   }),
   mutant('level-rises-beside-an-older-store', {
     rule: 'levels: the count of quiet time begins anew with everybody of an older level',
     file: 'store/cluster-level.ts',
     from: 'this.#isOlderSeen(nowMs) ? 0 :',
     to: 'false ? 0 :',
-    test: ['store/cluster-level.test.ts', 'begins to count anew with each older store'],
+    test: [
+      'store/cluster-level.test.ts',
+      'restarts the 24 h countdown when an older store is connected or an older AllocSvr renews',
+    ],
   }),
   mutant('level-rises-though-it-is-held', {
     rule: 'levels: a hold keeps the level down',
     file: 'store/cluster-level.ts',
     from: 'this.#port.level() >= this.#knownLevel || this.#notes.hold !== undefined ||',
     to: 'this.#port.level() >= this.#knownLevel ||',
-    test: ['store/cluster-level.test.ts', 'stays while it is held'],
+    test: [
+      'store/cluster-level.test.ts',
+      'does not rise until a hold is released, even if another store recorded the hold',
+    ],
   }),
   mutant('learner-promoted-at-once', {
     rule: 'hazard 28: a learner votes once it has come to where the leader was',
@@ -85,7 +85,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/handshake.ts',
     from: 'if (impostor !== undefined)',
     to: 'if (impostor === null)',
-    test: ['store/peer/handshake.test.ts', 'refuses who shows the certificate of another store'],
+    test: ['store/peer/handshake.test.ts', 'the certificate'],
   }),
   mutant('any-directory-is-the-member', {
     rule: 'hazard 29, H34, F36: a member is the data directory that the cluster knows',
@@ -99,7 +99,10 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/handshake.ts',
     from: 'this.#learnt = table;',
     to: ';',
-    test: ['store/peer/handshake.test.ts', 'admits a missed member, but only with its data directory and cluster'],
+    test: [
+      'store/peer/handshake.test.ts',
+      'admits a member that the local table lacks if its nodeUuid and clusterId match',
+    ],
   }),
   mutant('member-table-goes-back', {
     rule: 'only the newest table of a peer counts',
@@ -113,35 +116,38 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/handshake.ts',
     from: 'if (!isNewer(this.#learnt.version, this.#options.memberTable().version))',
     to: 'if (false)',
-    test: ['store/peer/handshake.test.ts', 'stops counting once this node has caught up'],
+    test: ['store/peer/handshake.test.ts', 'is ignored once the local table has reached its version'],
   }),
   mutant('level-older-store-is-believed', {
     rule: 'levels: a store that does not know the level is refused',
     file: 'store/peer/handshake.ts',
     from: 'if (knownLevel < level())',
     to: 'if (false)',
-    test: ['store/peer/handshake.test.ts', 'rejects a peer that is too old for the cluster level, and says why'],
+    test: ['store/peer/handshake.test.ts', 'rejects a peer that is too old for the cluster level with oldProgram'],
   }),
   mutant('snapshot-believed-without-its-sha', {
     rule: 'F19: a snapshot is taken only as it was offered',
     file: 'store/peer/snapshot-receiver.ts',
     from: 'if (!partial.hash.digest().equals(offer.sha256))',
     to: 'if (false)',
-    test: ['store/peer/snapshot-receiver.test.ts', 'hands over nothing whose sha256 is another, and forgets it'],
+    test: ['store/peer/snapshot-receiver.test.ts', 'throws PROTOCOL and discards the snapshot on a sha256 mismatch'],
   }),
   mutant('level-notes-for-everybody', {
     rule: 'levels: 0.1.0 ends a stream that brings a frame it does not know',
     file: 'store/peer/transport.ts',
     from: 'if (this.#knowsLevels(id))',
     to: 'if (true)',
-    test: ['store/peer/transport.test.ts', 'carries what the stores remember of the level'],
+    test: ['store/peer/transport.test.ts', 'sends level notes to current peers, but not to release 0.1.0'],
   }),
   mutant('failed-snapshot-kept', {
     rule: 'a snapshot transfer that has failed frees its memory',
     file: 'store/peer/snapshot-sender.ts',
     from: 'this.close(); const { peerId, observe, clock, onSent }',
     to: 'if (failure === undefined) this.close(); else this.#cancelLimit(); const { peerId, observe, clock, onSent }',
-    test: ['store/peer/snapshot-sender.test.ts', 'fail at once when the other side refuses the sender'],
+    test: [
+      'store/peer/snapshot-sender.test.ts',
+      'are reported as failed if the receiver refuses the nodeUuid of the sender',
+    ],
   }),
   mutant('snapshot-of-removed-peer-kept', {
     rule: 'the partial snapshot of a removed peer frees its memory',
@@ -150,7 +156,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     to: 'this.#peers.delete(id);',
     test: [
       'store/peer/snapshot-sender.test.ts',
-      'whose sender is removed while they are under way are cut off and forgotten',
+      'are aborted and discarded if the sender is removed during the transfer',
     ],
   }),
   mutant('slots-replaced', {
@@ -158,7 +164,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'if (cluster.keySlots !== undefined)',
     to: 'if (false)',
-    test: ['store/state/keys.test.ts', 'never change'],
+    test: ['store/state/keys.test.ts', 'cannot be changed by a second enableKeys'],
   }),
   mutant('slots-not-stored', {
     rule: 'restores keep the key slots',
@@ -186,7 +192,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/snapshot/restart-state.ts',
     from: 'return isInDoubt &&',
     to: 'return isReplaced &&',
-    test: ['store/state/keys.test.ts', 'after the audit trail has wrapped'],
+    test: ['store/state/keys.test.ts', 'is true after a restore or recovery, even once the audit trail has wrapped'],
   }),
   mutant('slots-beside-old-member', {
     rule: 'key slots are committed only when every member knows them',
@@ -207,7 +213,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'keySet.clusterId !== cluster.clusterId',
     to: 'false',
-    test: ['store/state/keys.test.ts', 'belong to the home set alone'],
+    test: ['store/state/keys.test.ts', 'can be enabled only in the home set, and cannot be retired there'],
   }),
   mutant('write-timeout-lowered', {
     rule: 'a raise never lowers the write timeout',
@@ -221,14 +227,14 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/api/placement-service.ts',
     from: "node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');",
     to: '',
-    test: ['store/api/placement-service.test.ts', 'put nothing into the log'],
+    test: ['store/api/placement-service.test.ts', 'append nothing to the log if the cluster level is too low'],
   }),
   mutant('rehearsal-with-a-set-map', {
     rule: 'rule 38: a rehearsal never leads its callers to another set',
     file: 'store/snapshot/restart-state.ts',
     from: 'isRehearsal ? NO_SETS :',
     to: 'false ? NO_SETS :',
-    test: ['store/snapshot/restart-state.test.ts', 'has no set map in a rehearsal'],
+    test: ['store/snapshot/restart-state.test.ts', 'clears the set map and persists isRehearsal in a rehearsal'],
   }),
   mutant('rehearsal-joins-a-set-map', {
     rule: 'rule 38: a rehearsal never leads its callers to another set',
@@ -249,7 +255,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/snapshot/restart-state.ts',
     from: 'isMember && cluster.keySlots ?',
     to: 'false ?',
-    test: ['store/snapshot/restart-state.test.ts', 'has retired key slots'],
+    test: ['store/snapshot/restart-state.test.ts', 'retires the key slots only if isMember is set'],
   }),
   mutant('set-passes-to-a-stranger', {
     rule: 'rule 37: an entry of the set map passes only to a successor',
@@ -305,13 +311,19 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/imports.ts',
     from: 'span.to < ceiling ? span.to : ceiling',
     to: 'span.to',
-    test: ['store/state/imports.test.ts', 'has really grown'],
+    test: [
+      'store/state/imports.test.ts',
+      'ignores a span that lies above the maxSeq of its section, or in an unknown section',
+    ],
   }),
   mutant('counters-below-an-import-not-lifted', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
     file: 'store/snapshot/restart-state.ts',
     from: '=> bump + extraOf(slot)',
     to: '=> bump',
-    test: ['store/state/imports.test.ts', 'lifts only the imported section'],
+    test: [
+      'store/state/imports.test.ts',
+      'makes a restore bump only that section by importedPercent, which does not count as traffic',
+    ],
   }),
 ];

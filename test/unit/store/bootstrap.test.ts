@@ -52,7 +52,7 @@ describe('bootstrapper', () => {
     });
   }
 
-  it('begins at the newest level that every founder knows', async () => {
+  it('initialises the cluster at the highest level that all founding members support', async () => {
     heard.add(2).add(3);
     bootstrapper({ knownLevelOf: (id) => (id === 3 ? 0 : 1) }).reconcile();
     await Promise.resolve();
@@ -126,7 +126,7 @@ describe('bootstrapper', () => {
     expect(fatal.map(String)).to.deep.equal(['TypeError: a bug']);
   });
 
-  it('commits the address that a member announces, but only from the directory that it knows', async () => {
+  it("commits a member's new address only if its nodeUuid matches", async () => {
     store.run({ ...INIT, members: MEMBERS.map((member) => ({ ...member, nodeUuid: uuidOf(member.id) })) });
     const moved = { ...memberOf(2), address: 'new:7100', nodeUuid: uuidOf(2) };
     const wiped = { ...memberOf(3), address: 'other:7100', nodeUuid: uuidOf(7) };
@@ -151,7 +151,7 @@ describe('bootstrapper', () => {
   const founded = { ...INIT, members: MEMBERS.map((member) => ({ ...member, nodeUuid: uuidOf(member.id) })) };
   const rows: readonly (readonly [string, Partial<BootstrapperOptions>, string])[] = [
     [
-      'a data directory that is not the one the cluster knows',
+      'a nodeUuid that differs from the member table',
       { identity: { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: uuidOf(9) } },
       'is not the old node',
     ],
@@ -161,7 +161,7 @@ describe('bootstrapper', () => {
       'the log belongs to cluster',
     ],
     [
-      'Raft members that are not those of the table',
+      'Raft members that differ from the member table',
       { confState: () => ({ ...EMPTY_CONF_STATE, voters: [1, 2] }) },
       'the members are 1, 2 by the Raft group and 1, 2, 3 by the member table',
     ],
@@ -180,14 +180,14 @@ describe('bootstrapper', () => {
     });
   }
 
-  it('has nothing to say about a cluster that is as configured, or not founded yet', () => {
+  it('check() reports nothing before the bootstrap, or if the configuration matches', () => {
     bootstrapper().check();
     store.run(founded);
     bootstrapper().check();
     expect([fatal, told]).to.deep.equal([[], []]);
   });
 
-  it('has nothing to say where the lease is only another than the default of today', () => {
+  it('check() reports a lease difference only for fields that the config file sets', () => {
     store.run(founded);
     const bootstrap = { ...INIT, lease: { leaseMs: 9_000, driftPpm: 1, marginMs: 1 } };
     bootstrapper({ bootstrap, leaseInFile: {} }).check();
@@ -198,7 +198,7 @@ describe('bootstrapper', () => {
     expect(told[0]).to.deep.include({ setting: 'lease', configured: '2600ms, drift 1ppm, margin 100ms' });
   });
 
-  it('says so when the file says otherwise about what is fixed since the founding', () => {
+  it('check() emits settingIgnored if lease, raiseBy or members differ from the committed values', () => {
     store.run(founded);
     bootstrapper({
       bootstrap: { geometry: GEOMETRY, lease: { ...INIT.lease, leaseMs: 9_000 }, raiseBy: 77n },

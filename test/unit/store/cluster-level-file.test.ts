@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { levelNotesFile, NO_LEVEL_NOTES } from '../../../src/store/cluster-level.js';
 import { TestFolder } from './storage/disk.js';
 
-describe('cluster level notes', () => {
+describe('levelNotesFile', () => {
   let folder: TestFolder;
 
   beforeEach(async () => {
@@ -13,7 +13,7 @@ describe('cluster level notes', () => {
 
   afterEach(() => folder.remove());
 
-  it('are what was written last, and nothing where there are none', async () => {
+  it('reads the notes that were written last, or NO_LEVEL_NOTES if the file is missing', async () => {
     const file = levelNotesFile(folder.path);
     expect(await file.read()).to.deep.equal(NO_LEVEL_NOTES);
     const held = { number: 3, hold: { reason: 'a test week', sinceMs: 1_750_000_000_000 }, quietMs: 7 };
@@ -24,7 +24,7 @@ describe('cluster level notes', () => {
   });
 
   for (const text of ['{"number":', '{"number":-1,"quietMs":0}', '[]', 'null']) {
-    it(`hold the level when they cannot be read: ${text}`, async () => {
+    it(`returns a hold on the level if the file is invalid: ${text}`, async () => {
       await writeFile(join(folder.path, 'cluster-level.json'), text);
       expect((await levelNotesFile(folder.path).read()).hold?.reason).to.include('cluster-level.json');
     });

@@ -83,7 +83,7 @@ describe('the level of a cluster', () => {
     expect(proposed).to.have.length(1);
   });
 
-  it('begins to count anew with each older store that is connected, and each older AllocSvr that renews', () => {
+  it('restarts the 24 h countdown when an older store is connected or an older AllocSvr renews', () => {
     pass(23 * HOUR_MS);
     peers = [peer('store-2', 1), peer('store-3', 0)];
     pass(2_000);
@@ -97,13 +97,13 @@ describe('the level of a cluster', () => {
     expect(proposed).to.have.length(1);
   });
 
-  it('does not wait for an older store that is gone', () => {
+  it('rises despite an older store that is disconnected', () => {
     peers = [peer('store-2', 1), { ...peer('store-3', 0), isConnected: false }];
     pass(RISES_AFTER_MS);
     expect(proposed).to.have.length(1);
   });
 
-  it('goes on counting under another leader, and after a restart of all stores but for ten minutes', async () => {
+  it("takes the countdown only from the leader's notes, and saves it with at most 10 min of lag", async () => {
     pass(20 * HOUR_MS);
     const { notes } = keeper;
     await keeper.stop();
@@ -122,7 +122,7 @@ describe('the level of a cluster', () => {
     expect(proposed).to.deep.equal([]);
   });
 
-  it('stays while it is held, on whichever store that was said, and across restarts', async () => {
+  it('does not rise until a hold is released, even if another store recorded the hold', async () => {
     await keeper.hold({ reason: 'a test week', isOver: false });
     const kept = await file.read();
     expect(kept.hold).to.include({ reason: 'a test week' });
@@ -142,7 +142,7 @@ describe('the level of a cluster', () => {
     expect(told.map(({ type }) => type)).to.deep.equal(['levelHeld', 'levelReleased']);
   });
 
-  it('rises at once on request, and is refused with the names of those who are behind', async () => {
+  it('rises immediately on raise(), which is refused with the names of any outdated nodes', async () => {
     pass(11_000);
     peers = [peer('store-2', 0), { ...peer('store-3', 1), knownLevel: undefined }];
     keeper.admitAlloc(A, 0);
@@ -172,7 +172,7 @@ describe('the level of a cluster', () => {
     expect(level).to.equal(1);
   });
 
-  it('rejects AllocSvrs that do not support it, and says what to do', () => {
+  it('rejects an AllocSvr that does not support it, with upgrade advice', () => {
     level = 1;
     expect(() => keeper.admitAlloc(A, 0)).to.throw(
       SeqError,

@@ -103,7 +103,7 @@ describe('group admin', () => {
     fixture = new Fixture();
   });
 
-  it('adds who comes as a learner first', async () => {
+  it('adds a new member as a learner first', async () => {
     await fixture.admin.add(joiningMember);
     expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([
       [{ type: 'addLearner', nodeId: joiningMember.id }],
@@ -121,14 +121,14 @@ describe('group admin', () => {
     expect(fixture.changes.at(-1)?.steps).to.deep.equal([{ type: 'addVoter', nodeId: joiningMember.id }]);
   });
 
-  it('leaves a learner alone that is to stay one, and one that does not answer', async () => {
+  it('does not automatically promote a member that was added with isLearner', async () => {
     await fixture.admin.add({ ...joiningMember, isLearner: true });
     fixture.learn(LAST);
     fixture.admin.reconcile();
     expect(fixture.changes).to.have.length(1);
   });
 
-  it('replaces in one joint change', async () => {
+  it('replaces a member in one joint change', async () => {
     await fixture.admin.add({ ...joiningMember, name: 's2', replacesId: 2 });
     fixture.learn(LAST);
     fixture.admin.reconcile();
@@ -138,7 +138,7 @@ describe('group admin', () => {
     ]);
   });
 
-  it('does not promote by hand what has not caught up, and says how far it is behind', async () => {
+  it('promote rejects a voter, and rejects a lagging learner with its lag in the message', async () => {
     await fixture.admin.add({ ...joiningMember, isLearner: true });
     fixture.learn(LAST - 4_000);
     const error = await refusalOf(fixture.admin.promote('s4'));
@@ -174,7 +174,7 @@ describe('group admin', () => {
     expect(error.message).to.include('s4 (node 70000) is replacing node 2 already');
   });
 
-  it('refuses a removal after which too few would answer, with the count', async () => {
+  it('remove rejects with WOULD_LOSE_QUORUM if too few healthy voters would remain', async () => {
     fixture.silence(3);
     const error = await refusalOf(fixture.admin.remove('s2'));
     expect([error.code, error.message]).to.deep.equal([
@@ -185,7 +185,7 @@ describe('group admin', () => {
     expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'remove', nodeId: 3 }]]);
   });
 
-  it('does not count a voter that answers but has lacked an entry for 10 s of this term', async () => {
+  it('treats a responsive voter as unhealthy after it has lagged for 10 s in the current term', async () => {
     fixture.add(3, { match: LAST - 1 });
     const faultAfter = (ms: number): string | undefined => {
       fixture.clock.advance(ms);
@@ -200,7 +200,7 @@ describe('group admin', () => {
     expect(faultAfter(0)).to.equal(undefined);
   });
 
-  it('asks to retry a removal while a remaining voter catches up', async () => {
+  it('remove rejects with a definite UNAVAILABLE while a remaining voter catches up', async () => {
     fixture.add(3, { match: LAST - 500 });
     expect(await refusalOf(fixture.admin.remove('s2'))).to.include({ code: 'UNAVAILABLE', definite: true });
   });
@@ -210,7 +210,7 @@ describe('group admin', () => {
     expect((await refusalOf(fixture.admin.remove('s1'))).message).to.equal('s1 is the only voter');
   });
 
-  it('makes one change at a time: while a replacement is under way it says whom it needs', async () => {
+  it('remove rejects with UNAVAILABLE in a joint configuration, and lists the required nodes', async () => {
     fixture.conf = { ...fixture.conf, votersOutgoing: [1, 2, 3] };
     const error = await refusalOf(fixture.admin.remove('s3'));
     expect([error.code, error.definite, error.message.includes('nodes 1, 2, 3')]).to.deep.equal([
@@ -220,7 +220,7 @@ describe('group admin', () => {
     ]);
   });
 
-  it('is a leader’s business: another one says so before anything else', async () => {
+  it('add, promote, remove and update reject with NOT_LEADER on a follower before validating', async () => {
     fixture.isLeading = false;
     for (const asked of [
       fixture.admin.add(joiningMember),
@@ -231,7 +231,7 @@ describe('group admin', () => {
       expect((await refusalOf(asked)).code).to.equal('NOT_LEADER');
   });
 
-  it('names who there is when it does not know a name, and keeps a member reachable where it moved', async () => {
+  it('remove lists the members for an unknown name, and update changes only the given address', async () => {
     expect((await refusalOf(fixture.admin.remove('s9'))).message).to.equal('unknown member s9 (members: s1, s2, s3)');
     await fixture.admin.update('s2', { address: 'new:2' });
     expect(fixture.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });

@@ -64,7 +64,7 @@ describe('StoreServer', () => {
     return server;
   }
 
-  it('leads alone, hands its sections to the first who registers, and shows the same after a restart', async () => {
+  it('assigns all sections to the first AllocSvr, and keeps its state across a restart', async () => {
     const events: StoreEvent[] = [];
     const server = await start({ observe: (event) => void events.push(event) });
     const { maxSeq, hash } = await use(server, async (channel) => {
@@ -120,7 +120,7 @@ describe('StoreServer', () => {
     expect(fatal).to.deep.equal([]);
   });
 
-  it('serves on with nothing left in flight after refused reads, proposals and admin calls', async () => {
+  it('keeps serving with nothing left in flight after refused reads, proposals and admin calls', async () => {
     const server = await start();
     await use(server, async (channel) => {
       const register = (caller: typeof A) =>
@@ -149,7 +149,7 @@ describe('StoreServer', () => {
     expect(fatal).to.deep.equal([]);
   });
 
-  it('refuses its data directory to a second one, and a port that is taken, with a plain message', async () => {
+  it('start rejects with INVALID_ARGUMENT if the data directory or a port is in use', async () => {
     const server = await start();
     await expectRefusal(start(), 'INVALID_ARGUMENT', 'is in use by another seqsvr process');
     const elsewhere = { dataDir: folder.in('elsewhere') };
@@ -167,7 +167,7 @@ describe('StoreServer', () => {
     await expectIdle(() => use(server, hashOf), server);
   });
 
-  it('ends its arbiter with it: nothing keeps a stopped process alive', async () => {
+  it('stop() also stops the arbiter', async () => {
     const stopped: string[] = [];
     const server = await start({
       makeArbiter: (node) => {

@@ -106,7 +106,7 @@ describe('PlacementService', () => {
     { firstSection: toSectionId(3), sectionCount: 2, toAllocId: B.allocId, reason: 'operator' },
   ];
 
-  it('answers no query before a quorum has confirmed that it still leads', async () => {
+  it('rejects queries with NOT_LEADER if no quorum confirms its leadership', async () => {
     node.isDeposed = true;
     const calls = [
       channel.call(Placement.getArbiter, {}, CALL),
@@ -120,7 +120,7 @@ describe('PlacementService', () => {
     expect(errors.map(({ code }) => code)).to.deep.equal(calls.map(() => 'NOT_LEADER'));
   });
 
-  it('answers nothing on a store that does not lead, and names the leader', async () => {
+  it('rejects calls on a follower with NOT_LEADER and a redirect to the leader', async () => {
     node.isLeading = false;
     const calls = [
       channel.call(Placement.getArbiter, {}, CALL),
@@ -145,7 +145,7 @@ describe('PlacementService', () => {
     }
   });
 
-  it('shows what the arbiter sees: who has what, who was heard, what holds it back and what it would do', async () => {
+  it('getArbiter returns the AllocSvrs, policy, lease, planned moves and the reason for a pause', async () => {
     node.store.assign(A, 0, 5);
     placement.blockedBy = 'paused by an operator';
     placement.moves = B_GETS;
@@ -184,7 +184,7 @@ describe('PlacementService', () => {
     ]);
   });
 
-  it('tells the versions of the table with their reasons, and what changed hands between two of them', async () => {
+  it('getRouteHistory lists versions with reasons, and diffRoutes the owner changes between two', async () => {
     const note = (): void => routes.note(node.state.table()!, 1_000 * node.state.version.value);
     const first = BigInt(node.state.version.value);
     note();
@@ -219,7 +219,7 @@ describe('PlacementService', () => {
   });
 
   describe('sections', () => {
-    it('come as runs of neighbours with the same numbers, of all or of one AllocSvr', async () => {
+    it('listSections merges equal adjacent sections into ranges, and filters by allocId', async () => {
       node.store.assign(A, 0, 5);
       node.store.assign(B, 5, 65);
       node.store.raise(A, raiseOf(2, 1, 500n));
@@ -248,7 +248,7 @@ describe('PlacementService', () => {
       );
     });
 
-    it('are moved by the arbiter, which hears who wanted it, and shown with their present owner', async () => {
+    it('moveSections passes the request to the arbiter, and returns moves with the current owner', async () => {
       node.store.assign(A, 0, 70);
       placement.moves = B_GETS;
       const { moves } = await move(false, 'to cool down');
@@ -259,7 +259,7 @@ describe('PlacementService', () => {
       expect(placement.asked).to.deep.equal([[run, parseAllocId('b2'), { isDryRun: false, reason: 'to cool down' }]]);
     });
 
-    it('are pinned and unpinned, which the list shows', async () => {
+    it('pinSections pins and unpins a range, and listSections shows isPinned', async () => {
       node.store.assign(A, 0, 70);
       const pin = (isOver: boolean, firstSection = 3) =>
         channel.call(Placement.pinSections, { firstSection, sectionCount: 2, isOver, reason: 'why' }, CALL);
@@ -275,7 +275,7 @@ describe('PlacementService', () => {
       expect((await refusal(pin(false, 69))).message).to.include('no sections 69+2');
     });
 
-    it('are only looked at by a dry run', async () => {
+    it('moveSections and rebalance return the planned moves in a dry run', async () => {
       node.store.assign(A, 0, 70);
       placement.moves = B_GETS;
       expect((await move(true)).moves).to.have.length(1);
@@ -284,36 +284,32 @@ describe('PlacementService', () => {
       expect(placement.asked[1]).to.deep.equal({ isDryRun: true, reason: '' });
     });
 
-    it('are not moved when the arbiter refuses: its words reach the operator', async () => {
+    it('moveSections returns the error message of the arbiter if it refuses', async () => {
       placement.refusal = new SeqError('INVALID_ARGUMENT', 'AllocSvr b2 is draining: it gets no sections');
       expect((await refusal(move(false))).message).to.include('b2 is draining');
     });
   });
 
-  describe('policy', () => {
-    it('is committed as a whole and answered as committed; pause and resume are fields of it', async () => {
+  describe('setPolicy', () => {
+    it('commits, audits and returns the whole policy, including isPaused', async () => {
       const change = { placement: 'primary-standby', standbys: ['b2'], isPaused: true, movesInFlightMax: 3 };
       expect((await setPolicy(change)).policy).to.deep.equal(wirePolicy(change));
       expect(node.state.cluster?.policy).to.deep.equal({ ...DEFAULT_POLICY, ...change });
       expect(node.state.audit.at(-1)).to.deep.include({ kind: 'setPolicy', reason: 'why' });
     });
 
-    it('can be paused while it names a standby that is not registered', async () => {
+    it('can pause a policy whose existing standby is not registered', async () => {
       const policy = { ...DEFAULT_POLICY, placement: 'primary-standby' as const, standbys: [parseAllocId('c3')] };
       await node.propose({ type: 'setPolicy', policy, reason: '', atMs: 0 });
       expect((await setPolicy({ ...policy, isPaused: true })).policy?.isPaused).to.equal(true);
     });
 
     const wrong: readonly [string, object, string][] = [
-      ['a placement that is none', { placement: 'random' }, "got 'random'"],
-      [
-        'a standby that is not there',
-        { placement: 'primary-standby', standbys: ['c3'] },
-        'standby c3 is not registered',
-      ],
-      ['standbys of a balanced one', { standbys: ['b2'] }, 'other placements allow none'],
-      ['no moves at all', { movesInFlightMax: 0 }, 'movesInFlightMax must be a whole number in [1,'],
-      ['a share above all', { silentShareMaxPercent: 101 }, 'got 101'],
+      ['an unknown placement', { placement: 'random' }, "got 'random'"],
+      ['an unregistered standby', { placement: 'primary-standby', standbys: ['c3'] }, 'standby c3 is not registered'],
+      ['standbys with balanced placement', { standbys: ['b2'] }, 'other placements allow none'],
+      ['a movesInFlightMax of 0', { movesInFlightMax: 0 }, 'movesInFlightMax must be a whole number in [1,'],
+      ['a silentShareMaxPercent above 100', { silentShareMaxPercent: 101 }, 'got 101'],
     ];
     for (const [what, change, words] of wrong) {
       it(`refuses ${what}`, async () => {
@@ -322,18 +318,18 @@ describe('PlacementService', () => {
       });
     }
 
-    it('takes no reason that fills the audit trail', async () => {
+    it('refuses a reason longer than 200 characters', async () => {
       expect((await refusal(setPolicy({}, 'x'.repeat(201)))).message).to.include('at most 200 characters, got 201');
     });
   });
 
-  describe('lease', () => {
-    it('counts at once when it grows, and keeps the wait when it shrinks', async () => {
+  describe('setLease', () => {
+    it('raises waitMs immediately for a longer lease, and keeps it for a shorter one', async () => {
       expect((await setLease(6000)).lease).to.deep.include({ leaseMs: 6000, waitMs: 6222 });
       expect((await setLease(3000)).lease).to.deep.include({ leaseMs: 3000, waitMs: 6222 });
     });
 
-    it('is refused, with the arithmetic, when two election rounds of this store could outlast it', async () => {
+    it('rejects a lease that does not outlast two election rounds, and shows the calculation', async () => {
       const { code, message } = await refusal(setLease(2 * ELECTION_MAX_MS));
       expect([code, message]).to.deep.equal([
         'INVALID_ARGUMENT',
@@ -343,13 +339,13 @@ describe('PlacementService', () => {
       await setLease(2 * ELECTION_MAX_MS + 1);
     });
 
-    it('is refused when it is none', async () => {
+    it('rejects a lease above the maximum', async () => {
       expect((await refusal(setLease(700_000))).message).to.include('got 700000ms');
     });
   });
 
   describe('AllocSvrs', () => {
-    it('are drained and resumed by name: it is the newest run that is meant', async () => {
+    it('drainAlloc drains and resumes the newest incarnation of the named AllocSvr', async () => {
       node.store.register(run('a1', 2));
       await drain('a1');
       expect(node.state.alloc(A.allocId)).to.deep.include({ state: 'draining', incarnation: run('a1', 2).incarnation });
@@ -358,7 +354,7 @@ describe('PlacementService', () => {
       expect(node.state.audit.map(({ kind }) => kind).slice(-2)).to.deep.equal(['drain', 'resume']);
     });
 
-    it('are taken out: what they have is not given away by that', async () => {
+    it('removeAlloc marks an AllocSvr as gone without reassigning its sections', async () => {
       node.store.assign(A, 0, 5);
       await remove('a1');
       expect(node.state.alloc(A.allocId)?.state).to.equal('gone');
@@ -368,9 +364,9 @@ describe('PlacementService', () => {
     for (const [what, call] of [
       ['drained', (id: string) => drain(id)],
       ['resumed', (id: string) => drain(id, true)],
-      ['taken out', (id: string) => remove(id)],
+      ['removed', (id: string) => remove(id)],
     ] as const) {
-      it(`that are not there are not ${what}`, async () => {
+      it(`cannot be ${what} if they are not registered`, async () => {
         const { code, message } = await refusal(call('c3'));
         expect([code, message]).to.deep.include('INVALID_ARGUMENT');
         expect(message).to.include('there is no AllocSvr');
@@ -405,7 +401,7 @@ describe('PlacementService', () => {
       expect((await channel.call(Placement.getSets, {}, CALL)).sets?.sets[1]?.seeds).to.deep.equal(['w2:1']);
     });
 
-    it('are refused when they overlap, move, or leave this one out', async () => {
+    it('are refused if they overlap, omit the local set or change its range', async () => {
       for (const sets of [[HOME, { ...WEST, firstUid: 699n }], [WEST], [{ ...HOME, lastUid: 698n }, WEST]]) {
         const { code } = await refusal(setSets({ sets: { version: 1n, home: sets[0]!.name, sets } }));
         expect(code).to.equal('INVALID_ARGUMENT');
@@ -437,7 +433,7 @@ describe('PlacementService', () => {
         expect((await refusal(enable(change))).message).to.include('never change');
     });
 
-    it('put nothing into the log below their cluster level', async () => {
+    it('append nothing to the log if the cluster level is too low', async () => {
       node.state.setLevel(1);
       const { hash } = node.store.replica;
       await refusal(enable());
@@ -449,7 +445,7 @@ describe('PlacementService', () => {
       expect(node.store.replica.hash).to.equal(hash);
     });
 
-    it("lower the write timeout only with the operator's word and at level 3, and report the progress", async () => {
+    it('raiseWriteTimeout lowers only with allowLower at level 3, and getArbiter shows the progress', async () => {
       const lower = (allowLower: boolean) =>
         channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 1_000, reason: '', allowLower }, CALL);
       node.state.setLevel(2);
@@ -462,7 +458,7 @@ describe('PlacementService', () => {
       expect(await channel.call(Placement.getArbiter, {}, CALL)).to.include({ grantMs: 1_000, loweringLeftMs: 1_235 });
     });
 
-    it('refuse values that no replica could read', async () => {
+    it('reject an out-of-range slotCount, bump or writeTimeoutMs', async () => {
       for (const change of [{ slotCount: 2 ** 32 - 1 }, { bump: 2n ** 63n }])
         expect((await refusal(enable(change))).code).to.equal('INVALID_ARGUMENT');
       expect(

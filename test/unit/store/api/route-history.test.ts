@@ -27,8 +27,8 @@ const given = (owners: Owners, first: number, count: number, alloc: number | und
   );
 const version = (value: number, generation = 5) => ({ generation, value });
 
-describe('the history of routes', () => {
-  it('tells for any two versions what a comparison of their tables would, neighbours joined', () => {
+describe('RouteHistory', () => {
+  it('diff matches a section-by-section comparison of the tables for any two versions', () => {
     const random = new SeededRandom(3);
     const history = new RouteHistory();
     const tables: RoutingTable[] = [];
@@ -63,7 +63,7 @@ describe('the history of routes', () => {
     }
   });
 
-  it('joins neighbours that changed hands alike, and says who came and who went', () => {
+  it('merges equal changes of adjacent sections, and lists added and removed AllocSvrs', () => {
     const history = new RouteHistory();
     history.note(tableOf(1, NOBODY, { ids: IDS.slice(0, 2) }), 1);
     history.note(tableOf(2, given(NOBODY, 4, 6, 0), { ids: ['a', 'c'] as AllocId[] }), 7);
@@ -74,7 +74,7 @@ describe('the history of routes', () => {
     ]);
   });
 
-  it('compares by runs, so that a million sections that changed owners a thousand times are cheap', () => {
+  it('diff returns one range for a million sections that changed owners a thousand times', () => {
     const history = new RouteHistory();
     const sectionCount = 1_000_000;
     const geometry = { firstUid: 0n, lastUid: BigInt(sectionCount - 1), uidsPerSection: 1 };
@@ -87,7 +87,7 @@ describe('the history of routes', () => {
     expect(history.diff(version(1), version(STEPS_MAX + 1))).to.deep.equal([change]);
   });
 
-  it('forgets the oldest, says of a version that it is too old, and which ones are left', () => {
+  it('keeps STEPS_MAX steps, and diff throws for evicted, unknown or reversed versions', () => {
     const history = new RouteHistory();
     for (let value = 1; value <= STEPS_MAX + 3; value += 1) history.note(tableOf(value, NOBODY), value);
     expect(history.steps).to.have.length(STEPS_MAX);
@@ -99,7 +99,7 @@ describe('the history of routes', () => {
     expect(() => history.diff(version(9), version(8))).to.throw('must be the older one, got 5.9 and 5.8');
   });
 
-  it('is bounded by what changed, too', () => {
+  it('holds at most 50,000 changes after 3,000 versions', () => {
     const history = new RouteHistory();
     let owners = NOBODY;
     // Every section for itself, so that nothing can be joined.
@@ -111,7 +111,7 @@ describe('the history of routes', () => {
     expect(history.steps.length).to.be.greaterThan(900);
   });
 
-  it('begins anew with another generation, and ignores a table that is not newer', () => {
+  it('resets on a new generation, and ignores a table that is not newer', () => {
     const history = new RouteHistory();
     history.note(tableOf(5, NOBODY), 1);
     history.note(tableOf(6, given(NOBODY, 0, 1, 0)), 2);

@@ -181,12 +181,12 @@ describe('StoreService', () => {
     });
 
     const changes: readonly (readonly [string, () => void, ErrorCode, string])[] = [
-      ['the run is superseded', () => node.store.register(LATER_A), 'NOT_OWNER', 'superseded'],
-      ['the arbiter disowns the run', () => (authority.mayAnswer = false), 'UNAVAILABLE', 'being reassigned'],
+      ['the incarnation is superseded', () => node.store.register(LATER_A), 'NOT_OWNER', 'superseded'],
+      ['the arbiter forbids the renewal', () => (authority.mayAnswer = false), 'UNAVAILABLE', 'being reassigned'],
       ['the node no longer leads', () => (node.isLeading = false), 'NOT_LEADER', 's2 does'],
     ];
     for (const [name, change, code, why] of changes) {
-      it(`is refused when ${name}, also when that happens while a quorum is being asked`, async () => {
+      it(`is refused when ${name}, before or during the quorum round`, async () => {
         node.duringConfirmation = change;
         await expectError(renew(), code, why);
         node.duringConfirmation = () => undefined;
@@ -210,12 +210,12 @@ describe('StoreService', () => {
       expect(channel.errorOf(error).code).to.equal('NOT_LEADER');
     });
 
-    it('is refused for a run that never registered, and for what is not one', async () => {
+    it('is refused for an unregistered AllocSvr or a malformed incarnation', async () => {
       await expectError(renew({ allocId: 'a9' }), 'NOT_OWNER', 'is not registered');
       await expectError(renew({ incarnation: 'no' }), 'INVALID_ARGUMENT', 'incarnation must be 32 hex digits');
     });
 
-    it('says where the leader is, and that nothing happened', async () => {
+    it('rejects on a follower with a definite NOT_LEADER and a redirect', async () => {
       node.isLeading = false;
       const error = await expectError(renew(), 'NOT_LEADER', 's2 does');
       expect([error.redirect, error.definite]).to.deep.equal([{ id: 's2', address: 's2:7100' }, true]);
@@ -231,7 +231,7 @@ describe('StoreService', () => {
   });
 
   describe('register', () => {
-    it('answers with everything that is fixed', async () => {
+    it('returns the cluster id, geometry, raiseBy and lease terms', async () => {
       expect(await register({ ...run('a2'), clusterId: CLUSTER_ID })).to.deep.equal({
         clusterId: CLUSTER_ID,
         geometry: GEOMETRY,
@@ -241,7 +241,7 @@ describe('StoreService', () => {
       expect(node.state.isCurrent(run('a2'))).to.equal(true);
     });
 
-    it('is refused for another cluster, a former run, and what nobody could dial', async () => {
+    it('is refused for another cluster, an invalid address or id, or a superseded incarnation', async () => {
       const stray = await expectError(
         register({ clusterId: 'd'.repeat(32) }),
         'UNAVAILABLE',
@@ -257,7 +257,7 @@ describe('StoreService', () => {
       expect(error.definite, 'the entry changed nothing').to.equal(true);
     });
 
-    it('waits for the bootstrap, and for a leader', async () => {
+    it('rejects with NOT_LEADER on a follower, and with UNAVAILABLE before the bootstrap', async () => {
       node.isLeading = false;
       await expectError(register(), 'NOT_LEADER', 's2');
       Object.assign(node, { store: new TestReplica(), isLeading: true });
@@ -266,7 +266,7 @@ describe('StoreService', () => {
   });
 
   describe('raise', () => {
-    it('answers each item in the order asked, the refused ones with their reason', async () => {
+    it('returns a maxSeq or an error for each item, in request order', async () => {
       node.store.assign(A, 0, 2);
       const { outcomes } = await raise([
         { section: 1, epoch: 1n, to: 500n },
@@ -280,13 +280,13 @@ describe('StoreService', () => {
       ]);
     });
 
-    it('is refused as a whole for a superseded run, before it costs an entry', async () => {
+    it('rejects a superseded incarnation with NOT_OWNER without proposing an entry', async () => {
       node.store.register(LATER_A);
       await expectError(raise([{ section: 0, epoch: 1n, to: 500n }]), 'NOT_OWNER', 'superseded');
       expect(node.proposed).to.deep.equal([]);
     });
 
-    it('is refused when it is too long or has impossible numbers: they never reach the log', async () => {
+    it('rejects more than 10,000 items or out-of-range values without proposing an entry', async () => {
       const good = { section: 0, epoch: 1n, to: 500n };
       await expectError(
         raise(Array.from({ length: 10_001 }, () => good)),
@@ -300,7 +300,7 @@ describe('StoreService', () => {
   });
 
   describe('release and drain', () => {
-    it('counts an AllocSvr that a new leader has not heard yet as a successor, until its wait is over', async () => {
+    it('drain counts an AllocSvr without a recorded renewal as a successor until its wait ends', async () => {
       node.store.register(run('b2'));
       const successorCount = async (): Promise<number> =>
         (await channel.call(Store.drain, { ...A }, CALL)).successorCount;
@@ -324,7 +324,7 @@ describe('StoreService', () => {
       expect([0, 1].map((section) => node.store.section(section).isQuiet)).to.deep.equal([undefined, true]);
     });
 
-    it('answer with what became of it', async () => {
+    it('release returns the released and refused counts, and drain the remaining windows', async () => {
       node.store.assign(A, 0, 2);
       expect(await release()).to.deep.equal({ releasedCount: 1, refusedCount: 0 });
       expect(await release()).to.deep.equal({ releasedCount: 0, refusedCount: 1 });
@@ -335,7 +335,7 @@ describe('StoreService', () => {
       expect(node.state.mayOwn(A)).to.equal(false);
     });
 
-    it('are refused for sections outside the set, another generation and a former run', async () => {
+    it('are refused for out-of-range values, another generation or a superseded incarnation', async () => {
       await expectError(release({ sectionCount: 71 }), 'PROTOCOL', 'lie outside a set of 70');
       await expectError(release({ sectionCount: 0 }), 'PROTOCOL', 'lie outside');
       await expectError(release({ trueMax: 2n ** 63n }), 'PROTOCOL', '2^63-1');
@@ -369,7 +369,7 @@ describe('StoreService', () => {
       await expectError(confirm([0, 1n]), 'NOT_LEADER', 's2');
     });
 
-    it('is refused when leadership or the run was lost while a quorum was asked', async () => {
+    it('is refused if leadership is lost or the caller is superseded during the quorum round', async () => {
       node.store.assign(A, 0);
       node.duringConfirmation = () => void node.store.register(LATER_A);
       await expectError(confirm([0, 1n]), 'NOT_OWNER', 'superseded');
@@ -385,7 +385,7 @@ describe('StoreService', () => {
       expect(assignment?.windows.map(({ firstSection }) => firstSection)).to.deep.equal([3]);
     });
 
-    it('is refused for a run that was superseded while a quorum was asked', async () => {
+    it('rejects with NOT_OWNER if the caller is superseded during the quorum round', async () => {
       node.duringConfirmation = () => void node.store.register(LATER_A);
       await expectError(channel.call(Store.load, A, CALL), 'NOT_OWNER', 'superseded');
     });
@@ -394,7 +394,7 @@ describe('StoreService', () => {
   describe('watch', () => {
     const watch = (ask: object = {}) => channel.serverStream(Store.watch, { ...A, routingVersion: undefined, ...ask });
 
-    it('pushes the table at once and with each new version, and counts as no renewal', async () => {
+    it('pushes the table immediately and on each new version, without recording a renewal', async () => {
       const stream = watch();
       const [first] = (await once(stream, 'data')) as [WatchResponse];
       expect(first.assignment?.routing?.version).to.deep.equal(versionToWire(node.state.version));
@@ -409,7 +409,7 @@ describe('StoreService', () => {
       await ended;
     });
 
-    it('is refused for a former run and by a node that does not lead', async () => {
+    it('fails with NOT_OWNER for a superseded incarnation, and with NOT_LEADER on a follower', async () => {
       node.store.register(LATER_A);
       const [refused] = (await once(watch(), 'error')) as [Parameters<GrpcChannel['errorOf']>[0]];
       expect(channel.errorOf(refused)).to.deep.include({ code: 'NOT_OWNER', definite: true });
@@ -423,13 +423,13 @@ describe('StoreService', () => {
     const route = (version = NO_VERSION) =>
       channel.call(RouteServiceService.getRoute, { routingVersion: versionToWire(version), setsVersion: 0n }, CALL);
 
-    it('gives the table to whoever has an older one, from any node', async () => {
+    it("returns the table only if the caller's version is older, even on a follower", async () => {
       node.isLeading = false;
       expect((await route()).routing?.runs).to.deep.equal([{ sectionCount: 70, alloc: 0, epoch: 0n }]);
       expect((await route(node.state.version)).routing).to.equal(undefined);
     });
 
-    it('confirms its table to a strict caller only while it leads', async () => {
+    it('marks the reply to a strict request as unconfirmed on a follower', async () => {
       const strictly = () => channel.call(RouteServiceService.getRoute, { setsVersion: 0n, strict: true }, CALL);
       expect((await strictly()).unconfirmed).to.equal(undefined);
       node.isLeading = false;
@@ -437,7 +437,7 @@ describe('StoreService', () => {
       expect((await strictly()).unconfirmed).to.equal(true);
     });
 
-    it('has nothing to give before the bootstrap', async () => {
+    it('rejects with UNAVAILABLE and retryAfterMs before the bootstrap', async () => {
       Object.assign(node, { store: new TestReplica() });
       const error = await expectError(route(), 'UNAVAILABLE', 'not initialised yet');
       expect(error.retryAfterMs).to.equal(200);

@@ -23,7 +23,7 @@ class FakeStream extends EventEmitter implements TableStream {
   }
 }
 
-describe('watchers', () => {
+describe('TableWatchers', () => {
   let version: Version;
   let watchers: TableWatchers;
 
@@ -38,7 +38,7 @@ describe('watchers', () => {
     return stream;
   }
 
-  it('are told what they do not know yet as soon as they watch, and nothing when they know it', () => {
+  it('sends the table to a new watcher only if its version is outdated', () => {
     expect(watch('a1').written.map(nameIn)).to.deep.equal(['a1@1']);
     expect(watch('a2', version).written).to.deep.equal([]);
     expect(
@@ -47,7 +47,7 @@ describe('watchers', () => {
     ).to.deep.equal(['a3@1']);
   });
 
-  it('get each new version once, each with its own windows', () => {
+  it('pushes each new version once, with a separate assignment for each watcher', () => {
     const streams = [watch('a1'), watch('a2')];
     version = { generation: 5, value: 2 };
     watchers.push();
@@ -58,7 +58,7 @@ describe('watchers', () => {
     ]);
   });
 
-  it('skip what came between, and never go back', () => {
+  it('pushes only versions that are newer than that of the watcher', () => {
     const stream = watch('a1', { generation: 5, value: 3 });
     for (const value of [2, 3, 7]) {
       version = { generation: 5, value };
@@ -67,7 +67,7 @@ describe('watchers', () => {
     expect(stream.written.map(nameIn)).to.deep.equal(['a1@7']);
   });
 
-  it('are cut when they read too slowly: one that asks again gets the newest at once', () => {
+  it('ends the stream of a slow watcher, and keeps serving the others', () => {
     const [slow, well] = [watch('a1'), watch('a2')];
     slow.writableLength = 16;
     version = { generation: 5, value: 2 };
@@ -80,7 +80,7 @@ describe('watchers', () => {
   });
 
   for (const event of ['cancelled', 'close', 'error'] as const) {
-    it(`are forgotten when their stream says '${event}'`, () => {
+    it(`removes a watcher when its stream emits '${event}'`, () => {
       const stream = watch('a1');
       stream.emit(event, new Error('gone'));
       version = { generation: 5, value: 2 };
@@ -89,7 +89,7 @@ describe('watchers', () => {
     });
   }
 
-  it('are sent away when this node no longer leads, so that they look for who does', () => {
+  it('ends all streams on close()', () => {
     const streams = [watch('a1'), watch('a2')];
     watchers.close();
     version = { generation: 5, value: 2 };
@@ -100,7 +100,7 @@ describe('watchers', () => {
     ]);
   });
 
-  it('are at most 10,000, and a place that became free is given again', () => {
+  it('throws RESOURCE_EXHAUSTED beyond 10,000 watchers until one closes', () => {
     const streams = Array.from({ length: 10_000 }, () => watch('a1'));
     expect(() => watch('a2'))
       .to.throw(SeqError, '10000 AllocSvrs are already watching')

@@ -63,7 +63,7 @@ describe('AssignmentCache', () => {
     });
   });
 
-  it('reads many windows in bounded pages, once for all replies that wait', async () => {
+  it('loads windows in bounded pages, and shares the load between concurrent calls', async () => {
     const [first, second] = await Promise.all([refresh(), refresh()]);
     expectCurrent(first);
     expect(second).to.equal(first);
@@ -145,7 +145,7 @@ describe('AssignmentCache', () => {
     expectCurrent(await cache.complete(late));
   });
 
-  it('learns the new address of the AllocSvr that has the counters', async () => {
+  it('updates the hand-off address when the previous owner registers a new one', async () => {
     await refresh();
     set.apply({ type: 'register', ...a, address: 'elsewhere:1', zone: '' });
     expectCurrent(await refresh());
@@ -157,14 +157,14 @@ describe('AssignmentCache', () => {
     expect(replyTo(cache.query).page?.blocks).to.deep.equal([]);
   });
 
-  it('misses no change that a store made before it loaded its state', async () => {
+  it('receives changes from before the store restored a snapshot', async () => {
     await refresh();
     handOff(b, a, 0, 10);
     set.replica.restore(new Replica(new Map(), () => undefined).parseSnapshot(set.replica.snapshot())!);
     expectCurrent(await refresh());
   });
 
-  it('accepts all windows at once from a store that ignores the query', async () => {
+  it('accepts an unpaged reply from a store that ignores the query', async () => {
     await refresh();
     handOff(b, a, 0, 10);
     expectCurrent(cache.complete(replyTo()) as Assignment);
@@ -172,7 +172,7 @@ describe('AssignmentCache', () => {
     expectCurrent(await refresh());
   });
 
-  it('rejects a page whose windows or blocks do not fit', () => {
+  it('rejects a page with an invalid list of blocks', () => {
     const reply = replyTo({ since: undefined, firstBlock: 17 });
     for (const blocks of [[], [17, 20]])
       expect(() => cache.complete({ ...reply, page: { ...reply.page!, blocks } })).to.throw(/block/);

@@ -4,7 +4,7 @@ import { LeaderFinder } from '../../../../src/store/client/retry.js';
 describe('LeaderFinder', () => {
   const finder = (start = 0) => new LeaderFinder({ endpoints: ['a:1', 'b:1', 'c:1'], start });
 
-  it('asks the endpoints in turn, from the given one on', () => {
+  it('rotates through the endpoints on failure, beginning at start', () => {
     const leader = finder(1);
     const asked = [1, 2, 3, 4].map(() => {
       const { target } = leader;
@@ -14,7 +14,7 @@ describe('LeaderFinder', () => {
     expect(asked).to.deep.equal(['b:1', 'c:1', 'a:1', 'b:1']);
   });
 
-  it('remembers who answered as the leader', () => {
+  it('confirm sets the target, and returns true only for a new leader', () => {
     const leader = finder();
     expect(leader.confirm('c:1', 100)).to.equal(true);
     expect(leader.confirm('c:1', 100)).to.equal(false);
@@ -27,14 +27,14 @@ describe('LeaderFinder', () => {
     expect(leader.target).to.equal('x:9');
   });
 
-  it('asks somebody else after a redirect that led nowhere', () => {
+  it('tries the next endpoint if the target of a redirect fails', () => {
     const leader = finder();
     leader.redirect({ from: 'a:1', to: 'x:9', sentAtMs: 0 });
     leader.fail('x:9');
     expect(leader.target).to.equal('b:1');
   });
 
-  it('ignores news about an address that is no longer the target', () => {
+  it('ignores a failure or stale redirect from an address that is no longer the target', () => {
     const leader = finder();
     leader.confirm('c:1', 100);
     leader.fail('a:1');
@@ -51,7 +51,7 @@ describe('LeaderFinder', () => {
     expect(leader.target).not.to.equal('c:1');
   });
 
-  it('follows a redirect that came late, as long as no leader has answered since it was asked for', () => {
+  it('follows a late redirect unless a leader was confirmed after the request was sent', () => {
     const leader = finder();
     leader.silent('a:1', 0);
     leader.silent('b:1', 0);
@@ -63,7 +63,7 @@ describe('LeaderFinder', () => {
     expect(leader.target).to.equal('b:1');
   });
 
-  it('counts a leader that a redirect named as news when it first answers', () => {
+  it('confirm returns true for the first reply from the target of a redirect', () => {
     const leader = finder();
     leader.redirect({ from: 'a:1', to: 'b:1', sentAtMs: 0 });
     expect(leader.confirm('b:1', 100)).to.equal(true);

@@ -75,7 +75,7 @@ describe('StoreClient', () => {
     for (const cleanup of cleanups.splice(0)) cleanup();
   });
 
-  it('speaks every method of the store', async () => {
+  it('round-trips register, renewOnce, load, raise and release', async () => {
     const { address } = await node();
     connectTo([address]);
     const call = { timeoutMs: 1000, moveOnAfterMs: 200 };
@@ -105,7 +105,7 @@ describe('StoreClient', () => {
     });
   });
 
-  it('follows a redirect and remembers where it led', async () => {
+  it('follows a redirect, and sends later calls directly to the leader', async () => {
     const leader = await node();
     const follower = await node(toLeader(leader.address));
     connectTo([follower.address]);
@@ -114,7 +114,7 @@ describe('StoreClient', () => {
     expect(askedCounts).to.deep.equal([2, 1]);
   });
 
-  it('searches the other endpoints past a dead and a paused one', async () => {
+  it('finds the leader after an unreachable and an unresponsive endpoint', async () => {
     const dead = '127.0.0.1:1';
     const silent = await paused();
     const leader = await node();
@@ -122,7 +122,7 @@ describe('StoreClient', () => {
     expect(await client.load(ME, { timeoutMs: 2000 })).to.deep.equal(store.assignment());
   });
 
-  it('learns where the stores are from a table that was pushed, and tells it', async () => {
+  it('calls onStores with the store addresses from a pushed table', async () => {
     const leader = await node();
     const told: unknown[] = [];
     connectTo([leader.address], { onStores: (known: unknown) => told.push(known) });
@@ -140,7 +140,7 @@ describe('StoreClient', () => {
     expect(told).to.deep.equal([{ clusterId: 'c', stores: [leader.address] }]);
   });
 
-  it('survives an election within the budget', async () => {
+  it('retries until a leader is elected within the timeout', async () => {
     const [one, two] = [await node(noLeader), await node(noLeader)];
     connectTo([one.address, two.address]);
     clock.after(100, () => {
@@ -149,7 +149,7 @@ describe('StoreClient', () => {
     expect(await client.load(ME, { timeoutMs: 3000 })).to.deep.equal(store.assignment());
   });
 
-  it('does not loop when two nodes take each other for the leader', async () => {
+  it('backs off and rejects with UNAVAILABLE if two nodes redirect to each other', async () => {
     const one = await node();
     const two = await node(toLeader(one.address));
     refusals[0] = toLeader(two.address);
@@ -165,7 +165,7 @@ describe('StoreClient', () => {
     await expectRecovery();
   });
 
-  it('says "certainly not" when every node refused, and never shows NOT_LEADER', async () => {
+  it('rejects with a definite UNAVAILABLE if every attempt returns NOT_LEADER', async () => {
     const { address } = await node(noLeader);
     // The time runs out during the third attempt. By a real clock, a slow last attempt could end without its refusal.
     const timeoutMs = 60_000;
@@ -187,7 +187,7 @@ describe('StoreClient', () => {
     expect(askedCounts).to.deep.equal([1, 1]);
   });
 
-  it('says "unknown outcome" when an attempt may have arrived, within its budget', async () => {
+  it('rejects with an indefinite TIMEOUT at its deadline if the store never replies', async () => {
     connectTo([await paused()], { attemptTimeoutMs: 50 });
     const startMs = clock.nowMs();
     expect(await errorOf(client.raise(RAISE, { timeoutMs: 200 }))).to.include({ code: 'TIMEOUT', definite: false });
@@ -195,7 +195,7 @@ describe('StoreClient', () => {
     await expectIdle(client);
   });
 
-  it('hands a refusal of the leader on at once', async () => {
+  it("rejects with the leader's NOT_OWNER without retrying", async () => {
     const { address } = await node(new SeqError('NOT_OWNER', 'incarnation x is superseded'));
     connectTo([address]);
     expect(await errorOf(client.raise(RAISE, { timeoutMs: 1000 }))).to.include({
@@ -207,7 +207,7 @@ describe('StoreClient', () => {
     await expectRecovery();
   });
 
-  it('ends with ABORTED and the reason when its signal is aborted, also while it pauses', async () => {
+  it('rejects with ABORTED and the abort reason if its signal is aborted during retries', async () => {
     const { address } = await node(noLeader);
     connectTo([address]);
     const abort = new AbortController();
@@ -218,7 +218,7 @@ describe('StoreClient', () => {
     await expectRecovery();
   });
 
-  it('makes exactly one attempt for a renewal, and learns from it for the next', async () => {
+  it('renewOnce makes a single attempt, and the next call follows its redirect', async () => {
     const leader = await node();
     const follower = await node(toLeader(leader.address));
     connectTo([follower.address, leader.address]);
@@ -229,7 +229,7 @@ describe('StoreClient', () => {
     expect(askedCounts).to.deep.equal([1, 1]);
   });
 
-  describe('a renewal that brings nothing', () => {
+  describe('renewOnce with moveOnAfterMs', () => {
     const MOVE_ON_MS = 123;
     /** Makes the clients' patience end, as if it had passed; every other timer of the clock is real. */
     let patienceEnds: (() => void)[];
@@ -250,7 +250,7 @@ describe('StoreClient', () => {
       patienceEnds = [];
     });
 
-    it('lets the next one try another StoreSvr, while it still waits itself', async () => {
+    it('lets the next renewal try another store while the first is still pending', async () => {
       const leader = await node();
       connectTo([await paused(), leader.address], { clock: handClock });
       let isOver = false;
@@ -263,7 +263,7 @@ describe('StoreClient', () => {
       expect((await first).code).to.equal('TIMEOUT');
     });
 
-    it('does not take the lead from who was found meanwhile when its deadline comes', async () => {
+    it('keeps the leader that another call found when the pending renewal times out', async () => {
       const leader = await node();
       const other = await node(noLeader);
       connectTo([leader.address, other.address], { clock: handClock });
@@ -300,7 +300,7 @@ describe('StoreClient', () => {
     });
   });
 
-  it('comes back to a leader that named a time to come back', async () => {
+  it('retries the same store if its error has retryAfterMs', async () => {
     const leader = await node(new SeqError('UNAVAILABLE', 'ask again', { definite: true, retryAfterMs: 20 }));
     const follower = await node(noLeader);
     connectTo([leader.address, follower.address]);
@@ -311,7 +311,7 @@ describe('StoreClient', () => {
     expect(askedCounts[1]).to.equal(0);
   });
 
-  it('hands pushed tables on and tells once when the stream ends', async () => {
+  it('watch passes pushed tables to onAssignment, and calls onEnd once with CLOSED on close()', async () => {
     const { address } = await node();
     connectTo([address]);
     const seen: (Assignment | string)[] = [];
@@ -338,7 +338,7 @@ describe('StoreClient', () => {
     expect(seen).to.deep.equal([store.assignment(), 'CLOSED']);
   });
 
-  it('ends a watch at a StoreSvr that no longer leads, and tells UNAVAILABLE', async () => {
+  it('ends a watch with UNAVAILABLE when another call finds a new leader', async () => {
     const one = await node();
     const two = await node(toLeader(one.address));
     connectTo([one.address, two.address]);
@@ -365,7 +365,7 @@ describe('StoreClient', () => {
     expect(await errorOf(client.load(ME, { timeoutMs: 1000 }))).to.include({ code: 'CLOSED', definite: true });
   });
 
-  it('refuses addresses that are none', () => {
+  it('throws for an empty endpoint list or an invalid address', () => {
     expect(() => connectTo([])).to.throw('at least one StoreSvr');
     expect(() => connectTo(['nowhere'])).to.throw("'nowhere'");
   });

@@ -27,7 +27,7 @@ describe('CallBudget', () => {
     expect(timeoutsMs).to.deep.equal([250, 900, 2_000]);
   });
 
-  it('gives an attempt 250 ms, or what is left', () => {
+  it('limits an attempt to attemptTimeoutMs or the remaining time', () => {
     const call = budget({ timeoutMs: 300 });
     expect(call.attemptMs).to.equal(250);
     clock.advance(200);
@@ -36,7 +36,7 @@ describe('CallBudget', () => {
     expect(call.attemptMs).to.equal(0);
   });
 
-  it('does not start a retry that would be cut short: it could only make the outcome unknown', () => {
+  it('allows no retry if too little time remains for it', () => {
     const call = budget({ timeoutMs: 100 });
     clock.advance(81);
     expect(call.attemptMs).to.equal(19);
@@ -44,7 +44,7 @@ describe('CallBudget', () => {
     expect(call.attemptMs).to.equal(0);
   });
 
-  it('gives a slow leader twice the time after each time-out, up to 2 s', () => {
+  it('doubles the attempt timeout after each TIMEOUT, up to 2 s', () => {
     const call = budget();
     const given = [0, 1, 2, 3, 4].map(() => {
       const { attemptMs } = call;
@@ -64,13 +64,13 @@ describe('CallBudget', () => {
     expect(Math.max(...pauses)).to.be.within(200, 500);
   });
 
-  it('waits as long as the server asks it to', () => {
+  it('pauses for the retryAfterMs of the last error', () => {
     const call = budget();
     call.failed(new SeqError('RESOURCE_EXHAUSTED', 'full', { retryAfterMs: 70 }));
     expect(call.pauseMs()).to.equal(70);
   });
 
-  it('ends with a definite error while no attempt may have been carried out', () => {
+  it('spent() returns a definite UNAVAILABLE if every attempt failed definitely', () => {
     const call = budget();
     call.failed(notLeader);
     expect(call.spent()).to.include({ code: 'UNAVAILABLE', definite: true, attempts: 1 });
@@ -85,7 +85,7 @@ describe('CallBudget', () => {
     expect(call.spent().definite).to.equal(false);
   });
 
-  it('says TIMEOUT when the last attempt was not answered, and never NOT_LEADER', () => {
+  it('spent() returns TIMEOUT after a timeout, and UNAVAILABLE after NOT_LEADER', () => {
     const call = budget();
     call.failed(timeout);
     expect(call.spent()).to.include({ code: 'TIMEOUT' });
@@ -93,13 +93,13 @@ describe('CallBudget', () => {
     expect(call.spent()).to.include({ code: 'UNAVAILABLE', cause: notLeader });
   });
 
-  it('says ABORTED with the reason when the caller gave up', () => {
+  it('spent() returns ABORTED with the abort reason if the signal is aborted', () => {
     const reason = new Error('enough');
     const call = budget({ timeoutMs: 100, signal: AbortSignal.abort(reason) });
     expect(call.spent()).to.include({ code: 'ABORTED', cause: reason, definite: true });
   });
 
-  it('tells apart what another StoreSvr may answer better', () => {
+  it('isRetryable accepts NOT_LEADER and a remote CLOSED, but not NOT_OWNER or a local CLOSED', () => {
     expect(isRetryable(notLeader)).to.equal(true);
     expect(isRetryable(new SeqError('CLOSED', 'the server closes', { endpoint: 'a:1' }))).to.equal(true);
     expect(isRetryable(new SeqError('CLOSED', 'our own end'))).to.equal(false);

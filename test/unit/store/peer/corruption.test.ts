@@ -74,7 +74,7 @@ class FakeStream extends EventEmitter {
   }
 }
 
-describe('bytes from peers that are not as they were sent', function () {
+describe('corrupted peer frames', function () {
   this.timeout(60_000);
 
   function inbound() {
@@ -113,7 +113,7 @@ describe('bytes from peers that are not as they were sent', function () {
     return { received, checkpoints, transport, bugs, feed, clock };
   }
 
-  it(`never throw, and never become a message that was not sent whole (${ROUNDS} streams of messages)`, () => {
+  it(`never throw or yield a corrupt message unless the checksum is valid (${ROUNDS} streams)`, () => {
     const random = new SeededRandom(20_261);
     const { received, transport, bugs, feed, clock } = inbound();
     const harmed = new Map<string, number>();
@@ -147,7 +147,7 @@ describe('bytes from peers that are not as they were sent', function () {
     for (const name of Object.keys(HARMS)) expect(harmed.get(name), name).to.be.greaterThan(0);
   });
 
-  it('never throw, and never become a snapshot that was not sent whole (2,000 streams of snapshots)', () => {
+  it('never throw or yield a corrupt snapshot (2,000 streams)', () => {
     const random = new SeededRandom(20_262);
     const { received, transport, bugs, feed } = inbound();
     const snapshots = [3_000, 5_000, 700].map((count, at) =>
@@ -179,7 +179,7 @@ describe('bytes from peers that are not as they were sent', function () {
     expect(transport.counts.snapshotsRefused).to.be.greaterThan(500);
   });
 
-  it('do no harm to a listener: whatever comes in, a right hello is answered', async () => {
+  it('do not stop a listener from answering a later valid hello', async () => {
     const fixture = new PeerFixture();
     const random = new SeededRandom(20_264);
     const two = fixture.peer(2);
@@ -213,7 +213,7 @@ describe('bytes from peers that are not as they were sent', function () {
     await fixture.close();
   });
 
-  it(`never come out of the codec as a message that breaks a rule (${ROUNDS} forged frames)`, () => {
+  it(`decode to well-formed messages or fail with PROTOCOL (${ROUNDS} with valid checksums)`, () => {
     const random = new SeededRandom(20_263);
     let refusedCount = 0;
     let takenCount = 0;

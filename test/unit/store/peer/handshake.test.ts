@@ -9,7 +9,7 @@ const UUID_OF_2 = '2'.repeat(32);
 const OTHER_UUID = 'e'.repeat(32);
 
 describe('Handshake', () => {
-  it('takes the member that the table knows, with the data directory that it knows', () => {
+  it('accepts a member whose nodeUuid matches the member table', () => {
     expect(judged(memberWith(UUID_OF_2))).to.equal('accepted');
   });
 
@@ -17,7 +17,7 @@ describe('Handshake', () => {
     expect(judged(memberWith(OTHER_UUID))).to.equal('wrongUuid');
   });
 
-  it('holds on to the first directory that speaks for a member, while the table does not know it', () => {
+  it('pins the first accepted nodeUuid of a member while the table has none', () => {
     const handshake = memberWith(undefined);
     expect(judged(handshake)).to.equal('accepted');
     handshake.accept(hello());
@@ -25,7 +25,7 @@ describe('Handshake', () => {
     expect(judged(handshake)).to.equal('accepted');
   });
 
-  it('refuses who speaks of another cluster, to another node, or to another directory of this one', () => {
+  it('rejects a hello with a wrong clusterId, toNodeId or toNodeUuid', () => {
     const handshake = memberWith(UUID_OF_2);
     expect(judged(handshake, { clusterId: 'd'.repeat(32) })).to.equal('otherCluster');
     expect(judged(handshake, { toNodeId: 3 })).to.equal('otherNode');
@@ -33,18 +33,18 @@ describe('Handshake', () => {
   });
 
   for (const [why, certified, said, decision] of [
-    ['the certificate of the store that it is', 's2', {}, 'accepted'],
+    ['its own certificate', 's2', {}, 'accepted'],
     ['the certificate of another store', 's3', {}, 'otherName'],
-    ['the certificate of another store, whose name it takes', 's3', { name: 's3' }, 'otherName'],
-    ['a certificate that names nobody', undefined, {}, 'otherName'],
+    ['the certificate and name of another store', 's3', { name: 's3' }, 'otherName'],
+    ['a certificate without a principal', undefined, {}, 'otherName'],
   ] as const) {
-    it(`${decision === 'accepted' ? 'takes' : 'refuses'} who shows ${why}`, () => {
+    it(`${decision === 'accepted' ? 'takes' : 'refuses'} a hello from a peer that presents ${why}`, () => {
       const principal = certified && ({ role: 'store', name: certified } as const);
       expect(judged(memberWith(UUID_OF_2), said, { principal })).to.equal(decision);
     });
   }
 
-  it('rejects a peer that is too old for the cluster level, and says why', () => {
+  it('rejects a peer that is too old for the cluster level with oldProgram', () => {
     const handshake = memberWith(UUID_OF_2, 1);
     const decision = handshake.validateHello(hello());
     expect(decision).to.deep.include({ type: 'refused', reason: 'oldProgram' });
@@ -74,7 +74,7 @@ describe("a peer's member table", () => {
   const itsHello = { nodeId: 4, name: 's4', nodeUuid: added.nodeUuid, toNodeUuid: OWN_UUID };
   const tableAt = (value: number, members = [added]) => ({ version: { generation: 1, value }, members });
 
-  it('admits a missed member, but only with its data directory and cluster', () => {
+  it('admits a member that the local table lacks if its nodeUuid and clusterId match', () => {
     const handshake = memberWith(UUID_OF_2);
     expect(judged(handshake, itsHello)).to.equal('unknownMember');
     handshake.learn(tableAt(6));
@@ -88,7 +88,7 @@ describe("a peer's member table", () => {
     expect([...handshake.targets().keys()]).to.deep.equal([2, 4]);
   });
 
-  it('stops counting once this node has caught up', () => {
+  it('is ignored once the local table has reached its version', () => {
     const version = { generation: 1, value: 5 };
     const handshake = memberWith(UUID_OF_2, 0, version);
     handshake.learn(tableAt(6));

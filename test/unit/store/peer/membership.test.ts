@@ -13,7 +13,7 @@ import {
 } from '../../../harness/fixtures/peer.js';
 import { untilTrue } from '../../../harness/until.js';
 
-describe('peers that come and go', () => {
+describe('PeerTransport, membership changes', () => {
   const fixture = new PeerFixture();
   afterEach(() => fixture.close());
 
@@ -23,7 +23,7 @@ describe('peers that come and go', () => {
     peer.transport.refresh();
   }
 
-  it('tells a removed node of its removal when it connects, and the node stops', async () => {
+  it('notifies a removed node when it connects, and that node stops dialing its peers', async () => {
     const [one, two] = [fixture.peer(1, [2, 3]), fixture.peer(2, [3])];
     two.removed.add(uuidOf(1));
     one.dials(2, await two.listen());
@@ -38,7 +38,7 @@ describe('peers that come and go', () => {
     expect(one.transport.counts.dropped.unknownPeer).to.equal(1);
   });
 
-  it('tells a node that is removed while it is connected, and hangs up', async () => {
+  it('notifies and disconnects a node that is removed while it is connected', async () => {
     const [one, two] = await fixture.pair();
     removes(two, 1);
     await untilTrue(() => one.removedBy.length > 0);
@@ -47,7 +47,7 @@ describe('peers that come and go', () => {
     expect(two.transport.counts.dropped.unknownPeer).to.equal(1);
   });
 
-  it('refuses a removed node that the state no longer remembers, and does not say removed', async () => {
+  it('refuses a node as a non-member if there is no record of its removal', async () => {
     const two = fixture.peer(2, [3]);
     const stream = fixture.rawStreamTo(await two.listen());
     stream.write(helloFrame());
@@ -55,7 +55,7 @@ describe('peers that come and go', () => {
     expect(error.message).to.contain('node 1 is not a member');
   });
 
-  it('does not believe a stranger, or a peer of the wrong directory, that says removed', async () => {
+  it('is not removed by a peer with an unexpected node id or nodeUuid', async () => {
     for (const uuid of [undefined, 'e'.repeat(32)]) {
       const [one, two] = [fixture.peer(1, [2]), fixture.peer(2, [], uuid === undefined ? {} : { uuid })];
       two.removed.add(uuidOf(1));
@@ -84,7 +84,7 @@ describe('peers that come and go', () => {
     expect(two.received.length).to.equal(1);
   });
 
-  it('hangs up on a node that turns out to be another directory than the table says', async () => {
+  it('disconnects from a peer whose nodeUuid no longer matches the member table', async () => {
     const [one, two] = await fixture.pair();
     one.knows(2, { nodeUuid: 'e'.repeat(32) });
     one.transport.refresh();
@@ -93,7 +93,7 @@ describe('peers that come and go', () => {
     expect(two.received).to.deep.equal([]);
   });
 
-  it('dials who is new, leaves alone who stays, and finds who has moved', async () => {
+  it('refresh dials new members and changed addresses, and keeps the other connections', async () => {
     const [one, two] = await fixture.pair();
     const three = fixture.peer(3, [1, 2, 3]);
     one.members = [...one.members, { id: 3, peerAddress: await three.listen(), nodeUuid: uuidOf(3) }];
@@ -147,7 +147,7 @@ describe('peers that come and go', () => {
       return [joiningMember, address];
     }
 
-    it('accepts a leader outside its file that names its directory, and answers at its address', async () => {
+    it('accepts and dials back an unconfigured leader that sends the correct toNodeUuid', async () => {
       const [joiningMember, address] = await joining();
       const leader = fixture.peer(4, [JOINER], { peerAddress: '' });
       const leaderAddress = await leader.listen();
@@ -163,7 +163,7 @@ describe('peers that come and go', () => {
       await untilTrue(() => known.received.length === 1);
     });
 
-    it('refuses a stranger that does not name it by its directory', async () => {
+    it('refuses an unconfigured peer that sends no toNodeUuid', async () => {
       const [, address] = await joining();
       const stream = fixture.rawStreamTo(address);
       stream.write(helloFrame({ nodeId: 9, nodeUuid: uuidOf(9), toNodeId: JOINER }));
@@ -171,7 +171,7 @@ describe('peers that come and go', () => {
       expect(error.message).to.contain('node 9 is not a member');
     });
 
-    it('takes who is in its file, whatever it knows of this directory', async () => {
+    it('accepts a configured peer that sends no toNodeUuid', async () => {
       const [joiningMember, address] = await joining();
       const stream = fixture.rawStreamTo(address);
       stream.write(helloFrame({ toNodeId: JOINER }));
@@ -181,7 +181,7 @@ describe('peers that come and go', () => {
       await untilTrue(() => joiningMember.received.length === 1);
     });
 
-    it('takes 64 strangers, and refuses the next one', async () => {
+    it('accepts 64 unconfigured peers, and refuses the next one', async () => {
       const [joiningMember, address] = await joining();
       const strangerOf = (id: number): Buffer =>
         helloFrame({
@@ -204,7 +204,7 @@ describe('peers that come and go', () => {
       expect(joiningMember.transport.counts.refused.tooMany).to.equal(1);
     });
 
-    it('forgets whom it heard and who is no member, once it has the table', async () => {
+    it('disconnects and forgets non-members once it has joined', async () => {
       const [joiningMember, address] = await joining();
       const stream = fixture.rawStreamTo(address);
       stream.write(helloFrame({ nodeId: 9, nodeUuid: uuidOf(9), toNodeId: JOINER, toNodeUuid: uuid }));

@@ -38,7 +38,7 @@ describe('SnapshotReceiver', () => {
   const take = (from: number, at: number, to: number): ReceiveProgress =>
     receiver.take(from, { offsetBytes: BigInt(at), data: DATA.subarray(at, to) });
 
-  it('hands over what is whole, with the term of the newest offer', () => {
+  it('resumes a transfer, and delivers the complete snapshot with the term of the latest offer', () => {
     expect(receiver.open(1, offerOf())).to.deep.equal({ receivedBytes: 0, isComplete: false });
     expect(take(1, 0, 600)).to.deep.equal({ receivedBytes: 600, isComplete: false });
     expect(receiver.open(1, offerOf({ term: 8, transferId: 'b'.repeat(32) }))).to.deep.equal({
@@ -52,7 +52,7 @@ describe('SnapshotReceiver', () => {
     expect(clock.timerCount, 'nothing is left behind').to.equal(0);
   });
 
-  it('hands over a snapshot again when it is sent again, and not when only its answer was lost', () => {
+  it('delivers a repeated snapshot only if it has a new transferId', () => {
     for (const transferId of ['a', 'a', 'b']) {
       const { receivedBytes } = receiver.open(1, offerOf({ transferId: transferId.repeat(32) }));
       if (receivedBytes === 0) take(1, 0, 1_000);
@@ -64,17 +64,17 @@ describe('SnapshotReceiver', () => {
     ['of another index', { at: { index: 91, term: 4 } }],
     ['of another term', { at: { index: 90, term: 5 } }],
     ['of another length', { totalBytes: 999 }],
-    ['of other bytes', { sha256: Buffer.alloc(32, 1) }],
+    ['with another sha256', { sha256: Buffer.alloc(32, 1) }],
   ];
   for (const [name, change] of others) {
-    it(`begins anew for a snapshot ${name}`, () => {
+    it(`restarts at byte 0 for a snapshot ${name}`, () => {
       receiver.open(1, offerOf());
       take(1, 0, 600);
       expect(receiver.open(1, offerOf(change)).receivedBytes).to.equal(0);
     });
   }
 
-  it('keeps what comes from two senders apart', () => {
+  it('keeps concurrent transfers from two senders separate', () => {
     receiver.open(1, offerOf());
     take(1, 0, 600);
     receiver.open(3, offerOf());
@@ -83,7 +83,7 @@ describe('SnapshotReceiver', () => {
     expect(received.map(({ from }) => from)).to.deep.equal([3, 1]);
   });
 
-  it('forgets what has come after a minute without more', () => {
+  it('discards a partial snapshot after 60 s of inactivity', () => {
     receiver.open(1, offerOf());
     clock.advance(59_999);
     take(1, 0, 600);
@@ -94,7 +94,7 @@ describe('SnapshotReceiver', () => {
     expect(receiver.open(1, offerOf()).receivedBytes).to.equal(0);
   });
 
-  it('has room for so many bytes: a later term takes the place of former ones, and nobody else does', () => {
+  it('rejects an offer beyond bytesMax unless it can evict transfers of earlier terms', () => {
     refuses(() => receiver.open(1, offerOf({ totalBytes: 2_501 })), 'RESOURCE_EXHAUSTED', 'at most 2500 bytes');
     receiver.open(1, offerOf());
     receiver.open(3, offerOf({ term: 8 }));
@@ -105,7 +105,7 @@ describe('SnapshotReceiver', () => {
     take(4, 0, 600);
   });
 
-  it('hands over nothing whose sha256 is another, and forgets it', () => {
+  it('throws PROTOCOL and discards the snapshot on a sha256 mismatch', () => {
     receiver.open(1, offerOf({ sha256: Buffer.alloc(32, 1) }));
     refuses(() => take(1, 0, 1_000), 'PROTOCOL', 'does not have the sha256');
     expect(received).to.deep.equal([]);

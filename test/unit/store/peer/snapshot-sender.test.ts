@@ -70,7 +70,7 @@ describe('snapshots between peers', function () {
     expect(Buffer.compare(snapshot.data, sent.snapshot.data)).to.equal(0);
   }
 
-  it('arrive whole, with their members, and the sender hears of it', async () => {
+  it('arrive intact with their configuration, and the sender reports success', async () => {
     const { one, two } = await pair();
     one.transport.send(message());
     expect(one.snapshotsSent).to.deep.equal([]);
@@ -90,7 +90,7 @@ describe('snapshots between peers', function () {
     expectWhole(two, message(new Uint8Array()));
   });
 
-  it('that are larger than what may be under way arrive in turn', async () => {
+  it('arrive intact if they exceed the limit of bytes in flight', async () => {
     const { one, two } = await pair();
     const large = message(bytesOf(40 * CHUNK_BYTES_MAX));
     one.transport.send(large);
@@ -155,7 +155,7 @@ describe('snapshots between peers', function () {
     });
   }
 
-  it('give way to a newer one', async () => {
+  it('are superseded by a newer snapshot during the transfer', async () => {
     const { one, two, door } = await pair();
     two.onSnapshotFrame = (count) => {
       if (count === 4 && one.eventsOf('snapshotSending').length === 1)
@@ -168,7 +168,7 @@ describe('snapshots between peers', function () {
     expect(door.acceptedCount).to.be.greaterThan(3);
   });
 
-  it('fail at once when the other side refuses the sender, and the core hears of it', async () => {
+  it('are reported as failed if the receiver refuses the nodeUuid of the sender', async () => {
     const { one, two } = await pair();
     two.knows(1, { nodeUuid: 'e'.repeat(32) });
     two.transport.refresh();
@@ -181,7 +181,7 @@ describe('snapshots between peers', function () {
     await expectRecovery(one, two);
   });
 
-  it('fail after a limited number of attempts when nobody is there', async () => {
+  it('fail after 20 attempts if the peer is unreachable', async () => {
     const one = sender('127.0.0.1:1');
     one.transport.send(message());
     await untilTrue(() => one.snapshotsSent.length === 1);
@@ -193,7 +193,7 @@ describe('snapshots between peers', function () {
     await expectRecovery(one, two);
   });
 
-  it('fail for a node that nobody knows', async () => {
+  it('fail for an unknown node id', async () => {
     const one = sender('127.0.0.1:1');
     one.transport.send({ ...message(), to: 9 });
     await untilTrue(() => one.snapshotsSent.length === 1);
@@ -201,7 +201,7 @@ describe('snapshots between peers', function () {
     await expectIdle(one.transport);
   });
 
-  it('whose sender is removed while they are under way are cut off and forgotten', async () => {
+  it('are aborted and discarded if the sender is removed during the transfer', async () => {
     const { one, two } = await pair();
     two.dials(1, await one.listen());
     two.transport.start();
@@ -286,7 +286,7 @@ describe('snapshots between peers', function () {
       ['a snapshot too large', [helloFrame, offerFrame({ totalBytes: 2 ** 40 })], `at most ${512 * 1024 * 1024} bytes`],
     ];
     for (const [name, frames, why] of rows) {
-      it(`refuses ${name}, counts it, and forgets what had come`, async () => {
+      it(`refuses ${name}, counts the refusal, and discards the partial snapshot`, async () => {
         const two = fixture.peer(2, [1, 2]);
         const address = await two.listen();
         const stream = fixture.rawStreamTo(address, 'installSnapshot');
@@ -304,7 +304,7 @@ describe('snapshots between peers', function () {
       });
     }
 
-    it('is not handed to Raft twice when its last answer was lost', async () => {
+    it('does not deliver a completed snapshot again when its offer is repeated', async () => {
       const two = fixture.peer(2, [1, 2]);
       const address = await two.listen();
       const first = fixture.rawStreamTo(address, 'installSnapshot');
@@ -315,7 +315,7 @@ describe('snapshots between peers', function () {
       expect(two.received.length).to.equal(1);
     });
 
-    it('cannot make another forget its snapshot without being that node', async () => {
+    it("continues a transfer after a hello with the sender's id but a wrong nodeUuid", async () => {
       const two = fixture.peer(2, [1, 2]);
       const address = await two.listen();
       const first = fixture.rawStreamTo(address, 'installSnapshot');

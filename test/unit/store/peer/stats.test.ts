@@ -5,7 +5,7 @@ import { PeerStats } from '../../../../src/store/peer/stats.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 describe('PeerStats', () => {
-  it('tells a thing at once, then once a minute with how often it happened, and counts all', () => {
+  it('emits the first event immediately, then one per minute with a count, and keeps totals', () => {
     const clock = new VirtualClock();
     const eventsOf: StoreEvent[] = [];
     const stats = new PeerStats({ clock, observe: (event) => eventsOf.push(event) });
@@ -24,7 +24,7 @@ describe('PeerStats', () => {
     expect([stats.counts.refused.otherCluster, stats.counts.dropped.full]).to.deep.equal([62, 5]);
   });
 
-  it('remembers 256 things, so that made-up ids cost no memory', () => {
+  it('tracks at most 256 distinct events for throttling, and evicts the oldest', () => {
     const eventsOf: number[] = [];
     const stats = new PeerStats({
       clock: new VirtualClock(),

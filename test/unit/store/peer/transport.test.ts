@@ -24,7 +24,7 @@ describe('peer transport', () => {
   afterEach(() => fixture.close());
 
   describe('handshake', () => {
-    it('carries what the stores remember of the level, and not to 0.1.0, which would end the stream', async () => {
+    it('sends level notes to current peers, but not to release 0.1.0', async () => {
       const [one, two] = await fixture.pair();
       const notes = { number: 2, hold: { reason: 'a test week', sinceMs: 1_750_000_000_000 }, quietMs: 5 };
       one.transport.sendLevelNotes(notes);
@@ -42,7 +42,7 @@ describe('peer transport', () => {
       expect(older.levelNotes).to.deep.equal([]);
     });
 
-    it('answers a right hello with its own', async () => {
+    it('replies to a valid hello with a hello, and then accepts messages', async () => {
       const two = fixture.peer(2);
       const stream = fixture.rawStreamTo(await two.listen());
       stream.write(helloFrame());
@@ -66,44 +66,34 @@ describe('peer transport', () => {
 
     const rows: readonly (readonly [string, Partial<Hello>, string, string])[] = [
       ['another cluster', { clusterId: 'd'.repeat(32) }, 'otherCluster', `this node belongs to cluster ${CLUSTER_ID}`],
-      ['one who looks for another node', { toNodeId: 3 }, 'otherNode', 'this is node 2, the peer expects node 3'],
+      ['a wrong toNodeId', { toNodeId: 3 }, 'otherNode', 'this is node 2, the peer expects node 3'],
+      ['a wrong toNodeUuid', { toNodeUuid: 'e'.repeat(32) }, 'otherNode', 'the peer expects eee'],
+      ['a non-member', { nodeId: 9 }, 'unknownMember', 'node 9 is not a member'],
+      ['a peer with the local node id', { nodeId: 2 }, 'unknownMember', 'node 2 is not the member'],
       [
-        'one who looks for the directory that was here before',
-        { toNodeUuid: 'e'.repeat(32) },
-        'otherNode',
-        'the peer expects eee',
-      ],
-      ['one who is no member', { nodeId: 9 }, 'unknownMember', 'node 9 is not a member'],
-      ['one who says that it is this very node', { nodeId: 2 }, 'unknownMember', 'node 2 is not the member'],
-      [
-        'a version of the wire that is gone',
+        'a wire version that is too old',
         { wireVersion: 1, oldestWireVersion: 1 },
         'wireVersion',
         'versions 1 to 1 of the peer protocol, this node 2 to 2',
       ],
+      ['a wire version that is too new', { wireVersion: 9, oldestWireVersion: 3 }, 'wireVersion', 'versions 3 to 9'],
       [
-        'a version of the wire that is to come',
-        { wireVersion: 9, oldestWireVersion: 3 },
-        'wireVersion',
-        'versions 3 to 9',
-      ],
-      [
-        'a data directory that is not the known one',
+        'a wrong nodeUuid',
         { nodeUuid: 'e'.repeat(32) },
         'wrongUuid',
         'a wiped or replaced directory is not the old node',
       ],
-      ['a hello of no lane', { lane: Lane.LANE_UNSPECIFIED }, 'badFrame', 'lane 0'],
+      ['a hello without a lane', { lane: Lane.LANE_UNSPECIFIED }, 'badFrame', 'lane 0'],
       [
-        'a snapshot on the way of messages',
+        'the snapshot lane on a deliver stream',
         { lane: Lane.LANE_SNAPSHOT },
         'badFrame',
         'lane 3 belongs to the other method',
       ],
-      ['a uuid that is none', { nodeUuid: 'x' }, 'badFrame', 'has invalid fields'],
+      ['a malformed nodeUuid', { nodeUuid: 'x' }, 'badFrame', 'has invalid fields'],
     ];
     for (const [name, change, reason, why] of rows) {
-      it(`refuses ${name}, counts it, and takes no message from it`, async () => {
+      it(`refuses ${name}, counts the refusal, and ignores later messages`, async () => {
         const two = fixture.peer(2);
         two.knows(1, { nodeUuid: uuidOf(1) });
         const stream = fixture.rawStreamTo(await two.listen());
@@ -120,14 +110,14 @@ describe('peer transport', () => {
       });
     }
 
-    it('takes a newer version that still speaks this one', async () => {
+    it('accepts a peer with a newer wire version that still supports this one', async () => {
       const two = fixture.peer(2);
       const stream = fixture.rawStreamTo(await two.listen());
       stream.write(helloFrame({ wireVersion: 9 }));
       await once(stream, 'data');
     });
 
-    it('tells a refusal once for a spell and counts every one', async () => {
+    it('emits one peerRefused for repeated refusals, and counts them all', async () => {
       const two = fixture.peer(2);
       const address = await two.listen();
       for (let count = 0; count < 4; count += 1) {
@@ -138,7 +128,7 @@ describe('peer transport', () => {
       expect([two.eventsOf('peerRefused').length, two.transport.counts.refused.unknownMember]).to.deep.equal([1, 4]);
     });
 
-    it('refuses a second data directory for a node before the cluster knows the first', async () => {
+    it('refuses a second nodeUuid for a node before the member table has the first', async () => {
       const two = fixture.peer(2);
       const address = await two.listen();
       const first = fixture.rawStreamTo(address);
@@ -170,7 +160,7 @@ describe('peer transport', () => {
       expect(two.received).to.deep.equal([]);
     });
 
-    it('ends a stream that does not say who it is in time', async () => {
+    it('ends a stream that sends no hello within 1,000 ms', async () => {
       const two = fixture.peer(2);
       const stream = fixture.rawStreamTo(await two.listen());
       const [error] = (await once(stream, 'error')) as [Error];
@@ -178,7 +168,7 @@ describe('peer transport', () => {
       expect(two.eventsOf('peerRefused').map(({ nodeId, reason }) => [nodeId, reason])).to.deep.equal([[0, 'silent']]);
     });
 
-    it('refuses the 65th stream that has not said hello', async () => {
+    it('allows at most 64 streams that have not sent a hello', async () => {
       const two = fixture.peer(2);
       const address = await two.listen();
       const streams = Array.from({ length: 66 }, () => fixture.rawStreamTo(address));
@@ -186,7 +176,7 @@ describe('peer transport', () => {
       for (const stream of streams) stream.cancel();
     });
 
-    it('drops a message with a false sender, another receiver or no content, and takes the rest', async () => {
+    it('drops messages with a wrong sender, a wrong receiver or no body, and delivers the rest', async () => {
       const two = fixture.peer(2);
       const stream = fixture.rawStreamTo(await two.listen());
       stream.on('data', () => undefined);
@@ -210,7 +200,7 @@ describe('peer transport', () => {
       expect(two.transport.counts.badMessages).to.equal(3);
     });
 
-    it('hears a member only on its newest stream of a lane', async () => {
+    it('ends the older stream when a member opens a new one on the same lane', async () => {
       const two = fixture.peer(2);
       const address = await two.listen();
       const [first, second, other] = [
@@ -253,7 +243,7 @@ describe('peer transport', () => {
       }
     });
 
-    it('cuts one turn into frames that the peer accepts, so that a lagging follower keeps its link', async () => {
+    it('splits a large batch of appends into frames within the size limit, keeping the connection', async () => {
       const [one, two] = await fixture.pair();
       for (let index = 1; index <= 8; index += 1) one.transport.send(append(1, 2, new Uint8Array(1024 * 1024), index));
       one.transport.send(append(1, 2, new Uint8Array(5 * 1024 * 1024), 9));
@@ -264,7 +254,7 @@ describe('peer transport', () => {
       ]);
     });
 
-    it('drops a message that no frame can hold, says so, and carries on', async () => {
+    it('drops an oversized message with a peerDropped event, and delivers later messages', async () => {
       const [one, two] = await fixture.pair();
       one.transport.send(append(1, 2, new Uint8Array(9 * 1024 * 1024)));
       await untilTrue(() => one.unreachable.length === 1);
@@ -275,7 +265,7 @@ describe('peer transport', () => {
       await untilTrue(() => two.received.length === 1);
     });
 
-    it('finds a peer again that went away, and tells each once', async () => {
+    it('reconnects to a restarted peer, and emits peerDown once per lane', async () => {
       const one = fixture.peer(1, [2]);
       const two = fixture.peer(2, [1]);
       const address = await two.listen();
@@ -297,7 +287,7 @@ describe('peer transport', () => {
       expect(one.eventsOf('peerDown').length).to.equal(2);
     });
 
-    it('gives up a connection that is accepted and says nothing, and makes a new one', async () => {
+    it('reconnects if an accepted connection stays silent for 1,000 ms', async () => {
       const two = fixture.peer(2, [1]);
       const door = fixture.opened(await FaultyProxy.open({ swallowed: 2, target: await two.listen() }));
       const one = fixture.peer(1, [2]);
@@ -309,7 +299,7 @@ describe('peer transport', () => {
       await untilTrue(() => two.received.length === 1);
     });
 
-    it('does not send to a node that answers in the name of another', async () => {
+    it('delivers nothing if the dialed address belongs to another node', async () => {
       const [one, three] = [fixture.peer(1, [2, 3]), fixture.peer(3, [1])];
       one.dials(2, await three.listen());
       one.transport.start();
@@ -319,7 +309,7 @@ describe('peer transport', () => {
       expect([one.eventsOf('peerUp').length, three.received.length]).to.deep.equal([0, 0]);
     });
 
-    it('tells the others what its state is', async () => {
+    it('sendCheckpoint delivers the applied index and state hash to the peer', async () => {
       const [one, two] = await fixture.pair();
       one.transport.sendCheckpoint({ appliedIndex: 7, stateHash: 'ab12' });
       await untilTrue(() => two.checkpoints.length === 1);
@@ -327,7 +317,7 @@ describe('peer transport', () => {
     });
   });
 
-  describe('reports appends that may be lost, once until one gets through', () => {
+  describe('calls onUnreachable once per outage', () => {
     it('when there is no connection', async () => {
       const one = fixture.peer(1, [2]);
       one.transport.start();
@@ -385,7 +375,7 @@ describe('peer transport', () => {
       );
     });
 
-    it('for an id that nobody has, and a snapshot for it has failed', async () => {
+    it('for an unknown node id, and ignores sends after close()', async () => {
       const one = fixture.peer(1, [2]);
       one.transport.start();
       one.transport.send(append(1, 9));

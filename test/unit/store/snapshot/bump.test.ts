@@ -13,7 +13,7 @@ const HOUR_MS = 3_600_000;
 const FOUNDED_S = 1_700_000_000;
 const TAKEN_AT_MS = FOUNDED_S * 1000 + 100 * HOUR_MS;
 
-describe('the bump of a restore', () => {
+describe('safeBump for a restore', () => {
   const past: BumpInput = {
     raiseBy: 10_000n,
     maxSeq: 360_000n,
@@ -36,16 +36,16 @@ describe('the bump of a restore', () => {
     });
   });
 
-  it('at most doubles what was imported into a section', () => {
+  it('caps importedPercent at 100', () => {
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 1_000 * HOUR_MS })?.importedPercent).to.equal(100);
   });
 
-  it('is never less than what one raise may open, nor than a larger raiseBy', () => {
+  it('is at least RAISE_AHEAD_MAX and at least raiseBy', () => {
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS })?.bump).to.equal(RAISE_AHEAD_MAX);
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS, raiseBy: 2n ** 31n })?.bump).to.equal(2n ** 31n);
   });
 
-  it('takes the average since the founding where nothing was observed, or where that is higher', () => {
+  it('uses the mean rate since bootstrap if the observed rate is lower or missing', () => {
     const fast = { ...past, maxSeq: 360_000_000_000n };
     expect(safeBump({ ...fast, growth: undefined })).to.deep.include({
       observedPerSecond: undefined,
@@ -55,13 +55,13 @@ describe('the bump of a restore', () => {
     expect(safeBump(fast)?.bump).to.equal(36_000_000_000n);
   });
 
-  it('grows with the age, and is not known when the snapshot or the founding lies in the future', () => {
+  it('grows with the snapshot age, and is undefined if the snapshot or bootstrap is in the future', () => {
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 10 * HOUR_MS })?.bump).to.equal(720_000_000n);
     expect(safeBump({ ...past, nowMs: TAKEN_AT_MS - 1 })).to.equal(undefined);
     expect(safeBump({ ...past, generation: TAKEN_AT_MS / 1000 + 1 })).to.equal(undefined);
   });
 
-  it('of a cluster that was founded in the very second is one window', () => {
+  it('is RAISE_AHEAD_MAX for a cluster that was created in the same second', () => {
     expect(
       safeBump({ ...past, growth: undefined, maxSeq: 10_000n, takenAtMs: FOUNDED_S * 1000, nowMs: FOUNDED_S * 1000 })
         ?.bump,
@@ -69,8 +69,8 @@ describe('the bump of a restore', () => {
   });
 });
 
-describe('the bump of a forced recovery', () => {
-  it('is above what a hundred raises of the busiest section open, or of one where raiseBy is more', () => {
+describe('recoveryBump', () => {
+  it('covers 100 raises of a busy section, or 100 times raiseBy if that is larger', () => {
     // One raise that this node does not know of is enough: at 200,000 numbers a second it opens ten million.
     const busy = new Preallocator({ raiseBy: 10_000n, aheadMs: 60_000, trueMax: 0n as Seq, nowMs: 0 });
     for (let second = 1; second <= 60; second++)
@@ -83,8 +83,8 @@ describe('the bump of a forced recovery', () => {
   });
 });
 
-describe('the generation of what begins anew', () => {
-  it('grows even where the clock stands before the old one', () => {
+describe('generationAfter', () => {
+  it('returns the time in seconds, or the old generation plus 1 if the clock is behind', () => {
     expect([generationAfter(50, 70_999), generationAfter(50, 1_000)]).to.deep.equal([70, 51]);
   });
 });

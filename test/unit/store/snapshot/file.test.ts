@@ -23,7 +23,7 @@ describe('a snapshot file', () => {
 
   afterEach(() => folder.remove());
 
-  it('holds the state it was made from, and says what it is', async () => {
+  it('round-trips the header and state, and leaves no temporary file', async () => {
     const store = usedCluster();
     await writeSnapshot(file, store);
     const found = await readSnapshotFile(file);
@@ -41,7 +41,7 @@ describe('a snapshot file', () => {
     expect(readdirSync(folder.path), 'nothing is left beside it').to.deep.equal(['a.snap']);
   });
 
-  it('is refused when any one byte of it is another, and when any number of bytes is cut off', async () => {
+  it('is refused if any byte is corrupted or the file is truncated', async () => {
     await writeSnapshot(file, usedCluster());
     const whole = readFileSync(file);
     for (let at = 0; at < whole.length; at += 1) {
@@ -60,7 +60,7 @@ describe('a snapshot file', () => {
     expect(await failureOf(readSnapshotFile(file))).to.include('has 4294967296 bytes, a snapshot must have at most');
   });
 
-  it('of another format is told from a damaged one', async () => {
+  it('with an unknown format is refused with INVALID_ARGUMENT, not as corrupt', async () => {
     await writeSnapshot(file, usedCluster());
     const body = readFileSync(file).subarray(0, -32);
     body.writeUInt32BE(3, 8);
@@ -74,7 +74,7 @@ describe('a snapshot file', () => {
     );
   });
 
-  it('of level 0 has the format that 0.1.0 reads, and later ones say their level', async () => {
+  it('uses format 1 at level 0, records higher levels, and is refused for an unknown level', async () => {
     await writeSnapshot(file, usedCluster());
     const { header } = await readSnapshotFile(file);
     expect([readFileSync(file).readUInt32BE(8), header.level]).to.deep.equal([2, NEWEST_LEVEL]);
@@ -88,7 +88,7 @@ describe('a snapshot file', () => {
     expect(error).to.be.instanceOf(UnknownLevelError);
   });
 
-  it('is not there before it is whole, and not at all when what came is not what was announced', async () => {
+  it('is written under a .partial name, and discarded if its size or sha256 is wrong', async () => {
     const { data, ...title } = titleOf(usedCluster());
     const short = await SnapshotWriter.begin(file, title, BY);
     await short.add(data.subarray(0, 10));
@@ -104,7 +104,7 @@ describe('a snapshot file', () => {
     expect(readdirSync(folder.path)).to.deep.equal([]);
   });
 
-  it('is whole when two write to one place at once: two schedules may begin in the same millisecond', async () => {
+  it('stays intact if two writers use the same path concurrently', async () => {
     const { data, ...title } = titleOf(usedCluster());
     const first = await SnapshotWriter.begin(file, title, BY);
     await first.add(data.subarray(0, 50));
@@ -118,7 +118,7 @@ describe('a snapshot file', () => {
     expect(readdirSync(folder.path)).to.deep.equal(['a.snap']);
   });
 
-  it('is not to be used when its header speaks of another state', async () => {
+  it('makes stateOf throw SnapshotCorruptionError if the header does not match the state', async () => {
     const store = usedCluster();
     const rows = [{ clusterId: 'd'.repeat(32) }, { stateHash: 'ab' }, { version: { generation: 1, value: 1 } }];
     for (const change of rows) {

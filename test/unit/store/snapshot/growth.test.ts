@@ -5,7 +5,7 @@ import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/gro
 describe('GrowthMeter', () => {
   const sections = (...maxSeqs: number[]) => maxSeqs.map((maxSeq) => ({ maxSeq: toSeq(BigInt(maxSeq)) }));
 
-  it('remembers the busiest minute of the busiest section', () => {
+  it('reports the highest growth rate of any section in any sample interval', () => {
     const meter = new GrowthMeter();
     meter.sample(sections(0, 0), 0);
     meter.sample(sections(600, 60_000), SAMPLE_EVERY_MS);
@@ -13,7 +13,7 @@ describe('GrowthMeter', () => {
     expect(meter.peak).to.deep.equal({ maxSeqPerSecond: 1_000, observedMs: 2 * SAMPLE_EVERY_MS });
   });
 
-  it('knows nothing before its first whole look, however often it is called', () => {
+  it('has no peak until one full sample interval has passed', () => {
     const meter = new GrowthMeter();
     meter.sample([], 0);
     for (let at = 0; at < SAMPLE_EVERY_MS; at += 1_000) meter.sample(sections(at), 1_000 + at);

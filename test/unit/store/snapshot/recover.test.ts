@@ -12,7 +12,7 @@ import { BEGIN, contentOf, copyTo, errorOf, fail, NODE, NOTHING, openAt, TestFol
 const NEXT: Identity = { clusterId: NODE.clusterId, nodeId: 70_000, nodeUuid: 'e'.repeat(32) };
 const OTHER: Identity = { ...NEXT, nodeUuid: 'd'.repeat(32) };
 
-describe('a data directory becomes another node', () => {
+describe('reidentify', () => {
   let folder: TestFolder;
   let path: string;
 
@@ -26,7 +26,7 @@ describe('a data directory becomes another node', () => {
 
   afterEach(() => folder.remove());
 
-  it('with its content and what the change did to it, and is the old one no more', async () => {
+  it('gives a data directory a new identity, keeping its log and the writes of the callback', async () => {
     expect(await reidentify(path, NEXT, grow)).to.deep.equal(NEXT);
     const opened = await openNext();
     expect(contentOf(opened).log).to.deep.equal(['1@1 1@1', '2@1 2@1', '3@2 3@2']);
@@ -34,7 +34,7 @@ describe('a data directory becomes another node', () => {
     expect((await findIdentity(path))?.nodeUuid).to.equal(NEXT.nodeUuid);
   });
 
-  it('never half: if it is cut short, no store starts there, and it can be run again', async () => {
+  it('blocks startup if it is interrupted, and can be run again', async () => {
     const failure = new Error('cut short');
     expect(await errorOf(reidentify(path, NEXT, () => Promise.reject(failure)))).to.equal(failure);
     await expectHalf();
@@ -42,7 +42,7 @@ describe('a data directory becomes another node', () => {
     await (await openNext()).storage.close();
   });
 
-  it('never half: cut short once the database is the new one, it can be run again', async () => {
+  it('can be run again if it is interrupted after the database was updated', async () => {
     await errorOf(reidentify(path, NEXT, () => Promise.reject(new Error('cut short'))));
     const half = await readFile(`${path}/identity.json`);
     await reidentify(path, NEXT, grow);
@@ -54,7 +54,7 @@ describe('a data directory becomes another node', () => {
     await opened.storage.close();
   });
 
-  it('changes nothing where a store runs, or where the data is damaged, quarantined or absent', async () => {
+  it('rejects a directory that is in use, missing, corrupt or quarantined', async () => {
     const { storage } = await openAt(path);
     expect(SeqError.is(await errorOf(reidentify(path, NEXT, grow)), 'INVALID_ARGUMENT')).to.equal(true);
     await storage.close();

@@ -42,7 +42,7 @@ describe('forced recovery', () => {
     });
   });
 
-  it('takes a higher generation, and leaves one member', () => {
+  it('sets a higher generation and replaces the members with the recovered node', () => {
     const { state } = used();
     recoverState(state, recovery);
     expect(state.version).to.deep.equal({ generation: GENERATION + 5, value: 1 });
@@ -58,7 +58,7 @@ describe('forced recovery', () => {
     expect(store.register(run('a1', 2)).type).to.equal('done');
   });
 
-  it('forgets an AllocSvr that was removed, so that nobody waits for its return', () => {
+  it('drops the record of an AllocSvr that was removed', () => {
     const store = used();
     store.register(run('a2'));
     store.run({ type: 'removeAlloc', allocId: run('a2').allocId, reason: '', atMs: 1 });
@@ -66,7 +66,7 @@ describe('forced recovery', () => {
     expect(store.state.allocs.map(({ id }) => id)).to.deep.equal([A.allocId]);
   });
 
-  it('refuses a generation that does not grow, a section without room, and a cluster that never was', () => {
+  it('throws for a generation that is not higher, a bump past SEQ_MAX, or an uninitialised state', () => {
     expect(() => recoverState(used().state, { ...recovery, generation: GENERATION })).to.throw(
       SeqError,
       'must be above',
@@ -76,7 +76,7 @@ describe('forced recovery', () => {
   });
 });
 
-describe('the state that a restore begins with', () => {
+describe('restoreState', () => {
   const members = [1, 2, 3].map((id) => ({ ...member, id, name: `n${id}`, nodeUuid: String(id + 3).repeat(32) }));
   const restoration = {
     generation: GENERATION + 5,
@@ -86,7 +86,7 @@ describe('the state that a restore begins with', () => {
     isRehearsal: false,
   };
 
-  it('is that of another cluster, with members that may have the ids of the old ones', () => {
+  it('sets a new cluster id, generation and members, and allows old node ids to be reused', () => {
     const store = new TestReplica();
     store.run({ ...INIT, members: [founder] });
     store.register(A);
@@ -103,7 +103,7 @@ describe('the state that a restore begins with', () => {
     expect(state.isCurrent(A)).to.equal(false);
   });
 
-  it('proves whose successor it is, through several restores, and a rehearsal proves nothing', () => {
+  it('accumulates formerClusterIds over several restores, and clears them in a rehearsal', () => {
     const store = new TestReplica();
     store.run({ ...INIT, level: 0, members: [founder] });
     expect([store.state.table()?.clusterId, store.state.table()?.formerClusterIds]).to.deep.equal([
@@ -156,7 +156,7 @@ describe('the state that a restore begins with', () => {
     return store.state;
   }
 
-  it('has the new id, the lineage and the new stores in its own entry of the set map', () => {
+  it('updates the cluster id, lineage and seeds in the local entry of the set map', () => {
     const state = withMap();
     restoreState(state, { ...restoration, members: [{ ...member, address: 'new:1' }] });
     const restored = {
@@ -168,14 +168,14 @@ describe('the state that a restore begins with', () => {
     expect(state.cluster?.sets.sets).to.deep.equal([restored, other]);
   });
 
-  it('has no set map in a rehearsal, and remembers that it is one', () => {
+  it('clears the set map and persists isRehearsal in a rehearsal', () => {
     const state = withMap();
     restoreState(state, { ...restoration, isRehearsal: true });
     const stored = stateFrom(new Map(state.keys().map((key) => [key, recordOf(state, key).value!])));
     expect([stored.cluster?.sets, stored.isRehearsal]).to.deep.equal([NO_SETS, true]);
   });
 
-  it('has retired key slots if the set is a member of another set map', () => {
+  it('retires the key slots only if isMember is set', () => {
     for (const isMember of [true, false]) {
       const store = new TestReplica();
       store.run({ ...INIT, members: [founder], keySlots: makeKeySlots(1_000, new Uint8Array(16).fill(7)) });

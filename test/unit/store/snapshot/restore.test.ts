@@ -24,7 +24,7 @@ describe('restoreStores', () => {
 
   afterEach(() => folder.remove());
 
-  it('makes a data directory for every founder, all with the same state at the same place of the log', async () => {
+  it('creates a data directory for each member, all with the same state and applied index', async () => {
     const report = await restoreStores(options());
     expect(report).to.deep.include({
       clusterId: CLUSTER,
@@ -56,14 +56,14 @@ describe('restoreStores', () => {
     expect(hashes.size).to.equal(1);
   });
 
-  it('is refused under the old cluster id, and where something is', async () => {
+  it('rejects the old cluster id and a non-empty target folder', async () => {
     expect(await errorOf(restoreStores(options({ clusterId: 'c'.repeat(32) })))).to.match(/must have a new id/);
     mkdirSync(folder.in('new'));
     writeFileSync(folder.in('new', 'x'), '');
     expect(await errorOf(restoreStores(options()))).to.match(/is not empty \(it holds x\)/);
   });
 
-  it('says that a volume of its own is none to be made anew', async function () {
+  it('rejects a mount point as the target folder, and suggests a subfolder', async function () {
     // A mount that every Linux has; what is in it is not looked at.
     if (process.platform !== 'linux') skip(this, 'the test needs Linux');
     expect(await errorOf(restoreStores(options({ folder: '/proc' })))).to.match(

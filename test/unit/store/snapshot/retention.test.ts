@@ -22,7 +22,7 @@ describe('a folder of backups', () => {
 
   afterEach(() => folder.remove());
 
-  it('has names that sort as time went', () => {
+  it('backupName returns names that sort chronologically', () => {
     const names = [0, 1, 999, 1_000, 10 * HOUR_MS, 400 * 24 * HOUR_MS].map((laterMs) =>
       backupName(TAKEN_AT_MS + laterMs),
     );
@@ -30,21 +30,21 @@ describe('a folder of backups', () => {
     expect(names[0]).to.equal('20251009T085320000Z.snap');
   });
 
-  it('lists the backups, newest first, and nothing else that lies there', async () => {
+  it('backupsIn lists backups newest first, and ignores other files', async () => {
     const paths = await backupsAt(0, 2, 1);
     for (const name of ['notes.txt', `.20251009T085320000Z.snap.${'a'.repeat(32)}.partial`, 'mine.snap'])
       writeFileSync(folder.in(name), '');
     expect(await backupsIn(folder.path)).to.deep.equal([paths[1], paths[2], paths[0]]);
   });
 
-  it('keeps the newest good ones, and removes what is older than all of them', async () => {
+  it('prune keeps the newest valid backups, and removes only older files', async () => {
     const paths = await backupsAt(0, 1, 2, 3);
     spoil(paths[2]!);
     expect(await prune(folder.path, 2)).to.deep.equal([paths[0]]);
     expect(readdirSync(folder.path).length, 'the bad one between stays').to.equal(3);
   });
 
-  it('removes what a schedule that was killed has left half written, but not what one may be writing', async () => {
+  it('prune removes only .partial files that are older than the retained backups', async () => {
     const paths = await backupsAt(0, 1, 2);
     const partials = [0, 1, 3].map((hour) =>
       folder.in(`.${backupName(TAKEN_AT_MS + hour * HOUR_MS)}.${'a'.repeat(32)}.partial`),
@@ -56,7 +56,7 @@ describe('a folder of backups', () => {
     expect(partials.map((path) => existsSync(path))).to.deep.equal([false, true, true]);
   });
 
-  it('never removes the last good one, however many bad ones are newer', async () => {
+  it('prune keeps the last valid backup even if all newer ones are corrupt', async () => {
     const paths = await backupsAt(0, 1, 2, 3);
     for (const path of paths.slice(1)) spoil(path);
     expect(await prune(folder.path, 1)).to.deep.equal([]);
@@ -67,7 +67,7 @@ describe('a folder of backups', () => {
     expect(await verifyBackup(paths[0]!)).to.deep.include({ state: 'bad' });
   });
 
-  it('never removes the backup just made, when a clock was ahead while those before it were', async () => {
+  it('prune keeps the latest backup even if earlier ones have timestamps in the future', async () => {
     const ahead = await backupsAt(9_000, 9_001);
     const made: string[] = [];
     for (let hour = 0; hour < 3; hour += 1) {
@@ -84,7 +84,7 @@ describe('a folder of backups', () => {
     expect(made[0]).to.equal(ahead[1]?.replace('000Z.snap', '001Z.snap'));
   });
 
-  it('names the next backup by the clock where that is ahead of the newest one', async () => {
+  it('nextBackupPath uses the current time if it is later than the newest backup', async () => {
     const nowMs = TAKEN_AT_MS + HOUR_MS;
     expect(await nextBackupPath(folder.path, nowMs)).to.equal(folder.in(backupName(nowMs)));
     await backupsAt(0);

@@ -33,7 +33,7 @@ describe('SnapshotSource', () => {
     source = new SnapshotSource({ node, clock, observe: (event) => events.push(event) });
   });
 
-  it('sends what it is, then its bytes, and ends', async () => {
+  it('sends the metadata and then the data, ends the stream and emits backupSent', async () => {
     const reader = await begin();
     const [title, ...rest] = reader.got;
     expect(title?.part?.$case === 'title' && metadataFromWire(title.part.value)).to.deep.include({
@@ -49,7 +49,7 @@ describe('SnapshotSource', () => {
     expect(events).to.deep.equal([{ type: 'backupSent', index: 9, totalBytes: BYTES, takenAtMs: clock.wallMs() }]);
   });
 
-  it('waits for a slow reader, one chunk at a time, and gives up on one that stands still', async () => {
+  it('respects backpressure, and fails with UNAVAILABLE if the reader stalls for STALL_MAX_MS', async () => {
     const slow = await begin({ hasRoom: false });
     expect(events, 'it has not got all of it').to.deep.equal([]);
     expect(slow.got.length, 'the title and one chunk').to.equal(2);

@@ -26,7 +26,7 @@ const [A, B] = [run('a1'), run('b1')];
 const KEYS = 70;
 const MEMBER = { id: 1, name: 's1', nodeUuid: 'a'.repeat(32), peerAddress: 's1:1', address: 's1:2' };
 
-describe('own ceilings in the store', () => {
+describe('per-slot ceilings in the store', () => {
   let store: TestReplica;
   const found = (level: number): void => {
     store = new TestReplica();
@@ -47,7 +47,7 @@ describe('own ceilings in the store', () => {
 
   beforeEach(() => found(3));
 
-  it('keep the larger value, and outlast a restart and a takeover', () => {
+  it('keep the highest value, and survive a restart and a change of owner', () => {
     for (const ceiling of [5_000n, 9_000n, 5_000n]) raise(3, ceiling);
     const before = dump(store.state);
     store.restart();
@@ -71,7 +71,7 @@ describe('own ceilings in the store', () => {
     });
   }
 
-  it('reach the AllocSvrs with a new table when the cluster level rises', () => {
+  it('cause a new routing version when the cluster rises to level 3', () => {
     found(2);
     const before = store.state.version.value;
     store.run({ type: 'raiseLevel', level: 3, ...MOTIVE });
@@ -89,7 +89,7 @@ describe('own ceilings in the store', () => {
     expect(shown()).to.equal('(0, 5000] 1:9000 3:7000');
   });
 
-  it('keep a fold whose reply was lost through the release', () => {
+  it('keep a release from lowering maxSeq below a folded ceiling', () => {
     for (const [slot, ceiling] of [5_000n, 7_000n, 9_000n].entries()) raise(slot, ceiling);
     store.release(A, releaseOf(KEYS, 1, 40n));
     expect(shown()).to.equal('(5000, 5000] 1:7000 2:9000');
@@ -126,7 +126,7 @@ describe('own ceilings in the store', () => {
     expect(shown()).to.equal('(150, 150] 1:9050');
   });
 
-  it('count as numbers that were handed out, unless they were imported', () => {
+  it('count towards highestTraffic unless they were imported', () => {
     raise(1, 9_000n);
     expect([countsOf(store.state).maxSeq, highestTraffic(store.state)]).to.deep.equal([9_000n, 9_000n]);
     store.run({ type: 'recordImport', spans: [{ section: KEYS, slot: 1, from: 100n, to: 8_100n }] });
@@ -136,7 +136,7 @@ describe('own ceilings in the store', () => {
     expect([shown(), highestTraffic(store.state)]).to.deep.equal(['(150, 150] 1:9850', 1_050n]);
   });
 
-  it('show the growth of a busy key beside an idle larger one, but not that of an import', () => {
+  it('let GrowthMeter measure a busy key despite a larger, imported key in its section', () => {
     const meter = new GrowthMeter();
     const sample = (minute: number): void =>
       meter.sample(store.state.sections, minute * SAMPLE_EVERY_MS, store.state.imports);

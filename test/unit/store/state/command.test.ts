@@ -108,8 +108,8 @@ const anyCommand = fc.oneof(
   }),
 ) as unknown as fc.Arbitrary<Command>;
 
-describe('command', () => {
-  it('comes back from its bytes as it was, whatever it says', () => {
+describe('command encoding', () => {
+  it('round-trips any command', () => {
     fc.assert(
       fc.property(anyCommand, (command) => {
         expect(decodeCommand(encodeCommand(command))).to.deep.equal(plain(command));
@@ -118,7 +118,7 @@ describe('command', () => {
     );
   });
 
-  it('makes the same bytes each time: a proposal that is repeated is the same entry', () => {
+  it('re-encodes a decoded command to the same bytes', () => {
     fc.assert(
       fc.property(anyCommand, (command) => {
         expect(Buffer.compare(encodeCommand(command), encodeCommand(decodeCommand(encodeCommand(command))))).to.equal(
@@ -128,7 +128,7 @@ describe('command', () => {
     );
   });
 
-  it('halts at an unknown command, because skipping it would fork the state', () => {
+  it('throws PROTOCOL for an unknown or empty command', () => {
     // Field 1000, a message: what a later version might write.
     const later = Uint8Array.from([0xc2, 0x3e, 0x02, 0x08, 0x01]);
     for (const bytes of [later, new Uint8Array()]) {
@@ -138,13 +138,13 @@ describe('command', () => {
     }
   });
 
-  it('halts as well, with the same code, at bytes that are no message', () => {
+  it('throws PROTOCOL for bytes that are not a protobuf message', () => {
     expect(() => decodeCommand(Uint8Array.from([0x61, 0x31, 0x3a, 0x37])))
       .to.throw(SeqError, 'cannot be decoded')
       .that.satisfies((error: SeqError) => error.code === 'PROTOCOL');
   });
 
-  it('throws on what is cut short, and never reads another command into it', () => {
+  it('throws for a command that is truncated at any length', () => {
     const bytes = encodeCommand({
       type: 'assign',
       arbiterTerm: 3,
@@ -157,7 +157,7 @@ describe('command', () => {
       expect(() => decodeCommand(bytes.slice(0, length)), `${length} bytes`).to.throw();
   });
 
-  it('throws, or reads something well-formed, on garbage', () => {
+  it('throws or returns a well-formed command for random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
         let command: Command;
@@ -174,7 +174,7 @@ describe('command', () => {
 
   const rows: readonly (readonly [string, CommandMessage['command'], string])[] = [
     [
-      'a decision that is based on nothing',
+      'an assign without basedOn',
       { $case: 'assign', value: { arbiterTerm: 1n, basedOn: undefined, runs: [], reason: '', atUnixMs: 0n } },
       'based on',
     ],

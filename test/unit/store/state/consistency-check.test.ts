@@ -4,7 +4,7 @@ import { CHECKPOINT_EVERY, Checkpoints, Divergence } from '../../../../src/store
 const at = (index: number, stateHash: string) => ({ index, stateHash });
 
 describe('checkpoints', () => {
-  it('are taken at the same places by every replica, whatever was a no-op there', () => {
+  it('record the hash at a checkpoint index, even if that entry is a no-op', () => {
     const one = new Checkpoints();
     one.add(99, { before: 'a', after: 'b' });
     one.add(100, { before: 'b', after: 'c' });
@@ -16,13 +16,13 @@ describe('checkpoints', () => {
     expect([one.at(100), other.at(100)]).to.deep.equal(['c', 'b']);
   });
 
-  it('say nothing of what came before this run of the process', () => {
+  it('are undefined for indexes before the first added entry', () => {
     const checkpoints = new Checkpoints();
     checkpoints.add(150, { before: 'a', after: 'b' });
     expect([checkpoints.at(100), checkpoints.latest]).to.deep.equal([undefined, undefined]);
   });
 
-  it('are forgotten when they are many, oldest first', () => {
+  it('are limited to the latest 64', () => {
     const checkpoints = new Checkpoints();
     for (let place = 1; place <= 65; place += 1)
       checkpoints.add(place * CHECKPOINT_EVERY, { before: 'x', after: `${place}` });
@@ -34,14 +34,14 @@ describe('checkpoints', () => {
   });
 });
 
-describe('divergence', () => {
+describe('Divergence.check', () => {
   const own = new Map([
     [100, 'mine'],
     [200, 'later'],
   ]);
   const verdictOf = (divergence: Divergence, voters = [1, 2, 3]) => divergence.check(voters, (index) => own.get(index));
 
-  it('agrees while nobody spoke, or all say the same, or of places where this node was not', () => {
+  it("returns 'agrees' without reports, for equal hashes, or for an index without a local hash", () => {
     const divergence = new Divergence();
     expect(verdictOf(divergence).type).to.equal('agrees');
     divergence.record(2, at(100, 'mine'));
@@ -49,14 +49,14 @@ describe('divergence', () => {
     expect(verdictOf(divergence).type).to.equal('agrees');
   });
 
-  it('differs when one other holds another state: it may be that one', () => {
+  it("returns 'differs' if peers have other hashes but no majority shares one", () => {
     const divergence = new Divergence();
     divergence.record(2, at(100, 'other'));
     divergence.record(3, at(100, 'third'));
     expect(verdictOf(divergence)).to.include({ type: 'differs', index: 100 });
   });
 
-  it('is alone when a majority of the voters holds one other state at one place', () => {
+  it("returns 'alone' if a majority of voters shares another hash at the same index", () => {
     const divergence = new Divergence();
     divergence.record(2, at(100, 'theirs'));
     divergence.record(3, at(100, 'theirs'));
@@ -64,13 +64,13 @@ describe('divergence', () => {
     expect(verdictOf(divergence, [1, 2, 3, 4, 5]).type, 'two of five are no majority').to.equal('differs');
   });
 
-  it('is not alone in a group of two: nobody can say who is wrong', () => {
+  it("returns 'differs', not 'alone', in a group of two", () => {
     const divergence = new Divergence();
     divergence.record(2, at(100, 'theirs'));
     expect(verdictOf(divergence, [1, 2]).type).to.equal('differs');
   });
 
-  it('forgets who is no voter any more', () => {
+  it('discards the report of a node that is no longer a voter', () => {
     const divergence = new Divergence();
     for (const id of [2, 3]) divergence.record(id, at(100, 'theirs'));
     expect(verdictOf(divergence, [1, 2]).type).to.equal('differs');

@@ -45,7 +45,7 @@ describe('the founding id of a cluster', () => {
     expect(idOf(store)).to.equal(before);
   });
 
-  it('is not written while an older store could not read it', () => {
+  it('is omitted below FOUNDING_LEVEL', () => {
     expect(idOf(founded('1', FOUNDING_LEVEL - 1))).to.equal(undefined);
   });
 });

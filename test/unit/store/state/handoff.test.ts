@@ -27,7 +27,7 @@ describe('state machine: hand-off', () => {
     expect(dump(store.state)).to.deep.equal(before);
   });
 
-  it('tells the successor of a planned move where the counters are, before it owns them', () => {
+  it('incomingOf gives the target of a planned move the address of the current owner', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 3);
     store.planMove(B, 1, 2);
@@ -41,7 +41,7 @@ describe('state machine: hand-off', () => {
     ]);
   });
 
-  it('waits with the section that nobody took over at once, for whoever opens the next epoch', () => {
+  it('keeps the digest of a section released without a successor for its next owner', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.release(A, releaseOf(0, 1, 37n, 1, DIGEST));
@@ -89,7 +89,7 @@ describe('state machine: hand-off', () => {
     });
   });
 
-  it('keeps a quiet section apart from its neighbour, over a restart but not over a forced recovery', () => {
+  it('keeps isQuiet per section across a restart, and clears it in a forced recovery', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 2);
     store.release(A, { ...releaseOf(0, 1, 37n), isQuiet: true });
@@ -102,13 +102,13 @@ describe('state machine: hand-off', () => {
     expect(store.section(0).isQuiet).to.equal(undefined);
   });
 
-  it('is one section alone: a digest for a run of several is refused', () => {
+  it('refuses a release that has one digest for several sections', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 2);
     expect(store.release(A, releaseOf(0, 1, 37n, 2, DIGEST))).to.deep.include({ releasedCount: 0, refusedCount: 2 });
   });
 
-  it('of a repeat that comes late is refused: the epoch is retired', () => {
+  it('refuses a repeated release of an ended epoch, and keeps the first digest', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.planMove(B, 0);
@@ -137,7 +137,7 @@ describe('state machine: incarnations that ended', () => {
     expect(store.state.mayOwn(LATER_A)).to.equal(true);
   });
 
-  it('notes the death of a superseded run alone, and of a run whose register is still on its way', () => {
+  it('reportDeath of a superseded or unregistered incarnation does not affect the current one', () => {
     const store = TestReplica.with(A);
     store.register(LATER_A);
     store.run({ type: 'reportDeath', ...A, reason: 'exit 1', atMs: 1 });
@@ -166,7 +166,7 @@ describe('state machine: incarnations that ended', () => {
     });
   });
 
-  it('lets a draining one have sections again', () => {
+  it('resume lets a draining AllocSvr own sections again', () => {
     const store = TestReplica.with(A);
     store.drain(A);
     store.run({ type: 'resume', allocId: A.allocId, reason: '', atMs: 1 });

@@ -6,7 +6,7 @@ const A = run('a1');
 const IMPORTED = 5_000_000_000n;
 const SPAN = { section: 0, from: 700n, to: IMPORTED };
 
-describe('the record of imports', () => {
+describe('recordImport', () => {
   /** Section 0 had 700 numbers of traffic, then an import, then 200 more. */
   function imported(): TestReplica {
     const store = TestReplica.with(A);
@@ -16,13 +16,13 @@ describe('the record of imports', () => {
     return store;
   }
 
-  it('leaves the traffic before and after an import, also after a restart', () => {
+  it('excludes only the imported span from highestTraffic, also after a restart', () => {
     const store = imported();
     store.restart();
     expect(highestTraffic(store.state)).to.equal(900n);
   });
 
-  it('leaves the traffic of other sections', () => {
+  it('does not reduce the traffic of other sections', () => {
     const store = imported();
     store.raise(A, raiseOf(1, 1, 4_000_000_000n));
     expect(highestTraffic(store.state)).to.equal(4_000_000_000n);
@@ -34,7 +34,7 @@ describe('the record of imports', () => {
     expect(highestTraffic(store.state)).to.equal(900n);
   });
 
-  it('counts a span only as far as its section has really grown', () => {
+  it('ignores a span that lies above the maxSeq of its section, or in an unknown section', () => {
     const store = imported();
     const spans = [1, 5, 1_000_000].map((section) => ({ section, from: 100n, to: IMPORTED }));
     store.run({ type: 'recordImport', spans });
@@ -47,7 +47,7 @@ describe('the record of imports', () => {
     expect(store.run({ type: 'recordImport', spans: [SPAN] })).to.include({ type: 'refused' });
   });
 
-  it('lifts only the imported section further in a restore, which is no traffic either', () => {
+  it('makes a restore bump only that section by importedPercent, which does not count as traffic', () => {
     const { state } = imported();
     const restoration = { generation: GENERATION + 1, clusterId: 'd'.repeat(32), members: [], isRehearsal: false };
     restoreState(state, { ...restoration, bump: 1_000n, importedPercent: 50 });

@@ -75,7 +75,7 @@ describe('committed key slots', () => {
     }
   });
 
-  it('never change', () => {
+  it('cannot be changed by a second enableKeys', () => {
     expectRefused(
       storeAfter([ENABLE]),
       { ...ENABLE, keySlots: { ...SLOTS, secret: new Uint8Array(16) } },
@@ -110,7 +110,7 @@ describe('committed key slots', () => {
     }
   });
 
-  it('belong to the home set alone', () => {
+  it('can be enabled only in the home set, and cannot be retired there', () => {
     expectRefused(storeAfter([joinMap('other')]), ENABLE, 'enable them in other');
     const home = storeAfter([ENABLE, joinMap('own')]);
     expectRefused(home, RETIRE, 'home set');
@@ -191,13 +191,13 @@ describe('a routing table with key slots', () => {
   });
 });
 
-describe('the traces of a restore or a recovery', () => {
+describe('mayHaveLostEntries', () => {
   const flood = (store: TestReplica): void => {
     for (let count = 0; count <= AUDIT_MAX; count += 1)
       store.run({ type: 'setPolicy', policy: DEFAULT_POLICY, ...MOTIVE });
   };
 
-  it('are found before the first decision, and after the audit trail has wrapped', () => {
+  it('is true after a restore or recovery, even once the audit trail has wrapped', () => {
     for (const restart of [restore, recover]) {
       const store = storeAfter([], 0);
       restart(store);
@@ -209,7 +209,7 @@ describe('the traces of a restore or a recovery', () => {
     }
   });
 
-  it('are not left by takeovers or by age alone', () => {
+  it('is false after only failovers or only a wrapped audit trail', () => {
     const [crashed, aged] = [storeAfter([]), storeAfter([])];
     for (const owner of [A, B]) crashed.assign(owner, 0, 70);
     flood(aged);
@@ -224,7 +224,7 @@ describe('the traces of a restore or a recovery', () => {
 });
 
 describe('the conditions in the status of a store', () => {
-  it('name the pause that is in force, not a later change of the policy', () => {
+  it('pauseOf returns the start of the current pause, ignoring later policy changes', () => {
     const store = storeAfter([]);
     const pauses = ['pause: old', 'resume', 'pause: cabling', 'placement balanced'].map((what, atMs) => {
       store.run({
@@ -238,7 +238,7 @@ describe('the conditions in the status of a store', () => {
     expect(pauses).to.deep.equal([0n, undefined, 2n, 2n]);
   });
 
-  it('count unowned and expired sections apart, and tell since when some have no owner', () => {
+  it('count unowned and expired sections separately, and track unownedSinceMs', () => {
     const store = storeAfter([]);
     const routes = new RouteHistory();
     const steps = [

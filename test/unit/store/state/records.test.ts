@@ -10,23 +10,23 @@ const A = run('a1');
 const B = run('a2');
 
 describe('records of the state', () => {
-  it('bring back the whole state: owners, windows, planned moves, former runs, members, version', () => {
+  it('round-trip the whole state and its routing table through stateFrom', () => {
     const store = rich();
     expect(dump(stateFrom(recordsOf(store)))).to.deep.equal(dump(store.state));
     expect(stateFrom(recordsOf(store)).table()).to.deep.equal(store.state.table());
   });
 
-  it('are nothing before the first command', () => {
+  it('load as an uninitialised state if there are none', () => {
     expect(stateFrom(new Map()).cluster).to.equal(undefined);
   });
 
-  it('are the same bytes whether the state was made or loaded: equal neighbours are one run by value', () => {
+  it('are re-encoded to the same bytes after loading', () => {
     const store = rich();
     const loaded = stateFrom(recordsOf(store));
     for (const [key, value] of recordsOf(store)) expect(recordOf(loaded, key), key).to.deep.equal({ key, value });
   });
 
-  it('count only what a command changes: a raise writes one block', () => {
+  it('are rewritten only if changed, so a raise writes one block and the hash', () => {
     const store = rich();
     store.replica.takeWrites();
     const before = new Map(store.disk);
@@ -41,7 +41,7 @@ describe('records of the state', () => {
     ['the cluster is missing', (records) => records.delete('cluster'), 'no cluster'],
     ['a key is of an unknown kind', (records) => records.set('later/1', new Uint8Array()), 'unknown kind: later/1'],
     [
-      'a record is cut short',
+      'a record is truncated',
       (records) => records.set('block/000000', records.get('block/000000')!.slice(0, -1)),
       'cannot be read',
     ],
@@ -51,7 +51,7 @@ describe('records of the state', () => {
       'no version',
     ],
     [
-      'a block speaks of more sections than there are',
+      'a block has too many sections',
       (records) => records.set('block/000001', records.get('block/000000')!),
       'cannot be read',
     ],
@@ -60,7 +60,7 @@ describe('records of the state', () => {
       (records) => records.set('block/000000', block({ epoch: 0n, maxSeq: 100n })),
       'a section in epoch 0 has',
     ],
-    ['an AllocSvr has no proper name', (records) => records.set('alloc/a1', new Uint8Array()), 'cannot be read'],
+    ['an AllocSvr record is empty', (records) => records.set('alloc/a1', new Uint8Array()), 'cannot be read'],
     [
       'an AllocSvr is in an unknown state',
       (records) =>
@@ -72,19 +72,19 @@ describe('records of the state', () => {
     ],
   ];
   for (const [name, damage, why] of rows) {
-    it(`are not believed when ${name}`, () => {
+    it(`fail to load with CorruptionError when ${name}`, () => {
       const records = recordsOf(rich());
       damage(records);
       expect(() => stateFrom(records)).to.throw(CorruptionError, why);
     });
   }
 
-  it('of a newer release are no damage', () => {
+  it('fail to load with UnknownLevelError if their cluster level is too new', () => {
     const records = recordsOf(rich()).set('level', LevelRecord.encode({ level: 7 }).finish());
     expect(() => stateFrom(records)).to.throw(UnknownLevelError, 'level 7');
   });
 
-  it('have no codec for a key of an unknown kind', () => {
+  it('recordOf throws CorruptionError for an unknown kind of key', () => {
     expect(() => recordOf(rich().state, 'later/1')).to.throw(CorruptionError);
   });
 });

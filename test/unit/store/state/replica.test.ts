@@ -32,7 +32,7 @@ describe('replica', () => {
     expect(replica.takeWrites().some(({ key }) => key === 'hash' && replica.hash !== before.hash)).to.equal(false);
   });
 
-  it('has another hash after another command, another order, another past, another index or another term', () => {
+  it('has a hash that depends on the command, order, history, index and term', () => {
     const hashes = [
       [1, 1],
       [2, 1],
@@ -56,7 +56,7 @@ describe('replica', () => {
     expect(new Set([...hashes, ...stores]).size).to.equal(7);
   });
 
-  it('goes on from its records with the hash it had', () => {
+  it('continues with the same hash after a restart', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 70);
     const { hash } = store.replica;
@@ -68,7 +68,7 @@ describe('replica', () => {
     expect(store.replica.hash).to.equal(twin.replica.hash);
   });
 
-  it('hands each write out once, whatever was applied since', () => {
+  it('takeWrites returns each changed record once', () => {
     const replica = new Replica(new Map(), () => undefined);
     replica.apply({ index: 1, term: 1, type: 'normal' as const, data: encodeCommand(INIT) });
     replica.apply({
@@ -81,7 +81,7 @@ describe('replica', () => {
     expect(replica.takeWrites()).to.deep.equal([]);
   });
 
-  it('tells each command and what became of it', () => {
+  it('calls its listener with each applied command and its result', () => {
     const told: AppliedEntry[] = [];
     const replica = new Replica(new Map(), (applied) => told.push(applied));
     replica.apply({ index: 1, term: 1, type: 'normal' as const, data: encodeCommand(INIT) });
@@ -94,7 +94,7 @@ describe('replica', () => {
     ]);
   });
 
-  it('throws at an entry that it cannot read, and changes nothing: the node must halt', () => {
+  it('throws for an unknown command, without changing its hash or producing writes', () => {
     const store = TestReplica.with(A);
     const { hash } = store.replica;
     expect(() =>
@@ -108,14 +108,14 @@ describe('replica', () => {
     expect([store.replica.hash, store.replica.takeWrites()]).to.deep.equal([hash, []]);
   });
 
-  it('does not believe records without their hash, nor a broken record', () => {
+  it('throws CorruptionError at startup if the hash record is missing', () => {
     const store = TestReplica.with(A);
     store.disk.delete('hash');
     expect(() => store.restart()).to.throw(CorruptionError, 'lost its hash');
   });
 
   describe('a snapshot', () => {
-    it('gives another replica the same state, the same hash and the same future', () => {
+    it('restores the same state and hash on another replica, and later hashes also match', () => {
       const one = TestReplica.with(A);
       one.assign(A, 0, 3);
       const other = new TestReplica();
@@ -134,7 +134,7 @@ describe('replica', () => {
       expect(other.replica.hash).to.equal(one.replica.hash);
     });
 
-    it('is not believed when a byte of it is missing or it is none', () => {
+    it('is parsed as undefined if it is truncated or invalid', () => {
       const { replica } = TestReplica.with(A);
       const bytes = replica.snapshot();
       for (let length = 1; length < bytes.length; length += 1)
@@ -143,7 +143,7 @@ describe('replica', () => {
     });
   });
 
-  describe('a change of the members', () => {
+  describe('a membership change', () => {
     const founder = { id: 1, name: 's1', nodeUuid: '1'.repeat(32), peerAddress: 's1:1', address: 's1:2' };
     const joiner = { id: 70_000, name: 's4', nodeUuid: '4'.repeat(32), peerAddress: 's4:1', address: 's4:2' };
     let index: number;
@@ -172,7 +172,7 @@ describe('replica', () => {
       expect(change(add)).to.deep.include({ isAccepted: false });
     });
 
-    it('keeps who is replaced until the joint configuration is left', () => {
+    it('keeps a replaced member as isLeaving until the joint configuration is left', () => {
       change({ type: 'add', member: { ...joiner, name: 's1' }, wantsVote: true, replacesId: 1 });
       change({ type: 'replace', id: 70_000, oldId: 1 });
       expect(store.state.members.map(({ id, isLeaving }) => [id, isLeaving])).to.deep.equal([
@@ -190,7 +190,7 @@ describe('replica', () => {
       ['data directory', { ...joiner, nodeUuid: founder.nodeUuid }],
       ['address', { ...joiner, peerAddress: 's1:1' }],
     ] as const) {
-      it(`is refused for a ${what} that a member has, and changes nothing`, () => {
+      it(`is refused for a duplicate ${what}, and changes nothing`, () => {
         const before = dump(store.state);
         expect(change({ type: 'add', member, wantsVote: true, replacesId: undefined }).isAccepted).to.equal(false);
         expect(dump(store.state)).to.deep.equal(before);

@@ -53,7 +53,7 @@ function show(section: Section): string {
 }
 
 describe('section block', () => {
-  it('is byte for byte what protobuf makes of it, runs of equal neighbours joined by value', () => {
+  it('encodeBlock produces the same bytes as the protobuf encoder, merging equal adjacent sections', () => {
     const random = new SeededRandom(11);
     for (let round = 0; round < 500; round += 1) {
       const shared = Array.from({ length: 3 }, () => randomSection(random));

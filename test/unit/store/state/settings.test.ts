@@ -26,14 +26,14 @@ function restarted(store: TestReplica): TestReplica {
 }
 
 describe('state machine: the cluster level', () => {
-  it('begins where the founders are, and at 0 there is no record of it', () => {
+  it('starts at the level of the init command, and has no stored record at level 0', () => {
     const store = new TestReplica();
     store.run({ ...INIT, level: 0 });
     expect([store.state.level, store.disk.has('level')]).to.deep.equal([0, false]);
     expect(TestReplica.with(A).state.level).to.equal(INIT.level);
   });
 
-  it('rises, with its reason in the audit trail, and never goes back', () => {
+  it('rises with an audit record, refuses a repeated raise, and survives a restart', () => {
     const store = new TestReplica();
     store.run({ ...INIT, level: 0 });
     expect(store.run({ type: 'raiseLevel', level: 1, ...MOTIVE })).to.deep.equal({ type: 'done' });
@@ -44,7 +44,7 @@ describe('state machine: the cluster level', () => {
 });
 
 describe('state machine: the audit trail', () => {
-  it('has one line for a plan that moves sections in parts, from level 1 on; 0.1.0 has one for each part', () => {
+  it('merges the parts of a planned move into one record at level 1, but not at level 0', () => {
     for (const level of [0, 1]) {
       const store = new TestReplica();
       store.run({ ...INIT, level });
@@ -67,7 +67,7 @@ describe('state machine: the lease', () => {
   const settle = (store: TestReplica, arbiterTerm: number, leaseNumber: number, term = arbiterTerm) =>
     store.run({ type: 'settleWait', arbiterTerm, leaseNumber }, term);
 
-  it('raised counts at once, and so does the wait for it', () => {
+  it('applies a longer lease and its wait immediately', () => {
     const store = TestReplica.with(A);
     set(store, 9_000);
     expect(store.state.cluster).to.deep.include({
@@ -87,7 +87,7 @@ describe('state machine: the lease', () => {
     expect(store.state.cluster?.waitMs).to.equal(waitMsOf(lease(1_000)));
   });
 
-  it('keeps the wait if its end is reported for another term or another lease', () => {
+  it('refuses settleWait for another term or leaseNumber, and keeps the wait', () => {
     const store = TestReplica.with(A);
     set(store, 1_000);
     expect(settle(store, 1, 1, 2), 'of a former term').to.include({ type: 'refused' });
@@ -121,7 +121,7 @@ describe('state machine: policy and audit', () => {
     restarted(store);
   });
 
-  it('remembers the last decisions only, and never a longer reason than it should', () => {
+  it('keeps the last AUDIT_MAX records, and truncates reasons to 300 characters', () => {
     const store = TestReplica.with(A);
     for (let count = 0; count < AUDIT_MAX + 3; count += 1)
       store.run({ type: 'setPolicy', policy: DEFAULT_POLICY, reason: 'x'.repeat(1_000), atMs: 1 });
@@ -142,7 +142,7 @@ describe('state machine: pins', () => {
   const pinned = (store: TestReplica): number[] =>
     store.state.sections.flatMap(({ isPinned }, section) => (isPinned ? [section] : []));
 
-  it('stay with their sections whoever owns them, and through a restart', () => {
+  it('survive changes of owner and a restart', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 10);
     expect(pin(store, 3, 2)).to.deep.include({ type: 'decided', sectionCount: 2 });
@@ -157,7 +157,7 @@ describe('state machine: pins', () => {
     expect(pinned(restarted(store))).to.deep.equal([]);
   });
 
-  it('make a new version of the table, which voids older plans, unless they change nothing', () => {
+  it('raise the routing version and add an audit record only if they change a section', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 10);
     const before = store.state.version.value;
@@ -170,7 +170,7 @@ describe('state machine: pins', () => {
     ]);
   });
 
-  it('are refused for sections that the set has not, or that nobody ever owned', () => {
+  it('are refused for an invalid range or for sections that never had an owner', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 10);
     expect(pin(store, 69, 2)).to.include({ type: 'refused', code: 'INVALID_ARGUMENT' });
@@ -179,7 +179,7 @@ describe('state machine: pins', () => {
     expect(pinned(store)).to.deep.equal([]);
   });
 
-  it('cost nothing where there are none: the records are those of a version that knows no pins', () => {
+  it('leave the block record byte-identical after pinning and unpinning', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 70);
     const before = store.disk.get('block/000000');
@@ -206,7 +206,7 @@ describe('state machine: the set map', () => {
     restarted(store);
   });
 
-  it('takes any newer copy, and ignores an older one', () => {
+  it('accepts a newer copy, and ignores an older one', () => {
     const store = TestReplica.with(A);
     change(store, map(5, OWN, OTHER), 0, true);
     change(store, map(4, OWN), 0, true);
@@ -222,7 +222,7 @@ describe('state machine: the set map', () => {
   });
   const successor = { ...OTHER, clusterId: 'e'.repeat(32), formerClusterIds: [OTHER.clusterId] };
 
-  it('passes an entry to a successor, and lets a restored home set skip versions', () => {
+  it('lets a restored cluster take over the entry of its predecessor, and allows skipped versions', () => {
     const store = TestReplica.with(A);
     change(store, map(1, OWN, OTHER));
     expect(change(store, map(9, OWN, successor), 1)).to.deep.equal({ type: 'done' });
@@ -230,7 +230,7 @@ describe('state machine: the set map', () => {
     expect(restarted(store).state.cluster?.sets).to.deep.equal(map(9, OWN, successor));
   });
 
-  it('confirms the sets that an older seqctl adds, and keeps what it drops', () => {
+  it('confirms sets that an older seqctl adds, and preserves the fields that it omits', () => {
     const store = TestReplica.with(A);
     change(store, map(1, plain(OWN), plain(OTHER)));
     expect(store.state.cluster?.sets).to.deep.equal(map(1, OWN, OTHER));
@@ -269,9 +269,9 @@ describe('state machine: the set map', () => {
   const rows: readonly (readonly [string, SetMap, string])[] = [
     ['another cluster without a lineage', map(2, OWN, plain(successor)), 'must stay so'],
     ['a moved range', map(2, OWN, { ...OTHER, lastUid: 2_000n }), 'must stay so'],
-    ['a set that is gone', map(2, OWN), 'must stay in the map'],
-    ['a map without this very set', { ...map(2, OTHER), home: 'more' }, 'must have cluster'],
-    ['another home', { ...map(2, OWN, OTHER), home: 'more' }, 'home set'],
+    ['the removal of a set', map(2, OWN), 'must stay in the map'],
+    ['a map without the local set', { ...map(2, OTHER), home: 'more' }, 'must have cluster'],
+    ['a change of the home set', { ...map(2, OWN, OTHER), home: 'more' }, 'home set'],
   ];
   for (const [what, sets, why] of rows) {
     it(`refuses ${what}`, () => {

@@ -10,7 +10,7 @@ import { randomCommand } from '../../../harness/fixtures/random-command.js';
 const TERM = 2;
 const script = fc.array(fc.nat(), { maxLength: 80, size: 'max' });
 
-describe('state machine, whatever the log says', function () {
+describe('state machine: properties', function () {
   this.timeout(30_000);
 
   it('keeps its invariants after each command, and changes nothing when it refuses', () => {
@@ -46,7 +46,7 @@ describe('state machine, whatever the log says', function () {
       expect(told.get(seen), seen).to.be.greaterThan(5);
   });
 
-  it('tells an owner of each section by itself, also where neighbours differ in their base alone', () => {
+  it('windowsOf does not merge adjacent sections that differ only in base', () => {
     const [a, b] = [run('a1'), run('a2')];
     const store = TestReplica.with(a, b);
     store.assign(a, 0, 2);
@@ -62,7 +62,7 @@ describe('state machine, whatever the log says', function () {
     expect(servedBy(store.state, b)).to.deep.equal(ownedBy(store.state, b));
   });
 
-  it('makes equal hashes and equal records on two replicas, one of which starts again in the middle', () => {
+  it('produces equal hashes and records on two replicas, even if one restarts midway', () => {
     fc.assert(
       fc.property(script, fc.nat({ max: 80 }), (seeds, restartAt) => {
         const [one, other] = [begun(), begun()];

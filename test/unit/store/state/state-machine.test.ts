@@ -27,14 +27,14 @@ const MEMBER = {
 } as const;
 
 describe('state machine: init', () => {
-  it('makes the sections: without an owner, in epoch 0, with nothing handed out', () => {
+  it('creates all sections without an owner, in epoch 0 and with maxSeq 0', () => {
     const store = TestReplica.with();
     expect(store.state.sections.length).to.equal(70);
     expect(new Set(store.state.sections.map(show))).to.deep.equal(new Set(['nobody e0 (0, 0]']));
     expect(store.state.version).to.deep.equal({ generation: GENERATION, value: 1 });
   });
 
-  it('is refused ever after, as any other command is before it', () => {
+  it('must precede other commands, and is refused a second time', () => {
     const store = new TestReplica();
     const commands: readonly Command[] = [
       { type: 'register', ...A, address: 'h:1', zone: '' },
@@ -64,7 +64,7 @@ describe('state machine: member', () => {
     return store;
   }
 
-  it('keeps a node id for the directory that founded it, and brings nobody: a wiped directory is another node', () => {
+  it('is refused for a different nodeUuid or an unknown member id', () => {
     const store = founded();
     expectRefused(store, () => store.run({ ...MEMBER, nodeUuid: '2'.repeat(32) }), 'PERMISSION_DENIED', '1'.repeat(32));
     expectRefused(
@@ -75,7 +75,7 @@ describe('state machine: member', () => {
     );
   });
 
-  it('takes a new address of the same directory, with a new version, and a repeat without one', () => {
+  it('raises the routing version for a new address, but not for a repeated command', () => {
     const store = founded();
     const { version } = store.state;
     expect(store.run(MEMBER)).to.deep.equal({ type: 'done' });
@@ -98,7 +98,7 @@ describe('state machine: register', () => {
     expect(store.state.table()?.runs[0]?.alloc).to.equal(undefined);
   });
 
-  it('refuses a late register of a former run, however many came between, up to 8', () => {
+  it('refuses a late register of any of the last 8 superseded incarnations', () => {
     const store = TestReplica.with(A);
     for (let number = 2; number <= 9; number += 1) {
       store.register(run('a1', number));
@@ -106,7 +106,7 @@ describe('state machine: register', () => {
     }
   });
 
-  it('changes nothing when repeated, and takes a new address of the same run', () => {
+  it('changes nothing when repeated, and accepts a new address for the same incarnation', () => {
     const store = TestReplica.with(A);
     const before = dump(store.state);
     expect(store.register(A)).to.deep.equal({ type: 'done' });
@@ -143,7 +143,7 @@ describe('state machine: assign', () => {
     expectRefused(store, () => store.run(late), 'UNAVAILABLE', 'decided on version');
   });
 
-  it('is refused as a whole for sections outside the set and for a run that is not the newest', () => {
+  it('is refused as a whole for an invalid range or a superseded or unknown incarnation', () => {
     const store = TestReplica.with(A, B);
     store.register(LATER_A);
     const good = { ...B, firstSection: section(0), sectionCount: 1 };
@@ -162,7 +162,7 @@ describe('state machine: assign', () => {
       );
   });
 
-  it('forgets a planned move of the section', () => {
+  it('clears a planned move of the section', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.planMove(B, 0);
@@ -215,7 +215,7 @@ describe('state machine: raise', () => {
     expect(store.state.version).to.deep.equal(version);
   });
 
-  it('lifts by at most 2^40, so that one wrong request does not burn the number space', () => {
+  it('refuses to increase maxSeq by more than 2^40', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     expectNothingRaised(
@@ -228,7 +228,7 @@ describe('state machine: raise', () => {
     expect(store.section(0).maxSeq).to.equal(100n + 2n ** 40n);
   });
 
-  it('ends at 2^63-1, and so do the windows of new owners: there it stays', () => {
+  it('never lets maxSeq exceed 2^63-1, even in the window of a new epoch', () => {
     const store = new TestReplica();
     store.run({ ...INIT, raiseBy: 2n ** 63n - 3n });
     store.register(A);
@@ -258,7 +258,7 @@ describe('state machine: planMove', () => {
     expect(store.section(0).maxSeq).to.equal(150n);
   });
 
-  it('has the guards of assign', () => {
+  it('is refused for a wrong term, an unregistered target or an outdated version', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     const late = decision(store, 'planMove', 1);
@@ -275,7 +275,7 @@ describe('state machine: planMove', () => {
 });
 
 describe('state machine: release', () => {
-  it('ends the epoch and lowers maxSeq to the highest number handed out', () => {
+  it('ends the epoch and lowers maxSeq to the highest allocated number', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     expect(store.release(A, releaseOf(0, 1, 37n))).to.deep.equal({
@@ -297,7 +297,7 @@ describe('state machine: release', () => {
     expect(show(store.section(0))).to.equal('a2 e2 (37, 137]');
   });
 
-  it('gives it to nobody when the planned successor was superseded meanwhile', () => {
+  it('leaves the section unowned if the planned successor was superseded', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.planMove(B, 0);
@@ -350,7 +350,7 @@ describe('state machine: release', () => {
     expectRefused(store, () => store.run(release), 'NOT_OWNER', 'generation');
   });
 
-  it('takes some sections of a run and refuses the others', () => {
+  it('accepts or refuses each section of a range separately', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 3);
     store.raise(A, raiseOf(1, 1, 500n));
@@ -368,7 +368,7 @@ describe('state machine: release', () => {
 });
 
 describe('state machine: drain', () => {
-  it('leaves the run what it has: it raises and releases, and gets nothing more', () => {
+  it('still allows raise and release, but refuses assign and planMove to the AllocSvr', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 2);
     expect(store.drain(A)).to.deep.equal({ type: 'done' });
@@ -382,7 +382,7 @@ describe('state machine: drain', () => {
     expect(store.release(A, releaseOf(0, 1, 20n))).to.deep.include({ releasedCount: 1 });
   });
 
-  it('ends a planned move to it: the section is released to nobody', () => {
+  it('leaves a released section unowned if its planned successor is draining', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.planMove(B, 0);
@@ -391,7 +391,7 @@ describe('state machine: drain', () => {
     expect(show(store.section(0))).to.equal('nobody e1 (37, 37]');
   });
 
-  it('changes nothing when repeated, stays through a repeated register, and ends with a new run', () => {
+  it('is idempotent, survives a repeated register, and ends with a new incarnation', () => {
     const store = TestReplica.with(A);
     store.drain(A);
     const before = dump(store.state);
@@ -403,7 +403,7 @@ describe('state machine: drain', () => {
     expect(store.state.mayOwn(LATER_A)).to.equal(true);
   });
 
-  it('is refused for a run that is superseded, and for one that is not known', () => {
+  it('is refused with NOT_OWNER for a superseded or unknown incarnation', () => {
     const store = TestReplica.with(A);
     store.register(LATER_A);
     for (const caller of [A, B]) expectRefused(store, () => store.drain(caller), 'NOT_OWNER', 'superseded');

@@ -41,7 +41,7 @@ function stateOf(snapshot: Uint8Array): StoreState {
 describe('lowering the write timeout', () => {
   const ROWS: readonly (readonly [string, readonly Command[], readonly number[]])[] = [
     ["shortens only the writers' time at first", [lower(1_000)], [1_000, 10_000]],
-    ["shortens the readers' wait with the second entry", [lower(1_000), settle(1)], [1_000, 1_000]],
+    ["shortens the readers' wait on settleWriteTimeout", [lower(1_000), settle(1)], [1_000, 1_000]],
     ['is not restarted by a repeated request', [lower(1_000), lower(1_000), settle(1)], [1_000, 1_000]],
     ['keeps the wait through a small raise', [lower(1_000), raise(5_000)], [5_000, 10_000]],
     ['ends at the value of a small raise', [lower(1_000), raise(5_000), settle(1)], [5_000, 5_000]],
@@ -53,10 +53,10 @@ describe('lowering the write timeout', () => {
   const REFUSED: readonly (readonly [string, readonly Command[], Command, number?])[] = [
     ['below cluster level 3', [], lower(1_000), 2],
     ['to a higher value', [lower(1_000)], lower(2_000)],
-    ['by a raise', [lower(1_000)], raise(500)],
-    ['at its end if another leader waited', [lower(1_000)], settle(1, TERM - 1)],
-    ['at its end if the leader waited for an earlier lowering', [lower(1_000), raise(10_000), lower(1_000)], settle(1)],
-    ['at its end if it was cancelled', [lower(1_000), raise(10_000)], settle(1)],
+    ['through raiseWriteTimeout', [lower(1_000)], raise(500)],
+    ['at the settle step for another term', [lower(1_000)], settle(1, TERM - 1)],
+    ['at the settle step for an earlier lowering', [lower(1_000), raise(10_000), lower(1_000)], settle(1)],
+    ['at the settle step if it was cancelled', [lower(1_000), raise(10_000)], settle(1)],
   ];
   for (const [when, commands, refused, level] of REFUSED) {
     it(`is refused ${when}`, () => {

@@ -28,7 +28,7 @@ describe('a corrupt data directory', function () {
 
   after(() => fixture.remove());
 
-  it('undamaged, shows all that was acknowledged', async () => {
+  it('control case: an undamaged copy loses no acknowledged write', async () => {
     const tally = await fixture.sweep([{ what: 'nothing', files: new Map() }]);
     expect(tally).to.deep.equal({ detected: 0, crashed: 0, harmless: 1, silent: [] });
   });
@@ -62,7 +62,7 @@ describe('a corrupt data directory', function () {
     expect(tally.harmless).to.equal(0);
   });
 
-  it('with an old copy of its database under its marker is refused', async () => {
+  it('with a database that is older than its marker is refused', async () => {
     const isOfDatabase = ([name]: readonly [string, unknown]): boolean => name.startsWith('db/');
     const damages = fixture.earlier.map((image, age): Corruption => {
       const gone = [...fixture.image].filter(isOfDatabase).map(([name]) => [name, undefined] as const);
@@ -76,7 +76,7 @@ describe('a corrupt data directory', function () {
     expect(tally.detected).to.equal(damages.length);
   });
 
-  it('with an old copy of its marker shows all that was acknowledged: the marker may lag', async () => {
+  it('with an outdated marker opens and loses no acknowledged write', async () => {
     const tally = await fixture.sweep(
       fixture.earlier.map((image, age) => ({
         what: `marker of life ${age}`,
@@ -86,7 +86,7 @@ describe('a corrupt data directory', function () {
     expect(tally).to.deep.equal({ detected: 0, crashed: 0, harmless: fixture.earlier.length, silent: [] });
   });
 
-  it('with a file that lost its end is refused, or shows all that was acknowledged', async () => {
+  it('with a truncated file is refused or loses no acknowledged write', async () => {
     const random = new SeededRandom(8);
     const damages = [...fixture.image.keys()].flatMap((name) => {
       const { length } = fixture.bytesOf(name);
@@ -101,7 +101,7 @@ describe('a corrupt data directory', function () {
     tell(await fixture.sweep(damages), `${damages.length} truncated files`);
   });
 
-  it('with zeroes in a part of a file is refused, or shows all that was acknowledged', async () => {
+  it('with a partly zeroed file is refused or loses no acknowledged write', async () => {
     const random = new SeededRandom(9);
     const names = [...fixture.image.keys()];
     const damages = Array.from({ length: 300 }, (): Corruption => {
@@ -114,7 +114,7 @@ describe('a corrupt data directory', function () {
     tell(await fixture.sweep(damages), `${damages.length} zeroed stretches`);
   });
 
-  it('with any one file gone is refused', async () => {
+  it('with any one file missing is refused or loses no acknowledged write', async () => {
     const names = [...fixture.image.keys()];
     const tally = await fixture.sweep(
       names.map((name) => ({ what: `${name} gone`, files: new Map([[name, undefined]]) })),
@@ -125,7 +125,7 @@ describe('a corrupt data directory', function () {
     expect(tally.silent).to.deep.equal([]);
   });
 
-  it('is noticed in every kind of file: what sweeps above find harmless is what LevelDB no longer needs', async () => {
+  it('with all files of any one kind zeroed is refused', async () => {
     for (const { name, files } of KINDS) {
       const zeroed = new Map(fixture.filesLike(files).map((file) => [file, fixture.bytesOf(file).fill(0)]));
       const tally = await fixture.sweep([{ what: `all of ${name} zeroed`, files: zeroed }]);

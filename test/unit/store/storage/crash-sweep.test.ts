@@ -36,7 +36,7 @@ describe('a disk that fails once', function () {
 
   after(() => rm(folder, { recursive: true, force: true }));
 
-  it('never, leaves what was written, and every run below fails somewhere', async () => {
+  it('control case: without a fault, the workload persists and reaches every injection point', async () => {
     const { disk, done, hasEnded } = await live(folder, { failAt: 0, failure: 'before', code: 'EIO' });
     expect([done, hasEnded]).to.deep.equal([calls.length, false]);
     expect(disk.count).to.be.greaterThan(PLACES);

@@ -23,7 +23,7 @@ describe('data directory', function () {
 
   afterEach(() => folder.remove());
 
-  it('is made where there is none, with an identity of its own', async () => {
+  it('is created with a unique nodeUuid if it does not exist', async () => {
     const made = await openDataDir(path, { ...NODE, random: new SeededRandom(5) });
     expect([await made.isNew(), made.identity.clusterId, made.identity.nodeId]).to.deep.equal([
       true,
@@ -36,7 +36,7 @@ describe('data directory', function () {
     expect(other.identity.nodeUuid).to.not.equal(made.identity.nodeUuid);
   });
 
-  it('keeps its identity, and is new until it is ready', async () => {
+  it('keeps its identity when reopened, and isNew() is true until ready()', async () => {
     const first = await openDataDir(path, NODE);
     const second = await openDataDir(path, NODE);
     expect([await second.isNew(), second.identity]).to.deep.equal([true, first.identity]);
@@ -45,7 +45,7 @@ describe('data directory', function () {
     expect([await third.isNew(), third.identity]).to.deep.equal([false, first.identity]);
   });
 
-  it('refuses another cluster and another node, with both values', async () => {
+  it('refuses another clusterId or nodeId with INVALID_ARGUMENT', async () => {
     await openDataDir(path, NODE);
     await expectError(
       openDataDir(path, { ...NODE, clusterId: 'd'.repeat(32) }),
@@ -59,7 +59,7 @@ describe('data directory', function () {
     );
   });
 
-  it('of a joiner draws an id that no founder has, keeps it, and is found by one who asks for none', async () => {
+  it('gets and keeps a random node id in [65,536, 2^31-1] if nodeId is undefined', async () => {
     const joining = { clusterId: NODE.clusterId, nodeId: undefined };
     const ids = new Set<number>();
     for (let seed = 1; seed <= 30; seed += 1) {
@@ -83,26 +83,26 @@ describe('data directory', function () {
     expect([lowest.identity.nodeId, highest.identity.nodeId]).to.deep.equal([65_536, 2 ** 31 - 1]);
   });
 
-  it('of a founder is found by one who asks for no id', async () => {
+  it('keeps the identity of a founding member when reopened without a nodeId', async () => {
     const made = await openDataDir(path, NODE);
     expect((await openDataDir(path, { ...NODE, nodeId: undefined })).identity).to.deep.equal(made.identity);
   });
 
-  it('is made beside what was put aside of an earlier life, and beside nothing else', async () => {
+  it('can be created next to a folder from setAside, but not next to a similarly named one', async () => {
     await mkdir(`${path}/damaged-1750000000-0123abcd`, { recursive: true });
     expect(await (await openDataDir(path, NODE)).isNew()).to.equal(true);
     await mkdir(folder.in('other', 'damaged-by-me'), { recursive: true });
     await expectError(openDataDir(folder.in('other'), NODE), 'INVALID_ARGUMENT', 'holds damaged-by-me');
   });
 
-  it('may be a volume of its own, fresh from mkfs', async () => {
+  it('can be created in a folder that contains only lost+found', async () => {
     await mkdir(`${path}/lost+found`, { recursive: true });
     expect(await (await openDataDir(path, NODE)).isNew()).to.equal(true);
     await mkdir(folder.in('other', 'lost'), { recursive: true });
     await expectError(openDataDir(folder.in('other'), NODE), 'INVALID_ARGUMENT', 'holds lost');
   });
 
-  it('counts as used as soon as it has an identity, and also when its data were put aside', async () => {
+  it('wasUsed is true if it has an identity or a folder from setAside', async () => {
     expect(await wasUsed(path)).to.equal(false);
     await mkdir(`${path}/lost+found`, { recursive: true });
     expect(await wasUsed(path)).to.equal(false);
@@ -112,20 +112,20 @@ describe('data directory', function () {
     expect(await wasUsed(folder.in('aside'))).to.equal(true);
   });
 
-  it('refuses a directory that holds something else, and touches nothing in it', async () => {
+  it('refuses a folder with unrelated files, and leaves them unchanged', async () => {
     await mkdir(path, { recursive: true });
     await writeFile(folder.in('deep', 'data', 'holiday.jpg'), 'x');
     await expectError(openDataDir(path, NODE), 'INVALID_ARGUMENT', 'holds holiday.jpg');
     expect(await readdir(path)).to.deep.equal(['holiday.jpg']);
   });
 
-  it('refuses a database whose identity file is gone: it is not an empty directory', async () => {
+  it('refuses a database whose identity.json is missing', async () => {
     await (await openAt(path)).storage.close();
     await rm(folder.in('deep', 'data', 'identity.json'));
     await expectError(openDataDir(path, NODE), 'INVALID_ARGUMENT', 'has no identity.json');
   });
 
-  it('is made anew when its making was cut short, at any point before it was ready', async () => {
+  it('is recreated if its creation was interrupted before ready()', async () => {
     for (const left of ['identity', 'database', 'marker'] as const) {
       await rm(path, { recursive: true, force: true });
       const { databasePath, markerPath } = await openDataDir(path, NODE);
@@ -154,7 +154,7 @@ describe('data directory', function () {
     }
   });
 
-  it('opens what another start wrote, when this one was paused since before that one was ready', async () => {
+  it('keeps the data that another process wrote between openDataDir and DiskStorage.open', async () => {
     for (const left of ['nothing', 'database'] as const) {
       await rm(path, { recursive: true, force: true });
       await openDataDir(path, NODE);
@@ -167,7 +167,7 @@ describe('data directory', function () {
     }
   });
 
-  it('opens what another start wrote, however late this one was paused', async () => {
+  it('keeps the data that another process wrote just after the first isNew() check', async () => {
     await openDataDir(path, NODE);
     const paused = await openDataDir(path, NODE);
     const opened = await DiskStorage.open(
@@ -179,7 +179,7 @@ describe('data directory', function () {
     await opened.storage.close();
   });
 
-  it('is not made anew over one that was ready once and cannot be opened now', async () => {
+  it('fails with CorruptionError and keeps its files if it became ready and was then corrupted', async () => {
     await openDataDir(path, NODE);
     const paused = await openDataDir(path, NODE);
     await startVoteAndEnd(path);
@@ -191,7 +191,7 @@ describe('data directory', function () {
     );
   });
 
-  it('opens what another start made of a leftover that cannot be opened, and does not clear it away', async () => {
+  it('keeps the data if another process replaced a broken leftover database first', async () => {
     await openDataDir(path, NODE);
     await writeFile(`${await madeIn(path, 'db')}/CURRENT`, 'MANIFEST-0000');
     const paused = await openDataDir(path, NODE);
@@ -205,7 +205,7 @@ describe('data directory', function () {
     await opened.storage.close();
   });
 
-  it('is damaged, never empty, if another process used it just before a leftover was cleared', async () => {
+  it('fails with CorruptionError if another process used it just before a leftover was cleared', async () => {
     await openDataDir(path, NODE);
     await writeFile(`${await madeIn(path, 'db')}/CURRENT`, 'MANIFEST-0000');
     const paused = pausedAt(await openDataDir(path, NODE), { ask: 2, when: 'after' }, () => startVoteAndEnd(path));
@@ -213,7 +213,7 @@ describe('data directory', function () {
     expect(await errorOf(openAt(path)), 'and so it stays').to.be.instanceOf(CorruptionError);
   });
 
-  it('is made anew over a database that was cut short, whichever file of it is empty, zero or gone', async () => {
+  it('is recreated over an unfinished database with any file empty, zeroed or missing', async () => {
     const { databasePath } = await openDataDir(path, NODE);
     const left = new ClassicLevel(databasePath);
     await left.put('log/0000000000000001', 'of nobody');
@@ -238,7 +238,7 @@ describe('data directory', function () {
     }
   });
 
-  it('is made anew over a database that was cut short and is whole: nothing of it stays', async () => {
+  it('is recreated empty over an unfinished but readable database', async () => {
     const { databasePath } = await openDataDir(path, NODE);
     const left = new ClassicLevel(databasePath);
     await left.put('state/a', 'of nobody');
@@ -249,7 +249,7 @@ describe('data directory', function () {
     await (await openAt(path)).storage.close();
   });
 
-  it('is refused when it was made anew by somebody else while this start was paused', async () => {
+  it('is refused if it was deleted or recreated between openDataDir and DiskStorage.open', async () => {
     const paused = await openDataDir(path, NODE);
     await rm(path, { recursive: true });
     await expectError(DiskStorage.open(paused, BEGIN, fail), undefined, 'identity.json');
@@ -257,7 +257,7 @@ describe('data directory', function () {
     await expectError(DiskStorage.open(paused, BEGIN, fail), 'INVALID_ARGUMENT', `is of ${other.identity.nodeUuid}`);
   });
 
-  it('replaces its identity file as a whole, even when a claim was cut short before it tidied up', async () => {
+  it('replaces identity.json atomically, even if temporary hard links to it remain', async () => {
     const dataDir = await openDataDir(path, NODE);
     const { identity } = dataDir;
     const file = `${path}/identity.json`;
@@ -269,13 +269,13 @@ describe('data directory', function () {
     expect((await openDataDir(path, NODE)).identity).to.deep.equal(identity);
   });
 
-  it('does not mind an identity file that was never put in place', async () => {
+  it('ignores a leftover temporary identity file', async () => {
     await mkdir(path, { recursive: true });
     await writeFile(folder.in('deep', 'data', 'identity.json.0123'), '{"half":');
     expect(await (await openDataDir(path, NODE)).isNew()).to.equal(true);
   });
 
-  it('gets one identity, however many make it at the same time', async () => {
+  it('gets a single identity if 20 callers create it concurrently', async () => {
     const outcomes = await Promise.allSettled(Array.from({ length: 20 }, () => openDataDir(path, NODE)));
     const uuids = outcomes.flatMap((outcome) =>
       outcome.status === 'fulfilled' ? [outcome.value.identity.nodeUuid] : [],
@@ -284,7 +284,7 @@ describe('data directory', function () {
     expect((await openDataDir(path, NODE)).identity.nodeUuid).to.equal(uuids[0]);
   });
 
-  it('belongs to one of two that make it at the same time; the other one is told, and changes nothing', async () => {
+  it('opens for one of two concurrent creators, and rejects the other with INVALID_ARGUMENT', async () => {
     for (let turn = 0; turn < 20; turn += 1) {
       const place = folder.in(`both-${turn}`);
       const outcomes = await Promise.allSettled([openAt(place), openAt(place)]);
@@ -313,14 +313,14 @@ describe('data directory', function () {
   });
 
   for (const [name, damage] of [
-    ['cut short', (text: string) => text.slice(0, 20)],
+    ['truncated', (text: string) => text.slice(0, 20)],
     ['empty', () => ''],
-    ['of no format that ever was', (text: string) => text.replace('"format": 1', '"format": 0')],
-    ['without a proper uuid', (text: string) => text.replace(/"nodeUuid": "./, '"nodeUuid": "X')],
+    ['of format 0', (text: string) => text.replace('"format": 1', '"format": 0')],
+    ['without a valid nodeUuid', (text: string) => text.replace(/"nodeUuid": "./, '"nodeUuid": "X')],
     ['in an unknown state', (text: string) => text.replace('creating', 'created')],
     ['not an object', () => 'null'],
   ] as const) {
-    it(`is damaged when its identity is ${name}: never guessed, never made anew`, async () => {
+    it(`fails with CorruptionError if identity.json is ${name}`, async () => {
       await openDataDir(path, NODE);
       const file = `${path}/identity.json`;
       await writeFile(file, damage(await readFile(file, 'utf8')));

@@ -13,7 +13,7 @@ const writes = fc.array(
 );
 
 describe('state digest', () => {
-  it('depends on the records alone, and not on the way to them', () => {
+  it('depends only on the final records, not on the history of writes', () => {
     fc.assert(
       fc.property(writes, (history) => {
         const digest = new StateDigest();
@@ -28,12 +28,12 @@ describe('state digest', () => {
     );
   });
 
-  it('of nothing is all zeroes, also after the last record went', () => {
+  it('equals EMPTY_DIGEST after the last record is deleted', () => {
     const digest = digestOf([['a', Uint8Array.of(1)]], 'a');
     expect(digest).to.deep.equal(EMPTY_DIGEST);
   });
 
-  it('tells a changed, a lost, a new, a renamed and an exchanged record', () => {
+  it('differs if a record is changed, deleted, added, renamed or swapped', () => {
     const [one, two] = [Uint8Array.of(1), Uint8Array.of(2)];
     const digests = [
       [

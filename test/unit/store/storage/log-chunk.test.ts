@@ -12,8 +12,8 @@ const entry = fc.record({
   data: fc.uint8Array({ maxLength: 60 }),
 });
 
-describe('chunk', () => {
-  it('brings its entries back as they were, and the hash that the next one names', () => {
+describe('log chunk encoding', () => {
+  it('round-trips the entries, the hash and the previous hash', () => {
     fc.assert(
       fc.property(
         fc.array(entry, { minLength: 1, maxLength: 20 }),
@@ -45,7 +45,7 @@ describe('chunk', () => {
     }
   });
 
-  it('shows that it was cut short, at any length, or that something was added', () => {
+  it('throws CorruptionError for a truncated chunk or trailing bytes', () => {
     const { bytes } = encodeChunk(entriesOf([1, 2, 2], 7), CHAIN_START);
     for (let length = 0; length < bytes.length; length += 1) {
       expect(() => decodeChunk(bytes.slice(0, length), 7), `${length} bytes`).to.throw(CorruptionError);
@@ -54,7 +54,7 @@ describe('chunk', () => {
     expect(() => decodeChunk(Buffer.concat([bytes, Buffer.alloc(1)]), 7)).to.throw(CorruptionError);
   });
 
-  it('shows two flipped bits anywhere, and bytes that changed places', () => {
+  it('detects two flipped bits at random positions', () => {
     const { bytes } = encodeChunk(entriesOf([1, 2], 7), CHAIN_START);
     const place = fc.nat({ max: bytes.length * 8 - 1 });
     fc.assert(
@@ -68,30 +68,30 @@ describe('chunk', () => {
     );
   });
 
-  it('is not the chunk of another place', () => {
+  it('throws CorruptionError if the first index is not the expected one', () => {
     const { bytes } = encodeChunk(entriesOf([1], 7), CHAIN_START);
     expect(() => decodeChunk(bytes, 8)).to.throw(CorruptionError, 'says it begins at 7');
   });
 
-  it('of another format is no damage: the version that wrote it can read it', () => {
+  it('reports an unsupported format as a SeqError, not as corruption', () => {
     const bytes = Buffer.from(encodeChunk(entriesOf([1], 7), CHAIN_START).bytes);
     bytes[0] = 1;
     bytes.writeUInt32BE(crc32(bytes.subarray(0, bytes.length - 4)), bytes.length - 4);
     expect(() => decodeChunk(bytes, 7)).to.throw(SeqError, 'log chunk 7 has format 1, this program reads 2');
   });
 
-  it('is not written with an entry of an unknown type', () => {
+  it('throws for an entry of an unknown type', () => {
     const unknown = { ...entriesOf([1], 7)[0]!, type: 'other' as 'normal' };
     expect(() => encodeChunk([unknown], CHAIN_START)).to.throw();
   });
 
-  it('has another hash after another past: the chain tells old copies apart', () => {
+  it('produces a different hash for a different previous hash', () => {
     const one = encodeChunk(entriesOf([1], 7), CHAIN_START).hash;
     const other = encodeChunk(entriesOf([1], 7), one).hash;
     expect(Buffer.compare(one, other)).to.not.equal(0);
   });
 
-  it('has entries, and they are contiguous', () => {
+  it('throws for an empty or non-contiguous list of entries', () => {
     expect(() => encodeChunk([], CHAIN_START)).to.throw('a chunk has entries');
     expect(() => encodeChunk([...entriesOf([1], 1), ...entriesOf([1], 3)], CHAIN_START)).to.throw('contiguous');
   });

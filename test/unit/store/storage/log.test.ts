@@ -7,8 +7,8 @@ import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 
 const MiB = 1024 * 1024;
 
-describe('log of chunks', () => {
-  it('takes chunks that follow each other, and finds the hash at each end', () => {
+describe('ChunkedLog', () => {
+  it('loads consecutive chunks, and has a hash only at the last index of each', () => {
     const { chunks, log } = written([entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2, 2], 4)]);
     const loaded = load(chunks);
     expect([loaded.lastIndex, [1, 2, 3, 4, 5, 6].map((index) => loaded.entryAt(index)?.term)]).to.deep.equal([
@@ -34,7 +34,7 @@ describe('log of chunks', () => {
     }
   });
 
-  it('is damaged when a chunk is a whole and valid one of another past', () => {
+  it('throws CorruptionError for a valid chunk from another log or position', () => {
     const { chunks } = written([entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2], 4)]);
     const other = written([entriesOf([1, 1]), entriesOf([2], 3), entriesOf([2], 4)]);
     expect(() => load(new Map([...chunks, [3, other.chunks.get(3)!]])), 'the one after does not follow').to.throw(
@@ -51,7 +51,7 @@ describe('log of chunks', () => {
     );
   });
 
-  it('writes what a conflict leaves of a chunk again, in one chunk with what is new', () => {
+  it('rewrites the surviving part of a chunk together with the new entries on a conflict', () => {
     const { chunks, log } = written([entriesOf([1, 1, 1]), entriesOf([1], 4)]);
     const change = log.prepare(entriesOf([2, 2], 3));
     expect([
@@ -64,13 +64,13 @@ describe('log of chunks', () => {
     expect([1, 2, 3, 4, 5].map((index) => load(chunks).entryAt(index)?.term)).to.deep.equal([1, 1, 2, 2, undefined]);
   });
 
-  it('changes nothing before it is told that the change is on disk', () => {
+  it('prepare() does not change the log before commit()', () => {
     const { log } = written([entriesOf([1, 1])]);
     log.prepare(entriesOf([2], 1));
     expect([log.lastIndex, log.entryAt(1)?.term]).to.deep.equal([2, 1]);
   });
 
-  it('reads old chunks from the disk when they no longer fit in memory, cut by a conflict or not', () => {
+  it('reads evicted chunks from disk, also to resolve a conflict', () => {
     const large = (index: number, term: number): Entry => ({
       index,
       term,
@@ -114,7 +114,7 @@ describe('log of chunks', () => {
   describe('compaction', () => {
     const appends = [entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2, 2], 4), entriesOf([3], 6)];
 
-    it('removes the chunks that lie entirely below, and knows the term and the hash of what was before', () => {
+    it('removes only whole chunks, and keeps the term and hash of the last removed entry', () => {
       for (const [to, firstIndex, removed] of [
         [0, 1, []],
         [1, 1, []],
@@ -137,7 +137,7 @@ describe('log of chunks', () => {
       }
     });
 
-    it('leaves a log that goes on, is cut by a conflict right at its start, and is compacted again', () => {
+    it('allows a conflict at the new first index, a second compaction and further appends', () => {
       const { log, chunks } = written(appends);
       compact(log, chunks, 5);
       commit(log, chunks, log.prepare(entriesOf([4, 4], 6)));
@@ -148,7 +148,7 @@ describe('log of chunks', () => {
       expect([loaded.firstIndex, loaded.lastIndex, loaded.termAt(7), loaded.termAt(8)]).to.deep.equal([8, 8, 4, 5]);
     });
 
-    it('is damaged when a compacted chunk is there, or its first one does not follow what was before', () => {
+    it('makes load throw CorruptionError for a compacted chunk or a wrong hashBefore', () => {
       const { log, chunks } = written(appends);
       const old = new Map(chunks);
       compact(log, chunks, 3);
@@ -163,7 +163,7 @@ describe('log of chunks', () => {
       );
     });
 
-    it('finds every entry of thousands of chunks while the front goes', () => {
+    it('keeps the remaining entries readable when repeated over thousands of chunks', () => {
       const { log, chunks } = written([]);
       for (let index = 1; index <= 6_000; index += 1) {
         commit(log, chunks, log.prepare(entriesOf([1], index)));
@@ -183,7 +183,7 @@ describe('log of chunks', () => {
       expect(compact(log, chunks, 10_003)).to.deep.equal([10_001, 10_002, 10_003]);
     });
 
-    it('forgets everything when it begins anew', () => {
+    it('restart() drops all entries and continues from the given start', () => {
       const { log, chunks } = written(appends);
       const start = { firstIndex: 4, termBefore: 7, hashBefore: new Uint8Array(16).fill(3) };
       log.restart(start);

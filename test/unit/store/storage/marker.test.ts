@@ -20,7 +20,7 @@ describe('marker', () => {
 
   afterEach(() => folder.remove());
 
-  it('says what was written last, with and without a vote and a hash', async () => {
+  it('returns the last written mark, with or without a vote and a hash', async () => {
     const marks: readonly Mark[] = [
       { term: 3, votedFor: 2, lastIndex: 10, lastHash: HASH },
       { term: 4, votedFor: undefined, lastIndex: 9, lastHash: undefined },
@@ -34,7 +34,7 @@ describe('marker', () => {
     }
   });
 
-  it('keeps the mark before when the newest slot was torn, cut off or flipped', async () => {
+  it('falls back to the previous mark if the newest slot is torn', async () => {
     for (let count = 1; count <= 4; count += 1) {
       await fill(path, count);
       const at = (count + 1) % 2 === 0 ? 0 : SLOT_BYTES;
@@ -43,7 +43,7 @@ describe('marker', () => {
     }
   });
 
-  it('notices every flipped bit of a slot: it never says something that was not written', async () => {
+  it('falls back to the previous mark if any bit of the newest slot is flipped', async () => {
     await fill(path, 3);
     const newest = SLOT_BYTES * ((3 + 1) % 2);
     for (let bit = 0; bit < USED_BYTES * 8; bit += 1) {
@@ -53,13 +53,13 @@ describe('marker', () => {
     }
   });
 
-  it('is damaged when neither slot can be believed', async () => {
+  it('fails with CorruptionError if both slots are corrupt', async () => {
     await fill(path, 3);
     await rewrite(path, (bytes) => flip(flip(bytes, 100), SLOT_BYTES * 8 + 100));
     await expectDamage(path, 'no slot');
   });
 
-  it('is damaged when it is empty, cut into the first slot, of another format, or missing', async () => {
+  it('fails with CorruptionError if the file is empty, truncated, zeroed or missing', async () => {
     for (const sizeBytes of [0, 1, SLOT_BYTES - 1]) {
       await fill(path, 1);
       await truncate(path, sizeBytes);
@@ -70,13 +70,13 @@ describe('marker', () => {
     await expectDamage(folder.in('missing'), 'is gone');
   });
 
-  it('does not mind what stands behind it', async () => {
+  it('ignores trailing bytes', async () => {
     await fill(path, 2);
     await appendFile(path, 'more');
     expect((await markIn(path)).lastIndex).to.equal(2);
   });
 
-  it('goes on in the other slot after it was opened again', async () => {
+  it('keeps alternating slots after it is reopened', async () => {
     await fill(path, 2);
     await write(path, { term: 1, votedFor: undefined, lastIndex: 77, lastHash: undefined });
     const newest = SLOT_BYTES * ((3 + 1) % 2);
@@ -84,7 +84,7 @@ describe('marker', () => {
     expect((await markIn(path)).lastIndex).to.equal(2);
   });
 
-  it('rejects when the disk took only a part of it, and does not say that it was written', async () => {
+  it('rejects on a short write, and keeps the previous mark', async () => {
     const marker = await Marker.create(path);
     const handle = await open(folder.in('spare'), 'w');
     const file = Object.getPrototypeOf(handle) as { write: unknown };

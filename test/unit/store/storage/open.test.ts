@@ -21,7 +21,7 @@ import { entriesOf } from '../../../harness/fixtures/raft-storage.js';
 import { contentOf, copyTo, fail, NODE, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, StorageFixture, spyOnDisk } from './fixture.js';
 
-describe('the start of a log on disk', () => {
+describe('DiskStorage, opening', () => {
   let fixture: StorageFixture;
   let folder: TestFolder;
   let path: string;
@@ -41,7 +41,7 @@ describe('the start of a log on disk', () => {
     ['db', /^MANIFEST/],
     ['db', /\.log$/],
   ] as const) {
-    it(`notices when ${String(file)} is deleted while it is open`, async () => {
+    it(`findDeletedFile detects that ${String(file)} was deleted from an open storage`, async () => {
       const { storage } = await DiskStorage.open(await openDataDir(path, NODE), { type: 'joining' }, fail);
       try {
         expect(await findDeletedFile(path)).to.equal(undefined);
@@ -54,8 +54,8 @@ describe('the start of a log on disk', () => {
     });
   }
 
-  describe('begins', () => {
-    it('as a founder whose log begins after entry 1, committed and applied, with sorted voters', async () => {
+  describe('a new directory', () => {
+    it('starts a founding member after entry 1, committed and applied, with sorted voters', async () => {
       const begin = { type: 'founding', voters: [3, 1, 20, 2] } as const;
       for (const again of [begin, { type: 'joining' } as const]) {
         const found = await DiskStorage.open(await openDataDir(path, NODE), again, fail);
@@ -74,13 +74,13 @@ describe('the start of a log on disk', () => {
       }
     });
 
-    it('as a joiner with nothing at all', async () => {
+    it('starts a joining member with an empty log, hard state and configuration', async () => {
       const { storage, hardState, appliedIndex, confState } = await fixture.opened();
       expect([storage.firstIndex, storage.lastIndex, storage.termAt(0), appliedIndex]).to.deep.equal([1, 0, 0, 0]);
       expect([hardState, confState]).to.deep.equal([hard({}), EMPTY_CONF_STATE]);
     });
 
-    it('with a first entry that follows what it began with: a founder and a joiner do not mix', async () => {
+    it('chains the first chunk to the start record, and fails with CorruptionError on a mismatch', async () => {
       const founder = await DiskStorage.open(await openDataDir(path, NODE), { type: 'founding', voters: [1] }, fail);
       await founder.storage.write({ ...NOTHING, entries: entriesOf([1], 2) });
       await founder.storage.close();
@@ -97,7 +97,7 @@ describe('the start of a log on disk', () => {
     });
   });
 
-  describe('with a log that begins later', () => {
+  describe('a compacted log', () => {
     /** Entries 1 to 8, applied to 7, compacted to 4; closed. */
     async function compacted(): Promise<void> {
       await fixture.filled();
@@ -107,7 +107,7 @@ describe('the start of a log on disk', () => {
       await fixture.close();
     }
 
-    it('is damaged when its start is gone, changed, or an old one', async () => {
+    it('fails with CorruptionError if the start record is missing, corrupt or outdated', async () => {
       await fixture.filled();
       let old: Uint8Array | undefined;
       await fixture.tamper(async (db) => void (old = await db.get('start')));
@@ -125,7 +125,7 @@ describe('the start of a log on disk', () => {
       }
     });
 
-    it('is damaged when only less was applied or committed than what was compacted away', async () => {
+    it('fails with CorruptionError if the commit or applied index is below the compaction point', async () => {
       await compacted();
       const applied = encodeApplied({ index: 3, digest: new Uint8Array(16), confState: EMPTY_CONF_STATE });
       await fixture.tamper((db) => db.put('hard', encodeHardState(hard({ term: 2, votedFor: 3, commitIndex: 3 }))));
@@ -135,7 +135,7 @@ describe('the start of a log on disk', () => {
       await expectError(openAt(path), CorruptionError, 'the log begins at 5 but only 3 was applied');
     });
 
-    it('does not mind a marker that lags behind what was compacted away', async () => {
+    it('accepts a marker that lags behind the compaction point', async () => {
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([1, 1]) });
       await fixture.close();
@@ -168,7 +168,7 @@ describe('the start of a log on disk', () => {
     });
   });
 
-  describe('installs a snapshot', () => {
+  describe('snapshot installation', () => {
     const install = (index: number, term: number) => ({
       index,
       term,
@@ -182,7 +182,7 @@ describe('the start of a log on disk', () => {
       [8, 'a log that ends at the same entry'],
       [20, 'a log that becomes longer'],
     ] as const) {
-      it(`atomically, wherever a crash occurs: ${what}`, async () => {
+      it(`is atomic wherever a crash occurs: ${what}`, async () => {
         await fixture.filled();
         const old = contentOf(await fixture.opened());
         await fixture.close();
@@ -234,7 +234,7 @@ describe('the start of a log on disk', () => {
       });
     }
 
-    it('but not one that takes back what was applied, or says that more is committed', async () => {
+    it('rejects a snapshot below the applied index, or a commit index beyond the snapshot', async () => {
       for (const [batch, why] of [
         [install(6, 1), 'not older than the applied state'],
         [{ ...install(9, 2), hardState: hard({ term: 3, commitIndex: 10 }) }, 'nothing follows it'],
@@ -249,14 +249,14 @@ describe('the start of a log on disk', () => {
     });
   });
 
-  it('of format 1 is refused, and is no damage: the version that wrote it can read it', async () => {
+  it('reports format 1 as unsupported, not as corruption', async () => {
     await fixture.filled();
     const { nodeUuid } = (await findIdentity(path))!;
     await fixture.tamper((db) => db.put('identity', Buffer.from(nodeUuid)));
     await expectError(openAt(path), SeqError, 'has format 1, this program reads 2');
   });
 
-  describe('of a cluster that has risen', () => {
+  describe('a database above cluster level 0', () => {
     const levelRecord = (level: number) => ({ key: LEVEL_KEY, value: LevelRecord.encode({ level }).finish() });
     const applied = (...writes: readonly StateWrite[]) => ({
       ...NOTHING,
@@ -270,7 +270,7 @@ describe('the start of a log on disk', () => {
       await fixture.close();
     });
 
-    it('looks to 0.1.0 like a format that it does not read, which is no damage, and opens again here', async () => {
+    it('has an identity record that 0.1.0 treats as an unsupported format, and still reopens', async () => {
       const { nodeUuid } = (await findIdentity(path))!;
       let found: Uint8Array | undefined;
       await fixture.tamper(async (db) => {
@@ -281,7 +281,7 @@ describe('the start of a log on disk', () => {
       expect(state.has(LEVEL_KEY)).to.equal(true);
     });
 
-    it('is refused, and no damage, when a newer program has raised it further', async () => {
+    it('fails with UnknownLevelError if its level is above NEWEST_LEVEL', async () => {
       const identity = (await findIdentity(path))!;
       await fixture.tamper((db) => db.put('owner', encodeOwner(identity, 7)));
       await expectError(
@@ -291,7 +291,7 @@ describe('the start of a log on disk', () => {
       );
     });
 
-    it('is damaged when its owner is another one, or not as written', async () => {
+    it('fails with CorruptionError if the owner record is corrupt or names another node', async () => {
       const identity = (await findIdentity(path))!;
       const other = encodeOwner({ ...identity, nodeId: 9 }, 1);
       for (const [owner, why] of [
@@ -304,7 +304,7 @@ describe('the start of a log on disk', () => {
     });
   });
 
-  it('is damaged when its identity record says another id or cluster, though the uuid is right', async () => {
+  it('fails with CorruptionError if the identity record has another nodeId or clusterId', async () => {
     await fixture.filled();
     const identity = (await findIdentity(path))!;
     for (const other of [

@@ -33,19 +33,19 @@ describe('quarantine', () => {
 
   afterEach(() => folder.remove());
 
-  it('is not where no note is, or no directory', async () => {
+  it('readQuarantine returns undefined if the note or the directory is missing', async () => {
     expect(await readQuarantine(path)).to.equal(undefined);
     expect(await readQuarantine(folder.in('nowhere'))).to.equal(undefined);
   });
 
-  it('is found again as it was noted, and the first reason stays', async () => {
+  it('writeQuarantine keeps the first note if it is called twice', async () => {
     writeQuarantine(path, NOTE);
     writeQuarantine(path, { reason: 'something else', sinceUnixMs: 5 });
     expect(await readQuarantine(path)).to.deep.equal(NOTE);
     expect(await readdir(path)).to.not.include('quarantine.json.new');
   });
 
-  it('can be noted where there is no directory, and over what a note that was cut short left', async () => {
+  it('writeQuarantine creates a missing directory, and succeeds despite a partial temporary file', async () => {
     writeQuarantine(folder.in('new'), NOTE);
     expect(await readQuarantine(folder.in('new'))).to.deep.equal(NOTE);
     await writeFile(`${path}/quarantine.json.new`, '{"rea');
@@ -76,12 +76,12 @@ describe('quarantine', () => {
     }
   });
 
-  it('shows no identity if the identity file is corrupt', async () => {
+  it('findIdentity returns undefined if identity.json is corrupt', async () => {
     await writeFile(`${path}/identity.json`, '{"half":');
     expect(await findIdentity(path)).to.equal(undefined);
   });
 
-  it('lasts when its note cannot be read', async () => {
+  it('stays in force if quarantine.json is invalid', async () => {
     for (const text of ['', '{"reason":', 'null', '{"reason":1,"sinceUnixMs":1}', '{"reason":"x"}']) {
       await writeFile(`${path}/quarantine.json`, text);
       const found = await readQuarantine(path);
@@ -92,14 +92,14 @@ describe('quarantine', () => {
     expect(await errorOf(openDataDir(path, NODE))).to.be.instanceOf(CorruptionError);
   });
 
-  it('keeps a store from starting there', async () => {
+  it('makes opening the storage fail with CorruptionError and the recorded reason', async () => {
     writeQuarantine(path, NOTE);
     const error = await errorOf(openAt(path));
     expect(error).to.be.instanceOf(CorruptionError);
     expect((error as Error).message).to.contain(NOTE.reason);
   });
 
-  it('ends with its data put aside, whole, and a new identity', async () => {
+  it('setAside moves all data to a damaged-* folder, and the next open creates a new identity', async () => {
     const old = await findIdentity(path);
     writeQuarantine(path, NOTE);
     const aside = await setAside(path, { nowMs: NOW_MS, random: new SeededRandom(4) });
@@ -114,14 +114,14 @@ describe('quarantine', () => {
     ]).to.deep.equal([true, true, false]);
   });
 
-  it('is put aside without what belongs to the volume: root alone may move that', async () => {
+  it('setAside leaves lost+found in place', async () => {
     await mkdir(`${path}/lost+found`);
     writeQuarantine(path, NOTE);
     const aside = await setAside(path, { nowMs: NOW_MS, random: new SeededRandom(4) });
     expect((await readdir(path)).sort()).to.deep.equal([basename(aside), 'lost+found']);
   });
 
-  it('is not put aside twice, nor what is not quarantined', async () => {
+  it('setAside rejects a directory that is no longer quarantined with INVALID_ARGUMENT', async () => {
     writeQuarantine(path, NOTE);
     await setAside(path, { nowMs: NOW_MS, random: new SeededRandom(4) });
     await (await openAt(path)).storage.close();
@@ -130,7 +130,7 @@ describe('quarantine', () => {
     expect(await readdir(path)).to.include('identity.json');
   });
 
-  it('is put aside a second time into another folder, and the first one stays', async () => {
+  it('setAside uses a new folder for a second quarantine, and keeps the first', async () => {
     writeQuarantine(path, NOTE);
     const first = await setAside(path, { nowMs: NOW_MS, random: new SeededRandom(4) });
     await (await openAt(path)).storage.close();
@@ -141,7 +141,7 @@ describe('quarantine', () => {
   });
 
   for (const moved of [[], ['identity.json'], ['db', 'marker'], ['db', 'identity.json', 'marker']] as const) {
-    it(`goes on in the same folder when it was cut short after [${moved.join(', ')}]`, async () => {
+    it(`setAside resumes in the same folder if interrupted after moving [${moved.join(', ')}]`, async () => {
       writeQuarantine(path, NOTE);
       const begun = folder.in('data', 'damaged-17-0123abcd');
       await mkdir(begun);

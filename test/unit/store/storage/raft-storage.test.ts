@@ -52,13 +52,13 @@ describe('DiskStorage', () => {
     expect([state.size, state.has('key/1')]).to.deep.equal([added.length + 3, false]);
   });
 
-  describe('is opened by one', () => {
-    it('in the same process: a second one is told that it is in use', async () => {
+  describe('locking', () => {
+    it('rejects a second open in the same process', async () => {
       await fixture.opened();
       await expectError(openAt(path), SeqError, 'is in use by another seqsvr process');
     });
 
-    it('in another process: this one is told that it is in use, and gets it when that one was killed', async () => {
+    it('rejects an open while another process holds the lock, and succeeds once it is killed', async () => {
       await fixture.filled();
       const holder = await holdLock(folder.in('data', 'db'));
       await expectError(openAt(path), SeqError, 'is in use by another seqsvr process');
@@ -67,7 +67,7 @@ describe('DiskStorage', () => {
       expect((await fixture.opened()).storage.lastIndex).to.equal(8);
     });
 
-    it('and is free again after it was refused or closed', async () => {
+    it('releases the lock after a failed open', async () => {
       await fixture.filled();
       await rm(folder.in('data', 'marker'));
       await expectError(openAt(path), CorruptionError, 'marker');
@@ -75,7 +75,7 @@ describe('DiskStorage', () => {
     });
   });
 
-  describe('never guesses', () => {
+  describe('refuses to open', () => {
     it('when the CURRENT file is missing, which must not look like an empty database', async () => {
       await fixture.filled();
       await rm(folder.in('data', 'db', 'CURRENT'));
@@ -103,13 +103,13 @@ describe('DiskStorage', () => {
       }
     });
 
-    it('when the database is the one of another node', async () => {
+    it('when the database belongs to another node', async () => {
       await fixture.filled();
       await fixture.tamper((database) => database.put('identity', Buffer.from('f'.repeat(32))));
       await expectError(openAt(path), CorruptionError, 'does not match identity.json');
     });
 
-    it('when the database is an old copy of itself: log and votes were promised since', async () => {
+    it('when the database is an old copy that ends before the marker', async () => {
       await fixture.filled();
       await copyTo(folder.in('data', 'db'), folder.in('old'));
       const { storage } = await fixture.opened();
@@ -140,9 +140,9 @@ describe('DiskStorage', () => {
       ['is lost in the middle', (db) => db.del(key(3)), 'hole'],
       ['is lost at the beginning', (db) => db.del(key(1)), 'hole'],
       ['is lost at the end', (db) => db.del(key(7)), 'lost its end'],
-      ['stands in the place of another', async (db) => db.put(key(3), (await db.get(key(5)))!), 'says it begins at 5'],
+      ['is stored under the wrong index', async (db) => db.put(key(3), (await db.get(key(5)))!), 'says it begins at 5'],
       ['has one flipped bit', async (db) => db.put(key(5), flipped((await db.get(key(5)))!)), 'crc'],
-      ['was replaced by another log', async (db) => db.clear({ gte: 'log/', lt: 'log/~' }), 'lost its end'],
+      ['is missing along with all others', async (db) => db.clear({ gte: 'log/', lt: 'log/~' }), 'lost its end'],
     ] as readonly (readonly [string, (database: ClassicLevel<string, Uint8Array>) => Promise<void>, string])[]) {
       it(`when a chunk of the log ${name}`, async () => {
         await fixture.filled();
@@ -162,7 +162,7 @@ describe('DiskStorage', () => {
       await expectError(openAt(path), CorruptionError, 'log chunk 9: crc');
     });
 
-    it('when the end of the log is gone that was acknowledged and not yet applied', async () => {
+    it('when acknowledged but unapplied entries are missing from the end of the log', async () => {
       await fixture.filled();
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2, 2], 9) });
@@ -171,7 +171,7 @@ describe('DiskStorage', () => {
       await expectError(openAt(path), CorruptionError, 'the log lost its end: it reaches 8, the marker says 10');
     });
 
-    it('when the log reaches as far as it should, but is another one', async () => {
+    it('when the hash of the last entry differs from the marker', async () => {
       await fixture.filled();
       const marker = await Marker.open(folder.in('data', 'marker'));
       await marker.write({ ...marker.mark, lastHash: new Uint8Array(16) });
@@ -182,16 +182,16 @@ describe('DiskStorage', () => {
     for (const [name, change] of [
       ['was changed', (db) => db.put('state/key/3', Buffer.from('w'))],
       ['was lost', (db) => db.del('state/key/3')],
-      ['came from nowhere', (db) => db.put('state/key/4', Buffer.from('v'))],
+      ['was added externally', (db) => db.put('state/key/4', Buffer.from('v'))],
     ] as readonly (readonly [string, (database: ClassicLevel<string, Uint8Array>) => Promise<void>])[]) {
-      it(`when a record of the state ${name}: LevelDB does not check what it reads`, async () => {
+      it(`when a state record ${name}`, async () => {
         await fixture.filled();
         await fixture.tamper(change);
         await expectError(openAt(path), CorruptionError, 'the state is not as it was written at entry 7');
       });
     }
 
-    it('when the applied index is lost, changed, or beyond the log', async () => {
+    it('when the applied index is corrupt or missing', async () => {
       await fixture.filled();
       await fixture.tamper(async (db) => db.put('applied', flipped((await db.get('applied'))!)));
       await expectError(openAt(path), CorruptionError, 'applied index is not as it was written');
@@ -199,7 +199,7 @@ describe('DiskStorage', () => {
       await expectError(openAt(path), CorruptionError, 'the applied index is gone from the database');
     });
 
-    it('when the hard state is changed, or says that more was committed than there is', async () => {
+    it('when the hard state is corrupt or its commit index is beyond the log', async () => {
       await fixture.filled();
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, hardState: hard({ term: 2, votedFor: 3, commitIndex: 9 }) });
@@ -211,7 +211,7 @@ describe('DiskStorage', () => {
   });
 
   describe('survives', () => {
-    it('a crash between the batch and the marker: the marker may lag, and never leads', async () => {
+    it('a crash between the batch write and the marker write', async () => {
       await fixture.filled();
       const marker = await readFile(folder.in('data', 'marker'));
       const { storage } = await fixture.opened();
@@ -221,7 +221,7 @@ describe('DiskStorage', () => {
       expect((await fixture.opened()).storage.lastIndex).to.equal(10);
     });
 
-    it('a crash anywhere in a write that cuts the log: the marker steps back BEFORE', async () => {
+    it('a crash just before or after the batch write that truncates the log', async () => {
       await fixture.filled();
       const before = folder.in('before');
       await copyTo(path, before);
@@ -276,8 +276,8 @@ describe('DiskStorage', () => {
     });
   });
 
-  describe('says at once', () => {
-    it('that the marker could not be written behind an append, though nothing else is ever written', async () => {
+  describe('the background error callback', () => {
+    it('is called without waiting for another write if the marker write after an append fails', async () => {
       const told: unknown[] = [];
       const { storage } = await openAt(path, (error) => void told.push(error));
       fixture.keep({ storage } as OpenedStorage);
@@ -288,7 +288,7 @@ describe('DiskStorage', () => {
       expect(told.map((error) => (error as Error).message)).to.deep.equal(['no space left']);
     });
 
-    it('nothing twice: what rejects a write is told by the write', async () => {
+    it('is not called for an error that already rejected the write', async () => {
       const told: unknown[] = [];
       const { storage } = await openAt(path, (error) => void told.push(error));
       fixture.keep({ storage } as OpenedStorage);
@@ -300,8 +300,8 @@ describe('DiskStorage', () => {
     });
   });
 
-  describe('is on disk for good', () => {
-    it('because every write is synced, including the first', async () => {
+  describe('durability', () => {
+    it('syncs every write, including the first', async () => {
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
         await fixture.filled();
@@ -313,7 +313,7 @@ describe('DiskStorage', () => {
       expect([writes[0], writes.length]).to.deep.equal(['batch identity,start,applied,hard synced', 6]);
     });
 
-    it('before a vote is sent: first the batch, then the marker, both synced', async () => {
+    it('syncs the batch and then the marker before the write of a vote resolves', async () => {
       const { storage } = await fixture.opened();
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
@@ -324,7 +324,7 @@ describe('DiskStorage', () => {
       }
     });
 
-    it('an append before its mark: the marker never leads', async () => {
+    it('syncs an append before it writes the marker', async () => {
       const { storage } = await fixture.opened();
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
@@ -336,7 +336,7 @@ describe('DiskStorage', () => {
       }
     });
 
-    it('a marker that steps back before the cut that it steps back for', async () => {
+    it('syncs the rewound marker before it truncates the log', async () => {
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([1, 1]) });
       await storage.write({ ...NOTHING, hardState: hard({ term: 2 }) });

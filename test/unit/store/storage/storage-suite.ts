@@ -160,7 +160,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         });
       }
 
-      it('can strike again and again, and the log goes on after it', async () => {
+      it('can occur repeatedly, and later appends succeed', async () => {
         await append(storage, [1, 1, 1, 1]);
         await append(storage, [2, 2], 3);
         await append(storage, [3], 4);
@@ -197,7 +197,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect(opened.hardState).to.deep.equal({ term: 0, votedFor: undefined, commitIndex: 0 });
       });
 
-      it('is found again as it was written last, with a vote and without', async () => {
+      it('persists across a reopen, with or without a vote', async () => {
         await append(storage, [1, 1, 1]);
         await storage.write({ ...NOTHING, hardState: { term: 7, votedFor: 2, commitIndex: 1 } });
         await reopen();
@@ -207,7 +207,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect(opened.hardState).to.deep.equal({ term: 8, votedFor: undefined, commitIndex: 3 });
       });
 
-      it('stays when a write does not bring one', async () => {
+      it('is unchanged by a write without hardState', async () => {
         await storage.write({ ...NOTHING, hardState: { term: 7, votedFor: 2, commitIndex: 0 } });
         await append(storage, [7]);
         await reopen();
@@ -221,7 +221,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect([opened.appliedIndex, opened.state.size]).to.deep.equal([0, 0]);
       });
 
-      it('is found again: keys set, replaced and deleted, and the index up to which they are applied', async () => {
+      it('persists added, replaced and deleted keys and the applied index across a reopen', async () => {
         await append(storage, [1, 1, 1]);
         await storage.write({
           ...NOTHING,
@@ -239,14 +239,14 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         ]);
       });
 
-      it('keeps an index that changed no key', async () => {
+      it('persists the applied index even if no key changed', async () => {
         await append(storage, [1, 1]);
         await storage.write({ ...NOTHING, applied: { index: 2, confState: CONF, writes: [] } });
         await reopen();
         expect([opened.appliedIndex, opened.state.size]).to.deep.equal([2, 0]);
       });
 
-      it('stays when a write does not bring one, a conflict behind it included', async () => {
+      it('is unchanged by a write that overwrites later entries', async () => {
         await append(storage, [1, 1, 1]);
         await storage.write({ ...NOTHING, applied: { index: 1, confState: CONF, writes: [put('a', '1')] } });
         await append(storage, [2], 2);
@@ -270,8 +270,8 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
       });
     });
 
-    describe('the members', () => {
-      it('are none at first, and found again as of the applied index', async () => {
+    describe('confState', () => {
+      it('starts empty, and is persisted with the applied index', async () => {
         expect(opened.confState).to.deep.equal(EMPTY_CONF_STATE);
         await append(storage, [1, 1, 1]);
         const joint = {
@@ -299,7 +299,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         await storage.write({ ...NOTHING, hardState, applied: { index: 7, confState: CONF, writes: [put('a', '1')] } });
       });
 
-      it('forgets whole appends up to where it may, and still knows the term before the first entry', async () => {
+      it('removes entries no further than compactTo, and keeps the term of the last removed one', async () => {
         await storage.write({ ...NOTHING, compactTo: 7 });
         await nowAndLater(() => {
           expect(storage.firstIndex).to.be.within(2, 8);
@@ -312,7 +312,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         });
       });
 
-      it('goes with a write of entries, and the log goes on after it', async () => {
+      it('can share a write with an append, and later appends succeed', async () => {
         await storage.write({ ...NOTHING, entries: entriesOf([2], 10), compactTo: 6 });
         await append(storage, [2], 11);
         await nowAndLater(() =>
@@ -320,7 +320,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         );
       });
 
-      it('keeps the end of the log, and what is not applied', async () => {
+      it('rejects a compactTo above the applied index', async () => {
         const refused = await storage.write({ ...NOTHING, compactTo: 8 }).then(
           () => 'taken',
           (error: unknown) => String(error),
@@ -341,7 +341,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         ]),
       };
 
-      it('takes the place of log, state, members and hard state', async () => {
+      it('replaces the log, state, members and hard state', async () => {
         await append(storage, [1, 1, 1]);
         await storage.write({
           ...NOTHING,
@@ -369,7 +369,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         ]);
       });
 
-      it('shortens a log that reaches further, and what was behind it never comes back', async () => {
+      it('permanently discards log entries beyond its index', async () => {
         await append(storage, Array<number>(60).fill(1));
         await storage.install(snapshot);
         await nowAndLater(() => expect([storage.lastIndex, storage.termAt(51)]).to.deep.equal([50, undefined]));
@@ -379,7 +379,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         );
       });
 
-      it('can be one of nothing at all', async () => {
+      it('clears all records if its state is empty', async () => {
         await append(storage, [1]);
         await storage.write({ ...NOTHING, applied: { index: 1, confState: CONF, writes: [put('a', '1')] } });
         await storage.install({ ...snapshot, state: new Map() });
@@ -387,7 +387,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect([opened.state.size, storage.lastIndex]).to.deep.equal([0, 50]);
       });
 
-      it('is followed by a state that changes what it brought, and by a compaction', async () => {
+      it('can be followed by state changes and a compaction', async () => {
         await storage.install(snapshot);
         await append(storage, [6, 6], 51);
         await append(storage, [6], 53);
@@ -409,7 +409,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect([...opened.state].map(([key, data]) => `${key}=${textOf({ data })}`)).to.deep.equal(['b=9']);
       });
 
-      it('is followed by the log, and by another snapshot', async () => {
+      it('can be followed by appends and another snapshot', async () => {
         await storage.install(snapshot);
         await append(storage, [6, 6], 51);
         await nowAndLater(() => expect([storage.lastIndex, storage.termAt(52)]).to.deep.equal([52, 6]));
