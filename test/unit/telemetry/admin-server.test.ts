@@ -44,12 +44,12 @@ describe('AdminServer', () => {
     for (const server of running.splice(0)) await server.close();
   });
 
-  it('shows the metrics under their own content type', async () => {
+  it('serves /metrics with the content type of the registry', async () => {
     const { status, headers, text } = await ask(await start(), '/metrics');
     expect([status, headers['content-type'], text]).to.deep.equal([200, 'text/plain; version=0.0.4', 'x 1\n']);
   });
 
-  it('is alive whatever its checks say, and ready when all of them pass', async () => {
+  it('returns 200 for /livez regardless of checks, and for /readyz only if all checks pass', async () => {
     const server = await start();
     expect(await ask(server, '/readyz')).to.include({ status: 200, text: 'ok\n' });
     failing = ['table'];
@@ -81,7 +81,7 @@ describe('AdminServer', () => {
     expect(reports).to.deep.equal([false, true, false, false]);
   });
 
-  it('shows each check to whoever asks for more', async () => {
+  it('lists the result of each check for /readyz?verbose', async () => {
     failing = ['lease'];
     const { text } = await ask(await start(), '/readyz?verbose');
     expect(text).to.equal('[-] lease failed\n[+] table ok\nnot ready: lease\n');
@@ -95,19 +95,19 @@ describe('AdminServer', () => {
     for (const path of ['/', '/metricsx', '//', '/%zz']) expect((await ask(server, path)).status, path).to.equal(404);
   });
 
-  it('takes a whole address, as a proxy sends it', async () => {
+  it('accepts an absolute URL as the request target, as a proxy sends it', async () => {
     const server = await start();
     expect((await ask(server, 'http://node-1:9090/livez')).text).to.equal('ok\n');
     expect((await ask(server, 'http://node-1:9090/readyz?verbose')).text).to.include('[+]');
     expect((await ask(server, 'http://node-1:9090')).status).to.equal(404);
   });
 
-  it('does not keep a connection whose body it did not read', async () => {
+  it('sends Connection: close if it did not read the request body', async () => {
     const { status, headers } = await ask(await start(), '/livez', 'POST', 'x'.repeat(10));
     expect([status, headers['connection']]).to.deep.equal([405, 'close']);
   });
 
-  it('makes one page for those who ask together, and another for who asks later', async () => {
+  it('renders /metrics once for concurrent requests, and again for a later one', async () => {
     let pageCount = 0;
     const metrics = {
       contentType: 'text/plain',
@@ -130,7 +130,7 @@ describe('AdminServer', () => {
     expect((await ask(server, '/metrics')).text).to.equal('page 2\n');
   });
 
-  it('answers 500 when a page or a check fails, and tells the process', async () => {
+  it('returns 500 and calls onBug when rendering or a check throws', async () => {
     const bug = new Error('the secret');
     const metrics = { contentType: 'text/plain', render: () => Promise.reject(bug) };
     const isPassed = (): boolean => {
@@ -143,14 +143,14 @@ describe('AdminServer', () => {
     expect(bugs).to.deep.equal([bug, bug]);
   });
 
-  it('says which port is in use, and which address is not of this machine', async () => {
+  it('start rejects with INVALID_ARGUMENT for a used port, UNAVAILABLE for a non-local address', async () => {
     const { address } = await start();
     const port = address.slice(address.lastIndexOf(':') + 1);
     await expectRefusal(start({ address }), `cannot listen on ${address}: port ${port} is in use by another process`);
     await expectRefusal(start({ address: '203.0.113.1:0' }), 'cannot listen on 203.0.113.1:0', 'UNAVAILABLE');
   });
 
-  it('frees its port and cuts idle connections when it is closed', async () => {
+  it('close frees the port and closes idle connections', async () => {
     const server = await start();
     const { host, port } = placeOf(server);
     const idle = connect({ host, port });

@@ -47,11 +47,11 @@ describe('AllocMetrics', () => {
       .get(name)
       ?.samples.get(sample);
 
-  it('counts late writers', async () => {
+  it('exports late settles in seqsvr_alloc_settles_total', async () => {
     expect(await valueOf('seqsvr_alloc_settles_total', 'seqsvr_alloc_settles_total{outcome="late"}')).to.equal(21);
   });
 
-  it('shows the node as it is when someone asks', async () => {
+  it('exports the current reading on each scrape, and 0 without a reading', async () => {
     const rows: readonly [string, number][] = [
       ['seqsvr_alloc_sequences_total', 1_000],
       ['seqsvr_alloc_over_quota_operations_total', 5],
@@ -83,7 +83,7 @@ describe('AllocMetrics', () => {
     for (const [name] of rows) expect(await valueOf(name), name).to.equal(0);
   });
 
-  it('counts renewals by how they ended, those that were left out of the log included', async () => {
+  it('counts lease renewals by result, including those omitted from the log', async () => {
     alloc.leaseRenewed();
     alloc.leaseRenewed();
     alloc.renewalFailed({ leftOutCount: 0 });
@@ -95,7 +95,7 @@ describe('AllocMetrics', () => {
     ]).to.deep.equal([2, 8]);
   });
 
-  it('counts lost leases, jumps of clocks by kind, and lags', async () => {
+  it('counts lost leases, clock jumps by kind, and event loop lags', async () => {
     alloc.leaseLost();
     alloc.clockJumped({ kind: 'suspend' });
     alloc.clockJumped({ kind: 'suspend' });
@@ -109,7 +109,7 @@ describe('AllocMetrics', () => {
     ]).to.deep.equal([2, 0]);
   });
 
-  it('counts STRICT calls by how their round ended, and measures the rounds', async () => {
+  it('counts STRICT calls by result, and records the duration of confirmation rounds', async () => {
     alloc.ownershipConfirmed({ callCount: 40, tookMs: 3 });
     alloc.confirmationFailed({ callCount: 7 });
     const [calls, seconds] = ['seqsvr_alloc_strict_calls_total', 'seqsvr_alloc_strict_round_duration_seconds'];
@@ -129,7 +129,7 @@ describe('AllocMetrics', () => {
     expect(await valueOf(name, `${name}_sum`)).to.be.closeTo(0.012, 1e-9);
   });
 
-  it('counts waits and floor alarms, those that were left out of the log included', async () => {
+  it('counts empty-window waits and floor alarms, including those omitted from the log', async () => {
     alloc.windowEmpty({ leftOutCount: 0 });
     alloc.windowEmpty({ leftOutCount: 41 });
     alloc.floorAboveCurrent({ leftOutCount: 2 });

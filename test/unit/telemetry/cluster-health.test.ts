@@ -14,13 +14,13 @@ function clusterWith(progress: Partial<StoreMember>) {
 describe('withProgress', () => {
   for (const [title, isBehind, laterIndex, problems] of [
     [
-      'finds a stuck member of an older leader',
+      'reports a stuck member if the leader omits isBehind',
       undefined,
       8n,
       ['s3 does not replicate in time: its disk lacks 2 entries'],
     ],
-    ['accepts a member of an older leader that lags but advances', undefined, 10n, []],
-    ['leaves the decision to a leader that reports it', false, 8n, []],
+    ['accepts a lagging member that advances if the leader omits isBehind', undefined, 10n, []],
+    ['trusts isBehind: false from the leader', false, 8n, []],
   ] as const) {
     it(title, async () => {
       const clock = new VirtualClock();

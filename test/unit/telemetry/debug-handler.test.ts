@@ -59,7 +59,7 @@ describe('/debug of an admin port without TLS', () => {
     });
   }
 
-  it('shows a page as JSON, 64 bits as text, and the lines that are asked for', async () => {
+  it('returns a page as JSON with bigints as strings, and validates from and limit', async () => {
     expect((await ask('/debug/numbers')).json).to.deep.equal({ from: 0, limit: 1000, seq: '9223372036854775807' });
     expect((await ask('/debug/numbers?from=7&limit=2')).json).to.include({ from: 7, limit: 2 });
     for (const query of ['limit=0', 'limit=10001', 'limit=x', 'from=-1', 'from=']) {
@@ -69,14 +69,14 @@ describe('/debug of an admin port without TLS', () => {
     expect(audited.every(({ outcome }) => outcome === 'INVALID_ARGUMENT')).to.equal(true);
   });
 
-  it('says what there is, and which method', async () => {
+  it('returns NOT_FOUND for an unknown page, and 405 for a wrong method', async () => {
     expect((await ask('/debug/nothing')).json).to.include({ code: 'NOT_FOUND' });
     expect((await ask('/debug/loglevel', 'POST')).json['message']).to.equal('/debug/loglevel takes GET, PUT, got POST');
     expect((await ask('/debug/loglevel', 'HEAD')).status).to.equal(200);
     expect((await ask('/debug/heap')).status).to.equal(405);
   });
 
-  it('sets the log level for a while, and writes down who did', async () => {
+  it('PUT /debug/loglevel sets the level for forMs and writes an audit event', async () => {
     expect((await ask('/debug/loglevel')).json).to.deep.equal({ level: 'info', usual: 'info' });
     const { json } = await ask('/debug/loglevel?level=debug&forMs=60000', 'PUT');
     expect(json).to.include({ level: 'debug', usual: 'info' });
@@ -92,7 +92,7 @@ describe('/debug of an admin port without TLS', () => {
     });
   });
 
-  it('refuses a level that is none, with the value and the rule, and keeps the one it has', async () => {
+  it('rejects an invalid level or forMs, and keeps the current level', async () => {
     const { status, json } = await ask('/debug/loglevel?level=loud', 'PUT');
     expect([status, json]).to.deep.equal([
       400,
@@ -104,7 +104,7 @@ describe('/debug of an admin port without TLS', () => {
     expect(parts.threshold.level).to.equal('info');
   });
 
-  it('records a CPU profile, one at a time and not for long', async () => {
+  it('records one CPU profile at a time, for at most 60 s', async () => {
     const first = ask('/debug/profile?forMs=200', 'POST');
     // The first one has begun once the second is refused.
     let second = await ask('/debug/profile?forMs=1', 'POST');
@@ -120,12 +120,12 @@ describe('/debug of an admin port without TLS', () => {
     expect((await ask('/debug/profile?forMs=1', 'POST')).status).to.equal(200);
   });
 
-  it('writes no heap that is larger than one lets it', async () => {
+  it('rejects a heap snapshot with INVALID_ARGUMENT if the heap exceeds maxMb', async () => {
     const { status, json } = await ask('/debug/heap?maxMb=1', 'POST');
     expect([status, json['code']]).to.deep.equal([400, 'INVALID_ARGUMENT']);
   });
 
-  it('writes a heap snapshot, and lets the next look begin once it was read', () => {
+  it('streams one heap snapshot at a time, and allows a profile once it has been read', () => {
     // In a process of its own: the heap of all tests takes seconds.
     const script = `
       import { text } from 'node:stream/consumers';
@@ -146,7 +146,7 @@ describe('/debug of an admin port without TLS', () => {
     });
   });
 
-  it('is not for pages of a browser that come under another name', async () => {
+  it('returns 403 for a foreign Host header, against DNS rebinding', async () => {
     const { status, json } = await ask('/debug/numbers', 'GET', { host: 'evil.example:7072' });
     expect([status, json['code']]).to.deep.equal([403, 'PERMISSION_DENIED']);
     expect((await ask('/debug/numbers', 'GET', { host: 'localhost:7072' })).status).to.equal(200);
@@ -170,7 +170,7 @@ describe('/debug of an admin port without TLS', () => {
     return (await new DebugHandler(parts).answer(asked as unknown as IncomingMessage, { identify, signal })).status;
   }
 
-  it('is for admins alone where callers have names, from any address; a denied look is written down', async () => {
+  it('with authentication, allows only admins, from any address, and audits denials', async () => {
     for (const role of ROLES)
       expect(await statusFor('10.0.0.9', () => ({ role, name: 'x' })), role).to.equal(role === 'admin' ? 200 : 403);
     expect(await statusFor('127.0.0.1', () => undefined)).to.equal(401);
@@ -180,7 +180,7 @@ describe('/debug of an admin port without TLS', () => {
     ]);
   });
 
-  it('is for this machine only', async () => {
+  it('returns 403 for callers that are not on loopback', async () => {
     const from = (remoteAddress: string): Promise<number> => statusFor(remoteAddress);
     expect(
       await Promise.all(

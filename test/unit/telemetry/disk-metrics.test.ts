@@ -13,7 +13,7 @@ describe('addDiskMetrics', () => {
   };
   const make = (): Metrics => new Metrics({ version: 'x', hasProcess: false });
 
-  it('shows what the system says of the folder, and asks anew for each page', async () => {
+  it('exports the free and total bytes of the disk, and refreshes them on each scrape', async () => {
     const metrics = make();
     let freeBytes = 5;
     addDiskMetrics(metrics, '/data', (folder) => Promise.resolve({ freeBytes, sizeBytes: folder.length }));
@@ -24,7 +24,7 @@ describe('addDiskMetrics', () => {
     expect(await shown(metrics)).to.deep.equal([4, 5]);
   });
 
-  it('shows a page although the disk hangs, and asks it once only', async () => {
+  it('renders while the disk query hangs, and starts no second query', async () => {
     const metrics = make();
     let askCount = 0;
     addDiskMetrics(metrics, '/data', () => {
@@ -35,7 +35,7 @@ describe('addDiskMetrics', () => {
     expect([await shown(metrics), askCount]).to.deep.equal([[0, 0], 1]);
   });
 
-  it('is 0 where the folder is not there, and the real size where it is', async () => {
+  it('exports 0 for a missing folder, and the real disk size for an existing one', async () => {
     const [missing, real] = [make(), make()];
     addDiskMetrics(missing, '/nowhere/at/all');
     addDiskMetrics(real, '.');

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { EventLoopLag } from '../../../src/telemetry/event-loop-lag.js';
 
-describe('the lag of the event loop', () => {
+describe('EventLoopLag', () => {
   function start() {
     let [nowMs, activeMs] = [0, 0];
     let timer = { delayMs: 0, fire: (): void => undefined };
@@ -23,7 +23,7 @@ describe('the lag of the event loop', () => {
     return { lag, run };
   }
 
-  it('wakes an idle process once a second, and a busy one 100 times', () => {
+  it('samples once a second when idle, and 100 times a second when busy', () => {
     const { run } = start();
     run(1_000);
     expect(run(10_000, { busyShare: 0.05 })).to.equal(10);

@@ -4,14 +4,14 @@ import { OVERRIDE_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telem
 import { VirtualClock } from '../../harness/virtual-clock.js';
 
 describe('LogThreshold', () => {
-  it('lets through its own level and what is more urgent', () => {
+  it('isWritten returns true for the configured level and more severe ones', () => {
     const threshold = new LogThreshold({ level: 'warn', clock: new VirtualClock() });
     expect(
       (['debug', 'info', 'warn', 'error', 'fatal'] as const).filter((level) => threshold.isWritten(level)),
     ).to.deep.equal(['warn', 'error', 'fatal']);
   });
 
-  it('goes back after the time that it was given, and says how much is left', () => {
+  it('reverts a temporary level after its duration, and reports leftMs until then', () => {
     const clock = new VirtualClock();
     const threshold = new LogThreshold({ level: 'info', clock });
     threshold.set('debug', 1_000);
@@ -21,7 +21,7 @@ describe('LogThreshold', () => {
     expect([threshold.level, threshold.leftMs]).to.deep.equal(['info', undefined]);
   });
 
-  it('forgets an earlier end when it is set anew', () => {
+  it('cancels a pending revert when the level is set again', () => {
     const clock = new VirtualClock();
     const threshold = new LogThreshold({ level: 'info', clock });
     threshold.set('debug', 1_000);
@@ -30,7 +30,7 @@ describe('LogThreshold', () => {
     expect([threshold.level, threshold.leftMs]).to.deep.equal(['error', undefined]);
   });
 
-  it('refuses a time that is none or too long, and keeps what it had', () => {
+  it('set throws for an invalid or too long duration, and keeps the level', () => {
     const threshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
     for (const forMs of [0, -1, Number.NaN, OVERRIDE_MAX_MS + 1])
       expect(() => threshold.set('debug', forMs), String(forMs)).to.throw(
@@ -40,7 +40,7 @@ describe('LogThreshold', () => {
     expect(threshold.level).to.equal('info');
   });
 
-  it('knows its levels, and names a value that is none', () => {
+  it('parseLogLevel accepts a valid level and throws for any other value', () => {
     expect(parseLogLevel('debug', 'level')).to.equal('debug');
     for (const value of ['DEBUG', 'fatal', '', undefined, 7])
       expect(() => parseLogLevel(value, 'level'), String(value)).to.throw(

@@ -32,7 +32,7 @@ describe('LogSink', () => {
 
   const content = (): string => readFileSync(join(folder, 'log'), 'utf8');
 
-  it('loses lines while the disk is full, and then says how many, from a line of its own', () => {
+  it('drops lines on ENOSPC, then resumes on a new line and passes the count to onLost', () => {
     sink.write('one\n');
     // A disk that fills in the middle of a line takes its beginning.
     let room = 2;
@@ -52,7 +52,7 @@ describe('LogSink', () => {
     expect(lost).to.deep.equal([2]);
   });
 
-  it('waits for a pipe that is full, but not for one that nobody reads', () => {
+  it('retries on EAGAIN, but does not wait for every line if the pipe stays full', () => {
     let busyCount = 3;
     let tryCount = 0;
     const busy = ((file: number, bytes: Uint8Array, offset: number) => {

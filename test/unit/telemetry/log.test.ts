@@ -19,7 +19,7 @@ describe('log', () => {
     };
   }
 
-  it('writes one line for each event: level, time, node, component, event, its fields, and a sentence', () => {
+  it('writes one JSON line per event, with level, time, node, component, event, fields and msg', () => {
     const { lines, log } = logInto();
     eventLogger<Event>(log.component('alloc'))({ type: 'maxSeqRaised', maxSeq: 5n });
     expect(lines).to.have.length(1);
@@ -35,19 +35,19 @@ describe('log', () => {
     });
   });
 
-  it('keeps every digit of a bigint, however deep', () => {
+  it('writes a nested bigint as a string with all its digits', () => {
     const { lines, log } = logInto();
     log.write('info', 'x', { list: [{ seq: 2n ** 63n - 1n }] });
     expect(lines[0]).to.include('"list":[{"seq":"9223372036854775807"}]');
   });
 
-  it('has epochs as text, as all other JSON of the program', () => {
+  it('writes an epoch as a string', () => {
     const { lines, log } = logInto();
     log.write('info', 'x', { epoch: 7, section: 7 });
     expect(lines[0]).to.include('"epoch":"7","section":7');
   });
 
-  it('drops what is below its level, event type by event type', () => {
+  it('eventLogger drops event types whose level is below the threshold', () => {
     const { lines, log } = logInto();
     const observe = eventLogger<Event>(log, { leaseRenewed: 'debug' });
     observe({ type: 'leaseRenewed', leftMs: 1 });
@@ -55,7 +55,7 @@ describe('log', () => {
     expect(lines.map((line) => JSON.parse(line).event)).to.deep.equal(['maxSeqRaised']);
   });
 
-  it('says of each line which component wrote it, and once', () => {
+  it("writes one component field per line: the innermost component, or 'process'", () => {
     const { lines, log } = logInto();
     log.write('info', 'x');
     log.component('store').component('arbiter').write('info', 'x');
@@ -65,7 +65,7 @@ describe('log', () => {
     ]);
   });
 
-  it('writes what its threshold lets through at that moment, in every component that there is', () => {
+  it('applies a threshold change immediately to existing component loggers', () => {
     const { lines, log, threshold } = logInto();
     const store = log.component('store');
     threshold.set('debug');
@@ -76,7 +76,7 @@ describe('log', () => {
     expect(lines.map((line) => JSON.parse(line).event)).to.deep.equal(['one', 'three']);
   });
 
-  it('tells code and cause of an expected error, and the stack of a bug', () => {
+  it('logs the code and cause of a SeqError, and a stack only for other errors', () => {
     const { lines, log } = logInto();
     log.write('warn', 'x', { error: new SeqError('TIMEOUT', 'late', { cause: new TypeError('why') }) });
     const { error } = JSON.parse(lines[0] ?? '');
@@ -84,7 +84,7 @@ describe('log', () => {
     expect(error.cause.stack).to.include('TypeError: why');
   });
 
-  it('ends on a value that contains itself', () => {
+  it('writes one line for a value with a circular reference', () => {
     const { lines, log } = logInto();
     const loop: Record<string, unknown> = {};
     loop['self'] = loop;

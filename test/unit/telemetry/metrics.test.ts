@@ -6,14 +6,14 @@ import { readPage } from '../../harness/interfaces/metrics-page.js';
 describe('Metrics', () => {
   const make = (hasProcess = false): Metrics => new Metrics({ version: '1.2.3', hasProcess });
 
-  it('says which program it is', async () => {
+  it('exports seqsvr_build_info with the program and Node versions', async () => {
     const shown = readPage(await make().render()).get('seqsvr_build_info');
     expect([...(shown?.samples ?? [])]).to.deep.equal([
       [`seqsvr_build_info{version="1.2.3",node="${process.version}"}`, 1],
     ]);
   });
 
-  it('keeps a registry of its own: two of them know nothing of each other', async () => {
+  it('keeps a separate registry per instance', async () => {
     const [one, other] = [make(), make()];
     one.counter('x_total', 'x').add(2);
     other.counter('x_total', 'x').add(3);
@@ -21,7 +21,7 @@ describe('Metrics', () => {
     expect(await other.render()).to.include('x_total 3\n');
   });
 
-  it('reads what the node counts itself for each page', async () => {
+  it('calls the callbacks of counterOf and gauge on each render', async () => {
     let count = 5;
     const metrics = make();
     metrics.counterOf('x_total', 'x', () => count);
@@ -35,7 +35,7 @@ describe('Metrics', () => {
       .and.include('y -7\n');
   });
 
-  it('reads a few of them in each turn: whoever is served waits for no whole page', async () => {
+  it('render reads at most 4 metrics per event loop turn, so that it does not block requests', async () => {
     const metrics = make();
     let [turn, isRendered] = [0, false];
     const readIn: number[] = [];
@@ -51,7 +51,7 @@ describe('Metrics', () => {
     for (const each of new Set(readIn)) expect(readIn.filter((one) => one === each).length).to.be.at.most(4);
   });
 
-  it('shows every value of a label from the start', async () => {
+  it('counterBy exports 0 for label values that were never counted', async () => {
     const metrics = make();
     metrics.counterBy('x_total', 'x', { label: 'result', values: ['ok', 'failed'] }).add('ok', 3);
     expect(await metrics.render())
@@ -64,7 +64,7 @@ describe('Metrics', () => {
     expect(DURATION_BUCKETS.at(-1)).to.be.closeTo(6.5536, 1e-9);
   });
 
-  it('tells of the process and of Node, under names that keep the rules', async () => {
+  it('exports process and Node metrics with hasProcess, with _total only on counters', async () => {
     const shown = readPage(await make(true).render());
     expect([...shown.keys()]).to.include.members([
       'process_cpu_seconds_total',

@@ -17,7 +17,7 @@ describe('addCallMetrics', () => {
   const samplesOf = async (name: string): Promise<ReadonlyMap<string, number>> =>
     readPage(await metrics.render()).get(name)!.samples;
 
-  it('shows a method that was never called, and its OK, but no histogram of nothing', async () => {
+  it('exports zero counters and no histogram for a method that was never called', async () => {
     expect([...(await samplesOf('grpc_server_started_total'))]).to.deep.equal([
       [`grpc_server_started_total{${labels}}`, 0],
     ]);
@@ -27,7 +27,7 @@ describe('addCallMetrics', () => {
     expect((await samplesOf('grpc_server_handling_seconds')).size).to.equal(0);
   });
 
-  it('shows each status by the name that dashboards know', async () => {
+  it('labels handled calls with the standard grpc_code names', async () => {
     for (const code of [0, 0, 1, 4, 14]) {
       next.started();
       next.handled(code, 1);
@@ -46,7 +46,7 @@ describe('addCallMetrics', () => {
     expect((await samplesOf('grpc_server_started_total')).get(`grpc_server_started_total{${labels}}`)).to.equal(6);
   });
 
-  it('adds the buckets up as Prometheus has them, in seconds', async () => {
+  it('exports cumulative histogram buckets in seconds', async () => {
     for (const tookMs of [0.01, 1, 1.5, 60_000]) next.handled(0, tookMs);
     const samples = await samplesOf('grpc_server_handling_seconds');
     const bucket = (le: string): number | undefined =>

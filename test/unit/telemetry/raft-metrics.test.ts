@@ -33,7 +33,7 @@ describe('addRaftMetrics', () => {
         ?.samples.get(`seqsvr_raft_${sample}`);
   };
 
-  it('shows what a node did for its group', async () => {
+  it('exports proposal counts and the commit, apply and read-index durations', async () => {
     const sample = await shownOf(() => WORK);
     expect(await sample('proposals_pending')).to.equal(2);
     expect(await sample('proposals_committed_total')).to.equal(30);
@@ -44,7 +44,7 @@ describe('addRaftMetrics', () => {
     expect(await sample('read_index_duration_seconds_sum')).to.equal(0.003);
   });
 
-  it('shows the others by name, as far as it knows anything of them', async () => {
+  it('exports peer metrics by name, omitting unknown values and removed peers', async () => {
     let work = WORK;
     const sample = await shownOf(() => work);
     expect(await sample('peer_lag_entries{peer="s2"}')).to.equal(5);
@@ -56,7 +56,7 @@ describe('addRaftMetrics', () => {
     expect(await sample('peer_lag_entries{peer="s2"}')).to.equal(undefined);
   });
 
-  it('is 0 before the node runs', async () => {
+  it('exports 0 before the node runs', async () => {
     const sample = await shownOf(() => undefined);
     expect([await sample('proposals_pending'), await sample('commit_duration_seconds_count')]).to.deep.equal([0, 0]);
   });

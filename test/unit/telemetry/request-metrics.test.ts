@@ -5,7 +5,7 @@ import { MethodStats } from '../../../src/rpc/server/method-stats.js';
 import { requestsOf } from '../../../src/telemetry/alloc-metrics.js';
 
 describe('requestsOf', () => {
-  it('adds up what came in frames and what came one by one', () => {
+  it('sums Exchange operations and unary SeqService calls by result', () => {
     const failedCounts = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 0])) as Record<ErrorCode, number>;
     failedCounts.NOT_OWNER = 3;
     failedCounts.RESOURCE_EXHAUSTED = 1;

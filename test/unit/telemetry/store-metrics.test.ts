@@ -34,7 +34,7 @@ describe('StoreMetrics', () => {
   const valueOf = async (name: string, sample = name): Promise<number | undefined> =>
     (await shown(name)).samples.get(sample);
 
-  it('shows the node as it is when someone asks', async () => {
+  it('exports the current reading on each scrape, and 0 without a reading', async () => {
     const rows: readonly [string, number][] = [
       ['seqsvr_raft_has_leader', 1],
       ['seqsvr_raft_is_leader', 0],
@@ -59,7 +59,7 @@ describe('StoreMetrics', () => {
     for (const [name] of rows) expect(await valueOf(name), name).to.equal(0);
   });
 
-  it('shows what peers did wrong, by reason', async () => {
+  it('exports refused peers and dropped messages by reason, and bad messages and snapshots', async () => {
     const rows: readonly [string, string, number][] = [
       ['seqsvr_peer_refused_total', 'seqsvr_peer_refused_total{reason="badFrame"}', 3],
       ['seqsvr_peer_refused_total', 'seqsvr_peer_refused_total{reason="otherCluster"}', 0],
@@ -70,14 +70,14 @@ describe('StoreMetrics', () => {
     for (const [name, sample, value] of rows) expect(await valueOf(name, sample), sample).to.equal(value);
   });
 
-  it('shows AllocSvrs by what they are, none before the node runs', async () => {
+  it('exports AllocSvr counts by state, and 0 before the node runs', async () => {
     const states = async (): Promise<readonly number[]> => [...(await shown('seqsvr_arbiter_allocs')).samples.values()];
     expect(await states()).to.deep.equal([5, 1, 0]);
     reading = undefined;
     expect(await states()).to.deep.equal([0, 0, 0]);
   });
 
-  it('shows that the brake is on, and only while this node is the arbiter', async () => {
+  it('sets seqsvr_arbiter_held only while this node is the arbiter and is held', async () => {
     const held = (): Promise<number | undefined> => valueOf('seqsvr_arbiter_held');
     store.arbiterHeld(true);
     expect(await held()).to.equal(0);
@@ -87,7 +87,7 @@ describe('StoreMetrics', () => {
     expect(await held()).to.equal(0);
   });
 
-  it('counts snapshots by what became of them, stalls of the disk, and states that differ', async () => {
+  it('counts snapshots by result, disk stalls and state mismatches', async () => {
     for (const result of ['sent', 'sent', 'failed'] as const) store.snapshot(result);
     store.diskStalled();
     store.stateDiffers();
@@ -98,7 +98,7 @@ describe('StoreMetrics', () => {
     ]).to.deep.equal([1, 1]);
   });
 
-  it('counts a leader once in its term, whatever else changes in it', async () => {
+  it('counts at most one leader change per term', async () => {
     for (const [term, leaderId] of [
       [1, undefined],
       [1, 2],
@@ -112,7 +112,7 @@ describe('StoreMetrics', () => {
     expect(await valueOf('seqsvr_raft_leader_changes_total')).to.equal(2);
   });
 
-  it('measures synced writes in seconds, and their entries', async () => {
+  it('records the fsync duration in seconds and the entries per batch', async () => {
     store.written({ entryCount: 3, tookMs: 2 });
     store.written({ entryCount: 0, tookMs: 0.01 });
     const fsync = 'seqsvr_store_fsync_duration_seconds';
@@ -125,7 +125,7 @@ describe('StoreMetrics', () => {
     ]).to.deep.equal([1, 2]);
   });
 
-  it('counts moved sections by a kind of reason, never by the names in it', async () => {
+  it('labels moved sections by reason category, never by node name', async () => {
     for (const reason of ['lease over: alloc-1', 'lease over: alloc-2, alloc-3', 'spread evenly', 'something new: x']) {
       store.decided({ sectionCount: 10, reason });
     }
@@ -143,7 +143,7 @@ describe('StoreMetrics', () => {
     ]);
   });
 
-  it('has a kind for everything that the arbiter says', () => {
+  it('moveLabel has a label for every reason of the arbiter', () => {
     // Telemetry may not import the arbiter, so this test keeps their tables in step.
     const kinds = Object.values(REASONS).map((reason) => moveLabel({ reason: `${reason}: a1` }));
     expect(Object.keys(REASONS).map((cause) => moveLabel({ cause, reason: 'draining: the cause wins' }))).to.deep.equal(
