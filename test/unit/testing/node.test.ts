@@ -32,7 +32,7 @@ describe('MemoryNode', () => {
     expect([stable(), clock.timerCount]).to.deep.equal([1n, 0]);
   });
 
-  it('makes a number stable that was taken right after a skip', async () => {
+  it('makes a number allocated after skipWriteTimeout stable only after the next timeout', async () => {
     next();
     await clock.elapse(5);
     node.skipWriteTimeout();
