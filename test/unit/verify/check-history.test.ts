@@ -18,156 +18,156 @@ import {
 describe('checkHistory', () => {
   const rows: readonly { name: string; history: readonly RecordedOperation[]; wrong: readonly Violation['kind'][] }[] =
     [
-      { name: 'takes an empty history', history: [], wrong: [] },
+      { name: 'accepts an empty history', history: [], wrong: [] },
       {
-        name: 'takes numbers that grow, gaps included',
+        name: 'accepts increasing numbers with gaps',
         history: [next([0, 1], 1n), next([2, 3], 7n), next([4, 5], 8n)],
         wrong: [],
       },
-      { name: 'takes overlapping calls in any order', history: [next([0, 9], 2n), next([1, 8], 1n)], wrong: [] },
-      { name: 'takes calls that touch in time in any order', history: [next([0, 5], 2n), next([5, 9], 1n)], wrong: [] },
-      { name: 'takes ranges side by side', history: [next([0, 1], 1n, 10), next([2, 3], 11n, 5)], wrong: [] },
-      { name: 'keeps uids apart', history: [next([0, 1], 5n), { ...next([2, 3], 5n), uid: 2n }], wrong: [] },
+      { name: 'accepts overlapping calls in any order', history: [next([0, 9], 2n), next([1, 8], 1n)], wrong: [] },
+      { name: 'treats calls that touch as concurrent', history: [next([0, 5], 2n), next([5, 9], 1n)], wrong: [] },
+      { name: 'accepts adjacent ranges', history: [next([0, 1], 1n, 10), next([2, 3], 11n, 5)], wrong: [] },
+      { name: 'checks each uid separately', history: [next([0, 1], 5n), { ...next([2, 3], 5n), uid: 2n }], wrong: [] },
       {
-        name: 'finds a number handed out twice, whatever the times',
+        name: 'flags a duplicate number from concurrent calls',
         history: [next([0, 9], 5n), next([1, 8], 5n)],
         wrong: ['uniqueness'],
       },
       {
-        name: 'finds ranges that overlap',
+        name: 'flags overlapping ranges',
         history: [next([0, 9], 1n, 10), next([1, 8], 10n, 5)],
         wrong: ['uniqueness'],
       },
       {
-        name: 'finds a range within a range',
+        name: 'flags numbers inside an allocated range',
         history: [next([0, 9], 1n, 10), next([0, 9], 3n), next([0, 9], 7n)],
         wrong: ['uniqueness', 'uniqueness'],
       },
       {
-        name: 'finds a number below one returned before',
+        name: 'flags a number below one returned earlier',
         history: [next([0, 1], 5n), next([2, 3], 4n)],
         wrong: ['order'],
       },
       {
-        name: 'reports a repeat after a return as both',
+        name: 'flags a sequential duplicate as both a uniqueness and an order violation',
         history: [next([0, 1], 5n), next([2, 3], 5n)],
         wrong: ['uniqueness', 'order'],
       },
       {
-        name: 'finds a number not above a current told before',
+        name: 'flags a number that does not exceed an earlier current',
         history: [current([0, 1], 5n), next([2, 3], 5n)],
         wrong: ['order'],
       },
       {
-        name: 'takes a current that jumps after a takeover',
+        name: 'accepts an inexact current that jumps ahead, as after a takeover',
         history: [next([0, 1], 5n), current([2, 3], 100n), next([4, 5], 101n)],
         wrong: [],
       },
       {
-        name: 'finds a current below a number returned before',
+        name: 'flags a current below a number returned earlier',
         history: [next([0, 1], 5n), current([2, 3], 4n)],
         wrong: ['current'],
       },
       {
-        name: 'finds a current that went back',
+        name: 'flags a current below an earlier current',
         history: [current([0, 1], 5n), current([2, 3], 4n)],
         wrong: ['current'],
       },
       {
-        name: 'finds a current within a range',
+        name: 'flags a current in the middle of an allocated range',
         history: [next([0, 9], 1n, 10), current([0, 9], 4n)],
         wrong: ['current'],
       },
       {
-        name: 'takes a current at the end of a range',
+        name: 'accepts a current at the end of a range',
         history: [next([0, 9], 1n, 10), current([0, 9], 10n)],
         wrong: [],
       },
-      { name: 'takes exact zero before anything', history: [exact([0, 1], 0n), next([2, 3], 1n)], wrong: [] },
+      { name: 'accepts an initial exact current of 0', history: [exact([0, 1], 0n), next([2, 3], 1n)], wrong: [] },
       {
-        name: 'takes an exact current that a next ended at',
+        name: 'accepts an exact current equal to the last allocated number',
         history: [next([0, 1], 5n), exact([2, 3], 5n)],
         wrong: [],
       },
       {
-        name: 'finds an exact current that nobody ended at',
+        name: 'flags an exact current that no call allocated',
         history: [next([0, 1], 5n), exact([2, 3], 6n)],
         wrong: ['current'],
       },
       {
-        name: 'lets an unknown next explain an exact current',
+        name: 'accepts an exact current that a next with an unknown outcome may have allocated',
         history: [next([0, 1], 5n), unknown([2, 3]), exact([4, 5], 6n)],
         wrong: [],
       },
       {
-        name: 'does not let an unknown next that began later explain it',
+        name: 'flags an exact current if the only next with an unknown outcome began later',
         history: [exact([0, 1], 6n), unknown([2, 3])],
         wrong: ['current'],
       },
       {
-        name: 'lets one unknown next explain one value only',
+        name: 'flags two different exact currents after a single next with an unknown outcome',
         history: [unknown([0, 1]), exact([2, 3], 6n), exact([4, 5], 8n)],
         wrong: ['current'],
       },
       {
-        name: 'lets one unknown next explain the same value twice',
+        name: 'accepts the same exact current twice after a single next with an unknown outcome',
         history: [unknown([0, 1]), exact([2, 3], 6n), exact([4, 5], 6n)],
         wrong: [],
       },
       {
-        name: 'does not squeeze an unknown range into too small a gap',
+        name: 'flags an exact current too low for the range of a next with an unknown outcome',
         history: [next([0, 1], 5n), unknown([2, 3], 3), exact([4, 5], 7n)],
         wrong: ['current'],
       },
       {
-        name: 'finds a number not above what advance lifted to',
+        name: 'flags a number that does not exceed the target of an earlier advance',
         history: [advance([0, 1], 9n, 9n), next([2, 3], 9n)],
         wrong: ['order'],
       },
       {
-        name: 'takes an advance of a counter that stood higher',
+        name: 'accepts an advance to a target below the counter',
         history: [next([0, 1], 9n), advance([2, 3], 5n, 9n), exact([4, 5], 9n)],
         wrong: [],
       },
       {
-        name: 'finds an advance that left the counter below its target',
+        name: 'flags an advance that returns less than its target',
         history: [advance([0, 1], 9n, 8n)],
         wrong: ['shape'],
       },
       {
-        name: 'finds an advance that said less than was handed out before',
+        name: 'flags an advance that returns less than a number allocated earlier',
         history: [next([0, 1], 9n), advance([2, 3], 5n, 6n)],
         wrong: ['current'],
       },
       {
-        name: 'lets an advance explain an exact current',
+        name: 'accepts an exact current equal to the target of an advance',
         history: [advance([0, 1], 9n, 9n), exact([2, 3], 9n)],
         wrong: [],
       },
       {
-        name: 'lets an unknown advance explain an exact current',
+        name: 'accepts an exact current equal to the target of an advance with an unknown outcome',
         history: [unknownAdvance([0, 1], 9n), exact([2, 3], 9n)],
         wrong: [],
       },
       {
-        name: 'does not let an advance that found the counter there already explain it',
+        name: 'flags an exact current that matches only an advance without effect',
         history: [current([0, 1], 9n), advance([2, 3], 9n, 9n), exact([4, 5], 9n)],
         wrong: ['current'],
       },
       {
-        name: 'does not let an advance that began later explain it',
+        name: 'flags an exact current that matches only a later advance',
         history: [exact([0, 1], 9n), advance([2, 3], 9n, 9n)],
         wrong: ['current'],
       },
-      { name: 'takes an unknown next that never happened', history: [unknown([0, 1]), next([2, 3], 1n)], wrong: [] },
-      { name: 'ignores what was refused', history: [refused([0, 1]), next([2, 3], 1n)], wrong: [] },
+      { name: 'accepts an unknown next with no effect', history: [unknown([0, 1]), next([2, 3], 1n)], wrong: [] },
+      { name: 'ignores refused calls', history: [refused([0, 1]), next([2, 3], 1n)], wrong: [] },
       {
-        name: 'finds an answer that is no range of the asked size',
+        name: 'flags a range whose size differs from the requested count',
         history: [{ ...next([0, 1], 5n, 3), count: 4 }],
         wrong: ['shape'],
       },
-      { name: 'finds number zero', history: [next([0, 1], 0n)], wrong: ['shape'] },
-      { name: 'finds a number past 2^63-1', history: [next([0, 1], 2n ** 63n)], wrong: ['shape'] },
+      { name: 'flags the number 0', history: [next([0, 1], 0n)], wrong: ['shape'] },
+      { name: 'flags a number above 2^63-1', history: [next([0, 1], 2n ** 63n)], wrong: ['shape'] },
     ];
   for (const { name, history, wrong } of rows) {
     it(name, () => {
@@ -177,7 +177,7 @@ describe('checkHistory', () => {
     });
   }
 
-  it('names the offending pair', () => {
+  it('includes both conflicting operations in a violation', () => {
     const [first, , last] = [next([0, 1], 9n), next([2, 3], 10n), next([4, 5], 4n)];
     const { violations } = checkHistory([first, last]);
     expect(violations[0]).to.include({
@@ -189,7 +189,7 @@ describe('checkHistory', () => {
     expect(showViolations(violations)).to.match(/^order: uid 1: 4 was .*\n.*"first":"9".*\n.*"first":"4"/);
   });
 
-  it('shows a few of many', () => {
+  it('truncates showViolations() at its limit and counts the rest', () => {
     const { violations } = checkHistory(Array.from({ length: 30 }, () => next([0, 9], 1n)));
     expect(showViolations(violations, 3).split('\n').at(-1)).to.equal('and 26 more');
   });

@@ -7,7 +7,7 @@ import { parseHistory } from '../../harness/history/history.js';
 const GOOD = operationToLine(next([1, 2], 5n, 3));
 
 describe('parseHistory', () => {
-  it('gives back every kind of operation as it was written', () => {
+  it('round-trips every kind of operation through operationToLine()', () => {
     const operations: RecordedOperation[] = [
       next([0, 1], 2n ** 63n - 2n, 2),
       unknown([2, 3], 4),
@@ -23,12 +23,12 @@ describe('parseHistory', () => {
     ).to.deep.equal(operations);
   });
 
-  it('takes answers that no service may give: the check is to find them', () => {
+  it('accepts a negative number in an outcome, leaving it to checkHistory()', () => {
     const wrong = next([0, 1], -1n, 3);
     expect(parseHistory(operationToLine(wrong), 'h').operations).to.deep.equal([wrong]);
   });
 
-  it('keeps faults apart', () => {
+  it('returns fault lines separately from operations', () => {
     const { faults, operations } = parseHistory(
       `{"fault":"kill a","fromNs":3}\n{"fault":"pause b","fromNs":-3,"toNs":4}\n`,
       'h',
@@ -42,14 +42,14 @@ describe('parseHistory', () => {
     ]);
   });
 
-  it('passes over empty lines', () => {
+  it('skips empty lines', () => {
     expect(parseHistory(`\n${GOOD}\r\n\n`, 'h'))
       .to.include({ cutOffLine: undefined })
       .and.to.have.property('operations')
       .with.lengthOf(1);
   });
 
-  it('leaves out a last line that is cut off, and says which', () => {
+  it('skips a truncated last line and reports it as cutOffLine', () => {
     for (let length = 1; length < GOOD.length; length += 1) {
       const { operations, cutOffLine } = parseHistory(`${GOOD}\n${GOOD.slice(0, length)}`, 'h');
       expect([operations.length, cutOffLine], GOOD.slice(0, length)).to.deep.equal([1, 2]);
@@ -76,7 +76,7 @@ describe('parseHistory', () => {
     );
   });
 
-  it('refuses any other line that is no JSON', () => {
+  it('rejects invalid JSON before the last line, naming the file and line', () => {
     expect(errorOf(`${GOOD}\n{"id":\n${GOOD}`)).to.match(
       /^run\.jsonl:2: a line must be one JSON object, got '\{"id":': /,
     );
@@ -129,7 +129,7 @@ describe('parseHistory', () => {
     });
   }
 
-  it('refuses a line that is JSON and no object', () => {
+  it('rejects a JSON line that is not an object', () => {
     expect(errorOf('7')).to.equal('run.jsonl:1: a line must be an object, got 7');
     expect(errorOf('[1]')).to.equal('run.jsonl:1: a line must be an object, got a list');
   });

@@ -6,7 +6,7 @@ import { advance, current, exact, forKey, next } from '../../harness/history/his
 import { parseHistory } from '../../harness/history/history.js';
 
 describe('a history with keys', () => {
-  it('is read as it was written', () => {
+  it('round-trips through operationToLine() and parseHistory()', () => {
     const operations = [
       forKey('007', next([0, 1], 1n)),
       forKey('a\n"\u{1f600}', advance([2, 3], 5n, 5n)),
@@ -15,7 +15,7 @@ describe('a history with keys', () => {
     expect(parseHistory(operations.map(operationToLine).join('\n'), 'h').operations).to.deep.equal(operations);
   });
 
-  it('must not give one operation a uid and a key', () => {
+  it('is rejected if an operation has both a uid and a key', () => {
     const line = operationToLine(next([0, 1], 1n)).replace('{', '{"key":"a",');
     expect(() => parseHistory(line, 'h')).to.throw('h:1: an operation must have a uid or a key, got both');
   });
@@ -27,7 +27,7 @@ describe('a history with keys', () => {
     ).to.deep.equal([]);
   });
 
-  it('may have keys that share a counter', () => {
+  it('is valid if different keys share a counter', () => {
     const shared = [
       forKey('a', next([0, 1], 1n)),
       forKey('b', next([2, 3], 2n, 3)),
@@ -37,12 +37,12 @@ describe('a history with keys', () => {
     expect(checkHistory(shared).violations).to.deep.equal([]);
   });
 
-  it('must not call the current number of a key exact', () => {
+  it('has a shape violation if the current number of a key is marked exact', () => {
     const { violations } = checkHistory([forKey('a', next([0, 1], 1n)), forKey('a', exact([2, 3], 1n))]);
     expect(violations.map(({ kind, key }) => [kind, key])).to.deep.equal([['shape', 'a']]);
   });
 
-  it('names the key of a duplicate, and draws that key alone', () => {
+  it('names the key of a duplicate, and shows only that key, escaped, in the timeline', () => {
     const operations = [
       forKey('<b>', next([0, 3], 7n)),
       forKey('other', next([0, 1], 7n)),

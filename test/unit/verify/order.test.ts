@@ -5,14 +5,14 @@ import { SeededRandom } from '../../harness/seeded-random.js';
 describe('orderOf', () => {
   const random = new SeededRandom(7);
   for (const count of [0, 1, 100, 5_000]) {
-    it(`sorts ${count} times as a comparison does, equal ones in the order given`, () => {
+    it(`orders ${count} timestamps like a stable comparison sort`, () => {
       const keys = Float64Array.from({ length: count }, () =>
         random.chance(0.5) ? random.below(50) - 25 : (random.below(2 ** 53) - 2 ** 52) / 4,
       );
       const expected = [...keys.keys()].sort((one, other) => keys[one]! - keys[other]! || one - other);
       expect([...orderOf(keys)]).to.deep.equal(expected);
     });
-    it(`sorts ${count} numbers of 63 bits as a comparison does`, () => {
+    it(`orders ${count} 63-bit integers like a stable comparison sort`, () => {
       const keys = BigInt64Array.from({ length: count }, () =>
         random.chance(0.5) ? BigInt(random.below(50)) : random.bits64() >> 1n,
       );
@@ -23,7 +23,7 @@ describe('orderOf', () => {
     });
   }
 
-  it('puts what never ends last', () => {
+  it('sorts Infinity last', () => {
     expect([...orderOf(Float64Array.of(Number.POSITIVE_INFINITY, -1, 2, 0))]).to.deep.equal([1, 3, 2, 0]);
   });
 });

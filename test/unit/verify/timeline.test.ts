@@ -29,7 +29,7 @@ describe('windowOf', () => {
     ]);
   });
 
-  it('keeps the pair, and what is nearest to it, when there is more than a page holds', () => {
+  it('keeps the conflicting pair and its nearest operations beyond OPERATIONS_MAX', () => {
     const operations = longHistory(2_000);
     const { bars, leftOutCount } = windowFor(operations);
     expect(bars).to.have.lengthOf(OPERATIONS_MAX);
@@ -52,7 +52,7 @@ describe('windowOf', () => {
     expect(bars.map(({ row }) => row)).to.deep.equal([0, 1, 0]);
   });
 
-  it('shades the faults of that time, and no others', () => {
+  it('includes only the faults that overlap the time window', () => {
     const faults = [
       { fault: 'before', fromNs: -9, toNs: -5 },
       { fault: 'into', fromNs: -5, toNs: 12 },
@@ -71,20 +71,20 @@ describe('timelineHtml', () => {
   const page = (operations: readonly RecordedOperation[], faults: readonly Fault[] = []) =>
     timelineHtml({ title: 'T', violations: checkHistory(operations).violations, operations, faults });
 
-  it('loads nothing, and lets nothing be loaded', () => {
+  it('references no external resources, and forbids them with a content security policy', () => {
     const html = page(longHistory(5), [{ fault: 'kill', fromNs: 0, toNs: 4 }]);
     expect(html).to.include(`content="default-src 'none'`);
     expect(html).not.to.match(/https?:|src=|@import|url\(/);
   });
 
-  it('marks the pair, links to it and jumps to it', () => {
+  it('anchors the conflicting operations, and links and scrolls to the violation', () => {
     const html = page([next([0, 1], 5n), next([2, 3], 5n)]);
     expect(html.match(/id="v1-operation"/g)).to.have.lengthOf(1);
     expect(html.match(/id="v1-earlier"/g)).to.have.lengthOf(1);
     expect(html).to.include('href="#v1-operation"').and.to.include('scrollIntoView');
   });
 
-  it('says of each bar what was called, what came of it and when', () => {
+  it('labels each bar with its call, outcome and times', () => {
     const html = page([
       next([0, 1_000_000], 5n, 3),
       unknown([0, 2], 4),
@@ -95,14 +95,14 @@ describe('timelineHtml', () => {
     expect(html).to.include('next(1, 4)\nunknown: TIMEOUT').and.to.include('refused: NOT_OWNER');
   });
 
-  it('takes no markup from a history', () => {
+  it('escapes HTML in client and fault names', () => {
     const hostile = { ...next([2, 3], 5n), client: '<script>alert(1)</script>"&' };
     const html = page([next([0, 1], 5n), hostile], [{ fault: '<img onerror=x>', fromNs: 1 }]);
     expect(html).not.to.match(/<script>alert|<img/);
     expect(html).to.include('&lt;script&gt;alert(1)&lt;/script&gt;&quot;&amp;').and.to.include('&lt;img onerror=x&gt;');
   });
 
-  it('has a bounded size, however much is violated', () => {
+  it('shows at most five violations and stays below 3 MiB', () => {
     const operations = Array.from({ length: 20_000 }, (_, at) => next([at * 2, at * 2 + 1], 1n));
     const html = page(operations);
     expect(html.length).to.be.below(2 ** 20 * 3);
