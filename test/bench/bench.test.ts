@@ -24,11 +24,11 @@ describe('bench', () => {
     results.add(['50 × 1', SYSTEMS.redis], { callsPerSecond: 20_000, serverUs: 20 });
     results.add(['50 × 1', SYSTEMS.waiting], { callsPerSecond: 5_000, serverUs: 30 });
     expect(report(results).match(/^(##|\| 50).*/gm)).to.deep.equal([
-      '## The Node client beside Redis',
+      '## The Node client compared with Redis',
       '| 50 × 1 | 1 | 10,000 | 0.50 × | - | 2.0 × | 60 | 3.0 × | - | 2.0 × |',
-      '## The cost of a lone call',
+      '## The cost of a single call',
       '## Guards',
-      "| 50 × 1: server CPU over Redis' with `WAIT` | ≤ 0.9 | 2 | no |",
+      '| 50 × 1: server CPU relative to Redis with `WAIT` | ≤ 0.9 | 2 | no |',
     ]);
   });
 

@@ -1,5 +1,5 @@
 // `npm run bench`: seqsvr beside Redis and bare Node servers, in turns on one machine.
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
@@ -93,16 +93,23 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
   for (const [parts, measure] of STEPS) {
     const name = parts.filter((part) => stage.options.parts.includes(part)).join(', ');
     if (name === '') continue;
-    const startMs = performance.now();
+    const [startMs, stolenBeforeMs] = [performance.now(), stolenMs()];
     await measure(stage).catch((error: unknown) => {
       if (!interrupt.aborted) console.error(`${name} could not be measured: ${messageOf(error)}`);
       code = 1;
     });
     await stage.clear();
     if (interrupt.aborted) break;
-    console.log(`${name}: ${Math.round((performance.now() - startMs) / 1_000)} s`);
+    const tookMs = performance.now() - startMs;
+    const stolenPercent = (100 * (stolenMs() - stolenBeforeMs)) / (tookMs * cpus().length);
+    console.log(`${name}: ${Math.round(tookMs / 1_000)} s, with ${stolenPercent.toFixed(1)} % of CPU steal`);
   }
   return code;
+}
+
+/** The time for which a hypervisor has withheld this machine's cores. Linux counts it in ticks of 10 ms. */
+function stolenMs(): number {
+  return 10 * Number(readFileSync('/proc/stat', 'utf8').split(/\s+/)[8]);
 }
 
 function measurePlainLoads(stage: Stage): Promise<void> {

@@ -22,13 +22,13 @@ interface Table {
  */
 export function report(results: Results): string {
   const tables: readonly (readonly [string, Table])[] = [
-    ['At rest', restTable(results)],
+    ['Idle cost', restTable(results)],
     ['Small layouts', layoutTable(results)],
     ['One active node compared with spread sections', directTable(results)],
-    ['The Node client beside Redis', fleetTable(results)],
-    ['The cost of a lone call', floorTable(results)],
+    ['The Node client compared with Redis', fleetTable(results)],
+    ['The cost of a single call', floorTable(results)],
     ['Messages and operations', costTable(results)],
-    ["Redis' protocol and HTTP", portTable(results)],
+    ['The Redis protocol and HTTP', portTable(results)],
     ['Through a gateway', gatewayTable(results)],
     ['Latency', wireTable(results)],
     ['Longest turns', turnTable(results)],
@@ -75,10 +75,10 @@ function layoutTable(results: Results): Table {
     columns: ['measure', 'result', 'baseline', 'ratio'],
     labelCount: 1,
     rows: [
-      row('`serve` beside `dev`: ms from the command to the first number', 'startMs', 1),
-      row('`serve` beside `dev`, idle: memory, MB', 'bytes', 1e6),
-      row('`serve` beside `dev`, idle: CPU, % of a core', 'corePercent', 1),
-      row('Three combined processes beside six separate ones, idle: memory, MB', 'bytes', 1e6, [
+      row('`serve` compared with `dev`: ms from the command to the first number', 'startMs', 1),
+      row('`serve` compared with `dev`, idle: memory, MB', 'bytes', 1e6),
+      row('`serve` compared with `dev`, idle: CPU, % of a core', 'corePercent', 1),
+      row('Three combined processes compared with six separate ones, idle: memory, MB', 'bytes', 1e6, [
         'combined',
         'separate',
       ]),
@@ -122,7 +122,7 @@ function fleetTable(results: Results): Table {
     const of = (figure: Figure): string => showRounded(results.median(figure, [load, system]));
     return [load, label, of('callsPerSecond'), ...overEach('callsPerSecond'), of('serverUs'), ...overEach('serverUs')];
   };
-  const over = ['over lone', 'replicated', 'with `WAIT`'];
+  const over = ['relative to single', 'replicated', 'with `WAIT`'];
   return {
     columns: ['clients × callers', 'AllocSvrs', 'calls/s', ...over, 'server CPU, µs', ...over],
     labelCount: 2,
@@ -183,7 +183,7 @@ function portTable(results: Results): Table {
     showTimes(results.ratio('serverUs', [load, gateway], [load, baseline])),
   ];
   return {
-    columns: ['load', 'baseline', 'at the owner, µs', 'over the baseline', 'both with TLS', 'through a gateway'],
+    columns: ['load', 'baseline', 'at the owner, µs', 'relative to the baseline', 'both with TLS', 'through a gateway'],
     labelCount: 2,
     rows: [
       row('`INCR`, `-P 1`', 'INCR -P 1', redis),
@@ -224,7 +224,7 @@ function wireTable(results: Results): Table {
     columns: ['calls/s', 'ms', 'p50', 'p99', 'p99.9', 'longest'],
     labelCount: 2,
     rows: WIRE_RATES.flatMap((rate) => [
-      row(rate, 'at rest', 'at rest'),
+      row(rate, 'without a move', 'at rest'),
       row(rate, 'while a busy section moves', 'with a move'),
       row(rate, 'lateness of a C timer', 'C timer'),
     ]),
@@ -232,7 +232,11 @@ function wireTable(results: Results): Table {
 }
 
 function turnTable(results: Results): Table {
-  const labels = { rest: 'At rest', move: 'While a section moves', drain: 'While an AllocSvr is drained and refilled' };
+  const labels = {
+    rest: 'Without a move',
+    move: 'While a section moves',
+    drain: 'While an AllocSvr is drained and refilled',
+  };
   return {
     columns: ['longest turn', 'CPU, ms'],
     labelCount: 1,
@@ -251,8 +255,8 @@ function memoryTable(results: Results): Table {
     rows: [
       ['Each of 10,000,000 neighbouring uids', showRounded(results.median('bytes', ['counter', 'uid']))],
       ['Each of 1,000,000 keys', showRounded(results.median('bytes', ['counter', 'key']))],
-      ["Each of 10,000 idle connections in Redis' protocol, resident", showRounded(idleBytes('Redis'))],
-      ['Each of 10,000 idle connections in HTTP, resident', showRounded(idleBytes('HTTP'))],
+      ['Each of 10,000 idle Redis connections, resident', showRounded(idleBytes('Redis'))],
+      ['Each of 10,000 idle HTTP connections, resident', showRounded(idleBytes('HTTP'))],
     ],
   };
 }
