@@ -27,11 +27,12 @@ import { type ProcessContext, type Running, runProcess, systemProcess } from './
 import { SAME_PRESS_MS } from './signals.js';
 import type { SingleNodeConfig } from './single-node.js';
 import { requireTls } from './tls-files.js';
-import { stopLimitsOf } from './stop-limits.js';
+import { COMBINED_STOP_LIMIT_MS, STOP_LIMIT_MS, stopLimitsOf } from './stop-limits.js';
 
 interface RunOptions {
   readonly logLevel: LogLevel;
-  readonly stopLimitMs: number;
+  /** The default depends on the roles of the process. */
+  readonly stopLimitMs: number | undefined;
 }
 
 interface StartFlags extends RunOptions {
@@ -105,7 +106,7 @@ function startCombined(
 /** Sets up the process for its nodes. Lines about the process itself carry the name of the first. */
 function run(
   nodes: readonly [LoadedConfig, ...LoadedConfig[]],
-  { logLevel, stopLimitMs }: RunOptions,
+  { logLevel, stopLimitMs = nodes.length > 1 ? COMBINED_STOP_LIMIT_MS : STOP_LIMIT_MS }: RunOptions,
   serveNodes: (context: ProcessContext, logOf: (config: NodeConfig) => NodeLog) => Promise<Running>,
 ): Promise<never> {
   quietGrpc();

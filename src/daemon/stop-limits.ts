@@ -3,6 +3,8 @@ import { SeqError } from '../base/errors.js';
 
 /** How long a graceful stop may take by default before the process exits anyway. Even kill -9 loses no data. */
 export const STOP_LIMIT_MS = 25_000;
+/** The default of a process with a store and an AllocSvr, which usually hands off all sections of its cluster. */
+export const COMBINED_STOP_LIMIT_MS = 110_000;
 /** A gateway may need 13 s to close its ports. */
 const STOP_LIMIT_MIN_MS = 15_000;
 const STOP_LIMIT_MAX_MS = 3_600_000;

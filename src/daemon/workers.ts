@@ -9,6 +9,7 @@ import type { LogLevel } from '../telemetry/log.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, withSecurity } from './security.js';
 import { type Child, type ChildSpec, Supervisor } from './supervisor.js';
+import { STOP_LIMIT_MS } from './stop-limits.js';
 
 /**
  * How long a report is retried. A report saves the arbiter from waiting out a lease. A newly elected leader restarts
@@ -22,13 +23,13 @@ const REPORTS_MAX = 256;
 interface InheritedOptions {
   readonly config: string;
   readonly logLevel: LogLevel;
-  readonly stopLimitMs: number;
+  readonly stopLimitMs: number | undefined;
 }
 
 /** Runs `workers: N`: supervises N AllocSvr processes and reports their exits to the stores. */
 export async function serveWorkers(
   config: SupervisorConfig,
-  { config: configFile, logLevel, stopLimitMs }: InheritedOptions,
+  { config: configFile, logLevel, stopLimitMs = STOP_LIMIT_MS }: InheritedOptions,
   context: ProcessContext,
 ): Promise<Running> {
   const { clock, random, log } = context;

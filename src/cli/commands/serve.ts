@@ -33,7 +33,7 @@ export function serveCommand({ output }: Streams, choose: Choose): CliCommand {
         .example('$0 serve --data /var/lib/seqsvr --host 0.0.0.0 --insecure', 'Serve a trusted network without TLS'),
     (args) =>
       choose(async () => {
-        const stopLimitMs = parseStopLimitMs(args.stopTimeout);
+        const stopLimitMs = args.stopTimeout === undefined ? undefined : parseStopLimitMs(args.stopTimeout);
         const tls = { ca: args.tlsCa, cert: args.tlsCert, key: args.tlsKey, tokens: args.tlsTokens };
         const flags = { ...args, port: parseInteger('--port', args.port), insecure: parseInsecure(args.insecure), tls };
         // Set the V8 flags BEFORE the modules of the node are loaded.

@@ -1,6 +1,6 @@
 import { formatDuration } from '../../base/duration.js';
 import { setUpHeap } from '../../daemon/heap.js';
-import { parseStopLimitMs, STOP_LIMIT_MS } from '../../daemon/stop-limits.js';
+import { COMBINED_STOP_LIMIT_MS, parseStopLimitMs, STOP_LIMIT_MS } from '../../daemon/stop-limits.js';
 import { LOG_LEVELS } from '../../telemetry/log-level.js';
 import { asLeaf, type Choose, type CliCommand, defineCommand, keepLastValues } from '../command.js';
 import { fromEnv, parseInteger } from '../connection.js';
@@ -38,7 +38,7 @@ export function startCommand(_streams: Streams, choose: Choose): CliCommand {
     (args) =>
       choose(async () => {
         const worker = args.worker === undefined ? undefined : parseInteger('--worker', args.worker);
-        const stopLimitMs = parseStopLimitMs(args.stopTimeout);
+        const stopLimitMs = args.stopTimeout === undefined ? undefined : parseStopLimitMs(args.stopTimeout);
         // Set the V8 flags BEFORE the modules of the node are loaded.
         setUpHeap();
         const { start } = await import('../../daemon/start.js');
@@ -55,8 +55,9 @@ export function processOptions() {
     'log-level': fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'Minimum log level' }),
     'stop-timeout': fromEnv('stop-timeout', {
       type: 'string',
-      default: formatDuration(STOP_LIMIT_MS),
-      describe: 'Time limit of a graceful stop, 15s to 1h; the service manager must allow 5s more',
+      describe:
+        `Time limit of a graceful stop, 15s to 1h (default: ${formatDuration(STOP_LIMIT_MS)}, or ` +
+        `${formatDuration(COMBINED_STOP_LIMIT_MS)} for two roles); the service manager must allow 5s more`,
       requiresArg: true,
     }),
   };

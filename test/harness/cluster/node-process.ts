@@ -79,7 +79,8 @@ export class NodeProcess {
     child.kill(signal);
     // A store that has a supervisor waits 3 s for its word, so that the AllocSvrs of a group that is stopped go first.
     if (signal === 'SIGTERM' && child.connected) child.send({ type: 'stop' }, () => undefined);
-    const limitMs = parseDurationMs(this.#env['SEQSVR_STOP_TIMEOUT'] ?? '25s') + EXIT_MARGIN_MS;
+    const byDefault = this.configFiles.length > 1 ? '110s' : '25s';
+    const limitMs = parseDurationMs(this.#env['SEQSVR_STOP_TIMEOUT'] ?? byDefault) + EXIT_MARGIN_MS;
     await until(`${this.name} ends on ${signal}`, limitMs, () => !this.isRunning || undefined);
     return child.exitCode ?? child.signalCode;
   }
