@@ -69,7 +69,7 @@ export type AllocTelemetry = Telemetry<AllocEvent, WatchedAlloc> &
 /** Connects the gateways of a process to its metrics. */
 export interface GatewayTelemetry {
   readonly observeGateway: Observer<GatewayEvent>;
-  /** Attaches the HTTP gateway, if there is one. */
+  /** Attaches the HTTP port, if there is one. */
   watchGateway(gateway: Pick<HttpGateway, 'stats'>): void;
   watchRedis(gateway: { readonly stats: RedisReading }): void;
   /** Counts a call that was refused for a full share. */

@@ -478,7 +478,7 @@ export function addClientMetrics(metrics: Metrics, read: () => ClientReading | u
 /** The HTTP status classes. 429 is separate because it indicates overload. */
 const STATUS_CLASSES = ['2xx', '4xx', '429', '5xx'] as const;
 
-/** The connection stats of the HTTP gateway. */
+/** The connection stats of the HTTP port. */
 interface GatewayReading {
   readonly openCount: number;
   readonly refusedCount: number;
@@ -497,7 +497,7 @@ export function addGatewayMetrics(
 ): (answer: { readonly status: number; readonly tookMs: number }) => void {
   const answers = metrics.counterBy(
     'seqsvr_http_requests_total',
-    'Requests that the HTTP gateway answered, by status class.',
+    'Requests that the HTTP port answered, by status class.',
     {
       label: 'result',
       values: STATUS_CLASSES,
@@ -507,10 +507,10 @@ export function addGatewayMetrics(
     'seqsvr_http_request_duration_seconds',
     'Time from receiving the headers of an HTTP request to its response.',
   );
-  metrics.gauge('seqsvr_http_connections_open', 'Open connections to the HTTP gateway.', () => read()?.openCount ?? 0);
+  metrics.gauge('seqsvr_http_connections_open', 'Open connections to the HTTP port.', () => read()?.openCount ?? 0);
   metrics.countersOf(
     'seqsvr_http_connections_cut_total',
-    'Connections that the HTTP gateway rejected or closed, by reason.',
+    'Connections that the HTTP port rejected or closed, by reason.',
     'reason',
     () => ({
       too_many: read()?.refusedCount ?? 0,

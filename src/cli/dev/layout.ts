@@ -3,7 +3,7 @@ import { invalid, SeqError, show } from '../../base/errors.js';
 import type { NodeSpec } from '../../daemon/supervisor.js';
 import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
 
-/** The listener name of the proxy in front of the HTTP gateways. */
+/** The listener name of the proxy in front of the HTTP ports. */
 export const HTTP_PROXY = 'http';
 /** How far the HTTP port lies above the cluster's port. */
 export const HTTP_PROXY_OFFSET = 10;
