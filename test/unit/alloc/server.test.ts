@@ -15,7 +15,7 @@ import { grpcTransport, type Transport } from '../../../src/rpc/transport.js';
 import { until } from '../../harness/until.js';
 import { expectIdle } from '../../harness/idle.js';
 import { FakeStore } from '../../harness/fixtures/fake-store.js';
-import { serveStore } from './store-over-wire.js';
+import { serveStore, STALL_TOLERANT_TERMS } from './store-over-wire.js';
 
 const WAIT = { timeoutMs: 2000 };
 
@@ -61,7 +61,7 @@ describe('AllocServer', () => {
     store = new FakeStore();
     store.assign('a', 0, 1);
     store.assign('b', 2);
-    storeServer = await serveStore({ store, clock });
+    storeServer = await serveStore({ store, clock, terms: STALL_TOLERANT_TERMS });
     alloc = await start();
     channel = new GrpcChannel({ address: alloc.address, clock });
   });

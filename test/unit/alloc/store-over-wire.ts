@@ -1,6 +1,7 @@
 import type { Clock } from '../../../src/base/clock.js';
 import type { SeqError } from '../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq } from '../../../src/model/ids.js';
+import { type LeaseTerms, MARGIN_MAX_MS } from '../../../src/model/lease.js';
 import {
   incomingToWire,
   leaseTermsToWire,
@@ -34,6 +35,12 @@ import type { Assignment, Caller } from '../../../src/store/client/client.js';
 import type { FakeStore } from '../../harness/fixtures/fake-store.js';
 
 /**
+ * Lease terms for tests that use the real clock and do not retry. A busy machine can stall the process for longer than
+ * the usual margin, and the AllocSvr then answers UNAVAILABLE until its next renewal.
+ */
+export const STALL_TOLERANT_TERMS = { marginMs: MARGIN_MAX_MS };
+
+/**
  * Serves a FakeStore over real gRPC, as a StoreSvr that leads. `refuse` speaks first: what it returns is the answer.
  */
 export function serveStore(options: {
@@ -41,8 +48,10 @@ export function serveStore(options: {
   clock: Clock;
   refuse?: (method: string) => SeqError | undefined;
   address?: string;
+  /** Overrides the lease terms of the store. */
+  terms?: Partial<LeaseTerms>;
 }): Promise<GrpcServer> {
-  const { store, clock } = options;
+  const { store, clock, terms } = options;
   const handlers = new Handlers({ clock, onBug: (error) => console.error(error) });
   const unary = <Request, Response>(method: string, answer: (request: Request) => Promise<Response>) =>
     handlers.unary<Request, Response>((request) => {
@@ -53,12 +62,15 @@ export function serveStore(options: {
   const implementation = {
     register: unary<RegisterRequest, RegisterResponse>('register', async () => {
       const { clusterId, geometry, raiseBy, lease } = await store.register();
-      return { clusterId, geometry: { ...geometry }, raiseBy, lease: leaseTermsToWire(lease) };
+      return { clusterId, geometry: { ...geometry }, raiseBy, lease: leaseTermsToWire({ ...lease, ...terms }) };
     }),
     renew: unary<RenewRequest, RenewResponse>('renew', async (request) => {
       const routingVersion = request.routingVersion === undefined ? undefined : versionFromWire(request.routingVersion);
       const { lease, assignment } = await store.renewOnce({ ...CALLER, routingVersion });
-      return { lease: leaseTermsToWire(lease), assignment: assignment === undefined ? undefined : toWire(assignment) };
+      return {
+        lease: leaseTermsToWire({ ...lease, ...terms }),
+        assignment: assignment === undefined ? undefined : toWire(assignment),
+      };
     }),
     raise: unary<RaiseRequest, RaiseResponse>('raise', async ({ raises }) => {
       const asks = raises.map(({ section, epoch, to }) => ({

@@ -8,7 +8,7 @@ import { exchangeMethod, type OpsClientStream, type OpsReply } from '../../../..
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import type { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { FakeStore } from '../../../harness/fixtures/fake-store.js';
-import { serveStore } from '../store-over-wire.js';
+import { serveStore, STALL_TOLERANT_TERMS } from '../store-over-wire.js';
 import { frameOf, type FrameOptions, type Op, shown } from '../../../harness/fixtures/exchange.js';
 
 /** A client's end of a stream, one frame at a time. */
@@ -68,7 +68,7 @@ describe('Exchange over gRPC', () => {
   beforeEach(async () => {
     store = new FakeStore();
     store.assign('a', 0, 1);
-    storeServer = await serveStore({ store, clock });
+    storeServer = await serveStore({ store, clock, terms: STALL_TOLERANT_TERMS });
     alloc = await AllocServer.start({
       id: 'a',
       listen: '127.0.0.1:0',
