@@ -968,6 +968,13 @@ describe('AllocNode', () => {
       expect(store.counts.drain).to.equal(1);
     });
 
+    it('releases a section that it first learns of from the reply to its drain request', async () => {
+      await started(0);
+      store.assign('a', 2);
+      await node.drain({ withinMs: 2000 });
+      expect(store.releases.map((runs) => runs.map(({ firstSection }) => firstSection))).to.deep.equal([[0, 2]]);
+    });
+
     it('releases its sections even if the drain request fails', async () => {
       await started(0, 2);
       store.failures.set('drain', UNKNOWN);

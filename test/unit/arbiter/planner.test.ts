@@ -176,13 +176,19 @@ describe('planAssignment with zones', () => {
       zoned('a5', 'y'),
       zoned('a6', 'y'),
     ];
-    const counts = countsAfter(plannerInputOf({ allocs, held: [] }).view, []);
-    expect(Object.keys(counts)).to.have.length(6);
     const input = plannerInputOf({ allocs, held: ownedRanges([22, undefined]) });
     const after = countsAfter(input.view, planned(input));
     expect([after['a1']! + after['a2']! + after['a3']!, after['a4']! + after['a5']! + after['a6']!]).to.deep.equal([
       11, 11,
     ]);
+  });
+
+  it('gives each zone a share in proportion to its live AllocSvrs, including the remainder', () => {
+    const allocs = ['x', 'x', 'x', 'y', 'y', 'y', 'y'].map((zone, at) => zoned(`a${at + 1}`, zone));
+    const input = plannerInputOf({ allocs, held: ownedRanges([21, undefined]), expired: [a] });
+    const after = countsAfter(input.view, planned(input));
+    const sumOf = (...ids: string[]) => ids.reduce((sum, id) => sum + after[id]!, 0);
+    expect([sumOf('a1'), sumOf('a2', 'a3'), sumOf('a4', 'a5', 'a6', 'a7')]).to.deep.equal([0, 7, 14]);
   });
 
   it('spreads the sections of a failed zone over all other zones', () => {

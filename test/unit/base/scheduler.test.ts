@@ -173,7 +173,7 @@ describe('FairQueue, admitting callers', () => {
 describe('FairQueue, pacing results', () => {
   const PER_TURN = 32;
 
-  it('resumes at most tasksPerTurn waiters per turn, whether they resolve or reject', async () => {
+  it('resumes at most tasksPerTurn waiters per turn, in order, whether they resolve or reject', async () => {
     const deferred: (() => void)[] = [];
     const calls = new FairQueue({ nowMs: () => 0, defer: (fire) => deferred.push(fire) }, { tasksPerTurn: PER_TURN });
     const count = 2 * PER_TURN + 5;
@@ -189,9 +189,7 @@ describe('FairQueue, pacing results', () => {
       for (const fire of deferred.splice(0)) fire();
     }
     expect(counts).to.deep.equal([PER_TURN, 2 * PER_TURN, count, count]);
-    expect([...answered].sort((one, other) => one - other)).to.deep.equal(
-      Array.from({ length: count }, (_, call) => call),
-    );
+    expect(answered).to.deep.equal(Array.from({ length: count }, (_, call) => call));
     // Nobody waits, and nothing wakes the process.
     expect(deferred).to.deep.equal([]);
   });

@@ -459,6 +459,19 @@ describe('client/reader', () => {
       expect((await watch.next()).value).to.include({ upTo: 3n });
     });
 
+    it('warns again after a minute if the owner still returns RESOURCE_EXHAUSTED', async () => {
+      const warnedAtMs: number[] = [];
+      cluster = new ScriptedCluster({ onWarning: () => warnedAtMs.push(cluster.clock.nowMs()) });
+      cluster.client.watch([{ counter: cluster.client.uid(1), after: 0 }]);
+      await cluster.clock.elapse(20);
+      const startMs = cluster.clock.nowMs();
+      for (let second = 0; second < 65; second++) {
+        cluster.watch.tell({ error: errorToDetail(new SeqError('RESOURCE_EXHAUSTED', 'the owner is full')) });
+        await cluster.clock.elapse(1_000);
+      }
+      expect(warnedAtMs).to.deep.equal([startMs, startMs + 60_000]);
+    });
+
     it('keeps watching and emits a process warning if onWarning throws', async () => {
       cluster = new ScriptedCluster({ onWarning: () => expect.fail('no logger') });
       const warned = once(process, 'warning');

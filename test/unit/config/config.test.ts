@@ -269,6 +269,7 @@ describe('config', () => {
     ['a nodeId that is not in members', withLine(STORE, 'nodeId: 2'), ['nodeId', '2']],
     ['a name that is not the member’s', withLine(STORE, 'name: c'), ['name', "'a'", "'c'"]],
     ['an empty members list', withLine(STORE, 'members: []'), ['1, 3 or 5', '0']],
+    ['two founding members', three(''), ['x.yaml:10: members', '1, 3 or 5', 'got 2']],
     ['a member twice', three("{ id: 2, name: c, peerAddress: 'h:6', address: 'h:5' }"), ['id', '2 twice']],
     ['a uid that is no whole number', `${STORE}\ngeometry: { lastUid: 1.5 }`, ['geometry.lastUid', '1.5']],
     ['a firstUid above lastUid', `${STORE}\ngeometry: { firstUid: 2, lastUid: 1 }`, ['2..1']],

@@ -18,6 +18,8 @@ type Step = readonly [WithoutCounter<Operation<Name>>, Readonly<Record<string, s
  * Marks a step that needs an id of the caller's choice or a duration, which a protocol with tickets keeps to itself.
  */
 const RAW = 'raw';
+/** The protocols that reserve, settle and poll many counters in one request. */
+const PROTOCOLS_WITH_BATCHES = ['unary gRPC', 'HTTP'];
 const INVALID = 'INVALID_ARGUMENT';
 const next = (count = 1, floor = 0n) => ({ type: 'next', count, floor }) as const;
 const current = (floor = 0n) => ({ type: 'current', floor }) as const;
@@ -128,6 +130,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
 
         before(async () => {
           protocol = await open(server.address, server.local);
+          expect('performMany' in protocol, 'has batches').to.equal(PROTOCOLS_WITH_BATCHES.includes(protocolName));
         });
         after(() => protocol.close());
 
@@ -164,44 +167,44 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           expect(String(answer['token'])).not.to.equal(String(token));
         });
 
-        it('reserves, settles, cancels and polls 600 counters per request if the protocol has batches', async () => {
-          const many = protocol.performMany?.bind(protocol);
-          if (many === undefined) return;
-          const counters = Array.from({ length: 600 }, (_, at) => newName(at % 10 === 0 ? 'uid' : 'key'));
-          const all = <Fields>(fields: Fields) => counters.map((counter) => ({ ...fields, counter }));
-          const valuesOf = (answers: Answer[], name: string) => [
-            answers.length,
-            ...new Set(answers.map((answer) => String(answer[name]))),
-          ];
-          expect(valuesOf(await many(all(reserve('a'))), 'seq')).to.deep.equal([600, '1']);
-          expect(valuesOf(await many(all(reserve('b'))), 'seq')).to.deep.equal([600, '2']);
-          expect(valuesOf(await many(all(settle('b', { seq: 2n, cancel: true }))), 'outcome')).to.deep.equal([
-            600,
-            'late',
-          ]);
-          const poll = many(all(stable()), 9_000);
-          await play(counters[599]!, [[settle('a', { seq: 1n }), { outcome: 'inTime' }]]);
-          expect((await poll).map((answer) => String(answer['stable'])).join('')).to.equal(`${'0'.repeat(599)}2`);
-          expect(valuesOf(await many(all(settle('a', { seq: 1n }))), 'outcome')).to.deep.equal([600, 'inTime']);
-          expect(valuesOf(await many(all(stable())), 'stable')).to.deep.equal([600, '2']);
-        });
-
-        it('fails batch items individually without waiting, and rejects a batch of 1,001 items', async () => {
-          const many = protocol.performMany?.bind(protocol);
-          if (many === undefined) return;
-          for (const fields of [stable(), reserve('a'), settle('a')]) {
-            const answers = await many(
-              [LAST_UID + 1n, newName('key')].map((counter) => ({ ...fields, counter })),
-              fields.type === 'stable' ? 60_000 : undefined,
-            );
-            expect(answers.map(({ error }) => (error as SeqError | undefined)?.code)).to.deep.equal([
-              INVALID,
-              undefined,
+        if (PROTOCOLS_WITH_BATCHES.includes(protocolName)) {
+          it('reserves, settles, cancels and polls 600 counters per request', async () => {
+            const many = protocol.performMany!.bind(protocol);
+            const counters = Array.from({ length: 600 }, (_, at) => newName(at % 10 === 0 ? 'uid' : 'key'));
+            const all = <Fields>(fields: Fields) => counters.map((counter) => ({ ...fields, counter }));
+            const valuesOf = (answers: Answer[], name: string) => [
+              answers.length,
+              ...new Set(answers.map((answer) => String(answer[name]))),
+            ];
+            expect(valuesOf(await many(all(reserve('a'))), 'seq')).to.deep.equal([600, '1']);
+            expect(valuesOf(await many(all(reserve('b'))), 'seq')).to.deep.equal([600, '2']);
+            expect(valuesOf(await many(all(settle('b', { seq: 2n, cancel: true }))), 'outcome')).to.deep.equal([
+              600,
+              'late',
             ]);
-            const tooMany = many(Array.from({ length: 1_001 }, () => ({ ...fields, counter: 1n })));
-            expect(await tooMany.catch((error: SeqError) => error.code)).to.equal(INVALID);
-          }
-        });
+            const poll = many(all(stable()), 9_000);
+            await play(counters[599]!, [[settle('a', { seq: 1n }), { outcome: 'inTime' }]]);
+            expect((await poll).map((answer) => String(answer['stable'])).join('')).to.equal(`${'0'.repeat(599)}2`);
+            expect(valuesOf(await many(all(settle('a', { seq: 1n }))), 'outcome')).to.deep.equal([600, 'inTime']);
+            expect(valuesOf(await many(all(stable())), 'stable')).to.deep.equal([600, '2']);
+          });
+
+          it('fails batch items individually without waiting, and rejects a batch of 1,001 items', async () => {
+            const many = protocol.performMany!.bind(protocol);
+            for (const fields of [stable(), reserve('a'), settle('a')]) {
+              const answers = await many(
+                [LAST_UID + 1n, newName('key')].map((counter) => ({ ...fields, counter })),
+                fields.type === 'stable' ? 60_000 : undefined,
+              );
+              expect(answers.map(({ error }) => (error as SeqError | undefined)?.code)).to.deep.equal([
+                INVALID,
+                undefined,
+              ]);
+              const tooMany = many(Array.from({ length: 1_001 }, () => ({ ...fields, counter: 1n })));
+              expect(await tooMany.catch((error: SeqError) => error.code)).to.equal(INVALID);
+            }
+          });
+        }
 
         it('keeps a key separate from the uid with the same digits, and marks only the uid exact', async () => {
           const uid = newName('uid');

@@ -35,7 +35,6 @@ describe('conf-changer', () => {
   const rows: readonly Row[] = [
     { why: 'adds a voter', from: { voters: [1] }, steps: 'v2', to: '1 2' },
     { why: 'adds a learner', from: { voters: [1] }, steps: 'l2', to: '1 ~2' },
-    { why: 'adds a learner without entering a joint configuration', from: { voters: [1] }, steps: 'l2', to: '1 ~2' },
     { why: 'promotes a learner', from: { voters: [1], learners: [2] }, steps: 'v2', to: '1 2' },
     { why: 'demotes a voter', from: { voters: [1, 2] }, steps: 'l2', to: '1 ~2' },
     { why: 'removes a voter', from: { voters: [1, 2] }, steps: 'r2', to: '1' },
@@ -133,6 +132,11 @@ describe('conf-changer', () => {
     expect(resultOf(applySimple(trackedOf({ voters: [1, 2, 3] }), changeOf('v4 l5 l6').steps, MADE))).to.equal(
       '1 2 3 4 ~5 ~6',
     );
+  });
+
+  it('adds several learners in one simple step', () => {
+    const changed = applySimple(trackedOf({ voters: [1] }), changeOf('l2 l3 l4').steps, MADE);
+    expect(resultOf(changed)).to.equal('1 ~2 ~3 ~4');
   });
 
   describe('progress tracking', () => {

@@ -250,6 +250,22 @@ describe('election', () => {
       expect(terms, 'nobody was asked for a vote that a crash could take back').to.deep.equal([0, 0, 0]);
     });
 
+    it('a leader that crashes before its first entry is persisted leads again only in a later term', () => {
+      const node = candidate();
+      node.isDiskSlow = true;
+      node.hear({ from: 2, term: 1, type: 'voteReply', granted: true });
+      expect(stateOf(node.core)).to.include({ role: 'leader', term: 1 });
+      node.restart();
+      node.isDiskSlow = false;
+      expect(node.entries).to.deep.equal([]);
+      node.campaign();
+      // The network delivers the replies of the first campaign again.
+      for (const type of ['preVoteReply', 'voteReply'] as const) node.hear({ from: 2, term: 1, type, granted: true });
+      expect(node.core.role).not.to.equal('leader');
+      for (const type of ['preVoteReply', 'voteReply'] as const) node.hear({ from: 2, term: 2, type, granted: true });
+      expect(stateOf(node.core)).to.include({ role: 'leader', term: 2 });
+    });
+
     it('keeps its vote when it steps down within a term', () => {
       const node = leading();
       node.tick(node.core.options.electionTicks * 2);
@@ -270,10 +286,15 @@ describe('election', () => {
   });
 
   describe('election restriction (Raft 5.4.1)', () => {
-    it('a preVote carries the index and term of the last entry', () => {
-      const node = candidate({ terms: [1, 1, 3], hardState: { term: 3 } });
-      node.timeOut();
-      expect(node.sent('preVote').every(({ lastIndex, lastTerm }) => lastIndex === 3 && lastTerm === 3)).to.equal(true);
+    it('a preVote and a vote carry the index and term of the last entry', () => {
+      const node = new TestNode({ terms: [1, 1, 2], hardState: { term: 4 } });
+      const sent = (type: 'preVote' | 'vote') =>
+        node.sent(type).map(({ to, lastIndex, lastTerm }) => ({ to, lastIndex, lastTerm }));
+      const expected = [2, 3].map((to) => ({ to, lastIndex: 3, lastTerm: 2 }));
+      node.campaign();
+      expect(sent('preVote')).to.deep.equal(expected);
+      node.hear({ from: 2, term: 5, type: 'preVoteReply', granted: true });
+      expect(sent('vote')).to.deep.equal(expected);
     });
 
     const rows: readonly { terms: readonly number[]; lastIndex: number; lastTerm: number; granted: boolean }[] = [

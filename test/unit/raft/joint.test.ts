@@ -113,14 +113,26 @@ describe('joint consensus (Raft 6)', () => {
       });
     }
 
+    it('proposes to leave only after the entry that enters it is committed (Raft hazard 23)', () => {
+      const leader = settled();
+      leader.propose('a');
+      leader.change('v4 r3');
+      acknowledge(leader, { from: 2, index: 2 });
+      expect([leader.members, leader.entries.length]).to.deep.equal(['1 2 3', 3]);
+      acknowledge(leader, { from: 2, index: 3 });
+      expect([leader.members, leader.entries.length]).to.deep.equal(['1 2 4&1 2 3 *', 4]);
+    });
+
     it('stays joint until the entry that leaves it is committed (Raft hazard 23)', () => {
       const leader = settled();
       leader.change('v4 r3');
       acknowledge(leader, { from: 2 });
       expect([leader.members, leader.entries.length]).to.deep.equal(['1 2 4&1 2 3 *', 3]);
-      // 2 has acknowledged the entry that leaves, but that is no majority of 1, 2 and 4 without the own disk.
-      leader.isDiskSlow = true;
+      // Nodes 1 and 4 are a majority of the new voters only.
+      acknowledge(leader, { from: 4 });
       expect(leader.members).to.equal('1 2 4&1 2 3 *');
+      acknowledge(leader, { from: 3 });
+      expect(leader.members).to.equal('1 2 4');
     });
 
     it('is left by the next leader if the first one fails (Raft hazard 24)', () => {

@@ -76,10 +76,15 @@ describe('snapshots (Raft 7)', () => {
 
     it('sends no snapshot to an inactive follower', () => {
       const leader = compacted();
-      leader.core.progressOf(2).next = 5;
-      leader.core.progressOf(2).isActive = false;
+      const progress = leader.core.progressOf(2);
+      progress.next = 5;
+      progress.isFlowPaused = false;
+      progress.isActive = false;
       leader.propose('a');
-      expect([leader.sent('snapshot'), leader.core.progressOf(2).state]).to.deep.equal([[], 'probe']);
+      expect([leader.sent('snapshot'), progress.state]).to.deep.equal([[], 'probe']);
+      progress.isActive = true;
+      leader.propose('b');
+      expect(leader.sent('snapshot').map(({ to }) => to)).to.deep.equal([2]);
     });
 
     it('retries on the next heartbeat reply if no snapshot is available', () => {

@@ -267,10 +267,5 @@ describe('the TLA+ trace of etcd', () => {
     expect(
       calls.filter((line) => !line.includes('options.trace?.(') && !line.includes('options.trace !== undefined')),
     ).to.deep.equal([]);
-    // The language says so: an absent listener's arguments are not evaluated.
-    const listener: { trace?: (event: unknown) => void } = {};
-    let evaluated = 0;
-    listener.trace?.({ cost: (evaluated += 1) });
-    expect(evaluated).to.equal(0);
   });
 });

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { Cluster } from '../../harness/fixtures/raft-cluster.js';
-import { acknowledge, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
+import { acknowledge, candidate, leading, settled, TestNode } from '../../harness/fixtures/raft-node.js';
 
 describe('leader transfer (thesis 3.10)', () => {
   function transfer(leader: TestNode, to: number): void {
@@ -195,6 +195,12 @@ describe('leader transfer (thesis 3.10)', () => {
     const removed = new TestNode({ id: 9, hardState: { term: 1 } });
     removed.hear({ from: 2, term: 1, type: 'timeoutNow' });
     expect([removed.core.role, removed.sent()]).to.deep.equal(['follower', []]);
+  });
+
+  it('ignores timeoutNow on a candidate', () => {
+    const node = candidate();
+    node.hear({ from: 2, term: 1, type: 'timeoutNow' });
+    expect([node.core.role, node.core.term, node.sent()]).to.deep.equal(['candidate', 1, []]);
   });
 
   it('ignores timeoutNow of an earlier term', () => {

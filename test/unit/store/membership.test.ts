@@ -128,6 +128,17 @@ describe('group admin', () => {
     expect(fixture.changes).to.have.length(1);
   });
 
+  it('does not automatically promote a learner that has caught up but does not answer', async () => {
+    await fixture.admin.add(joiningMember);
+    fixture.learn(LAST);
+    fixture.silence(joiningMember.id);
+    fixture.admin.reconcile();
+    expect(fixture.changes).to.have.length(1);
+    fixture.learn(LAST);
+    fixture.admin.reconcile();
+    expect(fixture.changes.at(-1)?.steps).to.deep.equal([{ type: 'addVoter', nodeId: joiningMember.id }]);
+  });
+
   it('replaces a member in one joint change', async () => {
     await fixture.admin.add({ ...joiningMember, name: 's2', replacesId: 2 });
     fixture.learn(LAST);

@@ -788,5 +788,18 @@ describe('ExchangeStream', () => {
       await fixture.clock.elapse(1_000);
       stream.replies.splice(0);
     });
+
+    it('charge numbersPerSecond for a range that is answered immediately', async () => {
+      fixture = new ExchangeFixture({ limits: LIMITS });
+      fixture.store.raiseBy = 100_000n;
+      await fixture.start();
+      stream = fixture.open();
+      send([{ uid: 5n, count: 900 }], { id: 1 });
+      expect(only()).to.deep.equal({ id: 1, 0: 1n });
+      send([{ uid: 5n, count: 900 }], { id: 2 });
+      expect(only()).to.deep.equal({ id: 2, 0: 901n });
+      send([{ uid: 6n }], { id: 3 });
+      expect(only()).to.deep.equal(refused(3));
+    });
   });
 });

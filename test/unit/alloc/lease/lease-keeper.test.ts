@@ -371,12 +371,23 @@ describe('LeaseKeeper', () => {
   });
 
   it('ignores a reply that arrives after stop(), and leaves no timer', async () => {
+    let adoptedCount = 0;
+    adopted = () => void (adoptedCount += 1);
     keeper.start();
     keeper.stop();
     attempts[0]!.answer();
+    await clock.settle();
+    expect([isValid(), adoptedCount]).to.deep.equal([false, 0]);
     await clock.elapse(5000);
-    expect(isValid()).to.equal(false);
     expect(attempts).to.have.length(1);
     expect(clock.timerCount).to.equal(0);
+  });
+
+  it('takes no lease and leaves no timer if adopt() stops it', async () => {
+    adopted = () => keeper.stop();
+    keeper.start();
+    attempts[0]!.answer();
+    await clock.settle();
+    expect([isValid(), clock.timerCount]).to.deep.equal([false, 0]);
   });
 });

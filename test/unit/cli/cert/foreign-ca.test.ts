@@ -116,6 +116,23 @@ describe('seqctl cert with an external CA', () => {
     expect(await issue(['issuing'], { role: 'client', isServer: false, hosts: [] })).to.equal(0);
   });
 
+  it('doctor follows two intermediate CAs in either order, and fails if one is missing', () => {
+    make('root');
+    make('upper', { by: 'root' });
+    make('lower', { by: 'upper' });
+    make('a1', { by: 'lower', extensions: ['basicConstraints=CA:FALSE', 'subjectAltName=URI:seqsvr://alloc/a1'] });
+    const setup: TlsSetup = { key: 'tls', files: { ca: '' }, owner: undefined, host: undefined };
+    const verdictsOf = (...chain: string[]) => {
+      const cert = chain.map((name) => read(`${name}.crt`)).join('');
+      const texts = { ca: read('root.crt'), cert, key: read('a1.key'), keyMode: 0o600 };
+      return checkTlsSetup(setup, texts, Date.now()).map(({ verdict }) => verdict);
+    };
+    expect(verdictsOf('a1', 'lower', 'upper')).to.deep.equal(['ok']);
+    expect(verdictsOf('a1', 'upper', 'lower')).to.deep.equal(['ok']);
+    expect(verdictsOf('a1', 'lower')).to.deep.equal(['fail']);
+    expect(verdictsOf('a1', 'upper')).to.deep.equal(['fail']);
+  });
+
   it('leaves no key file behind if the certificate cannot be written', async () => {
     make('root');
     await issue(['root']);

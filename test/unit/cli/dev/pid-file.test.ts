@@ -46,10 +46,10 @@ describe('pid file', () => {
     expect(JSON.parse(readFileSync(path, 'utf8')).pid).to.equal(pid);
   });
 
-  it('refuses a second holder in the same process', () => {
+  it('refuses a second holder in the same process', function () {
+    if (identityOf(process.pid).startedAt === '') skip(this, 'this system does not report when a process started');
     PidFile.acquire(path);
-    if (identityOf(process.pid).startedAt !== '')
-      expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
+    expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
   });
 
   it('takes over from a dead process and reports its orphaned children', async () => {

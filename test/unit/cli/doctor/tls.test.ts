@@ -79,8 +79,6 @@ describe('the TLS checks of doctor', () => {
   });
 
   it('accepts a certificate file that also contains an unrelated CA and the root', () => {
-    // A root that may sign no other root signs none; one that is given as between its own leaf and itself is passed
-    // over.
     expect(checkTlsSetup(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal(
       'ok',
     );

@@ -141,11 +141,11 @@ describe('client, with several sets', function () {
   it('never lowers a counter in advance(), and rejects an invalid target', async () => {
     const [server] = (await startSets(1)) as [MemorySeqServer];
     const client = await connect(server.address);
-    expect([
-      await client.advance(5n, 100n),
-      await client.advance(5n, 50n),
-      await client.next(5n, { strict: true }),
-    ]).to.deep.equal([100n, 100n, 101n]);
+    expect([await client.advance(5n, 100n), await client.advance(5n, 50n), await client.next(5n)]).to.deep.equal([
+      100n,
+      100n,
+      101n,
+    ]);
     for (const to of [0n, 2n ** 63n, 5 as never]) {
       const error = await client.advance(5n, to).then(
         () => undefined,
@@ -154,6 +154,15 @@ describe('client, with several sets', function () {
       expect(error).to.include({ code: 'INVALID_ARGUMENT' });
     }
     await expectIdle(() => client.next(5n), client, clock);
+  });
+
+  it('sends a STRICT frame for a uid only if the call asks for it', async () => {
+    const cluster = new ScriptedCluster();
+    open.push(cluster.client);
+    cluster.script = [{ seq: 1n }, { seq: 2n }];
+    expect(await cluster.after(cluster.client.next(5n, { strict: true }), 20)).to.equal(1n);
+    expect(await cluster.after(cluster.client.next(5n), 20)).to.equal(2n);
+    expect(cluster.ops.map(({ frame }) => frame.strict)).to.deep.equal([true, false]);
   });
 
   it('never returns a number at or below one that it has received before', async () => {

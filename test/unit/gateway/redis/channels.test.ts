@@ -206,6 +206,10 @@ describe('subscriptions on the Redis port', () => {
     expect(errors[0]).to.match(/error RESOURCE_EXHAUSTED .* its share of the 10 watched counters/);
     expect(errors.at(-1)).to.equal('message stable:uid:9 error RESOURCE_EXHAUSTED over quota (retry in 50 ms)');
     expect(gateway.stats.failedCounts.get('RESOURCE_EXHAUSTED')).to.equal(names.length - watches.size);
+    // The channels that were admitted keep working.
+    expect(watches.size).to.be.above(0);
+    for (const counter of watches.keys()) tell(counter, 7n);
+    expect(await heard(redis)).to.deep.equal(names.slice(0, watches.size).map((name) => `message ${name} 7`));
   });
 
   it('subscribes to 50,000 channels in one command, and publishes on each', async () => {

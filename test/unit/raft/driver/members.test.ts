@@ -160,6 +160,24 @@ describe('RaftDriver, membership changes', () => {
     await fixture.clock.settle();
     expect(outcome.value?.result).to.equal('B');
   });
+
+  it('that remove the leader reject its uncommitted proposals with an indefinite UNAVAILABLE', async () => {
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    const changeIndex = leader.driver.core.log.lastIndex + 1;
+    fixture.isLost = ({ type }) => type === 'appendReply';
+    const removed = watch(leader.driver.changeMembers(change(`r${leader.id}`)));
+    await fixture.clock.settle();
+    // The followers have the change, but never receive the entry after it.
+    fixture.isLost = (message) => message.type === 'append' && message.entries.some(({ index }) => index > changeIndex);
+    const waiting = watch(leader.driver.propose(bytesOf('a')));
+    await fixture.clock.settle();
+    expect([removed.isDone, waiting.isDone]).to.deep.equal([false, false]);
+    for (const reply of fixture.sent.filter(({ type }) => type === 'appendReply')) leader.driver.receive(reply);
+    await fixture.clock.settle();
+    expect([removed.value?.result, leader.driver.core.role]).to.deep.equal([`CHANGE R${leader.id}`, 'follower']);
+    expect(codeOf(waiting.error)).to.equal('UNAVAILABLE unknown');
+  });
 });
 
 describe('RaftDriver, transferLeader', () => {

@@ -434,4 +434,21 @@ describe('a gRPC port with TLS', () => {
     own.replace({ ca: ca.cert, ...(await leaf({ role: 'admin', name: 'carol' })) });
     await transfer(channel);
   });
+
+  it('finishes an open call on the old connection after the client replaces its certificate', async () => {
+    const { address } = await serve();
+    const own = new TlsIdentity({ ca: ca.cert, ...client });
+    const channel = new GrpcChannel({ address, clock: systemClock, security: { identity: own } });
+    toEnd.push(() => channel.close());
+    let answer: (response: object) => void = () => undefined;
+    answered = new Promise((resolve) => (answer = resolve));
+    const openCall = route(channel);
+    await untilTrue(() => payers.length === 1);
+    own.replace({ ca: ca.cert, ...(await leaf({ role: 'admin', name: 'carol' })) });
+    await transfer(channel);
+    expect(channel.underWay).to.deep.equal({ channelCalls: 1, formerConnections: 1 });
+    answer({});
+    await openCall;
+    expect(channel.underWay).to.deep.equal({ channelCalls: 0, formerConnections: 0 });
+  });
 });

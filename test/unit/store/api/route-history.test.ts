@@ -14,7 +14,7 @@ const NOBODY: Owners = Array.from({ length: SECTIONS }, () => ({ alloc: undefine
 function tableOf(value: number, owners: Owners, { generation = 5, ids = IDS } = {}): RoutingTable {
   return {
     version: { generation, value },
-    geometry: { firstUid: 0n, lastUid: BigInt(SECTIONS * 10 - 1), uidsPerSection: 10 },
+    geometry: { firstUid: 0n, lastUid: BigInt(owners.length * 10 - 1), uidsPerSection: 10 },
     allocs: ids.map((id) => ({ id, address: `${id}:1`, zone: '' })),
     stores: [],
     runs: owners.map(({ alloc, epoch }) => ({ sectionCount: 1, alloc, epoch: epoch as Epoch })),
@@ -99,16 +99,15 @@ describe('RouteHistory', () => {
     expect(() => history.diff(version(9), version(8))).to.throw('must be the older one, got 5.9 and 5.8');
   });
 
-  it('holds at most 50,000 changes after 3,000 versions', () => {
+  it('drops the oldest versions once it holds more than 50,000 changes', () => {
     const history = new RouteHistory();
-    let owners = NOBODY;
-    // Every section for itself, so that nothing can be joined.
-    for (let value = 1; value <= 3_000; value += 1) {
+    for (let value = 1; value <= 110; value += 1) {
+      // Adjacent sections have different owners, so each version has 500 changes that cannot be merged.
+      const owners = Array.from({ length: 500 }, (_, section) => ({ alloc: section % 2, epoch: value }));
       history.note(tableOf(value, owners), value);
-      owners = owners.map(({ epoch }, section) => ({ alloc: section % 2, epoch: epoch + 1 }));
     }
-    expect(history.steps.reduce((sum, { changes }) => sum + changes.length, 0)).to.be.at.most(50_000);
-    expect(history.steps.length).to.be.greaterThan(900);
+    expect(history.steps.reduce((sum, { changes }) => sum + changes.length, 0)).to.equal(50_000);
+    expect([history.steps[0]?.version, history.steps.at(-1)?.version]).to.deep.equal([version(11), version(110)]);
   });
 
   it('resets on a new generation, and ignores a table that is not newer', () => {

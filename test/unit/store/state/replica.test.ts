@@ -114,6 +114,12 @@ describe('replica', () => {
     expect(() => store.restart()).to.throw(CorruptionError, 'lost its hash');
   });
 
+  it('throws CorruptionError at startup if a record cannot be decoded', () => {
+    const store = TestReplica.with(A);
+    store.disk.set('cluster', store.disk.get('cluster')!.subarray(0, 5));
+    expect(() => store.restart()).to.throw(CorruptionError, 'a record of the state cannot be read');
+  });
+
   describe('a snapshot', () => {
     it('restores the same state and hash on another replica, and later hashes also match', () => {
       const one = TestReplica.with(A);

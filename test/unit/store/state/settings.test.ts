@@ -38,8 +38,15 @@ describe('state machine: the cluster level', () => {
     store.run({ ...INIT, level: 0 });
     expect(store.run({ type: 'raiseLevel', level: 1, ...MOTIVE })).to.deep.equal({ type: 'done' });
     expect(store.run({ type: 'raiseLevel', level: 1, ...MOTIVE })).to.include({ type: 'refused' });
-    expect(store.state.audit.map(({ kind }) => kind)).to.deep.equal(['raiseLevel']);
+    expect(store.state.audit.map(({ kind, reason }) => [kind, reason])).to.deep.equal([['raiseLevel', MOTIVE.reason]]);
     expect(restarted(store).state.level).to.equal(1);
+  });
+
+  it('refuses a lower level', () => {
+    const store = new TestReplica();
+    store.run({ ...INIT, level: 2 });
+    expect(store.run({ type: 'raiseLevel', level: 1, ...MOTIVE })).to.include({ type: 'refused' });
+    expect(restarted(store).state.level).to.equal(2);
   });
 });
 

@@ -1,4 +1,5 @@
 import { appendFile, open, truncate, writeFile } from 'node:fs/promises';
+import { crc32 } from 'node:zlib';
 import { expect } from 'chai';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { type Mark, Marker } from '../../../../src/store/storage/marker.js';
@@ -43,6 +44,14 @@ describe('marker', () => {
     }
   });
 
+  it('falls back to the previous mark if the file ends within the newest slot', async () => {
+    for (const keptBytes of [0, USED_BYTES - 1, SLOT_BYTES - 1]) {
+      await fill(path, 2);
+      await truncate(path, SLOT_BYTES + keptBytes);
+      expect((await markIn(path)).lastIndex, `${keptBytes} bytes of the slot`).to.equal(1);
+    }
+  });
+
   it('falls back to the previous mark if any bit of the newest slot is flipped', async () => {
     await fill(path, 3);
     const newest = SLOT_BYTES * ((3 + 1) % 2);
@@ -68,6 +77,23 @@ describe('marker', () => {
     await writeFile(path, Buffer.alloc(2 * SLOT_BYTES));
     await expectDamage(path, 'no slot');
     await expectDamage(folder.in('missing'), 'is gone');
+  });
+
+  it('fails with CorruptionError if both slots have a valid checksum but an unknown format', async () => {
+    const crcAt = USED_BYTES - 4;
+    const setFormat = (format: number) =>
+      rewrite(path, (bytes) => {
+        for (const at of [0, SLOT_BYTES]) {
+          bytes.writeUInt8(format, at);
+          bytes.writeUInt32BE(crc32(bytes.subarray(at, at + crcAt)), at + crcAt);
+        }
+        return bytes;
+      });
+    await fill(path, 2);
+    await setFormat(2);
+    await expectDamage(path, 'no slot');
+    await setFormat(1);
+    expect((await markIn(path)).lastIndex).to.equal(2);
   });
 
   it('ignores trailing bytes', async () => {

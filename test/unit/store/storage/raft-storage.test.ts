@@ -7,6 +7,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.js';
 import { RECORDS_PER_TURN_MAX } from '../../../../src/store/storage/database.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
+import { decodeApplied, encodeApplied } from '../../../../src/store/storage/layout.js';
 import { Marker } from '../../../../src/store/storage/marker.js';
 import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { projectRoot } from '../../../harness/project-root.js';
@@ -197,6 +198,14 @@ describe('DiskStorage', () => {
       await expectError(openAt(path), CorruptionError, 'applied index is not as it was written');
       await fixture.tamper((db) => db.del('applied'));
       await expectError(openAt(path), CorruptionError, 'the applied index is gone from the database');
+    });
+
+    it('when the applied index is beyond the end of the log', async () => {
+      await fixture.filled();
+      await fixture.tamper(async (db) =>
+        db.put('applied', encodeApplied({ ...decodeApplied(await db.get('applied')), index: 99 })),
+      );
+      await expectError(openAt(path), CorruptionError, 'but 99 was applied');
     });
 
     it('when the hard state is corrupt or its commit index is beyond the log', async () => {
