@@ -20,6 +20,8 @@ const FINAL_RELEASE_MS = 2_000;
 const POLL_EVERY_MS = 20;
 /** Timeout of one drain request to the store. It outlasts an election. */
 const REQUEST_TIMEOUT_MS = 3_000;
+/** Stores that leave this many requests unanswered, and send no table either, count as unreachable. */
+const UNANSWERED_MAX = 2;
 
 interface DrainOptions {
   readonly clock: Clock;
@@ -122,6 +124,8 @@ export class Drain {
   async #handOffAll(giveUpMs: () => number): Promise<'some' | 'none' | 'unknown'> {
     const { clock, stopped, sections, routing, drain, adopt, observe } = this.#options;
     let successors: 'some' | 'unknown' = 'unknown';
+    let failedCount = 0;
+    const firstTable = routing.table;
     while (!stopped.aborted) {
       const leftMs = giveUpMs() - clock.nowMs();
       if (leftMs <= 0) break;
@@ -137,9 +141,11 @@ export class Drain {
       } catch (error) {
         if (!SeqError.is(error)) throw error;
         if (!stopped.aborted) observe({ type: 'drainFailed', error });
-        // Retry only once the store has recorded the drain. Otherwise go on to release the sections; if that fails too,
-        // they move when the lease expires.
-        if (successors === 'unknown') break;
+        // Slow stores may have recorded the drain without answering in time, which a new table shows. Without any sign
+        // of them, go on to release the sections; if that fails too, they move when the lease expires.
+        const isSilent = successors === 'unknown' && routing.table === firstTable;
+        failedCount += 1;
+        if (isSilent && (error.code !== 'TIMEOUT' || failedCount >= UNANSWERED_MAX)) break;
       }
       const pollAtMs = clock.nowMs() + Math.min(STORE_POLL_EVERY_MS, leftMs);
       while (sections.count > 0 && clock.nowMs() < pollAtMs && !stopped.aborted)

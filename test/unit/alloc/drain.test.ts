@@ -127,6 +127,34 @@ describe('a graceful shutdown with AllocNode.drain()', () => {
       expect([fixture.next(a, 0, { slot: 5 }), stop.doneMs()]).to.deep.equal([8n, undefined]);
     });
 
+    it('keeps serving and retries if the first drain request times out', async () => {
+      fixture.failures.set('drain', new SeqError('TIMEOUT', 'no answer'));
+      const stop = drain(a);
+      await fixture.clock.elapse(100);
+      fixture.failures.clear();
+      await fixture.clock.elapse(3000);
+      expect([stop.doneMs(), fixture.next(a, 0, { slot: 5 })]).to.deep.equal([undefined, 8n]);
+    });
+
+    it('keeps handing off while sections leave, even if every drain request times out', async () => {
+      fixture.failures.set('drain', new SeqError('TIMEOUT', 'no answer'));
+      const stop = drain(a);
+      await fixture.clock.elapse(100);
+      plan(b, 1);
+      await fixture.clock.elapse(3000);
+      plan(b, 0, 2);
+      await fixture.clock.elapse(1000);
+      expect([stop.doneMs() !== undefined, fixture.next(b, 0, { slot: 5 })]).to.deep.equal([true, 8n]);
+    });
+
+    it('releases its sections after two drain requests time out without a new routing table', async () => {
+      fixture.failures.set('drain', new SeqError('TIMEOUT', 'no answer'));
+      drain(a);
+      await fixture.clock.elapse(1000);
+      expect(typesOf(a).filter((type) => type === 'drainFailed')).to.have.length(2);
+      expect(fixture.section(0)).to.deep.include({ owner: undefined, maxSeq: 7n });
+    });
+
     it('ends early when a new incarnation supersedes this one', async () => {
       const stop = drain(a);
       await fixture.clock.elapse(300);

@@ -978,7 +978,7 @@ describe('AllocNode', () => {
     it('releases its sections even if the drain request fails', async () => {
       await started(0, 2);
       store.failures.set('drain', UNKNOWN);
-      await node.drain({ withinMs: 2000 });
+      await Promise.all([node.drain({ withinMs: 2000 }), clock.elapse(500)]);
       expect(store.sections.map(({ owner }) => owner)).to.deep.equal([undefined, undefined, undefined, undefined]);
     });
 
