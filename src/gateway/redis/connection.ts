@@ -159,8 +159,11 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     // The id spreads the lookups of thousands of connections over the checks.
     if ((++this.#checkCount + this.#session.id) % this.#host.limits.checksPerTokenCheck === 0) this.#checkToken();
     const { isSubscribed } = this.#session.channels;
-    if (isSubscribed && !this.#canTellNews()) this.drain();
-    this.#checkDetour();
+    // ioredis miscounts the confirmations of a SUBSCRIBE that it resends after a partial reply.
+    if (!this.#isMidReply) {
+      if (isSubscribed && !this.#canTellNews()) this.drain();
+      this.#checkDetour();
+    }
     // A slow subscriber only gets fewer messages.
     const isUnread = this.#socket.writableLength > 0 && !(isSubscribed && this.#state === 'open');
     const isIncomplete =

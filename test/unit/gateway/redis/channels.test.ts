@@ -187,6 +187,22 @@ describe('subscriptions on the Redis port', () => {
     expect(redis.unasked.findIndex((it) => lineOf(it).startsWith('message'))).to.equal(5_000);
   });
 
+  it('confirms every channel of a long SUBSCRIBE before a cut-off node closes the connection', async () => {
+    const limits = { lateCheckEveryMs: 5, lateChecksMax: 10_000 };
+    const { redis, connect, backend } = await open({ clock: WITHOUT_TIMERS, isCutOff: () => true }, { limits });
+    const command = encode('SUBSCRIBE', ...Array.from({ length: 1_001 }, (_, at) => `stable:uid:${at}`));
+    redis.socket.write(command.subarray(0, -5));
+    await untilTrue(() => redis.unasked.length === 1_000);
+    // Once another subscriber has been closed, this one has been checked too.
+    const other = connect();
+    other.socket.write(encode('SUBSCRIBE', 'stable:uid:0'));
+    await other.closed;
+    redis.socket.write(command.subarray(-5));
+    await redis.closed;
+    await backend.close();
+    expect(redis.unasked.length).to.equal(1_001);
+  });
+
   it('closes a connection when errors buffered during a SUBSCRIBE exceed bytesPerConnectionMax', async () => {
     const { redis } = await open({}, { limits: { bytesPerConnectionMax: 100_000 } });
     const names = Array.from({ length: 2_001 }, (_, at) => `stable:uid:x${at}`);
