@@ -22,7 +22,8 @@ const (
 	checkLimitMax = 6 * time.Second
 )
 
-var hostAndPort = regexp.MustCompile(`^(?:[\w.-]+|\[[\da-fA-F.]*:[\da-fA-F:.]+(?:%[\w.-]+)?\]):([1-9]\d{0,4})$`)
+var hostAndPort = regexp.MustCompile(
+	`^(?:[\w-]{1,63}(?:\.[\w-]{1,63})*\.?|\[[\da-fA-F.]*:[\da-fA-F:.]+(?:%[\w.-]+)?\]):([1-9]\d{0,4})$`)
 
 // NewFailover returns a Client for 1 to 32 nodes of one cluster. It prefers the active node, and fails over when a
 // node stops, crashes or freezes. It checks every node twice a second until Close, and needs none to be up yet.

@@ -73,7 +73,8 @@ func nodeOf(t *testing.T, client *seqsvr.Client, limit time.Duration) int64 {
 }
 
 func TestNewFailoverRejectsInvalidAddressesWithoutShowingAToken(t *testing.T) {
-	for _, list := range []string{"", " , ", "a", "a:0", "a:65536", "::1:7", "a:1 b:1", "a:1,:2", "redis://:secret@a:1"} {
+	lists := []string{"", " , ", "a", "a..b:1", "a:0", "a:65536", "::1:7", "a:1 b:1", "a:1,:2", "redis://:secret@a:1"}
+	for _, list := range lists {
 		_, err := seqsvr.NewFailover(nil, list)
 		equal(t, seqsvr.Code(err), "INVALID_ARGUMENT")
 		equal(t, strings.Contains(err.Error(), "secret"), false)

@@ -14,7 +14,9 @@ from ._io import Target
 NODES_MAX = 32
 PORT_MAX = 65_535
 _ADDRESS = re.compile(
-    r"(?:([\w.-]+)|\[([\da-fA-F.]*:[\da-fA-F:.]+(?:%[\w.-]+)?)\]):([1-9]\d{0,4})", re.ASCII
+    r"(?:([\w-]{1,63}(?:\.[\w-]{1,63})*\.?)"
+    r"|\[([\da-fA-F.]*:[\da-fA-F:.]+(?:%[\w.-]+)?)\]):([1-9]\d{0,4})",
+    re.ASCII,
 )
 
 Address = tuple[str, int]

@@ -60,7 +60,8 @@ def test_parse_addresses_accepts_commas_spaces_duplicates_and_ipv6():
 
 
 @pytest.mark.parametrize(
-    "nodes", ["", [], 7, [("a", 1)], "a", "a:0", "a:65536", "::1:7", "redis://:secret@a:1"]
+    "nodes",
+    ["", [], 7, [("a", 1)], "a", "a..b:1", "a:0", "a:65536", "::1:7", "redis://:secret@a:1"],
 )
 def test_client_rejects_invalid_nodes_without_showing_a_token(nodes):
     with pytest.raises(ValueError, match="must") as caught:

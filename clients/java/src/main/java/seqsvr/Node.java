@@ -18,7 +18,8 @@ final class Node {
   private static final long ABANDON_POLL_MS = 250;
   private static final Pattern ADDRESS =
       Pattern.compile(
-          "(?:([\\w.-]+)|\\[([\\da-fA-F.]*:[\\da-fA-F:.]+(?:%[\\w.-]+)?)\\]):([1-9]\\d{0,4})");
+          "(?:([\\w-]{1,63}(?:\\.[\\w-]{1,63})*\\.?)"
+              + "|\\[([\\da-fA-F.]*:[\\da-fA-F:.]+(?:%[\\w.-]+)?)\\]):([1-9]\\d{0,4})");
 
   /** Null stands for the address of the Redis client. */
   final RedisURI uri;

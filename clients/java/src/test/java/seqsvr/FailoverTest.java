@@ -61,7 +61,7 @@ class FailoverTest extends ClientFixture {
   @Test
   void constructorRejectsInvalidAddressesWithoutShowingAToken() {
     for (String list :
-        new String[] {null, "", "a", "a:0", "a:65536", "::1:7", "redis://:secret@a:1"}) {
+        new String[] {null, "", "a", "a..b:1", "a:0", "a:65536", "::1:7", "redis://:secret@a:1"}) {
       var error =
           assertThrows(Errors.Invalid.class, () -> new SeqClient(redis, new RedisURI(), list));
       assertFalse(error.getMessage().contains("secret"));
