@@ -343,7 +343,10 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     when: 'A renewal failed. The lease expires in `leftMs`.',
     fields: ['error', 'leftMs', 'leftOutCount'],
   },
-  leaseLost: { when: 'The lease expired. The AllocSvr stops serving until a renewal succeeds.', fields: [] },
+  leaseLost: {
+    when: 'The lease expired, or the process stalled. The AllocSvr stops serving until a renewal succeeds.',
+    fields: [],
+  },
   leaseRegained: { when: 'The AllocSvr holds a lease again.', fields: ['afterMs'] },
   renewalsSpedUp: {
     when:
