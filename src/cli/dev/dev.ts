@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Clock, sleep, systemClock } from '../../base/clock.js';
@@ -22,6 +22,7 @@ import type { Inspection } from '../../telemetry/cluster-health.js';
 import { DEFAULT_PORT } from '../connection.js';
 import { inspectCluster } from '../inspect.js';
 import { type Output, renderTable } from '../output.js';
+import { readTextFile } from '../../base/text-file.js';
 import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.js';
 import {
   checkPort,
@@ -251,7 +252,7 @@ function recordOf(options: DevOptions): ClusterRecord {
   const file = join(options.data, 'cluster.json');
   if (!existsSync(file))
     return newRecord({ clusterId: systemRandom.id128(), stores: options.stores ?? DEFAULT_STORES });
-  const text = withPathErrors(options.data, () => readFileSync(file, 'utf8'));
+  const text = readTextFile(file);
   const record = parseRecord(text, file);
   checkStores(record, options.stores);
   return record;
