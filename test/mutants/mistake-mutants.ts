@@ -6,8 +6,8 @@ const SCENARIOS = '../sim/mistakes.test.ts';
 
 /** The faults of release 0.2.0, put back one at a time. The simulator's runs of mistakes must find each of them. */
 export const MISTAKE_MUTANTS: readonly Mutant[] = [
-  simulated('foreign-table-keeps-its-numbers', 'takes no number from a starting node of another cluster'),
-  simulated('set-map-ids-are-not-enforced', 'takes no number from another cluster at the seeds of a set'),
+  simulated('foreign-table-keeps-its-numbers', 'accepts no number from a starting node of another cluster'),
+  simulated('set-map-ids-are-not-enforced', 'accepts no number from another cluster at the seeds of a set'),
   simulated('set-map-ids-are-not-enforced', 'recovers after two sets have swapped addresses', 'swapped'),
   simulated('any-founding-is-accepted', 'repeats no number when the stores start empty'),
   simulated(
@@ -22,7 +22,7 @@ export const MISTAKE_MUTANTS: readonly Mutant[] = [
     file: 'store/snapshot/restart-state.ts',
     from: 'state.setLineage(isRehearsal ? [] :',
     to: 'state.setLineage(false ? [] :',
-    test: [SCENARIOS, 'takes no number from a rehearsal at the addresses of production'],
+    test: [SCENARIOS, 'accepts no number from a rehearsal at the addresses of production'],
   }),
   mutant('simulated-successor-is-not-linked', {
     rule: 'a restored set can be linked again',
