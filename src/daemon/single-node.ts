@@ -64,6 +64,6 @@ function leadAlone({ raft, state: { members } }: StoreNode): void {
   if (members.length <= 1) return raft.campaign();
   throw new RefusedError(
     `this data belongs to a cluster of ${members.length} stores, and serve runs only a single node; ` +
-      "use 'seqsvr start --config STORE --config ALLOC'",
+      "use 'seqsvr start --combined --config STORE --config ALLOC'",
   );
 }

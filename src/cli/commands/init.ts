@@ -270,7 +270,7 @@ function nextSteps(args: InitArgs, nodes: readonly InitFile[]): string[] {
   );
   if (admins.length > 0) lines.push(`the console and /metrics will be at: ${admins.join(', ')}`);
   const byHand = args.isCombined
-    ? "run 'seqsvr start --config store-N.yaml --config alloc-N.yaml' on ALL machines"
+    ? "run 'seqsvr start --combined --config store-N.yaml --config alloc-N.yaml' on ALL machines"
     : "start ALL stores there with 'seqsvr start --config FILE', and the AllocSvrs after them";
   const start =
     args.release === undefined
