@@ -35,7 +35,7 @@ import { type TableColumn, type Format, numberText, type Output, print, renderTa
 import { ACTIVE_COLUMN } from '../placement-rows.js';
 import { withSession } from '../session.js';
 import { findSetProblems, type SetProblem } from '../sets/plan.js';
-import { fetchSetReport, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
+import { fetchSetReport, setLimitMsOf, surveySets } from '../sets/survey.js';
 import { StoreFinder } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
@@ -178,7 +178,7 @@ async function clusterStatus(args: ConnectionArgs, output: Output): Promise<numb
     const finder = new StoreFinder({
       ...options,
       endpoints: [leader],
-      timeoutMs: Math.min(leftMs(), 2 * SET_LIMIT_MS),
+      timeoutMs: Math.min(leftMs(), 2 * setLimitMsOf(leftMs())),
     });
     return withSetProblems(own, await checkSets(finder, leader));
   });

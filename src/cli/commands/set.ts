@@ -11,7 +11,7 @@ import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REAS
 import { type TableColumn, print, renderTable } from '../output.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../session.js';
 import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from '../sets/plan.js';
-import { fetchSetReport, forEachSet, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
+import { fetchSetReport, forEachSet, setLimitMsOf, surveySets } from '../sets/survey.js';
 import type { StoreFinder } from '../store-finder.js';
 import { confirm, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
@@ -324,7 +324,7 @@ async function copyTo(finder: StoreFinder, map: SetMap, { name, seeds }: SetEntr
   };
   try {
     const answer = await finder
-      .elsewhere(seeds, SET_LIMIT_MS)
+      .elsewhere(seeds, setLimitMsOf(finder.leftMs))
       .callLeader((channel, options) => channel.call(Placement.setSets, request, options));
     // A set keeps a map that is not older, which after a restore of the home set can be another map.
     const kept = setMapFromWire(answer.sets);

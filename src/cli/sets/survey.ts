@@ -8,10 +8,16 @@ import { RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { bestOf, type StoreFinder } from '../store-finder.js';
 import type { SetAnswer, SetReport } from './plan.js';
 
-/** The timeout for each set, so that an unreachable set does not use up the time of the others. */
-export const SET_LIMIT_MS = 3_000;
+/** The shortest timeout for one set, and its share of the remaining time if that is more. */
+const SET_LIMIT_MIN_MS = 3_000;
+const SET_SHARE = 1 / 3;
 /** How many sets are called concurrently. */
 const SETS_AT_ONCE = 16;
+
+/** The timeout for one set. An unreachable set leaves time for the others, and a longer --timeout helps a slow one. */
+export function setLimitMsOf(leftMs: number): number {
+  return Math.max(SET_LIMIT_MIN_MS, Math.floor(leftMs * SET_SHARE));
+}
 
 /**
  * Asks a set's leader who the set is. Throws UNAVAILABLE if none of its stores is a member yet, and INVALID_ARGUMENT if
@@ -56,7 +62,8 @@ export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & {
 export function surveySets(finder: StoreFinder, entries: readonly SetEntry[]): Promise<SetAnswer[]> {
   return forEachSet(entries, async (entry) => {
     try {
-      return { entry, report: await fetchSetReport(finder.elsewhere(entry.seeds, SET_LIMIT_MS)), error: '' };
+      const report = await fetchSetReport(finder.elsewhere(entry.seeds, setLimitMsOf(finder.leftMs)));
+      return { entry, report, error: '' };
     } catch (error) {
       if (!SeqError.is(error)) throw error;
       return { entry, report: undefined, error: error.message };
