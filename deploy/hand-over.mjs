@@ -13,7 +13,9 @@ import { promisify } from 'node:util';
 import { parse } from 'yaml';
 
 /** Keep this short: a failed transfer costs only one election. */
-const LIMIT = '5s';
+const LIMIT_MS = 5_000;
+/** A check looks up every node, and must not mistake a slow name server for a cluster that is gone. */
+const CHECK_LIMIT_MS = 45_000;
 const CHECK_EVERY_MS = 2_000;
 /** A cluster that has served nothing for this long, as after an uninstall, has nothing left to protect. */
 const UNSERVED_MAX_MS = 30_000;
@@ -35,8 +37,8 @@ try {
   const { name } = config;
   const connection = connectionOf(config);
   if (process.env['SEQSVR_HOLD_STOP'] === 'true') await whileNeeded(name, connection);
-  const leader = JSON.parse(await seqctl(connection, 'leader', 'show', '-o', 'json'));
-  if (leader.name === name) console.log(await seqctl(connection, 'leader', 'transfer'));
+  const leader = JSON.parse(await seqctl(connection, ['leader', 'show', '-o', 'json']));
+  if (leader.name === name) console.log(await seqctl(connection, ['leader', 'transfer']));
   else console.log(`${leader.name} leads, so ${name} has nothing to hand over`);
 } catch (error) {
   console.error(`no hand-over: ${error.message}`);
@@ -45,8 +47,9 @@ try {
 async function whileNeeded(name, connection) {
   const holdMaxMs = Number(process.env['SEQSVR_GRACE_SECONDS'] || Number.POSITIVE_INFINITY) * 1_000 - STOP_RESERVE_MS;
   for (let servedAtMs = performance.now(); performance.now() - servedAtMs < UNSERVED_MAX_MS; ) {
+    const limitMs = Math.max(LIMIT_MS, Math.min(CHECK_LIMIT_MS, holdMaxMs - performance.now()));
     // A cluster that is not healthy is described too, with another exit code.
-    const text = await seqctl(connection, 'cluster', 'status', '-o', 'json').catch((error) => error.stdout);
+    const text = await seqctl(connection, ['cluster', 'status', '-o', 'json'], limitMs).catch((error) => error.stdout);
     const { nodes = [] } = JSON.parse(text || '{}');
     const stores = nodes.filter(({ role }) => role === 'store');
     if (stores.length > 0 && mayStop(name, stores)) return;
@@ -55,6 +58,7 @@ async function whileNeeded(name, connection) {
       return console.error(`${name} stops although the quorum may need it`);
     await sleep(CHECK_EVERY_MS);
   }
+  console.error(`${name} stops, because it has not reached a serving AllocSvr for ${UNSERVED_MAX_MS / 1_000} s`);
 }
 
 /** A store may stop if it has no vote, or if every other voter is healthy and can be found by its name. */
@@ -76,12 +80,12 @@ function connectionOf({ name, listen, advertise, members = [], tls }) {
   return ['--endpoints', endpoint, '--ca', tls.ca, '--cert', tls.cert, '--key', tls.key];
 }
 
-async function seqctl(connection, ...command) {
+async function seqctl(connection, command, limitMs = LIMIT_MS) {
   const { stdout } = await promisify(execFile)(process.execPath, [
     program,
     ...connection,
     '--timeout',
-    LIMIT,
+    `${Math.floor(limitMs / 1_000)}s`,
     ...command,
   ]);
   return stdout.trim();

@@ -15,7 +15,7 @@ describe('the pre-stop hook of a store (hand-over.mjs)', () => {
    * Runs the hook of a store with this name against a seqctl that writes down what it is asked, and says that store-1
    * leads.
    */
-  const handOver = (name: string, code = 0, more = ''): Said & { readonly asked: string } => {
+  const handOver = (name: string, code = 0, more = '', env = {}): Said & { readonly asked: string } => {
     const [config, program, asked] = ['store.yaml', 'seqctl.mjs', 'asked'].map((file) => join(folder, file)) as [
       string,
       string,
@@ -30,7 +30,10 @@ describe('the pre-stop hook of a store (hand-over.mjs)', () => {
       console.log('{"name": "store-1"}');
       process.exitCode = ${code};`,
     );
-    const said = run(process.execPath, ['deploy/hand-over.mjs', '--config', config], { SEQSVR_PROGRAM: program });
+    const said = run(process.execPath, ['deploy/hand-over.mjs', '--config', config], {
+      SEQSVR_PROGRAM: program,
+      ...env,
+    });
     return { ...said, asked: readFileSync(asked, 'utf8') };
   };
   const ASKS = '--endpoints 127.0.0.1:7071 --timeout 5s leader';
@@ -110,6 +113,17 @@ describe('the pre-stop hook of a store (hand-over.mjs)', () => {
       };
       run(process.execPath, ['deploy/hand-over.mjs', '--config', config!], env);
       expect(readFileSync(asked!, 'utf8')).to.equal(isHeld ? 'status status show ' : 'status show ');
+    });
+  }
+
+  for (const [title, graceSeconds, timeout] of [
+    ['gives a health check 45 s, which outlasts slow lookups', '600', '45s'],
+    ['gives a health check only 5 s at the end of the grace period', '60', '5s'],
+  ] as const) {
+    it(title, () => {
+      writeFileSync(join(folder, 'stop-now'), '');
+      const env = { SEQSVR_HOLD_STOP: 'true', SEQSVR_GRACE_SECONDS: graceSeconds, TMPDIR: folder };
+      expect(handOver('store-2', 0, '', env).asked).to.include(`--timeout ${timeout} cluster status`);
     });
   }
 
