@@ -73,11 +73,11 @@ limits:
 # These endpoints are read-only.
 # adminListen: 127.0.0.1:7092
 
-# The listen address of the HTTP/JSON gateway, which serves every uid. Default: no gateway. It accepts the same
+# The listen address for HTTP/JSON, which serves every counter. Default: none. It accepts the same
 # certificates and tokens as `listen` and rejects requests from web pages. OPERATIONS.md describes its endpoints.
 # httpListen: 127.0.0.1:7093
 
-# The listen address for Redis' protocol, which serves every counter. Default: none. It accepts the same certificates
+# The listen address of the Redis port, which serves every counter. Default: none. It accepts the same certificates
 # and tokens as `listen`.
 # redisListen: 127.0.0.1:7094
 

@@ -33,7 +33,7 @@ COPY --from=build --chown=65532:65532 /data/ /var/lib/seqsvr/
 # The user is numeric because Kubernetes cannot verify runAsNonRoot for a name.
 USER 65532:65532
 # A StoreSvr has client and peer ports, an AllocSvr gRPC and HTTP ports. Both have an admin port.
-# `serve` has gRPC on 7070, Redis' protocol on 7078, its admin port on 7079 and HTTP on 7080.
+# `serve` has gRPC on 7070, the Redis protocol on 7078, its admin port on 7079 and HTTP on 7080.
 EXPOSE 7071 7081 7072 7091 7080 7070 7078 7079
 VOLUME ["/var/lib/seqsvr"]
 # Node can be process 1: it handles SIGTERM, and its only children are its own `workers`.

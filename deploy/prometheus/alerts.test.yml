@@ -350,7 +350,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
-              summary: A caller of alloc-1 had seen a higher number than this owner handed out
+              summary: A caller of alloc-1 had seen a higher number than this owner allocated
               description: >-
                 The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
               runbook_url: docs/runbooks.md#seqsvrsecondowner

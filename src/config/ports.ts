@@ -10,8 +10,8 @@ export const GATEWAY_PORTS = {
   httpListen: {
     isOptional: true,
     description:
-      'The listen address of the HTTP/JSON gateway, which serves every uid. ' +
-      'With `tls` it accepts the same callers as `listen`. If omitted, there is no gateway.',
+      'The listen address for HTTP/JSON, which serves every counter. ' +
+      'With `tls` it accepts the same callers as `listen`. If omitted, there is no HTTP port.',
   },
   redisListen: {
     isOptional: true,

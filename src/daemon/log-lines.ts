@@ -73,10 +73,10 @@ export const LINE_DOCS = {
       fields: ['found', 'tested', 'leftOut'],
     },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
-    gatewayListening: { level: 'info', when: 'A gateway is listening.', fields: ['address', 'protocol'] },
+    gatewayListening: { level: 'info', when: 'A port for applications is open.', fields: ['address', 'protocol'] },
     shareFull: {
       level: 'warn',
-      when: "A gateway refused a call because its caller's share of a budget was full.",
+      when: "The node refused a call because its caller's share of a budget was full.",
       fields: ['budget', 'caller', 'leftOutCount'],
     },
     clusterReached: { level: 'info', when: 'A gateway reaches its cluster.', fields: ['cluster'] },
@@ -84,7 +84,7 @@ export const LINE_DOCS = {
     monotonicityViolated: {
       level: 'error',
       when:
-        "The gateways' client received a duplicate number, or a number that is not above " +
+        "The node's internal client received a duplicate number, or a number that is not above " +
         'the result of an already completed call (`earlier`). Investigate immediately.',
       fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
     },

@@ -156,7 +156,7 @@ export class Budget {
   #refusal(holder: Holder): SeqError {
     this.#host.onShareFull?.(this.#name, holder);
     const { what, retryAfterMs } = BUDGETS[this.#name];
-    const message = `${holder.name} has used up its share of the ${this.#held.max} ${what} of this gateway`;
+    const message = `${holder.name} has used up its share of the ${this.#held.max} ${what} of this node`;
     return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs });
   }
 }

@@ -126,9 +126,9 @@ function checkEntry({
 }: SetEntry): void {
   parseName(name, 'set name');
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid)
-    throw invalid(`set ${name} needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
+    throw invalid(`set ${name} must have 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
   if (seeds.length < 1 || seeds.length > SEEDS_MAX)
-    throw invalid(`set ${name} needs 1 to ${SEEDS_MAX} seeds, got ${seeds.length}`);
+    throw invalid(`set ${name} must have 1 to ${SEEDS_MAX} seeds, got ${seeds.length}`);
   for (const seed of seeds)
     if (!isDialable(seed)) throw invalid(`a seed of set ${name} must be host:port, got ${show(seed)}`);
   if (formerClusterIds.length > LINEAGE_MAX)

@@ -5,7 +5,7 @@ listen: 0.0.0.0:7091
 advertise: alloc-1:7091
 stores: ['store-1:7071', 'store-2:7071', 'store-3:7071']
 dataDir: /var/lib/seqsvr/data
-# The HTTP gateway, which answers for every uid and key.
+# The HTTP port, which answers for every uid and key.
 httpListen: 0.0.0.0:7080
 adminListen: 0.0.0.0:7072
 # Only the Compose network and this machine can reach these ports.

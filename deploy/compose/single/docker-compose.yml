@@ -18,7 +18,7 @@ services:
     ulimits: { nofile: 65536 }
     logging: { driver: json-file, options: { max-size: 10m, max-file: '5' } }
     command: [serve, --data, /var/lib/seqsvr, --host, 0.0.0.0, --insecure]
-    # gRPC, Redis' protocol, the console with the metrics, and HTTP.
+    # gRPC, the Redis protocol, the console with the metrics, and HTTP.
     ports: ['127.0.0.1:7070:7070', '127.0.0.1:7078:7078', '127.0.0.1:7079:7079', '127.0.0.1:7080:7080']
     volumes:
       - data:/var/lib/seqsvr

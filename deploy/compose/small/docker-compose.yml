@@ -5,7 +5,7 @@
 #   docker compose -f deploy/compose/small/docker-compose.yml exec node-1 seqctl cluster status
 #   curl -X POST localhost:7080/v1/uids/42:next
 #
-# Each node publishes gRPC, Redis' protocol and HTTP. The last two answer for every counter on any node.
+# Each node publishes gRPC, the Redis protocol and HTTP. The last two answer for every counter on any node.
 # A Node client on the host needs this line in /etc/hosts: 127.0.0.1 node-1 node-2 node-3
 x-node: &node
   image: seqsvr:local

@@ -92,7 +92,7 @@ gateway:
   podLabels: {}
 
 redis:
-  # Serves Redis' protocol on port 6379 of the AllocSvrs and gateways.
+  # Serves the Redis protocol on port 6379 of the AllocSvrs and gateways.
   enabled: false
 
 tls:

@@ -234,7 +234,7 @@ async function confirmChange(
   const uids = `${added.firstUid}..${added.lastUid}`;
   let consequence = `set ${name} gets uids ${uids}: ranges never move, so this cannot be taken back`;
   if (known !== undefined) consequence = `clients will look for set ${name} at ${seeds.join(', ')}`;
-  const risk = 'numbers repeat unless every counter is above all that it handed out';
+  const risk = 'numbers repeat unless every counter is above all that it allocated';
   if (replaces !== undefined) consequence = `cluster ${replaces} is replaced: ${risk}`;
   if (!args.isConfirmed) streams.output.talk(tableOf(map).trimEnd());
   await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);

@@ -186,7 +186,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
   replyTo(error: unknown): Reply {
     if (error instanceof SeqError) return this.#failed(error.code, errorReply(error));
     this.#host.onBug(error);
-    return this.#failed('INTERNAL', errorLine(`${REFUSED} INTERNAL: the gateway failed; its log has the cause`));
+    return this.#failed('INTERNAL', errorLine(`${REFUSED} INTERNAL: the node failed; its log has the cause`));
   }
 
   onInFlight(count: number): void {
@@ -495,7 +495,7 @@ export class RedisConnection implements Served, PipelineHost, ChannelHost {
     this.#host.onShareFull?.('redis_bytes', this.#holder);
     return new SeqError(
       'RESOURCE_EXHAUSTED',
-      `${what} must take at most ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`,
+      `${what} must take at most ${bytesPerConnectionMax} bytes, and less while the node is busy: split it`,
       { retryAfterMs: BUDGETS.redis_bytes.retryAfterMs },
     );
   }

@@ -132,7 +132,7 @@ export class StoreClient {
   }) {
     const { endpoints, clock, random } = options;
     if (endpoints.length === 0)
-      throw new SeqError('INVALID_ARGUMENT', 'at least one StoreSvr address is needed, got none');
+      throw new SeqError('INVALID_ARGUMENT', 'at least one StoreSvr address must be given, got none');
     for (const endpoint of endpoints) splitAddress(endpoint);
     this.#seeds = [...endpoints];
     this.#endpoints = this.#seeds;

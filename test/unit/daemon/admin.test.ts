@@ -202,7 +202,7 @@ describe('a node with an admin port', () => {
       );
     });
 
-    it('counts the requests of its HTTP gateway by status class', async () => {
+    it('counts the requests of its HTTP port by status class', async () => {
       const ask = async (path: string): Promise<unknown> =>
         (await fetch(`http://${allocContext.gatewayAddress}${path}`)).json();
       expect(await ask('/v1/uids/5')).to.deep.equal({ uid: '5', seq: '3', exact: true });

@@ -8,7 +8,7 @@ import { grpcTransport } from '../../../src/rpc/transport.js';
 import { backendTo } from '../../harness/fixtures/backend.js';
 import { ask } from '../gateway/http/client.js';
 
-describe('an AllocSvr with an HTTP gateway', () => {
+describe('an AllocSvr with an HTTP port', () => {
   it('returns 503 for /readyz once stop is called, and serves HTTP until the handoff ends', async () => {
     const memory = await MemorySeqServer.start();
     let address = '';

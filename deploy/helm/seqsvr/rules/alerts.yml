@@ -368,7 +368,7 @@ groups:
         for: 0m
         labels: { severity: critical }
         annotations:
-          summary: A caller of {{ $labels.instance }} had seen a higher number than this owner handed out
+          summary: A caller of {{ $labels.instance }} had seen a higher number than this owner allocated
           description: The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
           runbook_url: docs/runbooks.md#seqsvrsecondowner
 

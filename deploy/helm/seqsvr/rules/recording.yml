@@ -4,7 +4,7 @@
 groups:
   - name: seqsvr-recording
     rules:
-      # Numbers handed out a second.
+      # Numbers allocated per second.
       - record: set:seqsvr_alloc_sequences:rate5m
         expr: sum by (set) (rate(seqsvr_alloc_sequences_total[5m]))
 

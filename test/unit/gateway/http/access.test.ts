@@ -60,7 +60,7 @@ const MAY: Readonly<Record<string, readonly Role[] | 'anyone'>> = {
 };
 const alice = await leaf({ role: 'client', name: 'alice' }, { isServer: false });
 
-describe('the HTTP gateway with TLS', () => {
+describe('the HTTP port with TLS', () => {
   let memory: MemorySeqServer;
   let core: ClientCore;
   let gateway: HttpGateway;

@@ -12,7 +12,7 @@ import { backendTo, fakeBackend } from '../../../harness/fixtures/backend.js';
 import { ask, type Reply } from './client.js';
 import { faultsOf, resolve } from '../../../harness/interfaces/json-schema.js';
 
-describe("the HTTP gateway's OpenAPI document", () => {
+describe("the HTTP port's OpenAPI document", () => {
   let memory: MemorySeqServer;
   let core: ClientCore;
   let gateway: HttpGateway;

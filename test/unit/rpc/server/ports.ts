@@ -58,7 +58,7 @@ export const PORTS: readonly Port[] = [
     callerOn: (socket) => grpcCaller(socket, peerMethods.deliver.path),
   },
   {
-    name: 'the HTTP gateway',
+    name: 'the HTTP port',
     alpn: 'http/1.1',
     role: 'client',
     awaitsRequests: true,
