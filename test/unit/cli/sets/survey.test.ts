@@ -5,13 +5,21 @@ import { StoreFinder } from '../../../../src/cli/store-finder.js';
 import type { SetEntry } from '../../../../src/model/sets.js';
 import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
 import type { Channel } from '../../../../src/rpc/client/channel.js';
-import { AdminServiceService, GetStatusResponse, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import {
+  AdminServiceService,
+  GetStatusResponse,
+  type StoreMember,
+  StoreStatus,
+} from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { VirtualClock } from '../../../harness/virtual-clock.js';
 
 const NOTHING = Buffer.alloc(0);
 const LEADER: GetStatusResponse = {
   ...GetStatusResponse.decode(NOTHING),
-  role: { $case: 'store', value: { ...StoreStatus.decode(NOTHING), raftRole: 'leader', standing: 'member' } },
+  role: {
+    $case: 'store',
+    value: { ...StoreStatus.decode(NOTHING), raftRole: 'leader', members: [{ address: 'b:1' } as StoreMember] },
+  },
 };
 
 describe('surveySets', () => {
