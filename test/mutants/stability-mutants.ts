@@ -48,7 +48,7 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     file: TRACKER,
     from: 'lastPlain !== first &&',
     to: '',
-    test: [TRACKER_TEST, 'advances through recurring bursts'],
+    test: [TRACKER_TEST, 'keeps advancing stable during bursts'],
   }),
   mutant('rare-reader-forgotten', {
     rule: 'the stable number always advances',
@@ -142,7 +142,7 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     file: TRACKER,
     from: 'Math.max(omitted, inherited?.anyPlain ?? LONG_AGO)',
     to: 'omitted',
-    test: [TRACKER_TEST, 'cannot list the plain numbers'],
+    test: [TRACKER_TEST, 'unknown for unread counters'],
   }),
   mutant('inherited-overflow-not-held', {
     rule: 'an inherited reservation beyond a limit counts as a plain number',

@@ -17,7 +17,8 @@ describe('SettledLog', () => {
     { capacity: 20, chainMax: 32 },
     { capacity: 20, chainMax: 3 },
   ]) {
-    it(`answers like a list of the last ${limits.capacity} verdicts, ${limits.chainMax} for each hash`, () => {
+    const title = `matches a reference list with capacity ${limits.capacity} and chainMax ${limits.chainMax}`;
+    it(title, () => {
       const random = new SeededRandom(1);
       const log = new SettledLog({ ...limits, chainCount: 2 });
       const list: { name: (typeof NAMES)[number]; verdict: Verdict }[] = [];

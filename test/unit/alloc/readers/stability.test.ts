@@ -43,7 +43,7 @@ describe('StabilityTracker', () => {
     { openMax: 0, plainHoldsMax: 0 },
     { openMax: 0, plainMax: 1 },
   ]) {
-    it(`advances through recurring bursts, with limits of ${JSON.stringify(limits)}`, () => {
+    it(`keeps advancing stable during bursts of reservations above the limits ${JSON.stringify(limits)}`, () => {
       const owner = new Owner(limits);
       for (let burst = 0; burst < 20; burst++) {
         for (let write = 0; write < 5; write++) owner.reserve(0, `${burst}/${write}`);
@@ -313,7 +313,7 @@ describe('StabilityTracker after a handoff', () => {
     ['sender', 5],
     ['receiver', 1],
   ] as const) {
-    it(`holds all counters without readers if the ${side} cannot list the plain numbers`, () => {
+    it(`reports stable as unknown for unread counters if plain numbers exceed the ${side}'s plainMax`, () => {
       const owner = new Owner({ plainMax: side === 'sender' ? 2 : 0 });
       for (const slot of [0, 1]) {
         owner.reserve(slot, 'a');
