@@ -441,7 +441,7 @@ describe('arbiter', () => {
       'another lowering': () => (port.current = { ...port.current!, leaseNumber: 2 }),
     };
     for (const [what, restart] of Object.entries(RESTARTS)) {
-      it(`starts over with ${what}`, async () => {
+      it(`restarts its waiting period after ${what}`, async () => {
         beginLowering();
         await pass(OLD_MS, a, b);
         restart();

@@ -41,7 +41,10 @@ describe('planRebalance', () => {
     [[2, 1], false],
     [[3, 1], true],
   ] as const) {
-    it(`${isWorthIt ? 'moves' : 'leaves'} sections split as ${counts.join(' and ')}, with a 10 % tolerance`, () => {
+    const title =
+      `plans ${isWorthIt ? 'moves' : 'no move'} for AllocSvrs with ${counts.join(' and ')} sections, ` +
+      'given a 10 % tolerance';
+    it(title, () => {
       const input = plannerInputOf({ allocs: [A, B], held: ownedRanges([counts[0], a], [counts[1], b]) });
       expect(planRebalance(input).moves.length > 0).to.equal(isWorthIt);
     });
