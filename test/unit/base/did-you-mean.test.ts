@@ -19,7 +19,8 @@ describe('did you mean', () => {
     ['status', undefined],
   ];
   for (const [word, meant] of rows)
-    it(`maps '${word}' to ${meant ?? 'nothing'}`, () => expect(closest(word, COMMANDS)).to.equal(meant));
+    it(`closest() suggests ${meant ?? 'no command'} for the unknown command '${word}'`, () =>
+      expect(closest(word, COMMANDS)).to.equal(meant));
 
   it('suggests a close match in unknownCommand(), and otherwise lists all commands', () => {
     expect(unknownCommand('sqe', COMMANDS)).to.equal("unknown command 'sqe'; did you mean seq?");

@@ -13,7 +13,8 @@ describe('duration', () => {
     ['5m', 300_000],
     ['1h', 3_600_000],
   ];
-  for (const [text, ms] of rows) it(`reads ${text} as ${ms} ms`, () => expect(parseDurationMs(text)).to.equal(ms));
+  for (const [text, ms] of rows)
+    it(`parseDurationMs() returns ${ms} for '${text}'`, () => expect(parseDurationMs(text)).to.equal(ms));
 
   for (const wrong of [
     '5',
@@ -31,7 +32,7 @@ describe('duration', () => {
     undefined,
     {},
   ]) {
-    it(`refuses ${JSON.stringify(wrong)}`, () =>
+    it(`parseDurationMs() throws for the invalid duration ${JSON.stringify(wrong)}`, () =>
       expect(() => parseDurationMs(wrong)).to.throw(SeqError, 'a duration must be a number with a unit'));
   }
 

@@ -60,7 +60,7 @@ describe('base/tracing', () => {
       { title: '60,000 arbitrary characters', traceparent: 'x'.repeat(60_000), isTaken: false },
       { title: 'no content', traceparent: '', isTaken: false },
     ]) {
-      it(`${isTaken ? 'takes' : 'does not take'} a traceparent with ${title}`, () => {
+      it(`startServerSpan() returns ${isTaken ? 'a span' : 'undefined'} for a traceparent with ${title}`, () => {
         expect(tracing.startServerSpan('served', traceparent) !== undefined).to.equal(isTaken);
       });
     }

@@ -29,7 +29,7 @@ describe('uptime', () => {
     ['-1.00', undefined],
   ];
   for (const [text, wanted] of ROWS) {
-    it(`reads '${text.trim()}' as ${wanted}`, () => {
+    it(`parseUptimeMs() returns ${wanted} for the /proc/uptime content '${text.trim()}'`, () => {
       const bytes = Buffer.from(text);
       expect(parseUptimeMs(bytes, bytes.length)).to.equal(wanted);
     });
